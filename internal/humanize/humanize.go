@@ -3,24 +3,32 @@
 package humanize
 
 import (
+	"bytes"
 	"fmt"
 	"strconv"
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/starling-db/starling/internal/plaintext"
 )
 
-// Printable makes user data safe to print on a terminal. It returns b unchanged if b is valid UTF-8
-// that consists of printable characters and tabs. Any other b is returned as a quoted Go string, so
-// that it cannot inject escape sequences or line breaks.
+// Printable makes user data safe to print on one line. It returns b unchanged if b is ordinary text,
+// which may contain tabs. Any other b is returned as a quoted Go string, so that it cannot inject
+// escape sequences or line breaks.
 func Printable(b []byte) string {
-	if !utf8.Valid(b) {
-		return strconv.Quote(string(b))
+	isSafe := plaintext.IsSafeLine(bytes.ReplaceAll(b, []byte("\t"), []byte(" ")))
+	if isSafe && !plaintext.IsBlank(b) {
+		return string(b)
 	}
-	for _, r := range string(b) {
-		if !unicode.IsPrint(r) && r != '\t' {
-			return strconv.Quote(string(b))
-		}
+	return StablePrintable(b)
+}
+
+// StablePrintable is like Printable, but also quotes text with any character that unicode.IsPrint
+// rejects. It is for output that programs read, whose format must not change.
+func StablePrintable(b []byte) string {
+	if !utf8.Valid(b) || bytes.ContainsFunc(b, func(r rune) bool { return !unicode.IsPrint(r) && r != '\t' }) {
+		return strconv.Quote(string(b))
 	}
 	return string(b)
 }

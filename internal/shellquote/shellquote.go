@@ -10,8 +10,8 @@ import (
 )
 
 // Word quotes s as one shell argument. It uses no quotes if none are needed, and single quotes for
-// other printable text. If s contains unprintable characters, it uses $'...' with hex escapes, so
-// the result is always safe to print on a terminal. No quoting can pass a NUL byte to a command.
+// other printable text. If s contains unprintable characters, it uses $'...' and hex escapes for
+// them, so the result is always safe to print on a terminal. No quoting can pass a NUL byte to a command.
 func Word(s string) string {
 	safe, printable := s != "", utf8.ValidString(s)
 	for _, r := range s {
@@ -25,12 +25,17 @@ func Word(s string) string {
 		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 	}
 	var quoted strings.Builder
-	for _, c := range []byte(s) {
-		if c >= ' ' && c <= '~' && c != '\'' && c != '\\' {
-			quoted.WriteByte(c)
+	for len(s) > 0 {
+		r, size := utf8.DecodeRuneInString(s)
+		// Invisible characters are escaped even in ordinary text, because copying can drop or replace them.
+		if unicode.IsPrint(r) && r != utf8.RuneError && r != '\'' && r != '\\' {
+			quoted.WriteString(s[:size])
 		} else {
-			fmt.Fprintf(&quoted, `\x%02x`, c)
+			for _, c := range []byte(s[:size]) {
+				fmt.Fprintf(&quoted, `\x%02x`, c)
+			}
 		}
+		s = s[size:]
 	}
 	return "$'" + quoted.String() + "'"
 }

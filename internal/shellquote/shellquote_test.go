@@ -12,7 +12,7 @@ func TestWordRoundTripsThroughBash(t *testing.T) {
 	}
 	for _, word := range []string{
 		"plain-1.2_x:/@%+=,", "", "two words", "it's", "$HOME `id` \"x\" \\", "é☃", "tab\tnl\n'q'\\",
-		"\xff\x01z", "-", "*?[a]{b,c}~#!",
+		"\xff\x01z", "山田\u3000太郎", "-", "*?[a]{b,c}~#!",
 	} {
 		out, err := exec.Command(bash, "-c", "printf %s "+Word(word)).Output()
 		if err != nil || string(out) != word {
@@ -28,5 +28,11 @@ func TestPositional(t *testing.T) {
 		if got := Positional(args...); got != want {
 			t.Errorf("Positional(%q) = %s, want %s", args, got, want)
 		}
+	}
+}
+
+func TestWordEscapesOnlyInvisibleCharacters(t *testing.T) {
+	if got, want := Word("山田\u3000太郎"), `$'山田\xe3\x80\x80太郎'`; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

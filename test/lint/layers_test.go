@@ -30,6 +30,7 @@ var layers = []layer{
 	{"internal/merkle", 0, nil},
 	{"internal/jsonscan", 0, nil},
 	{"internal/tableitem", 0, nil},
+	{"internal/plaintext", 0, nil},
 	{"internal/protolimit", 0, nil},
 	{"cmd/starling/internal/rows", 0, nil},
 	{"internal/shellquote", 0, nil},
@@ -159,7 +160,7 @@ var layers = []layer{
 	{"client/otelstarling", 9, []string{"client"}},
 	{"client/sortkey", 9, []string{}},
 	{"client/typed", 9, []string{"client"}},
-	{"internal/humanize", 9, []string{"client"}},
+	{"internal/humanize", 9, []string{"client", "internal/plaintext"}},
 	{"internal/txnjson", 9, []string{"client", "internal/timespan", "internal/jsonscan"}},
 
 	{"internal/doctor", 10, []string{"client", "ring", "internal/survival", "internal/humanize", "internal/shellquote"}},
@@ -167,7 +168,7 @@ var layers = []layer{
 	// The console and both HTTP APIs are clients of their node. The binary passes them in through node.Options.
 	{"node/console", 11, []string{
 		"internal/doctor", "client", "ring", "internal/humanize", "internal/nodehttp", "internal/shellquote",
-		"internal/workers",
+		"internal/workers", "internal/plaintext",
 	}},
 	{"node/httpapi", 11, []string{
 		"internal/sessiontoken", "internal/metadata",
@@ -189,7 +190,7 @@ var layers = []layer{
 	}},
 	{"cmd/starling/internal/cli/cmdenv", 12, []string{
 		"client", "lease", "cmd/starling/internal/cli/render", "internal/security/identity",
-		"internal/security/secret", "internal/shellquote", "internal/workers", "internal/nodehttp",
+		"internal/security/secret", "internal/shellquote", "internal/workers", "internal/nodehttp", "internal/plaintext",
 	}},
 	{"cmd/starling/internal/cli/cmdflag", 13, []string{
 		"client", "cmd/starling/internal/cli/cmdenv", "cmd/starling/internal/cli/render", "internal/timespan",

@@ -41,7 +41,7 @@ func execute(ctx context.Context, env *cmdenv.Env, args []string) error {
 	root := rootCommand(env)
 	root.SetArgs(append([]string{}, args...)) // given nil, cobra would use os.Args
 	err := root.ExecuteContext(ctx)
-	if flushErr := env.Stdout.Flush(); err == nil {
+	if flushErr := env.Flush(); err == nil {
 		err = flushErr
 	}
 	if err != nil && !env.CommandStarted && !errors.As(err, new(*cmdenv.UsageError)) {

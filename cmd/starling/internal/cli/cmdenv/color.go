@@ -14,9 +14,10 @@ const (
 // Colorize applies an SGR code to text if stdout is a terminal and color is enabled
 // (https://no-color.org).
 func (env *Env) Colorize(sgr, text string) string {
-	if !env.IsTerminal(env.Out) || env.Getenv("NO_COLOR") != "" || env.Getenv("TERM") == "dumb" {
+	if env.outFilter == nil || env.Getenv("NO_COLOR") != "" || env.Getenv("TERM") == "dumb" {
 		return text
 	}
+	env.outFilter.allowsColor.Store(true)
 	return "\x1b[" + sgr + "m" + text + "\x1b[0m"
 }
 

@@ -46,6 +46,8 @@ type Env struct {
 	Streams
 	// Stdout buffers the command's output. It is flushed when the command returns.
 	Stdout *bufio.Writer
+	// outFilter and errFilter are Out and Err if they lead to a terminal, and otherwise nil.
+	outFilter, errFilter *terminalWriter
 	// passwordReader reads passwords from stdin, one per line. It is created on first use and then
 	// reused, because it may have buffered the next password.
 	passwordReader *bufio.Reader
@@ -74,8 +76,31 @@ type Env struct {
 	CommandResponse any
 }
 
-// New returns an environment that uses the given streams. The caller must flush Stdout.
-func New(s Streams) *Env { return &Env{Streams: s, Stdout: bufio.NewWriterSize(s.Out, 64<<10)} }
+// New returns an environment that uses the given streams. If Stdout or Err leads to a terminal, it
+// escapes control characters. The caller must call Flush.
+func New(s Streams) *Env {
+	env := &Env{Streams: s}
+	env.IsTerminal = func(w io.Writer) bool { return s.IsTerminal != nil && s.IsTerminal(unfiltered(w)) }
+	if env.IsTerminal(s.Out) {
+		env.outFilter = &terminalWriter{terminal: s.Out}
+		env.Out = env.outFilter
+	}
+	if env.IsTerminal(s.Err) {
+		env.errFilter = &terminalWriter{terminal: s.Err}
+		env.Err = env.errFilter
+	}
+	env.Stdout = bufio.NewWriterSize(env.Out, 64<<10)
+	return env
+}
+
+// Flush writes all buffered output when the command has returned.
+func (env *Env) Flush() error {
+	_ = env.errFilter.flush() // a failure to write to stderr cannot be reported
+	if err := env.Stdout.Flush(); err != nil {
+		return err
+	}
+	return env.outFilter.flush()
+}
 
 // FlushNotef is like Notef, but first flushes stdout so that the message follows the output so far.
 // Only the goroutine that writes to stdout may call it.

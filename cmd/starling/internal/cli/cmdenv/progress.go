@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/schollz/progressbar/v3"
+
+	"github.com/starling-db/starling/internal/plaintext"
 )
 
 // Progress draws a progress bar if stderr is a terminal. It is safe for concurrent use.
@@ -23,8 +25,8 @@ func (env *Env) NewProgress(description string, steps int64, bytes bool) *Progre
 		return p
 	}
 	p.bar = progressbar.NewOptions64(steps,
-		progressbar.OptionSetWriter(env.Err),
-		progressbar.OptionSetDescription(description),
+		progressbar.OptionSetWriter(unfiltered(env.Err)),
+		progressbar.OptionSetDescription(plaintext.Escape(description)),
 		progressbar.OptionShowBytes(bytes),
 		progressbar.OptionSetWidth(30),
 		progressbar.OptionThrottle(100*time.Millisecond),
@@ -45,7 +47,7 @@ func (p *Progress) Update(done, total int64, text string) {
 	if p.bar == nil {
 		return
 	}
-	p.bar.Describe(text)
+	p.bar.Describe(plaintext.Escape(text))
 	if total > 0 && total != p.bar.GetMax64() {
 		p.bar.ChangeMax64(total)
 	}

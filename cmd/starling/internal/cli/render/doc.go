@@ -14,5 +14,6 @@
 // Keys and values are arbitrary bytes and may contain terminal escape sequences. [Table] does not
 // escape them, so callers must choose an encoding: [humanize.Printable] for tables and messages,
 // [ShellQuote] for suggested command lines, and [TextOrBase64] for JSON. [ValueLines] returns the
-// exact bytes, for output that programs read.
+// exact bytes, for output that programs read. On a terminal, package cmdenv escapes the control
+// characters that remain.
 package render

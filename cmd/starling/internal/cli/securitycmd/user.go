@@ -176,14 +176,14 @@ func showPermissions(env *cmdenv.Env, all []client.Grant, name string) error {
 		out := make([]jsonGrant, len(grants))
 		for i, g := range grants {
 			out[i] = jsonGrant{
-				Grantee: g.To, Permission: permissionText(g), Bucket: g.Bucket, Prefix: humanize.Printable(g.Prefix),
+				Grantee: g.To, Permission: permissionText(g), Bucket: g.Bucket, Prefix: humanize.StablePrintable(g.Prefix),
 			}
 		}
 		return env.WriteJSON(map[string]any{"grants": out})
 	case cmdenv.Raw:
 		for _, g := range grants {
-			fmt.Fprintln(env.Stdout, g.To, permissionText(g), humanize.Printable([]byte(g.Bucket)),
-				humanize.Printable(g.Prefix))
+			fmt.Fprintln(env.Stdout, g.To, permissionText(g), humanize.StablePrintable([]byte(g.Bucket)),
+				humanize.StablePrintable(g.Prefix))
 		}
 		return nil
 	}
