@@ -53,6 +53,7 @@ func checkChoices(input url.Values) error {
 type browsePage struct {
 	bucketHeader
 	Input  url.Values
+	Codecs keyCodecs
 	Fields []indexInput // set only for an index
 	List   *itemList    // nil until the user has entered the required input
 }
@@ -77,16 +78,16 @@ func (c *console) loadItemsPage(r *http.Request) (pageLayout, string, error) {
 	if err != nil {
 		return f, "", err
 	}
-	body := &browsePage{bucketHeader: newBucketHeader(b, "/items", ""), Input: r.Form}
+	body := &browsePage{bucketHeader: newBucketHeader(b, "/items", ""), Input: r.Form, Codecs: c.keyCodecsOf(b)}
 	f.Body = body
-	prefix, err := parseKeyPart(r.Form.Get("prefix"), r.Form.Get("form"))
+	prefix, err := body.Codecs.Partition.parsePrefix(r.Form.Get("prefix"), r.Form.Get("form"))
 	if err != nil {
 		body.showList(&f, itemList{}, err)
 		return f, "items", nil
 	}
 	f.Commands = []string{shellquote.Command("starling scan", []string{b.Name}, keyFlag("--prefix", prefix)...)}
 	list, err := c.listItems(itemSource{
-		path: "/items", params: r.Form,
+		path: "/items", params: r.Form, codecs: body.Codecs,
 		read: func(resume []byte, limit int) iter.Seq2[client.Page, error] {
 			return c.Cluster.Scan(r.Context(), b.Name, client.ScanOptions{Prefix: prefix, Resume: resume, Limit: limit})
 		},
@@ -116,42 +117,48 @@ func (c *console) loadPartitionPage(r *http.Request) (pageLayout, string, error)
 	if err != nil {
 		return f, "", err
 	}
-	body := &browsePage{bucketHeader: newBucketHeader(b, "/partition", ""), Input: r.Form}
+	body := &browsePage{bucketHeader: newBucketHeader(b, "/partition", ""), Input: r.Form, Codecs: c.keyCodecsOf(b)}
 	f.Body = body
 	if r.Form.Get("key") == "" {
 		f.Commands = []string{shellquote.Command("starling query", []string{b.Name, "KEY"})}
 		return f, "partition", nil
 	}
-	partition, sortKeys, err := parsePartitionQuery(r.Form)
+	partition, sortKeys, err := parsePartitionQuery(r.Form, body.Codecs)
 	if err != nil {
 		body.showList(&f, itemList{}, err)
 		return f, "partition", nil
 	}
-	args := []string{b.Name, keyArgument(partition, "KEY")}
-	f.Commands = []string{shellquote.Command("starling query", args, rangeFlags(sortKeys)...)}
-	list, err := c.listItems(c.partitionSource(r.Context(), r.Form, partition, sortKeys))
+	args := []string{b.Name, keyArgument(body.Codecs.Partition.argument(partition), "KEY")}
+	typed := sortKeys
+	typed.From = body.Codecs.Sort.argument(sortKeys.From)
+	typed.To = body.Codecs.Sort.argument(sortKeys.To)
+	f.Commands = []string{shellquote.Command("starling query", args, rangeFlags(typed)...)}
+	list, err := c.listItems(c.partitionSource(r.Context(), r.Form, body.Codecs, partition, sortKeys))
 	body.showList(&f, list, err)
 	return f, "partition", nil
 }
 
-func parsePartitionQuery(input url.Values) (partition []byte, sortKeys client.Range, err error) {
-	parse := func(name string) []byte {
-		part, partErr := parseKeyPart(input.Get(name), input.Get("form"))
+func parsePartitionQuery(input url.Values, codecs keyCodecs) (partition []byte, sortKeys client.Range, err error) {
+	parse := func(name string, parsePart func(text, form string) ([]byte, error)) []byte {
+		part, partErr := parsePart(input.Get(name), input.Get("form"))
 		err = cmp.Or(err, partErr)
 		return part
 	}
-	partition = parse("key")
-	sortKeys = client.Range{Prefix: parse("prefix"), From: parse("from"), To: parse("to"), Reverse: isDescending(input)}
+	partition = parse("key", codecs.Partition.parse)
+	sortKeys = client.Range{
+		Prefix: parse("prefix", codecs.Sort.parsePrefix),
+		From:   parse("from", codecs.Sort.parse), To: parse("to", codecs.Sort.parse), Reverse: isDescending(input),
+	}
 	return partition, sortKeys, err
 }
 
 func isDescending(input url.Values) bool { return input.Get("order") == "descending" }
 
 func (c *console) partitionSource(
-	ctx context.Context, params url.Values, partition []byte, sortKeys client.Range,
+	ctx context.Context, params url.Values, codecs keyCodecs, partition []byte, sortKeys client.Range,
 ) itemSource {
 	return itemSource{
-		path: "/partition", params: params, sortKeysOnly: true,
+		path: "/partition", params: params, codecs: codecs, sortKeysOnly: true,
 		read: func(resume []byte, limit int) iter.Seq2[client.Page, error] {
 			sortKeys.Resume = resume
 			sortKeys.Limit = limit

@@ -49,7 +49,7 @@ func (c *console) loadConflictsPage(r *http.Request) (pageLayout, string, error)
 			Discarded: formatTimeToSecond(s.Discarded), Winner: formatTimeToSecond(s.Winner),
 		}
 		if !s.Truncated {
-			row.Link = "/key?" + keyQueryParams(body.Bucket, s.Key, keyEncoding(s.Key)).Encode()
+			row.Link = "/key?" + keyCodecs{}.params(body.Bucket, s.Key).Encode()
 		}
 		body.Samples = append(body.Samples, row)
 	}

@@ -61,6 +61,8 @@ type Options struct {
 	// DescribeSchema, if set, summarizes a bucket's schema, which is opaque to the console. It
 	// returns nil if it does not know the format.
 	DescribeSchema func(client.Bucket) []SchemaFact
+	// KeyCodecs, if set, returns the codecs for the keys of a bucket, which its schema may define.
+	KeyCodecs func(client.Bucket) (partition, sort KeyCodec)
 	// IsEncrypted reports whether the connection of a request is encrypted.
 	IsEncrypted func(context.Context) bool
 	// User returns the authenticated user of a request, or "" if there is none.

@@ -42,7 +42,7 @@ func (c *console) loadIndexPage(r *http.Request) (pageLayout, string, error) {
 	}
 	f.Commands = []string{indexCommand(b.Name, name, query)}
 	list, err := c.listItems(itemSource{
-		path: "/index", params: r.Form,
+		path: "/index", params: r.Form, codecs: c.keyCodecsOf(b),
 		read: func(resume []byte, limit int) iter.Seq2[client.Page, error] {
 			query.Resume = resume
 			query.Limit = limit

@@ -30,6 +30,7 @@ type itemSource struct {
 	// path and params address the page that lists the items. The parameter "after" is the resume token.
 	path   string
 	params url.Values
+	codecs keyCodecs
 	// read returns up to limit items that follow a resume token.
 	read func(resume []byte, limit int) iter.Seq2[client.Page, error]
 	// sortKeysOnly is true if all items have the same partition key.
@@ -163,12 +164,12 @@ func (s itemSource) pageLink(text string, resume []byte) *link {
 func (s itemSource) newRow(item client.Item) itemRow {
 	key := item.Key
 	row := itemRow{Versions: len(item.Versions)}
-	row.Link = newLink(keyPreview(key.Partition), "/key", keyQueryParams(s.params.Get("bucket"), key, keyEncoding(key)))
+	row.Link = newLink(s.codecs.Partition.preview(key.Partition), "/key", s.codecs.params(s.params.Get("bucket"), key))
 	row.Link.Current = s.current.Partition != nil && string(key.Sort) == string(s.current.Sort)
 	if s.sortKeysOnly {
-		row.Link.Text = keyPreview(key.Sort)
+		row.Link.Text = s.codecs.Sort.preview(key.Sort)
 	} else if len(key.Sort) > 0 {
-		row.Sort = keyPreview(key.Sort)
+		row.Sort = s.codecs.Sort.preview(key.Sort)
 	}
 	for _, v := range item.Versions {
 		if !v.Tombstone {

@@ -2,13 +2,11 @@ package console
 
 import (
 	"cmp"
-	"encoding/hex"
 	"fmt"
 	"mime"
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -21,6 +19,7 @@ import (
 type keyPage struct {
 	Buckets                 []string
 	Bucket, Key, Sort, Form string // the user's input; Form is the key encoding, "text" or "hex"
+	Codecs                  keyCodecs
 	Asked                   bool   // true if the user entered a key
 	Problem                 string // the error from reading the item
 	Versions                []versionView
@@ -68,19 +67,21 @@ func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
 		}
 		if b.Name == body.Bucket {
 			body.Linearizable = b.Conflict == client.ConflictLinearizable
+			body.Codecs = c.keyCodecsOf(b)
 		}
 	}
 	if body.Key != "" {
 		body.Asked = true
-		key, err := parseKey(body.Key, body.Sort, body.Form)
+		key, err := body.Codecs.parse(q)
 		if err == nil {
 			flags := []string{"--explain"}
 			if readsAllReplicas(r) {
 				flags = append(flags, "--read", "all", "--strict")
 			}
+			typed := body.Codecs.arguments(key)
 			f.Commands = []string{
-				itemCommand("get", body.Bucket, key, nil, flags...),
-				itemCommand("query", body.Bucket, client.Key{Partition: key.Partition}, nil),
+				itemCommand("get", body.Bucket, typed, nil, flags...),
+				itemCommand("query", body.Bucket, client.Key{Partition: typed.Partition}, nil),
 			}
 			err = c.readItem(r, &body, key)
 		}
@@ -95,59 +96,6 @@ func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
 	return f, "key", nil
 }
 
-// parseKey parses a key from form input, which is either text or hexadecimal.
-func parseKey(partition, sort, form string) (key client.Key, err error) {
-	key.Partition, err = parseKeyPart(partition, form)
-	if err != nil {
-		return key, err
-	}
-	key.Sort, err = parseKeyPart(sort, form)
-	return key, err
-}
-
-// parseKeyPart parses a partition key, a sort key or a prefix. It returns nil for empty input.
-func parseKeyPart(text, form string) ([]byte, error) {
-	if text == "" {
-		return nil, nil
-	}
-	if form != "hex" {
-		return []byte(text), nil
-	}
-	text = strings.TrimPrefix(strings.Join(strings.Fields(text), ""), "0x")
-	part, err := hex.DecodeString(text)
-	if err != nil {
-		return nil, formError(fmt.Sprintf("invalid hexadecimal key %.100q: must have two hex digits per byte", text))
-	}
-	return part, nil
-}
-
-// keyQueryParams returns the URL query parameters that identify an item.
-func keyQueryParams(bucket string, key client.Key, form string) url.Values {
-	text := func(b []byte) string {
-		if form == "hex" {
-			return hex.EncodeToString(b)
-		}
-		return string(b)
-	}
-	v := url.Values{"bucket": {bucket}, "key": {text(key.Partition)}}
-	if len(key.Sort) > 0 {
-		v.Set("sort", text(key.Sort))
-	}
-	if form == "hex" {
-		v.Set("form", form)
-	}
-	return v
-}
-
-// keyEncoding returns the key encoding to use in links: "text" if the key is printable, or else
-// "hex".
-func keyEncoding(key client.Key) string {
-	if isPrintableKey(key.Partition) && isPrintableKey(key.Sort) {
-		return "text"
-	}
-	return "hex"
-}
-
 func readsAllReplicas(r *http.Request) bool { return r.Form.Get("replicas") == "all" }
 
 func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error {
@@ -156,7 +104,7 @@ func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error
 	if readsAllReplicas(r) {
 		opts = append(opts, client.R(client.All), client.Strict())
 	} else if !body.Linearizable {
-		params := keyQueryParams(body.Bucket, key, keyEncoding(key))
+		params := body.Codecs.params(body.Bucket, key)
 		params.Set("replicas", "all")
 		body.ReadAll = newLink("Read from all replicas", "/key", params)
 	}
@@ -181,7 +129,7 @@ func (p *keyPage) fillVersions(key client.Key, result *client.Result) {
 	p.Answered = result.Answered
 	shown := result.Versions[max(len(result.Versions)-maxShownVersions, 0):] // keep the newest versions
 	p.Older = len(result.Versions) - len(shown)
-	download := newLink("", "/value", keyQueryParams(p.Bucket, key, keyEncoding(key)))
+	download := newLink("", "/value", keyCodecs{}.params(p.Bucket, key)) // see serveValue
 	p.LongKey = download.Fields
 	for _, v := range shown {
 		view := versionView{
@@ -226,9 +174,9 @@ func (p *keyPage) fillOwners(shown *client.Ring, partition []byte) {
 
 // listPartition loads one page of the items that share the partition key.
 func (c *console) listPartition(r *http.Request, body *keyPage, key client.Key) {
-	params := keyQueryParams(body.Bucket, client.Key{Partition: key.Partition}, keyEncoding(key))
+	params := body.Codecs.params(body.Bucket, client.Key{Partition: key.Partition})
 	params.Set("after", r.Form.Get("after"))
-	source := c.partitionSource(r.Context(), params, key.Partition, client.Range{})
+	source := c.partitionSource(r.Context(), params, body.Codecs, key.Partition, client.Range{})
 	source.current = key
 	list, err := c.listItems(source)
 	if err != nil {
@@ -240,7 +188,7 @@ func (c *console) listPartition(r *http.Request, body *keyPage, key client.Key) 
 
 func formatDot(d client.Dot) string { return fmt.Sprintf("%x-%x", uint64(d.Actor), uint64(d.HLC)) }
 
-// serveValue serves one version of an item as a file download.
+// serveValue serves one version of an item as a file download. It takes the key in its stored form.
 func (c *console) serveValue(w http.ResponseWriter, r *http.Request) {
 	_ = r.ParseForm() // a slow upload must not hold the semaphore
 	select {
@@ -251,7 +199,7 @@ func (c *console) serveValue(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	q := r.Form
-	key, err := parseKey(q.Get("key"), q.Get("sort"), q.Get("form"))
+	key, err := keyCodecs{}.parse(q)
 	var result *client.Result
 	if err == nil {
 		result, err = c.Cluster.Get(r.Context(), q.Get("bucket"), key)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/plaintext"
 )
 
 const (
@@ -53,10 +54,11 @@ func formatValue(value []byte, budget int) formattedValue {
 	switch {
 	case len(part) == len(value) && isIndentable(part) && json.Indent(&out, part, "", "  ") == nil:
 		shown = formattedValue{Form: "JSON", Text: out.String()}
-	case !isReadableText(part):
+	case !plaintext.IsText(part):
 		part = value[:min(len(value), maxHexDumpBytes, budget/6)] // a hex dump uses five characters per byte
 		shown = formattedValue{Form: "bytes", Text: hex.Dump(part)}
 	}
+	shown.Text = plaintext.Escape(shown.Text)
 	whole := len(shown.Text)
 	shown.Text = truncateEscaped(shown.Text, budget)
 	shown.Cut = len(part) < len(value) || len(shown.Text) < whole
@@ -112,20 +114,8 @@ func truncateEscaped(text string, budget int) string {
 	return text
 }
 
-// isReadableText reports whether b is printable text, which may include line breaks and other
-// whitespace.
-func isReadableText(b []byte) bool {
-	return utf8.Valid(b) &&
-		!strings.ContainsFunc(string(b), func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
-}
-
-// isPrintableKey reports whether a key can be displayed and typed without escaping.
-func isPrintableKey(b []byte) bool {
-	return utf8.Valid(b) && !strings.ContainsFunc(string(b), func(r rune) bool { return !unicode.IsPrint(r) })
-}
-
 // valuePreview returns a one-line preview of a value.
-func valuePreview(value []byte) string { return preview(value, maxPreviewBytes, isReadableText) }
+func valuePreview(value []byte) string { return preview(value, maxPreviewBytes, plaintext.IsText) }
 
 // keyPreview returns a short form of a partition key or sort key. It is never blank, so it can be
 // the text of a link.
@@ -134,7 +124,7 @@ func keyPreview(key []byte) string {
 		return "(empty)"
 	}
 	return preview(key, maxKeyPreviewBytes, func(b []byte) bool {
-		return isPrintableKey(b) && len(bytes.TrimSpace(b)) > 0
+		return utf8.Valid(b) && !bytes.ContainsFunc(b, unicode.IsControl) && !plaintext.IsBlank(b)
 	})
 }
 
@@ -144,7 +134,7 @@ func preview(b []byte, limit int, isText func([]byte) bool) string {
 	if len(b) > limit {
 		part = trimPartialRune(b[:limit])
 	}
-	text := string(part)
+	text := plaintext.Escape(string(part))
 	if !isText(part) {
 		part = b[:min(len(b), maxHexPreviewBytes)]
 		text = "0x" + hex.EncodeToString(part)

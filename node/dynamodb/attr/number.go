@@ -1,6 +1,7 @@
 package attr
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"math/big"
@@ -158,6 +159,24 @@ func (d decimal) sortableBytes() []byte {
 		key[0] = keyPrefixNegative
 	}
 	return key
+}
+
+// NumberFromKey is the inverse of [Value.KeyBytes] for a number. ok is false if key is not the
+// encoding of a number.
+func NumberFromKey(key []byte) (_ Value, ok bool) {
+	if len(key) < 4 {
+		return Int(0), len(key) == 1 && key[0] == keyPrefixZero
+	}
+	sign := ""
+	body := bytes.Clone(key[1 : len(key)-1]) // the exponent and the digits
+	if key[0] == keyPrefixNegative {
+		sign = "-"
+		for i := range body {
+			body[i] = ^body[i]
+		}
+	}
+	v, err := ParseNumber(fmt.Sprintf("%s.%se%d", sign, body[1:], int(body[0])+minExponent+1))
+	return v, err == nil && bytes.Equal(v.KeyBytes(), key)
 }
 
 // compareNumbers orders two normalized numbers without allocating.

@@ -111,6 +111,12 @@ func checkPair(t *testing.T, a, b Value) {
 	if want := x.Cmp(y); !ok || order != want || keyOrder != want || Equal(a, b) != (want == 0) {
 		t.Fatalf("%s and %s: order %d, key order %d, want %d", a.Text, b.Text, order, keyOrder, want)
 	}
+	if decoded, ok := NumberFromKey(a.KeyBytes()); !ok || decoded.Text != a.Text {
+		t.Fatalf("the key of %s is decoded as %q, %v", a.Text, decoded.Text, ok)
+	}
+	if decoded, ok := NumberFromKey([]byte(a.Text)); ok {
+		t.Fatalf("the text %s is decoded as the key of %s", a.Text, decoded.Text)
+	}
 	sum, err := Add(a, b)
 	checkNumber(t, a.Text+" + "+b.Text, sum, err, new(big.Rat).Add(x, y))
 	difference, err := Subtract(a, b)

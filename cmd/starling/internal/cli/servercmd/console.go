@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"encoding/base64"
 	"fmt"
 	"net/http"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/console"
+	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
@@ -18,7 +20,7 @@ func NewConsole(inside node.Inside) http.Handler {
 	c := client.Through(inside.Conn)
 	return console.New(console.Options{
 		Cluster: c, Indexes: func(bucket string) console.Indexes { return c.Indexes(bucket) },
-		DescribeSchema: describeTable, IsEncrypted: inside.Private, User: inside.User,
+		DescribeSchema: describeTable, KeyCodecs: tableKeyCodecs, IsEncrypted: inside.Private, User: inside.User,
 		EnforcePermissions: inside.Rights, Hosts: inside.Hosts, ClusterName: inside.Cluster, Node: inside.Node,
 		Build: node.Version + " (" + cmdenv.Revision() + ")",
 	})
@@ -64,4 +66,44 @@ func describeTableKey(key table.Key) string {
 		text += "; sort key " + list(key.Sort)
 	}
 	return text
+}
+
+// tableKeyCodecs lets the console show and find the keys of a DynamoDB table as they appear in its items.
+func tableKeyCodecs(b client.Bucket) (partition, sort console.KeyCodec) {
+	schema, err := table.ParseSchema(b.Schema)
+	if err != nil {
+		return partition, sort
+	}
+	return keyCodecOf(schema.Key.Partition), keyCodecOf(schema.Key.Sort)
+}
+
+func keyCodecOf(attributes []table.Attribute) console.KeyCodec {
+	switch {
+	case len(attributes) == 0:
+	case attributes[0].Type == attr.Number:
+		return console.KeyCodec{Notation: "a number", Parse: parseNumberKey, Format: formatNumberKey, IsNumber: true}
+	case attributes[0].Type == attr.Binary:
+		return console.KeyCodec{Notation: "in base64", Parse: parseBinaryKey, Format: base64.StdEncoding.EncodeToString}
+	}
+	return console.KeyCodec{}
+}
+
+func parseNumberKey(text string) ([]byte, error) {
+	number, err := attr.ParseNumber(strings.TrimSpace(text))
+	return number.KeyBytes(), err
+}
+
+func formatNumberKey(key []byte) string {
+	if number, ok := attr.NumberFromKey(key); ok {
+		return number.Text
+	}
+	return ""
+}
+
+// parseBinaryKey takes text that is not base64 literally, as the CLI does.
+func parseBinaryKey(text string) ([]byte, error) {
+	if key, err := base64.StdEncoding.DecodeString(text); err == nil {
+		return key, nil
+	}
+	return []byte(text), nil
 }
