@@ -34,6 +34,7 @@ func (n *Node) jobs() []job {
 			}
 		},
 		n.becomeReady,
+		fence{n}.probeRivals,
 		n.store.Stalls.Run,
 		n.afterReady(n.monitorReadiness),
 		// Sample the load even if this node's web console is disabled, because the consoles of

@@ -23,9 +23,7 @@ func (n *Node) startJobs() {
 func (n *Node) shutDownOnFatalError() {
 	select {
 	case err := <-n.fatalErrCh:
-		if errors.Is(err, ErrRemoved) {
-			fence{n}.persist()
-		}
+		fence{n}.persist(err)
 		level := slog.LevelError
 		if errors.Is(err, ErrDeparted) {
 			level = slog.LevelInfo
@@ -74,9 +72,12 @@ func (n *Node) closeWithCause(ctx context.Context, cause error) error {
 // connections, and finally closes the storage.
 func (n *Node) stopComponents(ctx context.Context) {
 	n.status.SetNotServing("stopping")
-	n.clientSrv.health.Shutdown() // reports NOT_SERVING, and ignores later updates
-	if err := n.membership.Leave(ctx); err != nil {
-		n.log.Debug("failed to notify other nodes of the shutdown", "error", err)
+	n.clientSrv.health.Shutdown()               // reports NOT_SERVING, and ignores later updates
+	duplicate := errors.Is(n.err, ErrDuplicate) // a duplicate must not speak for the original
+	if !duplicate {
+		if err := n.membership.Leave(ctx); err != nil {
+			n.log.Debug("failed to notify other nodes of the shutdown", "error", err)
+		}
 	}
 	if n.apiSrv != nil {
 		n.apiSrv.drain(ctx)
@@ -91,7 +92,9 @@ func (n *Node) stopComponents(ctx context.Context) {
 	n.peerPool.Close()
 	n.workers.Close()
 	n.backgroundWG.Wait()
-	n.flushArchive(ctx)
+	if !duplicate {
+		n.flushArchive(ctx)
+	}
 	if n.wipeState.wipeAllowed {
 		// This node has left the cluster, and [Node.Renew] may wipe its data directory next. Record
 		// whether other nodes still need any local data, in which case Renew refuses. All writers

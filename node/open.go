@@ -157,7 +157,7 @@ func (n *Node) openLocalComponents(ctx context.Context, undo *cleanupStack) (*li
 		return nil, err
 	}
 	n.exposurePolicy = security.NewExposurePolicy(n.cfg, n.metadataManager, n.addrs.Client, n.addrs.API)
-	n.openPeers(undo)
+	n.openPeers(listeners, undo)
 	n.openRangeStreamer()
 	n.openAntiEntropy()
 	n.buckets = cluster.NewBucketResolver(n.view, n.peers)

@@ -25,6 +25,7 @@ func (n *Node) transportOptions() transport.Options {
 		LogPositions: logPositions{store: n.store, rollback: n.rollbackDetector},
 		Removals:     fence{n},
 		ProcessID:    n.store.ProcessID(),
+		Processes:    n.processes,
 		Now:          n.opts.Now, Dial: n.opts.Dial, TLS: n.tls.peers, TLSPolicy: n.exposurePolicy,
 		Rand: n.opts.Rand, Logger: n.log, Limits: limits,
 	}

@@ -175,6 +175,9 @@ func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.Rememb
 	if _, known := d.peerLogPositions.get(id); process == 0 || !known && !d.isMember(id) {
 		return // the peer is not a member, or runs an older release that reports no log positions
 	}
+	// The transport admits a process only if no other process of that node answers.
+	d.peerLogPositions.reinstate(id, process)
+	d.peerClockBounds.reinstate(id, process)
 	d.peerLogPositions.record(id, process, 0, d.isMember)
 	lostPosition := d.peerLogPositions.confirmOrDetectRollback(id, r, d.opts.Store.ProcessID(),
 		d.opts.Store.LogPosition().AtOpen())

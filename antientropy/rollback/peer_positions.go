@@ -102,6 +102,18 @@ func (p *peerPositions) record(id ring.NodeID, process, value uint64, isMember f
 	return updated
 }
 
+// reinstate accepts reports from a superseded process again. A process outlives its successor if that
+// ran on a copy of the data directory while the process was unreachable.
+func (p *peerPositions) reinstate(id ring.NodeID, process uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	pos := p.byNode[id]
+	if i := slices.Index(pos.supersededProcesses[:], process); i >= 0 {
+		pos.supersededProcesses[i] = 0
+		p.byNode[id] = pos
+	}
+}
+
 // markChangedLocked increments the version and wakes the goroutine that persists the positions. The
 // caller must hold mu.
 func (p *peerPositions) markChangedLocked() {

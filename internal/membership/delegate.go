@@ -122,6 +122,12 @@ func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 	// address until they have declared the old address dead, so this node must keep rejoining.
 	d.addrAnnounceRoundsLeft.Store(maxAddrAnnounceRounds)
 	workers.Notify(d.addrConflictCh)
+	if _, meta, err := decodeNode(other); err == nil {
+		select {
+		case d.rivalPeerAddrs <- meta.GetAttributes().GetPeerAddr():
+		default: // the conflict recurs while both processes run
+		}
+	}
 }
 
 // NotifyJoin queues an event for a node that came up.

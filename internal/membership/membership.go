@@ -41,6 +41,8 @@ type Membership struct {
 	// live peers, to announce this node's current address. It is set when a peer reports a
 	// different address for this node's ID.
 	addrAnnounceRoundsLeft atomic.Int32
+	// rivalPeerAddrs is the channel that RivalPeerAddrs returns. Its capacity is 1.
+	rivalPeerAddrs chan string
 	// readyAnnouncePending is set by AnnounceReadyDirectly, and cleared by rejoinLoop.
 	readyAnnouncePending atomic.Bool
 
@@ -74,6 +76,7 @@ func New(ctx context.Context, o Options) (*Membership, error) {
 		metaUpdateCh:   make(chan struct{}, 1),
 		leaveCh:        make(chan leaveRequest),
 		addrConflictCh: make(chan struct{}, 1),
+		rivalPeerAddrs: make(chan string, 1),
 		rejoinTrigger:  make(chan struct{}, 1),
 		announcerDone:  make(chan struct{}),
 		inbox:          eventQueue{events: map[ring.NodeID]event{}, wake: make(chan struct{}, 1)},
@@ -157,6 +160,10 @@ func (m *Membership) memberlistConfig(ip string, port int) *memberlist.Config {
 
 // Addr returns the advertised gossip address as IP:port.
 func (m *Membership) Addr() string { return m.addr }
+
+// RivalPeerAddrs yields the peer address of a process that gossip lists under this node's ID at
+// another address. That process is either this node's predecessor or a live duplicate.
+func (m *Membership) RivalPeerAddrs() <-chan string { return m.rivalPeerAddrs }
 
 // Close stops gossip without announcing a departure (see Leave) and waits for this package's
 // goroutines. An in-flight memberlist probe cannot be awaited and may run for a few more probe

@@ -14,8 +14,12 @@ import (
 // errorDomain is the domain of Starling's google.rpc.ErrorInfo details.
 const errorDomain = "starling"
 
-// removedKey is the ErrorInfo metadata key by which a rejection tells a node that it was removed.
-const removedKey = "removed"
+// Keys of the ErrorInfo metadata of a rejection. removedKey tells a node that it was removed, and
+// originalKey gives a duplicate the address of the older process.
+const (
+	removedKey  = "removed"
+	originalKey = "original"
+)
 
 // Reasons for rejecting a handshake message (Hello), in addition to WRONG_CLUSTER. They are used
 // only between nodes, so they are not in the public Reason enum.
@@ -23,6 +27,11 @@ const (
 	reasonWrongNode     = "WRONG_NODE"
 	reasonWrongProtocol = "WRONG_PROTOCOL"
 	reasonBadHello      = "BAD_HELLO"
+	// reasonDuplicateNode means that an older process with the sender's node ID is still running.
+	reasonDuplicateNode = "DUPLICATE_NODE"
+	// reasonReplaced means that a newer process has the sender's node ID, and that the sender did not
+	// answer a probe.
+	reasonReplaced = "REPLACED"
 )
 
 var (
@@ -95,7 +104,7 @@ func (e *RequestTooLargeError) Error() string {
 // request was not sent.
 type HelloRefusedError struct {
 	Peer Peer
-	// Reason is WRONG_CLUSTER, WRONG_NODE, WRONG_PROTOCOL or BAD_HELLO.
+	// Reason is WRONG_CLUSTER, WRONG_NODE, WRONG_PROTOCOL, BAD_HELLO, DUPLICATE_NODE or REPLACED.
 	Reason  string
 	Message string
 
@@ -104,6 +113,8 @@ type HelloRefusedError struct {
 	senderIsOutdated bool
 	// senderWasRemoved is set if that sender is not a survivor. It is sent as removedKey.
 	senderWasRemoved bool
+	// originalAddr is set with the reason DUPLICATE_NODE. It is sent as originalKey.
+	originalAddr string
 }
 
 func (e *HelloRefusedError) Error() string {
@@ -142,9 +153,12 @@ func reasonName(r pb.Reason) string { return strings.TrimPrefix(r.String(), "REA
 // toStatus converts e to the gRPC status with which the stream is ended.
 func (e *HelloRefusedError) toStatus() error {
 	st := status.New(codes.PermissionDenied, e.Message)
-	info := &errdetails.ErrorInfo{Reason: e.Reason, Domain: errorDomain}
+	info := &errdetails.ErrorInfo{Reason: e.Reason, Domain: errorDomain, Metadata: map[string]string{}}
 	if e.senderWasRemoved {
-		info.Metadata = map[string]string{removedKey: "true"}
+		info.Metadata[removedKey] = "true"
+	}
+	if e.originalAddr != "" {
+		info.Metadata[originalKey] = e.originalAddr
 	}
 	if full, err := st.WithDetails(info); err == nil {
 		st = full
@@ -164,6 +178,7 @@ func parseHelloRefusedError(err error, peer Peer) *HelloRefusedError {
 			return &HelloRefusedError{
 				Peer: peer, Reason: info.GetReason(), Message: st.Message(),
 				senderWasRemoved: info.GetMetadata()[removedKey] == "true",
+				originalAddr:     info.GetMetadata()[originalKey],
 			}
 		}
 	}

@@ -3,7 +3,9 @@ package transport
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/starling-db/starling/internal/security/tlsconn"
@@ -13,8 +15,10 @@ import (
 const (
 	// protocolVersion is the version of the internode protocol.
 	protocolVersion = 1
-	// maxNameBytes limits the cluster name and the node name in a handshake message.
+	// maxNameBytes limits the cluster name and the node name in a handshake message. maxAddrBytes
+	// limits its address.
 	maxNameBytes = 255
+	maxAddrBytes = 512
 	idBytes      = 16
 )
 
@@ -24,7 +28,36 @@ func (o *Options) newHello(self Identity, to NodeID, now time.Time) *pb.Hello {
 		Protocol: protocolVersion, Cluster: self.Cluster, ClusterId: self.ClusterID, Incarnation: self.Incarnation,
 		NodeId: self.NodeID[:], Name: self.Name, ToNodeId: to[:], WallMs: now.UnixMilli(),
 		Process: o.ProcessID, Remembered: o.LogPositions.RecordedPeerLog(to),
+		PeerAddr: o.Processes.self.addr, UptimeMs: o.Processes.self.uptimeMillis(),
 	}
+}
+
+// exchangeHellos sends hello on a new stream, and returns the peer's validated answer.
+func (o *Options) exchangeHellos(st clientStream, self Identity, peer Peer, hello *pb.Hello) (*pb.Hello, error) {
+	// Send returns io.EOF if the stream has ended; RecvMsg then returns the actual error.
+	if err := st.Send(&pb.Frame{Hello: hello, Hlc: o.Clock.HLC()}); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	in := incomingFrame{maxBytes: maxHelloBytes}
+	if err := st.RecvMsg(&in); err != nil {
+		return nil, err
+	}
+	h := in.frame.Hello
+	_, refused := self.validateHello(h)
+	if refused == nil {
+		refused = o.verifyCertificate(st.Context(), h)
+	}
+	if refused == nil && NodeID(h.NodeId) != peer.ID {
+		refused = &HelloRefusedError{
+			Reason:  reasonWrongNode,
+			Message: fmt.Sprintf("the peer's address now belongs to a different node (%x)", h.NodeId),
+		}
+	}
+	if refused != nil {
+		refused.Peer = peer
+		return nil, refused
+	}
+	return h, nil
 }
 
 // logPositionTracker reports changes in a peer's write-ahead log position to Options.LogPositions.
@@ -81,6 +114,8 @@ func (id Identity) validateHello(h *pb.Hello) (bootstrapping bool, refused *Hell
 			len(h.ClusterId))
 	case len(h.Cluster) > maxNameBytes || len(h.Name) > maxNameBytes:
 		return refuse(reasonBadHello, "the handshake message contains a name longer than %d bytes", maxNameBytes)
+	case len(h.PeerAddr) > maxAddrBytes:
+		return refuse(reasonBadHello, "the handshake message contains an address longer than %d bytes", maxAddrBytes)
 	case !bytes.Equal(h.ToNodeId, id.NodeID[:]):
 		return refuse(reasonWrongNode,
 			"the connection is intended for node %x, but this address now belongs to node %x", h.ToNodeId, id.NodeID)

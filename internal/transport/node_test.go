@@ -21,7 +21,7 @@ func testIdentity(n byte) Identity {
 	return Identity{Cluster: "murmuration", ClusterID: testClusterID, NodeID: NodeID{n}, Name: "test"}
 }
 
-// fakeNode implements LocalNode, Clock and LogPositions with functions that a test can replace.
+// fakeNode implements the interfaces of Options with functions that a test can replace.
 type fakeNode struct {
 	self            func() Identity
 	hlc             func() uint64
@@ -45,6 +45,9 @@ func (f *fakeNode) RecordedPeerLog(id NodeID) *pb.RememberedLog  { return f.reco
 
 func (f *fakeNode) OnHello(id NodeID, process uint64, r *pb.RememberedLog) { f.onHello(id, process, r) }
 
+func (f *fakeNode) OnDuplicate(string)       {}
+func (f *fakeNode) Gone(NodeID, string) bool { return false }
+
 // testOptions returns the options for a node on the in-memory network n, or on real TCP if n is nil.
 func testOptions(n *memNet, self Identity) Options {
 	f := &fakeNode{
@@ -58,7 +61,7 @@ func testOptions(n *memNet, self Identity) Options {
 		onHello:         func(NodeID, uint64, *pb.RememberedLog) {},
 	}
 	o := Options{
-		Self: f, Clock: f, LogPositions: f,
+		Self: f, Clock: f, LogPositions: f, Processes: NewProcesses("", f),
 		Now: time.Now, Rand: rand.Reader, Logger: slog.New(slog.DiscardHandler), Limits: DefaultLimits,
 	}
 	if n != nil {

@@ -98,6 +98,8 @@ type Options struct {
 	// ProcessID identifies this process to peers, so that they can tell when the node has
 	// restarted.
 	ProcessID uint64
+	// Processes admits one process for each node ID. A node's Pool and Server must share it.
+	Processes *Processes
 	// Now returns the wall clock time reported to peers.
 	Now func() time.Time
 	// Dial opens connections. If nil, TCP is used.

@@ -82,21 +82,39 @@ func (rs *responder) run() error {
 		ended <- status.Error(codes.DeadlineExceeded, "timed out waiting for the handshake message")
 	})
 	defer timer.Stop()
-	rs.server.wg.Go(func() {
-		err := rs.handshake()
-		timer.Stop()
-		if err == nil {
-			rs.server.wg.Go(func() { ended <- rs.writeLoop() })
-			err = rs.readLoop()
-		}
-		ended <- err
-	})
+	rs.server.wg.Go(func() { ended <- rs.handshakeAndServe(timer, ended) })
 	select {
 	case err := <-ended:
 		return err
 	case <-rs.ctx.Done():
 		return errStopping
 	}
+}
+
+// handshakeAndServe runs on the reader goroutine. It stops the timer after the handshake, and starts
+// the writer, which sends its result to ended.
+func (rs *responder) handshakeAndServe(timer *time.Timer, ended chan<- error) error {
+	h, err := rs.receiveHello()
+	if err != nil {
+		return err
+	}
+	rs.hello = h
+	rs.from.ID, rs.from.ProcessID = NodeID(h.NodeId), h.Process
+	caller := processOf(h, h.PeerAddr)
+	caller.source = rs.from.Addr
+	if h.Probe {
+		return rs.answerProbe(caller)
+	}
+	// The admission outlives the stream, so that the caller's next attempt does not repeat a slow probe.
+	release, refused := rs.opts.admit(rs.server.ctx, caller, rs.cancel)
+	if refused != nil {
+		return rs.refuseHello(refused)
+	}
+	defer release()
+	rs.peerLogPosition = rs.opts.recordHello(h, rs.opts.Now())
+	timer.Stop()
+	rs.server.wg.Go(func() { ended <- rs.writeLoop() })
+	return rs.readLoop()
 }
 
 var errStopping = status.Error(codes.Unavailable, stoppingMessage)
@@ -121,15 +139,15 @@ func (rs *responder) readLoop() error {
 	return errStopping
 }
 
-// handshake receives and validates the peer's handshake message.
-func (rs *responder) handshake() error {
+// receiveHello receives and validates the peer's handshake message.
+func (rs *responder) receiveHello() (*pb.Hello, error) {
 	in := incomingFrame{maxBytes: maxHelloBytes}
 	if err := rs.stream.RecvMsg(&in); err != nil {
-		return err
+		return nil, err
 	}
 	h := in.frame.Hello
 	if len(in.frame.Requests)+len(in.frame.Replies) > 0 {
-		return rs.refuseHello(&HelloRefusedError{
+		return nil, rs.refuseHello(&HelloRefusedError{
 			Reason:  reasonBadHello,
 			Message: "the first frame must contain only a handshake message",
 		})
@@ -142,12 +160,15 @@ func (rs *responder) handshake() error {
 		if refused.senderIsOutdated && rs.opts.Removals != nil {
 			refused.senderWasRemoved = rs.opts.Removals.WasRemoved(NodeID(h.NodeId))
 		}
-		return rs.refuseHello(refused)
+		return nil, rs.refuseHello(refused)
 	}
-	rs.hello = h
-	rs.from.ID, rs.from.ProcessID = NodeID(h.NodeId), h.Process
-	rs.peerLogPosition = rs.opts.recordHello(h, rs.opts.Now())
-	return nil
+	return h, nil
+}
+
+// sendHello answers the peer's handshake message.
+func (rs *responder) sendHello() error {
+	hello := rs.opts.newHello(rs.opts.Self.Identity(), rs.from.ID, rs.opts.Now())
+	return rs.stream.Send(&pb.Frame{Hlc: rs.opts.Clock.HLC(), Hello: hello})
 }
 
 func (rs *responder) refuseHello(refused *HelloRefusedError) error {

@@ -31,6 +31,7 @@ type stream struct {
 	peerLogPosition logPositionTracker           // the peer's WAL position; used only by readLoop
 	gotReply        bool                         // true once a reply has arrived; owned by readLoop until it exits
 	tlsConn         atomic.Pointer[tlsconn.Conn] // set after the handshake
+	releaseProcess  func()                       // ends the admission of the peer's process; owned by run
 	sentLogPos      uint64                       // local WAL position last sent; accessed only by the writer
 
 	mu               sync.Mutex
@@ -101,6 +102,9 @@ func (s *stream) abandon(c *call) (sent, removed bool) {
 func (s *stream) run() {
 	defer s.cancel(nil)
 	err := s.connectAndServe()
+	if s.releaseProcess != nil {
+		s.releaseProcess()
+	}
 	s.link.onStreamEnd(s, err, s.gotReply)
 	s.fail(err)
 }
@@ -155,6 +159,9 @@ func (s *stream) open(conn *grpc.ClientConn) (clientStream, error) {
 		if refused.senderWasRemoved && s.opts.Removals != nil {
 			s.opts.Removals.OnRemovedBy(s.peer.ID)
 		}
+		if refused.Reason == reasonDuplicateNode {
+			s.opts.Processes.local.OnDuplicate(refused.originalAddr)
+		}
 		return nil, refused
 	}
 	if cause := context.Cause(s.ctx); cause != nil {
@@ -173,32 +180,17 @@ func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 		return nil, err
 	}
 	sentAt := s.opts.Now()
-	// Send returns io.EOF if the stream has ended; RecvMsg then returns the actual error.
-	if err := st.Send(&pb.Frame{Hello: s.opts.newHello(s.self, s.peer.ID, sentAt), Hlc: s.opts.Clock.HLC()}); err != nil &&
-		!errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	in := incomingFrame{maxBytes: maxHelloBytes}
-	if err := st.RecvMsg(&in); err != nil {
+	h, err := s.opts.exchangeHellos(st, s.self, s.peer, s.opts.newHello(s.self, s.peer.ID, sentAt))
+	if err != nil {
 		return nil, err
 	}
 	receivedAt := s.opts.Now()
-	h := in.frame.Hello
-	_, refused := s.self.validateHello(h)
-	if refused == nil {
-		refused = s.opts.verifyCertificate(st.Context(), h)
-	}
+	release, refused := s.opts.admit(s.link.pool.ctx, processOf(h, s.peer.Addr), func() { s.cancel(errProcessReplaced) })
 	if refused != nil {
 		refused.Peer = s.peer
 		return nil, refused
 	}
-	if NodeID(h.NodeId) != s.peer.ID {
-		return nil, &HelloRefusedError{
-			Peer:    s.peer,
-			Reason:  reasonWrongNode,
-			Message: fmt.Sprintf("the peer's address now belongs to a different node (%x)", h.NodeId),
-		}
-	}
+	s.releaseProcess = release
 	s.tlsConn.Store(tlsconn.FromContext(st.Context()))
 	// To estimate the clock offset, assume that the peer read its clock halfway through the round
 	// trip.

@@ -3285,6 +3285,14 @@ type NodeTroubles struct {
 	StreamLagMs int64 `protobuf:"varint,9,opt,name=stream_lag_ms,json=streamLagMs,proto3" json:"stream_lag_ms,omitempty"`
 	// The table that has this lag.
 	StreamLagTable string `protobuf:"bytes,10,opt,name=stream_lag_table,json=streamLagTable,proto3" json:"stream_lag_table,omitempty"`
+	// The name of the node that this node last found running in two processes at once, if any.
+	DuplicateNode string `protobuf:"bytes,11,opt,name=duplicate_node,json=duplicateNode,proto3" json:"duplicate_node,omitempty"`
+	// The peer address of the newer process, which was refused.
+	DuplicateAddr string `protobuf:"bytes,12,opt,name=duplicate_addr,json=duplicateAddr,proto3" json:"duplicate_addr,omitempty"`
+	// The peer address of the older process.
+	DuplicateOriginalAddr string `protobuf:"bytes,13,opt,name=duplicate_original_addr,json=duplicateOriginalAddr,proto3" json:"duplicate_original_addr,omitempty"`
+	// The time since the newer process was last refused, in milliseconds.
+	DuplicateAgoMs int64 `protobuf:"varint,14,opt,name=duplicate_ago_ms,json=duplicateAgoMs,proto3" json:"duplicate_ago_ms,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -3387,6 +3395,34 @@ func (x *NodeTroubles) GetStreamLagTable() string {
 		return x.StreamLagTable
 	}
 	return ""
+}
+
+func (x *NodeTroubles) GetDuplicateNode() string {
+	if x != nil {
+		return x.DuplicateNode
+	}
+	return ""
+}
+
+func (x *NodeTroubles) GetDuplicateAddr() string {
+	if x != nil {
+		return x.DuplicateAddr
+	}
+	return ""
+}
+
+func (x *NodeTroubles) GetDuplicateOriginalAddr() string {
+	if x != nil {
+		return x.DuplicateOriginalAddr
+	}
+	return ""
+}
+
+func (x *NodeTroubles) GetDuplicateAgoMs() int64 {
+	if x != nil {
+		return x.DuplicateAgoMs
+	}
+	return 0
 }
 
 // NodeLag describes a node's repair lag and its known causes.
@@ -5676,7 +5712,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xdf\x02\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\x8f\x04\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
@@ -5689,7 +5725,11 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\rstuck_records\x18\a \x01(\x04R\fstuckRecords\x12\"\n" +
 	"\rstream_lag_ms\x18\t \x01(\x03R\vstreamLagMs\x12(\n" +
 	"\x10stream_lag_table\x18\n" +
-	" \x01(\tR\x0estreamLagTable\"\xc5\x03\n" +
+	" \x01(\tR\x0estreamLagTable\x12%\n" +
+	"\x0eduplicate_node\x18\v \x01(\tR\rduplicateNode\x12%\n" +
+	"\x0eduplicate_addr\x18\f \x01(\tR\rduplicateAddr\x126\n" +
+	"\x17duplicate_original_addr\x18\r \x01(\tR\x15duplicateOriginalAddr\x12(\n" +
+	"\x10duplicate_ago_ms\x18\x0e \x01(\x03R\x0eduplicateAgoMs\"\xc5\x03\n" +
 	"\aNodeLag\x121\n" +
 	"\bseverity\x18\x01 \x01(\x0e2\x15.starling.v1.SeverityR\bseverity\x123\n" +
 	"\bfindings\x18\x02 \x03(\v2\x17.starling.v1.LagFindingR\bfindings\x12/\n" +
