@@ -168,6 +168,11 @@ type NodeTroubles struct {
 	// and StreamLagTable is the table that has it.
 	StreamLag      time.Duration `json:",omitempty"`
 	StreamLagTable string        `json:",omitempty"`
+	// DuplicateNode names the node that this node last found running in two processes at once, as
+	// after cloning a machine, or is empty. DuplicateAddr is the peer address of the newer process,
+	// which was refused DuplicateAgo ago, and DuplicateOriginalAddr is that of the older one.
+	DuplicateNode, DuplicateAddr, DuplicateOriginalAddr string        `json:",omitempty"`
+	DuplicateAgo                                        time.Duration `json:",omitempty"`
 }
 
 // Ring is one node's view of the consistent hashing ring.
@@ -316,6 +321,8 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
+		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
+		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs),
 	}
 }
 

@@ -14,6 +14,10 @@ import (
 // bootstrapFindings returns the findings for a cluster that has not been bootstrapped: the reason
 // why each node is waiting.
 func bootstrapFindings(s *clusterState) (findings []Finding) {
+	for _, f := range duplicateFindings(s.status) {
+		f.Check = "cluster"
+		findings = append(findings, f)
+	}
 	for _, n := range s.status.Nodes {
 		if n.Reason != "" {
 			findings = append(findings, Finding{
@@ -34,6 +38,7 @@ func bootstrapFindings(s *clusterState) (findings []Finding) {
 }
 
 func checkNodes(s *clusterState) (findings []Finding) {
+	findings = duplicateFindings(s.status)
 	numDown := 0
 	for _, n := range s.status.Nodes {
 		if n.Member && n.Liveness != client.Alive {

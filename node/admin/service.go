@@ -24,6 +24,7 @@ import (
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/task"
 	"github.com/starling-db/starling/internal/transfer"
+	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/activity"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
@@ -87,6 +88,7 @@ type Options struct {
 	Buckets        *cluster.BucketResolver
 	Gossip         *membership.Membership
 	Detector       *membership.Detector
+	Processes      *transport.Processes
 	Peers          *peers.Peers
 	EpochConsensus *consensus.EpochPaxos
 	Topology       *topology.Manager
@@ -123,6 +125,7 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, metadataManager: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
+		processes:    o.Processes,
 		transactions: o.Transactions, streamLag: o.StreamLag, replicationLag: o.ReplicationLag,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,

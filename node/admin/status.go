@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/transfer"
+	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/config"
@@ -47,6 +48,7 @@ type statusHandler struct {
 	buckets         *cluster.BucketResolver
 	gossip          *membership.Membership
 	detector        *membership.Detector
+	processes       *transport.Processes
 	transactions    *transaction.Manager
 	streamLag       func() (table string, lag time.Duration)
 	peers           *peers.Peers
@@ -283,6 +285,10 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 		Stalls:      s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic,
 		RejectedNodes: gossip.RefusedNodes,
 		StuckLocks:    uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
+	}
+	if d, found := s.processes.LastDuplicate(); found {
+		out.DuplicateNode, out.DuplicateAddr, out.DuplicateOriginalAddr = d.Name, d.Addr, d.OriginalAddr
+		out.DuplicateAgoMs = time.Since(d.At).Milliseconds()
 	}
 	var last time.Time
 	if out.Shed, last = s.admission.ShedStats(); out.Shed > 0 {

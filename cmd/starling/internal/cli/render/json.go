@@ -43,7 +43,8 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.NodeSecurity](): "tls client_tls auth insecure open_to? trusted_cas? " +
 		"certificate_expires? certificate_renews? ca_expires?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
-		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table?",
+		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? " +
+		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms?",
 	reflect.TypeFor[client.Lag](): "severity findings worst? rebuilding hints oldest_hint_ms " +
 		"exchange_ms?HasExchange mended setback? setback_partitions gc?",
 	reflect.TypeFor[client.GCStatus]():     "queued_items oldest_ms overdue waits",
