@@ -43,6 +43,9 @@ type cluster struct {
 	api func(*node.APIBackend) http.Handler
 	// stepFaults is nil until a transaction workload starts.
 	stepFaults atomic.Pointer[txnStepFaults]
+	// clone is nil unless a copy of a node is running. See clientConn for numCloneChoices.
+	clone           atomic.Pointer[runningClone]
+	numCloneChoices atomic.Uint64
 }
 
 // member holds the state of one node that persists across restarts.
@@ -91,8 +94,7 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 			rand: newSeededReader(p.rng("node", i)),
 		}
 		m.cfg.Name, m.cfg.Cluster, m.cfg.Dir = nodeName(i), "sim", "/data"
-		m.cfg.ClientAddr, m.cfg.PeerAddr, m.cfg.HTTPAddr = hostIP(i)+":7400", hostIP(i)+":7401", hostIP(i)+":7403"
-		m.cfg.GossipAddr = hostIP(i) + ":7402"
+		m.listenOnHost()
 		m.cfg.Join = []string{hostIP(0) + ":7402", hostIP(1) + ":7402"}
 		m.cfg.BootstrapExpect = p.Nodes
 		m.cfg.Partitions = p.Partitions
@@ -118,6 +120,12 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 		c.members = append(c.members, m)
 	}
 	return c, nil
+}
+
+// listenOnHost sets the addresses of m's ports.
+func (m *member) listenOnHost() {
+	ip := m.host.ip()
+	m.cfg.ClientAddr, m.cfg.PeerAddr, m.cfg.GossipAddr, m.cfg.HTTPAddr = ip+":7400", ip+peerPort, ip+":7402", ip+":7403"
 }
 
 func hostIP(i int) string   { return fmt.Sprintf("10.0.0.%d", i+1) }
@@ -299,7 +307,7 @@ func (c *cluster) activeNodes() (out []int) {
 	return out
 }
 
-func (c *cluster) kv(i int) pb.KVClient         { return pb.NewKVClient(c.members[i].conn) }
+func (c *cluster) kv(i int) pb.KVClient         { return pb.NewKVClient(c.clientConn(i)) }
 func (c *cluster) admin(i int) pb.ClusterClient { return pb.NewClusterClient(c.members[i].conn) }
 
 // status returns node i's local view of the cluster.

@@ -34,13 +34,17 @@ func (p *Plan) addTokenSessions() {
 	}
 }
 
+// pickNode returns the node of the session's next attempt.
+func (s *session) pickNode() int {
+	if s.Nodes != nil {
+		return pick(s.rng, s.Nodes...)
+	}
+	return pick(s.rng, s.c.activeNodes()...)
+}
+
 // kv returns a client for the node of the session's next attempt.
 func (s *session) kv() pb.KVClient {
-	nodes := s.Nodes
-	if nodes == nil {
-		nodes = s.c.activeNodes()
-	}
-	node := pick(s.rng, nodes...)
+	node := s.pickNode()
 	if s.UseSessionToken {
 		return s.c.kvWithToken(node, &s.token)
 	}

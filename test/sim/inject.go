@@ -192,6 +192,8 @@ func (in *injector) startFault(ctx context.Context, f Fault) (heal func()) {
 		clock := in.c.members[f.Nodes[0]].clock
 		clock.jump(f.Amount)
 		return func() { clock.jump(-f.Amount) }
+	case Clone:
+		return in.startClone(ctx, f)
 	case StalledRangeDrop:
 		return beginStall(&in.c.stalls.rangeDrops)
 	case StalledTransfer:
@@ -420,13 +422,13 @@ func (in *injector) flap(ctx context.Context, f Fault) (heal func()) {
 	}
 }
 
-// hadFaultDuring reports whether any fault was active in the interval. StalledRangeDrop does not
-// count: it lasts for most of a run and hinders no request.
+// hadFaultDuring reports whether any fault was active in the interval. StalledRangeDrop and Clone do
+// not count: they last for much of a run and must hinder no request.
 func (in *injector) hadFaultDuring(from, until time.Time) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, s := range in.faultSpans {
-		if s.kind != StalledRangeDrop && s.from.Before(until) && (s.until.IsZero() || from.Before(s.until)) {
+		if s.kind != StalledRangeDrop && s.kind != Clone && s.from.Before(until) && (s.until.IsZero() || from.Before(s.until)) {
 			return true
 		}
 	}

@@ -120,7 +120,7 @@ func (s *session) sendChange(op *history.Op, m *pb.ChangeRequest) {
 		again := proto.CloneOf(m)
 		again.Again = m.Again || op.Attempts > 1
 		var err error
-		resp, err = s.c.kv(pick(s.rng, s.c.activeNodes()...)).Change(ctx, again)
+		resp, err = s.c.kv(s.pickNode()).Change(ctx, again)
 		return nil, err
 	})
 	if err == nil {

@@ -384,6 +384,7 @@ const (
 	DiskFull          FaultKind = "disk-full"     // the disk runs out of space
 	DiskWiped         FaultKind = "disk-wiped"    // a node comes back with an empty disk
 	DiskReverted      FaultKind = "disk-reverted" // a node restarts on an older disk snapshot
+	Clone             FaultKind = "clone"         // a copy of a running node starts on another host
 	// Corruption faults, which only anti-entropy and scrubbing can detect and repair.
 	TreeCorrupted FaultKind = "tree-corrupted" // Merkle leaves disagree with the items
 	BitFlip       FaultKind = "bit-flip"       // a node's records of some items are damaged

@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
+
+	"github.com/starling-db/starling/test/history"
 )
 
 var (
@@ -28,6 +31,7 @@ var (
 		"let owners compare what they hold, in those seeds whose plan says so; what a planted bug left undone would be mended")
 	untilFailureFlag = flag.Bool("until", false,
 		"stop at the first seed that fails and say which it is, for bugs that are planted")
+	checkerFlag = flag.String("checker", "", "with -until, count only the violations of this checker")
 )
 
 // TestSeeds simulates one cluster under faults for each seed, and logs the combined statistics.
@@ -238,6 +242,9 @@ func runUntilViolation(t *testing.T) {
 					return
 				}
 				r := simulate(t, withFaultsFlag(t, planForSeed(seed)))
+				r.Violations = slices.DeleteFunc(r.Violations, func(v history.Violation) bool {
+					return *checkerFlag != "" && v.Checker != *checkerFlag
+				})
 				mu.Lock()
 				if len(r.Violations) > 0 && (caught == nil || seed < caught.Plan.Seed) {
 					caught = r

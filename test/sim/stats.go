@@ -13,7 +13,7 @@ import (
 var (
 	allOutcomes   = []history.Outcome{history.Done, history.Refused, history.Unknown}
 	allFaultKinds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(corruptionFaults, []FaultKind{
-		DiskWiped, DiskReverted, StalledRangeDrop, StalledTransfer,
+		DiskWiped, DiskReverted, Clone, StalledRangeDrop, StalledTransfer,
 	}, commonFaults))))
 )
 

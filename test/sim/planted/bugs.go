@@ -18,6 +18,8 @@ type Bug struct {
 	DetectingSeed uint64
 	// SwarmSeed is like DetectingSeed, but for TestSeeds with its default flags.
 	SwarmSeed uint64
+	// Checker, if set, names the checker that must report the bug in a seed.
+	Checker string
 	// ViolatesInvariant is set if an invariant check must also detect the bug in DetectingSeed.
 	ViolatesInvariant bool
 	// DetectingTest names a scripted test that must detect the bug, if any.
@@ -46,7 +48,7 @@ const (
 )
 
 // Bugs lists all planted bugs.
-var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs)
+var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs)
 
 var spanBugs = []Bug{
 	{

@@ -247,7 +247,7 @@ func seedsOutput(binary string, b Bug, first uint64, seeds int) ([]byte, error) 
 	ctx, cancel := context.WithTimeout(context.Background(), runTimeout+killDelay)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, "-test.run", "^TestSeeds$", "-test.timeout", runTimeout.String(),
-		"-until", "-first", strconv.FormatUint(first, 10), "-seeds", strconv.Itoa(seeds))
+		"-until", "-checker", b.Checker, "-first", strconv.FormatUint(first, 10), "-seeds", strconv.Itoa(seeds))
 	if b.SwarmSeed == 0 {
 		cmd.Args = append(cmd.Args, "-swarm=false", "-repair=false")
 	}
