@@ -21,9 +21,6 @@ var envelopeMetadata = []string{
 	"ReturnConsumedCapacity", "ReturnItemCollectionMetrics",
 }
 
-// maxHeldBytes limits envelopeReader.held. It is DynamoDB's limit on a BatchWriteItem request.
-const maxHeldBytes = 16 << 20
-
 // ErrNeedsTable means that a file has lists of DynamoDB items, but Options has neither a table nor keys.
 var ErrNeedsTable = errors.New("the file looks like a DynamoDB scan or batch-write-item file")
 
@@ -105,13 +102,13 @@ type envelopeReader struct {
 	// hasNextPage is set if the last envelope points to another page of a scan.
 	hasNextPage bool
 	// held has the requests for choice.other, which are imported if it turns out to be the only table.
-	held         bytes.Buffer
-	heldOverflow bool
+	held heldRequests
 }
 
 func openEnvelopes(text *bufio.Reader, choice *tableChoice) *Reader {
 	next, stop := iter.Pull2(func(yield func(Row, error) bool) {
 		r := &envelopeReader{jsonReader: newJSONReader(text), yield: yield, choice: choice}
+		defer r.held.discard()
 		switch err := r.readAll(); {
 		case err == nil, errors.Is(err, errReaderClosed):
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
@@ -192,23 +189,26 @@ func (r *envelopeReader) finish() error {
 	if r.choice.spansFiles {
 		return nil
 	}
-	if r.choice.choosesOther() && r.heldOverflow {
-		return r.choice.noRequestsError()
-	}
 	warning, err := r.choice.conclude()
 	if warning == "" {
 		return err
 	}
-	err = r.send(Row{Warning: warning})
-	if !r.choice.choosesOther() {
+	if err := r.send(Row{Warning: warning}); err != nil || !r.choice.choosesOther() {
 		return err
 	}
-	for held := json.NewDecoder(&r.held); err == nil && held.More(); {
+	return r.sendHeld()
+}
+
+func (r *envelopeReader) sendHeld() error {
+	held, err := r.held.open()
+	for err == nil {
 		var raw json.RawMessage
-		if err := held.Decode(&raw); err != nil {
-			return err
+		if err = held.Decode(&raw); errors.Is(err, io.EOF) {
+			return nil
 		}
-		err = r.sendValue(raw)
+		if err == nil {
+			err = r.sendValue(raw)
+		}
 	}
 	return err
 }
@@ -284,14 +284,8 @@ func (r *envelopeReader) beginList(name string, first []byte) func(json.RawMessa
 }
 
 func (r *envelopeReader) hold(request json.RawMessage) error {
-	if r.choice.spansFiles || !r.choice.choosesOther() {
-		return nil
+	if !r.choice.spansFiles && r.choice.choosesOther() {
+		r.held.add(request)
 	}
-	if r.held.Len() > maxHeldBytes {
-		r.heldOverflow = true
-		return nil
-	}
-	err := json.Compact(&r.held, request)
-	r.held.WriteByte('\n')
-	return err
+	return nil
 }

@@ -3,6 +3,8 @@ package rows
 import (
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
@@ -119,9 +121,25 @@ func TestLargeEnvelopesAreStreamed(t *testing.T) {
 	if growth := liveBytes() - before; growth > 8<<20 {
 		t.Errorf("the reader holds %d bytes", growth)
 	}
-	values, messages := readForTable(t, largeList(`{"other":[`, maxHeldBytes>>16+2))
-	if values != "" || !strings.Contains(messages, "no requests for table orders") {
-		t.Errorf("a large list for another table: got %d bytes and %q", len(values), messages)
+}
+
+func TestRequestsForRenamedTableExceedMemory(t *testing.T) {
+	const count = maxHeldBytes>>17 + 2
+	concatenated := func(table string) io.Reader {
+		return io.MultiReader(largeList(`{"`+table+`":[`, count), largeList(`{"`+table+`":[`, count))
+	}
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", dir)
+	want, _ := readForTable(t, concatenated("orders"))
+	if got, messages := readForTable(t, concatenated("other")); got != want || len(got) < maxHeldBytes {
+		t.Errorf("got %d bytes and %q, want %d bytes", len(got), messages, len(want))
+	}
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+		t.Errorf("temporary files: %v, %v", left, err)
+	}
+	t.Setenv("TMPDIR", filepath.Join(dir, "missing"))
+	if got, messages := readForTable(t, concatenated("other")); got != "" || !strings.Contains(messages, "failed to buffer") {
+		t.Errorf("without a temporary directory: got %d bytes and %q", len(got), messages)
 	}
 }
 

@@ -51,12 +51,8 @@ func (c *tableChoice) conclude() (warning string, _ error) {
 	case c.hasTarget:
 		return fmt.Sprintf("Skipped the requests for other tables, such as %.255q.", c.other), nil
 	case c.hasSeveralOthers:
-		return "", c.noRequestsError()
+		return "", fmt.Errorf("the input has no requests for table %s; to import those for another table, "+
+			"put its files in a directory of their own, or select them with jq '.[%.255q]'", c.target, c.other)
 	}
 	return fmt.Sprintf("Importing the requests for table %.255q into %s.", c.other, c.target), nil
-}
-
-func (c *tableChoice) noRequestsError() error {
-	return fmt.Errorf("the input has no requests for table %s; to import those for another table, "+
-		"put its files in a directory of their own, or select them with jq '.[%.255q]'", c.target, c.other)
 }
