@@ -137,8 +137,10 @@ type Restoration struct {
 	// data; [Bucket.RestoreMissing] reports that damage.
 	Missing []string
 	// Warnings describes archive damage that still allows a complete restore. This includes damage
-	// that forced the restore to use an earlier time.
+	// that forced the restore to use an earlier time. It also describes each of Losses.
 	Warnings []string
+	// Losses lists the accepted losses of data that affect the result, oldest first.
+	Losses []CrossedLoss
 	// Adjustments lists how the settings of Bucket differ from the archived settings, such as a
 	// lower replication factor in a smaller cluster. Each entry is a sentence.
 	Adjustments []string
@@ -261,6 +263,7 @@ func restorationFromProto(reply *pb.RestoreBucketResponse) *Restoration {
 		At: timeFromProto(reply.AtMs), Exact: timeFromProto(reply.ExactMs), Cluster: reply.Cluster,
 		Bucket:      bucketFromProto(reply.Bucket),
 		Adjustments: reply.Adjustments, Missing: reply.Missing, Warnings: reply.Warnings, NodeBytes: reply.NodeBytes,
+		Losses: crossedLossesFromProto(reply.Losses),
 	}
 	if out.Bucket.ID == 0 {
 		out.Bucket.Created, out.Bucket.Altered = time.Time{}, time.Time{}

@@ -145,3 +145,14 @@ func acceptedLossFromProto(p *pb.AcceptedLoss) AcceptedLoss {
 	slices.SortStableFunc(out.Buckets, func(a, b AffectedBucket) int { return cmp.Compare(a.Name, b.Name) })
 	return out
 }
+
+func crossedLossesFromProto(list []*pb.CrossedLoss) (out []CrossedLoss) {
+	for _, p := range list {
+		out = append(out, CrossedLoss{
+			Time: timeFromProto(p.GetAcceptedMs()), Extent: LossExtent(p.GetExtent()),
+			OmitsLostWrites: p.GetOmitsLostWrites(), IncludesLostWrites: p.GetIncludesLostWrites(),
+			RestoreAt: timeFromProto(p.GetRestoreAtMs()),
+		})
+	}
+	return out
+}

@@ -60,6 +60,10 @@ type Task struct {
 	// ArchiveIncomplete is true if the task failed because parts of the archive are missing or
 	// damaged.
 	ArchiveIncomplete bool
+	// Losses lists the accepted losses of data that affect an undo, and Warnings has a sentence for
+	// each. Only [Client.StartUndo] populates them.
+	Losses   []CrossedLoss
+	Warnings []string
 
 	// version changes whenever the task does. WaitTask sends it in a long poll, which the node
 	// answers when the task has changed again.

@@ -72,6 +72,9 @@ type UndoItem struct {
 // write stays in place if the undo skips the item, or if the write is outside the bucket, prefix or
 // window. See [UndoItem.Transactional].
 //
+// If the cluster has accepted a loss of data, the undo can bring back writes that the cluster gave up.
+// The returned task then has [Task.Losses] and [Task.Warnings].
+//
 // To resume an undo that failed, was canceled or was interrupted because its node stopped, start it
 // again. If it is still running, StartUndo returns the running task.
 //
@@ -100,7 +103,9 @@ func (c *Client) StartUndo(ctx context.Context, r UndoRequest, opts ...CallOptio
 	if err != nil {
 		return nil, err
 	}
-	return taskFromProto(reply.GetTask()), nil
+	task := taskFromProto(reply.GetTask())
+	task.Losses, task.Warnings = crossedLossesFromProto(reply.GetLosses()), reply.GetWarnings()
+	return task, nil
 }
 
 // UndoItems returns an iterator over the items that an undo task processed, in no particular order.

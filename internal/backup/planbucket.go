@@ -41,6 +41,8 @@ type Plan struct {
 	// Warnings holds notices for the operator, such as damage that does not make the restore
 	// incomplete, or the reason for an earlier restore time.
 	Warnings []string
+	// Losses lists the accepted losses that affect the result. Warnings describes them too.
+	Losses []*pb.CrossedLoss
 
 	dataBytes           *uint64 // estimated size of one copy of the data; nil if unknown
 	mayHaveTransactions bool    // the bucket is linearizable, and its cluster had used transactions by At
@@ -218,6 +220,11 @@ func (pl *Planner) planAt(
 	if err != nil {
 		return nil, err
 	}
+	crossed, err := restoreLosses(ctx, cut, causal.HLC(p.Restore.GetFromHlc()), pl.knownLosses(ctx, h, folder, at, versions))
+	if err != nil {
+		return nil, err
+	}
+	p.Losses, p.Warnings = crossed.Losses, crossed.Warnings
 	if p.MissingParts = append(p.MissingParts, history.DescribeGaps(cut.MissingParts())...); len(p.MissingParts) == 0 {
 		for _, damaged := range cut.DamageErrors() {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%v; the restore does not depend on this object", damaged))

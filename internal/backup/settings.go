@@ -32,7 +32,8 @@ func (e *DestinationOccupiedError) Error() string {
 // An existing bucket takes the archived settings, except for its conflict policy and replication
 // factor, which a restore cannot change. The error is a *DestinationOccupiedError if the policy
 // differs, or if the bucket has fewer replicas than a new bucket would have. The default bucket is
-// exempt from the second rule because it cannot be dropped.
+// exempt from the second rule because it cannot be dropped. So is a bucket with replicas per
+// datacenter if the archived ones are impossible, as after an evacuation.
 func AdaptSettings(archived, existing *pb.Bucket, members int, canPlace bool) (*pb.Bucket, []string, error) {
 	b := proto.CloneOf(archived)
 	b.Id, b.CreatedHlc, b.AlteredHlc, b.NextN, b.Datacenters, b.NextDatacenters = 0, 0, 0, 0, nil, nil
@@ -42,6 +43,9 @@ func AdaptSettings(archived, existing *pb.Bucket, members int, canPlace bool) (*
 		b.Datacenters = maps.Clone(archived.GetDatacenters())
 	}
 	if existing != nil {
+		if !canPlace && len(archived.GetDatacenters()) > 0 && len(existing.GetDatacenters()) > 0 {
+			b.N = existing.GetN()
+		}
 		if err := checkDestinationSettings(b, existing); err != nil {
 			return nil, nil, err
 		}

@@ -3,6 +3,7 @@ package backup
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 
@@ -36,6 +37,10 @@ func TestAdaptSettings(t *testing.T) {
 		"datacenters": {archived: &pb.Bucket{N: 3, R: quorum, W: quorum, Datacenters: map[string]uint32{"b": 1, "a": 2}},
 			members: 3, n: 3, r: ring.Majority, w: ring.Majority,
 			wantNotes: "the replicas per datacenter (a=2, b=1) are not restored; starling cluster replicas sets them"},
+		"evacuated": {archived: &pb.Bucket{N: 3, R: quorum, W: quorum, Datacenters: map[string]uint32{"us": 3}},
+			existing: &pb.Bucket{N: 2, Datacenters: map[string]uint32{"eu": 2}}, members: 5, n: 2, r: ring.Majority, w: ring.Majority,
+			wantNotes: "N is 2 instead of 3 because the bucket already exists; starling cluster replicas changes it|" +
+				"the replicas per datacenter (us=3) are not restored; starling cluster replicas sets them"},
 		"more replicas": {archived: &pb.Bucket{N: 3, R: count(2), W: count(2)}, existing: &pb.Bucket{N: 5}, members: 5,
 			n: 5, r: ring.Majority, w: ring.Majority,
 			wantNotes: "N is 5 instead of 3 because the bucket already exists; starling cluster replicas changes it|" +
@@ -57,7 +62,7 @@ func TestAdaptSettings(t *testing.T) {
 			}
 			r, _ := metadata.ResolveConsistency(b.GetR(), c.n)
 			w, _ := metadata.ResolveConsistency(b.GetW(), c.n)
-			if int(b.GetN()) != c.n || r != c.r || w != c.w || len(b.GetDatacenters()) > 0 {
+			if int(b.GetN()) != c.n || r != c.r || w != c.w || !maps.Equal(b.GetDatacenters(), c.existing.GetDatacenters()) {
 				t.Errorf("got %v, want N=%d R=%d W=%d", b, c.n, c.r, c.w)
 			}
 			if got := strings.Join(notes, "|"); got != c.wantNotes {

@@ -40,6 +40,8 @@ type UndoWindow struct {
 	// TxnRecords holds the transaction records written between StateAtStart and StateAtEnd. It is
 	// nil unless the bucket is linearizable and the cluster has used transactions.
 	TxnRecords *history.ConsistentCut
+	// Crossed holds the accepted losses that affect the undo.
+	Crossed CrossedLosses
 
 	cancel context.CancelFunc // aborts the archive reads of all the cuts above
 }
@@ -102,6 +104,9 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 		ID: b.ID, Created: b.CreatedAt, RestoreStartedAt: b.RestoreStartedAt(), Linearizable: b.Policy == causal.Linear,
 	}
 	if w.StateAtStart, err = planExactCut(ctx, h, bucket, w.From, archiveStart); err != nil {
+		return err
+	}
+	if w.Crossed, err = undoLosses(ctx, w.StateAtStart, archiveStart, pl.opts.Metadata.Snapshot().Losses()); err != nil {
 		return err
 	}
 	if w.StateAtEnd, err = planExactCut(ctx, h, bucket, end, archiveStart); err != nil {

@@ -85,7 +85,7 @@ func (s *backupHandler) previewRestore(
 	}
 	settings.Name = name
 	out := &pb.RestoreBucketResponse{
-		AtMs: p.At.Next().Millis(), Bucket: settings, Cluster: p.Cluster, Adjustments: adjustments,
+		AtMs: p.At.Next().Millis(), Bucket: settings, Cluster: p.Cluster, Adjustments: adjustments, Losses: p.Losses,
 	}
 	out.Missing, out.Warnings, out.AllowPartial = p.MissingParts, p.Warnings, p.Restore.GetAllowPartial()
 	out.NodeBytes = p.NodeBytes(snap.Epoch.Base, settings)
@@ -146,6 +146,9 @@ func (s *backupHandler) startRestore(
 		return nil, rpcerr.FromBucketError(err)
 	}
 	s.log.Info("bucket restore started", "bucket", b.Name, "from", p.Bucket.GetName(), "at", p.At.Next().Time())
+	if len(p.Losses) > 0 {
+		s.log.Warn("an accepted loss of data affects the restore", "bucket", b.Name, "warnings", p.Warnings)
+	}
 	return b.Proto(), nil
 }
 

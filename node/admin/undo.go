@@ -38,6 +38,7 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 	if err != nil {
 		return nil, archiveRPCError(err)
 	}
+	resp := &pb.StartUndoResponse{Losses: window.Crossed.Losses, Warnings: window.Crossed.Warnings}
 	arguments := undoArguments(b, req, from, to)
 	all, err := s.ListTasks(ctx, &pb.ListTasksRequest{})
 	if err != nil {
@@ -51,7 +52,8 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 	tasks := append(s.LocalTasks().GetTasks(), all.GetTasks()...)
 	if running, err := findRunningUndo(tasks, arguments); running != nil || err != nil {
 		window.Close()
-		return &pb.StartUndoResponse{Task: running}, err
+		resp.Task = running
+		return resp, err
 	}
 	started, err := s.undoRunner.Start(undo.Request{
 		Bucket: b, Window: window, Prefix: req.GetPrefix(),
@@ -62,7 +64,8 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 		return nil, taskRPCError(err)
 	}
 	s.log.Info("undo started", "task", started.ID, "bucket", b.Name, "from", from, "to", to, "apply", req.GetApply())
-	return &pb.StartUndoResponse{Task: s.taskProto(started)}, nil
+	resp.Task = s.taskProto(started)
+	return resp, nil
 }
 
 func (s *taskHandler) validateUndo(b *metadata.Bucket, req *pb.StartUndoRequest, from, to time.Time) error {

@@ -72,10 +72,14 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 		return nil, err
 	}
 	d := newTableDescription(t.Schema, t.clientBucket(), nil)
-	d.RestoreSummary = jsonObject{
+	summary := jsonObject{
 		"SourceTableArn": arnPrefix + restore.Bucket, "RestoreDateTime": unixSeconds(plan.At),
 		"RestoreInProgress": t.bucket.Restore != nil,
 	}
+	if len(plan.Losses) > 0 { // the DynamoDB API has no member for warnings
+		summary["StarlingWarnings"] = plan.Warnings
+	}
+	d.RestoreSummary = summary
 	return jsonObject{"TableDescription": d}, nil
 }
 

@@ -80,6 +80,18 @@ func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 // At returns the time of the snapshot.
 func (c *ConsistentCut) At() causal.HLC { return c.at }
 
+// Bucket returns the bucket that c reads.
+func (c *ConsistentCut) Bucket() Bucket { return c.bucket }
+
+// FullBackupTimes returns the time after which c replays the log for some items, and the end of the
+// newest full backup that it reads, or 0 if it reads none.
+func (c *ConsistentCut) FullBackupTimes() (replayFrom, lastEnd causal.HLC) {
+	for _, r := range c.backups.ranges {
+		lastEnd = max(lastEnd, r.End)
+	}
+	return c.minBackupWatermark, lastEnd
+}
+
 // History returns the view of the archive that c reads.
 func (c *ConsistentCut) History() *History { return c.history }
 

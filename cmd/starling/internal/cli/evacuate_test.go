@@ -25,6 +25,7 @@ const evacuateUS = "cluster evacuate us --apply --accept-loss --unsafe --to eu"
 type evacuationReport struct {
 	Done                                 bool
 	Nodes, Reachable, Requires, Failback []string
+	Restore                              []string
 	Buckets                              []struct {
 		Name, Loss string
 		SafeBefore time.Time `json:"safe_before"`

@@ -226,13 +226,19 @@ func checkTransfer(l *lifecycle, bucket string, step int) {
 // that contains want. params holds the members that follow TableName, each after a comma.
 func (l *lifecycle) callTable(operation, table, params, want string) {
 	l.Helper()
+	l.callDynamoDB(operation, `{"TableName":"`+table+`"`+params+"}", want)
+}
+
+// callDynamoDB is like callTable for a request with the given input.
+func (l *lifecycle) callDynamoDB(operation, input, want string) {
+	l.Helper()
 	cluster := l.cli.cluster
 	transport := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return cluster.Dial(ctx, addr) },
 	}
 	url := "http://" + cluster.Nodes[len(cluster.Nodes)-1].Real().Addrs().API
-	request, err := http.NewRequest(http.MethodPost, url, strings.NewReader(`{"TableName":"`+table+`"`+params+"}"))
+	request, err := http.NewRequest(http.MethodPost, url, strings.NewReader(input))
 	l.must(request, err)
 	request.Header.Set("X-Amz-Target", "DynamoDB_20120810."+operation)
 	response, err := transport.RoundTrip(request)
@@ -241,7 +247,7 @@ func (l *lifecycle) callTable(operation, table, params, want string) {
 	body, err := io.ReadAll(response.Body)
 	l.must(body, err)
 	if response.StatusCode != http.StatusOK || !strings.Contains(string(body), want) {
-		l.Errorf("%s of %s: got %d %s, want %s", operation, table, response.StatusCode, body, want)
+		l.Errorf("%s of %s: got %d %s, want %s", operation, input, response.StatusCode, body, want)
 	}
 }
 

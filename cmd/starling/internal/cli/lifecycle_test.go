@@ -26,6 +26,9 @@ var lifecycleOperations = map[string]func(*lifecycle){
 	"drill":                      (*lifecycle).drill,
 	"touch":                      (*lifecycle).touch,
 	"join":                       (*lifecycle).join,
+	"skip":                       (*lifecycle).skipLostNodes,
+	"recover":                    (*lifecycle).recoverWithOneNode,
+	"evacuate":                   (*lifecycle).evacuateAndRestore,
 }
 
 // TestLifecycle passes each of dataKinds through each of lifecycleOperations, and then reads and

@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/humanize"
 )
 
 func undoCommand(env *cmdenv.Env) *cobra.Command {
@@ -91,14 +92,18 @@ func parseWindow(fromText, toText string, now time.Time) (from, to time.Time, er
 func formatTimeMillis(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.999Z") }
 
 func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.UndoRequest) error {
-	t, err := c.StartUndo(ctx, r, client.Timeout(cmp.Or(env.Timeout, restorePlanTimeout)))
+	started, err := c.StartUndo(ctx, r, client.Timeout(cmp.Or(env.Timeout, restorePlanTimeout)))
 	if err != nil {
 		return err
 	}
-	t, err = env.AwaitTask(ctx, c, t.ID, func(t *client.Task) (int64, int64, string) {
+	for _, text := range started.Warnings {
+		env.FlushNotef("Warning: %s.", humanize.Printable([]byte(text)))
+	}
+	t, err := env.AwaitTask(ctx, c, started.ID, func(t *client.Task) (int64, int64, string) {
 		return 0, 0, undoSummary(t)
 	})
 	if err == nil {
+		t.Losses, t.Warnings = started.Losses, started.Warnings
 		err = showUndo(ctx, env, c, r, t)
 	}
 	if err == nil {

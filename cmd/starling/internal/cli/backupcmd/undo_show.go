@@ -152,11 +152,14 @@ func writeUndoJSON(env *cmdenv.Env, r client.UndoRequest, t *client.Task, items 
 	if n := t.Counter("transactional").Done; n > 0 {
 		counts = counts.With("transactional", n)
 	}
-	var line bytes.Buffer
-	err := render.EncodeJSON(&line, render.Object{}.
+	header := render.Object{}.
 		With("bucket", r.Bucket).With("from", render.FormatTimeSeconds(r.From)).With("to", formatTimeMillis(r.To)).
-		With("apply", r.Apply).With("task", t.ID).With("state", t.State.String()).With("counts", counts))
-	if err != nil {
+		With("apply", r.Apply).With("task", t.ID).With("state", t.State.String()).With("counts", counts)
+	if len(t.Losses) > 0 {
+		header = header.With("losses", render.JSONValue(t.Losses)).With("warnings", t.Warnings)
+	}
+	var line bytes.Buffer
+	if err := render.EncodeJSON(&line, header); err != nil {
 		return err
 	}
 	fmt.Fprintf(env.Stdout, `%s,"items":[`, bytes.TrimSuffix(line.Bytes(), []byte("}\n")))
@@ -179,6 +182,6 @@ func writeUndoJSON(env *cmdenv.Env, r client.UndoRequest, t *client.Task, items 
 		}
 		separator = ","
 	}
-	_, err = fmt.Fprintln(env.Stdout, "]}")
+	_, err := fmt.Fprintln(env.Stdout, "]}")
 	return err
 }

@@ -33,7 +33,8 @@ func clusterEvacuateCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Restore full service after the loss of a datacenter",
 		Long: `Remove all nodes of a lost datacenter, and fit every bucket to the remaining nodes. Without --apply,
 the command changes nothing. It shows which writes each bucket may lose, the flags that --apply
-needs, and the commands that restore the current settings once the datacenter is rebuilt.
+needs, and the commands that restore the current settings once the datacenter is rebuilt. Once
+the evacuation is complete, it prints the commands that restore lost partitions from the backup archive.
 
 First make sure that the lost nodes are stopped, or that no client can reach them. They can rejoin
 only with empty data directories. Other topology changes are aborted and discarded.
@@ -89,6 +90,9 @@ func (e *evacuator) run(ctx context.Context, apply bool) error {
 	if apply && !p.done {
 		err = e.apply(ctx, p)
 		p.done = err == nil
+	}
+	if p.done {
+		p.aftermath = e.planAftermath(ctx, p)
 	}
 	if e.env.Output == cmdenv.JSON {
 		return errors.Join(err, e.env.WriteJSON(evacuationJSON(p)))

@@ -51,6 +51,8 @@ type evacuation struct {
 	discarded []client.RingChange
 	buckets   []evacuatedBucket
 	done      bool
+	// aftermath is set only once the evacuation is done.
+	aftermath aftermath
 }
 
 // planEvacuation decides what an evacuation must change. It does no I/O.

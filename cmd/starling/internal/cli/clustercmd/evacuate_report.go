@@ -38,6 +38,7 @@ func printEvacuation(env *cmdenv.Env, p *evacuation) {
 func printEvacuationOutcome(env *cmdenv.Env, p *evacuation) {
 	if p.done {
 		env.FlushNotef("Datacenter %q is evacuated. starling cluster history shows the earlier replica counts.", p.datacenter)
+		printAftermath(env, p.aftermath)
 		return
 	}
 	if err := p.check(); err != nil {
@@ -179,6 +180,7 @@ func evacuationJSON(p *evacuation) map[string]any {
 	return map[string]any{
 		"datacenter": p.datacenter, "done": p.done, "nodes": nodeNames(p.lost), "survivors": nodeNames(p.survivors),
 		"reachable": p.reachable, "down": p.down, "requires": requires, "buckets": buckets,
-		"warnings": p.warnings(), "failback": p.failback(),
+		"warnings": append(p.warnings(), p.aftermath.warnings...), "failback": p.failback(),
+		"restore": p.aftermath.commands(),
 	}
 }

@@ -90,7 +90,8 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.RecoveryWish]():       "bucket rpo_ms? rto_ms? loss_ms restore_ms?",
 	reflect.TypeFor[client.ArchivingNode]():      "name until? waiting_bytes problem?",
 	reflect.TypeFor[client.RestoreProgress]():    "bucket items nodes_done nodes problem? incomplete?",
-	reflect.TypeFor[client.Restoration]():        "at exact? cluster bucket missing? warnings? adjustments? node_bytes?",
+	reflect.TypeFor[client.Restoration](): "at exact? cluster bucket missing? warnings? adjustments? node_bytes? " +
+		"losses?",
 	reflect.TypeFor[client.ClusterRestoration](): "at cluster cluster_id buckets resumed? users? grants " +
 		"passwords warnings?",
 	reflect.TypeFor[client.Drill](): "began? problems restore? failover?",
