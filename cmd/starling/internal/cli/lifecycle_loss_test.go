@@ -65,9 +65,11 @@ func (l *lifecycle) skipLostNodes() {
 // recoverWithOneNode rebuilds the cluster from a single survivor.
 func (l *lifecycle) recoverWithOneNode() {
 	l.loseNodes(2, 3)
-	l.command("cluster", "recover", "--unsafe", "n1")
+	l.cli.wantLine(l.T, "cluster recover --unsafe n1", cmdenv.ExitOK, "The loss is recorded")
 	l.addNodes("default", "default")
 	l.command("cluster", "apply")
+	again := l.cli.run(l, "cluster", "recover", "--unsafe", "n1", "n4", "n5")
+	l.want("a repeated recovery warns: "+again.stderr, again.code != cmdenv.ExitOK || strings.Contains(again.stderr, "Warning"), false)
 	l.checkLossIsKnown("recover", "recent_writes", "the recovery from a lost majority")
 }
 

@@ -81,7 +81,9 @@ a missing member reconnects, the cluster rejects it. If the command fails partwa
 			if err != nil {
 				return err
 			}
-			noteLoss(env, loss)
+			if loss != nil || hasOtherMembers(cmd.Context(), env, len(nodes)) {
+				noteLoss(env, loss)
+			}
 			for _, n := range nodes {
 				env.Notef("%s now operates without the missing nodes.", n.Name)
 			}
@@ -93,6 +95,16 @@ a missing member reconnects, the cluster rejects it. If the command fails partwa
 	cmd.Flags().BoolVar(&unsafe, "unsafe", false,
 		"confirm that the missing nodes, and any data stored only on them, are permanently lost")
 	return cmd
+}
+
+// hasOtherMembers reports whether the ring may have members besides the survivors. If it has none, a
+// repeated recovery has accepted no loss.
+func hasOtherMembers(ctx context.Context, env *cmdenv.Env, survivors int) bool {
+	s, err := localStatus(ctx, env)
+	if err != nil {
+		return true
+	}
+	return len(slices.DeleteFunc(s.Nodes, func(n client.NodeStatus) bool { return !n.Member })) > survivors
 }
 
 // previewRecovery prints what a recovery would lose, and returns the named survivors.
