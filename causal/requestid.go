@@ -95,7 +95,7 @@ func (r RequestID) MarshalText() ([]byte, error) {
 }
 
 // UnmarshalJSON decodes a JSON string produced by [RequestID.MarshalText]. It also accepts the
-// array of numbers used by earlier releases.
+// array of numbers used by earlier releases, and a [Receipt].
 func (r *RequestID) UnmarshalJSON(b []byte) error {
 	var numbers [16]byte
 	if json.Unmarshal(b, &numbers) == nil {
@@ -113,6 +113,10 @@ func (r *RequestID) UnmarshalJSON(b []byte) error {
 	raw, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrRequestID, err)
+	}
+	if receipt, ok := ParseReceipt(raw); ok {
+		*r = RequestID(receipt)
+		return nil
 	}
 	parsed, err := ParseRequestID(raw)
 	if err == nil {

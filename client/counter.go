@@ -5,9 +5,11 @@ import (
 	"errors"
 	"strconv"
 
+	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"github.com/starling-db/starling/causal"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -36,7 +38,8 @@ func (c *Client) Counter(bucket string, key Key) Counter { return Counter{c, buc
 //
 // A call is safe to repeat only if it used [WithRequestID]. Any process can then repeat it with the
 // same ID for one minute. Without that option, [Error.RequestID] is zero, and Add rejects a zero
-// ID.
+// ID. A Client from [Through] or [Gateway] instead returns the node's receipt as the request ID, if it
+// got one. A call with that ID completes the first increment, or fails with ErrOutcomeUnknown.
 //
 // A call with WithRequestID, [WithExplain] or [InSession] is always sent as its own request,
 // instead of being combined with concurrent calls. A counter sustains about 20 such calls per
@@ -51,6 +54,9 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 			"the request ID is zero: an increment can be repeated safely only if its first call had a request ID")
 	}
 	op := newWriteCall(incrementOp, n.bucket, n.key, 0, &o)
+	if _, isReceipt := causal.ParseReceipt(o.requestID[:]); isReceipt {
+		op.optionErr = o.validateWrite() // only an increment accepts a request ID that is not a UUIDv7
+	}
 	if !c.increments.enabled && !op.hasCallerRequestID {
 		return n.addThroughNode(ctx, op, delta, &o)
 	}
@@ -71,14 +77,29 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 }
 
 // addThroughNode sends an increment without a request ID, which the node adds under one of its own
-// writers. The node cannot recognize a repeated request, so only rejections are retried.
+// writers. The node cannot recognize a repeated request, so only rejections are retried. The node's
+// receipt becomes the call's request ID.
 func (n Counter) addThroughNode(ctx context.Context, op callSpec, delta int64, o *callOptions) (*Written, error) {
 	op.retrySafety = kindNonIdempotent
 	reply, err := invoke(ctx, n.client, op, o.incrementAttempt(n.request(RequestID{}, delta, o)))
 	if err != nil {
-		return nil, err
+		return nil, withRequestID(err, receiptOf(err))
 	}
-	return n.observeReply(RequestID{}, reply), nil
+	receipt, _ := causal.ParseReceipt(reply.GetReceipt()) // zero before release 0.5
+	return n.observeReply(RequestID(receipt), reply), nil
+}
+
+// receiptOf returns the receipt in the error of an increment, or the zero ID.
+func receiptOf(err error) RequestID {
+	e, ok := errors.AsType[*Error](err)
+	if !ok {
+		return RequestID{}
+	}
+	receipt, err := uuid.Parse(e.Metadata["receipt"])
+	if err != nil {
+		return RequestID{}
+	}
+	return RequestID(receipt)
 }
 
 // observeReply advances the Client's clock past a successful increment, and returns its result.

@@ -14,13 +14,19 @@ import (
 // tallyParams are the query parameters with which a caller sends a writer's running total.
 var tallyParams = []string{"writer", "sequence", "total", "bucket_id"}
 
+// receiptVersion is the UUID version of a receipt, the request ID that a node gives to an increment.
+const receiptVersion = 8
+
+// blankReceipt matches no increment. A retry with it adds nothing, and has an unknown outcome.
+const blankReceipt = "00000000-0000-8000-8000-000000000000"
+
 // addToCounter adds a delta to a counter, or stores a writer's running total.
 func (r *request) addToCounter(ctx context.Context) error {
 	counter := r.client.Counter(r.bucket, r.key)
 	if !slices.ContainsFunc(tallyParams, r.queryValues.Has) {
 		written, err := counter.Add(ctx, r.delta, r.opts...)
 		if err != nil {
-			return withRetryKey(r.problemFor(err), r.client)
+			return r.withRetryKey(r.problemFor(err))
 		}
 		return sendIncrementResult(r, written, "")
 	}
@@ -36,26 +42,27 @@ func (r *request) addToCounter(ctx context.Context) error {
 }
 
 // withRetryKey gives a failed increment a request ID if it had none, because callers may retry with that
-// ID as their Idempotency-Key. Any new ID is safe after a rejection. After an unknown outcome none is, so
-// the caller gets the nil UUID, and its retry fails instead of counting twice.
-func withRetryKey(p *problem, c *client.Client) *problem {
-	if p.RequestID != "" {
-		return p
-	}
-	p.RequestID = uuid.Nil.String()
-	if p.Outcome != "rejected" {
-		return p
-	}
-	if id, err := c.NewRequestID(); err == nil {
-		p.RequestID = id.String()
+// ID as their Idempotency-Key. Any new ID is safe after a rejection. If the outcome is unknown and the node
+// returned no receipt, the caller gets blankReceipt.
+func (r *request) withRetryKey(p *problem) *problem {
+	switch {
+	case p.RequestID != "":
+	case !r.requestID.IsZero():
+		p.RequestID = r.requestID.String()
+	case p.Outcome != "rejected":
+		p.RequestID = blankReceipt
+	default:
+		if id, err := r.client.NewRequestID(); err == nil {
+			p.RequestID = id.String()
+		}
 	}
 	return p
 }
 
 type incrementResultJSON struct {
 	*writeResultJSON
-	// RequestID must be a UUID even if the increment had no ID. It is then the nil UUID, which is
-	// invalid as an Idempotency-Key.
+	// RequestID must be a UUID even for a writer's total, which has no ID. It is then the nil UUID, which
+	// is invalid as an Idempotency-Key.
 	RequestID uuid.UUID `json:"request_id"`
 	BucketID  string    `json:"bucket_id,omitempty"`
 }
@@ -63,6 +70,15 @@ type incrementResultJSON struct {
 func sendIncrementResult(r *request, w *client.Written, bucketID string) error {
 	setWriteResultHeaders(r, w)
 	return r.sendJSON(http.StatusOK, incrementResultJSON{newWriteResultJSON(w), uuid.UUID(w.RequestID), bucketID})
+}
+
+// parseIdempotencyKey parses a request ID or the receipt of an increment. The client rejects a receipt in
+// any other write.
+func parseIdempotencyKey(text string) (client.RequestID, error) {
+	if id, err := uuid.Parse(text); err == nil && id.Version() == receiptVersion {
+		return client.RequestID(id), nil
+	}
+	return parseRequestID(text)
 }
 
 func (p *params) parseTally() (t client.CounterTally, err error) {

@@ -41,9 +41,8 @@ func TestCounterWriters(t *testing.T) {
 	}
 	c.do(add+"&sequence=4&total=1", "", newIdempotencyKey()...).want(400)
 
-	// A caller must not get an ID with which a repeated increment would count twice.
-	id := c.do("POST"+counter+"?delta=100", "").want(200, "request_id="+uuid.Nil.String()).field("request_id")
-	c.do("POST"+counter+"?delta=100", "", "Idempotency-Key", id).want(400)
+	c.do("POST"+counter+"?delta=100", "").want(200)
+	c.do("POST"+counter+"?delta=100", "", "Idempotency-Key", uuid.Nil.String()).want(400)
 	c.do("GET"+counter, "").want(200, "value=112")
 
 	// Neither the caller's running total nor the node's may reach a new bucket with the same name.
@@ -140,7 +139,22 @@ func TestFailedIncrementHasSafeRetryKey(t *testing.T) {
 	c.do("PUT counts", `{"conflict":"counter"}`).want(201)
 	c.do(add, "", "Idempotency-Key", id).want(200)
 	c.do(add, "", "Idempotency-Key", id).want(200)
-	id = withRetryKey(&problem{Outcome: "unknown"}, cluster.Client()).RequestID
-	c.do(add, "", "Idempotency-Key", id).want(400)
+	id = new(request).withRetryKey(&problem{Outcome: "unknown"}).RequestID
+	c.do(add, "", "Idempotency-Key", id).want(504, "outcome=unknown", "request_id="+id)
 	c.do("GET counts/counters/k", "").want(200, "value=1")
+}
+
+func TestIncrementIsRepeatedWithItsRequestID(t *testing.T) {
+	c := newCaller(t, testcluster.New(t, testcluster.Options{Nodes: 1, API: New}), nil)
+	const add = "POST counts/counters/k"
+	c.do("PUT counts", `{"conflict":"counter"}`).want(201)
+	id := c.do(add+"?delta=5", "").want(200).field("request_id")
+	c.do(add+"?delta=5", "", "Idempotency-Key", id).want(200, "repeated=true", "request_id="+id)
+	c.do(add+"?delta=50", "", "Idempotency-Key", id, "Starling-Session", newSessionMarker).want(200, "repeated=true")
+	c.do(add+"?w=2", "", "Idempotency-Key", id).want(400, "request_id="+id)
+	c.do(add+"2", "", "Idempotency-Key", id).want(504, "outcome=unknown", "request_id="+id)
+	c.do("DELETE counts/counters/k", "", "Idempotency-Key", id).want(400)
+	c.do("PUT default/items/k", "v", "Idempotency-Key", id).want(400)
+	c.do("GET counts/counters/k", "").want(200, "value=5")
+	c.do("GET counts/counters/k2", "").want(200, "value=0")
 }

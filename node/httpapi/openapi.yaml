@@ -207,6 +207,7 @@ components:
       schema: {type: string, format: uuid}
       description: >-
         The request ID, a UUIDv7. The write is safe to repeat for 60 seconds from its timestamp.
+        An increment of a counter also accepts the request_id of its earlier response.
     session: &session
       name: Starling-Session
       in: header
@@ -698,10 +699,12 @@ paths:
       operationId: addToCounter
       summary: Add to a counter.
       description: >-
-        A plain delta must not be repeated after an unknown outcome. With an Idempotency-Key it may be,
-        but a counter sustains only about 20 such requests per second. For fast increments that are
-        safe to repeat, send writer, sequence and total instead of both. Without an Idempotency-Key,
-        the response's request_id is the nil UUID, unless the increment was rejected.
+        After an unknown outcome, repeat a plain delta only with the response's request_id as the
+        Idempotency-Key. That ID is a receipt (a UUIDv8): the retry completes the first increment, or
+        its outcome is unknown again. A request with a key of your own may be repeated even if it got
+        no response, but a counter sustains only about 20 such requests per second. For fast increments
+        that are safe to repeat, send writer, sequence and total instead of delta and a key. The
+        response's request_id is then the nil UUID.
       x-permissions: [write]
       parameters:
         - *delta

@@ -242,7 +242,7 @@ func (p *params) parseCallOption(name, text string) (_ client.CallOption, err er
 		p.causalContext = &seen
 		return client.WithContext(seen), err
 	case "Idempotency-Key":
-		p.requestID, err = parseRequestID(strings.Trim(text, `"`))
+		p.requestID, err = parseIdempotencyKey(strings.Trim(text, `"`))
 		return client.WithRequestID(p.requestID), err
 	}
 	return nil, errors.New("unknown parameter")

@@ -15,7 +15,12 @@ import (
 
 // Increment adds to a counter in a counter bucket.
 func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *pb.IncrementResponse, err error) {
-	unkeyed := len(req.GetRequestId()) == 0 && len(req.GetWriter()) == 0
+	hasWriter := len(req.GetWriter()) > 0
+	unkeyed := len(req.GetRequestId()) == 0 && !hasWriter
+	receipt, isRetry := causal.ParseReceipt(req.GetRequestId())
+	if isRetry && !hasWriter {
+		req.RequestId = nil
+	}
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
 		return nil, err
 	}
@@ -24,16 +29,20 @@ func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *p
 		return nil, err
 	}
 	req.BucketId = w.bucket.ID // if the bucket is recreated, a forwarded write must not go to the new one
-	var written *pb.PutResponse
-	if unkeyed {
-		written, err = unkeyedIncrement{s, req, w}.apply(ctx)
-	} else {
-		written, err = dispatchIncrement(ctx, s, w, req)
+	resp := &pb.IncrementResponse{BucketId: w.bucket.ID}
+	switch {
+	case unkeyed:
+		resp.Written, receipt, err = unkeyedIncrement{s, req, w}.apply(ctx)
+		resp.Receipt = receipt[:]
+	case isRetry:
+		resp.Written, err = unkeyedIncrement{s, req, w}.retry(ctx, receipt)
+	default:
+		resp.Written, err = dispatchIncrement(ctx, s, w, req)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &pb.IncrementResponse{Written: written, BucketId: w.bucket.ID}, nil
+	return resp, nil
 }
 
 // dispatchIncrement coordinates w or forwards its wire form, req, and waits for the outcome.

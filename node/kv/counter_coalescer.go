@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -62,23 +63,43 @@ type queuedIncrement struct {
 
 // incrementBatch is a group of increments that share a write.
 type incrementBatch struct {
-	members []*queuedIncrement
-	sender  *queuedIncrement // the member with the latest deadline
-	sum     int64
-	writer  *counterWriter
+	members  []*queuedIncrement
+	sender   *queuedIncrement // the member with the latest deadline
+	sum      int64
+	writer   *counterWriter
+	receipts receiptIssuer
 
 	result *pb.PutResponse
 	err    error
 }
 
-// sendSumFunc adds sum to a counter through a writer, of which it has exclusive use.
-type sendSumFunc func(ctx context.Context, writer *counterWriter, sum int64) (*pb.PutResponse, error)
+// sendSumFunc adds b.sum to a counter through b.writer, of which it has exclusive use.
+type sendSumFunc func(ctx context.Context, b *incrementBatch) (*pb.PutResponse, error)
+
+// nextTally returns the tally that adds b to the counter, in the write with the given request ID.
+func (b *incrementBatch) nextTally(id causal.RequestID) causal.Tally {
+	tally := b.writer.nextTally(id, b.sum)
+	b.receipts.setTally(tally)
+	return tally
+}
+
+// recordOutcome records the final outcome of the write of b's tally. If the write was rejected after a
+// caller left with a receipt, the writer must end: its next tally would seem to include that increment.
+func (b *incrementBatch) recordOutcome(sent causal.Tally, err error) {
+	b.writer.recordOutcome(sent, err)
+	if err == nil || mayHaveApplied(err) {
+		return
+	}
+	if issued := b.receipts.reject(); issued {
+		*b.writer = counterWriter{}
+	}
+}
 
 // add queues an increment and waits for its outcome. ctx must have a deadline. Of the callers that
-// share a write, only one has its send function called.
+// share a write, only one has its send function called. The receipt is zero if the increment was rejected.
 func (c *incrementCoalescer) add(
 	ctx context.Context, key incrementQueueKey, delta int64, send sendSumFunc,
-) (*pb.PutResponse, error) {
+) (*pb.PutResponse, causal.Receipt, error) {
 	deadline, _ := ctx.Deadline()
 	inc := &queuedIncrement{delta: delta, deadline: deadline, wake: make(chan struct{})}
 	q := c.enqueue(key, inc)
@@ -86,20 +107,23 @@ func (c *incrementCoalescer) add(
 	case <-inc.wake:
 	case <-ctx.Done():
 		if c.withdraw(q, inc) {
-			return nil, &rpcerr.Fault{
+			return nil, causal.Receipt{}, &rpcerr.Fault{
 				Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED,
 				Message: "the increment was not applied: it timed out behind earlier increments of the counter",
 			}
 		}
 		if inc.batch.sender != inc {
-			return nil, unconfirmedIncrementError()
+			return nil, inc.batch.receipts.issue(), unconfirmedIncrementError()
 		}
 	}
 	b := inc.batch
 	if b.sender == inc {
 		c.sendBatch(ctx, q, b, send)
 	}
-	return proto.CloneOf(b.result), b.err
+	if b.err != nil && !mayHaveApplied(b.err) {
+		return nil, causal.Receipt{}, b.err
+	}
+	return proto.CloneOf(b.result), b.receipts.issue(), b.err
 }
 
 func unconfirmedIncrementError() error {
@@ -149,7 +173,7 @@ func (c *incrementCoalescer) sendBatch(ctx context.Context, q *incrementQueue, b
 		ctx, cancel = context.WithDeadline(context.WithoutCancel(ctx), b.sender.deadline)
 		defer cancel()
 	}
-	b.result, b.err = send(ctx, b.writer, b.sum)
+	b.result, b.err = send(ctx, b)
 	for _, inc := range b.members {
 		if inc != b.sender {
 			close(inc.wake)

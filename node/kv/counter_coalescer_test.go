@@ -63,13 +63,14 @@ func TestIncrementCoalescer(t *testing.T) {
 			var mu sync.Mutex
 			var sums []int64
 			busyUntil := map[*counterWriter]time.Time{}
-			send := func(ctx context.Context, w *counterWriter, sum int64) (*pb.PutResponse, error) {
+			send := func(ctx context.Context, b *incrementBatch) (*pb.PutResponse, error) {
+				w := b.writer
 				mu.Lock()
 				if busyUntil[w].After(time.Now()) {
 					t.Errorf("%s: two writes share a writer", name)
 				}
 				busyUntil[w] = time.Now().Add(test.writeTime)
-				sums = append(sums, sum)
+				sums = append(sums, b.sum)
 				mu.Unlock()
 				workers.Sleep(ctx, test.writeTime)
 				return &pb.PutResponse{}, ctx.Err()
@@ -84,7 +85,7 @@ func TestIncrementCoalescer(t *testing.T) {
 					if call.cancelAfter > 0 {
 						time.AfterFunc(call.cancelAfter*time.Millisecond, cancel)
 					}
-					_, err := c.add(ctx, incrementQueueKey{exclusive: test.exclusive}, call.delta, send)
+					_, _, err := c.add(ctx, incrementQueueKey{exclusive: test.exclusive}, call.delta, send)
 					var got pb.Reason
 					if err != nil {
 						got = rpcerr.From(err).Reason
@@ -107,8 +108,8 @@ func TestIncrementCoalescerEvictsColdCounters(t *testing.T) {
 	writerOf := func(counter uint32) (used *counterWriter) {
 		var key incrementQueueKey
 		binary.BigEndian.PutUint32(key.digest[:], counter)
-		_, _ = c.add(t.Context(), key, 1, func(_ context.Context, w *counterWriter, _ int64) (*pb.PutResponse, error) {
-			used = w
+		_, _, _ = c.add(t.Context(), key, 1, func(_ context.Context, b *incrementBatch) (*pb.PutResponse, error) {
+			used = b.writer
 			return nil, nil
 		})
 		return used

@@ -19,7 +19,7 @@ const (
 	// writerIDLifetime is the lifetime of later IDs. The margin allows for a clock that steps back.
 	writerIDLifetime = causal.CounterWriterLifetime - time.Minute
 
-	// Clients cannot repeat an increment that has no request ID, so the node retries unknown outcomes.
+	// Only this node can send a tally that has reached no replica, so it retries unknown outcomes itself.
 	maxIncrementAttempts = 3
 	incrementRetryDelay  = 20 * time.Millisecond
 )
@@ -39,7 +39,8 @@ func (w *counterWriter) nextTally(id causal.RequestID, sum int64) causal.Tally {
 	switch {
 	case w.tally.Writer.IsZero():
 		w.tally.Writer = id.WithMillis(id.Millis() + firstWriterIDLifetime.Milliseconds())
-	case left < 0, left > causal.CounterWriterLifetime.Milliseconds(), addOverflows(w.tally.Total, sum):
+	case left < 0, left > causal.CounterWriterLifetime.Milliseconds(), addOverflows(w.tally.Total, sum),
+		w.tally.Sequence == causal.MaxReceiptSequence:
 		w.tally = causal.Tally{Writer: id.WithMillis(id.Millis() + writerIDLifetime.Milliseconds())}
 	}
 	w.tally.Sequence++
@@ -62,16 +63,22 @@ func mayHaveApplied(err error) bool { return rpcerr.ClassifyCoordinatorError(err
 
 func addOverflows(a, b int64) bool { return (a+b < a) != (b < 0) }
 
-// unkeyedIncrement is an authorized and validated increment that has no request ID and no writer.
+// unkeyedIncrement is an authorized and validated increment that has no writer, and no request ID other
+// than a receipt.
 type unkeyedIncrement struct {
 	s     *Service
 	req   *pb.IncrementRequest
 	write *write
 }
 
-// apply adds the increment through one of this node's writers.
-func (u unkeyedIncrement) apply(ctx context.Context) (*pb.PutResponse, error) {
-	return u.s.increments.add(ctx, incrementQueueKeyOf(u.write), u.req.GetTotal(), u.sendSum)
+// apply adds the increment through one of this node's writers. After an unknown outcome, the error
+// carries the receipt.
+func (u unkeyedIncrement) apply(ctx context.Context) (*pb.PutResponse, causal.Receipt, error) {
+	written, receipt, err := u.s.increments.add(ctx, incrementQueueKeyOf(u.write), u.req.GetTotal(), u.sendSum)
+	if err != nil && receipt != (causal.Receipt{}) {
+		err = withReceipt(err, receipt)
+	}
+	return written, receipt, err
 }
 
 func incrementQueueKeyOf(w *write) incrementQueueKey {
@@ -80,23 +87,29 @@ func incrementQueueKeyOf(w *write) incrementQueueKey {
 	return incrementQueueKey{digest: sha256.Sum256(text), exclusive: w.explain || w.sessionToken != nil}
 }
 
-// sendSum implements sendSumFunc. All its attempts carry the same tally, so sum counts at most once.
-func (u unkeyedIncrement) sendSum(ctx context.Context, writer *counterWriter, sum int64) (*pb.PutResponse, error) {
+// sendSum implements sendSumFunc.
+func (u unkeyedIncrement) sendSum(ctx context.Context, b *incrementBatch) (*pb.PutResponse, error) {
 	id, err := u.s.ensureRequestID(nil) // the ID from before the wait in the queue may be too old
 	if err != nil {
 		return nil, err
 	}
-	w := *u.write
-	w.RequestID = causal.RequestID(id)
-	tally := writer.nextTally(w.RequestID, sum)
-	w.Counter = &causal.CounterWrite{Tally: tally, LongLived: true}
-	req := &pb.IncrementRequest{
-		Bucket: u.req.GetBucket(), BucketId: w.bucket.ID, Key: u.req.GetKey(), Options: u.req.GetOptions(),
-		RequestId: id, Writer: tally.Writer[:], Sequence: tally.Sequence, Total: tally.Total,
+	tally := b.nextTally(causal.RequestID(id))
+	written, err := u.sendTally(ctx, causal.RequestID(id), tally)
+	b.recordOutcome(tally, err)
+	if err != nil && mayHaveApplied(err) {
+		u.s.unconfirmedTallies.add(u.write, tally)
 	}
+	return written, err
+}
+
+// sendTally writes a tally, and retries unknown outcomes. It reports a rejection only if no attempt can
+// have been applied.
+func (u unkeyedIncrement) sendTally(
+	ctx context.Context, id causal.RequestID, tally causal.Tally,
+) (*pb.PutResponse, error) {
+	w, req := u.tallyWrite(id, tally)
 	for attempt := 1; ; attempt++ {
-		written, err := dispatchIncrement(ctx, u.s, &w, req)
-		writer.recordOutcome(tally, err)
+		written, err := dispatchIncrement(ctx, u.s, w, req)
 		if err == nil || !mayHaveApplied(err) {
 			return written, err
 		}
@@ -104,5 +117,16 @@ func (u unkeyedIncrement) sendSum(ctx context.Context, writer *counterWriter, su
 			return nil, err
 		}
 		w.mayHaveApplied = true
+	}
+}
+
+// tallyWrite returns the write of a tally to u's counter, and its wire form.
+func (u unkeyedIncrement) tallyWrite(id causal.RequestID, tally causal.Tally) (*write, *pb.IncrementRequest) {
+	w := *u.write
+	w.RequestID = id
+	w.Counter = &causal.CounterWrite{Tally: tally, LongLived: true}
+	return &w, &pb.IncrementRequest{
+		Bucket: u.req.GetBucket(), BucketId: w.bucket.ID, Key: u.req.GetKey(), Options: u.req.GetOptions(),
+		RequestId: id[:], Writer: tally.Writer[:], Sequence: tally.Sequence, Total: tally.Total,
 	}
 }

@@ -54,6 +54,8 @@ type Service struct {
 	stopping        context.Context // canceled when shutdown begins
 
 	increments incrementCoalescer
+	// unconfirmedTallies lets a retry complete such an increment.
+	unconfirmedTallies unconfirmedTallies
 
 	queuedReplyBytes atomic.Int64 // total size of unsent replies on all Session streams
 	sessionCounts    sessionCounts

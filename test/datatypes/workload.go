@@ -246,20 +246,35 @@ func (w *write) recordAttempt(_ *client.Written, err error) {
 	}
 }
 
+// requestIDOf returns the ID with which a write can be repeated, or the zero ID.
+func requestIDOf(written *client.Written, err error) client.RequestID {
+	if err == nil {
+		return written.RequestID
+	}
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		return e.RequestID
+	}
+	return client.RequestID{}
+}
+
 // increment adds to a counter, and sometimes reads or deletes it afterward.
 func (w *worker) increment(slot int) {
 	ctx := context.Background()
 	add, id := w.newWrite()
 	it, index := w.recordAdd(&w.counters[slot], counterBucket, incrementsPerCounter, add)
-	send := func(c *client.Client, opts ...client.CallOption) {
-		add.recordAttempt(c.Counter(counterBucket, it.clientKey()).Add(ctx, 1<<(2*index), add.options(opts...)...))
+	send := func(c *client.Client, opts ...client.CallOption) client.RequestID {
+		written, err := c.Counter(counterBucket, it.clientKey()).Add(ctx, 1<<(2*index), add.options(opts...)...)
+		add.recordAttempt(written, err)
+		return requestIDOf(written, err)
 	}
 	longLivedWriter := w.rng.IntN(3) == 0 && !w.opts.FrequentDeletes
 	switch {
 	case longLivedWriter && index%2 == 0:
 		send(w.routingClient)
 	case longLivedWriter: // one node's writers serve each slot, so that their running totals grow
-		send(w.pinnedClients[slot%len(w.pinnedClients)])
+		if receipt := send(w.pinnedClients[slot%len(w.pinnedClients)]); !receipt.IsZero() {
+			w.sendAndSaveForResend(func() { send(w.randomPinnedClient(), client.WithRequestID(receipt)) })
+		}
 	default:
 		w.sendAndSaveForResend(func() { send(w.randomPinnedClient(), client.WithRequestID(id)) })
 	}
