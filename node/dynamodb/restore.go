@@ -71,7 +71,7 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 	if err != nil {
 		return nil, err
 	}
-	d := newTableDescription(t.Schema, t.clientBucket(), nil)
+	d := newTableDescription(t.Schema, t.clientBucket(), nil, 0)
 	summary := jsonObject{
 		"SourceTableArn": arnPrefix + restore.Bucket, "RestoreDateTime": unixSeconds(plan.At),
 		"RestoreInProgress": t.bucket.Restore != nil,

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/tableitem"
@@ -34,11 +35,19 @@ func normalizeStreamARN(arn string) (string, error) {
 	return arnPrefix + name + "/stream/2" + label, nil
 }
 
+// localStreams returns the streams in this node's metadata, including those that a loss has ended.
+func (a *api) localStreams() (streams []*streamLog) {
+	for _, l := range a.localLogs() {
+		streams = append(streams, a.streamsIn(l)...)
+	}
+	return streams
+}
+
 // findStream looks up a stream in this node's metadata, and asks other nodes if it is not there.
 func (r *request) findStream(ctx context.Context, arn string) (*streamLog, error) {
 	arn, err := normalizeStreamARN(arn)
 	for refreshed := false; err == nil; refreshed = true {
-		for _, l := range r.localLogs() {
+		for _, l := range r.localStreams() {
 			if l.arn() == arn {
 				return l, nil
 			}
@@ -52,11 +61,11 @@ func (r *request) findStream(ctx context.Context, arn string) (*streamLog, error
 }
 
 func (l *streamLog) shardID(shard int) string {
-	return fmt.Sprintf("shardId-%020d-%08d", l.Stream.Created().UnixMilli(), shard)
+	return fmt.Sprintf("shardId-%020d-%08d", l.Stream.Began(l.Generation).UnixMilli(), shard)
 }
 
 func (l *streamLog) summary() jsonObject {
-	return jsonObject{"StreamArn": l.arn(), "StreamLabel": l.Stream.Label(), "TableName": l.Table}
+	return jsonObject{"StreamArn": l.arn(), "StreamLabel": l.Stream.Label(l.Generation), "TableName": l.Table}
 }
 
 type listStreamsInput struct {
@@ -76,7 +85,10 @@ func (r *request) listStreams(ctx context.Context, in *listStreamsInput) (_ any,
 		return nil, err
 	}
 	byARN := map[string]*streamLog{}
-	for _, l := range r.localLogs() {
+	for _, l := range r.localStreams() {
+		if lostAt := r.lostAt(l); !lostAt.IsZero() && time.Since(lostAt) > streamRetention {
+			continue
+		}
 		if l.arn() > after && (in.TableName == nil || l.Table == *in.TableName) {
 			byARN[l.arn()] = l
 		}
@@ -117,7 +129,7 @@ func (r *request) describeStream(ctx context.Context, in *describeStreamInput) (
 	d := l.summary()
 	d["StreamStatus"] = r.streamStatus(l)
 	d["StreamViewType"] = l.Stream.ViewType
-	d["CreationRequestDateTime"] = unixSeconds(l.Stream.Created())
+	d["CreationRequestDateTime"] = unixSeconds(l.Stream.Began(l.Generation))
 	d["KeySchema"] = describeKey(l.Key)
 	shards := []jsonObject{}
 	for shard := range stream.NumShards {
@@ -128,20 +140,30 @@ func (r *request) describeStream(ctx context.Context, in *describeStreamInput) (
 			d["LastEvaluatedShardId"] = l.shardID(shard - 1)
 			break
 		}
-		head, err := r.readHead(r.node.PreauthorizedContext(ctx), l, shard)
-		if errors.Is(err, client.ErrUnknownBucket) {
-			return nil, unavailablef("the stream's shards are being created")
-		} else if err != nil {
+		head, err := r.describedHead(ctx, l, shard)
+		if err != nil {
 			return nil, err
 		}
-		shards = append(shards, jsonObject{"ShardId": l.shardID(shard), "SequenceNumberRange": sequenceRange(shard, head.Head)})
+		shards = append(shards, jsonObject{"ShardId": l.shardID(shard), "SequenceNumberRange": sequenceRange(shard, head)})
 	}
 	d["Shards"] = shards
 	return jsonObject{"StreamDescription": d}, nil
 }
 
+// describedHead returns the head from which a shard's description is derived.
+func (r *request) describedHead(ctx context.Context, l *streamLog, shard int) (stream.Head, error) {
+	if lostAt := r.lostAt(l); !lostAt.IsZero() {
+		return stream.Head{Generation: l.Generation, Next: lostAt.UnixMilli(), ClosedAt: lostAt.Unix()}, nil
+	}
+	head, err := r.readHead(r.node.PreauthorizedContext(ctx), l, shard)
+	if errors.Is(err, client.ErrUnknownBucket) {
+		return head.Head, unavailablef("the stream's shards are being created")
+	}
+	return head.Head, err
+}
+
 func sequenceRange(shard int, head stream.Head) jsonObject {
-	bounds := jsonObject{"StartingSequenceNumber": stream.Position{Shard: shard}.SequenceNumber()}
+	bounds := jsonObject{"StartingSequenceNumber": stream.Position{Shard: shard, Batch: head.Generation}.SequenceNumber()}
 	if head.ClosedAt != 0 {
 		bounds["EndingSequenceNumber"] = stream.Position{Shard: shard, Batch: head.Next}.SequenceNumber()
 	}
@@ -150,7 +172,7 @@ func sequenceRange(shard int, head stream.Head) jsonObject {
 
 func (a *api) streamStatus(l *streamLog) string {
 	switch t := a.tableOf(l); {
-	case t == nil:
+	case t == nil, !a.lostAt(l).IsZero():
 		return string(tableitem.Disabled)
 	case t.Stream.IsWanted() && t.Stream.IsChanging():
 		return "ENABLING"

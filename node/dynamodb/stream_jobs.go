@@ -33,6 +33,7 @@ const (
 
 // streamJob is the set of a stream's publishers on this node.
 type streamJob struct {
+	generation int64
 	publishers [stream.NumShards]*publisher
 	stop       context.CancelFunc
 }
@@ -55,8 +56,11 @@ func (a *api) runStreams(ctx context.Context) {
 		}
 		seen = a.node.Metadata()
 		logs := a.localLogs()
+		for name, l := range logs {
+			logs[name] = a.currentLog(l)
+		}
 		for name, job := range jobs {
-			if logs[name] == nil {
+			if logs[name] == nil || logs[name].Generation != job.generation {
 				job.stop()
 				delete(jobs, name)
 			}
@@ -66,7 +70,7 @@ func (a *api) runStreams(ctx context.Context) {
 				continue
 			}
 			jobCtx, stop := context.WithCancel(ctx)
-			jobs[name] = &streamJob{stop: stop}
+			jobs[name] = &streamJob{generation: l.Generation, stop: stop}
 			for shard := range stream.NumShards {
 				p := newPublisher(a, l, shard)
 				jobs[name].publishers[shard] = p
@@ -182,9 +186,9 @@ func (p *publisher) advanceShard(ctx context.Context, t *tableInfo, head storedH
 	switch state := t.Stream.State; {
 	case state == tableitem.Preparing:
 		return nil
-	case state == tableitem.Enabled && !head.exists(): // CreateTable was interrupted
+	case state == tableitem.Enabled && !head.exists: // CreateTable was interrupted, or a loss has ended a generation
 		return p.openShards(ctx, t)
-	case state != tableitem.Recording && !head.exists(): // the stream was disabled before it was enabled
+	case state != tableitem.Recording && !head.exists: // the stream was disabled before it was enabled
 		return p.closeShard(ctx)
 	}
 	if err := p.publishPage(ctx, t, head); err != nil || len(p.resume) > 0 {

@@ -78,7 +78,7 @@ func (p *publisher) alterStream(ctx context.Context, state tableitem.State, chan
 			return client.ErrPrecondition
 		}
 		change(t.Schema)
-		return nil
+		return p.checkNotLost(p.log)
 	})
 }
 
@@ -92,7 +92,7 @@ func (p *publisher) closeShard(ctx context.Context) error {
 	if err != nil || head.ClosedAt != 0 {
 		return err
 	}
-	head.Head = stream.Head{Next: head.Next, ClosedAt: time.Now().Unix()}
+	head.Head = stream.Head{Generation: head.Generation, Next: head.Next, ClosedAt: time.Now().Unix()}
 	return p.storeHead(ctx, p.log, p.shard, head)
 }
 

@@ -25,11 +25,14 @@ type streamLog struct {
 	TableID uint64 // the ID of the table's bucket
 	Key     table.Key
 	Stream  table.Stream // without a State
+	// Generation selects one of the streams that accepted losses have divided the log into; see
+	// stream_loss.go. The schema has the latest one, because the cluster forgets the losses of a deleted table.
+	Generation int64 `json:",omitempty"`
 }
 
-// log returns the log of the table's latest stream, which must not be nil.
+// log returns the log of the table's latest stream, which must not be nil, in its first generation.
 func (t *tableInfo) log() *streamLog {
-	l := &streamLog{t.Name, t.bucket.ID, t.Key, *t.Stream}
+	l := &streamLog{Table: t.Name, TableID: t.bucket.ID, Key: t.Key, Stream: *t.Stream}
 	l.Stream.State = ""
 	return l
 }
@@ -38,11 +41,11 @@ func (l *streamLog) bucket() string {
 	return fmt.Sprintf("%s%x-%d", metadata.StreamLogPrefix, l.TableID, l.Stream.ID)
 }
 
-func streamARN(tableName string, s *table.Stream) string {
-	return arnPrefix + tableName + "/stream/" + s.Label()
+func streamARN(tableName string, s *table.Stream, generation int64) string {
+	return arnPrefix + tableName + "/stream/" + s.Label(generation)
 }
 
-func (l *streamLog) arn() string { return streamARN(l.Table, &l.Stream) }
+func (l *streamLog) arn() string { return streamARN(l.Table, &l.Stream, l.Generation) }
 
 // parseLog returns nil if b is not the log of a stream.
 func parseLog(b *metadata.Bucket) *streamLog {
@@ -56,7 +59,7 @@ func parseLog(b *metadata.Bucket) *streamLog {
 	return l
 }
 
-// localLogs returns the streams in this node's metadata, by the name of their bucket. That bucket may not
+// localLogs returns the logs in this node's metadata, by the name of their bucket. That bucket may not
 // exist yet.
 func (a *api) localLogs() map[string]*streamLog {
 	logs := map[string]*streamLog{}
@@ -82,15 +85,27 @@ func (l *streamLog) belongsTo(t *tableInfo) bool {
 	return t.bucket.ID == l.TableID && t.Stream != nil && t.Stream.ID == l.Stream.ID
 }
 
-// ensureLog creates the bucket of a table's stream, with the table's placement, unless it exists.
-func (a *api) ensureLog(ctx context.Context, t *tableInfo) error {
-	l := t.log()
-	if _, exists := a.node.Metadata().Bucket(l.bucket()); exists {
-		return nil
-	}
+func (l *streamLog) encode() string {
 	schema, _ := json.Marshal(l) // every field can be encoded
+	return string(schema)
+}
+
+// ensureLog creates the bucket of a table's stream, with the table's placement, unless it exists. It keeps
+// the generation in the bucket's schema up to date.
+func (a *api) ensureLog(ctx context.Context, t *tableInfo) error {
+	l := t.log().inGeneration(a.visibleGeneration(t))
+	if b, exists := a.node.Metadata().Bucket(l.bucket()); exists {
+		if stored := parseLog(b); stored == nil || stored.Generation >= l.Generation {
+			return nil
+		}
+		_, err := a.client.AlterBucket(ctx, b.Name, client.BucketChange{Schema: l.encode(), IfSchema: b.Schema})
+		if errors.Is(err, client.ErrPrecondition) { // another node was first
+			return nil
+		}
+		return err
+	}
 	b := client.Bucket{
-		Name: l.bucket(), Conflict: client.ConflictLinear, Schema: string(schema),
+		Name: l.bucket(), Conflict: client.ConflictLinear, Schema: l.encode(),
 		N: t.bucket.N, Datacenters: client.Datacenters{},
 	}
 	for name, n := range t.bucket.ProtoWithoutSchema().GetDatacenters() {
@@ -102,24 +117,39 @@ func (a *api) ensureLog(ctx context.Context, t *tableInfo) error {
 
 // openShards lets publishers append to the stream. Every member must already require records.
 func (a *api) openShards(ctx context.Context, t *tableInfo) error {
+	l := a.currentLog(t.log())
 	if err := a.ensureLog(ctx, t); err != nil {
 		return err
 	}
 	for shard := range stream.NumShards {
-		if err := a.storeHead(ctx, t.log(), shard, storedHead{}); err != nil && !errors.Is(err, client.ErrPrecondition) {
+		if err := a.openHead(ctx, l, shard); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// openHead creates a shard's head unless it exists. Replacing the head of an earlier generation also
+// stops the publishers on nodes that have not heard of the loss.
+func (a *api) openHead(ctx context.Context, l *streamLog, shard int) error {
+	for {
+		head, err := a.readHead(ctx, l, shard)
+		if err != nil || head.exists {
+			return err
+		}
+		if err := a.storeHead(ctx, l, shard, head); !errors.Is(err, client.ErrPrecondition) {
+			return err
+		}
+	}
+}
+
 // storedHead is a head with the result of the read that returned it.
 type storedHead struct {
 	stream.Head
 	versions []client.Version
+	// exists is false if the generation has no head yet. Head is then the one with which it begins.
+	exists bool
 }
-
-func (h storedHead) exists() bool { return len(h.versions) > 0 }
 
 // ifUnchanged returns the condition that an item still has the versions that a read returned.
 func ifUnchanged(versions []client.Version) client.CallOption {
@@ -138,9 +168,19 @@ func (a *api) readLog(ctx context.Context, l *streamLog, key client.Key, v any) 
 	return stored.Versions, json.Unmarshal(stored.Versions[0].Value, v)
 }
 
-func (a *api) readHead(ctx context.Context, l *streamLog, shard int) (h storedHead, err error) {
-	h.versions, err = a.readLog(ctx, l, stream.HeadKey(shard), &h.Head)
-	return h, err
+// readHead returns a shard's head in the generation of l. It fails if a later generation has begun.
+func (a *api) readHead(ctx context.Context, l *streamLog, shard int) (storedHead, error) {
+	var head stream.Head
+	versions, err := a.readLog(ctx, l, stream.HeadKey(shard), &head)
+	switch {
+	case err != nil:
+		return storedHead{}, err
+	case head.Generation > l.Generation:
+		return storedHead{}, unavailablef("an accepted loss of data has ended stream %s", l.arn())
+	case head.Generation < l.Generation, len(versions) == 0:
+		return storedHead{Head: stream.Head{Generation: l.Generation, Next: l.Generation}, versions: versions}, nil
+	}
+	return storedHead{Head: head, versions: versions, exists: true}, nil
 }
 
 func (a *api) storeHead(ctx context.Context, l *streamLog, shard int, h storedHead) error {

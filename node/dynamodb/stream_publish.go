@@ -77,11 +77,15 @@ func (p *publisher) publishPage(ctx context.Context, t *tableInfo, head storedHe
 	if err != nil {
 		return err
 	}
+	// The records of writes that follow a loss belong to the next generation.
+	if err := p.checkNotLost(p.log); err != nil {
+		return err
+	}
 	taken := items
 	switch {
-	case !head.exists():
+	case !head.exists:
 		// Records that precede the opening of the shard are discarded, so that backlogs stay small.
-		if head, err = p.readHead(ctx, p.log, p.shard); err != nil || head.exists() {
+		if head, err = p.readHead(ctx, p.log, p.shard); err != nil || head.exists {
 			return cmp.Or(err, client.ErrPrecondition)
 		}
 	case head.ClosedAt == 0:

@@ -39,14 +39,20 @@ func (r *request) openShard(ctx context.Context, l *streamLog, at stream.Positio
 	if err := r.node.CheckStreamRead(ctx, l.Table, l.TableID); err != nil {
 		return nil, err
 	}
+	if err := r.checkNotLost(l); err != nil { // the head may be unavailable
+		return nil, err
+	}
 	head, err := r.readHead(r.node.PreauthorizedContext(ctx), l, at.Shard)
+	err = cmp.Or(r.checkNotLost(l), err)
 	switch {
-	case errors.Is(err, client.ErrUnknownBucket) && r.tableOf(l) != nil, err == nil && !head.exists():
+	case errors.Is(err, client.ErrUnknownBucket) && r.tableOf(l) != nil, err == nil && !head.exists:
 		// The shard may omit writes until it has a head. Some consumers would take
 		// ResourceNotFoundException for the end of the shard, and never read it.
 		return nil, unavailablef("the stream of table %s is still being enabled, which needs all nodes; try again", l.Table)
 	case err != nil:
 		return nil, err
+	case at.Batch < l.Generation:
+		return nil, invalidf("the sequence number belongs to an earlier stream of the table")
 	case at.Batch > head.Next, at.Batch == head.Next && at.Offset > 0:
 		return nil, invalidf("the sequence number is beyond the end of the shard")
 	}
@@ -59,7 +65,7 @@ func (s *shardReader) readBatch(ctx context.Context, number int64) (batch stream
 	if err == nil && len(versions) == 0 {
 		err = errorf(trimmedData, "the requested records have passed the stream's retention period")
 	}
-	return batch, storedBytes(versions), err
+	return batch, storedBytes(versions), cmp.Or(s.checkNotLost(s.log), err)
 }
 
 // iterator encodes the position. An iterator grants nothing, so it needs no signature.
@@ -85,7 +91,7 @@ func (r *request) openIterator(ctx context.Context, iterator string) (*shardRead
 	}
 	if b, known := r.node.Metadata().Bucket(name); known {
 		if l := parseLog(b); l != nil {
-			return r.openShard(ctx, l, at)
+			return r.openShard(ctx, r.streamAt(l, at.Batch), at)
 		}
 	}
 	return nil, errorf(resourceNotFound, "Requested resource not found: the iterator's stream does not exist")
@@ -111,7 +117,7 @@ func (in *getShardIteratorInput) position(l *streamLog) (stream.Position, error)
 		return at, invalidf("SequenceNumber is required with AT_SEQUENCE_NUMBER and AFTER_SEQUENCE_NUMBER, " +
 			"and not allowed with other iterator types")
 	case in.SequenceNumber == "":
-		return stream.Position{Shard: shard}, nil
+		return stream.Position{Shard: shard, Batch: l.Generation}, nil
 	case !ok || at.Shard != shard:
 		return at, invalidf("Invalid SequenceNumber for the shard: %.100q", in.SequenceNumber)
 	}
@@ -134,7 +140,7 @@ func (r *request) getShardIterator(ctx context.Context, in *getShardIteratorInpu
 	switch {
 	case in.ShardIteratorType == "LATEST":
 		s.at.Batch = s.head.Next
-	case at == stream.Position{Shard: at.Shard}: // TRIM_HORIZON, or the shard's StartingSequenceNumber
+	case at == stream.Position{Shard: at.Shard, Batch: l.Generation}: // TRIM_HORIZON, or the shard's StartingSequenceNumber
 		s.at.Batch, err = s.trimHorizon(ctx)
 	case at.Batch < s.head.Next:
 		_, _, err = s.readBatch(ctx, at.Batch)
@@ -147,8 +153,9 @@ func (r *request) getShardIterator(ctx context.Context, in *getShardIteratorInpu
 
 // trimHorizon finds the first batch within the retention period by bisection.
 func (s *shardReader) trimHorizon(ctx context.Context) (first int64, failure error) {
-	first = int64(sort.Search(int(s.head.Next), func(number int) bool {
-		batch, _, err := s.readBatch(ctx, int64(number))
+	start := s.log.Generation
+	first = start + int64(sort.Search(int(s.head.Next-start), func(i int) bool {
+		batch, _, err := s.readBatch(ctx, start+int64(i))
 		if !hasErrorType(err, trimmedData) {
 			failure = cmp.Or(failure, err)
 		}

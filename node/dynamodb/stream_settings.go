@@ -20,8 +20,9 @@ type streamSpecification struct {
 	createdID int64
 }
 
-// applyTo enables or disables the stream of s. A new stream starts in the given state. in may be nil.
-func (in *streamSpecification) applyTo(s *table.Schema, state tableitem.State) error {
+// applyTo enables or disables the stream of s. A new stream starts in the given state, and is not affected
+// by the losses up to priorLoss. in may be nil.
+func (in *streamSpecification) applyTo(s *table.Schema, state tableitem.State, priorLoss int64) error {
 	switch {
 	case in == nil, s.Stream != nil && s.Stream.ID == in.createdID:
 		return nil
@@ -33,7 +34,7 @@ func (in *streamSpecification) applyTo(s *table.Schema, state tableitem.State) e
 	case in.StreamViewType == "":
 		return invalidf("StreamViewType is required if StreamEnabled is true")
 	case s.Stream.IsWanted():
-		return invalidf("Table already has an enabled stream: %s", streamARN(s.Name, s.Stream))
+		return invalidf("Table already has an enabled stream: TableName: %s", s.Name)
 	case s.Stream.IsChanging():
 		return errorf(resourceInUse, "the stream of table %s is still being disabled", s.Name)
 	}
@@ -41,7 +42,9 @@ func (in *streamSpecification) applyTo(s *table.Schema, state tableitem.State) e
 	if s.Stream != nil {
 		in.createdID = max(in.createdID, s.Stream.Created().Add(time.Millisecond).UnixMicro())
 	}
-	s.Stream = &table.Stream{Stream: tableitem.Stream{ID: in.createdID, State: state}, ViewType: in.StreamViewType}
+	s.Stream = &table.Stream{
+		Stream: tableitem.Stream{ID: in.createdID, State: state}, ViewType: in.StreamViewType, PriorLoss: priorLoss,
+	}
 	return nil
 }
 
@@ -53,12 +56,12 @@ func (r *request) updateStream(ctx context.Context, in *streamSpecification, t *
 	case in.StreamEnabled && t.bucket.TTL != 0:
 		return invalidf("bucket %s has a native TTL, whose deletes a stream would miss; remove it first", t.Name)
 	case t.Stream != nil && t.Stream.State == tableitem.Enabled:
-		// After an interrupted CreateTable, a shard without a head would be closed without being drained.
+		// After a loss or an interrupted CreateTable, a shard without a head would be closed without being drained.
 		if err := r.openShards(r.node.PreauthorizedContext(ctx), t); err != nil {
 			return err
 		}
 	}
-	return in.applyTo(t.Schema, tableitem.Preparing)
+	return in.applyTo(t.Schema, tableitem.Preparing, r.node.Metadata().LatestLoss(t.bucket.ID).Millis())
 }
 
 // openNewStream completes a CreateTable request. No barrier is needed, because every node that knows the
@@ -108,9 +111,9 @@ type streamSummary struct {
 	LatestStreamArn, LatestStreamLabel string               `json:",omitempty"`
 }
 
-func summarizeStream(tableName string, s *table.Stream) (d streamSummary) {
+func summarizeStream(tableName string, s *table.Stream, generation int64) (d streamSummary) {
 	if s != nil {
-		d = streamSummary{LatestStreamArn: streamARN(tableName, s), LatestStreamLabel: s.Label()}
+		d = streamSummary{LatestStreamArn: streamARN(tableName, s, generation), LatestStreamLabel: s.Label(generation)}
 	}
 	if s.IsWanted() {
 		d.StreamSpecification = &streamSpecification{StreamEnabled: true, StreamViewType: s.ViewType}

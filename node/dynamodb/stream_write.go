@@ -104,7 +104,7 @@ func (a *api) unpublishedRecords(ctx context.Context, t target, value []byte) (s
 	// Keeping published records is harmless, so an unavailable head must not fail the write.
 	ctx, cancel := context.WithTimeout(ctx, a.node.Config.RequestTimeout/4)
 	defer cancel()
-	head, _ := a.readHead(a.node.PreauthorizedContext(ctx), t.table.log(), backlog.Shard)
+	head, _ := a.readHead(a.node.PreauthorizedContext(ctx), a.currentLog(t.table.log()), backlog.Shard)
 	return backlog.After(head.Marks[string(backlog.Keys)]), nil
 }
 

@@ -152,7 +152,7 @@ func (in *createTableInput) schema() (s *table.Schema, err error) {
 	for _, d := range in.LocalSecondaryIndexes {
 		err = cmp.Or(err, in.AttributeDefinitions.addIndex(s, d, true))
 	}
-	if err := cmp.Or(err, in.applyTo(s), addTags(s, in.Tags), in.StreamSpecification.applyTo(s, tableitem.Enabled)); err != nil {
+	if err := cmp.Or(err, in.applyTo(s), addTags(s, in.Tags), in.StreamSpecification.applyTo(s, tableitem.Enabled, 0)); err != nil {
 		return nil, err
 	}
 	if len(in.AttributeDefinitions) != len(s.KeyAttributes()) {
@@ -195,5 +195,5 @@ func (r *request) createTable(ctx context.Context, in *createTableInput) (any, e
 			building = append(building, ix.Name)
 		}
 	}
-	return jsonObject{"TableDescription": newTableDescription(s, bucket, building)}, nil
+	return jsonObject{"TableDescription": newTableDescription(s, bucket, building, 0)}, nil
 }

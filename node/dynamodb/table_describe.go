@@ -75,7 +75,7 @@ func describeKey(key table.Key) (elements []keySchemaElement) {
 func unixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
 
 // newTableDescription describes the table in bucket b. building names the indexes that are not ready.
-func newTableDescription(s *table.Schema, b client.Bucket, building []string) tableDescription {
+func newTableDescription(s *table.Schema, b client.Bucket, building []string, streamGeneration int64) tableDescription {
 	d := tableDescription{
 		TableName: b.Name, TableArn: arnPrefix + b.Name, TableStatus: "ACTIVE",
 		TableId:          uuid.NewSHA1(uuid.Nil, binary.BigEndian.AppendUint64(nil, b.ID)).String(),
@@ -113,7 +113,7 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 		}
 		d.GlobalSecondaryIndexes = append(d.GlobalSecondaryIndexes, index)
 	}
-	d.streamSummary = summarizeStream(b.Name, s.Stream)
+	d.streamSummary = summarizeStream(b.Name, s.Stream, streamGeneration)
 	if s.Stream.IsChanging() {
 		d.TableStatus = "UPDATING"
 	}
@@ -145,7 +145,7 @@ func (r *request) fetchTableDescription(ctx context.Context, t *tableInfo) (tabl
 			building = append(building, ix.Name)
 		}
 	}
-	d := newTableDescription(t.Schema, bucket, building)
+	d := newTableDescription(t.Schema, bucket, building, r.visibleGeneration(t))
 	d.addIndexCounts(indexes)
 	d.RestoreSummary = describeRestore(r.node.Metadata(), t.bucket.LastRestore())
 	return d, err

@@ -152,7 +152,7 @@ func (r *request) deleteTable(ctx context.Context, in *tableNameInput) (any, err
 	if err := r.drainStream(ctx, t); err != nil {
 		return nil, err
 	}
-	d := newTableDescription(t.Schema, t.clientBucket(), nil)
+	d := newTableDescription(t.Schema, t.clientBucket(), nil, r.visibleGeneration(t))
 	d.TableStatus = "DELETING"
 	return jsonObject{"TableDescription": d}, r.client.DropBucket(ctx, t.Name)
 }

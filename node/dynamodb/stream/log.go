@@ -16,6 +16,9 @@ type Batch struct {
 
 // Head is the state of a shard. Each change is a compare-and-set.
 type Head struct {
+	// Generation is the generation of the stream that the head belongs to, and the number of its first batch.
+	// It is 0 until an accepted loss ends the stream.
+	Generation int64 `json:"generation,omitempty"`
 	// Next is the number of the first batch that is not published.
 	Next int64 `json:"next"`
 	// Marks has an entry for each item that may still hold published records. It maps the item's

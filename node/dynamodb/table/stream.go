@@ -10,13 +10,27 @@ import (
 type Stream struct {
 	tableitem.Stream
 	ViewType string
+	// PriorLoss is the time of the table's last accepted loss before this stream, in Unix milliseconds, or 0.
+	// Release 0.4 cannot read the field, but cannot be a member of a cluster that has recorded a loss.
+	PriorLoss int64 `json:",omitempty"`
 }
 
 // Created returns the time at which the stream was requested.
 func (s *Stream) Created() time.Time { return time.UnixMicro(s.ID) }
 
-// Label returns the last part of the stream's Amazon Resource Name.
-func (s *Stream) Label() string { return s.Created().UTC().Format("2006-01-02T15:04:05.000") }
+// Began returns the start of a generation of the stream. The generation is 0 until an accepted loss ends
+// the stream, and then the time of that loss in Unix milliseconds.
+func (s *Stream) Began(generation int64) time.Time {
+	if generation == 0 {
+		return s.Created()
+	}
+	return time.UnixMilli(generation)
+}
+
+// Label returns the last part of the Amazon Resource Name of a generation of the stream.
+func (s *Stream) Label(generation int64) string {
+	return s.Began(generation).UTC().Format("2006-01-02T15:04:05.000")
+}
 
 // IsWanted reports whether the table has a stream that no request has disabled. s may be nil.
 func (s *Stream) IsWanted() bool {
