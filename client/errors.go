@@ -93,8 +93,8 @@ var (
 	// ErrClockOffset indicates that the clock offset of a node or of the client is too large. The
 	// call had no effect.
 	ErrClockOffset = errors.New("clock offset too large")
-	// ErrWatchTooOld indicates that the requested changes are no longer retained. Set
-	// [WatchOptions.Beginning] to read the whole bucket again and then follow its changes.
+	// ErrWatchTooOld indicates that the requested changes are no longer retained, or precede a restore
+	// or an accepted loss. Set [WatchOptions.Beginning] to read the whole bucket again and follow its changes.
 	ErrWatchTooOld = errors.New("the requested changes are no longer retained")
 	// ErrUnsupported indicates that a node is too old for the call; see [Error.NodesToUpgrade]. The
 	// error may also match [ErrRingChange], [ErrArchive] or [ErrInvalidArgument]. The call had no

@@ -18,8 +18,8 @@ import (
 // session*.go files implement.
 
 var (
-	// ErrInvalidSession indicates that a session token is corrupt or belongs to another cluster. The
-	// error also matches [ErrInvalidArgument].
+	// ErrInvalidSession indicates that a session token is corrupt, belongs to another cluster, or may
+	// include writes that an operator gave up. Start a new session. It also matches [ErrInvalidArgument].
 	ErrInvalidSession = errors.New("invalid session token")
 	// ErrSessionBehind indicates that no reachable replica is known to have the session's earlier
 	// reads and writes. Retry later, or start a new session to accept older data. The error also

@@ -80,9 +80,13 @@ func (g *SessionGuarantees) Call(ctx context.Context, req *pb.GuaranteedRequest)
 // timestamp. This node's writes are then newer than every version that the session has observed.
 // Also, a value stays expired once the session has seen it expire.
 func (g *SessionGuarantees) openSessionToken(text string, capacity int) (*sessiontoken.Token, error) {
+	snap := g.s.clusterMetadata.Snapshot()
 	token, err := sessiontoken.Parse(text)
 	if err == nil {
-		err = token.BindToCluster(g.s.clusterMetadata.Snapshot().ClusterID)
+		err = token.BindToCluster(snap.ClusterID)
+	}
+	if err == nil {
+		err = carrySessionAcrossLosses(snap, &token)
 	}
 	if err != nil {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_SESSION, "%v; start a new session", err)

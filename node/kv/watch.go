@@ -48,6 +48,7 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	}
 	w := &watcher{s: s, ctx: ctx, bucket: b, stream: stream, call: &admission.Call{Context: ctx}}
 	defer w.releaseQuota()
+	w.lossAtStart = w.latestLoss()
 	since, err := w.startTimestamp(req)
 	if err != nil {
 		return err
@@ -77,8 +78,8 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	}
 }
 
-// refreshBucket returns the bucket's current settings, or an error if it has since been dropped or
-// filled from a backup.
+// refreshBucket returns the bucket's current settings, or an error if it has since been dropped,
+// filled from a backup or affected by an accepted loss.
 func (w *watcher) refreshBucket(ctx context.Context) (*metadata.Bucket, error) {
 	s, b := w.s, w.bucket
 	current, err := s.buckets.Bucket(ctx, b.Name)
@@ -91,14 +92,20 @@ func (w *watcher) refreshBucket(ctx context.Context) (*metadata.Bucket, error) {
 			Message: "the change feed cannot continue because bucket " + rpcerr.QuoteTruncated(b.Name) +
 				" was dropped and recreated; " +
 				"start again with --from beginning, which reads all existing items and then streams new changes"}
+	case w.latestLoss() != w.lossAtStart:
+		err = bucketLostWritesError(b, w.latestLoss())
 	}
 	return current, err
 }
 
+func (w *watcher) latestLoss() causal.HLC {
+	return w.s.clusterMetadata.Snapshot().LatestLoss(w.bucket.ID)
+}
+
 // startTimestamp returns the timestamp after which the change feed starts. It falls on a whole
 // second, because the archived change log is split into segments at whole seconds. A change feed
-// does not include restored items, so a start time before the bucket's last restore is rejected and
-// the client must read the bucket again.
+// has no events for restored items or lost writes, so a start time before the bucket's last restore or
+// accepted loss is rejected and the client must read the bucket again.
 func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
 	s, ctx, b := w.s, w.ctx, w.bucket
 	if err := validateKeyPrefix(req.GetPrefix()); err != nil {
@@ -116,20 +123,22 @@ func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
 		margin = feedStartMarginForScan
 	}
 	since, err := s.changeFeed.ResolveWatchStart(ctx, from, margin)
-	if restored := b.RestoreStartedAt(); err == nil && since < restored {
-		if from.IsZero() {
-			since = causal.NewHLC(restored.Millis()+1000, 0).Boundary()
-			// The start time was rounded up to a whole second and may be in the future. Wait until
-			// it has passed. Otherwise a client could resume the feed from a time that is ahead of
-			// the cluster's clock.
-			if !workers.Sleep(ctx, since.Next().Time().Sub(s.clock.WallTime())) {
-				return 0, ctx.Err()
-			}
-			return since, nil
-		}
+	earliest := max(b.RestoreStartedAt(), w.lossAtStart)
+	switch {
+	case err != nil || since >= earliest:
+		return since, err
+	case !from.IsZero() && earliest == w.lossAtStart:
+		return 0, bucketLostWritesError(b, earliest)
+	case !from.IsZero():
 		return 0, bucketRestoredError(b)
 	}
-	return since, err
+	since = causal.NewHLC(earliest.Millis()+1000, 0).Boundary()
+	// The start time was rounded up to a whole second and may be in the future. Wait until it has
+	// passed. Otherwise a client could resume the feed from a time that is ahead of the cluster's clock.
+	if !workers.Sleep(ctx, since.Next().Time().Sub(s.clock.WallTime())) {
+		return 0, ctx.Err()
+	}
+	return since, nil
 }
 
 // adjustStartForRecreatedBucket handles a watch on a bucket that may have been dropped and
@@ -146,7 +155,7 @@ func (w *watcher) adjustStartForRecreatedBucket(
 ) (start, first causal.HLC, err error) {
 	s, ctx, b := w.s, w.ctx, w.bucket
 	first = causal.NewHLC(b.CreatedAt.Millis()+1000, 0).Boundary()
-	if b.Generation == 1 || b.RestoreStartedAt() != 0 || since > first {
+	if b.Generation == 1 || b.RestoreStartedAt() != 0 || w.lossAtStart != 0 || since > first {
 		return since, since, nil
 	}
 	if from := req.GetFromMs(); from > 0 && from < b.CreatedAt.Millis() {
@@ -172,12 +181,23 @@ func bucketRestoredError(b *metadata.Bucket) error {
 		rpcerr.QuoteTruncated(b.Name), b.RestoreStartedAt().Time().Format(time.RFC3339))}
 }
 
+// bucketLostWritesError returns the error for a watch that starts before an accepted loss. The client may
+// have received writes that the bucket no longer has, or have missed writes that it does have.
+func bucketLostWritesError(b *metadata.Bucket, at causal.HLC) error {
+	return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
+		"the change feed cannot continue because bucket %s may have lost writes that an operator gave up at %s; "+
+			"start again with --from beginning, which reads all existing items and then streams new changes",
+		rpcerr.QuoteTruncated(b.Name), at.Time().Format(time.RFC3339))}
+}
+
 // watcher holds the state of one Watch call, which streams a bucket's change feed to a client.
 type watcher struct {
 	s      *Service
 	ctx    context.Context
 	bucket *metadata.Bucket
 	stream grpc.ServerStream
+	// lossAtStart is the bucket's latest accepted loss when the call began, or 0.
+	lossAtStart causal.HLC
 	// call holds the memory quota of the next response and of the reads that produce it. They share
 	// one quota, because a watch that held one while it waited for another could deadlock.
 	call *admission.Call
