@@ -14,7 +14,9 @@ func TestJSONFieldLists(t *testing.T) {
 		"client.RingDescription.History", "client.RingChange.Gone", "render.KeyLocation.Location",
 		"render.WriteResult.Dot", "render.WriteResult.Written", "render.CounterResult.WriteResult",
 		"render.Failure.Error",
-		"client.Bucket.Indexes", // shown by index list
+		"client.Bucket.Indexes",                      // shown by index list
+		"client.RingDescription.Losses",              // shown by cluster history
+		"client.Task.Losses", "client.Task.Warnings", // shown by undo
 	}
 	for typ, fieldList := range jsonFieldsByType {
 		found := map[string]bool{}
