@@ -50,6 +50,13 @@ const (
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs)
 
+var cloneBugs = []Bug{
+	{
+		Name: "clone-is-admitted", SwarmSeed: 2, Checker: "linear",
+		Description: "a copy of a running node serves and votes beside the original",
+	},
+}
+
 var spanBugs = []Bug{
 	{
 		Name: "span-survives-write", DetectingTest: deadSpansTest,
