@@ -127,6 +127,7 @@ func (c *Cluster) start(o node.Options) error {
 		}
 		return c.listen(addr, addr), nil
 	}
+	n.options = o
 	n.real, err = node.Start(context.Background(), o)
 	if err != nil {
 		return errors.Join(err, transport.Shutdown())

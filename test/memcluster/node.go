@@ -32,6 +32,7 @@ type Node struct {
 	Name, Addr string
 
 	cluster *Cluster
+	options node.Options // for Restart
 	real    *node.Node
 	conn    *grpc.ClientConn // from the proxy to the node
 	proxy   *grpc.Server
