@@ -79,11 +79,12 @@ func (s bucketSettingsJSON) parse() (c client.BucketChange, err error) {
 }
 
 func (r *request) listBuckets(ctx context.Context) error {
+	complete := r.node.RefreshMetadata(ctx)
 	buckets, err := r.client.ListBuckets(ctx)
 	if err != nil {
 		return err
 	}
-	return r.sendJSON(http.StatusOK, jsonObject{"buckets": mapSlice(buckets, newBucketJSON)})
+	return r.sendJSON(http.StatusOK, jsonObject{"buckets": mapSlice(buckets, newBucketJSON), "complete": complete})
 }
 
 func (r *request) getBucket(ctx context.Context) error {

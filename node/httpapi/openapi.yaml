@@ -548,10 +548,18 @@ paths:
       parameters: [*bucket, *key, *prefix, *from, *to, *encoding, *page_token, *r, *strict, *timeout]
       responses:
         "200":
-          description: The count. If there is a next page, add its count.
+          description: The number of items that this request counted, in at most half of its timeout.
           content:
             application/json:
-              schema: {type: object, required: [count], properties: {count: {type: integer}, next_page_token: *string}}
+              schema:
+                type: object
+                required: [count, complete]
+                properties:
+                  count: {type: integer}
+                  complete:
+                    type: boolean
+                    description: If false, the count is partial. Repeat the request with the page token, and add the counts.
+                  next_page_token: *string
         default: *problem
 
   /v1/buckets/{bucket}/indexes:
@@ -947,8 +955,12 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [buckets]
-                properties: {buckets: {type: array, items: {$ref: "#/components/schemas/Bucket"}}}
+                required: [buckets, complete]
+                properties:
+                  buckets: {type: array, items: {$ref: "#/components/schemas/Bucket"}}
+                  complete:
+                    type: boolean
+                    description: If false, the node reached no majority of the members, and may have missed a change.
         default: *problem
 
   /v1/buckets/{bucket}:

@@ -55,9 +55,10 @@ func countRange(r *request, ctx context.Context) error {
 			return err
 		}
 		count += page.Count
-		if time.Since(start) > r.timeout/2 {
-			return r.sendPage("count", page.Resume, count)
+		if len(page.Resume) > 0 && time.Since(start) > r.timeout/2 {
+			token := base64.RawURLEncoding.EncodeToString(page.Resume)
+			return r.sendJSON(http.StatusOK, jsonObject{"count": count, "complete": false, "next_page_token": token})
 		}
 	}
-	return r.sendPage("count", nil, count)
+	return r.sendJSON(http.StatusOK, jsonObject{"count": count, "complete": true})
 }

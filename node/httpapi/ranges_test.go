@@ -7,7 +7,7 @@ func testRanges(c *apiCaller) {
 	for _, field := range strings.Fields("a ab abc ac b") {
 		c.do("PUT teams/maps/k/"+field, "v").want(200)
 	}
-	c.do("GET teams/count/k", "").want(200, "count=5", "next_page_token=")
+	c.do("GET teams/count/k", "").want(200, "count=5", "complete=true", "next_page_token=")
 	c.do("GET teams/count/k?prefix=ab", "").want(200, "count=2")
 	c.do("GET teams/query/k?keys_only", "").want(200, "items.0.sort_key=a", "items.0.versions.0.value=", "items.0.context=")
 	c.do("GET teams/maps/k?keys_only", "").want(200, "fields.0.name=a", "fields.0.value=")
