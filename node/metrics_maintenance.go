@@ -43,6 +43,9 @@ func (m metricSource) RebalanceStats() telemetry.Rebalance {
 // /readyz?settled reports that the node has caught up.
 func (m metricSource) MissingRequiredRanges() int { return m.n.rangeStreamer.MissingRanges().Required }
 
+// MissedRestores returns the number of restored buckets whose items this node is still fetching.
+func (m metricSource) MissedRestores() int { return m.n.backup.MissedRestores() }
+
 // RebuildingPartitions returns the number of local replicas that are being rebuilt.
 func (m metricSource) RebuildingPartitions() (count int) {
 	for _, c := range m.n.store.WatermarkStore().All() {

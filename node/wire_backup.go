@@ -14,7 +14,7 @@ func (n *Node) openBackup(ctx context.Context) error {
 		Log: n.log, FS: n.opts.FS, Now: n.opts.Now, Rand: n.opts.Rand,
 		OpenStore: n.opts.OpenArchive, Access: n.accessControl.Manager(), Budget: n.backgroundBudget,
 		Members: n.view, Status: n.status, Peers: n.peers, Prober: n.prober, Replicas: n.replicas,
-		Rounds: n.watermarkRounds, Sessions: n.repairSessions, Purger: n.tombstonePurger,
+		Rounds: n.watermarkRounds, Sessions: n.repairSessions, Purger: n.tombstonePurger, Restored: n.restoredBuckets,
 	})
 	return n.backup.Archiver.Start(ctx)
 }

@@ -43,6 +43,8 @@ type Options struct {
 	Rounds   Rounds   // watermark rounds
 	Sessions Sessions // anti-entropy sessions
 	Purger   Purger   // tombstone garbage collection
+
+	Restored *RestoredBuckets // the restores whose items this node has
 }
 
 // Members is this node's view of the other members.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -127,6 +128,11 @@ func (rs *restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b
 		return rs.opts.Metadata.Catalog().DropIfRestoring(ctx, b)
 	}
 	rs.restores.updateInEpoch(b, snap.Epoch.Number, func(*restoreState) {})
+	if !rs.restores.progress(b).restored { // a new epoch may have given this node further partitions
+		if err := rs.opts.Restored.set(snap, b, false); err != nil {
+			return err
+		}
+	}
 	if err := rs.distributeShare(ctx, snap, b); err != nil {
 		return err
 	}
@@ -147,6 +153,9 @@ func (rs *restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b
 		rs.restores.updateInEpoch(b, snap.Epoch.Number, func(r *restoreState) { r.verifiedAndBackedUp = true })
 	case rs.opts.Members.IsFirstLiveMember() &&
 		rs.phaseComplete(snap, b, func(r *pb.RestoreReport) bool { return isRestored(r) && r.GetCompared() }):
+		if err := checkWriteQuorum(snap, b, rs.finishedMembers(snap, b, isRestored), rs.opts.Members.Name); err != nil {
+			return err
+		}
 		if err := rs.opts.Metadata.Catalog().FinishRestore(ctx, b, rs.missingParts(b)...); err != nil {
 			return err
 		}
@@ -173,28 +182,59 @@ func (rs *restorer) verifyAndBackUp(ctx context.Context, snap *metadata.Snapshot
 // phaseComplete reports whether the whole cluster has finished a phase of the restore of b. This
 // node must already have finished it. A peer has finished if done returns true for its report. All
 // live members, and a majority of each partition's owners, must have finished. A member that has
-// been dead for failureGracePeriod is not waited for; repair catches it up when it returns.
+// been dead for failureGracePeriod is not waited for; it catches up when it returns.
 func (rs *restorer) phaseComplete(snap *metadata.Snapshot, b *metadata.Bucket, done func(*pb.RestoreReport) bool) bool {
-	finished := map[ring.NodeID]bool{rs.opts.Self: true}
+	finished := rs.finishedMembers(snap, b, done)
 	for _, m := range snap.Members() {
-		matches := func(r *pb.RestoreReport) bool { return reportRestoreID(r) == bucketRestoreID(b) && done(r) }
-		finished[m.ID] = finished[m.ID] || slices.ContainsFunc(rs.peers.report(m.ID).GetRestores(), matches)
 		if !finished[m.ID] && rs.mayBeAlive(m.ID) {
 			return false
 		}
 	}
 	for p := range snap.Epoch.Partitions() {
-		owners, count := snap.Epoch.Owners(p, b.ReplicationGroup), 0
-		for _, id := range owners {
-			if finished[id] {
-				count++
-			}
-		}
-		if 2*count <= len(owners) {
+		if owners := snap.Epoch.Owners(p, b.ReplicationGroup); 2*countOwners(owners, finished) <= len(owners) {
 			return false
 		}
 	}
 	return true
+}
+
+// finishedMembers returns this node and the peers for whose report on b done returns true.
+func (rs *restorer) finishedMembers(
+	snap *metadata.Snapshot, b *metadata.Bucket, done func(*pb.RestoreReport) bool,
+) map[ring.NodeID]bool {
+	finished := map[ring.NodeID]bool{rs.opts.Self: true}
+	for _, m := range snap.Members() {
+		if report := rs.peerReport(m.ID, b); report != nil && done(report) {
+			finished[m.ID] = true
+		}
+	}
+	return finished
+}
+
+// checkWriteQuorum returns an error if b existed before its restore, and the finished members are no
+// write quorum. A member that is cut off does not know of the restore, and still serves the empty bucket.
+// It cannot serve a bucket that the restore created.
+func checkWriteQuorum(
+	snap *metadata.Snapshot, b *metadata.Bucket, finished map[ring.NodeID]bool, nameOf func(ring.NodeID) string,
+) error {
+	if b.CreatedAt == b.RestoreStartedAt() {
+		return nil
+	}
+	quorums := ring.Quorums{N: b.ReplicationGroup, R: b.R, W: b.W}
+	for p := range snap.Epoch.Partitions() {
+		if snap.Epoch.HoldsWriteQuorum(p, quorums, func(id ring.NodeID) bool { return finished[id] }) {
+			continue
+		}
+		var awaited []string
+		for _, id := range snap.Epoch.Owners(p, b.ReplicationGroup) {
+			if !finished[id] {
+				awaited = append(awaited, nameOf(id))
+			}
+		}
+		return fmt.Errorf("a restore into an existing bucket must reach the bucket's W, so it is waiting for %s; "+
+			"to finish now, lower W (starling bucket alter) or restore to a new name", strings.Join(awaited, ", "))
+	}
+	return nil
 }
 
 // restorePass describes one read of the archive.

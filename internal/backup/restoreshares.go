@@ -100,6 +100,9 @@ func (rs *restorer) collectShares(ctx context.Context, snap *metadata.Snapshot, 
 	if err := rs.restore(ctx, snap, b, pass); err != nil {
 		return err
 	}
+	if err := rs.opts.Restored.set(snap, b, true); err != nil {
+		return err
+	}
 	rs.restores.updateInEpoch(b, snap.Epoch.Number, func(r *restoreState) { r.restored = true })
 	return nil
 }

@@ -59,7 +59,8 @@ func (s *Service) Run(ctx context.Context) {
 	a := s.Archiver
 	for _, loop := range []func(context.Context){
 		a.uploadLoop, a.packLoop, a.reportLoop, a.uploadOnMetadataChangeLoop,
-		s.fullBackups.run, s.restorer.run, s.Drills.run, s.Monitor.checkLoop, s.authArchiver.run,
+		s.fullBackups.run, s.restorer.run, s.restorer.catchUpLoop,
+		s.Drills.run, s.Monitor.checkLoop, s.authArchiver.run,
 	} {
 		running.Go(func() { loop(ctx) })
 	}

@@ -111,6 +111,11 @@ func (b *Bucket) ProtoWithoutSchema() *pb.Bucket {
 	return out
 }
 
+// WritesBeyondMajority reports whether the bucket's W can require more than a majority of the owners.
+func (b *Bucket) WritesBeyondMajority() bool {
+	return b.W == ring.EachQuorum || ring.RequiredResponses(b.W, b.N) > b.N/2+1
+}
+
 // BucketID returns the ID of the given generation of a bucket name. The ID is deterministic and
 // never 0. It changes with the generation, so that a recreated bucket cannot see data left over
 // from its dropped predecessor. IDs repeat between clusters, so equal IDs identify a bucket only

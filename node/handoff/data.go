@@ -26,14 +26,16 @@ type Replicas interface {
 	MissingRequiredRanges() int
 	// RebuildingPartitions returns the number of replicas that the node is rebuilding.
 	RebuildingPartitions() int
+	// MissedRestores returns the number of restored buckets whose items the node is still fetching.
+	MissedRestores() int
 }
 
 // DataReadyCheck reports whether this node has the data that it owns. It is part of /readyz?settled, the
 // probe that passes once a node has caught up. It always passes once maxCatchUpWait has elapsed
 // since the node started or became a member.
 //
-// After the node has finished its initial streaming, only a replica rebuild can fail the check.
-// Streaming for a later rebalance does not: a rebalance can commit while many members are still
+// After the node has finished its initial streaming, only a replica rebuild or a missed restore can fail
+// the check. Streaming for a later rebalance does not: a rebalance can commit while many members are still
 // streaming, and failing their readiness probes would take all of them out of service.
 type DataReadyCheck struct {
 	cluster  Cluster
@@ -94,6 +96,9 @@ func (d *DataReadyCheck) checkReplicas(since *time.Duration) error {
 	}
 	if n := d.replicas.RebuildingPartitions(); n > 0 {
 		return fmt.Errorf("%w (partitions left to rebuild: %d)", ErrDataMissing, n)
+	}
+	if n := d.replicas.MissedRestores(); n > 0 {
+		return fmt.Errorf("%w (restored buckets left to fetch: %d)", ErrDataMissing, n)
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ func (n *fakeNode) Snapshot() *metadata.Snapshot { return &n.snap }
 func (n *fakeNode) MonotonicNow() time.Duration  { return n.now }
 func (n *fakeNode) MissingRequiredRanges() int   { return n.missingRanges }
 func (n *fakeNode) RebuildingPartitions() int    { return n.numRebuilding }
+func (n *fakeNode) MissedRestores() int          { return 0 }
 
 func TestDataCheck(t *testing.T) {
 	layout, err := ring.Plan(ring.PlanInput{

@@ -137,8 +137,9 @@ func (s *Service) planDirectRead(
 	}
 	epoch := s.cluster.Epoch()
 	// Column is the API's name for a replication group.
-	group, partition := epoch.Column(b.ID, b.ReplicationGroup),
-		epoch.PartitionOf(ring.TokenOf(item.Bucket, item.Partition))
+	group := epoch.Column(b.ID, b.ReplicationGroup)
+	token := ring.TokenOf(item.Bucket, item.Partition)
+	partition := epoch.PartitionOf(token)
 	if group != int(req.GetColumn()) {
 		return nil, read, staleClientError("the replication factor of bucket", b.Name)
 	}
@@ -150,7 +151,7 @@ func (s *Service) planDirectRead(
 	if epoch.Moves(partition, group) || !epoch.IsOwner(partition, group, s.self) {
 		return nil, read, staleClientError("the owners of the item in bucket", b.Name)
 	}
-	if int(req.GetOwners()) <= owners/2 && s.replicas.MayBeIncomplete(epoch, partition, group) {
+	if int(req.GetOwners()) <= owners/2 && !s.replicas.HasCompleteData(epoch, b.ID, group, token) {
 		// Reject the read so that the client falls back to Get, which queries additional owners
 		// when a replica is incomplete.
 		return nil, read, rpcerr.NotReady(

@@ -17,7 +17,7 @@ import (
 )
 
 // This file lets the node's own tasks, such as undo (reverting a time window of writes), read and
-// replace items. These operations use strict quorums regardless of the bucket's consistency levels.
+// replace items. These operations use strict quorums, even if the bucket's consistency levels are lower.
 
 // readAllOwnersTimeout is how long ReadState waits for all owners before it falls back to a majority.
 const readAllOwnersTimeout = time.Second
@@ -66,7 +66,7 @@ func (s *Service) Replace(
 		Context: s.encodeContextToken(b.Policy, key, read), RequestId: w.RequestID[:],
 		Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: true}},
 		Options: &pb.WriteOptions{
-			W:    &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}},
+			W:    replaceLevel(b),
 			Mode: pb.QuorumMode_QUORUM_MODE_STRICT,
 		},
 	}
@@ -94,6 +94,15 @@ func (s *Service) Replace(
 		return causal.Past{}, err
 	}
 	return s.sealerProvider.Sealer().Open(key, resp.GetContext())
+}
+
+// replaceLevel returns the W of Replace: a majority, or the bucket's W if that is higher. Reads that rely
+// on the bucket's W could otherwise miss the write.
+func replaceLevel(b *metadata.Bucket) *pb.Consistency {
+	if b.WritesBeyondMajority() {
+		return nil
+	}
+	return &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}}
 }
 
 // compareAndSet performs put, or deletes its item, provided that the item has not changed since

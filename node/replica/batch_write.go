@@ -40,7 +40,7 @@ func (r *replica) CreateVersions(
 	}
 	complete := make([]bool, len(puts))
 	for i := range puts {
-		complete[i] = r.hasCompleteData(epoch, scope.Group, puts[i].Key.Token)
+		complete[i] = r.HasCompleteData(epoch, scope.Bucket, scope.Group, ring.Token(puts[i].Key.Token))
 	}
 	results, commit, err := r.store.PutBatch(ctx, puts)
 	for r.raiseClockBound(ctx, &err) {
@@ -71,14 +71,6 @@ func (r *replica) CreateVersions(
 		})
 	}
 	return coordinator.CreatedBatch{States: states, NotifyWhenDurable: notify}, nil
-}
-
-// hasCompleteData reports whether the local replica at a ring token counts toward read quorums and is
-// not missing items. Call it before reading the data, because the replica could become complete
-// between the read and a later call.
-func (r *replica) hasCompleteData(epoch *ring.Epoch, group int, token uint64) bool {
-	return !r.store.WatermarksFor(group, token).Rebuilding &&
-		!r.MayBeIncomplete(epoch, epoch.PartitionOf(ring.Token(token)), group)
 }
 
 // writeOutcome returns the outcome of a batched write that is now durable. admitEpoch is this
@@ -173,7 +165,7 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 		if merge, ok := s.decodeBatchMerge(epoch, scope, m, i); ok {
 			merge.SenderProcessID = from.ProcessID
 			merges, indexes = append(merges, merge), append(indexes, i)
-			complete = append(complete, s.hasCompleteData(epoch, scope.Group, merge.Key.Token))
+			complete = append(complete, s.HasCompleteData(epoch, scope.Bucket, scope.Group, ring.Token(merge.Key.Token)))
 		}
 	}
 	errs, commit := s.store.StartMerge(req.Context(), merges)

@@ -78,11 +78,15 @@ func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.Pee
 func (r *replica) indexCoverage(epoch *ring.Epoch, bucket uint64, group int) (*pb.ReadIndexReply, error) {
 	reply := new(pb.ReadIndexReply)
 	for p := range epoch.Partitions() {
-		switch first, _ := epoch.PartitionRange(p); {
-		case !epoch.IsOwner(p, group, r.self):
-		case r.store.WatermarksFor(group, uint64(first)).Rebuilding:
+		if !epoch.IsOwner(p, group, r.self) {
+			continue
+		}
+		first, _ := epoch.PartitionRange(p)
+		incomplete, err := r.checkCoverage(epoch, bucket, p, group, r.store.WatermarksFor(group, uint64(first)))
+		switch {
+		case err != nil:
 			reply.Excluded = append(reply.Excluded, uint32(p))
-		case r.MayBeIncomplete(epoch, p, group):
+		case incomplete:
 			reply.Incomplete = append(reply.Incomplete, uint32(p))
 		}
 	}

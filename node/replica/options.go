@@ -23,6 +23,7 @@ type Options struct {
 	Workers          *workers.Pool
 	Metrics          *telemetry.Metrics
 	StreamingTracker StreamingTracker
+	Restores         RestoreTracker
 	ChangeWaiters    ChangeWaiters   // calls that wait for a linearizable item to change
 	WatermarkRounds  WatermarkRounds // schedules anti-entropy passes
 }
@@ -44,6 +45,13 @@ type StreamingTracker interface {
 	// MayBeStale reports whether this node may hold versions that the partition's owners have
 	// deleted and purged. Call it before reading the data.
 	MayBeStale(e *ring.Epoch, partition, group int) bool
+}
+
+// RestoreTracker tracks the restores whose items this node has.
+type RestoreTracker interface {
+	// MayLackItems reports whether the local replica of a partition, which has the given low
+	// watermark, may lack items that were restored into b.
+	MayLackItems(b *metadata.Bucket, lowWatermark causal.HLC) bool
 }
 
 // ChangeWaiters holds the WaitChange calls, which wait for an item in a linearizable bucket to change.

@@ -34,6 +34,7 @@ type replica struct {
 	workers          *workers.Pool
 	metrics          *telemetry.Metrics
 	streamingTracker StreamingTracker // knows which partitions this node is still receiving
+	restores         RestoreTracker   // knows which restores this node missed
 	changeWaiters    ChangeWaiters    // calls that wait for a linearizable item to change
 	watermarkRounds  WatermarkRounds  // schedules anti-entropy passes
 	hintReplayer     HintReplayer     // set after construction, by Replicas.SetHintReplayer
@@ -138,11 +139,6 @@ func NothingToTouchError() error {
 
 // IsDiskFailure implements coordinator.LocalReplica.
 func (r *replica) IsDiskFailure(err error) bool { return errors.Is(err, storage.ErrFailed) }
-
-// MayBeIncomplete implements StreamingTracker.
-func (r *replica) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
-	return r.streamingTracker.MayBeIncomplete(e, partition, group)
-}
 
 // checkWrite rejects a write if its epoch is invalid, if this node is neither an owner nor a valid
 // fallback, or if its timestamps are too far in the future.
@@ -307,10 +303,11 @@ func (r *replica) startRead(
 		return reply, commit, err
 	}
 	before := r.store.WatermarksFor(req.Group, key.Token)
-	if before.Rebuilding && !opts.allowRebuilding {
-		return reply, commit, rebuildingError()
+	incomplete, excluded := r.checkCoverage(epoch, key.Bucket, partition, req.Group, before)
+	if excluded != nil && !opts.allowRebuilding {
+		return reply, commit, excluded
 	}
-	reply.StillStreaming = r.MayBeIncomplete(epoch, partition, req.Group)
+	reply.StillStreaming = incomplete
 	unvoted := false
 	switch {
 	case opts.cachedOnly:
@@ -335,11 +332,6 @@ func (r *replica) startRead(
 	return reply, commit, err
 }
 
-// rebuildingError reports that the local replica may be missing items and is excluded from quorums.
-func rebuildingError() error {
-	return rpcerr.NotReady("this node is rebuilding its replica of the partition")
-}
-
 // scan reads a key range from the local replica. It derives the partitions from the key bounds,
 // because a node at another epoch may number partitions differently.
 func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coordinator.RangeReply, error) {
@@ -355,13 +347,14 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	if err := r.checkRangeEpoch(epoch, req, first, last); err != nil {
 		return coordinator.RangeReply{}, err
 	}
+	before := r.rangeWatermarks(epoch, req.Group, first, last)
 	incomplete := false
 	for p, end := epoch.PartitionOf(first), epoch.PartitionOf(last); p <= end; p++ {
-		incomplete = incomplete || r.MayBeIncomplete(epoch, p, req.Group)
-	}
-	before := r.rangeWatermarks(epoch, req.Group, first, last)
-	if before.Rebuilding {
-		return coordinator.RangeReply{}, rebuildingError()
+		mayLackItems, err := r.checkCoverage(epoch, req.Bucket, p, req.Group, before)
+		if err != nil {
+			return coordinator.RangeReply{}, err
+		}
+		incomplete = incomplete || mayLackItems
 	}
 	skip := req.Skip
 	if epoch.PartitionOf(first) == epoch.PartitionOf(last) { // a GC threshold holds for one partition

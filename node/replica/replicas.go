@@ -47,7 +47,7 @@ func New(o Options) *Replicas {
 	local := &replica{
 		self: o.Cluster.Self(), cluster: o.Cluster, store: o.Store, clock: o.Clock, clockGuard: o.ClockGuard,
 		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, streamingTracker: o.StreamingTracker,
-		changeWaiters: o.ChangeWaiters, watermarkRounds: o.WatermarkRounds,
+		restores: o.Restores, changeWaiters: o.ChangeWaiters, watermarkRounds: o.WatermarkRounds,
 	}
 	return &Replicas{replica: local, gate: o.Gate, relays: newRelayBuffer()}
 }
