@@ -118,7 +118,7 @@ func (b *APIBackend) Metadata() *metadata.Snapshot { return b.node.view.Snapshot
 // RefreshMetadata merges the cluster metadata of a majority of the members into the node's copy. It
 // returns false if too few members respond.
 func (b *APIBackend) RefreshMetadata(ctx context.Context) bool {
-	return b.node.buckets.RefreshCoalesced(ctx)
+	return b.node.buckets.RefreshMetadata(ctx) == nil
 }
 
 // IsLinearizable reports whether the node knows a linearizable bucket with this name.

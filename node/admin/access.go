@@ -48,6 +48,12 @@ func (s *securityHandler) ChangeRights(
 	})
 	err := s.access.ChangePermissions(ctx, req.GetGrants(), req.GetRevoke())
 	switch {
+	case err == nil && unknown >= 0 && !s.view.ReachesMajority():
+		return nil, &rpcerr.Fault{
+			Code: codes.Unavailable, Reason: pb.Reason_REASON_OUTCOME_UNKNOWN,
+			Message: "this node does not know the user or role " + rpcerr.QuoteTruncated(req.GetGrants()[unknown].GetTo()) +
+				", and cannot reach a majority of the members; the revocation was recorded anyway",
+		}
 	case err == nil && unknown >= 0:
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"unknown user or role %s: it has no password and has never been granted a permission; "+

@@ -61,7 +61,9 @@ func (s *bucketHandler) SetBucketDefaults(
 
 // AlterBucket updates the mutable settings of a bucket.
 func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequest) (*pb.AlterBucketResponse, error) {
-	s.buckets.RefreshIfUnknown(ctx, req.GetName())
+	if err := s.buckets.RefreshIfUnknown(ctx, req.GetName()); err != nil {
+		return nil, err
+	}
 	b, err := s.metadataManager.Catalog().Alter(ctx, req)
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
@@ -70,9 +72,12 @@ func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequ
 }
 
 // ListBuckets lists the named bucket, or all buckets sorted by name. It omits internal buckets.
-// It lists a stream log only if the request names it.
+// It lists a stream log only if the request names it. The list of all buckets is this node's own, so
+// that an operator can still see it after the loss of a majority.
 func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequest) (*pb.ListBucketsResponse, error) {
-	s.buckets.RefreshIfUnknown(ctx, req.GetName())
+	if err := s.buckets.RefreshIfUnknown(ctx, req.GetName()); err != nil {
+		return nil, err
+	}
 	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil, rpcerr.NotReady("%s", s.readiness.NotReadyReason())
@@ -98,7 +103,9 @@ func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequ
 
 // DropBucket removes a bucket. Each node deletes the data when it learns of the drop.
 func (s *bucketHandler) DropBucket(ctx context.Context, req *pb.DropBucketRequest) (*pb.DropBucketResponse, error) {
-	s.buckets.RefreshIfUnknown(ctx, req.GetName())
+	if err := s.buckets.RefreshIfUnknown(ctx, req.GetName()); err != nil {
+		return nil, err
+	}
 	if err := s.metadataManager.Catalog().Drop(ctx, req.GetName()); err != nil {
 		return nil, rpcerr.FromBucketError(err)
 	}

@@ -28,6 +28,11 @@ func (s *securityHandler) Login(ctx context.Context, req *pb.LoginRequest) (*pb.
 	}
 	s.awaitTokenSigningKey(ctx)
 	token, err := logins.Login(ctx, req.GetUser(), addr, secret.New(req.GetPassword()))
+	if errors.Is(err, auth.ErrInvalidCredentials) && !s.view.ReachesMajority() {
+		// The answer is the same for every user name, so that it reveals none.
+		return nil, rpcerr.NotReady("%v, or this node has missed a change to the user; "+
+			"it cannot reach a majority of the members", err)
+	}
 	if err != nil {
 		return nil, loginRPCError(err)
 	}

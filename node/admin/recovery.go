@@ -22,7 +22,9 @@ import (
 func (s *topologyHandler) SkipNodes(ctx context.Context, req *pb.SkipNodesRequest) (*pb.SkipNodesResponse, error) {
 	var facts metadata.LossContext
 	if req.GetAcceptLoss() {
-		s.buckets.RefreshMetadata(ctx) // the record must cover every bucket
+		// The record should cover every bucket, but a lost majority must not keep the operator from
+		// accepting a loss.
+		_ = s.buckets.RefreshMetadata(ctx)
 		facts = s.lossContext(ctx, req.GetEvacuatedDatacenter())
 	}
 	snap := s.metadataManager.Snapshot()

@@ -17,8 +17,9 @@ import (
 func (s *backupHandler) RestoreBucket(
 	ctx context.Context, req *pb.RestoreBucketRequest,
 ) (*pb.RestoreBucketResponse, error) {
-	if _, known := s.metadataManager.Snapshot().Bucket(req.GetTo()); !known {
-		s.buckets.RefreshMetadata(ctx) // the bucket may have just been created through another node
+	// A preview needs no majority.
+	if err := s.buckets.RefreshIfUnknown(ctx, req.GetTo()); err != nil && (req.GetApply() || req.GetCancel()) {
+		return nil, err
 	}
 	target, exists := s.metadataManager.Snapshot().Bucket(req.GetTo())
 	if exists && target.Internal {

@@ -24,7 +24,10 @@ func (s *backupHandler) RestoreCluster(
 	if req.GetAtMs() < 0 {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the restore time must not be negative")
 	}
-	s.buckets.RefreshMetadata(ctx) // an interrupted attempt may have created buckets through another node
+	// An interrupted attempt may have created buckets through another node. A preview needs no majority.
+	if err := s.buckets.RefreshMetadata(ctx); err != nil && req.GetApply() {
+		return nil, err
+	}
 	if err := s.metadataManager.Snapshot().CheckFeature(metadata.FeatureCheckedRestore); err != nil {
 		return nil, archiveRPCError(err)
 	}

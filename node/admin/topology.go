@@ -59,7 +59,9 @@ func (s *topologyHandler) StageChanges(
 	for _, change := range req.GetChanges() {
 		buckets = append(buckets, change.GetBucket())
 	}
-	s.buckets.RefreshIfUnknown(ctx, buckets...)
+	if err := s.buckets.RefreshIfUnknown(ctx, buckets...); err != nil {
+		return nil, err
+	}
 	snap := s.metadataManager.Snapshot()
 	view := s.topology.PlannerView(snap, s.topology.CollectLiveness(ctx))
 	changes := make([]*pb.RingChange, len(req.GetChanges()))
@@ -152,7 +154,11 @@ const discoveryTimeout = 5 * time.Second
 // buildJointEpoch builds, but does not propose, the joint epoch that applies the staged changes. A
 // joint epoch holds both the current and the next ring layout.
 func (s *topologyHandler) buildJointEpoch(ctx context.Context) (*ring.Epoch, error) {
-	s.buckets.RefreshMetadata(ctx) // pick up changes that were just staged through another node
+	// Pick up changes that were just staged through another node. Without a majority, this node can still
+	// plan the changes that it knows, but cannot claim that there are none.
+	if err := s.buckets.RefreshMetadata(ctx); err != nil && len(s.metadataManager.Snapshot().StagedChanges) == 0 {
+		return nil, err
+	}
 	deadline := s.clock.WallTime().Add(discoveryTimeout)
 	for attempt := 0; ; attempt++ {
 		reports := s.topology.CollectLiveness(ctx)

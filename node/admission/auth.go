@@ -2,6 +2,7 @@ package admission
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -201,6 +202,9 @@ func (g *Gate) authorize(ctx context.Context, method string, req any) (context.C
 		return ctx, nil
 	}
 	if err := g.opts.Access.Authorize(ctx, user, method, req); err != nil {
+		if undecided, ok := errors.AsType[*rpcerr.Fault](err); ok {
+			return ctx, undecided
+		}
 		g.recordDenial(ctx, method, err)
 		g.auditRefusal(ctx, method, req, err)
 		return ctx, &rpcerr.Fault{

@@ -49,15 +49,17 @@ func NewBucketResolver(view *View, peers MetadataPuller) *BucketResolver {
 
 // Bucket looks up the bucket of a request. An unknown bucket may have just been created, and a
 // restore may have just finished. Both changes are durable on a majority before they are
-// acknowledged, so Bucket consults a majority before it rejects the request. It also rejects a
-// bucket that has replaced one that is pinned in ctx (see metadata.PinBucket).
+// acknowledged, so Bucket consults a majority before it rejects the request (see RefreshUnless). It also
+// rejects a bucket that has replaced one that is pinned in ctx (see metadata.PinBucket).
 func (c *BucketResolver) Bucket(ctx context.Context, name string) (*metadata.Bucket, error) {
 	if name == "" {
 		name = metadata.DefaultBucket
 	}
 	b, ok := c.view.Snapshot().Bucket(name)
 	if (!ok || b.Restore != nil) && len(name) <= metadata.MaxBucketNameBytes {
-		c.RefreshCoalesced(ctx)
+		if err := c.RefreshUnless(ctx, func(*metadata.Snapshot) bool { return c.HasBucket(name) }); err != nil {
+			return nil, err
+		}
 		b, ok = c.view.Snapshot().Bucket(name)
 	}
 	if ok && b.Restore != nil {
@@ -89,21 +91,44 @@ func (c *BucketResolver) HasBucket(name string) bool {
 	return ok && b.Restore == nil
 }
 
-// RefreshIfUnknown asks other nodes about buckets that may have just been created through one of
-// them. It ignores empty names, and refreshes at most once.
-func (c *BucketResolver) RefreshIfUnknown(ctx context.Context, names ...string) {
-	snap := c.view.Snapshot()
-	for _, name := range names {
-		if _, known := snap.Bucket(name); !known && name != "" && snap.Bootstrapped() {
-			c.RefreshCoalesced(ctx)
-			return
+// RefreshIfUnknown is RefreshUnless for buckets. It ignores empty names.
+func (c *BucketResolver) RefreshIfUnknown(ctx context.Context, names ...string) error {
+	return c.RefreshUnless(ctx, func(snap *metadata.Snapshot) bool {
+		isUnknown := func(name string) bool {
+			_, known := snap.Bucket(name)
+			return !known && name != ""
 		}
-	}
+		return !snap.Bootstrapped() || !slices.ContainsFunc(names, isUnknown)
+	})
 }
 
-// RefreshCoalesced blocks until a metadata refresh that started after the call has finished, or
-// until ctx is canceled. It reports whether that refresh reached a majority.
-func (c *BucketResolver) RefreshCoalesced(ctx context.Context) bool {
+// RefreshUnless refreshes the metadata unless isKnown finds what the caller is looking for. Call it before
+// reporting that something does not exist. If it returns nil, the local metadata either has the object or
+// proves its absence. Otherwise the caller must return the error, which clients retry on another node.
+func (c *BucketResolver) RefreshUnless(ctx context.Context, isKnown func(*metadata.Snapshot) bool) error {
+	if isKnown(c.view.Snapshot()) {
+		return nil
+	}
+	err := c.RefreshMetadata(ctx)
+	if err != nil && isKnown(c.view.Snapshot()) { // a minority had it
+		return nil
+	}
+	return err
+}
+
+// RefreshMetadata merges the metadata of enough peers to learn every change that was committed before the
+// call. It returns a NOT_READY error if too few peers respond. Concurrent calls share a fetch.
+func (c *BucketResolver) RefreshMetadata(ctx context.Context) error {
+	if c.pullCoalesced(ctx) {
+		return nil
+	}
+	return rpcerr.NotReady("node %s cannot reach a majority of the members, so it may have missed a change to "+
+		"the buckets, indexes or topology; try another node", c.view.Name(c.view.self))
+}
+
+// pullCoalesced blocks until a pull that started after the call has finished, or until ctx is canceled.
+// It reports whether that pull reached a majority.
+func (c *BucketResolver) pullCoalesced(ctx context.Context) bool {
 	calledAt := c.view.monotonicNow()
 	release, err := workers.Acquire(ctx, c.refreshSem)
 	if err != nil {
@@ -118,14 +143,13 @@ func (c *BucketResolver) RefreshCoalesced(ctx context.Context) bool {
 		return false
 	}
 	c.lastRefreshStart = c.view.monotonicNow()
-	c.lastRefreshOK = c.RefreshMetadata(ctx)
+	c.lastRefreshOK = c.pullFromMajority(ctx)
 	c.lastRefreshCanceled = !c.lastRefreshOK && ctx.Err() != nil
 	return c.lastRefreshOK
 }
 
-// RefreshMetadata merges the metadata of enough peers to learn every committed bucket change. It
-// returns false if too few peers respond.
-func (c *BucketResolver) RefreshMetadata(ctx context.Context) bool {
+// pullFromMajority merges the metadata of a majority. It returns false if too few peers respond.
+func (c *BucketResolver) pullFromMajority(ctx context.Context) bool {
 	var wg sync.WaitGroup // one goroutine per member
 	defer wg.Wait()
 	ctx, cancel := context.WithTimeout(ctx, PeerQueryTimeout)

@@ -50,7 +50,7 @@ func bucketLayout(title string, b client.Bucket) pageLayout {
 func (c *console) findBucket(ctx context.Context, params url.Values) (client.Bucket, error) {
 	name := cmp.Or(params.Get("bucket"), "default")
 	params.Set("bucket", name)
-	buckets, err := c.Cluster.ListBuckets(ctx)
+	buckets, err := c.Cluster.ListBuckets(ctx, client.OnlyBucket(name))
 	if err != nil {
 		return client.Bucket{}, err
 	}

@@ -74,7 +74,10 @@ func (m *Manager) DropIndex(ctx context.Context, req *pb.DropIndexRequest) (*pb.
 // respond and is not known to be down, it is listed as still building, because queries may depend
 // on that node.
 func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (*pb.ListIndexesResponse, error) {
-	m.opts.Buckets.RefreshCoalesced(ctx) // an index may have just been created or dropped on another node
+	// An index may have just been created or dropped on another node.
+	if err := m.opts.Buckets.RefreshMetadata(ctx); err != nil {
+		return nil, err
+	}
 	b, err := m.opts.Buckets.Bucket(ctx, req.GetBucket())
 	resp := &pb.ListIndexesResponse{MaxVersion: uint32(index.Extended)}
 	if err != nil || len(b.Indexes) == 0 {

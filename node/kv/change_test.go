@@ -110,7 +110,11 @@ func TestReforwardedChangeIsMarkedAsRetry(t *testing.T) {
 	}
 }
 
-func (n *ringChangeNode) RefreshCoalesced(context.Context) bool { return true }
+func (n *ringChangeNode) RefreshMetadata(context.Context) error { return nil }
+
+func (n *ringChangeNode) RefreshUnless(context.Context, func(*metadata.Snapshot) bool) error {
+	return nil
+}
 
 // unboundedClock is a coordinator.Clock whose upper bound never needs raising.
 type unboundedClock struct{ *causal.Clock }

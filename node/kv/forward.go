@@ -130,17 +130,14 @@ func (f *conditionalWriteForwarder) Forward(
 	return nil
 }
 
-// learnForwardedBucket fetches the cluster metadata if m is for a bucket that this node has not heard
-// of. A lookup by name would not do so while the node still knows a predecessor with the same name.
-func learnForwardedBucket(ctx context.Context, s *Service, m *pb.Forward) {
-	id := m.GetBucketId()
-	if id == 0 {
-		return
-	}
-	snap := s.clusterMetadata.Snapshot()
-	if _, known := snap.BucketByID(id); !known && !snap.IsBucketDropped(id) {
-		s.buckets.RefreshCoalesced(ctx)
-	}
+// learnBucket fetches the cluster metadata if this node has not heard of the bucket with the given ID,
+// which may be 0. A lookup by name would not do so while the node still knows a predecessor with the same
+// name.
+func learnBucket(ctx context.Context, s *Service, id uint64) error {
+	return s.buckets.RefreshUnless(ctx, func(snap *metadata.Snapshot) bool {
+		_, known := snap.BucketByID(id)
+		return id == 0 || known || snap.IsBucketDropped(id)
+	})
 }
 
 // checkForwardedBucket returns an error unless b is the bucket for which the sender validated and
@@ -190,7 +187,9 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	if step := m.GetTransactionStep(); step != nil {
 		return registers{s}.coordinateForwarded(ctx, step)
 	}
-	learnForwardedBucket(ctx, s, m)
+	if err := learnBucket(ctx, s, m.GetBucketId()); err != nil {
+		return nil, err
+	}
 	var w *write
 	defer func() {
 		switch {

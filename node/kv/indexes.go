@@ -41,8 +41,9 @@ func (s *Indexes) QueryIndex(ctx context.Context, req *pb.QueryIndexRequest) (*p
 		return resp, err
 	}
 	// Owners also report a dropped index as still building. This node may have missed the drop, so
-	// refresh the metadata and look up the index again.
-	s.kv.buckets.RefreshCoalesced(ctx)
+	// refresh the metadata and look up the index again. Without a majority, "building" is still no
+	// claim that anything is absent.
+	_ = s.kv.buckets.RefreshMetadata(ctx)
 	latest := &indexQuery{Indexes: s}
 	if err := latest.resolveIndex(ctx, req); err != nil {
 		return nil, err
@@ -96,6 +97,7 @@ func (q *indexQuery) run(ctx context.Context, req *pb.QueryIndexRequest) (*pb.Qu
 // resolveIndex sets q.bucket and q.index. An unknown index may have just been created, so
 // resolveIndex refreshes the metadata from a majority of nodes before it returns an error.
 func (q *indexQuery) resolveIndex(ctx context.Context, req *pb.QueryIndexRequest) (err error) {
+	var refreshErr error
 	for refreshed := false; ; refreshed = true {
 		if q.bucket, err = q.kv.buckets.Bucket(ctx, req.GetBucket()); err != nil {
 			return err
@@ -109,10 +111,13 @@ func (q *indexQuery) resolveIndex(ctx context.Context, req *pb.QueryIndexRequest
 		if q.index, err = q.bucket.Index(req.GetIndex()); err == nil {
 			return nil
 		}
+		if refreshErr != nil {
+			return refreshErr
+		}
 		if refreshed {
 			return rpcerr.FromBucketError(err)
 		}
-		q.kv.buckets.RefreshCoalesced(ctx)
+		refreshErr = q.kv.buckets.RefreshMetadata(ctx)
 	}
 }
 

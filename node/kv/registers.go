@@ -27,11 +27,10 @@ func NewRegisters(s *Service) transaction.Registers { return registers{s} }
 // bucket looks up a bucket by ID. If the ID is unknown, it fetches the metadata of other nodes and
 // looks again.
 func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, error) {
-	b, ok := r.s.clusterMetadata.Snapshot().BucketByID(id)
-	if !ok {
-		r.s.buckets.RefreshCoalesced(ctx)
-		b, ok = r.s.clusterMetadata.Snapshot().BucketByID(id)
+	if err := learnBucket(ctx, r.s, id); err != nil {
+		return nil, err
 	}
+	b, ok := r.s.clusterMetadata.Snapshot().BucketByID(id)
 	if !ok || b.Policy != causal.Linear {
 		return nil, rpcerr.NotReady("node %s knows no linearizable bucket with the ID %x", r.s.cfg.Name, id)
 	}
@@ -40,15 +39,19 @@ func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, err
 
 // TxnRecordBucketID returns the ID of the bucket that stores transaction records.
 func (r registers) TxnRecordBucketID(ctx context.Context) (uint64, error) {
-	b, ok := r.s.clusterMetadata.Snapshot().TxnRecordBucket()
-	if !ok {
-		r.s.buckets.RefreshCoalesced(ctx)
-		b, ok = r.s.clusterMetadata.Snapshot().TxnRecordBucket()
+	if err := r.s.buckets.RefreshUnless(ctx, hasTxnRecordBucket); err != nil {
+		return 0, err
 	}
+	b, ok := r.s.clusterMetadata.Snapshot().TxnRecordBucket()
 	if !ok {
 		return 0, rpcerr.NotReady("node %s does not know the bucket of transaction records yet", r.s.cfg.Name)
 	}
 	return b.ID, nil
+}
+
+func hasTxnRecordBucket(snap *metadata.Snapshot) bool {
+	_, ok := snap.TxnRecordBucket()
+	return ok
 }
 
 // Read returns the item's committed state, including any transaction's lock.

@@ -105,9 +105,12 @@ type Buckets interface {
 	Bucket(ctx context.Context, name string) (*metadata.Bucket, error)
 	// HasBucket reports whether Bucket can find the bucket without querying other nodes.
 	HasBucket(name string) bool
-	// RefreshCoalesced fetches the cluster metadata from other nodes, and reports whether it
-	// reached a majority. Concurrent calls share a fetch.
-	RefreshCoalesced(context.Context) bool
+	// RefreshMetadata fetches the cluster metadata from a majority, or returns an error that clients
+	// retry on another node.
+	RefreshMetadata(context.Context) error
+	// RefreshUnless calls RefreshMetadata unless isKnown finds an object in the local metadata. If it
+	// returns nil, that metadata either has the object or proves its absence.
+	RefreshUnless(ctx context.Context, isKnown func(*metadata.Snapshot) bool) error
 }
 
 // SealerProvider provides the current causal.Sealer, which encodes and authenticates causal context

@@ -73,10 +73,11 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 // may make this lookup. Unlike a write, it therefore must not create the bucket of transaction
 // records.
 func (t *Transactions) hasCommitted(ctx context.Context, record [16]byte, fingerprint []byte) (bool, error) {
-	if _, ok := t.s.clusterMetadata.Snapshot().TxnRecordBucket(); !ok && t.s.buckets.RefreshCoalesced(ctx) {
-		if _, ok := t.s.clusterMetadata.Snapshot().TxnRecordBucket(); !ok {
-			return false, nil
-		}
+	if err := t.s.buckets.RefreshUnless(ctx, hasTxnRecordBucket); err != nil {
+		return false, err
+	}
+	if !hasTxnRecordBucket(t.s.clusterMetadata.Snapshot()) {
+		return false, nil
 	}
 	return t.manager.HasCommitted(ctx, record, fingerprint)
 }

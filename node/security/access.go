@@ -143,12 +143,15 @@ func (a *Access) PasswordAuthenticator() (*auth.Authenticator, error) {
 	return a.authenticator, nil
 }
 
-// Authorize returns an error if user may not make a client call.
+// Authorize returns an error if user may not make a client call. The error is an *rpcerr.Fault if this
+// node cannot decide, because it does not know the bucket and reaches no majority.
 func (a *Access) Authorize(ctx context.Context, user, method string, req any) error {
 	err := a.AuthorizeLocally(user, method, req)
 	if denied, ok := errors.AsType[*auth.DeniedError](err); ok && denied.Missing.Bucket != "" &&
 		denied.Missing.BucketID == 0 {
-		a.opts.Buckets.RefreshCoalesced(ctx) // the bucket may have just been created
+		if err := a.opts.Buckets.RefreshIfUnknown(ctx, denied.Missing.Bucket); err != nil {
+			return err
+		}
 		err = a.AuthorizeLocally(user, method, req)
 	}
 	return err
@@ -212,8 +215,13 @@ func (a *Access) ChangePermissions(ctx context.Context, grants []*pb.Grant, revo
 	if !a.opts.PeersAuthenticated {
 		return errRequiresPeerTLS("permissions")
 	}
-	a.opts.Buckets.RefreshCoalesced(ctx) // a bucket may have just been created or dropped
-	return a.manager.GrantOrRevoke(grants, revoke)
+	// A bucket may have just been created or dropped. Changes to known buckets need no majority.
+	refreshErr := a.opts.Buckets.RefreshMetadata(ctx)
+	err := a.manager.GrantOrRevoke(grants, revoke)
+	if refreshErr != nil && errors.Is(err, metadata.ErrUnknownBucket) {
+		return refreshErr
+	}
+	return err
 }
 
 // SyncFromPeer merges the access list of one live peer. It runs before the node serves clients,

@@ -149,6 +149,7 @@ var fileChecks = []fileCheck{
 	{"names", checkPackageName},
 	{"panics", checkPanics},
 	{"pure", checkPure},
+	{"refreshes", checkRefreshResults},
 }
 
 // TestLint runs the per-file checks on the whole repository.
@@ -206,6 +207,8 @@ func TestFileChecksOnSamples(t *testing.T) {
 		{"names", "internal/util/a.go", `package things`, "name util is too generic"},
 		{"names", "ring/a.go", `package helpers`, "name helpers is too generic"},
 		{"panics", "ring/a.go", `package ring; func f() { panic("TODO: the rest") }`, "panic("},
+		{"refreshes", "node/a.go", `package node; func f() { b.RefreshMetadata(ctx) }`, "is ignored"},
+		{"refreshes", "node/a.go", `package node; func f() error { return b.RefreshMetadata(ctx) }`, ""},
 		{"panics", "ring/a.go", `package ring; func f(err error) { panic(err) }`, ""},
 		{"pure", "causal/a.go", `package causal; import "time"; func f() int64 { return time.Now().Unix() }`,
 			"time.Now"},

@@ -22,6 +22,7 @@ var lifecycleOperations = map[string]func(*lifecycle){
 	"restore":                    (*lifecycle).restore,
 	"restore into a new cluster": (*lifecycle).restoreIntoNewCluster,
 	"restore into empty buckets": (*lifecycle).restoreIntoEmptyBuckets,
+	"restore with a node down":   (*lifecycle).restoreWithNodeDown,
 	"undo":                       (*lifecycle).undo,
 	"drill":                      (*lifecycle).drill,
 	"touch":                      (*lifecycle).touch,

@@ -197,11 +197,36 @@ If there are DynamoDB tables, the KIND column marks them.`,
 				}
 				buckets = append(buckets, logs...)
 			}
-			return showBuckets(env, buckets, false)
+			if err := showBuckets(env, buckets, false); err != nil {
+				return err
+			}
+			warnIfNoMajority(ctx, env, c)
+			return nil
 		}),
 	}
 	cmd.Flags().BoolVar(&withLogs, "stream-logs", false, "also list the buckets that hold the records of DynamoDB streams")
 	return cmd
+}
+
+// warnIfNoMajority notes that a list of buckets may be outdated. It prints nothing if the user may not
+// view the cluster's status.
+func warnIfNoMajority(ctx context.Context, env *cmdenv.Env, c *client.Client) {
+	status, err := c.Status(ctx)
+	if err != nil {
+		return
+	}
+	members, alive := 0, 0
+	for _, n := range status.Nodes {
+		if n.Member {
+			members++
+		}
+		if n.Member && n.Liveness == client.Alive {
+			alive++
+		}
+	}
+	if 2*alive <= members {
+		env.FlushNotef("The connected node reaches only %d of %d members, so the list may lack recent changes.", alive, members)
+	}
 }
 
 func bucketDropCommand(env *cmdenv.Env) *cobra.Command {

@@ -126,8 +126,11 @@ func showIndexes(env *cmdenv.Env, asJSON any, indexes ...client.Index) error {
 			fields = append(fields, humanize.Printable([]byte(f.Pointer))+":"+string(f.Type))
 		}
 		state := "ready"
-		if !ix.Ready {
+		switch {
+		case len(ix.Building) > 0:
 			state = fmt.Sprintf("building (%d%%)", int(100*ix.Progress))
+		case !ix.Ready: // only the definition is known
+			state = "unknown"
 		}
 		if len(ix.Missing) > 0 {
 			state += "; no response from " + strings.Join(ix.Missing, ", ")

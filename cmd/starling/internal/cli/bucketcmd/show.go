@@ -22,7 +22,7 @@ the name. The exit code is 5 if the bucket does not exist.`,
   starling bucket show carts -o json`,
 		Args: cobra.ExactArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
-			bucket, indexes, err := describeBucket(ctx, c, args[0])
+			bucket, indexes, err := describeBucket(ctx, env, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -42,8 +42,11 @@ the name. The exit code is 5 if the bucket does not exist.`,
 }
 
 // describeBucket returns a bucket with its usage, and its indexes. It returns no indexes while the
-// bucket is being restored, or if the node does not support them.
-func describeBucket(ctx context.Context, c *client.Client, name string) (client.Bucket, []client.Index, error) {
+// bucket is being restored, or if the node does not support them. A node that reaches no majority
+// yields only the definitions that it knows.
+func describeBucket(
+	ctx context.Context, env *cmdenv.Env, c *client.Client, name string,
+) (client.Bucket, []client.Index, error) {
 	bucket, err := cmdenv.FindBucket(ctx, c, name, client.WithUsage())
 	if err != nil {
 		return client.Bucket{}, nil, err
@@ -57,6 +60,10 @@ func describeBucket(ctx context.Context, c *client.Client, name string) (client.
 	indexes, err := c.Indexes(name).List(ctx)
 	if errors.Is(err, client.ErrUnsupported) {
 		return *bucket, nil, nil
+	}
+	if errors.Is(err, client.ErrUnavailable) {
+		env.Notef("The state of the bucket's indexes is unknown: %v", err)
+		return *bucket, bucket.Indexes, nil
 	}
 	return *bucket, indexes, err
 }

@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// A node that missed a change and reaches no majority must not claim that the change never happened.
+func TestIsolatedNodeReportsNothingAsMissing(t *testing.T) {
+	withLifecycle(t, []dataKind{tableKind}, func(l *lifecycle) {
+		cluster := l.cli.cluster
+		l.command("bucket", "create", "known", "-r", "one", "-w", "one")
+		cluster.Nodes[lastNode].Stop()
+		l.command("bucket", "create", "orders")
+		cluster.Nodes[1], cluster.Nodes[lastNode] = cluster.Nodes[lastNode], cluster.Nodes[1]
+		createIndexedTable(l, "Orders") // through the node that is listed last
+		cluster.Nodes[1], cluster.Nodes[lastNode] = cluster.Nodes[lastNode], cluster.Nodes[1]
+		l.must(l.client.Indexes("known").Create(l.Context(), "step", []client.IndexField{{Pointer: "/step"}}))
+		cluster.Nodes[0].Stop()
+		cluster.Nodes[1].Stop()
+		l.restartLastNode()
+		time.Sleep(time.Minute)
+
+		l.checkIsolatedRPCs()
+		for path, want := range map[string]string{
+			"/v1/buckets/orders/items/k":           "503",
+			"/v1/buckets/orders":                   "503",
+			"/v1/buckets/known/indexes":            "503",
+			"/v1/buckets/known/indexes/step/items": "503",
+			"/v1/buckets/known/items/k":            "404",
+			"/v1/buckets":                          `"complete":false`,
+		} {
+			got := l.callLastNode(http.MethodGet, path, "", "")
+			l.want(path+": "+got, strings.Contains(got, want), true)
+		}
+		got := l.callLastNode(http.MethodPost, "/", "GetItem", `{"TableName":"Orders","Key":{"k":{"N":"7"}}}`)
+		l.want("GetItem: "+got, strings.HasPrefix(got, "503"), true)
+
+		l.cli.wantLine(l.T, "get k -b orders", cmdenv.ExitFailed, "cannot reach a majority")
+		l.cli.wantLine(l.T, "bucket show orders", cmdenv.ExitFailed, "cannot reach a majority")
+		l.cli.wantLine(l.T, "bucket list", cmdenv.ExitOK, "reaches only 1 of 3 members")
+		l.cli.wantLine(l.T, "bucket show known", cmdenv.ExitOK, "indexes is unknown")
+		l.command("set", "k", "v", "-b", "known")
+		l.want("known item", strings.TrimSpace(l.command("get", "k", "-b", "known", "-o", "raw")), "v")
+
+		cluster.Restart(l, 0)
+		time.Sleep(time.Minute)
+		l.command("bucket", "show", "orders")
+		got = l.callLastNode(http.MethodGet, "/v1/buckets/never/items/k", "", "")
+		l.want("a bucket that does not exist: "+got, strings.Contains(got, "UNKNOWN_BUCKET"), true)
+		got = l.callLastNode(http.MethodGet, "/v1/buckets", "", "")
+		l.want("list: "+got, strings.Contains(got, `"complete":true`), true)
+	})
+}
+
+// checkIsolatedRPCs expects NOT_READY, which clients retry on another node.
+func (l *lifecycle) checkIsolatedRPCs() {
+	conn, err := grpc.NewClient("passthrough:///"+l.cli.cluster.Nodes[lastNode].Addr,
+		grpc.WithContextDialer(l.cli.cluster.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	l.must(conn, err)
+	defer conn.Close()
+	wantNotReady := func(_ any, err error) {
+		l.Helper()
+		if details := status.Convert(err).Proto().String(); !strings.Contains(details, "NOT_READY") {
+			l.Errorf("got the error %v, want NOT_READY", err)
+		}
+	}
+	ctx, admin, indexes := l.Context(), pb.NewClusterClient(conn), pb.NewIndexesClient(conn)
+	wantNotReady(pb.NewKVClient(conn).Get(ctx, &pb.GetRequest{Bucket: "orders", Key: &pb.ItemKey{PartitionKey: []byte("k")}}))
+	wantNotReady(admin.Locate(ctx, &pb.LocateRequest{Bucket: "orders", PartitionKey: []byte("k")}))
+	wantNotReady(admin.ListBuckets(ctx, &pb.ListBucketsRequest{Name: "orders"}))
+	wantNotReady(admin.AlterBucket(ctx, &pb.AlterBucketRequest{Name: "orders"}))
+	wantNotReady(admin.DropBucket(ctx, &pb.DropBucketRequest{Name: "orders"}))
+	wantNotReady(admin.RestoreBucket(ctx, &pb.RestoreBucketRequest{To: "orders", Cancel: true}))
+	wantNotReady(admin.StageChanges(ctx, &pb.StageChangesRequest{Changes: []*pb.RingChange{{Bucket: "orders"}}}))
+	wantNotReady(admin.PlanChanges(ctx, &pb.PlanChangesRequest{}))
+	wantNotReady(indexes.ListIndexes(ctx, &pb.ListIndexesRequest{Bucket: "known"}))
+	wantNotReady(indexes.QueryIndex(ctx, &pb.QueryIndexRequest{Bucket: "known", Index: "step"}))
+}
+
+// dialLastNode refuses connections to all other nodes.
+func (l *lifecycle) dialLastNode(ctx context.Context, addr string) (net.Conn, error) {
+	if addr != l.cli.cluster.Nodes[lastNode].Addr {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	}
+	return l.cli.cluster.DialDirect(ctx, addr)
+}
+
+// callLastNode sends a request to the API port, and returns the response's status and body.
+func (l *lifecycle) callLastNode(method, path, dynamoDBOperation, body string) string {
+	cluster := l.cli.cluster
+	transport := &http.Transport{
+		DisableKeepAlives: true,
+		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return cluster.Dial(ctx, addr) },
+	}
+	request, err := http.NewRequest(method, "http://"+cluster.Nodes[lastNode].Real().Addrs().API+path, strings.NewReader(body))
+	l.must(request, err)
+	if dynamoDBOperation != "" {
+		request.Header.Set("X-Amz-Target", "DynamoDB_20120810."+dynamoDBOperation)
+	}
+	response, err := transport.RoundTrip(request)
+	l.must(response, err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	l.must(text, err)
+	return response.Status + " " + string(text)
+}
