@@ -44,6 +44,9 @@ func GCFindings(s *client.Status) []Finding {
 	reasons := cmp.Or(strings.Join(details, "; "), "no obstacle is known, so it only needs time")
 	f.Message = fmt.Sprintf("garbage collection has about %s queued and is %s behind: %s",
 		humanize.Plural(int(total.QueuedItems), "item replica", "item replicas"), humanize.Duration(total.Oldest), reasons)
+	if total.Oldest == 0 { // the migration has not found any garbage yet
+		f.Message = "garbage collection has not counted its backlog yet: " + reasons
+	}
 	if len(overdueNodes) > 0 {
 		f.State = StateWarn
 		f.Nodes = overdueNodes

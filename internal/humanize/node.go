@@ -26,8 +26,38 @@ func NodeState(n client.NodeStatus) string {
 	return state
 }
 
-// PendingHints formats the count, size and age of the hints that other nodes store for n.
-func PendingHints(n client.NodeStatus) string {
+// SilentMembers returns the names of the members whose own reports, such as their hints, are missing from
+// a status.
+func SilentMembers(s *client.Status) (names []string) {
+	for _, n := range s.Nodes {
+		if n.Member && n.Troubles == nil && n.Lag == nil {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// HasNoKnownHintCount reports whether no hints were found for n, but one of the silent members (see
+// SilentMembers) may store some.
+func HasNoKnownHintCount(n client.NodeStatus, silent []string) bool {
+	return n.HintsWaiting == 0 && slices.ContainsFunc(silent, func(name string) bool { return name != n.Name })
+}
+
+// PendingArchiveBytes formats the size of a node's changes that are not archived yet, or "-" if the node
+// has not reported it.
+func PendingArchiveBytes(n client.ArchivingNode) string {
+	if n.WaitingBytes == 0 && n.Until.IsZero() {
+		return "-"
+	}
+	return Bytes(n.WaitingBytes)
+}
+
+// PendingHints formats the count, size and age of the hints that other nodes store for n. silent is the
+// result of SilentMembers.
+func PendingHints(n client.NodeStatus, silent []string) string {
+	if HasNoKnownHintCount(n, silent) {
+		return "-"
+	}
 	if n.HintsWaiting == 0 {
 		return "0"
 	}

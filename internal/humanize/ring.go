@@ -58,6 +58,9 @@ func RebalanceProgress(m client.RingMember) (fetched, left string) {
 	var todo []string
 	if p.RangesDone < p.Ranges {
 		text := "about " + Bytes(p.BytesLeft)
+		if p.BytesLeft == 0 { // there is no estimate until the first items have arrived
+			text = Plural(p.Ranges-p.RangesDone, "range", "ranges")
+		}
 		if p.TimeLeft > 0 {
 			text += " in " + Duration(p.TimeLeft)
 		}

@@ -106,20 +106,40 @@ func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bu
 		bucketID = buckets[0].GetId()
 	}
 	totals := s.collectUsage(ctx, bucketID)
-	layout := s.metadataManager.Snapshot().Epoch.Base
+	snap := s.metadataManager.Snapshot()
 	for _, b := range buckets {
-		u := totals[b.GetId()]
-		copies := 0.0 // number of full copies of the bucket on the nodes that responded
-		for _, id := range u.reportingNodes {
-			// Count the partitions actually owned: a cluster with fewer than N nodes has fewer
-			// copies.
-			partitions, _ := layout.Share(id, int(b.GetN()))
-			copies += float64(partitions) / float64(layout.Partitions())
+		bucket, ok := snap.BucketByID(b.GetId())
+		if !ok {
+			continue
 		}
-		if copies > 0 {
+		u := totals[b.GetId()]
+		copies, coversAll := reportedCopies(snap.Epoch, bucket.ReplicationGroup, u.reportingNodes)
+		// Some partitions can stand for the others, but cannot show that the bucket is empty.
+		if copies > 0 && (coversAll || u.items > 0) {
 			b.DeletedItems = uint64(float64(u.deletedItems)/copies + 0.5)
 			b.Items, b.Bytes = proto.Uint64(uint64(float64(u.items)/copies+0.5)),
 				proto.Uint64(uint64(float64(u.bytes)/copies+0.5))
 		}
 	}
+}
+
+// reportedCopies returns the number of full copies of a replication group's buckets that the nodes own,
+// and whether they own every partition.
+func reportedCopies(epoch *ring.Epoch, group int, nodes []ring.NodeID) (copies float64, coversAll bool) {
+	reported := make(map[ring.NodeID]bool, len(nodes))
+	for _, id := range nodes {
+		reported[id] = true
+	}
+	replicas := 0
+	coversAll = true
+	for p := range epoch.Partitions() {
+		before := replicas
+		for _, id := range epoch.Owners(p, group) {
+			if reported[id] {
+				replicas++
+			}
+		}
+		coversAll = coversAll && replicas > before
+	}
+	return float64(replicas) / float64(epoch.Partitions()), coversAll
 }

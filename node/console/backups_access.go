@@ -70,7 +70,7 @@ func (c *console) loadBackupsPage(r *http.Request) (pageLayout, string, error) {
 			continue
 		}
 		body.Late = append(body.Late,
-			laggingNodeRow{n.Name, formatTimeToMinute(n.Until), humanize.Bytes(n.WaitingBytes), cmp.Or(n.Problem,
+			laggingNodeRow{n.Name, formatTimeToMinute(n.Until), humanize.PendingArchiveBytes(n), cmp.Or(n.Problem,
 				"this node is the furthest behind in archiving, but reports no error")})
 		if n.Problem != "" && body.State.Class != classCritical {
 			body.State = badge{classCritical, "archiving is failing on some nodes"}
@@ -134,9 +134,7 @@ func newDrillRow(d client.Drill) drillRow {
 	switch {
 	case d.Restore != nil:
 		row.Kind = "restore of " + d.Restore.Bucket
-		row.Details = "Restored " + pluralize(int(d.Restore.Items), "item", "items") + " (" +
-			humanize.Bytes(uint64(d.Restore.Bytes)) + ") in " + cmp.Or(formatDuration(d.Restore.Took), "0s") +
-			"; measured data loss window: " + cmp.Or(formatDuration(d.Restore.Loss), "0s")
+		row.Details = restoreDrillDetails(d.Restore)
 	case d.Failover != nil:
 		row.Kind = "failover: " + d.Failover.How.String() + " " + d.Failover.Node
 		row.Details = "Longest gap between successful requests: " + cmp.Or(formatDuration(d.Failover.Gap), "0s")
@@ -183,4 +181,18 @@ func (c *console) loadAccessPage(r *http.Request) (pageLayout, string, error) {
 	from, to, previous, next := paginate(r.URL, len(rows))
 	f.Body = accessPage{rows[from:to], name, from + 1, to, len(rows), previous, next, c.EnforcePermissions}
 	return f, "access", nil
+}
+
+// restoreDrillDetails describes the figures that a restore drill has measured.
+func restoreDrillDetails(r *client.RestoreDrill) string {
+	hasLoss, hasTook, hasSize := humanize.MeasuredInDrill(r)
+	text := "The restore was not measured"
+	if hasTook && hasSize {
+		text = "Restored " + pluralize(int(r.Items), "item", "items") + " (" + humanize.Bytes(uint64(r.Bytes)) + ") in " +
+			cmp.Or(formatDuration(r.Took), "0s")
+	}
+	if hasLoss {
+		text += "; measured data loss window: " + cmp.Or(formatDuration(r.Loss), "0s")
+	}
+	return text
 }

@@ -58,7 +58,8 @@ func (c *console) loadNodePage(r *http.Request) (pageLayout, string, error) {
 	span := selectedRange(r)
 	a := newActivityReport(c.Cluster.Activity(r.Context(), client.ActivityScope{Node: n.Name, Range: span.length}))
 	body := nodePage{
-		nodeRow: newNodeRow(n, a.resources[n.ID], c.Now()), Member: n.Member, Address: nodeAddresses(n),
+		nodeRow: newNodeRow(n, a.resources[n.ID], humanize.SilentMembers(s), c.Now()),
+		Member:  n.Member, Address: nodeAddresses(n),
 		Load:   newChartSection("Load", a, span, s),
 		Events: eventList{Events: nodeEvents(a.Events[:min(len(a.Events), maxListedEvents)]), Problem: a.Problem},
 	}

@@ -22,8 +22,9 @@ type measurement struct{ Value, Note, Class string }
 
 var unknownMeasurement = measurement{Value: noData, Class: classInactive}
 
-// newNodeRow describes a node. r is nil if the node did not report its resources.
-func newNodeRow(n *client.NodeStatus, r *client.NodeResources, now time.Time) nodeRow {
+// newNodeRow describes a node. r is nil if the node did not report its resources. silent is the result of
+// humanize.SilentMembers.
+func newNodeRow(n *client.NodeStatus, r *client.NodeResources, silent []string, now time.Time) nodeRow {
 	row := nodeRow{
 		Name: n.Name, Zone: n.Zone, Share: "-", Version: cmp.Or(n.Version, "-"), State: stateBadge(n),
 		Repair: repairBadge(n, r), Hints: measurement{Value: formatInt(n.HintsWaiting)},
@@ -32,6 +33,9 @@ func newNodeRow(n *client.NodeStatus, r *client.NodeResources, now time.Time) no
 	}
 	if n.Member {
 		row.Share = humanize.Percent(n.Share)
+	}
+	if humanize.HasNoKnownHintCount(*n, silent) {
+		row.Hints = unknownMeasurement
 	}
 	if n.HintsWaiting > 0 {
 		row.Hints.Note = "oldest " + formatAge(n.OldestHint)

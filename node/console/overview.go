@@ -61,8 +61,9 @@ func (c *console) loadOverviewPage(r *http.Request) (pageLayout, string, error) 
 	}
 	body.Failing, body.Passing = groupFindings(found)
 	body.Headline = healthHeadline(found, body.Unknown)
+	silent := humanize.SilentMembers(s)
 	for _, n := range overviewNodes(s.Nodes) {
-		body.Nodes = append(body.Nodes, newNodeRow(&n, a.resources[n.ID], c.Now()))
+		body.Nodes = append(body.Nodes, newNodeRow(&n, a.resources[n.ID], silent, c.Now()))
 	}
 	body.More = len(s.Nodes) - len(body.Nodes)
 	return pageLayout{
@@ -175,6 +176,9 @@ func statTiles(s *client.Status, a activityReport) []statTile {
 	waiting := statTile{Name: "Pending hints", Value: formatInt(hints)}
 	if hints > 0 {
 		waiting.Note = "oldest " + formatAge(oldest)
+	} else if silent := humanize.SilentMembers(s); len(silent) > 0 {
+		waiting.Value = noData
+		waiting.Note = "none on the nodes that responded"
 	}
 	return []statTile{
 		nodes,

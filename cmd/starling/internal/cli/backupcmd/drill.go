@@ -91,10 +91,18 @@ func drillTableRow(d client.Drill) []any {
 	}
 	result := cmp.Or(strings.Join(d.Problems, "; "), "passed")
 	if r := d.Restore; r != nil {
-		return []any{
-			began, "restore " + humanize.Printable([]byte(r.Bucket)), formatMeasuredDuration(r.Loss),
-			formatMeasuredDuration(r.Took), humanize.Bytes(uint64(r.Bytes)), "-", result,
+		loss, took, size := "-", "-", "-"
+		hasLoss, hasTook, hasSize := humanize.MeasuredInDrill(r)
+		if hasLoss {
+			loss = formatMeasuredDuration(r.Loss)
 		}
+		if hasTook {
+			took = formatMeasuredDuration(r.Took)
+		}
+		if hasSize {
+			size = humanize.Bytes(uint64(r.Bytes))
+		}
+		return []any{began, "restore " + humanize.Printable([]byte(r.Bucket)), loss, took, size, "-", result}
 	}
 	if f := d.Failover; f != nil {
 		name := fmt.Sprintf("%v %s", f.How, cmp.Or(f.Datacenter, f.Node))
@@ -125,13 +133,19 @@ func showDrillReport(env *cmdenv.Env, d client.Drill) error {
 	if r := d.Restore; r != nil {
 		line("bucket", "%s as of %s", humanize.Printable([]byte(r.Bucket)), render.FormatTimeSeconds(r.At))
 		line("loss", "%s%s", formatMeasuredDuration(r.Loss), recoveryObjectiveSuffix(r.RPO))
-		line("restore", "took %s for %s (%d items)%s",
-			formatMeasuredDuration(r.Took), humanize.Bytes(uint64(r.Bytes)), r.Items, recoveryObjectiveSuffix(r.RTO))
+		_, _, hasSize := humanize.MeasuredInDrill(r)
+		size := ""
+		if hasSize {
+			size = fmt.Sprintf(" for %s (%d items)", humanize.Bytes(uint64(r.Bytes)), r.Items)
+		}
+		line("restore", "took %s%s%s", formatMeasuredDuration(r.Took), size, recoveryObjectiveSuffix(r.RTO))
 		line("compared",
 			"%d items, of which %d differ from the originals; skipped %d items that changed after the restore point",
 			r.Compared, r.Different, r.Changed)
-		line("cluster", "restoring all buckets would take an estimated %s or less (%s)",
-			formatMeasuredDuration(r.ClusterTook), humanize.Bytes(uint64(r.ClusterBytes)))
+		if hasSize {
+			line("cluster", "restoring all buckets would take an estimated %s or less (%s)",
+				formatMeasuredDuration(r.ClusterTook), humanize.Bytes(uint64(r.ClusterBytes)))
+		}
 	}
 	if f := d.Failover; f != nil {
 		if f.Datacenter != "" {
@@ -162,8 +176,10 @@ func drillSummary(d client.Drill) string {
 			f.How, faultTarget(f), formatMeasuredDuration(f.Gap))
 	}
 	if r := d.Restore; r != nil {
-		text += fmt.Sprintf(": %s of %s restored in %s",
-			humanize.Bytes(uint64(r.Bytes)), humanize.Printable([]byte(r.Bucket)), formatMeasuredDuration(r.Took))
+		if _, hasTook, hasSize := humanize.MeasuredInDrill(r); hasTook && hasSize {
+			text += fmt.Sprintf(": %s of %s restored in %s",
+				humanize.Bytes(uint64(r.Bytes)), humanize.Printable([]byte(r.Bucket)), formatMeasuredDuration(r.Took))
+		}
 	}
 	return text
 }

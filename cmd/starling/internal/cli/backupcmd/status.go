@@ -109,7 +109,7 @@ func showArchiveStatus(env *cmdenv.Env, archive *client.Archive) {
 		if n.Until.After(archive.From) {
 			until = render.FormatTimeSeconds(n.Until)
 		}
-		t.Add(n.Name, until, humanize.Bytes(n.WaitingBytes), n.Problem)
+		t.Add(n.Name, until, humanize.PendingArchiveBytes(n), n.Problem)
 	}
 	fmt.Fprintln(env.Stdout)
 	t.Write(env.Stdout, nil)

@@ -111,7 +111,7 @@ func (b *benchRun) showLatencies(r *bench.Result) {
 		for _, ms := range []float64{
 			f.Latency.Mean, f.Latency.P50, f.Latency.P90, f.Latency.P99, f.Latency.P999, f.Latency.Max,
 		} {
-			cells = append(cells, fmt.Sprintf("%.3f", ms))
+			cells = append(cells, measuredText(f.Succeeded > 0, "%.3f", ms))
 		}
 		t.Add(cells...)
 	}
@@ -131,6 +131,14 @@ func (b *benchRun) showLatencies(r *bench.Result) {
 				"Increase --clients or reduce --rate.")
 		}
 	}
+}
+
+// measuredText formats a value, or returns a dash if it was not measured.
+func measuredText(measured bool, format string, value any) string {
+	if !measured {
+		return "-"
+	}
+	return fmt.Sprintf(format, value)
 }
 
 // barWidth is the width of the longest histogram bar, in characters.
@@ -159,21 +167,24 @@ func (b *benchRun) showResourceUsage(r *benchReport) {
 	t := render.NewTable("PROCESS", "CPU SECONDS", "PER MILLION OPS", "RSS", "FSYNCS", "MS/FSYNC",
 		"MESSAGES/BATCH").AlignRight(1, 2, 3, 4, 5, 6)
 	ops := r.Result.Total.Succeeded
+	// The CPU time is 0 if the process does not report it.
+	cpuSeconds := func(seconds float64) string { return measuredText(seconds > 0, "%.2f", seconds) }
+	cpuPerMillionOps := func(seconds float64) string {
+		return measuredText(seconds > 0 && ops > 0, "%.1f", bench.PerMillionOps(seconds, ops))
+	}
 	var fsyncs, messages, frames float64
 	for _, p := range r.ServerUsage.Processes {
 		fsyncs, messages, frames = fsyncs+p.Fsyncs, messages+p.PeerRequests, frames+p.PeerFrames
-		t.Add(strings.Join(p.Nodes, " "), fmt.Sprintf("%.2f", p.CPUSeconds),
-			fmt.Sprintf("%.1f", bench.PerMillionOps(p.CPUSeconds, ops)),
-			humanize.Bytes(p.ResidentBytes), fmt.Sprintf("%.0f", p.Fsyncs), ratioText(1000*p.FsyncSeconds, p.Fsyncs),
+		t.Add(strings.Join(p.Nodes, " "), cpuSeconds(p.CPUSeconds), cpuPerMillionOps(p.CPUSeconds),
+			measuredText(p.ResidentBytes > 0, "%s", humanize.Bytes(p.ResidentBytes)),
+			fmt.Sprintf("%.0f", p.Fsyncs), ratioText(1000*p.FsyncSeconds, p.Fsyncs),
 			ratioText(p.PeerRequests, p.PeerFrames))
 	}
 	if len(r.ServerUsage.Processes) > 1 {
-		t.Add("all nodes", fmt.Sprintf("%.2f", r.ServerUsage.CPUSeconds),
-			fmt.Sprintf("%.1f", bench.PerMillionOps(r.ServerUsage.CPUSeconds, ops)), "-",
+		t.Add("all nodes", cpuSeconds(r.ServerUsage.CPUSeconds), cpuPerMillionOps(r.ServerUsage.CPUSeconds), "-",
 			fmt.Sprintf("%.0f", fsyncs), "-", ratioText(messages, frames))
 	}
-	t.Add("this client", fmt.Sprintf("%.2f", r.ClientCPUSeconds), fmt.Sprintf("%.1f", r.ClientCPUPerMillionOps),
-		"-", "-", "-", "-")
+	t.Add("this client", cpuSeconds(r.ClientCPUSeconds), cpuPerMillionOps(r.ClientCPUSeconds), "-", "-", "-", "-")
 	fmt.Fprint(b.env.Stdout,
 		"\nResource usage (MESSAGES counts requests between nodes; a dash marks an unavailable value):\n\n")
 	t.Write(b.env.Stdout, nil)

@@ -85,3 +85,22 @@ func TestBenchReport(t *testing.T) {
 		t.Errorf("%s CPU-seconds per million", got)
 	}
 }
+
+func TestBenchReportMarksUnmeasuredFigures(t *testing.T) {
+	failed := bench.OpStats{Kind: "read", Failed: 3}
+	r := &benchReport{
+		Result:      &bench.Result{Seconds: 2, Total: failed, ByKind: []bench.OpStats{failed}},
+		ServerUsage: &bench.ClusterUsage{Processes: []bench.ProcessUsage{{Nodes: []string{"n1"}}}},
+	}
+	var out strings.Builder
+	env := cmdenv.New(cmdenv.Streams{Out: &out, Err: &out})
+	b := &benchRun{env: env, flags: &benchFlags{}}
+	b.showLatencies(r.Result)
+	b.showResourceUsage(r)
+	if err := env.Stdout.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	if text := out.String(); strings.Contains(text, "0.0") || strings.Contains(text, "0 B") {
+		t.Errorf("a latency, CPU time or memory size is shown as zero:\n%s", text)
+	}
+}

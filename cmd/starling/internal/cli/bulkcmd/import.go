@@ -244,8 +244,12 @@ func finishImport(env *cmdenv.Env, i *importer, in *importInput, took time.Durat
 	if r.Rows+r.Failed == 0 && errors.As(runErr, new(*cmdenv.UsageError)) {
 		return runErr // the import never started
 	}
-	env.Notef("Imported %s in %.1f s (%.0f rows/s); %d replaced existing values, %d failed.",
-		humanize.Plural(r.Rows, "row", "rows"), r.Seconds, r.RowsPerSecond, r.Replaced, r.Failed)
+	replaced := ""
+	if i.replacesSiblings { // other imports do not find out whether an item existed
+		replaced = fmt.Sprintf("%d replaced existing values, ", r.Replaced)
+	}
+	env.Notef("Imported %s in %.1f s (%.0f rows/s); %s%d failed.",
+		humanize.Plural(r.Rows, "row", "rows"), r.Seconds, r.RowsPerSecond, replaced, r.Failed)
 	if r.Expired > 0 {
 		env.Notef("Skipped %s that expired after being exported.", humanize.Plural(r.Expired, "item", "items"))
 	}

@@ -127,7 +127,10 @@ func printPartitionMoves(env *cmdenv.Env, p *client.RingPlan) {
 		for _, n := range group.Nodes {
 			toReceive := "-"
 			if n.New > 0 {
-				toReceive = humanize.Plural(n.New, "partition", "partitions") + ", about " + humanize.Bytes(n.Bytes)
+				toReceive = humanize.Plural(n.New, "partition", "partitions")
+			}
+			if n.Bytes > 0 { // 0 if no owner reported its size
+				toReceive += ", about " + humanize.Bytes(n.Bytes)
 			}
 			t.Add(n.Name, n.Zone, n.Before, n.After, humanize.Percent(n.ShareBefore),
 				humanize.Percent(n.ShareAfter), toReceive)

@@ -36,6 +36,10 @@ func showHints(env *cmdenv.Env, h *client.Hints) error {
 	if env.Output == cmdenv.JSON {
 		return env.WriteJSON(h)
 	}
+	if len(h.Hints) == 0 && len(h.Missing) > 0 {
+		fmt.Fprintln(env.Stdout, "no hints on the nodes that responded")
+		return nil
+	}
 	if len(h.Hints) == 0 {
 		fmt.Fprintln(env.Stdout, "no hints")
 		return nil

@@ -77,6 +77,7 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 	}
 	showClusterHeader(env, s)
 	nodes := humanize.LeastHealthyFirst(s.Nodes)
+	silent := humanize.SilentMembers(s)
 	t := render.NewTable("NODE", "ZONE", "STATE", "REPAIR LAG", "ADDRESS", "SHARE", "PARTITIONS",
 		"PENDING HINTS").AlignRight(5, 6)
 	for _, n := range nodes {
@@ -85,7 +86,7 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 			share, partitions = "-", "not a member"
 		}
 		t.Add(n.Name, n.Zone, humanize.NodeState(n), humanize.Lag(n.Lag), n.ClientAddr, share,
-			partitions, humanize.PendingHints(n))
+			partitions, humanize.PendingHints(n, silent))
 	}
 	const stateColumn, lagColumn = 2, 3
 	t.Write(env.Stdout, func(row, column int, cell string) string {
@@ -111,6 +112,9 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 			fmt.Fprintln(env.Stdout)
 		}
 		fmt.Fprintf(env.Stdout, "%s %s\n", env.Colorize(cmdenv.Yellow, "Warning:"), f.Message)
+	}
+	if len(silent) > 0 {
+		env.FlushNotef("PENDING HINTS does not count the hints stored on %s.", strings.Join(silent, ", "))
 	}
 	if s.OpenTo != "" {
 		env.FlushNotef("Warning: %s can read and modify all data without a certificate. To enable mTLS, "+

@@ -273,6 +273,10 @@ func writeDifferences(env *cmdenv.Env, pairs []*nodePair) {
 		}
 		return
 	}
+	if compared == 0 && len(pairs) > 0 {
+		fmt.Fprintln(env.Stdout, "no pair of nodes could be compared")
+		return
+	}
 	fmt.Fprintf(env.Stdout, "no differences found in %s (%d shared partitions)\n",
 		humanize.Plural(compared, "pair of nodes", "pairs of nodes"), partitions)
 }
