@@ -57,7 +57,7 @@ func (s *topologyHandler) StageChanges(
 	}
 	var buckets []string
 	for _, change := range req.GetChanges() {
-		buckets = append(buckets, change.GetBucket())
+		buckets = append(buckets, planner.BucketName(change))
 	}
 	if err := s.buckets.RefreshIfUnknown(ctx, buckets...); err != nil {
 		return nil, err

@@ -164,7 +164,11 @@ func (c *BucketResolver) pullFromMajority(ctx context.Context) bool {
 		wg.Go(func() { results <- result{id, c.peers.PullMetadata(ctx, id)} })
 	}
 	meta, responded := c.view.Snapshot(), []ring.NodeID{c.view.self}
-	for pending := len(others); !isRefreshQuorum(responded, len(meta.Members()), meta.Voters()); pending-- {
+	numMembers := len(meta.Members())
+	if meta.Epoch != nil { // the members that a recovery has excluded no longer count
+		numMembers -= len(meta.Epoch.Base.Members()) - len(meta.Voters())
+	}
+	for pending := len(others); !isRefreshQuorum(responded, numMembers, meta.Voters()); pending-- {
 		if pending == 0 {
 			return false
 		}
@@ -175,9 +179,9 @@ func (c *BucketResolver) pullFromMajority(ctx context.Context) bool {
 	return true
 }
 
-// isRefreshQuorum reports whether the nodes that responded are a majority of the members and
-// intersect every majority of the voters. Joining nodes are members but not voters, so they may not
-// have a committed bucket change.
+// isRefreshQuorum reports whether the nodes that responded intersect every majority of the voters, for
+// which half of them suffice. While nodes are joining, they must also be a majority of the members.
+// Joining nodes are members but not voters, so they may not have a committed bucket change.
 func isRefreshQuorum(responded []ring.NodeID, numMembers int, voters []ring.NodeID) bool {
 	numVoters := 0
 	for _, id := range responded {
@@ -185,5 +189,6 @@ func isRefreshQuorum(responded []ring.NodeID, numMembers int, voters []ring.Node
 			numVoters++
 		}
 	}
-	return 2*len(responded) > numMembers && 2*numVoters >= len(voters)
+	noneJoining := numMembers == len(voters)
+	return (noneJoining || 2*len(responded) > numMembers) && 2*numVoters >= len(voters)
 }

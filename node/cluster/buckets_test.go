@@ -21,3 +21,11 @@ func TestRefreshQuorumNeedsVoters(t *testing.T) {
 		}
 	}
 }
+
+// One of two equal datacenters has seen every change that a majority committed.
+func TestHalfOfTheVotersIsRefreshQuorum(t *testing.T) {
+	voters := []ring.NodeID{{1}, {2}, {3}, {4}}
+	if !isRefreshQuorum(voters[:2], 4, voters) || isRefreshQuorum(voters[:1], 4, voters) {
+		t.Error("two of four voters must suffice, and one must not")
+	}
+}

@@ -10,6 +10,9 @@ import (
 // groupPrefix, followed by a bucket's name, refers to all buckets in that bucket's shared group.
 const groupPrefix = "group-of:"
 
+// BucketName returns the bucket that a change names, either itself or as a member of a shared group.
+func BucketName(c *pb.RingChange) string { return strings.TrimPrefix(c.GetBucket(), groupPrefix) }
+
 // findSharedGroup returns the shared group that a change refers to, in the form of a bucket.
 func (v *View) findSharedGroup(c *pb.RingChange) (Bucket, error) {
 	name, isGroup := strings.CutPrefix(c.GetBucket(), groupPrefix)

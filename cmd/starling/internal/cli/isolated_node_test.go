@@ -5,9 +5,12 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -64,6 +67,50 @@ func TestIsolatedNodeReportsNothingAsMissing(t *testing.T) {
 		l.want("a bucket that does not exist: "+got, strings.Contains(got, "UNKNOWN_BUCKET"), true)
 		got = l.callLastNode(http.MethodGet, "/v1/buckets", "", "")
 		l.want("list: "+got, strings.Contains(got, `"complete":true`), true)
+	})
+}
+
+// After a recovery, the survivors are a majority again, although the lost nodes are still members.
+func TestRecoveredNodeConfirmsMissingBucket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startRegions(t, "eu eu eu")
+		c.stopNodes(2, 3)
+		time.Sleep(time.Minute)
+		c.wantLine(t, "get k -b never", cmdenv.ExitFailed, "cannot reach a majority")
+		c.mustRunLines(t, "cluster recover n1 --unsafe")
+		c.wantLine(t, "bucket show never", cmdenv.ExitNotFound, "unknown bucket")
+	})
+}
+
+// Nor may an isolated node deny a user or a grant that it has missed.
+func TestIsolatedNodeDeniesNothingThatItMissed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		admin := startSecureRegions(t, "eu eu eu")
+		admin.mustRunLines(t, "user grant ann view")
+		ann := admin.asUser(t, "ann")
+		time.Sleep(10 * time.Second)
+		admin.stopNodes(3)
+		admin.mustRunLines(t, "bucket create orders", "user grant ann read -b orders", "user grant bob read -b orders")
+		admin.stopNodes(1, 2)
+		admin.cluster.Restart(t, lastNode)
+		time.Sleep(time.Minute)
+
+		const noMajority = "cannot reach a majority"
+		ann.wantLine(t, "get k -b orders", cmdenv.ExitFailed, noMajority)
+		ann.wantLine(t, "get k -b default", cmdenv.ExitPermission)
+		admin.wantLine(t, "user grant ann write -b orders", cmdenv.ExitFailed, noMajority)
+		admin.mustRunLines(t, "user grant ann write -b default")
+		caOnly := t.TempDir()
+		_, certs, _ := strings.Cut(admin.environ[0], "=")
+		if err := os.Link(filepath.Join(certs, "ca.crt"), filepath.Join(caOnly, "ca.crt")); err != nil {
+			t.Fatal(err)
+		}
+		bob := cli{cluster: admin.cluster, stdin: "the password of bob\n", environ: []string{"HOME=" + t.TempDir()}}
+		bob.wantLine(t, "login bob --cert-dir "+caOnly, cmdenv.ExitFailed, noMajority)
+		if r := admin.run(t, "user", "revoke", "bob", "read", "-b", "orders"); r.code == cmdenv.ExitOK ||
+			strings.Contains(r.stderr, "never been granted") {
+			t.Errorf("revoking a grant that the node has missed: %+v", r)
+		}
 	})
 }
 
