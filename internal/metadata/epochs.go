@@ -77,6 +77,7 @@ func (d *Document) withEpoch(e *ring.Epoch, at uint64) (*Document, error) {
 	if change := newEpochChange(d.epoch, e, at); change != nil {
 		out.wire.History = mergeHistory(d.wire.GetHistory(), map[uint64]*pb.EpochChange{e.Number: change})
 	}
+	out.wire.BucketDefaults = d.defaultsAfter(e)
 	out.wire.Departed = mergeDepartures(d.wire.GetDeparted(), d.departuresAt(e))
 	out.wire.Staged = dropObsoleteStaged(d.wire.GetStaged(), e.Base.Version())
 	return out, out.computeEncoding(d)

@@ -10,6 +10,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/transfer"
+	"github.com/starling-db/starling/node/topology"
 	"github.com/starling-db/starling/node/topology/planner"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -35,6 +36,7 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 		Plan: planner.PlanID(joint), Changes: snap.StagedChanges,
 		PartitionsBefore: uint32(snap.Epoch.Partitions()), Partitions: uint32(v.Partitions),
 	}
+	out.Warnings = s.topology.PlannerView(snap, topology.LivenessReports{}).ZoneWarnings(joint)
 	for _, w := range v.Warnings {
 		out.Warnings = append(out.Warnings, strings.ReplaceAll(w.Text, w.Node.String(), s.view.Name(w.Node)))
 	}

@@ -14,6 +14,7 @@ import (
 // plannedSurvival describes the losses that each placement survives after a planned rebalance, and
 // warns of those that it survives only before.
 func plannedSurvival(snap *metadata.Snapshot, joint *ring.Epoch) (lines, warnings []string) {
+	renames := metadata.FindRenames(joint.Base, joint.Next)
 	buckets := map[int][]string{}
 	for _, b := range snap.Buckets() {
 		group := joint.Column(b.ID, b.ReplicationGroup)
@@ -28,19 +29,26 @@ func plannedSurvival(snap *metadata.Snapshot, joint *ring.Epoch) (lines, warning
 		if !slices.Contains(lines, line) {
 			lines = append(lines, line)
 		}
-		regressions := survival.Regressions(survival.Of(joint.Base, current), after)
+		before := survival.Of(joint.Base, current)
+		for i, d := range before.Datacenters {
+			before.Datacenters[i].Name = renames.Name(d.Name)
+		}
+		regressions := survival.Regressions(before, after)
 		if len(regressions) > 0 {
 			warnings = append(warnings, fmt.Sprintf("%s will tolerate fewer failures: %s; "+
 				"to choose another placement, run starling cluster replicas",
 				summarizeBuckets(buckets[group]), strings.Join(regressions, "; ")))
 		}
 	}
-	return lines, append(warnings, metadataMajorityWarnings(joint)...)
+	return lines, append(warnings, metadataMajorityWarnings(joint, renames)...)
 }
 
 // metadataMajorityWarnings warns if a rebalance makes the members' majority depend on a datacenter.
-func metadataMajorityWarnings(joint *ring.Epoch) []string {
+func metadataMajorityWarnings(joint *ring.Epoch, renames metadata.Renames) []string {
 	before := survival.MetadataRequires(joint.Base)
+	for i, name := range before {
+		before[i] = renames.Name(name)
+	}
 	added := slices.DeleteFunc(survival.MetadataRequires(joint.Next),
 		func(name string) bool { return slices.Contains(before, name) })
 	if len(added) == 0 || len(joint.Next.Datacenters()) == 1 {

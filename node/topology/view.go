@@ -22,6 +22,8 @@ func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) 
 	v := &planner.View{
 		Epoch: snap.Epoch, StagedChanges: snap.StagedChanges, LivenessResponders: reports.responders,
 		Departed: make(map[ring.NodeID]bool), HandoffPending: make(map[ring.NodeID]bool),
+		Defaults:              snap.BucketDefaults.GetDatacenters(),
+		DefaultsFollowRenames: snap.MembersSupport(metadata.FeatureRenamedDefaults),
 	}
 	for id := range snap.Departed {
 		v.Departed[id] = true

@@ -46,7 +46,14 @@ func (v *View) PlanRebalance() (*ring.Epoch, error) {
 			return nil, err
 		}
 	}
-	return v.Epoch.Begin(next, resizes...)
+	joint, err := v.Epoch.Begin(next, append(resizes, v.renamePlacements(next, resizes)...)...)
+	if err != nil {
+		return nil, err
+	}
+	if err := v.checkZones(joint, changes); err != nil {
+		return nil, err
+	}
+	return joint, nil
 }
 
 // toRingChange converts a staged change to a ring.Change, and checks that the state of the affected

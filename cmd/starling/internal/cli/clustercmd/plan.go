@@ -43,6 +43,11 @@ aborted.`,
   starling cluster apply 6f0c3f2a9d3b7e11 --detach`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
+			plan, err := c.PlanChanges(ctx)
+			if err != nil {
+				return err
+			}
+			printPlanWarnings(env, plan)
 			epoch, task, err := c.ApplyChanges(ctx, strings.Join(args, ""))
 			if err != nil {
 				return err
@@ -143,6 +148,10 @@ func printPartitionMoves(env *cmdenv.Env, p *client.RingPlan) {
 	for _, line := range p.FaultTolerance {
 		fmt.Fprintf(env.Stdout, "  %s\n", humanize.Printable([]byte(line)))
 	}
+	printPlanWarnings(env, p)
+}
+
+func printPlanWarnings(env *cmdenv.Env, p *client.RingPlan) {
 	for _, w := range p.Warnings {
 		env.FlushNotef("Warning: %s", w)
 	}
