@@ -24,7 +24,7 @@ func Check(ctx context.Context, o Options) error {
 	undo := &cleanupStack{}
 	n, err := newNode(o, undo)
 	if err == nil {
-		n.cfg.Name = "" // keep the name stored in the directory
+		n.dryRun = true
 		_, err = n.openLocalComponents(ctx, undo)
 	}
 	return errors.Join(err, undo.run())

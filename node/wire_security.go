@@ -30,7 +30,7 @@ func (n *Node) openCerts(ctx context.Context, l *listeners) error {
 	}
 	certManager, err := certs.Open(ctx, certs.Options{
 		Dir: n.cfg.Certs, Cluster: n.cfg.Cluster, Node: n.cfg.Name, Hosts: hosts, Now: n.opts.Now, Log: n.log,
-		Store: n.store, Issuers: certIssuers{n},
+		Store: n.store, Issuers: certIssuers{n}, InCluster: n.store.Identity().HasCluster(), DryRun: n.dryRun,
 	})
 	if err != nil {
 		return err

@@ -12,8 +12,12 @@ import (
 
 // openStorage opens the data directory and restores the hybrid logical clock from it.
 func (n *Node) openStorage(undo *cleanupStack) error {
+	name := n.cfg.Name
+	if n.dryRun {
+		name = "" // keep the name stored in the directory
+	}
 	store, err := storage.Open(storage.Options{
-		Dir: n.cfg.Dir, FS: n.opts.FS, Name: n.cfg.Name, Rand: n.opts.Rand, Logger: n.log,
+		Dir: n.cfg.Dir, FS: n.opts.FS, Name: name, Rand: n.opts.Rand, Logger: n.log,
 		CacheBytes: int64(n.cfg.CacheBytes), MemTableBytes: int64(n.cfg.MemTableBytes),
 		ItemCacheBytes:     toItemCacheSizeOption(n.cfg.ItemCacheBytes),
 		HintBytesPerTarget: int64(n.cfg.HintBytesPerTarget), HintBytesTotal: int64(n.cfg.HintBytes),

@@ -87,6 +87,12 @@ func (m *Manager) load() error {
 	if err != nil {
 		return err
 	}
+	if m.bootstrapVote, err = loadMessage[pb.Vote](m.opts.Store, bootstrapVoteMetaKey); err != nil {
+		return err
+	}
+	if err := m.bootstrap.load(m.opts.Store); err != nil {
+		return err
+	}
 	raw, err := m.opts.Store.Meta(documentMetaKey)
 	if err != nil {
 		return err
@@ -94,6 +100,9 @@ func (m *Manager) load() error {
 	if raw != nil {
 		stored, err := DecodeDocument(raw)
 		if err != nil {
+			return err
+		}
+		if stored, err = m.withConfiguredName(stored); err != nil {
 			return err
 		}
 		if doc, err = Merge(doc, stored); err != nil {
@@ -110,17 +119,30 @@ func (m *Manager) load() error {
 			return err
 		}
 	}
-	if m.bootstrapVote, err = loadMessage[pb.Vote](m.opts.Store, bootstrapVoteMetaKey); err != nil {
-		return err
-	}
 	if err := errors.Join(m.catalog.loadReservations(), m.loadOrphanBucketIDs()); err != nil {
-		return err
-	}
-	if err := m.bootstrap.load(m.opts.Store); err != nil {
 		return err
 	}
 	m.publish(doc)
 	return nil
+}
+
+// withConfiguredName returns the stored metadata under the configured cluster name. The name may
+// change until the node joins a cluster or promises to form one.
+func (m *Manager) withConfiguredName(stored *Document) (*Document, error) {
+	name := stored.wire.GetName()
+	if name == m.opts.Cluster {
+		return stored, nil
+	}
+	if stored.Bootstrapped() || m.bootstrapVote != nil || m.bootstrap.hasActiveProposal() {
+		return nil, fmt.Errorf("%w: the data directory belongs to cluster %q, not %q; "+
+			"use a different directory (--dir) or the matching cluster name (--cluster)", ErrConflict, name, m.opts.Cluster)
+	}
+	renamed, err := stored.withChange(func(w *pb.ClusterDocument) { w.Name = m.opts.Cluster })
+	if err != nil {
+		return nil, err
+	}
+	// A vote is saved separately, so the name must be durable before the node casts one.
+	return renamed, m.opts.Store.SetMeta(documentMetaKey, renamed.Bytes())
 }
 
 // checkClusterID returns a *ConflictError if doc and the data directory belong to different

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -51,6 +52,23 @@ func TestANodeIsTheOnlyWriterOfItsEntry(t *testing.T) {
 	c.converge(t)
 	if a := c.node(1).Snapshot().Nodes[nodeID(0)]; a.PeerAddr != "n0:7401" || a.Generation <= generation+1 || stale.Self() != a {
 		t.Errorf("after the node has come back: %+v", a)
+	}
+}
+
+func TestClusterNameCanChangeUntilTheNodeVotes(t *testing.T) {
+	o := newCluster(t, 3, func(*Options) {}).node(0).opts
+	o.Cluster = "corrected"
+	m, err := New(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	if err := m.saveMessage(bootstrapVoteMetaKey, &pb.Vote{ProposalId: []byte("promised")}); err != nil {
+		t.Fatal(err)
+	}
+	o.Cluster = "third"
+	if _, err := New(o); !errors.Is(err, ErrConflict) || !strings.Contains(err.Error(), `belongs to cluster "corrected"`) {
+		t.Errorf("New with another name after a vote: %v", err)
 	}
 }
 

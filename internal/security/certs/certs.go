@@ -62,7 +62,7 @@ type Issuers interface {
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Options configure a Manager. All fields are required.
+// Options configure a Manager. All fields but the Booleans are required.
 type Options struct {
 	// Dir is the certificate directory. Cluster and Node are the names of the cluster and this
 	// node.
@@ -73,6 +73,11 @@ type Options struct {
 	Log     *slog.Logger
 	Store   Store   // persists the credentials obtained with a join token
 	Issuers Issuers // the nodes to ask for a certificate
+	// InCluster is true if the node already belongs to the cluster named Cluster, so that the name
+	// cannot be a mistake.
+	InCluster bool
+	// DryRun makes Open validate a join token without redeeming it, and save nothing.
+	DryRun bool
 }
 
 // Manager holds the node's current certificate and trusted CAs.
@@ -309,11 +314,29 @@ func (k *Manager) parseTrustPolicy(authorities []byte) (identity.TrustPolicy, er
 	if err != nil {
 		return identity.TrustPolicy{}, fmt.Errorf("%s: %w", CACertFile, err)
 	}
+	if err := k.checkClusterName(identity.ClusterName(roots)); err != nil {
+		return identity.TrustPolicy{}, err
+	}
 	t := identity.TrustPolicy{Roots: x509.NewCertPool(), Cluster: k.opts.Cluster, Now: k.opts.Now}
 	for _, root := range roots {
 		t.Roots.AddCert(root)
 	}
 	return t, nil
+}
+
+// checkClusterName compares the configured cluster name with the one in the CA certificates, if any.
+// Clients expect the latter, and the node cannot change the name once it has joined a cluster.
+func (k *Manager) checkClusterName(caCluster string) error {
+	switch {
+	case caCluster == "" || caCluster == k.opts.Cluster:
+	case k.opts.InCluster:
+		k.opts.Log.Warn("clients that use this CA will reject the node, because the CA was created for another cluster; "+
+			"create one with starling cert init --cluster "+k.opts.Cluster, "dir", k.opts.Dir, "ca_cluster", caCluster)
+	default:
+		return fmt.Errorf("%s was created for cluster %q, but this node is configured for %q; "+
+			"start the node with --cluster %s, or use other certificates", CACertFile, caCluster, k.opts.Cluster, caCluster)
+	}
+	return nil
 }
 
 // verifyOwnCert applies the checks that other nodes will apply to this node's certificate.

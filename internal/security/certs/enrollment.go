@@ -112,7 +112,7 @@ func (k *Manager) redeemJoinToken(ctx context.Context, token []byte) (*enrollmen
 	if err == nil {
 		err = k.validateTicket(ticket)
 	}
-	if err == nil {
+	if err == nil && !k.opts.DryRun {
 		ticket, err = k.renewTicket(ctx, ticket)
 	}
 	if err != nil {
@@ -160,7 +160,7 @@ func (k *Manager) saveEnrollment(h *enrollment) error {
 		text = []byte(h.Encode() + "\n" + h.tokenHash)
 	}
 	stored, err := k.opts.Store.Meta(ticketMetaKey)
-	if err == nil && !bytes.Equal(stored, text) {
+	if err == nil && !bytes.Equal(stored, text) && !k.opts.DryRun {
 		err = k.opts.Store.SetMeta(ticketMetaKey, text)
 	}
 	if err != nil {
