@@ -304,7 +304,7 @@ func (r *RoundLeader) reschedule(assignment RoundAssignment, start time.Time, ro
 			r.stats.PartitionsAdvanced++
 			delete(r.failures, s.GroupPartition)
 			r.nextDue[s.GroupPartition] = now.Add(interval - interval/10 + jitter)
-			if start.Before(r.requestedRoundTime) {
+			if start.Before(r.requestedRoundTime) && r.requestedRoundTime.Before(r.nextDue[s.GroupPartition]) {
 				r.nextDue[s.GroupPartition] = r.requestedRoundTime
 			}
 			continue

@@ -108,6 +108,10 @@ func (b *APIBackend) ReserveMemory(
 // NotReady returns the reason why the node does not accept client requests, or "" if it does.
 func (b *APIBackend) NotReady() string { return b.node.NotReady() }
 
+// MayRunJobs reports whether background jobs may make requests: the node is ready, and its clock is
+// confirmed.
+func (b *APIBackend) MayRunJobs() bool { return b.NotReady() == "" && b.node.status.ClockConfirmed() }
+
 // ReachesMajority reports whether a majority of the members answer this node's requests. It does not
 // block.
 func (b *APIBackend) ReachesMajority() bool { return b.node.view.ReachesMajority() }

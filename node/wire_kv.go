@@ -23,6 +23,7 @@ func (n *Node) openKV() {
 	n.transactions = transaction.New(transaction.Options{
 		Registers: registers, Metadata: n.metadataManager, Store: n.store, Clock: n.clock,
 		Rand: n.opts.Rand, Log: n.log, Observer: n.opts.TransactionObserver, Cluster: n.view, Peers: n.peers,
+		ClockConfirmed: n.status.ClockConfirmed,
 	})
 	n.coordinator.SetLockResolver(n.transactions)
 }

@@ -67,8 +67,8 @@ func (n *Node) openAntiEntropy() {
 	n.tombstonePurger = gc.NewPurger(n.store, n.metadataManager, n.log)
 	n.repairSessions = repair.NewSessions(repair.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, Metadata: n.metadataManager,
-		FailureDetector: n.failureDetector,
-		Members:         n.view, Peers: n.peers, Watermarks: n.watermarks, RollbackDetector: n.rollbackDetector,
+		FailureDetector: n.failureDetector, ClockConfirmed: n.status.ClockConfirmed,
+		Members: n.view, Peers: n.peers, Watermarks: n.watermarks, RollbackDetector: n.rollbackDetector,
 		Purger: n.tombstonePurger, Handovers: n.rangeStreamer,
 		Hints:  handoff.NewHintCounter(n.view, n.peers, n.store.HintStore()),
 		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,

@@ -32,6 +32,7 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanupStac
 		HasSeeds: len(n.cfg.Join) > 0, IsBootstrapNode: seed.IsSelfAtStartup(ctx), FirstSeed: seed,
 		Partitions: n.cfg.Partitions, Store: n.store, Clock: n.clockGuard, Rand: n.opts.Rand, Logger: n.log,
 		Peers: metadataPeers{n}, Data: localData{n.watermarkGuard, n.bucketReaper},
+		ClockConfirmed: func() bool { return n.status.ClockConfirmed() }, // n.status is created later
 		OnDeclaredLost: fence{n}.onDeclaredLost,
 		CheckBootstrap: func(members []metadata.Candidate) error { return security.ValidateBootstrap(n.cfg, members) },
 	})

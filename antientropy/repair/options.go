@@ -75,6 +75,7 @@ type Options struct {
 	Store            *storage.Store
 	Clock            *causal.Clock
 	ClockBound       ClockBound
+	ClockConfirmed   func() bool          // reports whether background jobs may take timestamps
 	Metadata         *metadata.Manager    // provides the cluster metadata
 	FailureDetector  *membership.Detector // failure detector for the other nodes
 	Members          Members

@@ -201,7 +201,7 @@ func (b *Rebuilder) finishRebuilds(ctx context.Context, state *RebuildState) {
 			finished = append(finished, p)
 		}
 	}
-	if len(finished) == 0 {
+	if len(finished) == 0 || !b.opts.ClockConfirmed() { // the end of a rebuild closes the current time
 		return
 	}
 	maxWatermark := causal.HLC(0)

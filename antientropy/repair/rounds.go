@@ -134,15 +134,19 @@ func (r *Rounds) ObserveEpoch() bool {
 // include the nodes that acknowledged those writes.
 func (r *Rounds) knewEpochBefore(h causal.HLC, epoch uint64) bool {
 	seen := r.lastEpoch.Load()
+	if now := r.opts.Clock.Peek(); now < seen.observedAt {
+		// A fast clock was corrected. The hybrid clock has passed all writes that this node took part in.
+		r.lastEpoch.CompareAndSwap(seen, &observedEpoch{seen.epoch, now})
+	}
 	return epoch == 0 || seen.epoch == epoch && seen.observedAt < h
 }
 
 // Assignment returns the partitions whose watermark rounds this node leads, because it is their
-// first reachable owner. It is empty during a restore, and during and shortly after a topology
-// change.
+// first reachable owner. It is empty during a restore, during and shortly after a topology change,
+// and while the clock is unconfirmed.
 func (r *Rounds) Assignment() antientropy.RoundAssignment {
 	snap := r.opts.Metadata.Snapshot()
-	if !snap.Bootstrapped() || snap.Epoch.Joint() || len(snap.RestoringBuckets()) > 0 {
+	if !snap.Bootstrapped() || snap.Epoch.Joint() || len(snap.RestoringBuckets()) > 0 || !r.opts.ClockConfirmed() {
 		return antientropy.RoundAssignment{}
 	}
 	epoch := snap.Epoch

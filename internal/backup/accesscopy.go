@@ -41,7 +41,7 @@ func (ac *authArchiver) run(ctx context.Context) {
 	var marked uint64 // fingerprint that markSnapshotOutdated last checked
 	var due time.Time // when to next compare the permissions with the archive
 	for workers.Sleep(ctx, authPollInterval) {
-		if !ac.opts.Metadata.Snapshot().Archiving.Enabled {
+		if !ac.opts.Metadata.Snapshot().Archiving.Enabled || !ac.opts.Status.ClockConfirmed() {
 			seen = 0
 			continue
 		}

@@ -324,8 +324,10 @@ func (a *Archiver) tick(ctx context.Context) error {
 		// to all nodes. The node reports the clock problem elsewhere.
 		return nil
 	}
-	if err := a.opts.Store.BackupChangeLog().MaybeRotate(); err != nil {
-		return err
+	if a.opts.Status.ClockConfirmed() { // otherwise, the node only uploads what it has spooled
+		if err := a.opts.Store.BackupChangeLog().MaybeRotate(); err != nil {
+			return err
+		}
 	}
 	if err := a.spoolPendingSegments(ctx); err != nil {
 		return err

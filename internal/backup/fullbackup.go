@@ -76,6 +76,9 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 			records = nil
 			continue
 		}
+		if !f.opts.Status.ClockConfirmed() {
+			continue
+		}
 		f.archiver.requestBackupAfterOverflow(ctx)
 		if latest := f.opts.Metadata.Snapshot().Archiving.FullBackupRequestedAt; latest != requested {
 			requested, minWatermark, failure = latest, causal.MaxHLC, nil

@@ -267,6 +267,9 @@ const (
 // uploadMetadata archives the cluster metadata if it has changed, or if the archive has lost it.
 // Normally the first live member does this.
 func (a *Archiver) uploadMetadata(ctx context.Context) error {
+	if !a.opts.Status.ClockConfirmed() {
+		return nil // a copy with a future name would later hide newer ones
+	}
 	document := a.opts.Metadata.EncodedDocument()
 	name := archive.MetadataName{At: a.opts.Clock.Peek().Boundary(), Fingerprint: a.opts.Metadata.Fingerprint()}
 	if name.Fingerprint != a.metadataUpload.fingerprint {

@@ -66,6 +66,8 @@ type Status interface {
 	HasStartedServing() bool
 	// CheckClock returns an error if the wall clock cannot be trusted.
 	CheckClock(context.Context) error
+	// ClockConfirmed reports whether background jobs may end segments and name objects by the wall time.
+	ClockConfirmed() bool
 }
 
 // Peers sends requests to other nodes.

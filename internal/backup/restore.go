@@ -88,7 +88,7 @@ func (rs *restorer) run(ctx context.Context) {
 // after a failure.
 func (rs *restorer) attemptIfDue(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) {
 	state := rs.restores.progress(b)
-	if state.retryAt.After(rs.opts.Now()) {
+	if state.retryAt.After(rs.opts.Now()) || !rs.opts.Status.ClockConfirmed() {
 		return
 	}
 	before := storage.DiskOf(rs.opts.Store).MeasureSpace()

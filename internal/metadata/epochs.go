@@ -49,6 +49,9 @@ func (m *Manager) InstallEpoch(ctx context.Context, e *ring.Epoch) error {
 		}
 		// A clock failure must not prevent installing the epoch. The timestamp is needed only for
 		// the history entry, which can be merged from other nodes.
+		if !m.opts.ClockConfirmed() {
+			return cur.withEpoch(e, 0)
+		}
 		at, err := m.opts.Clock.NowAfter(0)
 		if err != nil {
 			m.log.Warn("failed to get a timestamp for the ring history", "epoch", e.Number, "error", err)

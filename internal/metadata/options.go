@@ -87,7 +87,10 @@ type Options struct {
 
 	Store Store
 	Clock Clock
-	Peers Peers
+	// ClockConfirmed reports whether work that no client has requested may take timestamps. By
+	// default, it always may.
+	ClockConfirmed func() bool
+	Peers          Peers
 	// Data is nil if the node stores no bucket data.
 	Data LocalData
 	// Rand generates the random cluster IDs, proposal IDs and incarnation numbers. Outside tests,
@@ -113,6 +116,9 @@ type FirstSeedChecker interface {
 
 // EnsureDefaults sets unset fields to their defaults.
 func (o *Options) EnsureDefaults() {
+	if o.ClockConfirmed == nil {
+		o.ClockConfirmed = func() bool { return true }
+	}
 	if o.Partitions == 0 {
 		o.Partitions = 256
 	}

@@ -66,7 +66,8 @@ func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error
 		return 0, fmt.Errorf("cannot purge dropped buckets: %w", err)
 	}
 	if !c.drainBucketOps(ctx, upTo) {
-		return 0, errors.New("cannot purge dropped buckets: a rebalance or a bucket change is in progress")
+		return 0, errors.New("cannot purge dropped buckets: " +
+			"a rebalance or a bucket change is in progress, or the clock is unconfirmed")
 	}
 	others := slices.DeleteFunc(snap.DataHolders(), func(id ring.NodeID) bool { return id == c.meta.opts.ID })
 	var missing []string
@@ -106,7 +107,7 @@ func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error
 // reserved its name at or before upTo. It reports whether it succeeded. If so, the node will never
 // again add a catalog entry with a timestamp at or before upTo.
 func (c *Catalog) drainBucketOps(ctx context.Context, upTo causal.HLC) bool {
-	if d := c.meta.current.Load().doc; !d.Bootstrapped() || d.epoch.Joint() {
+	if d := c.meta.current.Load().doc; !d.Bootstrapped() || d.epoch.Joint() || !c.meta.opts.ClockConfirmed() {
 		return false
 	}
 	// Advancing the clock gives all future operations a timestamp after upTo. Acquiring

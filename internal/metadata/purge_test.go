@@ -354,3 +354,20 @@ func TestUnboundedCreateAndDrop(t *testing.T) {
 		t.Errorf("a name that was used %d times: %+v, %v", legacyMaxGeneration, b, err)
 	}
 }
+
+// A node with a wrong clock is not ready, but peers still send it epochs and purge requests.
+func TestUnconfirmedClockIssuesNoTimestamps(t *testing.T) {
+	c := bootstrapCluster(t, 3)
+	c.configure = func(o *Options) { o.ClockConfirmed = func() bool { return false } }
+	m := c.start(nodeID(1))
+	before := c.now()
+	if m.Catalog().drainBucketOps(t.Context(), before) {
+		t.Error("the node agreed to a purge")
+	}
+	if err := m.InstallEpoch(t.Context(), beginRebalance(t, m.Epoch(), 0, 1)); err != nil || m.Epoch().Number != 1 {
+		t.Errorf("installed epoch %d: %v", m.Epoch().Number, err)
+	}
+	if c.now() != before {
+		t.Errorf("the clock advanced from %v to %v", before, c.now())
+	}
+}

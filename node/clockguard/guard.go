@@ -38,6 +38,9 @@ type Guard struct {
 	// verifiedOriginMs is the result of originMs at the last successful verification, or 0 before the
 	// first one. Writers hold upperBoundSem.
 	verifiedOriginMs atomic.Int64
+	// boundOriginMs is the value of verifiedOriginMs at the last update of the bound, or 0 before the
+	// first one.
+	boundOriginMs atomic.Int64
 	// saveDurations holds how long the last two updates of the bound took. Guarded by upperBoundSem.
 	saveDurations [2]time.Duration
 }
@@ -241,7 +244,15 @@ func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {
 		return fmt.Errorf("failed to save the clock's upper bound: %w", err)
 	}
 	g.clock.RaiseBound(bound)
+	g.boundOriginMs.Store(g.verifiedOriginMs.Load())
 	return nil
+}
+
+// BoundFollowsWallClock reports whether this process has persisted a bound since the wall clock last
+// jumped. If the clock is wrong, the node then already has to wait out the error.
+func (g *Guard) BoundFollowsWallClock() bool {
+	origin := g.boundOriginMs.Load()
+	return origin != 0 && g.jumpBetween(origin, g.originMs(g.clock.WallTime())) == 0
 }
 
 // confirmRetryInterval is the pause after peers have failed to confirm a jump.

@@ -96,6 +96,23 @@ func (s *SkewTracker) Confirm(measure func() (livePeers int)) bool {
 	return votes.confirms(livePeers) && localClockProblem(s.clock) == ""
 }
 
+// Corroborated reports whether the wall clock has agreed with that of another member, which may have
+// failed since. Confirm discards the readings from before a jump. A node without other members can
+// only trust itself.
+func (s *SkewTracker) Corroborated() bool {
+	if snap := s.members.Snapshot(); snap.Bootstrapped() && len(snap.Members()) == 1 {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range s.offsets {
+		if r.ahead.Abs() <= s.clock.MaxOffset() {
+			return true
+		}
+	}
+	return false
+}
+
 // Suspect reports whether this node has local evidence that its wall clock is wrong.
 func (s *SkewTracker) Suspect() bool { return s.jumped() || localClockProblem(s.clock) != "" }
 

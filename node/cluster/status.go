@@ -145,6 +145,16 @@ func (s *ServingStatus) CheckClock(ctx context.Context) error {
 	return s.clockGuard.CheckWallClock(ctx)
 }
 
+// ClockConfirmed reports whether background jobs may derive timestamps, or anything else that outlasts
+// a correction of the clock, from the wall time. A node that starts alone serves requests with a clock
+// that no peer has confirmed, but only a request may commit it to that clock. It does not block.
+func (s *ServingStatus) ClockConfirmed() bool {
+	if s.notServingReason.Load() != nil || s.skew.Suspect() || s.skew.ClockProblem() != "" {
+		return false
+	}
+	return s.skew.Corroborated() || s.clockGuard.BoundFollowsWallClock()
+}
+
 // PeerClockProblem returns why this node discards the replies of a peer, or "" if it does not.
 func (s *ServingStatus) PeerClockProblem(id ring.NodeID) string { return s.skew.PeerProblem(id) }
 

@@ -103,7 +103,7 @@ func (p *publisher) run(ctx context.Context, slots chan struct{}) {
 			continue
 		}
 		standby := standbyInterval * time.Duration(len(p.node.Metadata().Members()))
-		if !p.updateResponsibility() && time.Since(lastRound) < standby || p.node.NotReady() != "" {
+		if !p.updateResponsibility() && time.Since(lastRound) < standby || !p.node.MayRunJobs() {
 			continue
 		}
 		release, err := workers.Acquire(ctx, slots)

@@ -119,7 +119,7 @@ func (a *api) Run(ctx context.Context) {
 // down. A lease ensures that normally only one node does this work.
 func (a *api) sweepOverdueItems(ctx context.Context) {
 	for workers.Sleep(ctx, ttlPollInterval) {
-		if a.node.NotReady() != "" || len(a.tablesWithTTL()) == 0 {
+		if !a.node.MayRunJobs() || len(a.tablesWithTTL()) == 0 {
 			continue
 		}
 		held, err := lease.Acquire(ctx, a.client, "ttl",

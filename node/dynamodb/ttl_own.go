@@ -11,7 +11,7 @@ import (
 // sweepOwnItems deletes the expired items whose first owner is this node, until ctx is canceled.
 func (a *api) sweepOwnItems(ctx context.Context) {
 	for workers.Sleep(ctx, ttlPollInterval) {
-		if a.node.NotReady() == "" {
+		if a.node.MayRunJobs() {
 			a.sweepTables(ctx, a.sweepOwnBatch)
 		}
 	}

@@ -85,7 +85,7 @@ func (s *sender) setRepairing(repairing bool) {
 // latestGap returns the timestamp that a replica's low watermark must reach before the replica can
 // rely on deliveredBefore.
 func (s *sender) latestGap(snap *metadata.Snapshot) causal.HLC {
-	ready := s.opts.Status.NotReadyReason() == ""
+	ready := s.opts.Status.NotReadyReason() == "" && s.opts.Status.ClockConfirmed()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	numGaps := s.opts.Writes.NumGaps()

@@ -124,8 +124,7 @@ func (a *Access) TokenID(token string) string { return a.manager.TokenID(token, 
 // canceled.
 func (a *Access) RunRevocationExpiry(ctx context.Context) {
 	for workers.Sleep(ctx, revocationExpiryInterval) {
-		// A node that is not ready may have a wrong clock, and could mistake a token for expired.
-		if a.opts.Status.NotReadyReason() != "" {
+		if !a.opts.Status.ClockConfirmed() { // a fast clock would mistake a token for expired
 			continue
 		}
 		if err := a.manager.DropExpiredRevocations(a.opts.Now()); err != nil {

@@ -155,11 +155,10 @@ func (k *Keys) memberWithoutKeys() (missing string, unshared bool) {
 }
 
 // shouldCreateFirstKey reports whether this node should create the cluster's first shared key. The
-// node must be the live member with the lowest ID. It must also be ready, which implies that its
-// clock has been verified.
+// node must be the live member with the lowest ID. It must also be ready and have a confirmed clock.
 func (k *Keys) shouldCreateFirstKey() bool {
 	self := k.opts.View.Self()
-	if !k.opts.View.Snapshot().IsMember(self) || k.opts.Status.NotReadyReason() != "" {
+	if !k.opts.View.Snapshot().IsMember(self) || k.opts.Status.NotReadyReason() != "" || !k.opts.Status.ClockConfirmed() {
 		return false
 	}
 	for id := range k.opts.View.LivePeers() {

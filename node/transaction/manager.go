@@ -109,6 +109,8 @@ type Options struct {
 	Rand      io.Reader
 	Log       *slog.Logger
 	Observer  Observer
+	// ClockConfirmed reports whether background recovery may take timestamps and ballots.
+	ClockConfirmed func() bool
 }
 
 // Manager coordinates transactions, resolves locks and recovers abandoned attempts.

@@ -80,7 +80,7 @@ func (m *Manager) sweepEvery(
 	ctx context.Context, interval time.Duration, find func(context.Context, *recoverySweep) error, stuck *atomic.Int64,
 ) {
 	for workers.Sleep(ctx, backoff.EqualJitter(interval, rand.Uint64())) {
-		if _, inUse := m.opts.Metadata.Snapshot().TxnRecordBucket(); !inUse {
+		if _, inUse := m.opts.Metadata.Snapshot().TxnRecordBucket(); !inUse || !m.opts.ClockConfirmed() {
 			continue
 		}
 		s := new(recoverySweep)

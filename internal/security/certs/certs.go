@@ -97,6 +97,13 @@ type certState struct {
 	enrollment *enrollment // nil unless another node issued the certificate
 }
 
+// needsReissue reports whether a self-issued certificate is due for renewal, or was issued by a fast
+// clock, so that other nodes do not accept it yet.
+func (s *certState) needsReissue(now time.Time) bool {
+	age := now.Sub(s.issuedAt)
+	return !s.issuedAt.IsZero() && (age >= renewAfter || age < -identity.MaxClockSkew/2)
+}
+
 // certDirContents holds the contents of ca.crt, ca.key, node.crt, node.key and join.token, in that
 // order. A missing file is nil.
 type certDirContents [5][]byte
@@ -164,7 +171,7 @@ func (k *Manager) Reload(ctx context.Context) (changed bool, err error) {
 	for i := range files {
 		same = same && bytes.Equal(files[i], old.files[i])
 	}
-	if same && (old.issuedAt.IsZero() || k.opts.Now().Sub(old.issuedAt) < renewAfter) {
+	if same && !old.needsReissue(k.opts.Now()) {
 		return false, nil
 	}
 	m, err := k.load(ctx, files)
