@@ -121,7 +121,7 @@ func startAPINode(t *testing.T, r release.Release, opts apiNodeOptions) *apiNode
 	n.format = c.Nodes[0].Real().Store().Identity().Format
 	tlsConfig, err := client.LoadTLS(filepath.Join(dir, snapshotCerts))
 	must(t, err)
-	n.admin, err = client.Open(t.Context(), c.Addrs(), client.DialWith(c.DialDirect), client.WithTLS(tlsConfig))
+	n.admin, err = client.Open(t.Context(), c.Addrs(), client.DialWith(c.Dial), client.WithTLS(tlsConfig))
 	must(t, err)
 	t.Cleanup(func() { _ = n.admin.Close() })
 	anonymous := tlsConfig.Clone()
