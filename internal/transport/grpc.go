@@ -36,9 +36,13 @@ const (
 // block: the connection is established when a stream is opened. gRPC's own backoff never applies,
 // because a connection is closed after its first failure.
 func dial(o *Options, addr string) (*grpc.ClientConn, error) {
+	connect := o.Dial
+	if connect == nil {
+		connect = dialTCP
+	}
 	return grpc.NewClient("passthrough:///"+addr,
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-			return o.TLS.Dial(ctx, addr, o.Dial)
+			return o.TLS.Dial(ctx, addr, connect)
 		}),
 		grpc.WithTransportCredentials(o.TLS.Credentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: connectTimeout}),
@@ -62,6 +66,10 @@ func dial(o *Options, addr string) (*grpc.ClientConn, error) {
 		grpc.WithIdleTimeout(0),
 		grpc.WithNoProxy(),
 	)
+}
+
+func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
 // ServerOptions returns the options for the gRPC server on which a Server is registered. That

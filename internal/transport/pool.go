@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"errors"
-	"net"
 	"sync"
 	"time"
 
@@ -29,10 +28,6 @@ type linkKey struct {
 
 // NewPool returns a pool without connections.
 func NewPool(o Options) *Pool {
-	if o.Dial == nil {
-		var d net.Dialer
-		o.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return d.DialContext(ctx, "tcp", addr) }
-	}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	return &Pool{opts: o, ctx: ctx, cancel: cancel, links: make(map[linkKey]*link)}
 }
