@@ -83,6 +83,10 @@ type Detector struct {
 	// value on disk at startup, so both are zero if no rollback was detected. handledEvidence is
 	// the value of rollbackEvidence that HandleRollback last processed.
 	rollbackEvidence, handledEvidence nodePosition
+	// rebuildDue is set if rollbackEvidence reveals writes that were lost after an earlier rebuild began.
+	rebuildDue bool
+	// checkedPeers holds the members whose record of the log position this process has checked.
+	checkedPeers map[ring.NodeID]bool
 	// ownershipKnown is set once the node knows which partitions it owns. From then on, a detected
 	// rollback is handled immediately.
 	ownershipKnown bool
@@ -96,6 +100,7 @@ func Open(o Options, startClockBound causal.HLC) (*Detector, error) {
 		opts: o, startClockBound: startClockBound, peerClockBounds: newPeerClockBounds(),
 		peerLogPositions: newLogPositions(),
 		rollbackSem:      make(chan struct{}, 1),
+		checkedPeers:     make(map[ring.NodeID]bool),
 	}
 	if err := d.loadPeerPositions(); err != nil {
 		return nil, err
@@ -181,6 +186,7 @@ func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.Rememb
 	d.peerLogPositions.record(id, process, 0, d.isMember)
 	lostPosition := d.peerLogPositions.confirmOrDetectRollback(id, r, d.opts.Store.ProcessID(),
 		d.opts.Store.LogPosition().AtOpen())
+	ownershipKnown := d.recordLostPosition(id, lostPosition)
 	if lostPosition == 0 {
 		if max(r.GetEarlier(), r.GetAcknowledged()) > 0 {
 			d.opts.Store.ActorAllocator().AllowDurableActors()
@@ -188,29 +194,41 @@ func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.Rememb
 		d.saveConfirmations()
 		return
 	}
-	d.mu.Lock()
-	d.rollbackEvidence.walPosition = max(d.rollbackEvidence.walPosition, lostPosition)
-	ownershipKnown := d.ownershipKnown
-	d.mu.Unlock()
 	if ownershipKnown {
 		d.HandleRollback()
 	}
 }
 
+// recordLostPosition adds a peer's report to the evidence. position is 0 if the peer knows of no loss.
+//
+// A peer's first report describes the time before this process started, which one rebuild covers. The
+// report can rise only if a copy of this node has since acknowledged writes in its place.
+func (d *Detector) recordLostPosition(peer ring.NodeID, position uint64) (ownershipKnown bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if position > d.rollbackEvidence.walPosition {
+		d.rollbackEvidence.walPosition = position
+		d.rebuildDue = d.rebuildDue || d.checkedPeers[peer]
+	}
+	d.checkedPeers[peer] = true
+	return d.ownershipKnown
+}
+
 // HandleRollback does nothing unless peers have reported a disk rollback. On the first report since
-// startup, it marks all local replicas as rebuilding. It then durably advances the clock bound and
-// log position to the reported values, so that the next startup does not detect the same rollback.
+// startup, and whenever a copy has served in this node's place, it marks all local replicas as
+// rebuilding. It then durably advances the clock bound and log position to the reported values, so
+// that the next startup does not detect the same rollback.
 func (d *Detector) HandleRollback() {
 	d.rollbackSem <- struct{}{} // no timeout is needed: the semaphore's holder waits only for disk I/O
 	defer func() { <-d.rollbackSem }()
 	d.mu.Lock()
-	reported, handled := d.rollbackEvidence, d.handledEvidence
+	reported, handled, rebuildDue := d.rollbackEvidence, d.handledEvidence, d.rebuildDue
 	d.mu.Unlock()
 	if reported == handled {
 		return
 	}
 	var err error
-	if handled == (nodePosition{}) {
+	if handled == (nodePosition{}) || rebuildDue {
 		d.opts.Logger.Error(
 			"disk rollback detected: the data directory is older than the state that peers last saw; rebuilding all replicas from other nodes",
 			"clock_on_disk", d.startClockBound, "clock_remembered", reported.clockBound,
@@ -228,6 +246,7 @@ func (d *Detector) HandleRollback() {
 	d.opts.Clock.RaiseBound(reported.clockBound)
 	d.mu.Lock()
 	d.handledEvidence = reported
+	d.rebuildDue = d.rebuildDue && d.rollbackEvidence.walPosition > reported.walPosition
 	d.mu.Unlock()
 	d.peerLogPositions.confirmAll()
 	d.saveConfirmations()

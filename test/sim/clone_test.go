@@ -144,26 +144,37 @@ func TestCloneNeedsAnOperatorToReplaceTheOriginal(t *testing.T) {
 }
 
 // A clone cannot be told from a restart while the original is unreachable. When the original returns,
-// it lacks what the clone has acknowledged, and must not be trusted until it has caught up.
+// it lacks what the clone has acknowledged, and must not be trusted until it has caught up. That holds
+// every time, although the original never restarts.
 func TestCloneStopsWhenTheOriginalReturns(t *testing.T) {
 	runWithClone(t, 3, func(r cloneCluster) {
-		r.isolateOriginal(true)
-		n := r.startClone()
-		r.awaitCloneReady(n)
-		key := client.NewKey("during", "")
-		r.await("a write to the clone and both peers", healTimeout, func() error {
-			_, err := client.Through(r.clone.conn).Put(r.Context(), "default", key, []byte("v"), client.W(client.All), client.Strict())
-			return err
-		})
-		r.isolateOriginal(false)
-		r.wantRefused(n)
-		r.await("a read from the original", twoRoundsTimeout, func() error {
-			item, err := client.Through(r.c.members[0].conn).Get(r.Context(), "default", key, client.R(client.One), client.Strict())
-			if errors.Is(err, client.ErrNotFound) {
-				r.Fatalf("a read at R=1 missed a write at W=all: %v, %v", item, err)
+		rebuilds := 0
+		for _, name := range []string{"first", "second"} {
+			r.clone.disk.replace(r.c.members[0].disk.snapshot(100))
+			r.isolateOriginal(true)
+			n := r.startClone()
+			r.awaitCloneReady(n)
+			key := client.NewKey(name, "")
+			r.await("a write to the clone and both peers", healTimeout, func() error {
+				_, err := client.Through(r.clone.conn).Put(r.Context(), "default", key, []byte("v"), client.W(client.All), client.Strict())
+				return err
+			})
+			r.isolateOriginal(false)
+			r.wantRefused(n)
+			r.await("a read from the original", twoRoundsTimeout, func() error {
+				item, err := client.Through(r.c.members[0].conn).Get(r.Context(), "default", key, client.R(client.One), client.Strict())
+				if errors.Is(err, client.ErrNotFound) {
+					r.Fatalf("a read at R=1 missed the %s write at W=all: %v, %v", name, item, err)
+				}
+				return err
+			})
+			// Anti-entropy soon repairs the item, but only a rebuild excludes the replicas from quorums until then.
+			before := rebuilds
+			rebuilds = strings.Count(r.c.trace.String(), `n1       log: level=ERROR msg="disk rollback detected`)
+			if rebuilds == before {
+				r.Errorf("the original did not rebuild its replicas after the %s clone", name)
 			}
-			return err
-		})
+		}
 	})
 }
 
