@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/transfer"
 	"github.com/starling-db/starling/node/handoff"
 	"github.com/starling-db/starling/node/topology"
+	"github.com/starling-db/starling/ring"
 )
 
 // prepareMaintenance creates the parts of background maintenance that do not depend on the cluster
@@ -84,6 +85,9 @@ func (n *Node) openRangeStreamer() {
 		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, Members: n.view, Peers: n.peers,
 		Watermarks: n.watermarks, Budget: n.backgroundBudget, RequestTimeout: n.cfg.RequestTimeout, Rand: n.jitterRand,
 		Logger: n.log,
+		AwaitsRestoredItems: func(group int, token ring.Token) bool { // n.backup is created later
+			return n.backup.AwaitsRestoredItems(group, token)
+		},
 	})
 }
 

@@ -87,10 +87,7 @@ func (rs *restorer) lackingPartitions(epoch *ring.Epoch, b *metadata.Bucket) (la
 func (rs *restorer) repairFromOwners(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, partitions []int,
 ) error {
-	sources := map[ring.NodeID]bool{}
-	for _, m := range snap.Members() {
-		sources[m.ID] = m.ID == rs.opts.Self || rs.opts.Members.Responsive(m.ID)
-	}
+	sources := rs.responsiveMembers(snap)
 	if !intersectsEveryMajority(snap.Epoch, b.ReplicationGroup, partitions, sources) {
 		return errTooFewOwners
 	}
@@ -108,6 +105,14 @@ func (rs *restorer) repairFromOwners(
 		return errors.Join(failures...)
 	}
 	return nil
+}
+
+func (rs *restorer) responsiveMembers(snap *metadata.Snapshot) map[ring.NodeID]bool {
+	members := map[ring.NodeID]bool{}
+	for _, m := range snap.Members() {
+		members[m.ID] = m.ID == rs.opts.Self || rs.opts.Members.Responsive(m.ID)
+	}
+	return members
 }
 
 // intersectsEveryMajority reports whether the nodes include at least half of each partition's owners.
@@ -143,4 +148,18 @@ func (s *Service) MissedRestores() (count int) {
 		}
 	}
 	return count
+}
+
+// AwaitsRestoredItems reports whether the local replica of a replication group at a token may lack
+// restored items that another owner can still supply. It is false while too few owners respond, because
+// they may be gone for good, and a rebalance that replaces them must not wait for them.
+func (s *Service) AwaitsRestoredItems(group int, token ring.Token) bool {
+	rs := s.restorer
+	snap := rs.opts.Metadata.Snapshot()
+	lowWatermark := rs.opts.Store.WatermarksFor(group, uint64(token)).LowWatermark
+	lacksItems := slices.ContainsFunc(snap.Buckets(), func(b *metadata.Bucket) bool {
+		return b.ReplicationGroup == group && b.Restore == nil && rs.opts.Restored.MayLackItems(b, lowWatermark)
+	})
+	return lacksItems &&
+		intersectsEveryMajority(snap.Epoch, group, []int{snap.Epoch.PartitionOf(token)}, rs.responsiveMembers(snap))
 }

@@ -69,6 +69,9 @@ func (mv *Mover) HandlePullRange(
 	if err := mv.validatePageRequest(from, epoch, r); err != nil {
 		return nil, err
 	}
+	if mv.opts.AwaitsRestoredItems(r.Group, ring.Token(r.FirstToken)) {
+		return nil, toStreamError(ErrRebuilding)
+	}
 	mv.lastServedNanos.Store(mv.opts.Clock.WallTime().UnixNano())
 	source := PageServer{Store: mv.opts.Store, Catalog: mv.catalog}
 	reply, err := source.ReadPage(ctx, r, req)

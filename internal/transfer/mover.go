@@ -47,6 +47,10 @@ type MoverOptions struct {
 		// ClearRange durably deletes the watermarks of a range.
 		ClearRange(ctx context.Context, r Range) error
 	}
+	// AwaitsRestoredItems reports whether the local replica at a token is still fetching the items of a
+	// restore that it missed.
+	AwaitsRestoredItems func(group int, token ring.Token) bool
+
 	Budget         *budget.Budget // rate limits for background work
 	RequestTimeout time.Duration  // limits each query for a peer's streaming progress
 	// Rand provides jitter. It must be safe for concurrent use.

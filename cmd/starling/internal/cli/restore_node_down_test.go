@@ -3,12 +3,18 @@ package cli
 import (
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/node/config"
 )
 
 // lastNode is the index of the node that these tests stop.
@@ -84,6 +90,47 @@ func TestNodeThatMissedRestoreConfirmsNoAbsence(t *testing.T) {
 				l.wantError(name+" after catching up", err, nil)
 			}
 		})
+	})
+}
+
+// A new owner that streams from one source trusts it to have every item. The repair rate keeps the
+// returning node from catching up before the rebalance.
+func TestNodeThatMissedRestoreIsNoStreamingSource(t *testing.T) {
+	s := scenario{dir: t.TempDir()}
+	useArchive := s.withArchive(t)
+	synctest.Test(t, func(t *testing.T) {
+		l := &lifecycle{T: t, useArchive: func(c *config.Config) { useArchive(c); c.RepairRate = 1 << 10 }}
+		l.startCluster("first", 3)
+		l.command("backup", "enable")
+		l.command("bucket", "create", "b", "--conflict", "lww", "-r", "one", "-w", "all")
+		l.command("bucket", "alter", "default", "-r", "one", "-w", "all")
+		const numItems = 100
+		for i := range numItems {
+			l.must(l.client.Put(l.Context(), "b", client.NewKey(strconv.Itoa(i), ""), make([]byte, 2<<10)))
+		}
+		at := l.restorePoint()
+		time.Sleep(10 * time.Second)
+		cluster := l.cli.cluster
+		cluster.Nodes[lastNode].Stop()
+		l.command("restore", "b", "--at", at, "--to", "copy", "--apply")
+		cluster.StartNode(l, l.nodeOptions("first"))
+		time.Sleep(10 * time.Second)
+		l.restartLastNode()
+		time.Sleep(5 * time.Second) // until every member sees it alive
+		l.command("cluster", "join", "n4")
+		l.command("cluster", "leave", "n3")
+		l.command("cluster", "apply")
+		conn, err := grpc.NewClient("passthrough:///"+cluster.Nodes[3].Addr,
+			grpc.WithContextDialer(cluster.DialDirect), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		l.must(conn, err)
+		defer conn.Close()
+		newOwner := client.Through(conn)
+		for i := range numItems {
+			got, err := newOwner.Get(l.Context(), "copy", client.NewKey(strconv.Itoa(i), ""))
+			if err != nil || !got.Found() {
+				l.Fatalf("item %d through the new owner: %v, %v", i, got, err)
+			}
+		}
 	})
 }
 
