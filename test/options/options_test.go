@@ -109,11 +109,13 @@ var adminMethodOptions = map[string]string{
 	"SlowRequests": "LocalOnly",
 	"ListBuckets":  "WithUsage OnlyBucket",
 	"CreateToken":  "AsAccessKey",
+	"AcceptLoss":   "Evacuating",
+	"Recover":      "Evacuating",
 
 	"AbortMove": "", "AlterBucket": "", "ApplyChanges": "", "CancelTask": "", "ChangeKeys": "",
 	"ChangePassword": "", "Compare": "", "CreateBucket": "", "DescribeArchive": "",
 	"DescribeRing": "", "Disturb": "", "DropBucket": "", "GrantRights": "", "ListDrills": "",
-	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "", "Recover": "",
+	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "",
 	"RestoreBucket": "", "RestoreCluster": "", "RevokeRights": "", "Ring": "", "SetArchiving": "", "SetPassword": "",
 	"RevokeToken": "", "SetBucketDefaults": "", "DisturbDatacenter": "",
 	"CheckArchive": "", "StartFullBackup": "",
@@ -168,6 +170,7 @@ func (m *matrix) samples() map[string]optionSample {
 		"LocalOnly":      {client.LocalOnly(), `"local":true`},
 		"WithUsage":      {client.WithUsage(), `"usage":true`},
 		"OnlyBucket":     {client.OnlyBucket("b"), `"name":"b"`},
+		"Evacuating":     {client.Evacuating("us"), `"evacuatedDatacenter":"us"`},
 		"AsAccessKey":    {client.AsAccessKey(), `"accessKey":true`},
 		"PartitionLags":  {client.PartitionLags(), `"partitions":true`},
 		"WithResolver":   {option: client.WithResolver(resolver)}, // observed through m.resolverCalled

@@ -46,7 +46,8 @@ var (
 		"has format": {
 			provokeNewerFormat, "use the Starling version that wrote the data",
 		},
-		"features of a newer version": {provokeNewerMetadata, "the same version as the other nodes"},
+		"features of a newer version":  {provokeNewerMetadata, "the same version as the other nodes"},
+		"is a copy of another running": {provokeDuplicateMarker, "delete the file DUPLICATE"},
 		"restore the whole directory": {
 			provokeDamagedIdentity, "replace the old cluster member with this node",
 		},
@@ -229,6 +230,14 @@ func bootstrappedNodeConfig(t *testing.T) config.Config {
 func provokeWrongCluster(t *testing.T) string {
 	c := bootstrappedNodeConfig(t)
 	c.Cluster = "other"
+	return runDoctorNode(t, c)
+}
+
+func provokeDuplicateMarker(t *testing.T) string {
+	c := bootstrappedNodeConfig(t)
+	if err := storage.DuplicateMarker.Write(vfs.Default, c.Dir, time.Minute); err != nil {
+		t.Fatal(err)
+	}
 	return runDoctorNode(t, c)
 }
 
