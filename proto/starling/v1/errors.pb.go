@@ -98,8 +98,8 @@ const (
 	// The archive operation is not possible. The message explains why and how to proceed. Code:
 	// FAILED_PRECONDITION, or NOT_FOUND if the archive does not contain the data to restore.
 	Reason_REASON_ARCHIVE Reason = 25
-	// The requested changes are no longer retained, or the consumer of the change feed fell too far
-	// behind. Scan the bucket again. Code: FAILED_PRECONDITION.
+	// The requested changes are no longer retained or precede a restore or an accepted loss, or the
+	// consumer of the change feed fell too far behind. Scan the bucket again. Code: FAILED_PRECONDITION.
 	Reason_REASON_WATCH_TOO_OLD Reason = 26
 	// The node rejected a fault injection, either because it does not allow drills or because the
 	// cluster cannot tolerate its failure. Code: FAILED_PRECONDITION.
@@ -118,7 +118,8 @@ const (
 	// The counter accepts no more requests from this writer. Send the rejected increments with a new
 	// writer. Code: FAILED_PRECONDITION.
 	Reason_REASON_WRITER_CLOSED Reason = 35
-	// The session token is corrupt or belongs to another cluster. Code: INVALID_ARGUMENT.
+	// The session token is corrupt, belongs to another cluster, or may include writes that an operator
+	// gave up. Code: INVALID_ARGUMENT.
 	Reason_REASON_INVALID_SESSION Reason = 36
 	// No reachable replica is known to have the versions that the session has observed. Nothing was
 	// written. Code: UNAVAILABLE.
