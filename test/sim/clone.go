@@ -73,13 +73,23 @@ func (c *cluster) clientConn(i int) *grpc.ClientConn {
 
 // startClone runs a copy of a node until the fault is healed, and restarts it as a supervisor would.
 func (in *injector) startClone(ctx context.Context, f Fault) (heal func()) {
+	// A copy of a node that is down is a disk rollback, so no transaction step may crash the original.
+	release := in.holdDown(f.Nodes, func(int) bool { return true })
+	if release == nil {
+		return nil
+	}
 	m, err := in.c.newClone(f.Nodes[0], in.plan.rng("clone"))
 	if err != nil {
 		in.trace.add(cloneHost, "failed to clone: %v", err)
+		release()
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var supervisor sync.WaitGroup
+	supervisor.Go(func() {
+		_ = sleep(ctx, (cloneQuietUntil-cloneStart)/2)
+		release()
+	})
 	supervisor.Go(func() {
 		for more := true; more; more = sleep(ctx, time.Second) == nil {
 			in.trace.add(cloneHost, "the clone has ended: %v", in.c.runClone(ctx, m, f.Nodes[0]))

@@ -245,6 +245,10 @@ func (p *Plan) bucket(name string) Bucket {
 	return p.Buckets[slices.IndexFunc(p.Buckets, func(b Bucket) bool { return b.Name == name })]
 }
 
+func (p *Plan) hasBucket(name string) bool {
+	return slices.ContainsFunc(p.Buckets, func(b Bucket) bool { return b.Name == name })
+}
+
 func (p *Plan) hasBackups() bool { return p.RepairInterval > 0 && !p.NoBackups }
 
 func (p *Plan) hasFault(kind FaultKind) bool {

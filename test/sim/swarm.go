@@ -38,7 +38,7 @@ func NewSwarmPlan(seed uint64) *Plan {
 	if oneIn(rng, 8) && p.hasSyncedBucket() {
 		p.addTransactions()
 	}
-	if shape.linearizable && p.hasSyncedBucket() && oneIn(rng, 4) {
+	if p.hasBucket(linearBucket) && oneIn(rng, 4) {
 		p.addClone(p.rng("clone"))
 	}
 	return p

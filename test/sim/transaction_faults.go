@@ -23,7 +23,7 @@ type stepObserver struct {
 
 // AfterStep implements transaction.Observer.
 func (o stepObserver) AfterStep(s transaction.ProtocolStep) {
-	if f := o.c.stepFaults.Load(); f != nil && o.m.crashes.Load() == o.incarnation {
+	if f := o.c.stepFaults.Load(); f != nil && o.m.crashes.Load() == o.incarnation && o.m.host != cloneHost {
 		f.afterStep(int(o.m.host), s)
 	}
 }
