@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/spawn"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -103,10 +104,26 @@ func checkLockExtension(t *testing.T, s *server, at string) {
 	must(t, errOf(s.runBackupCommand("keep", "--daily", "3")), errOf(s.runBackupCommand("keep", "--daily", "5")))
 	for i, command := range [][]string{{"keep", at, "--name", "release", "--lock", "2d"}, {"prune", "--apply", "--lock", "3d"}} {
 		must(t, errOf(s.runBackupCommand(command[0], command[1:]...)))
-		for _, name := range list(t, s.openStore(maintenanceUser, 0), "", "") {
+		for _, name := range withoutPackedLogs(list(t, s.openStore(maintenanceUser, 0), "", "")) {
 			if left, want := s.remainingLockTime(name), time.Duration(2+i)*24*time.Hour; left.Round(time.Hour) != want {
 				t.Errorf("after %s, %s is locked for %v, want %v", command[0], name, left, want)
 			}
 		}
 	}
+}
+
+// withoutPackedLogs omits the log objects that the node has merged into a pack, as it does in a slow run.
+// No restore needs them, so their locks are not extended.
+func withoutPackedLogs(paths []string) (needed []string) {
+	names := make([]archive.Name, len(paths))
+	for i, path := range paths {
+		_, inCluster, _ := strings.Cut(path, "/")
+		names[i], _ = archive.ParseName(inCluster) // other objects are in no pack
+	}
+	for i, packed := range archive.ContainedInPacks(names) {
+		if !packed {
+			needed = append(needed, paths[i])
+		}
+	}
+	return needed
 }
