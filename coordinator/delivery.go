@@ -11,9 +11,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// DeliveriesOf returns the tracker of the writes that this node coordinates. Writes are tracked only
+// Deliveries returns the tracker of the writes that this node coordinates. Writes are tracked only
 // while the ring has several datacenters.
-func DeliveriesOf(c *Coordinator) *delivery.Tracker { return &c.deliveries }
+func (c *Coordinator) Deliveries() *delivery.Tracker { return &c.deliveries }
 
 func beginDelivery(tracker *delivery.Tracker, epoch *ring.Epoch) delivery.Write {
 	if !isMultiDatacenter(epoch) {

@@ -13,7 +13,7 @@ func TestWriteSettlesWithItsHint(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
 		makeUnresponsive(c.us[0])
-		writes := DeliveriesOf(c.eu[0].coord)
+		writes := c.eu[0].coord.Deliveries()
 		start := time.Now()
 		if _, err := c.eu[0].coord.Put(t.Context(), c.putRequest(1, ring.EachQuorum)); err != nil {
 			t.Fatal(err)

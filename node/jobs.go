@@ -3,8 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-
-	"github.com/starling-db/starling/storage"
 )
 
 // A job is a background task. It runs in its own goroutine and returns promptly once ctx is done.
@@ -35,7 +33,7 @@ func (n *Node) jobs() []job {
 		},
 		n.becomeReady,
 		fence{n}.probeRivals,
-		n.store.Stalls.Run,
+		n.store.Stalls().Run,
 		n.afterReady(n.monitorReadiness),
 		// Sample the load even if this node's web console is disabled, because the consoles of
 		// other nodes chart the samples.
@@ -51,7 +49,7 @@ func (n *Node) jobs() []job {
 		// Maintenance that needs only local state.
 		n.backgroundBudget.RunThrottle,
 		n.tombstonePurger.Run,
-		storage.DiskOf(n.store).RunReclaimer,
+		n.store.Disk().RunReclaimer,
 		n.indexes.Run,
 		func(ctx context.Context) { n.bucketReaper.RunDataDeletion(ctx, n.metadataManager) },
 		func(ctx context.Context) { n.bucketReaper.RunMetadataPurge(ctx, n.metadataManager, n.view) },

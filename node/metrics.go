@@ -107,7 +107,7 @@ func (m metricSource) storageStats() telemetry.Storage {
 		WriteDelay:     s.WriteDelay,
 		ItemCacheBytes: s.ItemCacheBytes, ItemCacheHits: s.ItemCacheHits, ItemCacheMisses: s.ItemCacheMisses,
 		DiskFree: space.FreeBytes, DiskFull: space.Full, DiskFullRejections: space.RejectedWrites,
-		Failed: m.n.store.Err() != nil, DiskStall: m.n.store.Stalls.Duration(),
+		Failed: m.n.store.Err() != nil, DiskStall: m.n.store.Stalls().Duration(),
 	}
 }
 

@@ -17,7 +17,7 @@ func (n *Node) monitorReadiness(ctx context.Context) {
 		wasStalled := stalled
 		stalled = n.status.DiskProblem() != ""
 		if stalled && !wasStalled {
-			n.log.Error("the disk is stalled", "duration", n.store.Stalls.Duration())
+			n.log.Error("the disk is stalled", "duration", n.store.Stalls().Duration())
 			// In a large cluster, the last periodic ping to a peer can predate the stall.
 			n.prober.ProbeLivePeers(ctx)
 		}

@@ -18,7 +18,6 @@ import (
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/config"
-	"github.com/starling-db/starling/node/kv"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -144,7 +143,7 @@ func (b *APIBackend) ConflictPolicy(ctx context.Context, bucket string) (_ pb.Co
 // ShortenContext returns a causal context that replaces the same versions of an item as token does,
 // and is shorter if possible. The result may be token itself.
 func (b *APIBackend) ShortenContext(bucket string, partitionKey, sortKey, token []byte) []byte {
-	return kv.ShortenContext(b.node.kv, bucket, partitionKey, sortKey, token)
+	return b.node.kv.ShortenContext(bucket, partitionKey, sortKey, token)
 }
 
 // APIJob is implemented by a handler of the API port that also does background work.

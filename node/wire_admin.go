@@ -6,7 +6,6 @@ import (
 	"github.com/starling-db/starling/internal/task"
 	"github.com/starling-db/starling/node/activity"
 	"github.com/starling-db/starling/node/admin"
-	"github.com/starling-db/starling/storage"
 )
 
 // openAdmin creates the admin service and the registry of long-running tasks. Gossip must be running.
@@ -14,7 +13,7 @@ func (n *Node) openAdmin() {
 	n.tasks = task.New(n.cfg.Name, n.opts.Now)
 	n.undoItemStore.ItemStore = n.kv
 	undoRunner := undo.New(undo.Options{
-		FS: storage.DiskOf(n.store).ScratchFS(), Dir: n.opts.FS.PathJoin(n.cfg.Dir, backup.UndoDir),
+		FS: n.store.Disk().ScratchFS(), Dir: n.opts.FS.PathJoin(n.cfg.Dir, backup.UndoDir),
 		Items: &n.undoItemStore, Tasks: n.tasks,
 		Metadata: n.metadataManager, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
 	})

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/hinted"
 	"github.com/starling-db/starling/node/handoff"
 	"github.com/starling-db/starling/node/replag"
@@ -23,6 +22,6 @@ func (n *Node) openHints() {
 func (n *Node) openReplicationLag() {
 	n.replicationLag = replag.New(replag.Options{
 		Store: n.store, Clock: n.clock, View: n.view, Status: n.status, Peers: n.peers, Rounds: n.watermarkRounds,
-		Writes: coordinator.DeliveriesOf(n.coordinator), Log: n.log,
+		Writes: n.coordinator.Deliveries(), Log: n.log,
 	})
 }

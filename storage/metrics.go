@@ -54,7 +54,7 @@ type LatencyHistogram struct {
 // monitored.
 func (s *Store) Metrics() Metrics {
 	reads := &s.engine.stalls.metricReads
-	if s.Stalls.Duration() > 0 && reads.isPending() {
+	if s.Stalls().Duration() > 0 && reads.isPending() {
 		return *cmp.Or(s.engine.lastMetrics.Load(), &Metrics{})
 	}
 	reads.begin()

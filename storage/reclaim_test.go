@@ -40,7 +40,7 @@ func (s *testStore) dataFileBytes() uint64 {
 func (s *testStore) reclaimFor(t *testing.T, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
-	DiskOf(s.Store).RunReclaimer(ctx)
+	s.Store.Disk().RunReclaimer(ctx)
 }
 
 func (s *testStore) dropAllLeaves(t *testing.T, bucket uint64) {

@@ -49,8 +49,8 @@ func (w *spaceMonitor) admitBackground(n int) error {
 // Disk gives background work access to the spare space on a store's disk.
 type Disk struct{ store *Store }
 
-// DiskOf returns the disk that holds s.
-func DiskOf(s *Store) Disk { return Disk{s} }
+// Disk returns the disk that holds s.
+func (s *Store) Disk() Disk { return Disk{s} }
 
 // WithSpareSpace calls write, which adds about n bytes to the store's disk on behalf of background
 // work. If that would leave too little space for clients' writes, it returns *DiskFullError instead.

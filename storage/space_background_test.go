@@ -33,7 +33,7 @@ func TestBackgroundWorkStopsBeforeClientWrites(t *testing.T) {
 	ix := addNumberIndex(t, s, IndexID{7, 1})
 	s.overwrite(t, k, "1")
 	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
-	file, err := DiskOf(s.Store).ScratchFS().Create("/data/node/scratch", vfs.WriteCategoryUnspecified)
+	file, err := s.Store.Disk().ScratchFS().Create("/data/node/scratch", vfs.WriteCategoryUnspecified)
 	must(t, err)
 	defer file.Close()
 	write := func() error {
@@ -42,12 +42,12 @@ func TestBackgroundWorkStopsBeforeClientWrites(t *testing.T) {
 	}
 
 	setFreeDiskBytes(mem, testDiskReserve*3/2+1000)
-	DiskOf(s.Store).MeasureSpace()
+	s.Store.Disk().MeasureSpace()
 	must(t, write())
-	wantDiskFull(t, DiskOf(s.Store).WithSpareSpace(600, write)) // overlapping writes add up
+	wantDiskFull(t, s.Store.Disk().WithSpareSpace(600, write)) // overlapping writes add up
 
 	setFreeDiskBytes(mem, testDiskReserve*3/2)
-	DiskOf(s.Store).MeasureSpace()
+	s.Store.Disk().MeasureSpace()
 	wantDiskFull(t, write())
 	wantDiskFull(t, s.Indexes().Scrub(t.Context(), noThrottle))
 	must(t, s.tryPut(testKey("b", ""), "2"))

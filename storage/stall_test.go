@@ -46,18 +46,18 @@ func TestStallIsDetectedInEveryFile(t *testing.T) {
 				var wg sync.WaitGroup
 				defer wg.Wait()
 				defer cancel()
-				wg.Go(func() { s.Stalls.Run(ctx) })
+				wg.Go(func() { s.Stalls().Run(ctx) })
 
 				hung.Store(true)
 				wg.Go(func() { block(t, s) })
 				time.Sleep(time.Minute)
-				if got := s.Stalls.Duration(); got < 55*time.Second || got > time.Minute {
+				if got := s.Stalls().Duration(); got < 55*time.Second || got > time.Minute {
 					t.Errorf("stalled for %v after a minute", got)
 				}
 				s.Metrics() // must not block
 				hung.Store(false)
 				time.Sleep(5 * time.Second)
-				if got := s.Stalls.Duration(); got != 0 {
+				if got := s.Stalls().Duration(); got != 0 {
 					t.Errorf("stalled for %v after the disk recovered", got)
 				}
 			})

@@ -303,7 +303,7 @@ func (f *fullBackupRunner) upload(
 	}
 	// If the node crashes and leaves this temporary file behind, spool.Open deletes it.
 	path := f.opts.FS.PathJoin(f.opts.Config.DataDir, "spool", fmt.Sprintf("base-%d.new", number))
-	file, err := storage.DiskOf(f.opts.Store).ScratchFS().Create(path, vfs.WriteCategoryUnspecified)
+	file, err := f.opts.Store.Disk().ScratchFS().Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return 0, err
 	}

@@ -51,7 +51,7 @@ type fullBackupWriter struct {
 // maxObjectBytes, and below about half of the disk's spare space.
 func newFullBackupWriter(store *storage.Store, file io.Writer, buckets []uint64) (*fullBackupWriter, error) {
 	w := &fullBackupWriter{store: store, file: file, header: archive.FullBackupHeader{Buckets: buckets}}
-	w.targetBytes = max(minTargetBytes, min(maxObjectBytes/2, storage.DiskOf(store).SpareBytes()/4))
+	w.targetBytes = max(minTargetBytes, min(maxObjectBytes/2, store.Disk().SpareBytes()/4))
 	return w, w.blockWriter.Begin(w)
 }
 

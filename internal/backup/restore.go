@@ -91,7 +91,7 @@ func (rs *restorer) attemptIfDue(ctx context.Context, snap *metadata.Snapshot, b
 	if state.retryAt.After(rs.opts.Now()) || !rs.opts.Status.ClockConfirmed() {
 		return
 	}
-	before := storage.DiskOf(rs.opts.Store).MeasureSpace()
+	before := rs.opts.Store.Disk().MeasureSpace()
 	if !b.Restore.GetCanceled() && state.waitsForSpace(before.FreeBytes, rs.opts.Now()) {
 		return
 	}
@@ -104,7 +104,7 @@ func (rs *restorer) attemptIfDue(ctx context.Context, snap *metadata.Snapshot, b
 	}
 	var awaited uint64
 	if errors.Is(err, storage.ErrDiskFull) {
-		awaited = min(before.FreeBytes, storage.DiskOf(rs.opts.Store).MeasureSpace().FreeBytes) + before.ReserveBytes/8
+		awaited = min(before.FreeBytes, rs.opts.Store.Disk().MeasureSpace().FreeBytes) + before.ReserveBytes/8
 	}
 	rs.restores.updateProgress(b, func(r *restoreState) {
 		r.recordResult(err, rs.opts.Now())
@@ -318,7 +318,7 @@ func (rs *restorer) sortAndWriteCut(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, cut *history.ConsistentCut,
 ) (missing []string, err error) {
 	r := b.Restore
-	sorter, err := storage.NewSorter(storage.DiskOf(rs.opts.Store).ScratchFS(), rs.scratchDir())
+	sorter, err := storage.NewSorter(rs.opts.Store.Disk().ScratchFS(), rs.scratchDir())
 	if err != nil {
 		return nil, err
 	}

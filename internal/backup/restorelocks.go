@@ -25,7 +25,7 @@ const PartialTransactionNotice = "a transaction may be restored in part, because
 func (rs *restorer) applyCommittedLocks(
 	ctx context.Context, cut *history.ConsistentCut, items *storage.Sorter,
 ) (missing []string, err error) {
-	locks := NewLockResolver(storage.DiskOf(rs.opts.Store).ScratchFS(), rs.opts.FS.PathJoin(rs.scratchDir(), "locks"))
+	locks := NewLockResolver(rs.opts.Store.Disk().ScratchFS(), rs.opts.FS.PathJoin(rs.scratchDir(), "locks"))
 	defer func() { err = errors.Join(err, locks.Close()) }()
 	var merger history.Merger
 	err = items.ForEachSorted(ctx,

@@ -63,7 +63,7 @@ func (w *bucketWriter) add(k storage.Key, s causal.State) error {
 	}
 	w.batchBytes += len(k.Partition) + len(k.Sort) + s.Size()
 	// Batches shrink as the disk fills, because a batch can briefly take several times its size.
-	maxBytes := min(int64(factor*maxMergeBytes), storage.DiskOf(w.restorer.opts.Store).SpareBytes()/8)
+	maxBytes := min(int64(factor*maxMergeBytes), w.restorer.opts.Store.Disk().SpareBytes()/8)
 	if int64(w.batchBytes) < maxBytes && len(w.merges) < factor*maxMergeItems {
 		return nil
 	}
@@ -85,7 +85,7 @@ func (w *bucketWriter) flush() error {
 		startMerge = w.restorer.opts.Store.StartBulkMerge
 	}
 	w.writers.Go(func() error {
-		err := storage.DiskOf(w.restorer.opts.Store).WithSpareSpace(size, func() error {
+		err := w.restorer.opts.Store.Disk().WithSpareSpace(size, func() error {
 			errs, commit := startMerge(w.ctx, merges)
 			return errors.Join(cmp.Or(errs...), commit.Wait(w.ctx))
 		})

@@ -126,7 +126,7 @@ func (a *Archiver) spoolSegment(
 				size := int64(len(key) + len(state))
 				if remaining < size && !space.Full {
 					// The items so far may have taken less space, because they are compressed.
-					remaining = bytesAboveSpoolFloor(storage.DiskOf(a.opts.Store).MeasureSpace())
+					remaining = bytesAboveSpoolFloor(a.opts.Store.Disk().MeasureSpace())
 				}
 				remaining -= size
 				if remaining < 0 {

@@ -15,7 +15,7 @@ const diskStalledReason = "the node's disk is stalled: writes are not completing
 
 // DiskProblem returns a reason if the local disk has been stalled for too long, or "".
 func (s *ServingStatus) DiskProblem() string {
-	if s.store.Stalls.Duration() < maxDiskStall {
+	if s.store.Stalls().Duration() < maxDiskStall {
 		return ""
 	}
 	return diskStalledReason

@@ -118,7 +118,7 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(),
 		Remembered: uint64(p.rollback.RecordClockBound(from, ping.GetProcess(), ping.GetHlcBound())),
 		Archive:    p.backupProgress.Report(), Access: p.access.Fingerprint(),
-		DiskStalled:  p.store.Stalls.Duration() > 0,
+		DiskStalled:  p.store.Stalls().Duration() > 0,
 		ClockSuspect: p.skew.Suspect(),
 	}
 }

@@ -28,7 +28,7 @@ func (r *request) addToCounter(ctx context.Context) error {
 		if err != nil {
 			return r.withRetryKey(r.problemFor(err))
 		}
-		return sendIncrementResult(r, written, "")
+		return r.sendIncrementResult(written, "")
 	}
 	tally, err := r.parseTally()
 	if err != nil {
@@ -38,7 +38,7 @@ func (r *request) addToCounter(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return sendIncrementResult(r, written, strconv.FormatUint(bucketID, 16))
+	return r.sendIncrementResult(written, strconv.FormatUint(bucketID, 16))
 }
 
 // withRetryKey gives a failed increment a request ID if it had none, because callers may retry with that
@@ -67,8 +67,8 @@ type incrementResultJSON struct {
 	BucketID  string    `json:"bucket_id,omitempty"`
 }
 
-func sendIncrementResult(r *request, w *client.Written, bucketID string) error {
-	setWriteResultHeaders(r, w)
+func (r *request) sendIncrementResult(w *client.Written, bucketID string) error {
+	r.setWriteResultHeaders(w)
 	return r.sendJSON(http.StatusOK, incrementResultJSON{newWriteResultJSON(w), uuid.UUID(w.RequestID), bucketID})
 }
 

@@ -29,7 +29,7 @@ var headerReductions = []struct {
 	name   string
 	reduce func(r *request, value string, size int) string
 }{
-	{"Starling-Context", shortenContext},
+	{"Starling-Context", (*request).shortenContext},
 	{"Starling-Session", shrinkSession},
 	{"Starling-Explain", truncateExplain},
 }
@@ -44,7 +44,7 @@ func withSessionLimit(ctx context.Context, r *request) context.Context {
 }
 
 // fitHeaders reduces the response headers to --api-header-bytes.
-func fitHeaders(r *request) {
+func (r *request) fitHeaders() {
 	h := r.w.Header()
 	limit := int(r.node.Config.APIHeaderBytes)
 	if limit == 0 || headerBytes(h) <= limit {
@@ -75,7 +75,7 @@ func headerBytes(h http.Header) int {
 	return size
 }
 
-func shortenContext(r *request, value string, _ int) string {
+func (r *request) shortenContext(value string, _ int) string {
 	seen, err := parseContext(value)
 	if err != nil || seen.IsZero() {
 		return value

@@ -13,7 +13,7 @@ import (
 
 func (r *request) getItem(ctx context.Context) error {
 	if r.wait {
-		if err := awaitChange(r, ctx); err != nil {
+		if err := r.awaitChange(ctx); err != nil {
 			return err
 		}
 	}
@@ -81,7 +81,7 @@ func (r *request) deleteItem(ctx context.Context) error {
 }
 
 // touchItem changes an item's TTL without rewriting its value.
-func touchItem(r *request, ctx context.Context) (err error) {
+func (r *request) touchItem(ctx context.Context) (err error) {
 	var touched *client.Updated
 	switch r.ttl {
 	case 0:
@@ -105,7 +105,7 @@ func touchItem(r *request, ctx context.Context) (err error) {
 
 // awaitChange waits until the item differs from the version in If-None-Match or, without that header,
 // until it has a value. It leaves a quarter of the timeout for the read that follows.
-func awaitChange(r *request, ctx context.Context) error {
+func (r *request) awaitChange(ctx context.Context) error {
 	var known client.Dot
 	if tag := r.http.Header.Get("If-None-Match"); tag != "" {
 		if !etagSyntax.MatchString(tag) {

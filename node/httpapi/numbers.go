@@ -19,7 +19,7 @@ func (p *params) integer(decimal string) any {
 }
 
 // getNumber reads an integer item in a linearizable bucket. An absent item counts as 0.
-func getNumber(r *request, ctx context.Context) error {
+func (r *request) getNumber(ctx context.Context) error {
 	result, err := r.client.Get(ctx, r.bucket, r.key, r.opts...)
 	if err != nil {
 		return err
@@ -37,7 +37,7 @@ func getNumber(r *request, ctx context.Context) error {
 }
 
 // addToNumber atomically adds the delta parameter to an integer item in a linearizable bucket.
-func addToNumber(r *request, ctx context.Context) error {
+func (r *request) addToNumber(ctx context.Context) error {
 	if err := r.addWriteCondition(); err != nil {
 		return err
 	}

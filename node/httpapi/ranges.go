@@ -15,7 +15,7 @@ var errResponseDue = errors.New("the response is due")
 
 // deleteRange deletes items of a partition key for up to half of the timeout. If items may remain, the
 // status is 202 and the response has a token with which to continue.
-func deleteRange(r *request, ctx context.Context) error {
+func (r *request) deleteRange(ctx context.Context) error {
 	// The client refuses a bound that is present but empty.
 	isBounded := r.page.Prefix != nil || r.page.From != nil || r.page.To != nil
 	if r.all == isBounded {
@@ -44,7 +44,7 @@ func deleteRange(r *request, ctx context.Context) error {
 }
 
 // countRange counts items of a partition key for up to half of the timeout.
-func countRange(r *request, ctx context.Context) error {
+func (r *request) countRange(ctx context.Context) error {
 	selection := r.page
 	selection.Limit = 0
 	selection.CountOnly = true

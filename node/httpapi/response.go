@@ -22,7 +22,7 @@ func (r *request) writeHeader(status int, contentType string) {
 	if r.session != nil {
 		r.w.Header().Set("Starling-Session", cmp.Or(r.session.Token(), newSessionMarker))
 	}
-	fitHeaders(r)
+	r.fitHeaders()
 	r.w.WriteHeader(status)
 }
 
@@ -50,11 +50,11 @@ func (r *request) sendWriteResult(w *client.Written, err error) error {
 	if err != nil {
 		return err
 	}
-	setWriteResultHeaders(r, w)
+	r.setWriteResultHeaders(w)
 	return r.sendJSON(http.StatusOK, newWriteResultJSON(w))
 }
 
-func setWriteResultHeaders(r *request, w *client.Written) {
+func (r *request) setWriteResultHeaders(w *client.Written) {
 	if !w.Context.IsZero() {
 		r.setCausalContextHeader(w.Context)
 	}

@@ -57,7 +57,7 @@ func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.Ba
 
 // BatchDelete deletes many items. Each item succeeds or fails independently.
 func (s *Service) BatchDelete(ctx context.Context, req *pb.BatchDeleteRequest) (*pb.BatchDeleteResponse, error) {
-	outcomes, err := deleteBatch(ctx, s, req)
+	outcomes, err := s.deleteBatch(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func (s *Service) BatchDelete(ctx context.Context, req *pb.BatchDeleteRequest) (
 }
 
 // deleteBatch executes a BatchDelete and returns the outcome of each item.
-func deleteBatch(ctx context.Context, s *Service, req *pb.BatchDeleteRequest) ([]writeOutcome, error) {
+func (s *Service) deleteBatch(ctx context.Context, req *pb.BatchDeleteRequest) ([]writeOutcome, error) {
 	items := req.GetItems()
 	ctx = metadata.WithBucketPins(ctx) // runRemaining looks the bucket up again for each item
 	b, err := s.newWriteBatch(ctx, req.GetBucket(), req.GetOptions(), len(items))

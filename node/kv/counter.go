@@ -37,7 +37,7 @@ func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *p
 	case isRetry:
 		resp.Written, err = unkeyedIncrement{s, req, w}.retry(ctx, receipt)
 	default:
-		resp.Written, err = dispatchIncrement(ctx, s, w, req)
+		resp.Written, err = s.dispatchIncrement(ctx, w, req)
 	}
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *p
 }
 
 // dispatchIncrement coordinates w or forwards its wire form, req, and waits for the outcome.
-func dispatchIncrement(ctx context.Context, s *Service, w *write, req *pb.IncrementRequest) (*pb.PutResponse, error) {
+func (s *Service) dispatchIncrement(ctx context.Context, w *write, req *pb.IncrementRequest) (*pb.PutResponse, error) {
 	return workers.Await(func(done func(*pb.PutResponse, error)) {
 		s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Increment{Increment: req}}, done)
 	})

@@ -40,7 +40,7 @@ type rangeDelete struct {
 // its retry cannot move the cutoff past a write that an earlier attempt has spared.
 func (s *Service) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	ctx = metadata.WithBucketPins(ctx)
-	d, err := newRangeDelete(ctx, s, req)
+	d, err := s.newRangeDelete(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (s *Service) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (
 	return d.deletePage(ctx)
 }
 
-func newRangeDelete(ctx context.Context, s *Service, req *pb.DeleteRangeRequest) (*rangeDelete, error) {
+func (s *Service) newRangeDelete(ctx context.Context, req *pb.DeleteRangeRequest) (*rangeDelete, error) {
 	b, err := s.buckets.Bucket(ctx, req.GetBucket())
 	if err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func (d *rangeDelete) deletePage(ctx context.Context) (*pb.DeleteRangeResponse, 
 	if err != nil {
 		return nil, err
 	}
-	outcomes, err := deleteBatch(ctx, d.s, batch)
+	outcomes, err := d.s.deleteBatch(ctx, batch)
 	if err != nil {
 		return nil, err
 	}

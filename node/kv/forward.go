@@ -133,7 +133,7 @@ func (f *conditionalWriteForwarder) Forward(
 // learnBucket fetches the cluster metadata if this node has not heard of the bucket with the given ID,
 // which may be 0. A lookup by name would not do so while the node still knows a predecessor with the same
 // name.
-func learnBucket(ctx context.Context, s *Service, id uint64) error {
+func (s *Service) learnBucket(ctx context.Context, id uint64) error {
 	return s.buckets.RefreshUnless(ctx, func(snap *metadata.Snapshot) bool {
 		_, known := snap.BucketByID(id)
 		return id == 0 || known || snap.IsBucketDropped(id)
@@ -187,7 +187,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	if step := m.GetTransactionStep(); step != nil {
 		return registers{s}.coordinateForwarded(ctx, step)
 	}
-	if err := learnBucket(ctx, s, m.GetBucketId()); err != nil {
+	if err := s.learnBucket(ctx, m.GetBucketId()); err != nil {
 		return nil, err
 	}
 	var w *write

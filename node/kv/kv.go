@@ -107,7 +107,7 @@ func visibleVersionsAt(s causal.State, now causal.HLC) []*pb.Version {
 
 // ShortenContext returns a context token that replaces the same versions as token, but has fewer
 // request IDs (see [causal.Past.Shortened]). It returns token itself if that is not possible.
-func ShortenContext(s *Service, bucket string, partitionKey, sortKey, token []byte) []byte {
+func (s *Service) ShortenContext(bucket string, partitionKey, sortKey, token []byte) []byte {
 	b, known := s.clusterMetadata.Snapshot().Bucket(bucket)
 	if !known || !b.Policy.UsesVersionVectors() || !s.canEvictRequestIDs() {
 		return token

@@ -27,7 +27,7 @@ func NewRegisters(s *Service) transaction.Registers { return registers{s} }
 // bucket looks up a bucket by ID. If the ID is unknown, it fetches the metadata of other nodes and
 // looks again.
 func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, error) {
-	if err := learnBucket(ctx, r.s, id); err != nil {
+	if err := r.s.learnBucket(ctx, id); err != nil {
 		return nil, err
 	}
 	b, ok := r.s.clusterMetadata.Snapshot().BucketByID(id)
