@@ -3,7 +3,7 @@ package causal
 import (
 	"testing"
 
-	"github.com/starling-db/starling/test/invariantstest"
+	"github.com/starling-db/starling/test/fake/invariantstest"
 )
 
 func TestInvariantsOfMerge(t *testing.T) {

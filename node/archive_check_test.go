@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/node"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/memcluster"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
 	pb "github.com/starling-db/starling/proto/starling/v1"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
 // A restore plan must warn if it may bring back a revoked permission, for example because the

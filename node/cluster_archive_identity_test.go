@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/memarchive"
 )
 
 // TestArchiveProxyWithOtherArchive checks that a node does not upload through a peer that uses a

@@ -24,8 +24,8 @@ import (
 	archived "github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/memarchive"
 	"github.com/starling-db/starling/test/memcluster"
 )
 

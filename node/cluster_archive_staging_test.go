@@ -21,8 +21,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/memarchive"
 	"github.com/starling-db/starling/test/memcluster"
 )
 

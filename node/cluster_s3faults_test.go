@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
-	"github.com/starling-db/starling/test/faultys3"
+	"github.com/starling-db/starling/test/fake/faultys3"
 	"github.com/starling-db/starling/test/long"
 )
 

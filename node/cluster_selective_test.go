@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/memarchive"
 )
 
 // TestArchiveReadSkipsOtherBuckets checks that nodes index their archive objects: reading a bucket

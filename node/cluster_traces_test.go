@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
-	"github.com/starling-db/starling/test/collector"
+	"github.com/starling-db/starling/test/fake/collector"
 )
 
 // TestTraces sends traced requests directly, through forwarding and in a session, and checks the

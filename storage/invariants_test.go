@@ -6,7 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/test/invariantstest"
+	"github.com/starling-db/starling/test/fake/invariantstest"
 )
 
 func TestInvariantsOfRecords(t *testing.T) {

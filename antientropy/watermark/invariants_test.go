@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/storage"
-	"github.com/starling-db/starling/test/invariantstest"
+	"github.com/starling-db/starling/test/fake/invariantstest"
 )
 
 func TestInvariantsOfWatermarks(t *testing.T) {

@@ -3,7 +3,7 @@ package quorum
 import (
 	"testing"
 
-	"github.com/starling-db/starling/test/invariantstest"
+	"github.com/starling-db/starling/test/fake/invariantstest"
 )
 
 func TestInvariantsOfPut(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/test/faultys3"
+	"github.com/starling-db/starling/test/fake/faultys3"
 )
 
 // A large object is encrypted once for its checksum and again for the upload. The server rejects it

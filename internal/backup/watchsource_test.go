@@ -16,7 +16,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
-	"github.com/starling-db/starling/test/metadatatest"
+	"github.com/starling-db/starling/test/fake/metadatatest"
 )
 
 // liveMembers implements Members for a cluster in which all nodes respond and are named n2.

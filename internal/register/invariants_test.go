@@ -3,7 +3,7 @@ package register
 import (
 	"testing"
 
-	"github.com/starling-db/starling/test/invariantstest"
+	"github.com/starling-db/starling/test/fake/invariantstest"
 )
 
 func TestInvariantsOfRegister(t *testing.T) {

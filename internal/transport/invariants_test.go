@@ -3,7 +3,7 @@ package transport
 import (
 	"testing"
 
-	"github.com/starling-db/starling/test/invariantstest"
+	"github.com/starling-db/starling/test/fake/invariantstest"
 )
 
 func TestInvariantsOfRequestBudget(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/console"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/fake/manynodes"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/manynodes"
 )
 
 // textMismatch returns the first text that a page lacks, or "". A text that starts with "!" must be

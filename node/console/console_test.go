@@ -19,7 +19,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/console"
-	"github.com/starling-db/starling/test/manynodes"
+	"github.com/starling-db/starling/test/fake/manynodes"
 )
 
 // The size and time budget of a page in a cluster with 500 nodes and 4,096 partitions.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/console"
-	"github.com/starling-db/starling/test/manynodes"
+	"github.com/starling-db/starling/test/fake/manynodes"
 )
 
 // endlessCluster has a scan that returns a page every 900 ms. Its tests use a fake clock.

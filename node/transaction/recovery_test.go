@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/check/transactions"
 	"github.com/starling-db/starling/test/memcluster"
-	"github.com/starling-db/starling/test/transactions"
 )
 
 // staller stops one coordinator after it has written its record, until resume is closed.

@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/test/chaos/seam"
-	"github.com/starling-db/starling/test/transactions"
+	"github.com/starling-db/starling/test/check/transactions"
 )
 
 var _ instrumentedCluster = (*processCluster)(nil)

@@ -11,8 +11,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/test/check/item"
+	"github.com/starling-db/starling/test/check/ringlog"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/ringlog"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/test/check"
-	"github.com/starling-db/starling/test/datatypes"
+	"github.com/starling-db/starling/test/check/datatypes"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/lines"
 	"github.com/starling-db/starling/test/workload"

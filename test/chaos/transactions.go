@@ -10,8 +10,8 @@ import (
 
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/transaction"
+	"github.com/starling-db/starling/test/check/transactions"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/transactions"
 )
 
 const (

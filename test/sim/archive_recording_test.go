@@ -11,8 +11,8 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/memarchive"
 )
 
 // recording is a backup archive written by real nodes, with the client's history of writes as the

@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/storage"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/memcluster"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/starling-db/starling/test/datatypes"
+	"github.com/starling-db/starling/test/check/datatypes"
 )
 
 // openDataTypes prepares the workload on counters and sets.

@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/storage"
-	"github.com/starling-db/starling/test/indexcheck"
+	"github.com/starling-db/starling/test/check/indexcheck"
 )
 
 // TestIndexQueryFindsLateTouch delivers a touch after all owners have cached the item as expired. Only

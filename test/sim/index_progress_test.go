@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/storage"
-	"github.com/starling-db/starling/test/indexcheck"
+	"github.com/starling-db/starling/test/check/indexcheck"
 )
 
 // indexedCluster has three nodes and a built index "n" on the default bucket.

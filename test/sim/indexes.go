@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/test/indexcheck"
+	"github.com/starling-db/starling/test/check/indexcheck"
 )
 
 const indexedBucket = "load-indexed"

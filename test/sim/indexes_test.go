@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/storage"
-	"github.com/starling-db/starling/test/indexcheck"
+	"github.com/starling-db/starling/test/check/indexcheck"
 	"github.com/starling-db/starling/test/long"
 )
 

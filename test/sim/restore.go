@@ -22,8 +22,8 @@ import (
 	"github.com/starling-db/starling/test/check/lww"
 	"github.com/starling-db/starling/test/check/phantom"
 	"github.com/starling-db/starling/test/check/siblings"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/memarchive"
 )
 
 // At the end of a run, each non-linearizable bucket is restored to a random second. The checkers

@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/internal/transfer"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/check/ringlog"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/ringlog"
 )
 
 const observeRingEvery = 100 * time.Millisecond

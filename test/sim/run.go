@@ -24,11 +24,11 @@ import (
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/check"
-	"github.com/starling-db/starling/test/datatypes"
+	"github.com/starling-db/starling/test/check/datatypes"
+	"github.com/starling-db/starling/test/check/indexcheck"
+	"github.com/starling-db/starling/test/check/transactions"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/indexcheck"
 	"github.com/starling-db/starling/test/lines"
-	"github.com/starling-db/starling/test/transactions"
 )
 
 // Time limits, in simulated time.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/test/check/transactions"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/transactions"
 )
 
 // chartMemoryLimit is the memory limit that the Helm chart sets by default.

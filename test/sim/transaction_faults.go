@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/node/transaction"
-	"github.com/starling-db/starling/test/transactions"
+	"github.com/starling-db/starling/test/check/transactions"
 )
 
 // stepCrashInterval is the time between two coordinator crashes.

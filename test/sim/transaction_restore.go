@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	pb "github.com/starling-db/starling/proto/starling/v1"
-	"github.com/starling-db/starling/test/transactions"
+	"github.com/starling-db/starling/test/check/transactions"
 )
 
 // restoreTransactions restores both transaction buckets to the same random second, among those that

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/test/check/transactions"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/transactions"
 )
 
 // One seed in purgeSeedOneIn pauses its transactions until tombstones are purged.

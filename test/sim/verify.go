@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/maintenance"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/memarchive"
 )
 
 // overflowMessage identifies a spool overflow in the reports of verify and restore.

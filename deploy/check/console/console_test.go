@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/spawn"
 	"github.com/starling-db/starling/node/console"
-	"github.com/starling-db/starling/test/manynodes"
+	"github.com/starling-db/starling/test/fake/manynodes"
 	"github.com/starling-db/starling/test/proctest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
 // historyWithDamagedBackup returns an archive with two full backups, and the name of the newer,

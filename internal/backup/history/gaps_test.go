@@ -10,7 +10,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
 // threeNodeArchive returns an archive with one log object per second from each of three nodes, using the

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
 func TestSampledHeadersAreReadOnce(t *testing.T) {

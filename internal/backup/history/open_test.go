@@ -11,7 +11,7 @@ import (
 
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
 // sealedItem returns an object that contains one item.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
 // requestIDAt returns a request ID with the given timestamp.

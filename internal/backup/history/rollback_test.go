@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
 // restartScenario describes a two-node archive in which node 2 restarts. Its first process (ID 21) uploads

@@ -19,8 +19,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/spool"
 	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/memarchive"
 )
 
 // bucketPicker returns the bucket of a random write. Bucket 1 gets 1 % of the writes.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/test/faultys3"
+	"github.com/starling-db/starling/test/fake/faultys3"
 )
 
 func TestCopyRetriesAnObjectTooLargeToBuffer(t *testing.T) {

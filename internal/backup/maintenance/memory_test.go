@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
 // faultyStore is an in-memory object store with fault injection.

@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
 // busyArchive is the archive of five busy nodes that is pruned daily. Each node uploads a log object

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/memarchive"
 )
 
 // prunedVersionedArchive returns an archive that was pruned while its store kept versions.

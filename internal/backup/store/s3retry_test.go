@@ -15,7 +15,7 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/starling-db/starling/test/faultys3"
+	"github.com/starling-db/starling/test/fake/faultys3"
 )
 
 // shortBudgetPolicy gives up soon on errors. Its timeouts are long, because the machine may be

@@ -3,7 +3,7 @@ package inflight
 import (
 	"testing"
 
-	"github.com/starling-db/starling/test/invariantstest"
+	"github.com/starling-db/starling/test/fake/invariantstest"
 )
 
 func TestInvariantsOfReservation(t *testing.T) {

@@ -23,7 +23,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
-	"github.com/starling-db/starling/test/metadatatest"
+	"github.com/starling-db/starling/test/fake/metadatatest"
 )
 
 var (

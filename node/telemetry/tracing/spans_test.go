@@ -13,7 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
-	"github.com/starling-db/starling/test/collector"
+	"github.com/starling-db/starling/test/fake/collector"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

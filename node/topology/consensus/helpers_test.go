@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
-	"github.com/starling-db/starling/test/metadatatest"
+	"github.com/starling-db/starling/test/fake/metadatatest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

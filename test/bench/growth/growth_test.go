@@ -23,8 +23,8 @@ import (
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/dynamodb"
 	"github.com/starling-db/starling/node/httpapi"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/memarchive"
 	"github.com/starling-db/starling/test/memcluster"
 )
 

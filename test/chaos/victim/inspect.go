@@ -8,8 +8,8 @@ import (
 	"os"
 
 	"github.com/starling-db/starling/node"
-	"github.com/starling-db/starling/test/indexcheck"
-	"github.com/starling-db/starling/test/transactions"
+	"github.com/starling-db/starling/test/check/indexcheck"
+	"github.com/starling-db/starling/test/check/transactions"
 )
 
 // writeInspection writes the node's locks, unfinished transaction records and index check to a file.

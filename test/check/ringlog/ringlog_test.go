@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/test/check/ringlog"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/ringlog"
 )
 
 const bucketID = 7

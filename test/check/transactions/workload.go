@@ -24,8 +24,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/test/check/indexcheck"
 	"github.com/starling-db/starling/test/history"
-	"github.com/starling-db/starling/test/indexcheck"
 )
 
 // Buckets holds the names of the workload's linearizable buckets. The first has a secondary index.
