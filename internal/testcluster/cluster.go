@@ -105,7 +105,12 @@ func New(t testing.TB, o Options) *Cluster {
 		rng:     mathrand.New(mathrand.NewPCG(seed, 1)),
 		network: memnet.New(memnet.Options{MaxLatency: time.Millisecond, Rand: mathrand.New(mathrand.NewPCG(seed, 2))}),
 	}}
-	t.Cleanup(func() { c.close(before) })
+	t.Cleanup(func() {
+		c.close(before)
+		if t.Failed() {
+			t.Logf("the cluster's random seed was %d", seed)
+		}
+	})
 	for i := range o.Nodes + o.SpareNodes {
 		if err := c.addMember(i); err != nil {
 			t.Fatal(err)
