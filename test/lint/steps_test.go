@@ -20,7 +20,7 @@ echo "$*" >>"$LOG"
 case $* in
 *"$FAIL"*) exit 1 ;;
 'env CC') echo sh ;;
-'run ./test/long/list ci') printf '%s\n' './test/compat CI' './test/sim CI' ;;
+'run ./test/long/list ci') printf '%s\n' './node CI' './test/compat CI' './test/sim CI' ;;
 'run ./test/long/list rest') printf '%s Rest\n' ./node ./node/kv ./cmd/c ./test/proctest ./test/chaos ./test/sim ./new ;;
 'run ./test/long/list fuzz'*) echo "./ring Fuzz$4" ;;
 *'Rest ./test/chaos') echo 'skipped: TestContainers: no Docker' ;;
@@ -67,7 +67,8 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 	type script struct{ command, steps []string }
 	scripts := []script{
 		{[]string{".ci/run"}, []string{
-			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./cmd/starling/internal/cli", "list ci",
+			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./cmd/starling/internal/cli",
+			"-run CI ./node",
 			"-run CI ./test/compat", "-run CI ./test/sim -seeds 12", "-cpu 1 -skip", "-cpu 1 -run ^$",
 			"-C test/dynamodb -run",
 		}},
@@ -96,5 +97,28 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 				t.Errorf("%s passed although %q failed", s.command, step)
 			}
 		}
+	}
+}
+
+func TestCIContinuesPastFailures(t *testing.T) {
+	long.Test(t)
+	for fail, parts := range map[string][]string{
+		"vet ./...": {"lint"}, "CI ./test/sim": {"simulation"}, "list ci": {"long", "compat", "simulation"},
+	} {
+		commands, output, err := runScript(t, fail, ".ci/run")
+		if err == nil || !strings.Contains(strings.Join(commands, "\n"), "-cpu 1 -skip") {
+			t.Errorf("after %q failed: %v; want a failure, and the last part to run", fail, err)
+		}
+		_, repeat, _ := strings.Cut(output, "run: .ci/run")
+		if got := strings.Fields(repeat); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(parts))) {
+			t.Errorf("after %q failed, the summary repeats %q, want %q", fail, got, parts)
+		}
+	}
+	commands, output, err := runScript(t, "no command", ".ci/run", "compat")
+	if err != nil || strings.Count(strings.Join(commands, "\n"), "-run ") != 1 || !strings.Contains(output, "ok      compat") {
+		t.Errorf("one part: %v, %q", err, commands)
+	}
+	if _, _, err := runScript(t, "no command", ".ci/run", "compt"); err == nil {
+		t.Error("an unknown part was accepted")
 	}
 }
