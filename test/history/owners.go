@@ -10,8 +10,8 @@ import (
 const Never = time.Duration(math.MaxInt64)
 
 // OwnerChange is a period in which the items of one partition key changed owners, once or several
-// times. Requests below the bucket's default levels can be stale in that period; see "Consistency
-// during a topology change" in docs/concepts/guarantees.md. The times are bounds: the period may have
+// times. Requests below the bucket's default levels can be stale in that period; see "Topology
+// changes" in docs/reference/edge-cases.md. The times are bounds: the period may have
 // been shorter.
 type OwnerChange struct {
 	Bucket    string `json:"bucket"`

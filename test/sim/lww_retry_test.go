@@ -24,7 +24,7 @@ type lwwRetryCase struct {
 	want        string
 }
 
-// TestLateLWWRetry also pins the exceptions in docs/concepts/conflicts.md.
+// TestLateLWWRetry also pins the exceptions in docs/reference/edge-cases.md.
 func TestLateLWWRetry(t *testing.T) {
 	for name, tc := range map[string]lwwRetryCase{
 		"after a restart":    {laterWrites: 1, want: "new"},

@@ -11,8 +11,8 @@ import (
 // ReadGroup is a set of strict reads of an item that have the same freshness guarantees.
 //
 // Quorums that overlap guarantee fresh reads, with two exceptions while the item changes owners
-// (history.OwnerChange). docs/concepts/guarantees.md lists them under "Consistency during a
-// topology change":
+// (history.OwnerChange). docs/reference/edge-cases.md lists them under "Topology
+// changes":
 //
 //   - A read below the default R can miss any write between OwnerChange.Start and Streamed. Such a
 //     read is in no group.

@@ -185,7 +185,9 @@ func showArchiveSetup(env *cmdenv.Env, setup ArchiveSetup) error {
 	}
 	env.Notef("\nBackups cannot be restored without this key. Copy the key now, " +
 		"and store the copy somewhere other than this machine or the archive." +
-		"\n\nCopy the key file to the same path on every node, and start each node with these settings:\n")
+		"\n\nCopy the key file to the same path on every node. The user that runs the node must be able to " +
+		"read the key and write to the archive; the packaged service cannot read home directories." +
+		"\n\nStart each node with these settings:\n")
 	fmt.Fprintln(env.Stdout, setup.serverFlags())
 	env.FlushNotef("\nThen run: starling backup enable")
 	return nil
