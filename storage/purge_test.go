@@ -175,17 +175,26 @@ func TestWriteDuringPurge(t *testing.T) {
 }
 
 func TestOverwritesAddNoQueueKeys(t *testing.T) {
-	s := openTestStore(t, vfs.NewMem())
-	for _, ttl := range []time.Duration{0, time.Hour} {
-		k := testKey("a", ttl.String())
-		dues := map[causal.HLC]bool{}
+	for _, tc := range []struct {
+		ttl              time.Duration
+		minKeys, maxKeys int
+	}{{0, 0, 2}, {time.Hour, 1, 3}} {
+		s := openTestStore(t, vfs.NewMem())
+		keysUsed := map[string]bool{}
+		start := []byte{purgeQueuePrefix}
 		for range 100 {
 			s.time.advance(100 * time.Millisecond)
-			s.putWithTTL(t, k, "v", ttl)
-			dues[(&record{state: s.get(t, k)}).purgeDue()] = true
+			s.putWithTTL(t, testKey("a", ""), "v", tc.ttl)
+			if got := s.checkPurgeQueue(t); got > 1 {
+				t.Fatalf("with TTL %v, the queue has %d entries for one item", tc.ttl, got)
+			}
+			must(t, s.engine.forEachValueSize(start, prefixEnd(start), func(key []byte, _ int) (bool, error) {
+				keysUsed[string(key)] = true
+				return true, nil
+			}))
 		}
-		if len(dues) > 3 {
-			t.Errorf("100 overwrites with TTL %v used %d entries", ttl, len(dues))
+		if n := len(keysUsed); n < tc.minKeys || n > tc.maxKeys {
+			t.Errorf("100 overwrites with TTL %v used %d queue keys, want %d to %d", tc.ttl, n, tc.minKeys, tc.maxKeys)
 		}
 	}
 }
