@@ -46,11 +46,11 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 func (s *Store) applyDrop(bucket uint64, indexes []int) (c *inFlightCommit, hadItems bool, err error) {
 	b := s.engine.newBatch()
 	b.invalidatesWholeCache, b.droppedBucket = true, &bucket
-	for _, start := range [][]byte{
-		bucketPrefix(itemPrefix, bucket), bucketPrefix(leafPrefix, bucket), bucketPrefix(quarantineIndexPrefix, bucket),
-		bucketPrefix(quarantinePrefix, bucket), bucketPrefix(summaryPrefix, bucket),
-		bucketPrefix(indexEntryPrefix, bucket), bucketPrefix(purgeQueuePrefix, bucket),
-	} {
+	for _, p := range keyPrefixes {
+		if p.onDrop != deletedAsRange {
+			continue
+		}
+		start := bucketPrefix(p.prefix, bucket)
 		exists, err := s.engine.hasKeys(start, prefixEnd(start))
 		if err == nil && exists {
 			hadItems, err = true, b.DeleteRange(start, prefixEnd(start), nil)

@@ -124,15 +124,20 @@ func (c *chunkCache) discardIf(stripe int, match func(leafID) bool) {
 	}
 }
 
+// dropBucket discards the chunks of a bucket. The caller must hold all item latches.
+func (c *chunkCache) dropBucket(bucket uint64) {
+	if c.size.Load() == 0 {
+		return
+	}
+	for stripe := range c.stripes {
+		c.discardIf(stripe, func(k leafID) bool { return k.bucket == bucket })
+	}
+}
+
 // publish updates the chunks after b has been applied.
 func (c *chunkCache) publish(b *batch) {
 	if c.size.Load() == 0 {
 		return
-	}
-	if b.droppedBucket != nil {
-		for stripe := range c.stripes {
-			c.discardIf(stripe, func(k leafID) bool { return k.bucket == *b.droppedBucket })
-		}
 	}
 	for i := range b.recordChanges {
 		change := &b.recordChanges[i]

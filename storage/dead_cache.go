@@ -90,9 +90,6 @@ func (c *deadCache) beginWrite(b *batch) {
 			c.replace(s, singleKeyRange(ch.key()), nil)
 		}
 	})
-	if b.droppedBucket != nil {
-		c.dropBucket(*b.droppedBucket)
-	}
 }
 
 // endWrite reports the changes of b, which are now visible, to the running queries.
@@ -108,9 +105,6 @@ func (c *deadCache) endWrite(b *batch) {
 			}
 		}
 	})
-	if b.droppedBucket != nil {
-		c.dropBucket(*b.droppedBucket)
-	}
 }
 
 // forEachChange calls visit, with the shard locked, for each change that may concern the cache.

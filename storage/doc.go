@@ -40,15 +40,18 @@
 //	db/        the Pebble database, including blob files (value_separation.go)
 //	db/reached the synced lengths of the write-ahead logs and the MANIFEST (synclog.go)
 //
-// The first byte of a database key identifies the kind of record:
+// The first byte of a database key identifies the kind of record (format_prefix.go):
 //
+//	'c' time ...                        the backup journal (segment_journal.go)
 //	'd' bucket token partition sort     items (key.go, record.go)
 //	'f' bits group partition            watermarks (watermarks.go)
+//	'g' bucket shard due token ...      the purge queue (purge_queue.go)
 //	'h' target since bucket token ...   hints (hintkey.go)
 //	'i' bucket index term ...           secondary index entries (index_entries.go)
 //	'j' bucket index                    secondary index definitions (index_state.go)
 //	'l' bucket token partition sort     index of items locked by transactions (locks.go)
 //	'm' name                            metadata records of other packages (meta.go)
+//	'n' bucket index [stripe]           item counts of secondary indexes (index_counts.go)
 //	'p' bucket token partition sort     Paxos promises (promise.go)
 //	'q' bucket number                   bytes of quarantined records (quarantine.go)
 //	's' name                            the store's system records (meta.go)

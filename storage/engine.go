@@ -19,7 +19,7 @@ import (
 )
 
 // engine is the layer that all components share. It owns the Pebble database, the latches, the
-// commit pipeline (commit.go) and the store's goroutines.
+// commit pipeline (engine_pipeline.go) and the store's goroutines.
 type engine struct {
 	*health
 	opts            Options

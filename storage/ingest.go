@@ -56,13 +56,7 @@ func (e *engine) ingest(b *batch) error {
 	if err := e.syncBeforeIngest(); err != nil {
 		return errors.Join(err, b.Close())
 	}
-	err := e.applyAndPublish(b, func() error {
-		paths, err := e.writeTables(b)
-		if err != nil {
-			return err
-		}
-		return e.segments.applyInSegment(b, func() error { return e.db.Ingest(context.Background(), paths) })
-	})
+	err := e.applyAndPublish(b, func() error { return e.writeAsTables(b) })
 	if err != nil {
 		return e.fail(fmt.Errorf("failed to ingest SSTables: %w", err))
 	}

@@ -17,40 +17,6 @@ const (
 	MaxSortKeyBytes      = 64 << 10
 )
 
-// Key prefixes. The first byte of a database key identifies the kind of record.
-const (
-	watermarkPrefix = 'f'
-	itemPrefix      = 'd'
-	hintPrefix      = 'h'
-	metaPrefix      = 'm'
-	systemPrefix    = 's'
-	leafPrefix      = 't'
-	summaryPrefix   = 'u' // copies of large records without their values
-	transferPrefix  = 'v'
-	// purgeQueuePrefix marks the index of the items that hold garbage.
-	purgeQueuePrefix = 'g'
-	// journalPrefix marks the lists of recently written keys that continuous backup keeps.
-	journalPrefix = 'c'
-	// promisePrefix marks the Paxos promises of linearizable items.
-	promisePrefix = 'p'
-	// lockIndexPrefix marks the index of the items that transactions have locked.
-	lockIndexPrefix = 'l'
-	// indexEntryPrefix marks the entries of secondary indexes, and indexStatePrefix their definitions.
-	indexEntryPrefix = 'i'
-	indexStatePrefix = 'j'
-	// indexCountPrefix marks the numbers of items that each index contains and skips.
-	indexCountPrefix = 'n'
-	// quarantinePrefix marks the saved bytes of corrupt records, and quarantineIndexPrefix marks
-	// the index of quarantined items.
-	quarantinePrefix      = 'q'
-	quarantineIndexPrefix = 'x'
-)
-
-// bucketPrefix returns the common prefix of a bucket's keys of the given kind.
-func bucketPrefix(kind byte, bucket uint64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{kind}, bucket)
-}
-
 // NodeID is a node's randomly generated identifier.
 type NodeID = [16]byte
 

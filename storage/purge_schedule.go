@@ -32,14 +32,11 @@ type bucketSchedule struct {
 // publish applies the queue changes of b. The batch must already be visible; otherwise a visit could
 // both miss an entry and discard its due time.
 func (q *purgeQueue) publish(b *batch) {
-	if len(b.purgeChanges) == 0 && b.droppedBucket == nil {
+	if len(b.purgeChanges) == 0 {
 		return
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if b.droppedBucket != nil {
-		delete(q.buckets, *b.droppedBucket)
-	}
 	for _, c := range b.purgeChanges {
 		shard := c.shard()
 		if !c.remove {
@@ -48,6 +45,13 @@ func (q *purgeQueue) publish(b *batch) {
 			s.numEntries--
 		}
 	}
+}
+
+// dropBucket discards the schedule of a bucket whose drop is visible.
+func (q *purgeQueue) dropBucket(bucket uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.buckets, bucket)
 }
 
 // schedule records that e is in the queue.

@@ -145,17 +145,12 @@ func putLeaf(b *batch, k leafID, l Leaf, modifiedAt causal.HLC) error {
 
 // publishLeaves updates the in-memory Merkle leaves after b has been applied.
 func (e *engine) publishLeaves(b *batch) {
-	e.chunks.publish(b)
-	if b.droppedBucket != nil {
-		e.merkleLeaves.drop(*b.droppedBucket)
-	}
 	for i := range b.leafChanges {
 		if invariants.Enabled {
 			e.stripes.assertLatched(b.leafChanges[i].stripe())
 		}
 		e.merkleLeaves.set(b.leafChanges[i].leafID, b.leafChanges[i].result)
 	}
-	e.purgeQueue.publish(b)
 }
 
 // MerkleTrees serves the Merkle leaves to anti-entropy, and verifies them against the items by

@@ -1,0 +1,85 @@
+package storage
+
+import (
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// batch is a Pebble batch together with its effects on the store's in-memory state.
+type batch struct {
+	*pebble.Batch
+	recordChanges []recordChange // item records written or removed
+	// hintChanges updates the stored hint totals.
+	hintChanges []hintUsageDelta
+	encodeBuf   []byte       // scratch buffer for encoding records that are not cached
+	leafChanges []leafChange // one entry per changed Merkle leaf
+	// maxChangedLeaf is the highest Merkle leaf number in leafChanges. A higher leaf cannot be in
+	// leafChanges, so addLeafDelta appends it without searching.
+	maxChangedLeaf uint16
+	// leafBuf backs leafChanges, to avoid an allocation when the batch changes one Merkle leaf.
+	leafBuf               [1]leafChange
+	invalidatesWholeCache bool            // the batch may change any item
+	droppedBucket         *uint64         // the bucket that the batch drops, if any
+	segmentLogLocked      bool            // the caller already holds BackupChangeLog.mu for reading
+	hasHintsOrQuarantine  bool            // a written record has hints or is quarantined
+	hasIndexedItems       bool            // a written record belongs to a bucket with a secondary index
+	promiseChanges        []promiseChange // updates to the Bloom filter of Paxos promises
+	summaryChanges        []summaryChange // updates to the value-less copies of large records
+	purgeChanges          []purgeChange   // updates to the purge queue
+
+	indexWrites map[*gapCache][]keyRange // see noteIndexWrite
+	indexCounts []indexCountChange       // at most one per index
+}
+
+// recordChange describes a record that a batch writes or removes.
+type recordChange struct {
+	stripe int // index of the item's lock stripe and cache shard
+	// skipCache is set if the record is removed, quarantined, or written in the background.
+	skipCache bool
+	// existed is set if the batch overwrites a record. The cache favors such items: an item that
+	// was written twice is often written again, and each write first reads the record.
+	existed bool
+	// leafDelta is the change to the item's Merkle leaf.
+	leafDelta Leaf
+	cacheEntry
+	// BackupChangeLog uses these fields for continuous backup: the item's key, the ID of the process
+	// that made the change (0 if the change need not be archived), and the previous state of a
+	// removed item.
+	dbKey        []byte
+	processID    uint64
+	removedState *causal.State
+
+	dead deadChange // the effect on cached dead spans
+}
+
+func (e *engine) newBatch() *batch { return &batch{Batch: e.db.NewBatch()} }
+
+// itemOverheadBytes is the approximate size of an item's key, record header and Merkle leaf.
+const itemOverheadBytes = 160
+
+// newSizedBatch returns a batch with capacity for n items whose states total stateBytes.
+// Preallocating avoids the copy that Pebble makes whenever a batch grows.
+func (e *engine) newSizedBatch(n, stateBytes int) *batch {
+	if n == 1 {
+		return e.newBatch()
+	}
+	return &batch{
+		Batch:         e.db.NewBatchWithSize(stateBytes + n*itemOverheadBytes),
+		recordChanges: make([]recordChange, 0, n), leafChanges: make([]leafChange, 0, n),
+	}
+}
+
+// reserve preallocates for a large record of about size bytes. Pebble grows a batch by doubling it,
+// which would allocate 32 MiB for a 16 MiB value and keep them until the next flush.
+func (b *batch) reserve(size int) error {
+	if size <= largeRecordBytes || size < b.Len() {
+		return nil
+	}
+	const slack = 64 << 10 // for the record's header, summary and Merkle leaf
+	data := b.Repr()
+	if cap(data)-len(data) >= size {
+		return nil
+	}
+	return b.SetRepr(append(make([]byte, 0, len(data)+size+slack), data...))
+}
