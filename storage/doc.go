@@ -12,17 +12,17 @@
 // Store implements the item operations and the metadata records. It returns each of the following
 // components from a method of the same name. They share the store's lifetime.
 //
-//	Acceptor        Paxos registers of linearizable items (vote.go)
-//	ActorAllocator  actors (writer IDs) of new versions (actor.go)
-//	FaultInjector   deliberate damage for tests and drills (fault_injection.go)
-//	HintStore       hints that await handoff (hints.go)
-//	LogPosition     detection of disk rollbacks (position.go)
-//	MerkleTrees     leaves for anti-entropy, recounts and scrubs (tree.go, scrub.go)
+//	Acceptor        Paxos registers of linearizable items (paxos_vote.go)
+//	ActorAllocator  actors (writer IDs) of new versions (write_actor.go)
+//	FaultInjector   deliberate damage for tests and drills (quarantine_fault_injection.go)
+//	HintStore       hints that await handoff (hint_store.go)
+//	LogPosition     detection of disk rollbacks (engine_position.go)
+//	MerkleTrees     leaves for anti-entropy, recounts and scrubs (merkle_tree.go, merkle_scrub.go)
 //	Purger          garbage collection of tombstones and expired values (purge.go)
-//	Quarantine      isolation and repair of corrupt items (quarantine_item.go, damage.go)
-//	BackupChangeLog      log segments and snapshots for backups (segment.go, archive.go)
-//	TransferLog     checkpoints of range transfers (transfers.go)
-//	WatermarkStore  watermarks and the closed timestamp (watermarks.go)
+//	Quarantine      isolation and repair of corrupt items (quarantine_item.go, quarantine_damage.go)
+//	BackupChangeLog      log segments and snapshots for backups (changelog_segment.go, changelog_archive.go)
+//	TransferLog     checkpoints of range transfers (transfer_log.go)
+//	WatermarkStore  watermarks and the closed timestamp (purge_watermarks.go)
 //
 // No component refers back to Store. The components that modify items do so through itemTable,
 // which stages a record with its hints, its Paxos promise (promiseTable) and the change to its
@@ -30,35 +30,53 @@
 // updates the item cache, the in-memory Merkle leaves, BackupChangeLog and LogPosition with each batch.
 // The engine therefore refers to BackupChangeLog and LogPosition, which also refer to the engine.
 //
+// # Files
+//
+// The first word of a file's name is its subject:
+//
+//	format      encodings of keys and records
+//	disk        the data directory, free space and disk failures
+//	engine      Pebble, the latches and the commit pipeline (engine_pipeline.go)
+//	write       operations that change items
+//	read        operations that read items, and their caches
+//	paxos       votes, promises and transaction locks
+//	merkle      Merkle leaves, recounts and scrubs
+//	hint        hints and their quotas
+//	index       secondary indexes
+//	purge       garbage collection and watermarks
+//	changelog   log segments and snapshots for backups
+//	quarantine  corrupt items
+//	transfer    range transfers
+//
 // # Layout
 //
 // A data directory contains:
 //
-//	STARLING   the identity file: format, node ID and cluster (identity.go)
+//	STARLING   the identity file: format, node ID and cluster (disk_identity.go)
 //	LOCK       locked while the directory is open
-//	ballast    emergency space, deleted when the disk is full (ballast.go)
-//	db/        the Pebble database, including blob files (value_separation.go)
-//	db/reached the synced lengths of the write-ahead logs and the MANIFEST (synclog.go)
+//	ballast    emergency space, deleted when the disk is full (disk_ballast.go)
+//	db/        the Pebble database, including blob files (engine_value_separation.go)
+//	db/reached the synced lengths of the write-ahead logs and the MANIFEST (disk_synclog.go)
 //
 // The first byte of a database key identifies the kind of record (format_prefix.go):
 //
-//	'c' time ...                        the backup journal (segment_journal.go)
-//	'd' bucket token partition sort     items (key.go, record.go)
-//	'f' bits group partition            watermarks (watermarks.go)
+//	'c' time ...                        the backup journal (changelog_segment_journal.go)
+//	'd' bucket token partition sort     items (format_key.go, format_record.go)
+//	'f' bits group partition            watermarks (purge_watermarks.go)
 //	'g' bucket shard due token ...      the purge queue (purge_queue.go)
-//	'h' target since bucket token ...   hints (hintkey.go)
+//	'h' target since bucket token ...   hints (format_hintkey.go)
 //	'i' bucket index term ...           secondary index entries (index_entries.go)
 //	'j' bucket index                    secondary index definitions (index_state.go)
-//	'l' bucket token partition sort     index of items locked by transactions (locks.go)
-//	'm' name                            metadata records of other packages (meta.go)
+//	'l' bucket token partition sort     index of items locked by transactions (paxos_locks.go)
+//	'm' name                            metadata records of other packages (engine_meta.go)
 //	'n' bucket index [stripe]           item counts of secondary indexes (index_counts.go)
-//	'p' bucket token partition sort     Paxos promises (promise.go)
+//	'p' bucket token partition sort     Paxos promises (paxos_promise.go)
 //	'q' bucket number                   bytes of quarantined records (quarantine.go)
-//	's' name                            the store's system records (meta.go)
-//	't' bucket leaf                     Merkle leaves (tree.go)
-//	'u' bucket token partition sort     summaries of large items (summary.go)
-//	'v' kind group origin first last    range transfer progress (transfers.go)
-//	'x' bucket token partition sort     index of quarantined items (damage.go)
+//	's' name                            the store's system records (engine_meta.go)
+//	't' bucket leaf                     Merkle leaves (merkle_tree.go)
+//	'u' bucket token partition sort     summaries of large items (write_summary.go)
+//	'v' kind group origin first last    range transfer progress (transfer_log.go)
+//	'x' bucket token partition sort     index of quarantined items (quarantine_damage.go)
 //
 // Integers in keys are big-endian and strings are escaped, so bytes.Compare orders keys by their
 // components. Every value starts with a format byte and a CRC-32C of the key and the value,
@@ -68,13 +86,13 @@
 //
 // # Concurrency and durability
 //
-// A writer holds the latch (a striped lock, see latch.go) of an item while it reads, merges and
+// A writer holds the latch (a striped lock, see engine_latch.go) of an item while it reads, merges and
 // applies, and releases the latch before the fsync. An applied write is visible immediately, so
 // every read waits for the last pending commit on its stripe. A read therefore never returns data
 // that a power loss could undo, unless the writer asked not to sync it.
 //
 // Bulk merges from other nodes can bypass the write-ahead log. They are ingested as SSTables, and
-// are durable before they become visible (ingest.go).
+// are durable before they become visible (engine_ingest.go).
 //
 // # Lock order
 //
@@ -89,12 +107,12 @@
 // # Failures
 //
 // The first failed write or fsync, or the first corruption that Pebble reports, fails the store
-// permanently (freeze.go). The store then rejects all operations and stops modifying its files.
+// permanently (disk_failstop.go). The store then rejects all operations and stops modifying its files.
 //
 // A single undecodable record is quarantined, and is excluded from quorums until it is repaired
-// (quarantine_item.go, damage.go).
+// (quarantine_item.go, quarantine_damage.go).
 //
 // A full disk does not fail the store. When free space falls below a reserve, the store rejects new
 // data before writing anything, keeps serving reads, and resumes automatically when space is
-// available (space.go, space_monitor.go).
+// available (disk_space.go, disk_space_monitor.go).
 package storage

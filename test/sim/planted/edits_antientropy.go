@@ -2,9 +2,9 @@ package planted
 
 // antiEntropyEdits plant the bugs in Merkle trees, watermark rounds and tombstone GC.
 var antiEntropyEdits = []edit{
-	insertBefore("storage/tree.go", "for i := range b.leafChanges {\n\t\tc := &b.leafChanges[i]\n",
+	insertBefore("storage/merkle_tree.go", "for i := range b.leafChanges {\n\t\tc := &b.leafChanges[i]\n",
 		`if planted.OneIn("skip-tree-update", 50) { b.leafChanges = nil }`),
-	replace("storage/chunks.go", "ch.sum = ch.sum.plus(change.leafDelta)",
+	replace("storage/merkle_chunks.go", "ch.sum = ch.sum.plus(change.leafDelta)",
 		`if !planted.Is("stale-chunk-sums") { ch.sum = ch.sum.plus(change.leafDelta) }`),
 
 	// Watermarks and tombstone GC.
@@ -12,7 +12,7 @@ var antiEntropyEdits = []edit{
 		`if planted.Is("purge-queue-not-loaded") { clear(q.buckets) }`),
 	insertBefore("storage/purge_sweep.go", "remaining, changed := ", // a scrub would hide the bug
 		`if planted.Is("purge-queue-not-loaded") { return }`),
-	insertBefore("storage/watermarks.go", "return min(causal.PurgeBefore(",
+	insertBefore("storage/purge_watermarks.go", "return min(causal.PurgeBefore(",
 		`if planted.Is("purge-by-wall-clock") { c.GCThreshold = clock.Peek() }`),
 	insertAfter("antientropy/gc/tombstones.go", "case <-p.wake:", `case <-planted.Timer("purge-by-wall-clock"):`),
 	insertAfter("antientropy/watermark/table.go", "watermarks.Rebuilding = true",

@@ -2,7 +2,7 @@ package planted
 
 // historyEdits plant the bugs in actor selection and in the size limits of causal histories.
 var historyEdits = []edit{
-	insertBefore("storage/actor.go", "if it.new.actorProcessID == a.engine.processID {",
+	insertBefore("storage/write_actor.go", "if it.new.actorProcessID == a.engine.processID {",
 		`if it.new.actorProcessID != a.engine.processID && it.new.actor != 0 && planted.Is("keep-actor-over-restart") {
 			it.new.actorProcessID = a.engine.processID
 		}
@@ -10,9 +10,9 @@ var historyEdits = []edit{
 			it.new.actorProcessID, it.new.actor = a.engine.processID, causal.Actor(saved)
 		}
 		defer func() { planted.SaveActor(a, string(it.dbKey), uint64(it.new.actor)) }()`),
-	extendExpr("storage/actor.go", "vectorLen >= vectorLenToUseDurableActor",
+	extendExpr("storage/write_actor.go", "vectorLen >= vectorLenToUseDurableActor",
 		`&& !planted.Is("actor-for-each-restart")`),
-	extendExpr("storage/request_log.go", "if w.RequestID.IsZero() ||", `planted.Is("ignore-horizon") ||`),
+	extendExpr("storage/write_request_log.go", "if w.RequestID.IsZero() ||", `planted.Is("ignore-horizon") ||`),
 	extendExpr("causal/compact.go", "if excess <= 0", `|| planted.Is("unbounded-history")`),
 	insertBefore("causal/compact.go", "checkpoint := p.vectorEntry(checkpointTimeActor)\n",
 		`if len(p.vector) > 32 && planted.Is("truncate-vector") {

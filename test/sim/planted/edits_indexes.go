@@ -8,7 +8,7 @@ const (
 // indexEdits plant the bugs in secondary indexes.
 var indexEdits = []edit{
 	insertBefore("coordinator/survey.go", "page, err := c.IndexCandidates(", `if planted.Is("survey-one-owner") { req.R = 1 }`),
-	insertBefore("storage/item.go", "entries := it.hintUsageDeltas(quotaTargets)",
+	insertBefore("storage/write_item.go", "entries := it.hintUsageDeltas(quotaTargets)",
 		`if indexChanges != nil && planted.Is("index-second-batch") {
 			second := t.engine.newBatch()
 			indexChanges.stage(second)
@@ -16,8 +16,8 @@ var indexEdits = []edit{
 			indexChanges = nil
 		}
 		if it.skipIndexes { indexChanges = nil }`),
-	insertAfter("storage/item.go", "type itemUpdate struct {", "skipIndexes bool"),
-	insertAfter("storage/merge.go", "it.processID = m.SenderProcessID",
+	insertAfter("storage/write_item.go", "type itemUpdate struct {", "skipIndexes bool"),
+	insertAfter("storage/write_merge.go", "it.processID = m.SenderProcessID",
 		`it.skipIndexes = m.Background && planted.Is("index-skips-repair")`),
 	insertBefore("storage/index_build.go", "return is.engine.commitSync(",
 		`if planted.Is("index-without-latch") { latches = nil }`),

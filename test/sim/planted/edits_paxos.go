@@ -25,6 +25,6 @@ var paxosEdits = []edit{
 	extendExpr("coordinator/evaluate.go", "holds = !seen.SawValue()", `|| planted.Is("context-outlives-purge")`),
 	replace("coordinator/paxos_batch.go", "!w.state.MaybeRetried(w.req.Write.RequestID):",
 		`(!w.state.MaybeRetried(w.req.Write.RequestID) || planted.Is("sum-of-lost-proposal")):`),
-	extendExpr("storage/vote.go", "return r.StoredWithoutVote", `&& !planted.Is("repair-votes")`),
-	extendExpr("storage/vote.go", "For(v.Group, v.Key.Token).Rebuilding", `&& !planted.Is("rebuilt-copy-votes")`),
+	extendExpr("storage/paxos_vote.go", "return r.StoredWithoutVote", `&& !planted.Is("repair-votes")`),
+	extendExpr("storage/paxos_vote.go", "For(v.Group, v.Key.Token).Rebuilding", `&& !planted.Is("rebuilt-copy-votes")`),
 }

@@ -50,7 +50,7 @@ var rebalanceEdits = []edit{
 	// Former owners.
 	extendExpr("internal/transfer/handover.go", "if !mayBeFormerOwner(e, mv.opts.Self, partition, group)",
 		`|| planted.Is("drop-without-handover")`),
-	extendExpr("storage/stale.go", "if !p.ReplicaMayBeStale || len(state.Versions) == 0",
+	extendExpr("storage/write_stale.go", "if !p.ReplicaMayBeStale || len(state.Versions) == 0",
 		`|| planted.Is("derive-from-stale-replica")`),
 	extendExpr("antientropy/repair/round_participant.go", "r.opts.Handovers.HandoverPending(current, p.Partition, p.Group)",
 		`&& !planted.Is("round-ignores-handover")`),

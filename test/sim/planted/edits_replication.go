@@ -3,13 +3,13 @@ package planted
 // replicationEdits plant the bugs in durability, hinted handoff, quorums and conflict resolution.
 var replicationEdits = []edit{
 	// Durability.
-	replace("storage/commit.go", "if c == nil {\n\t\treturn nil\n\t}\n\tselect {",
+	replace("storage/engine_commit.go", "if c == nil {\n\t\treturn nil\n\t}\n\tselect {",
 		`if c == nil || planted.Is("ack-before-fsync") {
 			return nil
 		}
 		select {`),
-	replace("storage/commit.go", "w.c == nil {\n\t\tf(nil)", `w.c == nil || planted.Is("ack-before-fsync") { f(nil)`),
-	extendExpr("storage/freeze.go", "err := fn()\n\tif err == nil",
+	replace("storage/engine_commit.go", "w.c == nil {\n\t\tf(nil)", `w.c == nil || planted.Is("ack-before-fsync") { f(nil)`),
+	extendExpr("storage/disk_failstop.go", "err := fn()\n\tif err == nil",
 		`|| op == "sync" && planted.Is("ignore-fsync-error")`),
 
 	// Hinted handoff.
@@ -26,8 +26,8 @@ var replicationEdits = []edit{
 	insertAfter("node/replica/service.go", "metadata.PolicyFromProto(h.GetConflict())",
 		`out.Handoff = planted.Is("hint-overwrites")`),
 	insertAfter("node/replica/replica.go", "append(merges, storage.MergeRequest{", "Overwrite: req.Handoff,"),
-	insertAfter("storage/merge.go", "type MergeRequest struct {", "Overwrite bool"),
-	insertAfter("storage/merge.go", "merged := s.mergeAndPurge(it, m)", "if m.Overwrite { merged = m.State }"),
+	insertAfter("storage/write_merge.go", "type MergeRequest struct {", "Overwrite bool"),
+	insertAfter("storage/write_merge.go", "merged := s.mergeAndPurge(it, m)", "if m.Overwrite { merged = m.State }"),
 
 	// Quorums.
 	insertAfter("coordinator/quorum/put.go", "count.Fallbacks++",

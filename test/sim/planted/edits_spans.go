@@ -1,7 +1,7 @@
 package planted
 
 var spanEdits = []edit{
-	extendExpr("storage/dead_cache.go", "if ch.dead.sameVersions", `|| planted.Is("span-survives-write")`),
+	extendExpr("storage/read_dead_cache.go", "if ch.dead.sameVersions", `|| planted.Is("span-survives-write")`),
 	extendExpr("internal/deadspan/check.go", "if !differ", `|| planted.Is("span-digests-ignored")`),
 	extendExpr("coordinator/range.go", "case req.KeysOnly", `&& !planted.Is("repair-without-values")`),
 }

@@ -20,7 +20,7 @@ const (
 	// storedWithoutVoteFormat marks a linearizable item's record whose version this node stored without
 	// casting a Paxos vote for it.
 	storedWithoutVoteFormat = 3
-	// summaryFormat marks a summary, a record whose values are omitted. See summary.go.
+	// summaryFormat marks a summary, a record whose values are omitted. See write_summary.go.
 	summaryFormat = 4
 	// maxHintTargets bounds the hint targets of one record. An item has at most seven owners, or
 	// twice as many during a topology change.
@@ -57,7 +57,7 @@ type record struct {
 	// it in Paxos, so the version does not count as this node's vote. See
 	// register.Register.StoredWithoutVote.
 	storedWithoutVote bool
-	// isSummary is set if this is a copy of a large record without its values. See summary.go.
+	// isSummary is set if this is a copy of a large record without its values. See write_summary.go.
 	isSummary bool
 }
 

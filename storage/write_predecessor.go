@@ -24,7 +24,7 @@ const predecessorHashesSize = merkle.HashSize + len(causal.Digest{})
 // if replicas must read the item. The caller must hold the item's latch.
 //
 // The result is nil for a large record. Such a record may have a summary (a copy without its
-// values, see summary.go), and a replica that skipped the read would not know to delete the
+// values, see write_summary.go), and a replica that skipped the read would not know to delete the
 // summary. The result is also nil once this process has found corruption, because a leaf's hash may
 // then omit a corrupt item that is still served from the cache.
 func (s *Store) predecessorHashes(it *itemUpdate, p *PutRequest) []byte {

@@ -28,7 +28,7 @@ func (e *engine) readForWrite(key []byte) ([]byte, error) {
 // writer must therefore acquire the latches of all its items before the first read.
 type pointReader struct {
 	engine *engine
-	// allowSummary lets the read method return a large record without its values (see summary.go).
+	// allowSummary lets the read method return a large record without its values (see write_summary.go).
 	allowSummary bool
 	it           *pebble.Iterator // opened by the first read
 }

@@ -65,7 +65,7 @@ type PutResult struct {
 	// unless the item is a counter.
 	AlreadyApplied bool
 	// PredecessorHashes, if not nil, identifies the state that the write replaced. A replica that has the
-	// same state can merge State without reading the item. See predecessor.go.
+	// same state can merge State without reading the item. See write_predecessor.go.
 	PredecessorHashes []byte
 
 	// syncBeforeReplicating is set if State must be durable before it leaves this node.
@@ -134,7 +134,7 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	defer s.segments.mu.RUnlock()
 	it.segmentLogLocked = true
 	result, err := s.createVersion(clock, it, p)
-	// A large item may have been loaded without its values (see summary.go). If the new state needs
+	// A large item may have been loaded without its values (see write_summary.go). If the new state needs
 	// them, load them and create the version again. This branch also runs if createVersion failed
 	// for such an item, because the failure may be spurious. The size limit rejects only writes
 	// that grow an item, and without its old values the item looked smaller than it is.

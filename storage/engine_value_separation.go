@@ -83,7 +83,7 @@ func (s *valueSeparation) onRewriteBegin(i pebble.BlobFileRewriteInfo) {
 }
 
 // onRewriteEnd pauses rewrites after one fails. A disk error has already failed the store (see
-// blobfile.go); any other error wastes space but loses no data.
+// disk_blobfile.go); any other error wastes space but loses no data.
 func (s *valueSeparation) onRewriteEnd(i pebble.BlobFileRewriteInfo, h *health) {
 	s.lastRewriteEnd.Store(new(time.Now()))
 	s.isRewriting.Store(false)

@@ -28,7 +28,7 @@ type MergeRequest struct {
 	NewWriteTimestamp causal.HLC
 	// PredecessorHashes holds hashes that identify the state that the write replaced on the coordinator,
 	// or is nil. If they match, this replica can overwrite the item without reading it. See
-	// predecessor.go.
+	// write_predecessor.go.
 	PredecessorHashes []byte
 	// Background is set if no client request is known to have caused the merge. A new item then
 	// bypasses the cache, to avoid evicting other items.
