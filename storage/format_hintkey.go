@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -98,17 +97,6 @@ func decodeHint(key, value []byte) (Hint, error) {
 func hintBounds(node NodeID) (start, end []byte) {
 	start = append([]byte{hintPrefix}, node[:]...)
 	return start, prefixEnd(start)
-}
-
-// prefixEnd returns the smallest key greater than all keys with the given prefix. The prefix must
-// not consist only of 0xFF bytes; no key in the store starts with 0xFF.
-func prefixEnd(prefix []byte) []byte {
-	end := slices.Clone(prefix)
-	for end[len(end)-1] == 0xFF {
-		end = end[:len(end)-1]
-	}
-	end[len(end)-1]++
-	return end
 }
 
 // hintQuotaBytes returns how many bytes of the hint quota one hint uses. The result includes

@@ -17,6 +17,9 @@ const (
 	MaxSortKeyBytes      = 64 << 10
 )
 
+// minItemKeySize is the length of an item key up to and including its token.
+const minItemKeySize = 1 + 8 + 8
+
 // NodeID is a node's randomly generated identifier.
 type NodeID = [16]byte
 

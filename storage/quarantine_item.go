@@ -44,9 +44,6 @@ func (q *Quarantine) AddCorruptRecord(ctx context.Context, key []byte) (quaranti
 	return quarantined && err == nil, err
 }
 
-// minItemKeySize is the length of an item key up to and including its token.
-const minItemKeySize = 1 + 8 + 8
-
 // applyQuarantine writes the batch that replaces the corrupt record under key, and reports whether the
 // item was quarantined. The caller must hold the item's latch.
 func (q *Quarantine) applyQuarantine(ctx context.Context, key []byte, stripe int) (*inFlightCommit, bool, error) {

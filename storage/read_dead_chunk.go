@@ -19,41 +19,6 @@ const (
 	splitTailVersions = 16
 )
 
-// keyRange is the range [lower, upper) of database keys.
-type keyRange struct{ lower, upper []byte }
-
-func singleKeyRange(key []byte) keyRange {
-	lower, upper := deadspan.Direction{}.Around(key)
-	return keyRange{lower, upper}
-}
-
-func (r keyRange) empty() bool { return bytes.Compare(r.lower, r.upper) >= 0 }
-
-func (r keyRange) contains(o keyRange) bool {
-	return bytes.Compare(r.lower, o.lower) <= 0 && bytes.Compare(o.upper, r.upper) <= 0
-}
-
-// hull returns the smallest range that contains r and o.
-func (r keyRange) hull(o keyRange) keyRange {
-	if bytes.Compare(o.lower, r.lower) < 0 {
-		r.lower = o.lower
-	}
-	if bytes.Compare(o.upper, r.upper) > 0 {
-		r.upper = o.upper
-	}
-	return r
-}
-
-func (r keyRange) intersect(o keyRange) keyRange {
-	if bytes.Compare(o.lower, r.lower) > 0 {
-		r.lower = o.lower
-	}
-	if bytes.Compare(o.upper, r.upper) < 0 {
-		r.upper = o.upper
-	}
-	return r
-}
-
 // deadChunk summarizes a key range that holds only dead items. It is immutable once it is cached.
 type deadChunk struct {
 	keyRange
