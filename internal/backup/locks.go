@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/storage/extsort"
 )
 
 // Each key in LockResolver.sorter starts with the key of a transaction record, followed by one of
@@ -39,7 +40,7 @@ const (
 type LockResolver struct {
 	fs     vfs.FS
 	dir    string          // directory for the sorter's temporary files
-	sorter *storage.Sorter // nil until the first lock
+	sorter *extsort.Sorter // nil until the first lock
 	// oldestAttemptStart is a lower bound on the start times of the transaction attempts whose
 	// locks were passed to Add.
 	oldestAttemptStart causal.HLC
@@ -72,7 +73,7 @@ func (r *LockResolver) Add(key []byte, s causal.State) (err error) {
 		return nil
 	}
 	if r.sorter == nil {
-		if r.sorter, err = storage.NewSorter(r.fs, r.dir); err != nil {
+		if r.sorter, err = extsort.NewSorter(r.fs, r.dir); err != nil {
 			return err
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/storage/extsort"
 )
 
 // All members restore a bucket in parallel (see restoreshares.go). A restored item depends only on
@@ -318,7 +319,7 @@ func (rs *restorer) sortAndWriteCut(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, cut *history.ConsistentCut,
 ) (missing []string, err error) {
 	r := b.Restore
-	sorter, err := storage.NewSorter(rs.opts.Store.Disk().ScratchFS(), rs.scratchDir())
+	sorter, err := extsort.NewSorter(rs.opts.Store.Disk().ScratchFS(), rs.scratchDir())
 	if err != nil {
 		return nil, err
 	}
@@ -369,7 +370,7 @@ func (rs *restorer) neededPartitions(snap *metadata.Snapshot, b *metadata.Bucket
 
 // deliverSorted merges the archived states of each item, and passes the result to the item's owners.
 func (rs *restorer) deliverSorted(
-	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, sorter *storage.Sorter,
+	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, sorter *extsort.Sorter,
 ) error {
 	w := rs.newBucketWriter(ctx, snap, b)
 	w.bulk = len(pass.readers) == len(snap.Members())

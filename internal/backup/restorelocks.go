@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
-	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/storage/extsort"
 )
 
 // PartialTransactionNotice warns that a restore may include part of a later transaction. It is listed with
@@ -23,7 +23,7 @@ const PartialTransactionNotice = "a transaction may be restored in part, because
 // transactions' writes to that sorter. If the restore tolerates an incomplete archive, the result
 // describes the gaps in the archived transaction records.
 func (rs *restorer) applyCommittedLocks(
-	ctx context.Context, cut *history.ConsistentCut, items *storage.Sorter,
+	ctx context.Context, cut *history.ConsistentCut, items *extsort.Sorter,
 ) (missing []string, err error) {
 	locks := NewLockResolver(rs.opts.Store.Disk().ScratchFS(), rs.opts.FS.PathJoin(rs.scratchDir(), "locks"))
 	defer func() { err = errors.Join(err, locks.Close()) }()

@@ -23,6 +23,7 @@ const invariantsDir = "internal/invariants"
 var layers = []layer{
 	{"proto", 0, nil},
 	{"causal", 0, nil},
+	{"storage/extsort", 0, nil},
 	{"internal/backoff", 0, nil},
 	{"internal/heap", 0, nil},
 	{"internal/index", 0, nil},
@@ -129,7 +130,7 @@ var layers = []layer{
 		"proto", "causal", "ring", "storage", "antientropy", "internal/backup/archive", "internal/backup/history",
 		"internal/backup/maintenance", "internal/backup/spool", "internal/backup/store", "internal/limit/budget",
 		"internal/metadata", "internal/rpcerr", "internal/security/auth", "internal/task", "internal/workers",
-		"internal/tableitem",
+		"internal/tableitem", "storage/extsort",
 	}},
 
 	{"node", 8, []string{
@@ -239,9 +240,9 @@ var restrictedDeps = []struct {
 }{
 	// Package node imports vfs only to pass the file system to lower layers.
 	{"github.com/cockroachdb/pebble/v2/vfs", []string{
-		"storage", "internal/backup/spool", "node", "internal/backup", "internal/backup/undo",
+		"storage", "storage/extsort", "internal/backup/spool", "node", "internal/backup", "internal/backup/undo",
 	}},
-	{"github.com/cockroachdb/pebble", []string{"storage"}},
+	{"github.com/cockroachdb/pebble", []string{"storage", "storage/extsort"}},
 	// Package node imports memberlist only to pass the gossip transport to internal/membership.
 	{"github.com/hashicorp/memberlist", []string{"internal/membership", "node", "node/fault"}},
 	{"github.com/minio/minio-go", []string{"internal/backup/store"}},

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/storage/extsort"
 )
 
 // recordHeaderBytes is the size of the header of each value in historyCollector.sorter: 1 byte for
@@ -72,7 +73,7 @@ func (f *keyFilter) mayContain(key []byte) bool {
 // window.
 type historyCollector struct {
 	*job
-	sorter      *storage.Sorter // external sort that groups the records by item key
+	sorter      *extsort.Sorter // external sort that groups the records by item key
 	writtenKeys *keyFilter      // keys of the items that may have been written in the window
 	// readAttempts counts the attempts to read each archived view of the bucket. A read starts over
 	// when it finds a damaged object, and only the item states from the last attempt are valid.
@@ -90,7 +91,7 @@ type historyCollector struct {
 // read the whole archive before the first call.
 func (j *job) forEachWrittenItem(ctx context.Context, dir string, visit func(*itemHistory) error) (err error) {
 	c := &historyCollector{job: j, writtenKeys: newKeyFilter()}
-	if c.sorter, err = storage.NewSorter(j.FS, dir); err != nil {
+	if c.sorter, err = extsort.NewSorter(j.FS, dir); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.sorter.Close()) }()

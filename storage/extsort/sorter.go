@@ -1,4 +1,6 @@
-package storage
+// Package extsort sorts more key-value pairs than fit in memory. Restores use it to group the records
+// of an archive by item.
+package extsort
 
 import (
 	"bytes"
@@ -45,7 +47,7 @@ func NewSorter(fs vfs.FS, dir string) (*Sorter, error) {
 	if err := errors.Join(fs.RemoveAll(dir), fs.MkdirAll(dir, 0o755)); err != nil {
 		return nil, fmt.Errorf("storage: external sort failed: %w", err)
 	}
-	o := &pebble.Options{FormatMajorVersion: pebbleFormat}
+	o := &pebble.Options{FormatMajorVersion: pebble.FormatValueSeparation}
 	o.EnsureDefaults()
 	return &Sorter{fs: fs, dir: dir, options: o, maxBytes: sorterBufferBytes}, nil
 }

@@ -1,4 +1,4 @@
-package storage
+package extsort
 
 import (
 	"errors"
@@ -49,5 +49,12 @@ func TestSorter(t *testing.T) {
 	must(t, s.Close())
 	if _, err := fs.Stat("/sort"); err == nil {
 		t.Error("the directory is left")
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
 	}
 }
