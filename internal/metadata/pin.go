@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"sync"
+
+	"github.com/starling-db/starling/internal/callopts"
 )
 
 // Requests identify a bucket by name. Code that validates a request against a bucket and then calls
@@ -16,17 +18,15 @@ type bucketPins struct {
 	buckets []*Bucket
 }
 
-type bucketPinsKey struct{}
-
 // WithBucketPins returns a context in which the given buckets are pinned, and PinBucket can pin more.
 func WithBucketPins(ctx context.Context, buckets ...*Bucket) context.Context {
-	return context.WithValue(ctx, bucketPinsKey{}, &bucketPins{buckets: buckets})
+	return callopts.With(ctx, func(o *callopts.Options) { o.BucketPins = &bucketPins{buckets: buckets} })
 }
 
 // PinBucket pins b in ctx. It returns an error that wraps ErrUnknownBucket if another bucket is already
 // pinned under b's name. It does nothing unless ctx derives from WithBucketPins.
 func PinBucket(ctx context.Context, b *Bucket) error {
-	pins, ok := ctx.Value(bucketPinsKey{}).(*bucketPins)
+	pins, ok := callopts.From(ctx).BucketPins.(*bucketPins)
 	if !ok {
 		return nil
 	}

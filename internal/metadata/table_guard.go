@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/callopts"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -26,16 +27,14 @@ type TableValidator interface {
 	NormalizeItem(b *Bucket, key causal.ItemKey, value []byte) ([]byte, error)
 }
 
-type tableAccessKey struct{}
-
 // WithTableAccess exempts the calls made with the returned context from the rules that protect tables
 // and stream logs. Permissions still apply. The exemption never leaves the process.
 func WithTableAccess(ctx context.Context) context.Context {
-	return context.WithValue(ctx, tableAccessKey{}, true)
+	return callopts.With(ctx, func(o *callopts.Options) { o.TableAccess = true })
 }
 
 // HasTableAccess reports whether ctx derives from WithTableAccess.
-func HasTableAccess(ctx context.Context) bool { return ctx.Value(tableAccessKey{}) != nil }
+func HasTableAccess(ctx context.Context) bool { return callopts.From(ctx).TableAccess }
 
 // IsTableSchema reports whether a linearizable bucket with this schema is a DynamoDB table.
 func IsTableSchema(schema string) bool { return parseTableSchema(schema) != nil }

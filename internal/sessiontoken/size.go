@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"slices"
+
+	"github.com/starling-db/starling/internal/callopts"
 )
 
 // Capacity returns how many versions that have not reached a majority the token may list.
@@ -26,15 +28,10 @@ func entriesWithin(size int) int {
 	return max(decoded-headerSize-checksumSize, 0) / entrySize
 }
 
-type capacityKey struct{}
-
 // WithSizeLimit returns a context for in-process calls whose tokens must be able to Shrink to size bytes.
 func WithSizeLimit(ctx context.Context, size int) context.Context {
-	return context.WithValue(ctx, capacityKey{}, max(entriesWithin(size), 1))
+	return callopts.With(ctx, func(o *callopts.Options) { o.SessionCapacity = max(entriesWithin(size), 1) })
 }
 
 // CapacityFromContext returns the capacity that WithSizeLimit implies, or zero if ctx has no limit.
-func CapacityFromContext(ctx context.Context) int {
-	n, _ := ctx.Value(capacityKey{}).(int)
-	return n
-}
+func CapacityFromContext(ctx context.Context) int { return callopts.From(ctx).SessionCapacity }

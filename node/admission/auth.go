@@ -11,6 +11,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/identity"
@@ -52,31 +53,25 @@ func (g *Gate) RequiresCredentials(ctx context.Context) bool {
 	return c != nil && c.FromPublicAddr && g.opts.ExposurePolicy.RequiresTLS()
 }
 
-// internalCallKey is the context key that marks the node's own calls. Context values do not cross the
-// network, so a remote caller cannot set it.
-type internalCallKey struct{}
-
 // InternalContext returns a context whose in-process calls skip authentication and authorization.
 // The calls are attributed to "node:NAME", which cannot collide with a user name. They are still
 // subject to concurrency limits. They also fail [Gate.RequireUser], so they cannot issue
 // credentials or grant permissions.
 func (g *Gate) InternalContext(ctx context.Context) context.Context {
-	return context.WithValue(context.WithValue(ctx, internalCallKey{}, true), callerKey{}, "node:"+g.opts.NodeName)
+	ctx = callopts.With(ctx, func(o *callopts.Options) { o.Internal = true })
+	return context.WithValue(ctx, callerKey{}, "node:"+g.opts.NodeName)
 }
-
-// preauthorizedKey is the context key that marks calls whose permissions the caller has checked.
-type preauthorizedKey struct{}
 
 // PreauthorizedContext returns a context whose in-process calls skip authorization. They are still
 // authenticated, attributed to the user and subject to the user's limits.
 func PreauthorizedContext(ctx context.Context) context.Context {
-	return context.WithValue(ctx, preauthorizedKey{}, true)
+	return callopts.With(ctx, func(o *callopts.Options) { o.Preauthorized = true })
 }
 
-func isPreauthorized(ctx context.Context) bool { return ctx.Value(preauthorizedKey{}) != nil }
+func isPreauthorized(ctx context.Context) bool { return callopts.From(ctx).Preauthorized }
 
 // isInternal reports whether the node itself made the call (see Gate.InternalContext).
-func isInternal(ctx context.Context) bool { return ctx.Value(internalCallKey{}) != nil }
+func isInternal(ctx context.Context) bool { return callopts.From(ctx).Internal }
 
 // authenticate verifies the caller's credentials and returns its user name. It returns "" and no
 // error if the call needs no credentials.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
@@ -212,16 +213,14 @@ func (r *batchBudget) overflowError() error {
 	}
 }
 
-type batchReadLimitKey struct{}
-
 // WithBatchReadLimit lowers the size limit of the BatchGet responses of an in-process caller.
 func WithBatchReadLimit(ctx context.Context, bytes int) context.Context {
-	return context.WithValue(ctx, batchReadLimitKey{}, bytes)
+	return callopts.With(ctx, func(o *callopts.Options) { o.BatchReadBytes = &bytes })
 }
 
 func batchReadLimit(ctx context.Context) int {
-	if limit, ok := ctx.Value(batchReadLimitKey{}).(int); ok {
-		return min(limit, maxBatchReadBytes)
+	if limit := callopts.From(ctx).BatchReadBytes; limit != nil {
+		return min(*limit, maxBatchReadBytes)
 	}
 	return maxBatchReadBytes
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
@@ -27,14 +28,11 @@ type conditionalWrite struct {
 	coordinator.Change
 }
 
-// contentionCtxKey is the context key that WithContendedItem sets.
-type contentionCtxKey struct{}
-
 // WithContendedItem returns a context for in-process conditional writes (Change) to an item that other
 // nodes are probably writing too. All nodes send such writes to the same coordinator. That costs a
 // network hop, but avoids competing Paxos proposals.
 func WithContendedItem(ctx context.Context) context.Context {
-	return context.WithValue(ctx, contentionCtxKey{}, true)
+	return callopts.With(ctx, func(o *callopts.Options) { o.ContendedItem = true })
 }
 
 // Change performs a conditional write in a linearizable bucket. It validates the request, then
@@ -65,7 +63,7 @@ func (s *Service) startConditionalWrite(
 	}
 	f := &conditionalWriteForwarder{forwarder: forwarder{s}, request: req, bucketID: ch.bucket.ID}
 	change := ch.request(req.GetAgain())
-	change.PreferPrimary = ctx.Value(contentionCtxKey{}) != nil
+	change.PreferPrimary = callopts.From(ctx).ContendedItem
 	s.coordinator.DispatchChange(ctx, change, ch.bucket.N, f,
 		func(res coordinator.ChangeResult, err error) {
 			if f.response != nil {

@@ -25,6 +25,7 @@ var layers = []layer{
 	{"causal", 0, nil},
 	{"storage/extsort", 0, nil},
 	{"internal/backoff", 0, nil},
+	{"internal/callopts", 0, nil},
 	{"internal/heap", 0, nil},
 	{"internal/index", 0, nil},
 	{invariantsDir, 0, nil},
@@ -70,13 +71,13 @@ var layers = []layer{
 		"internal/deadspan",
 	}},
 	{"internal/metadata", 2, []string{
-		"internal/tableitem",
+		"internal/tableitem", "internal/callopts",
 		"proto", "causal", "ring", "internal/backoff", "internal/index", "internal/workers", "internal/protolimit",
 	}},
 	{"internal/membership", 2, []string{
 		"proto", "ring", "internal/security/keyring", "internal/security/tlsconn", "internal/workers",
 	}},
-	{"internal/sessiontoken", 2, []string{"causal", "ring"}},
+	{"internal/sessiontoken", 2, []string{"causal", "ring", "internal/callopts"}},
 	{"internal/survival", 2, []string{"ring"}},
 	{"internal/paxos", 2, []string{"ring", "internal/strict"}},
 	{"internal/backup/history", 2, []string{"causal", "internal/backup/archive", "internal/backup/store"}},
@@ -148,7 +149,7 @@ var layers = []layer{
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
 		"internal/heap", "internal/shellquote", "internal/sysmem", "internal/nodehttp", "internal/sessiontoken",
 		"internal/deadspan", "internal/spelling",
-		"internal/index", "internal/batchkeys",
+		"internal/index", "internal/batchkeys", "internal/callopts",
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",

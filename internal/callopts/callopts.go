@@ -1,0 +1,62 @@
+// Package callopts holds the privileges and limits of an in-process call. The HTTP and DynamoDB
+// adapters, and the node itself, use them to change how the node treats a call.
+//
+// The options are a context value. Context values do not cross the network, so a remote caller
+// cannot set an option, and a request that is forwarded to another node carries none.
+package callopts
+
+import "context"
+
+// Options lists every option of an in-process call. The zero value describes a remote call. Each
+// field names the function that sets it.
+type Options struct {
+	// Privileges: each of these skips a check.
+
+	// Internal marks the node's own call, which skips authentication and authorization.
+	// See admission.Gate.InternalContext.
+	Internal bool
+	// Preauthorized skips authorization, because the adapter has checked the permissions. The call is
+	// still authenticated, and subject to the user's limits. See admission.PreauthorizedContext.
+	Preauthorized bool
+	// TableAccess skips the rules that protect DynamoDB tables and stream logs from native requests.
+	// Permissions still apply. See metadata.WithTableAccess.
+	TableAccess bool
+
+	// Limits.
+
+	// ExtendedTransactionLimit raises the size limit of transactions and snapshots, because the
+	// adapter enforces its own. See transaction.WithExtendedLimit.
+	ExtendedTransactionLimit bool
+	// BatchReadBytes lowers the size limit of a BatchGet response, unless it is nil.
+	// See kv.WithBatchReadLimit.
+	BatchReadBytes *int
+	// SessionCapacity lowers the number of versions that a session token may list, unless it is zero.
+	// See sessiontoken.WithSizeLimit.
+	SessionCapacity int
+
+	// Routing.
+
+	// ContendedItem sends a conditional write to the coordinator that all nodes prefer for the item.
+	// See kv.WithContendedItem.
+	ContendedItem bool
+	// BucketPins makes the call fail if another bucket has taken the name of one that the request has
+	// used. Its type is private to package metadata. Derived contexts share the pins.
+	// See metadata.WithBucketPins.
+	BucketPins any
+}
+
+type optionsKey struct{}
+
+// From returns a copy of the options of ctx.
+func From(ctx context.Context) Options {
+	o, _ := ctx.Value(optionsKey{}).(Options)
+	return o
+}
+
+// With returns a context with the options of ctx, as modified by set. It passes a copy to set, so
+// other calls that use ctx gain no privilege.
+func With(ctx context.Context, set func(*Options)) context.Context {
+	o := From(ctx)
+	set(&o)
+	return context.WithValue(ctx, optionsKey{}, o)
+}
