@@ -103,7 +103,7 @@ func (b *writeBatch) validateRepeatedPuts(
 		var err error
 		req.RequestId, err = b.s.ensureRequestID(req.GetRequestId())
 		if err == nil {
-			w, err = b.s.parsePut(ctx, req)
+			w, err = b.s.parsePut(ctx, req, nil)
 		}
 		if err == nil {
 			err = b.s.tables.checkPut(ctx, w)

@@ -83,7 +83,7 @@ func (s *Service) validateConditionalWrite(
 	}
 	token := req.GetCondition().GetContext()
 	if ch.write, err = s.parseWrite(ctx, req.GetBucket(), req.GetKey(), token, req.GetRequestId(),
-		req.GetOptions()); err != nil {
+		req.GetOptions(), nil); err != nil {
 		return nil, err
 	}
 	if ch.bucket.Policy != causal.Linear {

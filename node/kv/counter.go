@@ -9,12 +9,20 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/sessiontoken"
 	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // Increment adds to a counter in a counter bucket.
-func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *pb.IncrementResponse, err error) {
+func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (*pb.IncrementResponse, error) {
+	return s.incrementWithToken(ctx, req, nil)
+}
+
+// incrementWithToken is like Increment, and records the write in the session token unless that is nil.
+func (s *Service) incrementWithToken(
+	ctx context.Context, req *pb.IncrementRequest, session *sessiontoken.Token,
+) (_ *pb.IncrementResponse, err error) {
 	hasWriter := len(req.GetWriter()) > 0
 	unkeyed := len(req.GetRequestId()) == 0 && !hasWriter
 	receipt, isRetry := causal.ParseReceipt(req.GetRequestId())
@@ -24,7 +32,7 @@ func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *p
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
 		return nil, err
 	}
-	w, err := s.parseIncrement(ctx, req)
+	w, err := s.parseIncrement(ctx, req, session)
 	if err != nil {
 		return nil, err
 	}
@@ -52,8 +60,10 @@ func (s *Service) dispatchIncrement(ctx context.Context, w *write, req *pb.Incre
 	})
 }
 
-func (s *Service) parseIncrement(ctx context.Context, req *pb.IncrementRequest) (*write, error) {
-	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), nil, req.GetRequestId(), req.GetOptions())
+func (s *Service) parseIncrement(
+	ctx context.Context, req *pb.IncrementRequest, session *sessiontoken.Token,
+) (*write, error) {
+	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), nil, req.GetRequestId(), req.GetOptions(), session)
 	switch {
 	case err != nil:
 		return nil, err

@@ -150,7 +150,15 @@ func checkForwardedBucket(m *pb.Forward, b *metadata.Bucket) error {
 }
 
 // CoordinateForwarded admits and coordinates a write that another node forwarded to this one.
-func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb.ForwardReply, err error) {
+func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (*pb.ForwardReply, error) {
+	return s.coordinateWithToken(ctx, m, nil)
+}
+
+// coordinateWithToken is like CoordinateForwarded, and records the write in the session token unless
+// that is nil.
+func (s *Service) coordinateWithToken(
+	ctx context.Context, m *pb.Forward, session *sessiontoken.Token,
+) (_ *pb.ForwardReply, err error) {
 	if guaranteed := m.GetGuaranteed(); guaranteed != nil {
 		return NewSessionGuarantees(s).coordinateForwarded(ctx, guaranteed)
 	}
@@ -224,13 +232,13 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		})
 		return &pb.ForwardReply{Response: &pb.ForwardReply_Change{Change: resp}}, err
 	case *pb.Forward_Put:
-		w, err = s.parsePut(ctx, req.Put)
+		w, err = s.parsePut(ctx, req.Put, session)
 	case *pb.Forward_Delete:
-		w, err = s.parseDelete(ctx, req.Delete)
+		w, err = s.parseDelete(ctx, req.Delete, session)
 	case *pb.Forward_Touch:
-		w, err = s.parseTouch(ctx, req.Touch)
+		w, err = s.parseTouch(ctx, req.Touch, session)
 	case *pb.Forward_Increment:
-		w, err = s.parseIncrement(ctx, req.Increment)
+		w, err = s.parseIncrement(ctx, req.Increment, session)
 	default:
 		err = errors.New("the forwarded request is empty")
 	}
@@ -243,7 +251,6 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	if err != nil {
 		return nil, err
 	}
-	w.sessionToken = sessionTokenOf(call.Context)
 	resp, err := workers.Await(func(done func(*pb.PutResponse, error)) {
 		s.coordinator.StartPut(ctx, s.putRequest(w),
 			func(res coordinator.PutResult, err error) { s.finishPut(ctx, w, res, err, done) })

@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/sessiontoken"
+	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -23,21 +24,6 @@ type SessionGuarantees struct {
 // NewSessionGuarantees returns a SessionGuarantees service that executes requests on s.
 func NewSessionGuarantees(s *Service) *SessionGuarantees { return &SessionGuarantees{s: s} }
 
-// sessionTokenContext passes a session token to the write handlers of Service, which record each
-// write in the token. sessionTokenOf uses a type assertion instead of Context.Value, so that writes
-// without a token do not pay for a lookup. The handlers must therefore pass the context to
-// parseWrite without wrapping it.
-type sessionTokenContext struct {
-	context.Context
-	token *sessiontoken.Token
-}
-
-// sessionTokenOf returns the session token of a sessionTokenContext, and nil for any other context.
-func sessionTokenOf(ctx context.Context) *sessiontoken.Token {
-	c, _ := ctx.(sessionTokenContext)
-	return c.token
-}
-
 // Call executes a get, put, delete or increment, and returns its result with the updated session
 // token.
 func (g *SessionGuarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
@@ -48,7 +34,7 @@ func (g *SessionGuarantees) Call(ctx context.Context, req *pb.GuaranteedRequest)
 	if err != nil {
 		return nil, rpcerr.From(err)
 	}
-	resp, writeCtx := new(pb.GuaranteedResponse), sessionTokenContext{ctx, token}
+	resp := new(pb.GuaranteedResponse)
 	switch r := req.GetRequest().(type) {
 	case *pb.GuaranteedRequest_Get:
 		out := new(pb.GuaranteedResponse_Get)
@@ -56,15 +42,19 @@ func (g *SessionGuarantees) Call(ctx context.Context, req *pb.GuaranteedRequest)
 		resp.Response = out
 	case *pb.GuaranteedRequest_Put:
 		out := new(pb.GuaranteedResponse_Put)
-		out.Put, err = g.s.Put(writeCtx, r.Put)
+		out.Put, err = workers.Await(func(done func(*pb.PutResponse, error)) {
+			g.s.startPutWithToken(ctx, r.Put, token, done)
+		})
 		resp.Response = out
 	case *pb.GuaranteedRequest_Delete:
 		out := new(pb.GuaranteedResponse_Delete)
-		out.Delete, err = g.s.Delete(writeCtx, r.Delete)
+		out.Delete, err = workers.Await(func(done func(*pb.DeleteResponse, error)) {
+			g.s.startDeleteWithToken(ctx, r.Delete, token, done)
+		})
 		resp.Response = out
 	case *pb.GuaranteedRequest_Increment:
 		out := new(pb.GuaranteedResponse_Increment)
-		out.Increment, err = g.s.Increment(writeCtx, r.Increment)
+		out.Increment, err = g.s.incrementWithToken(ctx, r.Increment, token)
 		resp.Response = out
 	default:
 		err = rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the request must be a get, put, delete or increment")
@@ -169,7 +159,7 @@ func (g *SessionGuarantees) coordinateForwarded(
 	if err != nil {
 		return nil, err
 	}
-	reply, err := g.s.CoordinateForwarded(sessionTokenContext{ctx, token}, m.GetWrite())
+	reply, err := g.s.coordinateWithToken(ctx, m.GetWrite(), token)
 	if err == nil {
 		reply.SessionToken = token.String()
 	}

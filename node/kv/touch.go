@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/sessiontoken"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/replica"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -19,7 +20,7 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
 		return nil, err
 	}
-	w, err := s.parseTouch(ctx, req)
+	w, err := s.parseTouch(ctx, req, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -47,8 +48,8 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 }
 
 // parseTouch validates a request to change an item's TTL and converts it to a write.
-func (s *Service) parseTouch(ctx context.Context, req *pb.TouchRequest) (*write, error) {
-	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), nil, req.GetRequestId(), req.GetOptions())
+func (s *Service) parseTouch(ctx context.Context, req *pb.TouchRequest, session *sessiontoken.Token) (*write, error) {
+	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), nil, req.GetRequestId(), req.GetOptions(), session)
 	if err != nil {
 		return nil, err
 	}

@@ -50,6 +50,14 @@ func (s *Service) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse,
 // startPut is the asynchronous form of Put. It does not wait for replicas to acknowledge the write,
 // but may block on a preliminary read or on the local replica.
 func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*pb.PutResponse, error)) {
+	s.startPutWithToken(ctx, req, nil, done)
+}
+
+// startPutWithToken is like startPut, and records the write in the session token unless that is nil.
+// A linearizable bucket needs no token, because its reads are never stale.
+func (s *Service) startPutWithToken(
+	ctx context.Context, req *pb.PutRequest, session *sessiontoken.Token, done func(*pb.PutResponse, error),
+) {
 	if s.isLinearizable(ctx, req.GetBucket()) {
 		s.startLinearizableWrite(ctx, &pb.ChangeRequest{
 			Bucket: req.GetBucket(), Key: req.GetKey(),
@@ -58,7 +66,7 @@ func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*p
 		}, req.GetContext(), done)
 		return
 	}
-	w, err := s.preparePut(ctx, req)
+	w, err := s.preparePut(ctx, req, session)
 	if err != nil {
 		done(nil, err)
 		return
@@ -68,7 +76,9 @@ func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*p
 
 // preparePut validates a client's put and completes req, so that req can be forwarded. It generates
 // a missing request ID, and resolves the wildcard causal context by reading the item.
-func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write, err error) {
+func (s *Service) preparePut(
+	ctx context.Context, req *pb.PutRequest, session *sessiontoken.Token,
+) (w *write, err error) {
 	generatedID := len(req.GetRequestId()) == 0
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
 		return nil, err
@@ -77,7 +87,7 @@ func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write,
 	if wildcard {
 		req.Context = nil
 	}
-	if w, err = s.parsePut(ctx, req); err == nil && wildcard {
+	if w, err = s.parsePut(ctx, req, session); err == nil && wildcard {
 		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	if err == nil && generatedID {
@@ -126,6 +136,13 @@ func (s *Service) Delete(ctx context.Context, req *pb.DeleteRequest) (*pb.Delete
 
 // startDelete is the asynchronous form of Delete.
 func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done func(*pb.DeleteResponse, error)) {
+	s.startDeleteWithToken(ctx, req, nil, done)
+}
+
+// startDeleteWithToken is the equivalent of startPutWithToken for a delete.
+func (s *Service) startDeleteWithToken(
+	ctx context.Context, req *pb.DeleteRequest, session *sessiontoken.Token, done func(*pb.DeleteResponse, error),
+) {
 	if s.isLinearizable(ctx, req.GetBucket()) {
 		s.startLinearizableWrite(ctx, &pb.ChangeRequest{
 			Bucket: req.GetBucket(), Key: req.GetKey(), Action: &pb.ChangeRequest_Delete{Delete: true},
@@ -133,7 +150,7 @@ func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done f
 		}, req.GetContext(), func(resp *pb.PutResponse, err error) { done(putToDeleteResponse(resp), err) })
 		return
 	}
-	w, err := s.prepareDelete(ctx, req)
+	w, err := s.prepareDelete(ctx, req, session)
 	if err != nil {
 		done(nil, err)
 		return
@@ -148,7 +165,9 @@ func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done f
 // prepareDelete validates a client's delete and completes req, so that req can be forwarded. It
 // generates a missing request ID, and resolves a missing or wildcard causal context by reading the
 // item.
-func (s *Service) prepareDelete(ctx context.Context, req *pb.DeleteRequest) (w *write, err error) {
+func (s *Service) prepareDelete(
+	ctx context.Context, req *pb.DeleteRequest, session *sessiontoken.Token,
+) (w *write, err error) {
 	generatedID := len(req.GetRequestId()) == 0
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
 		return nil, err
@@ -156,7 +175,7 @@ func (s *Service) prepareDelete(ctx context.Context, req *pb.DeleteRequest) (w *
 	if bytes.Equal(req.GetContext(), wildcardContext) {
 		req.Context = nil
 	}
-	if w, err = s.parseDelete(ctx, req); err == nil && len(req.GetContext()) == 0 {
+	if w, err = s.parseDelete(ctx, req, session); err == nil && len(req.GetContext()) == 0 {
 		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	if err == nil && generatedID {
@@ -204,11 +223,12 @@ func (s *Service) ensureRequestID(given []byte) ([]byte, error) {
 	return id[:], err
 }
 
-func (s *Service) parsePut(ctx context.Context, req *pb.PutRequest) (*write, error) {
+func (s *Service) parsePut(ctx context.Context, req *pb.PutRequest, session *sessiontoken.Token) (*write, error) {
 	if err := s.checkValueSize(len(req.GetValue())); err != nil {
 		return nil, err
 	}
-	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), req.GetContext(), req.GetRequestId(), req.GetOptions())
+	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), req.GetContext(), req.GetRequestId(),
+		req.GetOptions(), session)
 	if err != nil {
 		return nil, err
 	}
@@ -249,8 +269,9 @@ func resolveTTL(b *metadata.Bucket, t *pb.TimeToLive) (time.Duration, error) {
 	}
 }
 
-func (s *Service) parseDelete(ctx context.Context, req *pb.DeleteRequest) (*write, error) {
-	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), req.GetContext(), req.GetRequestId(), req.GetOptions())
+func (s *Service) parseDelete(ctx context.Context, req *pb.DeleteRequest, session *sessiontoken.Token) (*write, error) {
+	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), req.GetContext(), req.GetRequestId(),
+		req.GetOptions(), session)
 	if err != nil {
 		return nil, err
 	}
@@ -259,9 +280,10 @@ func (s *Service) parseDelete(ctx context.Context, req *pb.DeleteRequest) (*writ
 }
 
 // parseWrite validates the fields that all kinds of writes share. token is the encoded causal
-// context, and may be empty.
+// context, and may be empty. session is nil unless the write has session guarantees.
 func (s *Service) parseWrite(
 	ctx context.Context, bucket string, key *pb.ItemKey, token, requestID []byte, o *pb.WriteOptions,
+	session *sessiontoken.Token,
 ) (*write, error) {
 	b, err := s.buckets.Bucket(ctx, bucket)
 	if err != nil {
@@ -275,7 +297,7 @@ func (s *Service) parseWrite(
 	if err != nil {
 		return nil, err
 	}
-	w.key, w.sessionToken = item, sessionTokenOf(ctx)
+	w.key, w.sessionToken = item, session
 	if err := s.parseContextAndRequestID(w, token, requestID); err != nil {
 		return nil, err
 	}
