@@ -100,7 +100,7 @@ func TestSessionToken(t *testing.T) {
 				c.Errorf("a read with a token that %s a lost version returned %v", name, err)
 			}
 		}
-		// These sessions go on to read a version from before the loss.
+		// These sessions later read a version from before the loss.
 		for name, s := range map[string]*client.Session{"an unaffected": safe, "a new": c.client.NewSession()} {
 			for range 2 {
 				if _, err := c.client.Get(ctx, "single", kept, client.InSession(s)); err != nil {
