@@ -1,6 +1,6 @@
 // Command protogen compiles the repository's .proto files and runs the code generators pinned in
 // go.mod. It replaces protoc, so that code generation requires only the Go toolchain. It also
-// generates the gRPC API reference and the peer protocol reference from the files' comments.
+// generates the gRPC API reference from the files' comments.
 package main
 
 import (
@@ -55,16 +55,7 @@ func run(dir, docs string) error {
 			return fmt.Errorf("%s: %w", plugin, err)
 		}
 	}
-	for path, content := range renderPages(files) {
-		path = filepath.Join(docs, path)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			return err
-		}
-		if err := os.WriteFile(path, content, 0o644); err != nil {
-			return err
-		}
-	}
-	return nil
+	return os.WriteFile(filepath.Join(docs, pagePath), renderPage(files), 0o644)
 }
 
 // compile compiles the given files, which are relative to dir, and retains their comments.

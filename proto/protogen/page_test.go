@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"os"
-	"path"
 	"regexp"
 	"strings"
 	"testing"
@@ -63,7 +62,7 @@ message Secret {
 message Unused {}
 `
 
-const wantPublicPage = `- [door.proto](#doorproto): The file comment.
+const wantPage = `- [door.proto](#doorproto): The file comment.
 
 ## door.proto
 
@@ -108,32 +107,7 @@ Key is reachable from KV.
 ### Outer.Inner
 `
 
-const wantPeerPage = `- [door.proto](#doorproto): The file comment.
-
-## door.proto
-
-The file comment.
-
-### Service Peer
-
-Peer is private.
-
-#### Peer.Copy
-
-Copy([Secret](#secret)) returns ([Key](../reference/grpc-api.md#key))
-
-Copy copies a key.
-
-### Secret
-
-| Field | Type | Number | Description |
-| --- | --- | --- | --- |
-| ¬kind¬ | [Key.Kind](../reference/grpc-api.md#keykind) | 1 |  |
-
-### Unused
-`
-
-func TestRenderPages(t *testing.T) {
+func TestRenderPage(t *testing.T) {
 	compiler := protocompile.Compiler{
 		SourceInfoMode: protocompile.SourceInfoStandard,
 		Resolver: &protocompile.SourceResolver{
@@ -144,12 +118,9 @@ func TestRenderPages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	generated := renderPages(files)
-	for page, want := range map[string]string{publicPage: wantPublicPage, peerPage: wantPeerPage} {
-		got := strings.TrimPrefix(string(generated[page]), preambles[page])
-		if want := strings.ReplaceAll(want, "¬", "`"); got != want {
-			t.Errorf("%s: got:\n%s\nwant:\n%s", page, got, want)
-		}
+	got := strings.TrimPrefix(string(renderPage(files)), preamble)
+	if want := strings.ReplaceAll(wantPage, "¬", "`"); got != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
 }
 
@@ -170,71 +141,59 @@ func compileRepoProtos(t *testing.T) linker.Files {
 	return files
 }
 
-func TestPagesAreUpToDate(t *testing.T) {
-	for page, want := range renderPages(compileRepoProtos(t)) {
-		got, err := os.ReadFile("../../docs/" + page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(got, want) {
-			t.Errorf("docs/%s is out of date: run go generate ./proto", page)
-		}
+func TestPageIsUpToDate(t *testing.T) {
+	got, err := os.ReadFile("../../docs/" + pagePath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(got, renderPage(compileRepoProtos(t))) {
+		t.Errorf("docs/%s is out of date: run go generate ./proto", pagePath)
 	}
 }
 
-// TestAnchorsResolve checks the links within and between the pages against GitHub's anchor rules.
+// TestAnchorsResolve checks the links within the page against GitHub's anchor rules.
 func TestAnchorsResolve(t *testing.T) {
 	headings := regexp.MustCompile(`(?m)^#+ (.*)$`)
 	punctuation := regexp.MustCompile(`[^\w -]`)
-	links := regexp.MustCompile(`\]\(([^)#]*)#([^)]*)\)`)
-	generated := renderPages(compileRepoProtos(t))
+	links := regexp.MustCompile(`\]\(#([^)]*)\)`)
+	page := string(renderPage(compileRepoProtos(t)))
 	anchors := map[string]bool{}
-	for page, content := range generated {
-		for _, heading := range headings.FindAllStringSubmatch(string(content), -1) {
-			slug := punctuation.ReplaceAllString(strings.ToLower(heading[1]), "")
-			target := page + "#" + strings.ReplaceAll(slug, " ", "-")
-			if anchors[target] {
-				t.Errorf("duplicate anchor %s", target)
-			}
-			anchors[target] = true
+	for _, heading := range headings.FindAllStringSubmatch(page, -1) {
+		slug := punctuation.ReplaceAllString(strings.ToLower(heading[1]), "")
+		target := strings.ReplaceAll(slug, " ", "-")
+		if anchors[target] {
+			t.Errorf("duplicate anchor #%s", target)
 		}
+		anchors[target] = true
 	}
-	for page, content := range generated {
-		found := links.FindAllStringSubmatch(string(content), -1)
-		if len(found) < 100 {
-			t.Errorf("%s has %d links, want at least 100", page, len(found))
-		}
-		for _, link := range found {
-			target := page
-			if link[1] != "" {
-				target = path.Join(path.Dir(page), link[1])
-			}
-			if !anchors[target+"#"+link[2]] {
-				t.Errorf("%s links to %s#%s, which does not exist", page, target, link[2])
-			}
+	found := links.FindAllStringSubmatch(page, -1)
+	if len(found) < 100 {
+		t.Errorf("the page has %d links, want at least 100", len(found))
+	}
+	for _, link := range found {
+		if !anchors[link[1]] {
+			t.Errorf("the page links to #%s, which does not exist", link[1])
 		}
 	}
 }
 
-func TestPeerProtocolIsSeparate(t *testing.T) {
-	generated := renderPages(compileRepoProtos(t))
-	for heading, want := range map[string]string{
-		"Service KV": publicPage, "Service Cluster": publicPage, "Grant": publicPage,
-		"Reason": publicPage, "ErrorInfo": publicPage, "ItemAddress": publicPage,
-		"Service Replica": peerPage, "Frame": peerPage, "ClusterDocument": peerPage,
-		"AccessDocument": peerPage, "TokenClaims": peerPage,
+func TestPeerProtocolIsLeftOut(t *testing.T) {
+	page := renderPage(compileRepoProtos(t))
+	for heading, want := range map[string]bool{
+		"Service KV": true, "Service Cluster": true, "Grant": true,
+		"Reason": true, "ErrorInfo": true, "ItemAddress": true,
+		"Service Replica": false, "Frame": false, "ClusterDocument": false,
+		"AccessDocument": false, "TokenClaims": false,
 	} {
-		for page, content := range generated {
-			if got := bytes.Contains(content, []byte("\n### "+heading+"\n")); got != (page == want) {
-				t.Errorf("%s contains %q: %t; want it only in %s", page, heading, got, want)
-			}
+		if got := bytes.Contains(page, []byte("\n### "+heading+"\n")); got != want {
+			t.Errorf("the page contains %q: %t, want %t", heading, got, want)
 		}
 	}
 }
 
-// TestPublicAPIIsDocumented checks that no field or enum value on the public page lacks a comment.
+// TestPublicAPIIsDocumented checks that no field or enum value on the page lacks a comment.
 func TestPublicAPIIsDocumented(t *testing.T) {
-	for line := range strings.Lines(string(renderPages(compileRepoProtos(t))[publicPage])) {
+	for line := range strings.Lines(string(renderPage(compileRepoProtos(t)))) {
 		if strings.HasSuffix(line, "|  |\n") {
 			t.Errorf("missing description: %s", line)
 		}
