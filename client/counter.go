@@ -42,8 +42,8 @@ func (c *Client) Counter(bucket string, key Key) Counter { return Counter{c, buc
 // got one. A call with that ID completes the first increment, or fails with ErrOutcomeUnknown.
 //
 // A call with WithRequestID, [WithExplain] or [InSession] is always sent as its own request,
-// instead of being combined with concurrent calls. A counter sustains about 20 such calls per
-// second, and rejects more with [ErrTooManySiblings].
+// instead of being combined with concurrent calls. A counter limits the rate of such calls (see
+// "Counter limits" in the manual), and rejects more with [ErrTooManySiblings].
 //
 // Supported options: [W], [Consistency], [Sloppy], [Strict], [WithDurability], [Timeout],
 // [WithRequestID], [InSession] and [WithExplain].

@@ -710,9 +710,9 @@ paths:
         After an unknown outcome, repeat a plain delta only with the response's request_id as the
         Idempotency-Key. That ID is a receipt (a UUIDv8): the retry completes the first increment, or
         its outcome is unknown again. A request with a key of your own may be repeated even if it got
-        no response, but a counter sustains only about 20 such requests per second. For fast increments
-        that are safe to repeat, send writer, sequence and total instead of delta and a key. The
-        response's request_id is then the nil UUID.
+        no response, but such keys limit a counter's rate (see "Counter limits" in the manual). For fast
+        increments that are safe to repeat, send writer, sequence and total instead of delta and a key.
+        The response's request_id is then the nil UUID.
       x-permissions: [write]
       parameters:
         - *delta

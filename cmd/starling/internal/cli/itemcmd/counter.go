@@ -25,8 +25,8 @@ its request is retried. The bucket must have the conflict policy counter; the de
 An increment does not return the new total and cannot have a condition. For stock levels, quotas and
 sequence numbers, use starling number, which needs a linearizable bucket.
 
-Each command has its own request ID, of which a counter sustains about 20 per second. The Go client,
-and HTTP or gRPC increments without a request ID, have no such limit.`,
+Each command has its own request ID, which limits a counter's rate (see "Counter limits" in the
+manual). The Go client, and HTTP or gRPC increments without a request ID, have no such limit.`,
 		Example: `  starling counter add visits 1
   starling counter get visits`,
 	}
