@@ -10,21 +10,26 @@
 // # Components
 //
 // Store implements the item operations and the metadata records. It returns each of the following
-// components from a method of the same name. They share the store's lifetime.
+// components from a method of the same name, or of the name in brackets. They share the store's
+// lifetime.
 //
-//	Acceptor        Paxos registers of linearizable items (paxos_vote.go)
-//	ActorAllocator  actors (writer IDs) of new versions (write_actor.go)
-//	FaultInjector   deliberate damage for tests and drills (quarantine_fault_injection.go)
-//	HintStore       hints that await handoff (hint_store.go)
-//	LogPosition     detection of disk rollbacks (engine_position.go)
-//	MerkleTrees     leaves for anti-entropy, recounts and scrubs (merkle_tree.go, merkle_scrub.go)
-//	Purger          garbage collection of tombstones and expired values (purge.go)
-//	Quarantine      isolation and repair of corrupt items (quarantine_item.go, quarantine_damage.go)
-//	BackupChangeLog      log segments and snapshots for backups (changelog_segment.go, changelog_archive.go)
-//	TransferLog     checkpoints of range transfers (transfer_log.go)
-//	WatermarkStore  watermarks and the closed timestamp (purge_watermarks.go)
+//	Acceptor         Paxos registers of linearizable items (paxos_vote.go)
+//	ActorAllocator   actors (writer IDs) of new versions (write_actor.go)
+//	BackupChangeLog  log segments and snapshots for backups (changelog_segment.go, changelog_archive.go)
+//	ConflictLog      [Store.Conflicts] counts and samples of conflicts (write_conflicts.go)
+//	Disk             spare disk space for background work (disk_space_background.go)
+//	FaultInjector    deliberate damage for tests and drills (quarantine_fault_injection.go)
+//	HintStore        hints that await handoff (hint_store.go)
+//	IndexStore       [Store.Indexes] secondary indexes (index.go)
+//	LogPosition      detection of disk rollbacks (engine_position.go)
+//	MerkleTrees      leaves for anti-entropy, recounts and scrubs (merkle_tree.go, merkle_scrub.go)
+//	Purger           garbage collection of tombstones and expired values (purge.go)
+//	Quarantine       isolation and repair of corrupt items (quarantine_item.go, quarantine_damage.go)
+//	StallDetector    [Store.Stalls] detection of a stalled disk (disk_stall.go)
+//	TransferLog      checkpoints of range transfers (transfer_log.go)
+//	WatermarkStore   watermarks and the closed timestamp (purge_watermarks.go)
 //
-// No component refers back to Store. The components that modify items do so through itemTable,
+// Only Disk refers back to Store. The components that modify items do so through itemTable,
 // which stages a record with its hints, its Paxos promise (promiseTable) and the change to its
 // Merkle leaf. At the bottom, engine owns Pebble, the latches and the commit pipeline. The pipeline
 // updates the item cache, the in-memory Merkle leaves, BackupChangeLog and LogPosition with each batch.
