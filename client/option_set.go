@@ -4,7 +4,7 @@ import "strings"
 
 // Every call declares the options that it supports, and rejects all others before it sends
 // anything. To add an option, add a constant and a row of optionKinds, and list the constant in the
-// sets of the calls that honor it. The test in test/options checks every combination of call and
+// sets of the calls that honor it. TestCallOptionMatrix checks every combination of call and
 // option.
 
 // optionSet is a bit set with one bit per kind of CallOption.

@@ -1,4 +1,4 @@
-package contention_test
+package scenario
 
 import (
 	"context"
@@ -24,8 +24,8 @@ import (
 
 const numNodes = 3
 
-// cluster runs real nodes under fake time, on an in-memory network with latency.
-type cluster struct {
+// contentionCluster runs real nodes under fake time, on an in-memory network with latency.
+type contentionCluster struct {
 	*testing.T
 	network *memnet.Network
 	nodes   []*node.Node
@@ -38,21 +38,14 @@ type observerFunc func(transaction.ProtocolStep)
 
 func (f observerFunc) AfterStep(s transaction.ProtocolStep) { f(s) }
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func nodeHost(i int) string   { return fmt.Sprint("10.0.0.", i+1) }
 func clientHost(i int) string { return fmt.Sprint("10.0.1.", i+1) }
 
-// withCluster runs test on a cluster that has the buckets of package contention. roundTrip is the
+// withContentionCluster runs test on a cluster that has the buckets of package contention. roundTrip is the
 // least latency between any two hosts. configure may be nil.
-func withCluster(t *testing.T, roundTrip time.Duration, configure func(*node.Options), test func(*cluster)) {
+func withContentionCluster(t *testing.T, roundTrip time.Duration, configure func(*node.Options), test func(*contentionCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{T: t, network: memnet.New(memnet.Options{MinLatency: roundTrip / 2, MaxLatency: roundTrip * 11 / 20})}
+		c := &contentionCluster{T: t, network: memnet.New(memnet.Options{MinLatency: roundTrip / 2, MaxLatency: roundTrip * 11 / 20})}
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // gossip probes outlive their node
 		for i := range numNodes {
 			c.startNode(i, configure)
@@ -68,7 +61,7 @@ func withCluster(t *testing.T, roundTrip time.Duration, configure func(*node.Opt
 	})
 }
 
-func (c *cluster) startNode(i int, configure func(*node.Options)) {
+func (c *contentionCluster) startNode(i int, configure func(*node.Options)) {
 	host := nodeHost(i)
 	cfg := config.Default()
 	cfg.Name, cfg.Dir = fmt.Sprint("n", i+1), "/data"
@@ -93,11 +86,11 @@ func (c *cluster) startNode(i int, configure func(*node.Options)) {
 	})
 }
 
-func (c *cluster) dialFrom(host string) func(context.Context, string) (net.Conn, error) {
+func (c *contentionCluster) dialFrom(host string) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, addr string) (net.Conn, error) { return c.network.DialTCP(ctx, host, addr) }
 }
 
-func (c *cluster) connect(i int) {
+func (c *contentionCluster) connect(i int) {
 	dial := c.dialFrom(clientHost(i))
 	conn := must(grpc.NewClient("passthrough:///"+nodeHost(i)+":7400", grpc.WithContextDialer(dial),
 		grpc.WithTransportCredentials(insecure.NewCredentials())))
@@ -113,7 +106,7 @@ func (c *cluster) connect(i int) {
 		contention.Endpoint{Client: client.Gateway(conn), HTTP: transport, APIAddr: nodeHost(i) + ":7404"})
 }
 
-func (c *cluster) check(err error) {
+func (c *contentionCluster) check(err error) {
 	c.Helper()
 	if err != nil {
 		c.Fatal(err)

@@ -1,4 +1,4 @@
-package health
+package scenario
 
 import (
 	"fmt"
@@ -16,7 +16,7 @@ const (
 func TestStalledNodeIsNotReady(t *testing.T) {
 	for _, latency := range []time.Duration{3 * time.Second, hung} {
 		t.Run(latency.String(), func(t *testing.T) {
-			withCluster(t, 3, func(t *testing.T, c *cluster) {
+			withHealthCluster(t, 3, func(t *testing.T, c *healthCluster) {
 				c.setFsyncLatency(2, latency)
 				c.call(0, apiPort, putItem)
 				time.Sleep(15 * time.Second)
@@ -42,7 +42,7 @@ func TestStalledNodeIsNotReady(t *testing.T) {
 }
 
 func TestShortStallKeepsNodeReady(t *testing.T) {
-	withCluster(t, 3, func(t *testing.T, c *cluster) {
+	withHealthCluster(t, 3, func(t *testing.T, c *healthCluster) {
 		c.setFsyncLatency(2, hung)
 		c.call(0, apiPort, putItem)
 		time.Sleep(5 * time.Second)
@@ -52,7 +52,7 @@ func TestShortStallKeepsNodeReady(t *testing.T) {
 
 func TestStallOnAllNodesKeepsThemReady(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
-		withCluster(t, nodes, func(t *testing.T, c *cluster) {
+		withHealthCluster(t, nodes, func(t *testing.T, c *healthCluster) {
 			c.wantStatus(0, apiPort, putItem, http.StatusOK)
 			time.Sleep(time.Second)
 			for i := range nodes {
@@ -72,7 +72,7 @@ func TestStallOnAllNodesKeepsThemReady(t *testing.T) {
 }
 
 func TestStalledNodeReturnsWhenMajorityIsLost(t *testing.T) {
-	withCluster(t, 3, func(t *testing.T, c *cluster) {
+	withHealthCluster(t, 3, func(t *testing.T, c *healthCluster) {
 		for i := range 2 {
 			c.setFsyncLatency(i, hung)
 			c.call(2, apiPort, putItem)
@@ -86,7 +86,7 @@ func TestStalledNodeReturnsWhenMajorityIsLost(t *testing.T) {
 // TestSlowDiskAcceptsWrites uses fsyncs that are too fast to count as a stall, but slower than the
 // clock's persisted upper bound expires.
 func TestSlowDiskAcceptsWrites(t *testing.T) {
-	withCluster(t, 1, func(t *testing.T, c *cluster) {
+	withHealthCluster(t, 1, func(t *testing.T, c *healthCluster) {
 		c.setFsyncLatency(0, 700*time.Millisecond)
 		for range 10 {
 			c.wantStatus(0, apiPort, "PUT /v1/buckets/default/items/a", http.StatusOK)
@@ -106,7 +106,7 @@ func TestSlowDiskAcceptsWrites(t *testing.T) {
 
 // TestFullNodeServes checks that a node with a full disk is right to stay ready.
 func TestFullNodeServes(t *testing.T) {
-	withCluster(t, 3, func(t *testing.T, c *cluster) {
+	withHealthCluster(t, 3, func(t *testing.T, c *healthCluster) {
 		c.wantStatus(0, apiPort, `PUT /v1/buckets/linear {"conflict":"linearizable"}`, http.StatusCreated)
 		c.wantStatus(0, apiPort, `PUT /v1/buckets/counter {"conflict":"counter"}`, http.StatusCreated)
 		c.disks[0].full.Store(true)
@@ -142,7 +142,7 @@ func TestStalledNodeAnswersByDeadline(t *testing.T) {
 		{"DynamoDB", `DDB PutItem {"TableName":"users","Item":{"id":{"S":"a"}}}`, 10 * time.Second},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			withCluster(t, 3, func(t *testing.T, c *cluster) {
+			withHealthCluster(t, 3, func(t *testing.T, c *healthCluster) {
 				c.wantStatus(0, apiPort, `PUT /v1/buckets/linear {"conflict":"linearizable"}`, http.StatusCreated)
 				c.wantStatus(0, apiPort, "PUT /v1/buckets/linear/items/a 0", http.StatusOK)
 				c.wantStatus(0, apiPort, `DDB CreateTable {"TableName":"users","BillingMode":"PAY_PER_REQUEST",
@@ -165,7 +165,7 @@ func TestStalledNodeAnswersByDeadline(t *testing.T) {
 
 func TestConnectedRequiresMajority(t *testing.T) {
 	for _, nodes := range []int{3, 4} {
-		withCluster(t, nodes, func(t *testing.T, c *cluster) {
+		withHealthCluster(t, nodes, func(t *testing.T, c *healthCluster) {
 			c.Nodes[1].Stop()
 			time.Sleep(15 * time.Second)
 			c.wantReady(0, true)
@@ -179,7 +179,7 @@ func TestConnectedRequiresMajority(t *testing.T) {
 }
 
 func TestWrongClockFailsAllProbes(t *testing.T) {
-	withCluster(t, 1, func(t *testing.T, c *cluster) {
+	withHealthCluster(t, 1, func(t *testing.T, c *healthCluster) {
 		c.wantStatus(0, apiPort, putItem, http.StatusOK)
 		c.SetClockOffset(-time.Hour)
 		time.Sleep(5 * time.Second)

@@ -1,4 +1,4 @@
-package contention_test
+package scenario
 
 import (
 	"errors"
@@ -16,7 +16,7 @@ const lanRoundTrip = 2 * time.Millisecond
 
 // contend runs one client alone and then sixteen together, for the time that one needs for about
 // 150 commits. It checks the throughput.
-func (c *cluster) contend(name string, transact func(client int) error) contention.Result {
+func (c *contentionCluster) contend(name string, transact func(client int) error) contention.Result {
 	c.check(transact(0))
 	alone := contention.Run(1, time.Nanosecond, transact)
 	together := contention.Run(16, time.Duration(150/alone.Rate*float64(time.Second)), transact)
@@ -29,7 +29,7 @@ func (c *cluster) contend(name string, transact func(client int) error) contenti
 }
 
 // checkFair checks that no call failed, and that each client got at least half of its share.
-func (c *cluster) checkFair(r contention.Result) {
+func (c *contentionCluster) checkFair(r contention.Result) {
 	c.Helper()
 	if len(r.Errors) > 0 {
 		c.Errorf("%d calls failed, the first with: %v", len(r.Errors), r.Errors[0])
@@ -42,7 +42,7 @@ func (c *cluster) checkFair(r contention.Result) {
 func TestContendingTransactionsTakeTurns(t *testing.T) {
 	for _, api := range contention.APIs {
 		t.Run(api.Name, func(t *testing.T) {
-			withCluster(t, lanRoundTrip, nil, func(c *cluster) {
+			withContentionCluster(t, lanRoundTrip, nil, func(c *contentionCluster) {
 				for name, keys := range map[string]func(client int) []string{
 					"2 items":     func(int) []string { return contention.Keys("few", 2) },
 					"25 items":    func(int) []string { return contention.Keys("many", 25) },
@@ -60,7 +60,7 @@ func TestContendingTransactionsTakeTurns(t *testing.T) {
 // Across a slow link, sixteen turns take longer than a request may wait. Some requests must fail,
 // but they must not use up turns that they have no time to finish.
 func TestQueueLongerThanDeadline(t *testing.T) {
-	withCluster(t, 150*time.Millisecond, nil, func(c *cluster) {
+	withContentionCluster(t, 150*time.Millisecond, nil, func(c *contentionCluster) {
 		for _, api := range contention.APIs {
 			c.contend(api.Name, func(i int) error {
 				return api.Increment(c.endpoints[i%numNodes], c.Context(), contention.Keys(api.Name, 2))
@@ -72,7 +72,7 @@ func TestQueueLongerThanDeadline(t *testing.T) {
 // The distant client's snapshots are always stale, so it takes no locks, and the near client never
 // meets a conflict.
 func TestDistantClientDoesNotStarve(t *testing.T) {
-	withCluster(t, lanRoundTrip, nil, func(c *cluster) {
+	withContentionCluster(t, lanRoundTrip, nil, func(c *contentionCluster) {
 		c.network.UpdateLink(clientHost(1), nodeHost(1), func(l *memnet.LinkState) { l.Delay = 100 * time.Millisecond })
 		const duration = 12 * time.Second // long enough for the items' contention marks to need renewal
 		update := func(node int, keys ...string) error {
@@ -93,7 +93,7 @@ func TestDistantClientDoesNotStarve(t *testing.T) {
 }
 
 func TestUpdateWithoutCommitEndsItsTurn(t *testing.T) {
-	withCluster(t, lanRoundTrip, nil, func(c *cluster) {
+	withContentionCluster(t, lanRoundTrip, nil, func(c *contentionCluster) {
 		items := contention.Items("a", "b")
 		unknown := client.ItemRef{Bucket: "unknown", Key: items[0].Key}
 		outcomes := []struct {
@@ -121,7 +121,7 @@ func TestUpdateWithoutCommitEndsItsTurn(t *testing.T) {
 
 // Each node in turn, and so also the scheduler, is cut off while its transactions are queued.
 func TestTurnsSurviveNodeFailure(t *testing.T) {
-	withCluster(t, 10*time.Millisecond, nil, func(c *cluster) {
+	withContentionCluster(t, 10*time.Millisecond, nil, func(c *contentionCluster) {
 		write := func(node int) error { return c.endpoints[node%numNodes].Write(c.Context(), []string{"a", "b"}) }
 		for victim := range numNodes {
 			time.AfterFunc(time.Second, func() {
@@ -140,7 +140,7 @@ func TestTurnsSurviveNodeFailure(t *testing.T) {
 }
 
 func TestRepeatSucceedsWithoutTurn(t *testing.T) {
-	withCluster(t, lanRoundTrip, nil, func(c *cluster) {
+	withContentionCluster(t, lanRoundTrip, nil, func(c *contentionCluster) {
 		tx := c.endpoints[0].Client.Transactions()
 		items := contention.Items("a")
 		actions := []client.Action{items[0].Add(1)}
@@ -162,7 +162,7 @@ func TestRepeatSucceedsWithoutTurn(t *testing.T) {
 
 // A retry that is sent just before the deadline would turn a definite conflict into an unknown outcome.
 func TestConflictStaysDefiniteAtDeadline(t *testing.T) {
-	withCluster(t, 10*time.Millisecond, nil, func(c *cluster) {
+	withContentionCluster(t, 10*time.Millisecond, nil, func(c *contentionCluster) {
 		tx := c.endpoints[0].Client.Transactions()
 		items := contention.Items("a")
 		contention.Run(4, time.Second, func(int) error { return c.endpoints[0].Write(c.Context(), []string{"a"}) })

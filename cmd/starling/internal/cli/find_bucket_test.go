@@ -1,4 +1,4 @@
-package cmdenv
+package cli
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -26,10 +27,10 @@ func (c locateTimeoutConn) Invoke(ctx context.Context, method string, req, reply
 
 func TestFindBucketDistinguishesTimeoutFromAbsence(t *testing.T) {
 	conn := testcluster.New(t, testcluster.Options{Nodes: 1}).Conn(0)
-	if b, err := FindBucket(t.Context(), client.Through(conn), "missing"); b != nil || err != nil {
+	if b, err := cmdenv.FindBucket(t.Context(), client.Through(conn), "missing"); b != nil || err != nil {
 		t.Errorf("got %v, %v, want no bucket and no error", b, err)
 	}
-	_, err := FindBucket(t.Context(), client.Through(locateTimeoutConn{conn}), "missing")
+	_, err := cmdenv.FindBucket(t.Context(), client.Through(locateTimeoutConn{conn}), "missing")
 	if !errors.Is(err, client.ErrConnect) {
 		t.Errorf("got %v, want %v", err, client.ErrConnect)
 	}

@@ -1,4 +1,4 @@
-package memcluster
+package scenario
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/test/memcluster"
 )
 
 func TestReusedHTTPConnectionDoesNotCancelRequests(t *testing.T) {
@@ -19,7 +20,7 @@ func TestReusedHTTPConnectionDoesNotCancelRequests(t *testing.T) {
 				w.WriteHeader(http.StatusServiceUnavailable)
 			}
 		})
-		c := StartWithOptions(t, func(o *node.Options) {
+		c := memcluster.StartWithOptions(t, func(o *node.Options) {
 			o.Config.APIAddr = apiAddr
 			o.API = func(*node.APIBackend) http.Handler { return handler }
 		}, "default")

@@ -1,4 +1,4 @@
-package positions
+package scenario
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 var value = []byte("v")
 
 // watchFor follows a change feed for a while, and returns its keys, its last checkpoint and its error.
-func (c cluster) watchFor(d time.Duration, bucket string, o client.WatchOptions) (keys []string, until time.Time, _ error) {
+func (c lossCluster) watchFor(d time.Duration, bucket string, o client.WatchOptions) (keys []string, until time.Time, _ error) {
 	ctx, cancel := context.WithTimeout(c.Context(), d)
 	defer cancel()
 	for changes, err := range c.client.Watch(ctx, bucket, o) {
@@ -39,7 +39,7 @@ func (c cluster) watchFor(d time.Duration, bucket string, o client.WatchOptions)
 
 // A consumer's copy has an item that the bucket has lost, and no event would remove it.
 func TestChangeFeedCheckpoint(t *testing.T) {
-	withCluster(t, func(c cluster) {
+	withLossCluster(t, func(c lossCluster) {
 		ctx, beginning := c.Context(), client.WatchOptions{Beginning: true}
 		must(0, c.client.SetArchiving(ctx, true))
 		time.Sleep(3 * time.Second)
@@ -78,7 +78,7 @@ func TestChangeFeedCheckpoint(t *testing.T) {
 }
 
 func TestSessionToken(t *testing.T) {
-	withCluster(t, func(c cluster) {
+	withLossCluster(t, func(c lossCluster) {
 		ctx := c.Context()
 		lost, kept := c.keyOn("n3", "single", "lost"), c.keyOn("n1", "single", "kept")
 		must(c.client.Set(ctx, "single", kept, value))
@@ -112,7 +112,7 @@ func TestSessionToken(t *testing.T) {
 }
 
 func TestFencingTokenAndVersion(t *testing.T) {
-	withCluster(t, func(c cluster) {
+	withLossCluster(t, func(c lossCluster) {
 		ctx, inJobs := c.Context(), []lease.Option{lease.Bucket("jobs"), lease.TTL(time.Hour), lease.NoWait()}
 		name := string(c.keyOn("n3", "jobs", "lease").Partition)
 		report, lost := c.keyOn("n1", "jobs", "report"), c.keyOn("n3", "jobs", "lost")
@@ -140,7 +140,7 @@ func TestFencingTokenAndVersion(t *testing.T) {
 }
 
 func TestPageToken(t *testing.T) {
-	withCluster(t, func(c cluster) {
+	withLossCluster(t, func(c lossCluster) {
 		ctx := c.Context()
 		scan := func(o client.ScanOptions) (keys []string, resume []byte) {
 			for page, err := range c.client.Scan(ctx, "single", o) {
@@ -167,7 +167,7 @@ func TestPageToken(t *testing.T) {
 
 // The context of a lost version must not cover a later version, which its holder has not seen.
 func TestCausalContext(t *testing.T) {
-	withCluster(t, func(c cluster) {
+	withLossCluster(t, func(c lossCluster) {
 		ctx := c.Context()
 		lost, kept := c.keyOn("n3", "single", "lost"), c.keyOn("n1", "single", "kept")
 		ofLost := must(c.client.Set(ctx, "single", lost, value)).Context

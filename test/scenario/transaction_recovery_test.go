@@ -1,4 +1,4 @@
-package transaction_test
+package scenario
 
 import (
 	"sync/atomic"
@@ -24,13 +24,6 @@ func (s *staller) AfterStep(step transaction.ProtocolStep) {
 	if step == transaction.StepBegun && s.isArmed.Swap(false) {
 		<-s.resume
 	}
-}
-
-func must[T any](result T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return result
 }
 
 // corruptRecords corrupts one replica of each transaction record, spread evenly over the nodes.

@@ -1,4 +1,4 @@
-package contention_test
+package scenario
 
 import (
 	"errors"
@@ -25,7 +25,7 @@ func TestExpiredValueUnderStalledLock(t *testing.T) {
 			}
 		})
 	}
-	withCluster(t, lanRoundTrip, stall, func(c *cluster) {
+	withContentionCluster(t, lanRoundTrip, stall, func(c *contentionCluster) {
 		writer := c.endpoints[0].Client
 		item := contention.Items("secret")[0]
 		for name, read := range readPaths(c, item) {
@@ -54,7 +54,7 @@ func TestExpiredValueUnderStalledLock(t *testing.T) {
 }
 
 // readPaths returns functions that read an item and return the number of values found.
-func readPaths(c *cluster, item client.ItemRef) map[string]func([]client.CallOption) int {
+func readPaths(c *contentionCluster, item client.ItemRef) map[string]func([]client.CallOption) int {
 	reader := c.endpoints[1].Client
 	return map[string]func([]client.CallOption) int{
 		"Get": func(opts []client.CallOption) int {

@@ -1,4 +1,4 @@
-package workload_test
+package scenario
 
 import (
 	"slices"

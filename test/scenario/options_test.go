@@ -1,4 +1,4 @@
-package options
+package scenario
 
 import (
 	"context"

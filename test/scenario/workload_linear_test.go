@@ -1,4 +1,4 @@
-package lines_test
+package scenario
 
 import (
 	"sync/atomic"
@@ -14,9 +14,9 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestLoad runs the workload while a node crashes and restarts. The history must be linearizable,
+// TestLinearizableWorkload runs the workload while a node crashes and restarts. The history must be linearizable,
 // and must fail the check once the recorded counter values are altered.
-func TestLoad(t *testing.T) {
+func TestLinearizableWorkload(t *testing.T) {
 	long.Test(t)
 	c := testcluster.New(t, testcluster.Options{Nodes: 3})
 	var addrs []string

@@ -1,4 +1,4 @@
-package workload_test
+package scenario
 
 import (
 	"sync/atomic"
@@ -11,9 +11,9 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestLoad runs all session profiles on a cluster that loses a node. The history must pass every
+// TestWorkload runs all session profiles on a cluster that loses a node. The history must pass every
 // checker, and must fail once all items are removed from it.
-func TestLoad(t *testing.T) {
+func TestWorkload(t *testing.T) {
 	c := testcluster.New(t, testcluster.Options{Nodes: 4})
 	var addrs []string
 	for i := range c.Size() {

@@ -1,4 +1,4 @@
-package contention_test
+package scenario
 
 import (
 	"sync"
@@ -27,7 +27,7 @@ func TestExistingItemsCountAgainstMemoryQuota(t *testing.T) {
 			ends[step] = append(ends[step], time.Now())
 		})
 	}
-	withCluster(t, roundTrip, configure, func(c *cluster) {
+	withContentionCluster(t, roundTrip, configure, func(c *contentionCluster) {
 		if maxAtOnce >= numItems {
 			c.Fatalf("the quota fits %d items, so the test needs more than %d", maxAtOnce, numItems)
 		}
@@ -51,7 +51,7 @@ func TestExistingItemsCountAgainstMemoryQuota(t *testing.T) {
 
 func TestOversizedSnapshotStopsReadingEarly(t *testing.T) {
 	const itemBytes = 900 << 10
-	withCluster(t, lanRoundTrip, func(o *node.Options) { o.MemoryLimit = 1 << 30 }, func(c *cluster) {
+	withContentionCluster(t, lanRoundTrip, func(o *node.Options) { o.MemoryLimit = 1 << 30 }, func(c *contentionCluster) {
 		cl := c.endpoints[0].Client
 		items := contention.Items(contention.Keys("large", 16)...)
 		for _, item := range items {

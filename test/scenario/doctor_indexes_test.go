@@ -1,4 +1,4 @@
-package doctor
+package scenario
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/doctor"
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -24,9 +25,9 @@ func TestUnfinishedIndexBuild(t *testing.T) {
 		defer c.Close()
 		wantWarning := func(want bool) {
 			t.Helper()
-			findings, err := RunChecks(ctx, c)
-			if err != nil || want != slices.ContainsFunc(findings, func(f Finding) bool {
-				return f.State == StateWarn && f.Message == "n1 has not finished building 1 index"
+			findings, err := doctor.RunChecks(ctx, c)
+			if err != nil || want != slices.ContainsFunc(findings, func(f doctor.Finding) bool {
+				return f.State == doctor.StateWarn && f.Message == "n1 has not finished building 1 index"
 			}) {
 				t.Errorf("got %+v, %v; want an index warning: %t", findings, err, want)
 			}

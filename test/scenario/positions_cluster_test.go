@@ -1,4 +1,4 @@
-package positions
+package scenario
 
 import (
 	"crypto/rand"
@@ -18,29 +18,22 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
-// cluster has three nodes and these buckets:
+// lossCluster has three nodes and these buckets:
 //   - "single" and "jobs" have one replica, so they lose the items of the third node. "jobs" is linearizable.
 //   - "safe" is linearizable and has three replicas, so it loses nothing.
 //   - "default" can lose only weak writes.
-type cluster struct {
+type lossCluster struct {
 	*testing.T
 	*memcluster.Cluster
 	client *client.Client
 }
 
-func withCluster(t *testing.T, test func(cluster)) {
+func withLossCluster(t *testing.T, test func(lossCluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		key, backend, keyFile := archive.Key{1}, memarchive.New(), filepath.Join(t.TempDir(), "key")
 		must(backup.Init(t.Context(), backend.Store(), key, rand.Reader))
 		must(0, os.WriteFile(keyFile, []byte(key.Text()), 0o600))
-		c := cluster{T: t, Cluster: memcluster.StartWithOptions(t, func(o *node.Options) {
+		c := lossCluster{T: t, Cluster: memcluster.StartWithOptions(t, func(o *node.Options) {
 			o.Config.Archive, o.Config.ArchiveKey, o.Config.Partitions = "memory", keyFile, 16
 			o.OpenArchive = func(string, store.Options) (*store.Store, error) { return backend.Store(), nil }
 		}, "default", "default", "default")}
@@ -57,14 +50,14 @@ func withCluster(t *testing.T, test func(cluster)) {
 	})
 }
 
-func (c cluster) open(node int) *client.Client {
+func (c lossCluster) open(node int) *client.Client {
 	cl := must(client.Open(c.Context(), c.Addrs()[node:node+1], client.DialWith(c.Dial)))
 	c.Cleanup(func() { _ = cl.Close() }) // never fails
 	return cl
 }
 
 // keyOn returns a key whose first owner is the named node.
-func (c cluster) keyOn(node, bucket, prefix string) client.Key {
+func (c lossCluster) keyOn(node, bucket, prefix string) client.Key {
 	for i := 0; ; i++ {
 		key := client.NewKey(fmt.Sprint(prefix, i), "")
 		if must(c.client.Locate(c.Context(), bucket, key.Partition)).Preference[0].Name == node {
@@ -73,7 +66,7 @@ func (c cluster) keyOn(node, bucket, prefix string) client.Key {
 	}
 }
 
-func (c cluster) eventually(what string, holds func() bool) {
+func (c lossCluster) eventually(what string, holds func() bool) {
 	c.Helper()
 	for deadline := time.Now().Add(5 * time.Minute); !holds(); time.Sleep(time.Second) {
 		if time.Now().After(deadline) {
@@ -83,7 +76,7 @@ func (c cluster) eventually(what string, holds func() bool) {
 }
 
 // loseThirdNode removes the third node, and gives up its data.
-func (c cluster) loseThirdNode() {
+func (c lossCluster) loseThirdNode() {
 	c.Nodes[2].Stop()
 	removal := client.Staging{Changes: []client.RingChange{{Kind: client.RemoveNode, Node: "n3"}}}
 	c.eventually("the node is dead", func() bool {

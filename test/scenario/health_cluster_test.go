@@ -1,4 +1,4 @@
-package health
+package scenario
 
 import (
 	"context"
@@ -34,14 +34,14 @@ const (
 	hung = 24 * time.Hour
 )
 
-// disk is a file system that can delay its fsyncs and report that it is full.
-type disk struct {
+// faultyDisk is a file system that can delay its fsyncs and report that it is full.
+type faultyDisk struct {
 	vfs.FS
 	latency atomic.Int64
 	full    atomic.Bool
 }
 
-func (d *disk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+func (d *faultyDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	const size = 1 << 30
 	if d.full.Load() {
 		return vfs.DiskUsage{TotalBytes: size, UsedBytes: size}, nil
@@ -49,7 +49,7 @@ func (d *disk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{TotalBytes: size, AvailBytes: size}, nil
 }
 
-func (d *disk) delay(op errorfs.Op) error {
+func (d *faultyDisk) delay(op errorfs.Op) error {
 	if op.Kind != errorfs.OpFileSync && op.Kind != errorfs.OpFileSyncData {
 		return nil
 	}
@@ -59,18 +59,18 @@ func (d *disk) delay(op errorfs.Op) error {
 	return nil
 }
 
-type cluster struct {
+type healthCluster struct {
 	*memcluster.Cluster
 	t     *testing.T
-	disks []*disk
+	disks []*faultyDisk
 }
 
-// withCluster runs test under fake time.
-func withCluster(t *testing.T, nodes int, test func(*testing.T, *cluster)) {
+// withHealthCluster runs test under fake time.
+func withHealthCluster(t *testing.T, nodes int, test func(*testing.T, *healthCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t}
+		c := &healthCluster{t: t}
 		c.Cluster = memcluster.StartWithOptions(t, func(o *node.Options) {
-			d := new(disk)
+			d := new(faultyDisk)
 			c.disks = append(c.disks, d)
 			d.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(d.delay))
 			o.FS = d
@@ -88,9 +88,9 @@ func withCluster(t *testing.T, nodes int, test func(*testing.T, *cluster)) {
 	})
 }
 
-func (c *cluster) setFsyncLatency(i int, d time.Duration) { c.disks[i].latency.Store(int64(d)) }
+func (c *healthCluster) setFsyncLatency(i int, d time.Duration) { c.disks[i].latency.Store(int64(d)) }
 
-func (c *cluster) must(err error) {
+func (c *healthCluster) must(err error) {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
@@ -99,7 +99,7 @@ func (c *cluster) must(err error) {
 
 // call sends "METHOD PATH [BODY]" to a port of node i. The method DDB takes a DynamoDB operation
 // instead of a path.
-func (c *cluster) call(i, port int, line string) (status int, body string) {
+func (c *healthCluster) call(i, port int, line string) (status int, body string) {
 	c.t.Helper()
 	method, rest, _ := strings.Cut(line, " ")
 	path, payload, _ := strings.Cut(rest, " ")
@@ -124,7 +124,7 @@ func (c *cluster) call(i, port int, line string) (status int, body string) {
 	return response.StatusCode, string(text)
 }
 
-func (c *cluster) wantStatus(i, port int, line string, want int) {
+func (c *healthCluster) wantStatus(i, port int, line string, want int) {
 	c.t.Helper()
 	if status, body := c.call(i, port, line); status != want {
 		c.t.Errorf("%s: %s: status %d, want %d: %s", c.Nodes[i].Name, line, status, want, body)
@@ -132,7 +132,7 @@ func (c *cluster) wantStatus(i, port int, line string, want int) {
 }
 
 // wantReady checks all readiness probes of node i.
-func (c *cluster) wantReady(i int, ready bool) {
+func (c *healthCluster) wantReady(i int, ready bool) {
 	c.t.Helper()
 	status := http.StatusServiceUnavailable
 	if ready {
@@ -157,7 +157,7 @@ func (c *cluster) wantReady(i int, ready bool) {
 	}
 }
 
-func (c *cluster) metric(i int, name string) (value float64) {
+func (c *healthCluster) metric(i int, name string) (value float64) {
 	c.t.Helper()
 	_, page := c.call(i, httpPort, "GET /metrics")
 	_, rest, _ := strings.Cut(page, "\n"+name+" ")
@@ -168,7 +168,7 @@ func (c *cluster) metric(i int, name string) (value float64) {
 }
 
 // wantStallReported checks whether doctor and the metrics report a stalled disk on node i.
-func (c *cluster) wantStallReported(i int, want bool) {
+func (c *healthCluster) wantStallReported(i int, want bool) {
 	c.t.Helper()
 	if got := c.metric(i, "starling_disk_stall_seconds"); (got > 0) != want {
 		c.t.Errorf("%s: starling_disk_stall_seconds is %v", c.Nodes[i].Name, got)

@@ -1,0 +1,8 @@
+package scenario
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
