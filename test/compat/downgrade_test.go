@@ -14,13 +14,19 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestDowngradeAndUpgrade downgrades a node to an earlier release and upgrades it again. The earlier
+// TestDowngradeAndUpgrade downgrades a node to the latest release and upgrades it again. That
 // release must accept writes and read all values, including those in blob files (value separation),
 // although it never creates such files itself.
 func TestDowngradeAndUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
-	release.Each(t, downgradeAndUpgrade)
+	release.Latest(t, downgradeAndUpgrade)
+}
+
+func TestDowngradeAndUpgradeOlderReleases(t *testing.T) {
+	long.Test(t)
+	t.Parallel()
+	release.EachOlder(t, downgradeAndUpgrade)
 }
 
 func downgradeAndUpgrade(t *testing.T, r release.Release) {

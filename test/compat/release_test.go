@@ -28,13 +28,26 @@ type binaries struct {
 // buildDir holds all programs and sources. TestMain removes it.
 var buildDir string
 
-// releaseBuilders maps each release to a function that builds it once and caches the result.
-var releaseBuilders = func() map[release.Release]func() (binaries, error) {
-	all := make(map[release.Release]func() (binaries, error))
+// releaseBuilder has functions that build the programs of a release once and cache the result.
+type releaseBuilder struct {
+	loads, all func() (binaries, error)
+}
+
+var releaseBuilders = func() map[release.Release]releaseBuilder {
+	builders := make(map[release.Release]releaseBuilder)
 	for _, r := range release.All {
-		all[r] = sync.OnceValues(func() (binaries, error) { return buildRelease(r) })
+		loads := sync.OnceValues(func() (binaries, error) { return buildReleaseLoads(r) })
+		all := sync.OnceValues(func() (binaries, error) {
+			p, err := loads()
+			if err != nil {
+				return p, err
+			}
+			p.starling = filepath.Join(buildDir, r.Name, "starling")
+			return p, proctest.Build(sourcesDir(r), "cmd/starling", p.starling)
+		})
+		builders[r] = releaseBuilder{loads: loads, all: all}
 	}
-	return all
+	return builders
 }()
 
 var buildCurrent = sync.OnceValues(func() (binaries, error) {
@@ -48,30 +61,38 @@ var buildCurrent = sync.OnceValues(func() (binaries, error) {
 // earlierRelease returns the programs of a release.
 func earlierRelease(t *testing.T, r release.Release) binaries {
 	t.Helper()
+	return mustBuild(t, r, releaseBuilders[r].all)
+}
+
+// earlierLoads returns only the workload programs of a release, which build much faster than its server.
+func earlierLoads(t *testing.T, r release.Release) binaries {
+	t.Helper()
+	return mustBuild(t, r, releaseBuilders[r].loads)
+}
+
+func mustBuild(t *testing.T, r release.Release, build func() (binaries, error)) binaries {
+	t.Helper()
 	r.RequireCommit(t, moduleRoot)
-	p, err := releaseBuilders[r]()
+	p, err := build()
 	if err != nil {
 		t.Fatalf("release %s: %v", r.Name, err)
 	}
 	return p
 }
 
-func buildRelease(r release.Release) (binaries, error) {
-	dir := filepath.Join(buildDir, r.Name)
-	sources := filepath.Join(dir, "sources")
-	p := binaries{starling: filepath.Join(dir, "starling")}
+func sourcesDir(r release.Release) string { return filepath.Join(buildDir, r.Name, "sources") }
+
+// buildReleaseLoads exports the sources of a release, and builds the workloads with its client library.
+func buildReleaseLoads(r release.Release) (binaries, error) {
 	if err := proctest.StatSources(); err != nil {
-		return p, err
+		return binaries{}, err
 	}
 	// Use this tree's workload sources, because this tree must parse the histories that they write.
-	if err := r.ExportSources(moduleRoot, sources, "test/history",
+	if err := r.ExportSources(moduleRoot, sourcesDir(r), "test/history",
 		"test/workload", "test/lines", "test/compat"); err != nil {
-		return p, err
+		return binaries{}, err
 	}
-	if err := proctest.Build(sources, "cmd/starling", p.starling); err != nil {
-		return p, err
-	}
-	p, err := buildLoads(p, sources, dir, r.HasLinearizable)
+	p, err := buildLoads(binaries{}, sourcesDir(r), filepath.Join(buildDir, r.Name), r.HasLinearizable)
 	if err != nil {
 		return p, fmt.Errorf("a load may use only the API of the release: %w", err)
 	}

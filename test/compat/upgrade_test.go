@@ -17,13 +17,19 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestRollingUpgrade upgrades the nodes of an earlier release one by one, while programs built with
+// TestRollingUpgrade upgrades the nodes of the latest release one by one, while programs built with
 // that release's client library keep running. If the release supports backups, they stay enabled
 // throughout.
 func TestRollingUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
-	release.Each(t, func(t *testing.T, r release.Release) { rollingUpgrade(t, r, false) })
+	release.Latest(t, func(t *testing.T, r release.Release) { rollingUpgrade(t, r, false) })
+}
+
+func TestRollingUpgradeOlderReleases(t *testing.T) {
+	long.Test(t)
+	t.Parallel()
+	release.EachOlder(t, func(t *testing.T, r release.Release) { rollingUpgrade(t, r, false) })
 }
 
 // TestUpgradeThenEnableTLS enables TLS after a rolling upgrade from the only release whose clients
@@ -110,24 +116,46 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 	}
 }
 
-// TestNewClientsOnOldNodes runs this tree's client library and commands against a cluster in which
-// no node is upgraded.
+// TestNewClientsOnOldNodes runs this tree's client library and commands against a cluster of the
+// latest release.
 func TestNewClientsOnOldNodes(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
-	release.Each(t, func(t *testing.T, r release.Release) {
-		earlier := earlierRelease(t, r)
-		current, err := buildCurrent()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !r.HasLinearizable {
-			current.linearLoad = ""
-		}
-		c := proctest.New(t, proctest.Options{Name: "old", Nodes: 3, Binary: earlier.starling})
-		l := startLoads(t, c, current)
-		smokeTestCLI(t, c, r, current.starling, "present", 0)
-		checkBatches(t, c, "batch")
+	release.Latest(t, newClientsOnOldNodes)
+}
+
+func TestNewClientsOnOldNodesOlderReleases(t *testing.T) {
+	long.Test(t)
+	t.Parallel()
+	release.EachOlder(t, newClientsOnOldNodes)
+}
+
+func newClientsOnOldNodes(t *testing.T, r release.Release) {
+	earlier := earlierRelease(t, r)
+	current, err := buildCurrent()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !r.HasLinearizable {
+		current.linearLoad = ""
+	}
+	c := proctest.New(t, proctest.Options{Name: "old", Nodes: 3, Binary: earlier.starling})
+	l := startLoads(t, c, current)
+	smokeTestCLI(t, c, r, current.starling, "present", 0)
+	checkBatches(t, c, "batch")
+	l.awaitProgress(t)
+	l.stopAndCheck(t)
+}
+
+// TestOldClientsOnNewNodes runs programs built with the client library of each older release against
+// a current cluster. It builds no old server. TestRollingUpgrade covers the latest release.
+func TestOldClientsOnNewNodes(t *testing.T) {
+	long.Test(t)
+	t.Parallel()
+	release.EachOlder(t, func(t *testing.T, r release.Release) {
+		loads := earlierLoads(t, r)
+		c := proctest.New(t, proctest.Options{Name: "new", Nodes: 3})
+		l := startLoads(t, c, loads)
 		l.awaitProgress(t)
 		l.stopAndCheck(t)
 	})

@@ -55,7 +55,24 @@ var (
 // Each runs test as a subtest for each release.
 func Each(t *testing.T, test func(*testing.T, Release)) {
 	t.Helper()
-	for _, r := range All {
+	each(t, All, test)
+}
+
+// Latest runs test as a subtest for the latest release.
+func Latest(t *testing.T, test func(*testing.T, Release)) {
+	t.Helper()
+	each(t, All[len(All)-1:], test)
+}
+
+// EachOlder runs test as a subtest for each release except the latest.
+func EachOlder(t *testing.T, test func(*testing.T, Release)) {
+	t.Helper()
+	each(t, All[:len(All)-1], test)
+}
+
+func each(t *testing.T, releases []Release, test func(*testing.T, Release)) {
+	t.Helper()
+	for _, r := range releases {
 		t.Run(r.Name, func(t *testing.T) { test(t, r) })
 	}
 }
