@@ -39,15 +39,39 @@ const (
 )
 
 // TestPlanted builds test/sim with the overlay, enables one bug at a time, and verifies that the
-// simulation detects it.
+// simulation detects it. It covers the bugs that only random schedules detect.
 func TestPlanted(t *testing.T) {
 	long.Test(t)
-	binary := buildSimBinary(t)
 	if *detectionRateSeeds > 0 {
-		printDetectionRates(t, binary)
+		printDetectionRates(t, buildSimBinary(t))
 		return
 	}
+	wantCaught(t, unscriptedBugs)
+}
+
+// TestPlantedScripted is like TestPlanted, for the bugs that have a scripted test.
+func TestPlantedScripted(t *testing.T) {
+	long.Test(t)
+	if *detectionRateSeeds > 0 {
+		t.Skip("TestPlanted prints the detection rates of all bugs")
+	}
+	wantCaught(t, scriptedBugs)
+}
+
+var scriptedBugs, unscriptedBugs = func() (scripted, unscripted []Bug) {
 	for _, b := range Bugs {
+		if b.DetectingTest != "" {
+			scripted = append(scripted, b)
+		} else {
+			unscripted = append(unscripted, b)
+		}
+	}
+	return scripted, unscripted
+}()
+
+func wantCaught(t *testing.T, bugs []Bug) {
+	binary := buildSimBinary(t)
+	for _, b := range bugs {
 		if *onlyBug != "" && *onlyBug != b.Name {
 			continue
 		}
@@ -114,16 +138,13 @@ func TestNothingPlanted(t *testing.T) {
 	if d := runSeeds(t, buildSimBinary(t), Bug{}, 1, 3); d.seed > 0 {
 		t.Errorf("violation with no bug enabled: %v", d)
 	}
-	checked := map[uint64]bool{0: true}
-	for _, b := range Bugs {
-		if checked[b.SwarmSeed] {
-			continue
-		}
-		checked[b.SwarmSeed] = true
-		if d := runSeeds(t, buildSimBinary(t), Bug{SwarmSeed: b.SwarmSeed}, b.SwarmSeed, 1); d.seed > 0 {
-			t.Errorf("violation with no bug enabled: %v", d)
-		}
-	}
+	wantSwarmSeedsPass(t, unscriptedBugs)
+}
+
+// TestNothingPlantedScripted is like TestNothingPlanted, for the seeds and tests of TestPlantedScripted.
+func TestNothingPlantedScripted(t *testing.T) {
+	long.Test(t)
+	wantSwarmSeedsPass(t, scriptedBugs)
 	for _, test := range []string{
 		restoreTest, deletesTest, watermarksTest, rebalanceTest, fsyncTest, lwwTiesTest, changedHintTest, fullStateTest,
 		dataTypesTest, linearizableTest, formerOwnerTest, batchWriteTest, batchReadTest, guaranteesTest,
@@ -131,6 +152,20 @@ func TestNothingPlanted(t *testing.T) {
 	} {
 		if failure := runTest(t, buildSimBinary(t), test, ""); failure != "" {
 			t.Errorf("test failure with no bug enabled: %s", failure)
+		}
+	}
+}
+
+// wantSwarmSeedsPass runs the swarm seeds of the bugs with no bug enabled.
+func wantSwarmSeedsPass(t *testing.T, bugs []Bug) {
+	checked := map[uint64]bool{0: true}
+	for _, b := range bugs {
+		if checked[b.SwarmSeed] {
+			continue
+		}
+		checked[b.SwarmSeed] = true
+		if d := runSeeds(t, buildSimBinary(t), Bug{SwarmSeed: b.SwarmSeed}, b.SwarmSeed, 1); d.seed > 0 {
+			t.Errorf("violation with no bug enabled: %v", d)
 		}
 	}
 }
