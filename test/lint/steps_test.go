@@ -20,7 +20,7 @@ echo "$*" >>"$LOG"
 case $* in
 *"$FAIL"*) exit 1 ;;
 'env CC') echo sh ;;
-'run ./test/long/list ci') printf '%s\n' './node CI' './test/compat CI' './test/sim CI' ;;
+'run ./test/long/list ci') printf '%s\n' './node CI' './test/proctest CI' './test/compat CI' './test/sim CI' ;;
 'run ./test/long/list rest') printf '%s Rest\n' ./node ./node/kv ./cmd/c ./test/proctest ./test/chaos ./test/sim ./new ;;
 'run ./test/long/list fuzz'*) echo "./ring Fuzz$4" ;;
 *'Rest ./test/chaos') echo 'skipped: TestContainers: no Docker' ;;
@@ -68,7 +68,7 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 	scripts := []script{
 		{[]string{".ci/run"}, []string{
 			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./cmd/starling/internal/cli",
-			"-run CI ./node",
+			"-run CI ./node", "-run CI ./test/proctest", "--duration 20s",
 			"-run CI ./test/compat", "-run CI ./test/sim -seeds 12", "-cpu 1 -skip", "-cpu 1 -run ^$",
 			"-C test/dynamodb -run",
 		}},
@@ -103,11 +103,15 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 func TestCIContinuesPastFailures(t *testing.T) {
 	long.Test(t)
 	for fail, parts := range map[string][]string{
-		"vet ./...": {"lint"}, "CI ./test/sim": {"simulation"}, "list ci": {"long", "compat", "simulation"},
+		"vet ./...": {"lint"}, "CI ./test/sim": {"simulation"}, "CI ./node": {"long"},
+		"list ci": {"long", "processes", "compat", "simulation"},
 	} {
 		commands, output, err := runScript(t, fail, ".ci/run")
 		if err == nil || !strings.Contains(strings.Join(commands, "\n"), "-cpu 1 -skip") {
 			t.Errorf("after %q failed: %v; want a failure, and the last part to run", fail, err)
+		}
+		if !strings.Contains(output, "--- FAILED: ") && fail != "list ci" {
+			t.Errorf("after %q failed, the output lacks the failed step", fail)
 		}
 		_, repeat, _ := strings.Cut(output, "run: .ci/run")
 		if got := strings.Fields(repeat); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(parts))) {
