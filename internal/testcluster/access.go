@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
 	"slices"
 	"time"
 
@@ -20,28 +21,22 @@ const DefaultTimeout = time.Minute
 // Client opens a client seeded with the addresses of all nodes. It is closed with the cluster.
 func (c *Cluster) Client(opts ...client.Option) *client.Client {
 	c.t.Helper()
-	return c.openClient(0, opts)
+	return c.openClient(0, c.Dial, opts)
 }
 
 // ClientAt is like Client, but the client behaves as if it ran on node i's host: network faults
 // injected for node i also affect the client.
 func (c *Cluster) ClientAt(i int, opts ...client.Option) *client.Client {
 	c.t.Helper()
-	d := &dialer{network: c.network, conns: map[*linkConn]struct{}{}}
-	dial := client.DialWith(func(ctx context.Context, addr string) (net.Conn, error) {
-		for j, m := range c.members {
-			if m.client.addr() == addr {
-				return d.dial(ctx, link{i, j}, m.client)
-			}
-		}
-		return nil, fmt.Errorf("dial: %s is not the client port of any node", addr)
-	})
+	d := newDialer(c.sockets, i)
 	c.t.Cleanup(d.simulateCrash) // a graceful close would hang on links that the test left blocked
-	return c.openClient(i, append([]client.Option{dial}, opts...))
+	return c.openClient(i, d.dial, opts)
 }
 
 // openClient opens a client whose list of seed addresses starts with the node at index first.
-func (c *Cluster) openClient(first int, opts []client.Option) *client.Client {
+func (c *Cluster) openClient(
+	first int, dial func(context.Context, string) (net.Conn, error), opts []client.Option,
+) *client.Client {
 	c.t.Helper()
 	var addrs []string
 	for i := range c.members {
@@ -49,7 +44,7 @@ func (c *Cluster) openClient(first int, opts []client.Option) *client.Client {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), DefaultTimeout)
 	defer cancel()
-	cl, err := client.Open(ctx, addrs, opts...)
+	cl, err := client.Open(ctx, addrs, append([]client.Option{client.DialWith(dial)}, opts...)...)
 	if err != nil {
 		c.t.Fatalf("failed to open a client: %v", err)
 	}
@@ -57,6 +52,25 @@ func (c *Cluster) openClient(first int, opts []client.Option) *client.Client {
 	defer c.mu.Unlock()
 	c.clients = append(c.clients, cl)
 	return cl
+}
+
+// Dial connects to a port of a node from a host that no link fault affects.
+func (c *Cluster) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return c.sockets.dial(ctx, testHost, addr)
+}
+
+// HTTPClient returns a client for the HTTP and API ports of the nodes. It keeps no idle connections.
+func (c *Cluster) HTTPClient() *http.Client {
+	transport := c.HTTPTransport()
+	transport.DisableKeepAlives = true
+	return &http.Client{Transport: transport}
+}
+
+// HTTPTransport returns a new transport that connects with Dial. The caller closes its idle connections.
+func (c *Cluster) HTTPTransport() *http.Transport {
+	return &http.Transport{
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return c.Dial(ctx, addr) },
+	}
 }
 
 // Conn returns a raw gRPC connection to a node's client port, for requests that the client library
@@ -69,7 +83,7 @@ func (c *Cluster) Conn(i int) *grpc.ClientConn {
 	}
 	backoff := grpc.ConnectParams{MinConnectTimeout: 2 * time.Second}
 	backoff.Backoff.BaseDelay, backoff.Backoff.MaxDelay, backoff.Backoff.Multiplier = 20*time.Millisecond, 200*time.Millisecond, 1.6
-	conn, err := grpc.NewClient("passthrough:///"+c.ClientAddr(i),
+	conn, err := grpc.NewClient("passthrough:///"+c.ClientAddr(i), grpc.WithContextDialer(c.Dial),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithConnectParams(backoff))
 	if err != nil {
 		panic(fmt.Sprintf("failed to open a client for %s: %v", c.ClientAddr(i), err)) // the options are constant

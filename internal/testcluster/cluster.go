@@ -44,13 +44,14 @@ type Options struct {
 	MemoryLimit config.Bytes
 	// Console, if set, creates each node's web console handler. See node.Options.Console.
 	Console func(node.Inside) http.Handler
-	// API is passed to each node as node.Options.API. Setting it enables the HTTP API, on a port
-	// that changes each time the node starts.
+	// API is passed to each node as node.Options.API. Setting it enables the HTTP API. On
+	// loopback, its port changes each time the node starts.
 	API func(*node.APIBackend) http.Handler
 	// SkipWaitReady makes New return before the nodes are ready.
 	SkipWaitReady bool
 	// IgnoreUnrelatedGoroutines is set if goroutines unrelated to the cluster start and exit in
 	// this process. The leak check then considers only goroutines started by the cluster's nodes.
+	// Inside Test, it is implied.
 	IgnoreUnrelatedGoroutines bool
 }
 
@@ -67,6 +68,8 @@ type clusterState struct {
 	opts       Options
 	pprofLabel string // pprof label of the nodes' goroutines
 	network    *memnet.Network
+	sockets    sockets
+	fakeTime   bool // the cluster runs in a synctest bubble
 	members    []*member
 
 	mu      sync.Mutex
@@ -77,36 +80,47 @@ type clusterState struct {
 
 // member holds the state of one node that persists across restarts.
 type member struct {
-	cfg                config.Config
-	clockOffsetNanos   atomic.Int64 // added to the real time to simulate clock skew
-	log                *logBuffer
-	client, peer, http *port
+	cfg                            config.Config
+	clockOffsetNanos               atomic.Int64 // added to the real time to simulate clock skew
+	log                            *logBuffer
+	clientAddr, peerAddr, httpAddr string // as reserved; Options.Configure may change those in cfg
 
 	readErrors readErrorInjector
 
-	mu     sync.Mutex
-	fs     *vfs.MemFS // the simulated disk; nil if Options.RealDisk is set
-	node   *node.Node // nil while the node is down
-	dialer *dialer    // opens the running node's peer connections
+	mu     bubbleMutex // held while the node starts or stops
+	fs     *vfs.MemFS  // the simulated disk; nil if Options.RealDisk is set
+	node   *node.Node  // nil while the node is down
+	dialer *dialer     // opens the running node's peer connections
 	id     ring.NodeID
 }
 
 // New starts a cluster and, unless SkipWaitReady is set, waits until it is ready. The cluster stops when
-// the test ends.
+// the test ends. Inside Test, it runs on the in-memory network; otherwise it runs on loopback.
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if o.Nodes == 0 {
 		o.Nodes = 5
 	}
 	seed := mathrand.Uint64()
-	before := goleak.IgnoreCurrent()
 	c := &Cluster{t: t, clusterState: &clusterState{
 		opts: o, pprofLabel: fmt.Sprintf("%016x", seed), conns: map[int]*grpc.ClientConn{},
 		rng:     mathrand.New(mathrand.NewPCG(seed, 1)),
 		network: memnet.New(memnet.Options{MaxLatency: time.Millisecond, Rand: mathrand.New(mathrand.NewPCG(seed, 2))}),
 	}}
+	c.sockets = newLoopbackSockets(c.network)
+	if c.fakeTime = inBubble(); c.fakeTime {
+		if o.RealGossip {
+			t.Fatal("RealGossip needs real time: start the cluster outside testcluster.Test")
+		}
+		c.sockets = memorySockets{c.network}
+	}
+	findLeaks := c.findLeaks
+	if !c.fakeTime && !o.IgnoreUnrelatedGoroutines {
+		before := goleak.IgnoreCurrent()
+		findLeaks = func() error { return goleak.Find(before) }
+	}
 	t.Cleanup(func() {
-		c.close(before)
+		c.close(findLeaks)
 		if t.Failed() {
 			t.Logf("the cluster's random seed was %d", seed)
 		}
@@ -135,18 +149,15 @@ func New(t testing.TB, o Options) *Cluster {
 func (c *Cluster) ForSubtest(t testing.TB) *Cluster { return &Cluster{t, c.clusterState} }
 
 func (c *Cluster) addMember(i int) error {
-	m := &member{log: &logBuffer{}, cfg: config.Default()}
+	m := &member{log: &logBuffer{}, cfg: config.Default(), mu: newBubbleMutex()}
 	c.members = append(c.members, m)
-	for _, p := range []struct {
-		port **port
-		addr *string
-	}{{&m.client, &m.cfg.ClientAddr}, {&m.peer, &m.cfg.PeerAddr}, {&m.http, &m.cfg.HTTPAddr}} {
-		opened, err := newPort()
-		if err != nil {
+	for number, addr := range map[int]*string{7400: &m.clientAddr, 7401: &m.peerAddr, 7403: &m.httpAddr} {
+		var err error
+		if *addr, err = c.sockets.reserve(i, number); err != nil {
 			return err
 		}
-		*p.port, *p.addr = opened, opened.addr()
 	}
+	m.cfg.ClientAddr, m.cfg.PeerAddr, m.cfg.HTTPAddr = m.clientAddr, m.peerAddr, m.httpAddr
 	m.cfg.Name = c.Name(i)
 	m.cfg.Cluster = "test"
 	if i < c.opts.Nodes {
@@ -156,7 +167,7 @@ func (c *Cluster) addMember(i int) error {
 	m.cfg.CacheBytes, m.cfg.MemTableBytes, m.cfg.ItemCacheBytes = 4<<20, 4<<20, 1<<20
 	m.cfg.APIShutdownDelay = 0
 	m.cfg.DrainTimeout = 5 * time.Second
-	m.cfg.GossipAddr = gossipHost(i) + ":7402"
+	m.cfg.GossipAddr = c.sockets.host(i) + ":7402"
 	if c.opts.RealGossip {
 		var err error
 		if m.cfg.GossipAddr, err = freeGossipAddr(); err != nil {
@@ -170,15 +181,13 @@ func (c *Cluster) addMember(i int) error {
 		m.cfg.Dir, m.fs = "/data", vfs.NewCrashableMem()
 	}
 	if c.opts.API != nil {
-		m.cfg.APIAddr = "127.0.0.1:0"
+		m.cfg.APIAddr = anyPort
 	}
 	if c.opts.Configure != nil {
 		c.opts.Configure(i, &m.cfg)
 	}
 	return nil
 }
-
-func gossipHost(i int) string { return fmt.Sprintf("10.0.0.%d", i+1) }
 
 // freeGossipAddr finds a port that is free for both UDP and TCP. All nodes need the bootstrap
 // node's address before it starts.
@@ -194,7 +203,7 @@ func freeGossipAddr() (string, error) {
 const maxProbeDuration = 10 * time.Second
 
 // close stops the cluster and checks for leaked goroutines.
-func (c *Cluster) close(before goleak.Option) {
+func (c *Cluster) close(findLeaks func() error) {
 	c.Heal()
 	c.mu.Lock()
 	clients, conns := c.clients, c.conns
@@ -211,27 +220,20 @@ func (c *Cluster) close(before goleak.Option) {
 		stopping.Go(func() { c.shutdown(i, expiredDeadline) })
 	}
 	stopping.Wait()
-	for _, m := range c.members {
-		for _, p := range []*port{m.client, m.peer, m.http} {
-			if p != nil {
-				p.close()
-			}
-		}
-	}
+	c.sockets.close()
 	if c.t.Failed() {
 		for i, m := range c.members {
 			c.t.Logf("last lines of the log of %s:\n%s", c.Name(i), m.log.tail(40))
 		}
 	}
-	find := func() error { return goleak.Find(before) }
-	if c.opts.IgnoreUnrelatedGoroutines {
-		find = c.findLeaks
-	}
 	// memberlist does not wait for an in-flight probe, so wait for the probe to time out.
 	deadline := time.Now().Add(maxProbeDuration)
-	err := find()
+	if c.fakeTime {
+		time.Sleep(maxProbeDuration)
+	}
+	err := findLeaks()
 	for err != nil && time.Now().Before(deadline) {
-		err = find()
+		err = findLeaks()
 	}
 	if err != nil {
 		c.t.Errorf("the cluster did not shut down completely: %v", err)

@@ -12,12 +12,12 @@ import (
 // CutLink blocks traffic from one node to another, including gossip. Data on peer connections is held
 // until the link is restored.
 func (c *Cluster) CutLink(from, to int) {
-	c.network.CutLink(gossipHost(from), gossipHost(to))
+	c.network.CutLink(c.sockets.host(from), c.sockets.host(to))
 }
 
 // RestoreLink unblocks traffic from one node to another after a call of CutLink.
 func (c *Cluster) RestoreLink(from, to int) {
-	c.network.RestoreLink(gossipHost(from), gossipHost(to))
+	c.network.RestoreLink(c.sockets.host(from), c.sockets.host(to))
 }
 
 // CutLinkBothWays blocks traffic between two nodes in both directions.
@@ -37,7 +37,7 @@ func (c *Cluster) Isolate(i int) {
 
 // SetLinkDelay adds latency d to peer traffic from one node to another. Gossip packets are not delayed.
 func (c *Cluster) SetLinkDelay(from, to int, d time.Duration) {
-	c.network.UpdateLink(gossipHost(from), gossipHost(to), func(w *memnet.LinkState) { w.Delay = d })
+	c.network.UpdateLink(c.sockets.host(from), c.sockets.host(to), func(w *memnet.LinkState) { w.Delay = d })
 }
 
 // Heal restores all links that CutLink blocked and removes all delays.
@@ -65,13 +65,13 @@ func (c *Cluster) SetDiskFree(i int, bytes uint64) {
 func (c *Cluster) Log(i int) string { return c.members[i].log.String() }
 
 // ClientAddr is the address of a node's client port.
-func (c *Cluster) ClientAddr(i int) string { return c.members[i].client.addr() }
+func (c *Cluster) ClientAddr(i int) string { return c.members[i].clientAddr }
 
 // PeerAddr is the address of a node's peer port.
-func (c *Cluster) PeerAddr(i int) string { return c.members[i].peer.addr() }
+func (c *Cluster) PeerAddr(i int) string { return c.members[i].peerAddr }
 
 // HTTPAddr is the address of a node's HTTP port.
-func (c *Cluster) HTTPAddr(i int) string { return c.members[i].http.addr() }
+func (c *Cluster) HTTPAddr(i int) string { return c.members[i].httpAddr }
 
 // GossipAddr returns a node's gossip address, which is reachable only with RealGossip.
 func (c *Cluster) GossipAddr(i int) string { return c.members[i].cfg.GossipAddr }

@@ -1,5 +1,16 @@
-// Package testcluster runs a cluster of real nodes inside one test. The nodes communicate over
-// loopback and store data in memory or in a temporary directory. A test can cut and delay links in
-// either direction, skew clocks, stop, crash and restart nodes, and inspect their storage. Cleanup
-// checks for leaked goroutines.
+// Package testcluster runs a cluster of real nodes inside one test. A test can cut and delay links
+// in either direction, skew clocks, stop, crash and restart nodes, and inspect their storage. The
+// nodes store data in memory or in a temporary directory. Cleanup checks for leaked goroutines.
+//
+// Inside [Test], a cluster runs in fake time on an in-memory network:
+//
+//	func TestSomething(t *testing.T) {
+//		testcluster.Test(t, func(t *testing.T) {
+//			c := testcluster.New(t, testcluster.Options{Nodes: 3})
+//			...
+//		})
+//	}
+//
+// Outside it, a cluster runs in real time on loopback. That is for tests that need real sockets or
+// other processes, and for benchmarks.
 package testcluster

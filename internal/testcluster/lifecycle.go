@@ -26,15 +26,15 @@ func (c *Cluster) Start(i int) {
 // TryStart starts a node that is down.
 func (c *Cluster) TryStart(i int) error {
 	m := c.members[i]
-	d := &dialer{network: c.network, conns: map[*linkConn]struct{}{}}
+	d := newDialer(c.sockets, i)
 	o := node.Options{
 		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.opts.ManualRebalance,
 		MemoryLimit: c.opts.MemoryLimit,
 		Console:     c.opts.Console,
 		API:         c.opts.API,
 		Now:         func() time.Time { return time.Now().Add(time.Duration(m.clockOffsetNanos.Load())) },
-		Listen:      m.listen,
-		Dial:        func(ctx context.Context, addr string) (net.Conn, error) { return c.dial(ctx, d, i, addr) },
+		Listen:      func(_, addr string) (net.Listener, error) { return c.sockets.listen(i, addr) },
+		Dial:        d.dial,
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -62,29 +62,6 @@ func (c *Cluster) TryStart(i int) error {
 	}
 	m.node, m.id, m.dialer = started, started.ID(), d
 	return nil
-}
-
-// listen replaces net.Listen for the node, using its pre-opened ports.
-func (m *member) listen(_, addr string) (net.Listener, error) {
-	if addr == m.cfg.APIAddr {
-		return net.Listen("tcp", addr)
-	}
-	for _, p := range []*port{m.client, m.peer, m.http} {
-		if p.addr() == addr {
-			return p.listen(), nil
-		}
-	}
-	return nil, fmt.Errorf("listen: %s is not one of the node's ports", addr)
-}
-
-// dial connects node i to the peer port at addr.
-func (c *Cluster) dial(ctx context.Context, d *dialer, i int, addr string) (net.Conn, error) {
-	for j, m := range c.members {
-		if m.peer.addr() == addr {
-			return d.dial(ctx, link{i, j}, m.peer)
-		}
-	}
-	return nil, fmt.Errorf("dial: %s is not the peer port of any node", addr)
 }
 
 // Stop shuts a node down gracefully. It is a no-op if the node is down.
@@ -124,9 +101,7 @@ func (c *Cluster) Crash(i int) {
 	if !c.opts.RealGossip {
 		c.network.DisconnectHost(m.cfg.GossipAddr)
 	}
-	for _, p := range []*port{m.client, m.peer, m.http} {
-		p.simulateCrash()
-	}
+	c.sockets.simulateCrash(i)
 	m.dialer.simulateCrash()
 	c.mu.Lock()
 	cfg := vfs.CrashCloneCfg{UnsyncedDataPercent: c.rng.IntN(101), RNG: c.rng}

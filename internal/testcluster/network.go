@@ -2,57 +2,88 @@ package testcluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
-	"os"
 	"sync"
-	"syscall"
 
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 )
 
-// link is a one-way network path between two nodes, identified by their indexes.
-type link struct{ from, to int }
+// sockets carries the TCP connections of a cluster. Hosts are identified by node index.
+type sockets interface {
+	// host returns the IP address under which the in-memory network knows a node. Link faults
+	// and gossip use it.
+	host(i int) string
+	// reserve returns an address that node i keeps across restarts. The port number is a suggestion.
+	reserve(i, number int) (string, error)
+	// listen replaces net.Listen for node i.
+	listen(i int, addr string) (net.Listener, error)
+	// dial connects a host to addr, subject to the faults of the links between them.
+	dial(ctx context.Context, from int, addr string) (net.Conn, error)
+	// simulateCrash closes the connections to node i, and rejects new ones until it listens again.
+	simulateCrash(i int)
+	close()
+}
+
+// testHost is the host of the test itself. No link fault affects it.
+const testHost = -1
+
+// memorySockets implements sockets on the in-memory network.
+type memorySockets struct{ network *memnet.Network }
+
+// host returns a loopback address, so that nodes treat their callers as they do on real sockets, and
+// a test that bypasses Cluster.Dial cannot reach another machine.
+func (memorySockets) host(i int) string { return fmt.Sprintf("127.77.0.%d", i+1) }
+
+func (s memorySockets) reserve(i, number int) (string, error) {
+	return fmt.Sprintf("%s:%d", s.host(i), number), nil
+}
+
+func (s memorySockets) listen(i int, addr string) (net.Listener, error) {
+	if addr == anyPort {
+		addr = s.host(i) + ":7404"
+	}
+	return s.network.ListenTCP(addr)
+}
+
+func (s memorySockets) dial(ctx context.Context, from int, addr string) (net.Conn, error) {
+	return s.network.DialTCP(ctx, s.host(from), addr)
+}
+
+func (s memorySockets) simulateCrash(i int) { s.network.DisconnectHost(s.host(i) + ":0") }
+
+func (memorySockets) close() {}
+
+// anyPort is the configured address of the API port, which is not reserved.
+const anyPort = "127.0.0.1:0"
 
 // dialer opens and tracks the outgoing connections of a node or a client. A node gets a new dialer
 // each time it starts.
 type dialer struct {
-	network *memnet.Network
+	sockets sockets
+	from    int
+
 	mu      sync.Mutex
 	crashed bool // set by a simulated crash; later dials fail
-	conns   map[*linkConn]struct{}
+	conns   map[*dialedConn]struct{}
 }
 
-// waitForLink waits while traffic on link l is blocked, and then sleeps for the link's delay. Peer
-// connections use real TCP, so they look up the injected faults in the in-memory gossip network.
-func (d *dialer) waitForLink(l link, done <-chan struct{}) error {
-	return d.network.WaitToDeliver(gossipHost(l.from), gossipHost(l.to), done)
+func newDialer(s sockets, from int) *dialer {
+	return &dialer{sockets: s, from: from, conns: map[*dialedConn]struct{}{}}
 }
 
-// dial connects to a port of another node. It waits until traffic can pass in both directions.
-func (d *dialer) dial(ctx context.Context, l link, to *port) (net.Conn, error) {
-	back := link{l.to, l.from}
-	for _, way := range []link{l, back} {
-		if err := d.waitForLink(way, ctx.Done()); err != nil {
-			return nil, fmt.Errorf("dial %s: %w", to.addr(), errors.Join(os.ErrDeadlineExceeded, ctx.Err()))
-		}
-	}
-	if !to.serving() {
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: to.tcpListener.Addr(), Err: syscall.ECONNREFUSED}
-	}
-	var plain net.Dialer
-	conn, err := plain.DialContext(ctx, "tcp", to.addr())
+func (d *dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := d.sockets.dial(ctx, d.from, addr)
 	if err != nil {
 		return nil, err
 	}
-	c := &linkConn{Conn: conn, dialer: d, out: l, in: back, done: make(chan struct{})}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.crashed {
 		_ = conn.Close()
 		return nil, net.ErrClosed
 	}
+	c := &dialedConn{Conn: conn, dialer: d}
 	d.conns[c] = struct{}{}
 	return c, nil
 }
@@ -60,48 +91,22 @@ func (d *dialer) dial(ctx context.Context, l link, to *port) (net.Conn, error) {
 // simulateCrash simulates a crash: it closes all of the dialer's connections and makes later dials fail.
 func (d *dialer) simulateCrash() {
 	d.mu.Lock()
+	defer d.mu.Unlock()
 	d.crashed = true
-	conns := make([]*linkConn, 0, len(d.conns))
 	for c := range d.conns {
-		conns = append(conns, c)
-	}
-	d.mu.Unlock()
-	for _, c := range conns {
-		_ = c.Close()
+		_ = c.Conn.Close()
 	}
 }
 
-// linkConn is the dialing end of a peer connection. It applies link faults in both directions, so
-// the accepting end needs no wrapper.
-type linkConn struct {
+// dialedConn is a connection that a dialer tracks.
+type dialedConn struct {
 	net.Conn
-	dialer  *dialer
-	out, in link // the network paths for writes and for reads
-	once    sync.Once
-	done    chan struct{} // closed by Close
+	dialer *dialer
 }
 
-func (c *linkConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if err != nil {
-		return n, err
-	}
-	return n, c.dialer.waitForLink(c.in, c.done)
-}
-
-func (c *linkConn) Write(b []byte) (int, error) {
-	if err := c.dialer.waitForLink(c.out, c.done); err != nil {
-		return 0, err
-	}
-	return c.Conn.Write(b)
-}
-
-func (c *linkConn) Close() error {
-	c.once.Do(func() {
-		close(c.done)
-		c.dialer.mu.Lock()
-		delete(c.dialer.conns, c)
-		c.dialer.mu.Unlock()
-	})
+func (c *dialedConn) Close() error {
+	c.dialer.mu.Lock()
+	delete(c.dialer.conns, c)
+	c.dialer.mu.Unlock()
 	return c.Conn.Close()
 }

@@ -8,6 +8,7 @@ import (
 // port is a TCP port that stays bound across node restarts, so that no other process can take it.
 // While the node is down, connections are accepted and closed immediately.
 type port struct {
+	node        int // index of the node that listens
 	tcpListener net.Listener
 	acceptWG    sync.WaitGroup
 
@@ -16,12 +17,12 @@ type port struct {
 	conns    map[*portConn]struct{}
 }
 
-func newPort() (*port, error) {
+func newPort(node int) (*port, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
-	p := &port{tcpListener: l, conns: map[*portConn]struct{}{}}
+	p := &port{node: node, tcpListener: l, conns: map[*portConn]struct{}{}}
 	p.acceptWG.Go(p.acceptConns)
 	return p, nil
 }

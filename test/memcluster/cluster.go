@@ -1,6 +1,6 @@
 // Package memcluster runs real nodes in memory inside a testing/synctest bubble, where time is
 // simulated. Tests can inspect, reject, delay and drop client requests. To partition or restart
-// nodes, use internal/testcluster, which runs on loopback in real time.
+// nodes, use internal/testcluster.
 package memcluster
 
 import (
