@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"encoding/json"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -13,20 +12,21 @@ import (
 
 // An embedded node resolves an automatic cache size, and reports the size that it logged.
 func TestAutoCacheSize(t *testing.T) {
-	c := newCluster(t, testcluster.Options{Nodes: 1, Configure: func(_ int, cfg *config.Config) {
-		cfg.CacheBytes = config.AutoSize
-	}})
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	response, err := client.Get("http://" + c.HTTPAddr(0) + "/debug/node")
-	must(t, err)
-	defer response.Body.Close()
-	var report diagnostics.Report
-	must(t, json.NewDecoder(response.Body).Decode(&report))
-	text := report.Settings["cache-bytes"]
-	if size, err := config.ParseBytes(text); err != nil || uint64(size) > report.Machine.Memory/2 {
-		t.Errorf("cache-bytes is %q, want a size of at most half of %d bytes", text, report.Machine.Memory)
-	}
-	if want := " cache_bytes=" + text + " item_cache_bytes=1MiB"; !strings.Contains(c.Log(0), want) {
-		t.Errorf("log does not contain %q:\n%s", want, c.Log(0))
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 1, Configure: func(_ int, cfg *config.Config) {
+			cfg.CacheBytes = config.AutoSize
+		}})
+		response, err := c.HTTPClient().Get("http://" + c.HTTPAddr(0) + "/debug/node")
+		must(t, err)
+		defer response.Body.Close()
+		var report diagnostics.Report
+		must(t, json.NewDecoder(response.Body).Decode(&report))
+		text := report.Settings["cache-bytes"]
+		if size, err := config.ParseBytes(text); err != nil || uint64(size) > report.Machine.Memory/2 {
+			t.Errorf("cache-bytes is %q, want a size of at most half of %d bytes", text, report.Machine.Memory)
+		}
+		if want := " cache_bytes=" + text + " item_cache_bytes=1MiB"; !strings.Contains(c.Log(0), want) {
+			t.Errorf("log does not contain %q:\n%s", want, c.Log(0))
+		}
+	})
 }

@@ -157,40 +157,42 @@ func (c *cluster) wantContents(at int, bucket string, want map[string][]string) 
 // TestPointInTimeRestore checks point-in-time restore: items that a bad deploy deleted or overwrote
 // are restored into a new bucket with their earlier values.
 func TestPointInTimeRestore(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: newArchiveConfigurer(t)})
-	c.setArchiving(true)
-	c.waitArchived(0) // the first archived second cannot be restored exactly
-	c.createBucket(&pb.Bucket{Name: "carts"})
-	want := map[string][]string{}
-	contexts := map[string][]byte{}
-	for i := range 100 {
-		k := numberedName("k", i)
-		contexts[k] = c.put(i%5, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte(k)}).GetContext()
-		want[k] = []string{k}
-	}
-	for i := range 10 { // siblings
-		k := numberedName("k", i)
-		c.put(i%5, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte("other")})
-		want[k] = []string{k, "other"}
-	}
-	at := time.Now().Truncate(time.Second).Add(time.Second)
-	time.Sleep(time.Until(at) + 100*time.Millisecond)
-	for i := range 50 {
-		k := numberedName("k", 2*i)
-		if i%2 == 0 {
-			c.delete(i%5, &pb.DeleteRequest{Bucket: "carts", Key: key(k, "")})
-		} else {
-			c.put(i%5, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte("bad"), Context: contexts[k]})
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: newArchiveConfigurer(t)})
+		c.setArchiving(true)
+		c.waitArchived(0) // the first archived second cannot be restored exactly
+		c.createBucket(&pb.Bucket{Name: "carts"})
+		want := map[string][]string{}
+		contexts := map[string][]byte{}
+		for i := range 100 {
+			k := numberedName("k", i)
+			contexts[k] = c.put(i%5, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte(k)}).GetContext()
+			want[k] = []string{k}
 		}
-	}
-	now := c.bucketContents(1, "carts")
-	c.waitArchived(2)
-	resp := c.restoreAndWait(3, &pb.RestoreBucketRequest{Bucket: "carts", AtMs: at.UnixMilli(), To: "carts-noon"})
-	if resp.GetAtMs() != at.UnixMilli() || resp.GetExactMs() != 0 {
-		t.Errorf("restored %v", resp)
-	}
-	c.wantContents(4, "carts-noon", want)
-	c.wantContents(4, "carts", now)
+		for i := range 10 { // siblings
+			k := numberedName("k", i)
+			c.put(i%5, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte("other")})
+			want[k] = []string{k, "other"}
+		}
+		at := time.Now().Truncate(time.Second).Add(time.Second)
+		time.Sleep(time.Until(at) + 100*time.Millisecond)
+		for i := range 50 {
+			k := numberedName("k", 2*i)
+			if i%2 == 0 {
+				c.delete(i%5, &pb.DeleteRequest{Bucket: "carts", Key: key(k, "")})
+			} else {
+				c.put(i%5, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte("bad"), Context: contexts[k]})
+			}
+		}
+		now := c.bucketContents(1, "carts")
+		c.waitArchived(2)
+		resp := c.restoreAndWait(3, &pb.RestoreBucketRequest{Bucket: "carts", AtMs: at.UnixMilli(), To: "carts-noon"})
+		if resp.GetAtMs() != at.UnixMilli() || resp.GetExactMs() != 0 {
+			t.Errorf("restored %v", resp)
+		}
+		c.wantContents(4, "carts-noon", want)
+		c.wantContents(4, "carts", now)
+	})
 }
 
 // TestRestoreIntoAnotherCluster restores the buckets of a lost cluster into one with a different
@@ -253,13 +255,15 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 }
 
 func TestRestoreRejectsBucketWithUnreachableItems(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: newArchiveConfigurer(t)})
-	c.createBucket(&pb.Bucket{Name: "live", N: 1})
-	c.put(0, &pb.PutRequest{Bucket: "live", Key: key("k", ""), Value: []byte("v")})
-	owners, others := c.Owners("live", []byte("k"))
-	c.Stop(owners[0])
-	_, err := c.Admin(others[0]).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "default", To: "live"})
-	if err == nil || !strings.Contains(err.Error(), "may have items on unreachable nodes") {
-		t.Errorf("got %v, want a rejection of the destination", err)
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: newArchiveConfigurer(t)})
+		c.createBucket(&pb.Bucket{Name: "live", N: 1})
+		c.put(0, &pb.PutRequest{Bucket: "live", Key: key("k", ""), Value: []byte("v")})
+		owners, others := c.Owners("live", []byte("k"))
+		c.Stop(owners[0])
+		_, err := c.Admin(others[0]).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "default", To: "live"})
+		if err == nil || !strings.Contains(err.Error(), "may have items on unreachable nodes") {
+			t.Errorf("got %v, want a rejection of the destination", err)
+		}
+	})
 }

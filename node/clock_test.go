@@ -44,8 +44,7 @@ func TestClockSkew(t *testing.T) {
 		{"an hour ahead, from one start to the next", time.Hour, true, true},
 		{"an hour behind, at once", -time.Hour, false, false},
 	} {
-		t.Run(test.name, func(t *testing.T) {
-			c := c.forSubtest(t)
+		c.step(test.name, func() {
 			if test.restart {
 				c.Stop(skewedNode)
 			}
@@ -65,7 +64,7 @@ func TestClockSkew(t *testing.T) {
 					continue
 				}
 				for n := range 20 {
-					k := key(t.Name()+numberedName(c.Name(i), n), "")
+					k := key(test.name+numberedName(c.Name(i), n), "")
 					resp := c.put(i, &pb.PutRequest{Key: k, Value: []byte("fine"), Options: &pb.WriteOptions{Explain: true}})
 					if resp.GetExplain().GetCoordinator() == c.Name(skewedNode) {
 						t.Errorf("the node whose clock is off coordinated a write")
@@ -75,7 +74,7 @@ func TestClockSkew(t *testing.T) {
 						t.Errorf("%q through %s: %q", k.GetPartitionKey(), c.Name(i), have)
 					}
 				}
-				k := key(t.Name()+c.Name(i), "dated")
+				k := key(test.name+c.Name(i), "dated")
 				if ahead := time.Until(writeTime(c.put(i, &pb.PutRequest{Key: k, Value: []byte("now")}))); ahead > time.Second || ahead < -time.Minute {
 					t.Errorf("a write through %s is dated %v ahead", c.Name(i), ahead)
 				}
@@ -90,7 +89,7 @@ func TestClockSkew(t *testing.T) {
 			}
 			c.WaitReady()
 			resp := c.put(skewedNode, &pb.PutRequest{
-				Key: key(t.Name(), "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: levelAll},
+				Key: key(test.name, "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: levelAll},
 			})
 			if ahead := time.Until(writeTime(resp)); ahead > time.Second || ahead < -time.Minute {
 				t.Errorf("after the clock was corrected, a write's timestamp is %v ahead", ahead)

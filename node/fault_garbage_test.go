@@ -9,7 +9,6 @@ import (
 	"io"
 	mathrand "math/rand/v2"
 	"net"
-	"net/http"
 	"runtime"
 	"slices"
 	"strings"
@@ -36,25 +35,26 @@ const testMaxValueBytes = 1 << 20 // the value size limit of the clusters in thi
 
 // Invalid client requests are rejected with a reason and have no effect.
 func TestBadRequests(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
-		withLongSlowReplicaWait(i, cfg)
-		cfg.MaxValueBytes = testMaxValueBytes
-	}})
-	for _, test := range []struct {
-		name string
-		run  func(c *cluster)
-	}{
-		{"keys, buckets and levels", testInvalidArguments},
-		{"contexts", testInvalidContexts},
-		{"request ids", testInvalidRequestIDs},
-		{"services of each port", testServicesPerPort},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			c := c.forSubtest(t)
-			test.run(c)
-			c.checkAllNodesServe()
-		})
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
+			withLongSlowReplicaWait(i, cfg)
+			cfg.MaxValueBytes = testMaxValueBytes
+		}})
+		for _, test := range []struct {
+			name string
+			run  func(c *cluster)
+		}{
+			{"keys, buckets and levels", testInvalidArguments},
+			{"contexts", testInvalidContexts},
+			{"request ids", testInvalidRequestIDs},
+			{"services of each port", testServicesPerPort},
+		} {
+			c.step(test.name, func() {
+				test.run(c)
+				c.checkAllNodesServe()
+			})
+		}
+	})
 }
 
 // Garbage sent to any port is rejected with a clear error or dropped, allocates little memory, and
@@ -419,7 +419,8 @@ func testServicesPerPort(c *cluster) {
 	if status.Code(err) != codes.Unimplemented {
 		c.t.Errorf("Replica on the client port: %v", err)
 	}
-	peer, err := grpc.NewClient("passthrough:///"+c.PeerAddr(0), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	peer, err := grpc.NewClient("passthrough:///"+c.PeerAddr(0), grpc.WithContextDialer(c.Dial),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -429,7 +430,7 @@ func testServicesPerPort(c *cluster) {
 	}
 	checkWrongClusterRejected(ctx, c, peer)
 	for path, want := range map[string]int{"/healthz": 200, "/readyz": 200, "/metrics": 200, "/../etc/passwd": 404, "/debug/pprof/": 404} {
-		resp, err := http.Get("http://" + c.HTTPAddr(0) + path)
+		resp, err := c.HTTPClient().Get("http://" + c.HTTPAddr(0) + path)
 		if err != nil {
 			c.t.Error(err)
 			continue
@@ -439,7 +440,6 @@ func testServicesPerPort(c *cluster) {
 			c.t.Errorf("GET %s: %d, want %d", path, resp.StatusCode, want)
 		}
 	}
-	http.DefaultClient.CloseIdleConnections()
 }
 
 func listServices(ctx context.Context, t testing.TB, conn *grpc.ClientConn) (services []string) {

@@ -70,8 +70,8 @@ func newCluster(t *testing.T, o testcluster.Options) *cluster {
 	return &cluster{testcluster.New(t, o), t}
 }
 
-// newParallelCluster is like newCluster, but marks the test as parallel. It suits tests that spend most
-// of their time waiting.
+// newParallelCluster is like newCluster, but marks the test as parallel. It is for tests in real time;
+// testcluster.Test does the same for tests in fake time.
 func newParallelCluster(t *testing.T, o testcluster.Options) *cluster {
 	t.Helper()
 	t.Parallel()
@@ -82,6 +82,13 @@ func newParallelCluster(t *testing.T, o testcluster.Options) *cluster {
 // withLongSlowReplicaWait makes nodes wait for a slow owner instead of trying another node. On a
 // busy machine any owner may be slow, and some tests check which nodes took part.
 func withLongSlowReplicaWait(_ int, cfg *config.Config) { cfg.SlowReplica = callTimeout }
+
+// step runs a named part of a test. It stands in for t.Run, which fake time does not allow.
+func (c *cluster) step(name string, run func()) {
+	c.t.Helper()
+	c.t.Log("step:", name)
+	run()
+}
 
 // forSubtest returns a view of the cluster that reports failures to the subtest t.
 func (c *cluster) forSubtest(t *testing.T) *cluster { return &cluster{c.ForSubtest(t), t} }

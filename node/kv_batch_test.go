@@ -59,19 +59,21 @@ func forEachOwnerFault(t *testing.T, nodes int, test func(*testing.T, *cluster, 
 			if fault == ownerPartitioned {
 				long.Test(t) // waits for requests to time out
 			}
-			c := newParallelCluster(t, testcluster.Options{Nodes: nodes})
-			keys := slices.DeleteFunc(numberedKeys("k", 50), func(k *pb.ItemKey) bool {
-				owners, _ := c.Owners("", k.GetPartitionKey())
-				return !slices.Contains(owners, 0) || !slices.Contains(owners, 1)
+			testcluster.Test(t, func(t *testing.T) {
+				c := newCluster(t, testcluster.Options{Nodes: nodes})
+				keys := slices.DeleteFunc(numberedKeys("k", 50), func(k *pb.ItemKey) bool {
+					owners, _ := c.Owners("", k.GetPartitionKey())
+					return !slices.Contains(owners, 0) || !slices.Contains(owners, 1)
+				})
+				c.Eventually("node 0 coordinates batches", func() bool { // only the batch path sets only_version
+					probe := key(string(keys[0].GetPartitionKey()), time.Now().String())
+					req := newBatchPutRequest([]*pb.ItemKey{probe}, "v", &pb.WriteOptions{W: levelAll})
+					resp, _ := c.KV(0).BatchPut(t.Context(), req)
+					return len(resp.GetResults()) == 1 && resp.GetResults()[0].GetOk().GetOnlyVersion()
+				})
+				fault.inject(c, 1)
+				test(t, c, fault, keys)
 			})
-			c.Eventually("node 0 coordinates batches", func() bool { // only the batch path sets only_version
-				probe := key(string(keys[0].GetPartitionKey()), time.Now().String())
-				req := newBatchPutRequest([]*pb.ItemKey{probe}, "v", &pb.WriteOptions{W: levelAll})
-				resp, _ := c.KV(0).BatchPut(t.Context(), req)
-				return len(resp.GetResults()) == 1 && resp.GetResults()[0].GetOk().GetOnlyVersion()
-			})
-			fault.inject(c, 1)
-			test(t, c, fault, keys)
 		})
 	}
 }

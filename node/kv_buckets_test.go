@@ -17,34 +17,36 @@ import (
 // Buckets can be created, altered, listed and dropped through any node, and a node that was down
 // catches up.
 func TestBucketLifecycle(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.DefaultTimeout)
-	defer cancel()
-	wanted := &pb.Bucket{
-		Name: "birds", N: 5, R: consistencyReplicas(2), W: levelAll, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW,
-	}
-	c.createBucket(wanted)
-	first := c.lookUpBucket(3, "birds")
-	if first.GetN() != 5 || !proto.Equal(first.GetR(), consistencyReplicas(2)) ||
-		!proto.Equal(first.GetW(), levelAll) ||
-		first.GetConflict() != wanted.GetConflict() || first.GetDurability() != pb.Durability_DURABILITY_SYNC {
-		t.Errorf("created bucket: %v", first)
-	}
-	again, err := c.Admin(4).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: wanted})
-	if err != nil || again.GetCreated() || again.GetBucket().GetId() != first.GetId() {
-		t.Errorf("repeated CreateBucket: %v, %v", again, err)
-	}
-	checkInvalidBucketRequests(ctx, c)
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
+		ctx, cancel := context.WithTimeout(context.Background(), testcluster.DefaultTimeout)
+		defer cancel()
+		wanted := &pb.Bucket{
+			Name: "birds", N: 5, R: consistencyReplicas(2), W: levelAll, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW,
+		}
+		c.createBucket(wanted)
+		first := c.lookUpBucket(3, "birds")
+		if first.GetN() != 5 || !proto.Equal(first.GetR(), consistencyReplicas(2)) ||
+			!proto.Equal(first.GetW(), levelAll) ||
+			first.GetConflict() != wanted.GetConflict() || first.GetDurability() != pb.Durability_DURABILITY_SYNC {
+			t.Errorf("created bucket: %v", first)
+		}
+		again, err := c.Admin(4).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: wanted})
+		if err != nil || again.GetCreated() || again.GetBucket().GetId() != first.GetId() {
+			t.Errorf("repeated CreateBucket: %v, %v", again, err)
+		}
+		checkInvalidBucketRequests(ctx, c)
 
-	c.alterBucket(&pb.AlterBucketRequest{Name: "birds", W: levelQuorum})
-	for i := range c.Size() {
-		c.Eventually(c.Name(i)+" knows the change", func() bool {
-			b := c.lookUpBucket(i, "birds")
-			return proto.Equal(b.GetW(), levelQuorum) && proto.Equal(b.GetR(), consistencyReplicas(2)) &&
-				b.GetId() == first.GetId()
-		})
-	}
-	dropBucketWhileNodeDown(ctx, c, first)
+		c.alterBucket(&pb.AlterBucketRequest{Name: "birds", W: levelQuorum})
+		for i := range c.Size() {
+			c.Eventually(c.Name(i)+" knows the change", func() bool {
+				b := c.lookUpBucket(i, "birds")
+				return proto.Equal(b.GetW(), levelQuorum) && proto.Equal(b.GetR(), consistencyReplicas(2)) &&
+					b.GetId() == first.GetId()
+			})
+		}
+		dropBucketWhileNodeDown(ctx, c, first)
+	})
 }
 
 func checkInvalidBucketRequests(ctx context.Context, c *cluster) {
@@ -132,36 +134,38 @@ func bucketIsEmpty(s *storage.Store, bucket uint64) bool {
 
 // A bucket's creation needs only a majority, so another node may not have heard of it.
 func TestNewBucketThroughNodeThatMissedIt(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
-	c.SetLinkDelay(0, 2, 200*time.Millisecond)
-	ctx := t.Context()
-	var requests sync.WaitGroup
-	defer requests.Wait()
-	// create returns when a majority has the bucket, while the request still waits for node 2.
-	create := func(name string) string {
-		requests.Wait()
-		requests.Go(func() {
-			if _, err := c.Admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}}); err != nil {
-				t.Error(err)
-			}
-		})
-		c.Eventually("a majority has "+name, func() bool {
-			list, _ := c.Admin(1).ListBuckets(ctx, &pb.ListBucketsRequest{})
-			return slices.ContainsFunc(list.GetBuckets(), func(b *pb.Bucket) bool { return b.GetName() == name })
-		})
-		return name
-	}
-	if list, err := c.Admin(2).ListBuckets(ctx, &pb.ListBucketsRequest{Name: create("listed")}); len(list.GetBuckets()) != 1 {
-		t.Errorf("list: %v, %v", list, err)
-	}
-	if _, err := c.Admin(2).AlterBucket(ctx, &pb.AlterBucketRequest{Name: create("altered"), W: levelAll}); err != nil {
-		t.Errorf("alter: %v", err)
-	}
-	if _, err := c.Admin(2).DropBucket(ctx, &pb.DropBucketRequest{Name: create("dropped")}); err != nil {
-		t.Errorf("drop: %v", err)
-	}
-	resize := replicationChange(create("resized"), 2)
-	if _, err := c.Admin(2).StageChanges(ctx, &pb.StageChangesRequest{Changes: []*pb.RingChange{resize}}); err != nil {
-		t.Errorf("stage: %v", err)
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3})
+		c.SetLinkDelay(0, 2, 200*time.Millisecond)
+		ctx := t.Context()
+		var requests sync.WaitGroup
+		defer requests.Wait()
+		// create returns when a majority has the bucket, while the request still waits for node 2.
+		create := func(name string) string {
+			requests.Wait()
+			requests.Go(func() {
+				if _, err := c.Admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}}); err != nil {
+					t.Error(err)
+				}
+			})
+			c.Eventually("a majority has "+name, func() bool {
+				list, _ := c.Admin(1).ListBuckets(ctx, &pb.ListBucketsRequest{})
+				return slices.ContainsFunc(list.GetBuckets(), func(b *pb.Bucket) bool { return b.GetName() == name })
+			})
+			return name
+		}
+		if list, err := c.Admin(2).ListBuckets(ctx, &pb.ListBucketsRequest{Name: create("listed")}); len(list.GetBuckets()) != 1 {
+			t.Errorf("list: %v, %v", list, err)
+		}
+		if _, err := c.Admin(2).AlterBucket(ctx, &pb.AlterBucketRequest{Name: create("altered"), W: levelAll}); err != nil {
+			t.Errorf("alter: %v", err)
+		}
+		if _, err := c.Admin(2).DropBucket(ctx, &pb.DropBucketRequest{Name: create("dropped")}); err != nil {
+			t.Errorf("drop: %v", err)
+		}
+		resize := replicationChange(create("resized"), 2)
+		if _, err := c.Admin(2).StageChanges(ctx, &pb.StageChangesRequest{Changes: []*pb.RingChange{resize}}); err != nil {
+			t.Errorf("stage: %v", err)
+		}
+	})
 }

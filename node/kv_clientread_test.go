@@ -56,40 +56,42 @@ func (c *cluster) wantLocalReadRejected(at int, req *pb.OwnRequest, what string,
 // TestClientCoordinatedReads checks that an owner serves its local replica to a client only if the
 // request matches its own view of the ring, the bucket and the consistency level.
 func TestClientCoordinatedReads(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{
-		ManualRebalance: true,
-		Configure:       func(i int, cfg *config.Config) { withLongSlowReplicaWait(i, cfg); withFewPartitions(i, cfg) },
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{
+			ManualRebalance: true,
+			Configure:       func(i int, cfg *config.Config) { withLongSlowReplicaWait(i, cfg); withFewPartitions(i, cfg) },
+		})
+		e := c.Node(0).Ring()
+		k, other := key("own", "x"), key("own", "never")
+		c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
+		owners, others := c.Owners("default", k.GetPartitionKey())
+		want := c.get(0, &pb.GetRequest{Key: k})
+		var digest []byte
+		for _, at := range owners {
+			req := c.localReadRequest(at, "default", k)
+			got, ok := c.localRead(at, req)
+			if item := got.GetItem(); !ok || !slices.Equal(valuesOf(item.GetVersions()), []string{"v"}) || item.GetAnswered() != 2 ||
+				len(item.GetContext()) != len(want.GetContext()) {
+				t.Fatalf("%s has %v, %v; a get returns %v", c.Name(at), got, ok, want)
+			}
+			req.DigestOnly = true
+			digestReply, ok := c.localRead(at, req)
+			if !ok || digestReply.GetItem() != nil || !bytes.Equal(digestReply.GetDigest(), got.GetDigest()) ||
+				digest != nil && !bytes.Equal(digest, got.GetDigest()) {
+				t.Errorf("%s has the digest %v, %v; its copy comes with %x", c.Name(at), digestReply, ok, got.GetDigest())
+			}
+			digest = got.GetDigest()
+			req.Key = other
+			if none, ok := c.localRead(at, req); !ok || !bytes.Equal(none.GetDigest(), make([]byte, 16)) {
+				t.Errorf("%s returned %v, %v for an absent item", c.Name(at), none, ok)
+			}
+		}
+		if _, ok := c.localRead(others[0], c.localReadRequest(others[0], "default", k)); ok {
+			t.Error("a non-owner served a local read")
+		}
+		checkMismatchedReadPlans(c, owners, c.localReadRequest(owners[0], "default", k))
+		checkLocalReadsDuringRebalance(c, e)
 	})
-	e := c.Node(0).Ring()
-	k, other := key("own", "x"), key("own", "never")
-	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
-	owners, others := c.Owners("default", k.GetPartitionKey())
-	want := c.get(0, &pb.GetRequest{Key: k})
-	var digest []byte
-	for _, at := range owners {
-		req := c.localReadRequest(at, "default", k)
-		got, ok := c.localRead(at, req)
-		if item := got.GetItem(); !ok || !slices.Equal(valuesOf(item.GetVersions()), []string{"v"}) || item.GetAnswered() != 2 ||
-			len(item.GetContext()) != len(want.GetContext()) {
-			t.Fatalf("%s has %v, %v; a get returns %v", c.Name(at), got, ok, want)
-		}
-		req.DigestOnly = true
-		digestReply, ok := c.localRead(at, req)
-		if !ok || digestReply.GetItem() != nil || !bytes.Equal(digestReply.GetDigest(), got.GetDigest()) ||
-			digest != nil && !bytes.Equal(digest, got.GetDigest()) {
-			t.Errorf("%s has the digest %v, %v; its copy comes with %x", c.Name(at), digestReply, ok, got.GetDigest())
-		}
-		digest = got.GetDigest()
-		req.Key = other
-		if none, ok := c.localRead(at, req); !ok || !bytes.Equal(none.GetDigest(), make([]byte, 16)) {
-			t.Errorf("%s returned %v, %v for an absent item", c.Name(at), none, ok)
-		}
-	}
-	if _, ok := c.localRead(others[0], c.localReadRequest(others[0], "default", k)); ok {
-		t.Error("a non-owner served a local read")
-	}
-	checkMismatchedReadPlans(c, owners, c.localReadRequest(owners[0], "default", k))
-	checkLocalReadsDuringRebalance(c, e)
 }
 
 func checkMismatchedReadPlans(c *cluster, owners []int, req *pb.OwnRequest) {
@@ -154,31 +156,35 @@ func checkLocalReadsDuringRebalance(c *cluster, stable *ring.Epoch) {
 // TestClientCoordinatedReadAfterDiskRollback checks that a node rejects client-coordinated reads
 // after a disk rollback, because it may lack acknowledged writes.
 func TestClientCoordinatedReadAfterDiskRollback(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, ManualRebalance: true, Configure: withFewPartitions})
-	k := key("own", "")
-	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
-	req := c.localReadRequest(0, "default", k)
-	if _, ok := c.localRead(0, req); !ok {
-		t.Fatal("the node rejected a local read before the disk rollback")
-	}
-	c.Stop(1)
-	c.Stop(2)
-	c.Node(0).SimulateDiskRollback()
-	c.wantLocalReadRejected(0, req, "while it rebuilds", func(*pb.OwnRequest) {})
-	c.wantLocalReadRejected(0, req, "for the digest while it rebuilds", func(r *pb.OwnRequest) { r.DigestOnly = true })
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3, ManualRebalance: true, Configure: withFewPartitions})
+		k := key("own", "")
+		c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
+		req := c.localReadRequest(0, "default", k)
+		if _, ok := c.localRead(0, req); !ok {
+			t.Fatal("the node rejected a local read before the disk rollback")
+		}
+		c.Stop(1)
+		c.Stop(2)
+		c.Node(0).SimulateDiskRollback()
+		c.wantLocalReadRejected(0, req, "while it rebuilds", func(*pb.OwnRequest) {})
+		c.wantLocalReadRejected(0, req, "for the digest while it rebuilds", func(r *pb.OwnRequest) { r.DigestOnly = true })
+	})
 }
 
 // TestClientCoordinatedReadOfLargeItem checks that a large item must be fetched with a separate
 // Get, so that it does not delay other calls on the session.
 func TestClientCoordinatedReadOfLargeItem(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1})
-	k := key("large", "")
-	c.put(0, &pb.PutRequest{Key: k, Value: make([]byte, 2<<20)})
-	s := c.openSession(0)
-	s.send(&pb.SessionRequest{Id: 1, Body: &pb.SessionRequest_Own{Own: c.localReadRequest(0, "default", k)}})
-	if r := s.expectReply(1, pb.Reason_REASON_VALUE_TOO_LARGE); !strings.Contains(
-		status.FromProto(r.GetError()).Message(), "Get",
-	) {
-		t.Error(r)
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 1})
+		k := key("large", "")
+		c.put(0, &pb.PutRequest{Key: k, Value: make([]byte, 2<<20)})
+		s := c.openSession(0)
+		s.send(&pb.SessionRequest{Id: 1, Body: &pb.SessionRequest_Own{Own: c.localReadRequest(0, "default", k)}})
+		if r := s.expectReply(1, pb.Reason_REASON_VALUE_TOO_LARGE); !strings.Contains(
+			status.FromProto(r.GetError()).Message(), "Get",
+		) {
+			t.Error(r)
+		}
+	})
 }

@@ -17,23 +17,25 @@ import (
 // TestExpiry checks TTLs in a cluster. The nodes share a wall clock, but their hybrid logical
 // clocks may run slightly ahead of it, so a value can expire slightly early but never late.
 func TestExpiry(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
-	for _, test := range []struct {
-		name string
-		run  func(c *cluster)
-	}{
-		{"on all nodes", testExpiryOnAllNodes},
-		{"a delete without a context", testDeleteOfExpiredItem},
-		{"a sibling", testSiblingExpiry},
-		{"last write wins", testLWWExpiry},
-		{"pages count only live items", testPagesSkipExpiredItems},
-		{"a retry", testRetryKeepsExpiry},
-		{"a bucket's default", testBucketDefaultTTL},
-		{"invalid TTL", testInvalidTTLIsRejected},
-		{"clocks that differ", testExpiryUnderSkew},
-	} {
-		t.Run(test.name, func(t *testing.T) { test.run(c.forSubtest(t)) })
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
+		for _, test := range []struct {
+			name string
+			run  func(c *cluster)
+		}{
+			{"on all nodes", testExpiryOnAllNodes},
+			{"a delete without a context", testDeleteOfExpiredItem},
+			{"a sibling", testSiblingExpiry},
+			{"last write wins", testLWWExpiry},
+			{"pages count only live items", testPagesSkipExpiredItems},
+			{"a retry", testRetryKeepsExpiry},
+			{"a bucket's default", testBucketDefaultTTL},
+			{"invalid TTL", testInvalidTTLIsRejected},
+			{"clocks that differ", testExpiryUnderSkew},
+		} {
+			c.step(test.name, func() { test.run(c) })
+		}
+	})
 }
 
 const (

@@ -18,43 +18,44 @@ import (
 // TestQueries compares queries and scans with an oracle, on a healthy cluster and with one node
 // down.
 func TestQueries(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
-	rng := rand.New(rand.NewPCG(1, 1))
-	oracle := c.fillForQueries(rng)
-	check := func(what string) {
-		t.Run(what, func(t *testing.T) {
-			c := c.forSubtest(t)
-			for partition, items := range oracle {
-				for range 25 {
-					c.checkQuery(rng, partition, items)
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
+		rng := rand.New(rand.NewPCG(1, 1))
+		oracle := c.fillForQueries(rng)
+		check := func(what string) {
+			c.step(what, func() {
+				for partition, items := range oracle {
+					for range 25 {
+						c.checkQuery(rng, partition, items)
+					}
+				}
+				c.checkScan(rng, oracle)
+			})
+		}
+		check("healthy")
+		c.step("tokens", func() { testPageTokens(c) })
+		if testing.Short() {
+			return // the rest waits for the failure detector
+		}
+		c.crashAndWaitDead(2)
+		check("one node down")
+		for partition := range oracle {
+			for n := range 20 { // puts and deletes that the down node misses
+				k := key(partition, fmt.Sprintf("new-%02d", n))
+				c.put(0, &pb.PutRequest{Key: k, Value: []byte(k.GetSortKey())})
+				if n%2 == 0 {
+					c.delete(1, &pb.DeleteRequest{Key: k})
+				} else {
+					oracle[partition][string(k.GetSortKey())] = string(k.GetSortKey())
 				}
 			}
-			c.checkScan(rng, oracle)
-		})
-	}
-	check("healthy")
-	t.Run("tokens", func(t *testing.T) { testPageTokens(c.forSubtest(t)) })
-	if testing.Short() {
-		return // the rest waits for the failure detector
-	}
-	c.crashAndWaitDead(2)
-	check("one node down")
-	for partition := range oracle {
-		for n := range 20 { // puts and deletes that the down node misses
-			k := key(partition, fmt.Sprintf("new-%02d", n))
-			c.put(0, &pb.PutRequest{Key: k, Value: []byte(k.GetSortKey())})
-			if n%2 == 0 {
-				c.delete(1, &pb.DeleteRequest{Key: k})
-			} else {
-				oracle[partition][string(k.GetSortKey())] = string(k.GetSortKey())
-			}
 		}
-	}
-	c.Start(2) // hinted handoff runs concurrently with the queries
-	c.Eventually("the node serves again", func() bool { return c.reasonNotReady(2) == "" })
-	check("a node just restarted")
-	c.waitHintsDrained()
-	check("healthy again")
+		c.Start(2) // hinted handoff runs concurrently with the queries
+		c.Eventually("the node serves again", func() bool { return c.reasonNotReady(2) == "" })
+		check("a node just restarted")
+		c.waitHintsDrained()
+		check("healthy again")
+	})
 }
 
 // fillForQueries writes several partitions and deletes about a third of the items. It returns the

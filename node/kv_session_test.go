@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -119,26 +118,28 @@ func deleteCall(id uint64, k string) *pb.SessionRequest {
 }
 
 func TestSessions(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongSlowReplicaWait})
-	for _, test := range []struct {
-		name string
-		run  func(c *cluster)
-	}{
-		{"calls", testSessionCalls},
-		{"errors match unary calls", testSessionErrorsMatchUnary},
-		{"a slow call does not block others", testSessionOutOfOrderReplies},
-		{"deadlines", testSessionDeadlines},
-		{"bad calls", testSessionInvalidCalls},
-		{"bad frames", testSessionInvalidFrames},
-		{"large values", testSessionLargeValues},
-		{"a client that does not read", testSessionSlowReader},
-		{"client disconnects", testSessionClientDisconnect},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			test.run(c.forSubtest(t))
-			c.Heal()
-		})
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: withLongSlowReplicaWait})
+		for _, test := range []struct {
+			name string
+			run  func(c *cluster)
+		}{
+			{"calls", testSessionCalls},
+			{"errors match unary calls", testSessionErrorsMatchUnary},
+			{"a slow call does not block others", testSessionOutOfOrderReplies},
+			{"deadlines", testSessionDeadlines},
+			{"bad calls", testSessionInvalidCalls},
+			{"bad frames", testSessionInvalidFrames},
+			{"large values", testSessionLargeValues},
+			{"a client that does not read", testSessionSlowReader},
+			{"client disconnects", testSessionClientDisconnect},
+		} {
+			c.step(test.name, func() {
+				test.run(c)
+				c.Heal()
+			})
+		}
+	})
 }
 
 func testSessionCalls(c *cluster) {
@@ -200,8 +201,7 @@ func testSessionCalls(c *cluster) {
 // fetchMetrics returns the body of a node's /metrics page.
 func (c *cluster) fetchMetrics(at int) string {
 	c.t.Helper()
-	defer http.DefaultClient.CloseIdleConnections()
-	resp, err := http.Get("http://" + c.HTTPAddr(at) + "/metrics")
+	resp, err := c.HTTPClient().Get("http://" + c.HTTPAddr(at) + "/metrics")
 	if err != nil {
 		c.t.Fatal(err)
 	}

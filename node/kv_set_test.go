@@ -105,49 +105,51 @@ func TestTouchAndBatchDelete(t *testing.T) {
 
 // A client with gRPC's default 4 MiB limit can read every page, provided that each item fits.
 func TestPagesFitDefaultGRPCLimit(t *testing.T) {
-	const grpcDefault = 4 << 20
-	c := newCluster(t, testcluster.Options{Nodes: 1})
-	written := 0
-	put := func(sort string, size int) {
-		if _, err := c.tryPut(0, &pb.PutRequest{Key: key("p", sort), Value: make([]byte, size), RequestId: requestID()}); err != nil {
-			t.Fatal(err)
+	testcluster.Test(t, func(t *testing.T) {
+		const grpcDefault = 4 << 20
+		c := newCluster(t, testcluster.Options{Nodes: 1})
+		written := 0
+		put := func(sort string, size int) {
+			if _, err := c.tryPut(0, &pb.PutRequest{Key: key("p", sort), Value: make([]byte, size), RequestId: requestID()}); err != nil {
+				t.Fatal(err)
+			}
+			written++
 		}
-		written++
-	}
-	for i, size := range []int{10, 1 << 20, 900_000, 3_900_000, 100, 3_900_000, 1_500_000, 1_500_000, 5} {
-		put(fmt.Sprint(i), size)
-	}
-	for i := range 200 { // the keys dominate the size of these items
-		put(fmt.Sprint("long", i, strings.Repeat("x", 60_000)), 1)
-	}
-	read := 0
-	for token, more := []byte(nil), true; more; more = len(token) > 0 {
-		r, err := c.KV(0).Query(t.Context(), &pb.QueryRequest{PartitionKey: []byte("p"), PageToken: token, Limit: 10_000})
+		for i, size := range []int{10, 1 << 20, 900_000, 3_900_000, 100, 3_900_000, 1_500_000, 1_500_000, 5} {
+			put(fmt.Sprint(i), size)
+		}
+		for i := range 200 { // the keys dominate the size of these items
+			put(fmt.Sprint("long", i, strings.Repeat("x", 60_000)), 1)
+		}
+		read := 0
+		for token, more := []byte(nil), true; more; more = len(token) > 0 {
+			r, err := c.KV(0).Query(t.Context(), &pb.QueryRequest{PartitionKey: []byte("p"), PageToken: token, Limit: 10_000})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if size := proto.Size(r); size > grpcDefault {
+				t.Errorf("a page of %d bytes with %d items", size, len(r.GetItems()))
+			}
+			read, token = read+len(r.GetItems()), r.GetNextPageToken()
+		}
+		scan, err := c.KV(0).Scan(t.Context(), &pb.ScanRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if size := proto.Size(r); size > grpcDefault {
-			t.Errorf("a page of %d bytes with %d items", size, len(r.GetItems()))
+		scanned := 0
+		for r, err := scan.Recv(); !errors.Is(err, io.EOF); r, err = scan.Recv() {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if size := proto.Size(r); size > grpcDefault {
+				t.Errorf("a page of a scan of %d bytes with %d items", size, len(r.GetItems()))
+			}
+			scanned += len(r.GetItems())
 		}
-		read, token = read+len(r.GetItems()), r.GetNextPageToken()
-	}
-	scan, err := c.KV(0).Scan(t.Context(), &pb.ScanRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	scanned := 0
-	for r, err := scan.Recv(); !errors.Is(err, io.EOF); r, err = scan.Recv() {
-		if err != nil {
-			t.Fatal(err)
+		if read != written || scanned != written {
+			t.Errorf("%d items by queries and %d by a scan, want %d", read, scanned, written)
 		}
-		if size := proto.Size(r); size > grpcDefault {
-			t.Errorf("a page of a scan of %d bytes with %d items", size, len(r.GetItems()))
-		}
-		scanned += len(r.GetItems())
-	}
-	if read != written || scanned != written {
-		t.Errorf("%d items by queries and %d by a scan, want %d", read, scanned, written)
-	}
+	})
 }
 
 // A query that finds only tombstones returns an empty page and a continuation token before its

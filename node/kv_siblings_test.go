@@ -16,23 +16,25 @@ import (
 
 // TestItems checks single-item semantics on a healthy cluster.
 func TestItems(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
-	for _, test := range []struct {
-		name string
-		run  func(c *cluster)
-	}{
-		{"siblings in any order", testSiblingsInAnyOrder},
-		{"siblings at once", testConcurrentPutSiblings},
-		{"siblings whose delivery is held back", testDelayedReplicationSiblings},
-		{"context of a put", testPutContext},
-		{"context of a put that is repeated", testRetriedPutContext},
-		{"delete without a context", testDeleteWithoutContext},
-		{"delete beside an unseen write", testDeleteKeepsConcurrentWrite},
-		{"last write wins", testLastWriteWins},
-		{"batches", testBatchWithInvalidItem},
-	} {
-		t.Run(test.name, func(t *testing.T) { test.run(c.forSubtest(t)) })
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
+		for _, test := range []struct {
+			name string
+			run  func(c *cluster)
+		}{
+			{"siblings in any order", testSiblingsInAnyOrder},
+			{"siblings at once", testConcurrentPutSiblings},
+			{"siblings whose delivery is held back", testDelayedReplicationSiblings},
+			{"context of a put", testPutContext},
+			{"context of a put that is repeated", testRetriedPutContext},
+			{"delete without a context", testDeleteWithoutContext},
+			{"delete beside an unseen write", testDeleteKeepsConcurrentWrite},
+			{"last write wins", testLastWriteWins},
+			{"batches", testBatchWithInvalidItem},
+		} {
+			c.step(test.name, func() { test.run(c) })
+		}
+	})
 }
 
 // Causally concurrent writes become siblings, regardless of their order and coordinators. A write

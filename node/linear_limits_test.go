@@ -33,42 +33,44 @@ func (c *cluster) checkLinearizableRead(at int, bucket, k string, want ...string
 // A linearizable write reports why it is rejected if the item would be too large or if most owners
 // have full disks. A single full disk is tolerated.
 func TestLinearizableBucketLimits(t *testing.T) {
-	const reserve, freeBytes, maxBytes = 64 << 20, 1 << 30, 16 << 20
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
-		cfg.DiskReserve, cfg.MaxStateBytes, cfg.MaxValueBytes = reserve, maxBytes, maxBytes
-	}})
-	for i := range 3 {
-		c.SetDiskFree(i, freeBytes)
-	}
-	c.stopAll()
-	c.startAndWaitReady(indexesBelow(3)...)
-	c.createLinearizableBucket("line")
-	c.mustChange(0, linearizablePut("line", "k", "small"))
-	_, err := c.tryChange(1, linearizablePut("line", "k", string(bytes.Repeat([]byte("x"), maxBytes))))
-	wantReason(t, "an item that gets too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
-	_, err = c.tryPut(1, &pb.PutRequest{
-		Bucket: "line", Key: key("k", ""), Value: bytes.Repeat([]byte("x"), maxBytes), RequestId: requestID(),
-	})
-	wantReason(t, "a put that makes it too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
-	c.checkLinearizableRead(2, "line", "k", "small")
+	testcluster.Test(t, func(t *testing.T) {
+		const reserve, freeBytes, maxBytes = 64 << 20, 1 << 30, 16 << 20
+		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
+			cfg.DiskReserve, cfg.MaxStateBytes, cfg.MaxValueBytes = reserve, maxBytes, maxBytes
+		}})
+		for i := range 3 {
+			c.SetDiskFree(i, freeBytes)
+		}
+		c.stopAll()
+		c.startAndWaitReady(indexesBelow(3)...)
+		c.createLinearizableBucket("line")
+		c.mustChange(0, linearizablePut("line", "k", "small"))
+		_, err := c.tryChange(1, linearizablePut("line", "k", string(bytes.Repeat([]byte("x"), maxBytes))))
+		wantReason(t, "an item that gets too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
+		_, err = c.tryPut(1, &pb.PutRequest{
+			Bucket: "line", Key: key("k", ""), Value: bytes.Repeat([]byte("x"), maxBytes), RequestId: requestID(),
+		})
+		wantReason(t, "a put that makes it too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
+		c.checkLinearizableRead(2, "line", "k", "small")
 
-	full := func(i int) func() bool {
-		return func() bool { return c.metricValue(i, "disk_full") > 0 }
-	}
-	c.SetDiskFree(0, reserve-1)
-	c.Eventually("the disk of n1 is full", full(0))
-	for i := range 3 {
-		c.mustChange(i, linearizablePut("line", "k", fmt.Sprint(i)))
-	}
-	c.SetDiskFree(1, reserve-1)
-	c.Eventually("the disk of n2 is full, too", full(1))
-	for i := range 3 {
-		_, err := c.tryChange(i, linearizablePut("line", "another", "x"))
-		wantReason(t, "a change with most disks full, by "+c.Name(i), err, pb.Reason_REASON_DISK_FULL)
-		c.checkLinearizableRead(i, "line", "k", "2")
-	}
-	// n3 coordinated the last write and holds a prepared ballot. It skips the prepare phase and
-	// accepts the value locally, so the outcome is unknown.
-	_, err = c.tryChange(2, linearizablePut("line", "k", "accepted by n3"))
-	wantReason(t, "a change that one owner has accepted", err, pb.Reason_REASON_OUTCOME_UNKNOWN)
+		full := func(i int) func() bool {
+			return func() bool { return c.metricValue(i, "disk_full") > 0 }
+		}
+		c.SetDiskFree(0, reserve-1)
+		c.Eventually("the disk of n1 is full", full(0))
+		for i := range 3 {
+			c.mustChange(i, linearizablePut("line", "k", fmt.Sprint(i)))
+		}
+		c.SetDiskFree(1, reserve-1)
+		c.Eventually("the disk of n2 is full, too", full(1))
+		for i := range 3 {
+			_, err := c.tryChange(i, linearizablePut("line", "another", "x"))
+			wantReason(t, "a change with most disks full, by "+c.Name(i), err, pb.Reason_REASON_DISK_FULL)
+			c.checkLinearizableRead(i, "line", "k", "2")
+		}
+		// n3 coordinated the last write and holds a prepared ballot. It skips the prepare phase and
+		// accepts the value locally, so the outcome is unknown.
+		_, err = c.tryChange(2, linearizablePut("line", "k", "accepted by n3"))
+		wantReason(t, "a change that one owner has accepted", err, pb.Reason_REASON_OUTCOME_UNKNOWN)
+	})
 }

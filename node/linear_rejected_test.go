@@ -36,78 +36,82 @@ func sleepUntilNextSecond() time.Time {
 
 // Neither a watch nor a restore shows a conditional write that was proposed and then rejected.
 func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{
-		Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{
+			Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+		})
+		c.setArchiving(true)
+		c.waitArchived(0)
+		c.createLinearizableBucket("b")
+		cl := c.Client()
+		live := c.startWatch(cl, "b", client.WatchOptions{})
+
+		// n1 keeps a prepared ballot while n2 overwrites the item, so n1 proposes on a stale value.
+		c.mustChange(0, linearizablePut("b", "stale", "first"))
+		c.mustChange(1, linearizablePut("b", "stale", "second"))
+		c.checkConditionFails(0, conditionalPut("b", "stale", "rejected", "first"))
+
+		// A proposal reaches only its coordinator's replica, and the client's retry is rejected in a
+		// later second. Until then the proposal has the highest ballot in the archive.
+		c.mustChange(0, linearizablePut("b", "late", "first"))
+		late := conditionalPut("b", "late", "rejected", "first")
+		item := causal.ItemKey{Bucket: c.lookUpBucket(0, "b").GetId(), Partition: []byte("late")}
+		live.stop() // a running watch would complete the proposal
+		c.Isolate(0)
+		now, err := c.Node(0).NextHLC()
+		must(t, err)
+		ballot := causal.Ballot{Number: uint64(now), Actor: 9}
+		write := causal.Write{RequestID: causal.RequestID(late.GetRequestId()), Value: []byte("rejected")}
+		proposal := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 9, HLC: now}, write, 0).WithBallot(ballot)
+		c.mustVote(0, item, 0, register.Message[causal.State]{Kind: register.Accept, Ballot: ballot, Value: proposal})
+		between := sleepUntilNextSecond()
+		c.mustChange(1, linearizablePut("b", "late", "second"))
+		late.Again = true
+		c.checkConditionFails(1, late)
+		c.Heal()
+
+		replay := c.startWatch(cl, "b", client.WatchOptions{From: live.checkpoints()[0]})
+		replay.waitCheckpointAfter(time.Now())
+		replay.stop()
+		if replay.seenValues["rejected"] || live.seenValues["rejected"] {
+			t.Error("a watch shows a rejected write")
+		}
+		if got, want := replay.values(), map[string]string{"stale": "second", "late": "second"}; !maps.Equal(got, want) {
+			t.Errorf("the watch ends with %v, want %v", got, want)
+		}
+		c.waitArchived(1)
+		c.restoreAndWait(1, &pb.RestoreBucketRequest{Bucket: "b", AtMs: between.UnixMilli(), To: "between"})
+		c.wantContents(1, "between", map[string][]string{"stale": {"second"}, "late": {"first"}})
 	})
-	c.setArchiving(true)
-	c.waitArchived(0)
-	c.createLinearizableBucket("b")
-	cl := c.Client()
-	live := c.startWatch(cl, "b", client.WatchOptions{})
-
-	// n1 keeps a prepared ballot while n2 overwrites the item, so n1 proposes on a stale value.
-	c.mustChange(0, linearizablePut("b", "stale", "first"))
-	c.mustChange(1, linearizablePut("b", "stale", "second"))
-	c.checkConditionFails(0, conditionalPut("b", "stale", "rejected", "first"))
-
-	// A proposal reaches only its coordinator's replica, and the client's retry is rejected in a
-	// later second. Until then the proposal has the highest ballot in the archive.
-	c.mustChange(0, linearizablePut("b", "late", "first"))
-	late := conditionalPut("b", "late", "rejected", "first")
-	item := causal.ItemKey{Bucket: c.lookUpBucket(0, "b").GetId(), Partition: []byte("late")}
-	live.stop() // a running watch would complete the proposal
-	c.Isolate(0)
-	now, err := c.Node(0).NextHLC()
-	must(t, err)
-	ballot := causal.Ballot{Number: uint64(now), Actor: 9}
-	write := causal.Write{RequestID: causal.RequestID(late.GetRequestId()), Value: []byte("rejected")}
-	proposal := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 9, HLC: now}, write, 0).WithBallot(ballot)
-	c.mustVote(0, item, 0, register.Message[causal.State]{Kind: register.Accept, Ballot: ballot, Value: proposal})
-	between := sleepUntilNextSecond()
-	c.mustChange(1, linearizablePut("b", "late", "second"))
-	late.Again = true
-	c.checkConditionFails(1, late)
-	c.Heal()
-
-	replay := c.startWatch(cl, "b", client.WatchOptions{From: live.checkpoints()[0]})
-	replay.waitCheckpointAfter(time.Now())
-	replay.stop()
-	if replay.seenValues["rejected"] || live.seenValues["rejected"] {
-		t.Error("a watch shows a rejected write")
-	}
-	if got, want := replay.values(), map[string]string{"stale": "second", "late": "second"}; !maps.Equal(got, want) {
-		t.Errorf("the watch ends with %v, want %v", got, want)
-	}
-	c.waitArchived(1)
-	c.restoreAndWait(1, &pb.RestoreBucketRequest{Bucket: "b", AtMs: between.UnixMilli(), To: "between"})
-	c.wantContents(1, "between", map[string][]string{"stale": {"second"}, "late": {"first"}})
 }
 
 // A watch from the past shows each second's committed value of a linearizable item, not only the
 // current one.
 func TestWatchReplaysLinearizableHistory(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{
-		Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{
+			Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+		})
+		c.setArchiving(true)
+		c.waitArchived(0)
+		c.createLinearizableBucket("b")
+		start := sleepUntilNextSecond()
+		// Repeat until a write is proposed and decided within the same second. Otherwise the archive
+		// has no commit record for it.
+		var value string
+		for i, sameSecond := 0, false; !sameSecond; i++ {
+			value = numberedName("v", i)
+			began := time.Now()
+			c.mustChange(0, linearizablePut("b", "k", value))
+			sameSecond = time.Now().Unix() == began.Unix()
+			sleepUntilNextSecond()
+		}
+		c.mustChange(0, linearizablePut("b", "k", "current"))
+		w := c.startWatch(c.Client(), "b", client.WatchOptions{From: start})
+		w.waitCheckpointAfter(time.Now())
+		w.stop()
+		if !w.seenValues[value] || w.values()["k"] != "current" {
+			t.Errorf("the watch shows %v, want %q and then the current value", w.seenValues, value)
+		}
 	})
-	c.setArchiving(true)
-	c.waitArchived(0)
-	c.createLinearizableBucket("b")
-	start := sleepUntilNextSecond()
-	// Repeat until a write is proposed and decided within the same second. Otherwise the archive
-	// has no commit record for it.
-	var value string
-	for i, sameSecond := 0, false; !sameSecond; i++ {
-		value = numberedName("v", i)
-		began := time.Now()
-		c.mustChange(0, linearizablePut("b", "k", value))
-		sameSecond = time.Now().Unix() == began.Unix()
-		sleepUntilNextSecond()
-	}
-	c.mustChange(0, linearizablePut("b", "k", "current"))
-	w := c.startWatch(c.Client(), "b", client.WatchOptions{From: start})
-	w.waitCheckpointAfter(time.Now())
-	w.stop()
-	if !w.seenValues[value] || w.values()["k"] != "current" {
-		t.Errorf("the watch shows %v, want %q and then the current value", w.seenValues, value)
-	}
 }

@@ -93,59 +93,63 @@ func testLargeRequestsWaitForMemoryQuota(t *testing.T) {
 // While large requests hold the whole memory quota, small requests with large results return
 // partial results: a query stops before a large item, and a batch get omits the remainder.
 func TestSmallItemsNeedNoMemoryQuota(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.MaxInFlightBytes = 16 << 20 }})
-	const items, size = 30, 100 << 10
-	var keys []*pb.ItemKey
-	for i := range items {
-		keys = append(keys, key("p", fmt.Sprintf("%02d", i)))
-		c.put(0, &pb.PutRequest{Key: keys[i], Value: bytes.Repeat([]byte("v"), size)})
-	}
-	c.put(0, &pb.PutRequest{Key: key("p", "20+"), Value: bytes.Repeat([]byte("v"), 2<<20)})
-	defer c.Node(0).ExhaustMemoryQuota(t)()
-	found, token := 0, []byte(nil)
-	for found < 21 {
-		page, err := c.KV(0).Query(t.Context(), &pb.QueryRequest{PartitionKey: []byte("p"), PageToken: token})
-		if err != nil || len(page.GetItems()) == 0 || len(page.GetNextPageToken()) == 0 {
-			t.Fatalf("after %d items a page has %d, and a token of %d bytes: %v", found, len(page.GetItems()), len(page.GetNextPageToken()), err)
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.MaxInFlightBytes = 16 << 20 }})
+		const items, size = 30, 100 << 10
+		var keys []*pb.ItemKey
+		for i := range items {
+			keys = append(keys, key("p", fmt.Sprintf("%02d", i)))
+			c.put(0, &pb.PutRequest{Key: keys[i], Value: bytes.Repeat([]byte("v"), size)})
 		}
-		found, token = found+len(page.GetItems()), page.GetNextPageToken()
-	}
-	if found > 21 {
-		t.Errorf("%d items are before the large one, want 21", found)
-	}
-	got, err := c.KV(0).BatchGet(t.Context(), &pb.BatchGetRequest{Keys: keys})
-	if err != nil {
-		t.Fatal(err)
-	}
-	read := 0
-	for _, r := range got.GetResults() {
-		if r.GetOk() != nil {
-			read++
+		c.put(0, &pb.PutRequest{Key: key("p", "20+"), Value: bytes.Repeat([]byte("v"), 2<<20)})
+		defer c.Node(0).ExhaustMemoryQuota(t)()
+		found, token := 0, []byte(nil)
+		for found < 21 {
+			page, err := c.KV(0).Query(t.Context(), &pb.QueryRequest{PartitionKey: []byte("p"), PageToken: token})
+			if err != nil || len(page.GetItems()) == 0 || len(page.GetNextPageToken()) == 0 {
+				t.Fatalf("after %d items a page has %d, and a token of %d bytes: %v", found, len(page.GetItems()), len(page.GetNextPageToken()), err)
+			}
+			found, token = found+len(page.GetItems()), page.GetNextPageToken()
 		}
-	}
-	if read < (1<<20)/size {
-		t.Errorf("%d items were read of %d", read, items)
-	}
+		if found > 21 {
+			t.Errorf("%d items are before the large one, want 21", found)
+		}
+		got, err := c.KV(0).BatchGet(t.Context(), &pb.BatchGetRequest{Keys: keys})
+		if err != nil {
+			t.Fatal(err)
+		}
+		read := 0
+		for _, r := range got.GetResults() {
+			if r.GetOk() != nil {
+				read++
+			}
+		}
+		if read < (1<<20)/size {
+			t.Errorf("%d items were read of %d", read, items)
+		}
+	})
 }
 
 func TestWaitChangeReservesMemoryForLargeItems(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{
-		Nodes: 1, MemoryLimit: tinyMemoryLimit,
-		Configure: func(_ int, cfg *config.Config) { cfg.RequestTimeout = 4 * time.Second },
-	})
-	bucket := &pb.Bucket{Name: "plans", N: 1, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR}
-	if _, err := c.Admin(0).CreateBucket(t.Context(), &pb.CreateBucketRequest{Bucket: bucket}); err != nil {
-		t.Fatal(err)
-	}
-	c.put(0, &pb.PutRequest{Bucket: "plans", Key: key("large", ""), Value: make([]byte, 2<<20)})
-	request := &pb.WaitChangeRequest{Bucket: "plans", Key: key("large", "")}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{
+			Nodes: 1, MemoryLimit: tinyMemoryLimit,
+			Configure: func(_ int, cfg *config.Config) { cfg.RequestTimeout = 4 * time.Second },
+		})
+		bucket := &pb.Bucket{Name: "plans", N: 1, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR}
+		if _, err := c.Admin(0).CreateBucket(t.Context(), &pb.CreateBucketRequest{Bucket: bucket}); err != nil {
+			t.Fatal(err)
+		}
+		c.put(0, &pb.PutRequest{Bucket: "plans", Key: key("large", ""), Value: make([]byte, 2<<20)})
+		request := &pb.WaitChangeRequest{Bucket: "plans", Key: key("large", "")}
 
-	release := c.Node(0).ExhaustMemoryQuota(t)
-	_, err := c.KV(0).WaitChange(t.Context(), request)
-	wantReason(t, "WaitChange without free memory", err, pb.Reason_REASON_OVERLOADED)
-	release()
-	if reply, err := c.KV(0).WaitChange(t.Context(), request); !reply.GetPresentCut() {
-		t.Errorf("WaitChange returned %v, %v, want a version without its value", reply, err)
-	}
-	c.Node(0).ExhaustMemoryQuota(t)() // fails if a poll leaked its quota
+		release := c.Node(0).ExhaustMemoryQuota(t)
+		_, err := c.KV(0).WaitChange(t.Context(), request)
+		wantReason(t, "WaitChange without free memory", err, pb.Reason_REASON_OVERLOADED)
+		release()
+		if reply, err := c.KV(0).WaitChange(t.Context(), request); !reply.GetPresentCut() {
+			t.Errorf("WaitChange returned %v, %v, want a version without its value", reply, err)
+		}
+		c.Node(0).ExhaustMemoryQuota(t)() // fails if a poll leaked its quota
+	})
 }

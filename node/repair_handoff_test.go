@@ -152,67 +152,69 @@ func (c *cluster) replicaTrace(x *pb.Explain, node int, action string) *pb.Repli
 // its copy. Until then, sloppy reads find the item on the fallback. A read that reaches the owner
 // before the hint does triggers read repair.
 func TestHandoffOfOneOwner(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
-		withLongSlowReplicaWait(i, cfg)
-		cfg.RepairInterval = 0 // read repair must deliver the missed write
-	}})
-	k := key("handoff", "s")
-	owners, others := c.Owners("", k.GetPartitionKey())
-	a, b, deadOwner, fallback := owners[0], owners[1], owners[2], others[0]
-	c.crashAndWaitDead(deadOwner)
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
+			withLongSlowReplicaWait(i, cfg)
+			cfg.RepairInterval = 0 // read repair must deliver the missed write
+		}})
+		k := key("handoff", "s")
+		owners, others := c.Owners("", k.GetPartitionKey())
+		a, b, deadOwner, fallback := owners[0], owners[1], owners[2], others[0]
+		c.crashAndWaitDead(deadOwner)
 
-	put := c.put(a, &pb.PutRequest{
-		Key: k, Value: []byte("kept"), Options: &pb.WriteOptions{W: levelAll, Explain: true},
-	})
-	if put.GetAcknowledged() != 3 || put.GetFallbacks() != 1 {
-		t.Errorf("acknowledged %d, of fallbacks %d; want 3 and 1", put.GetAcknowledged(), put.GetFallbacks())
-	}
-	x := put.GetExplain()
-	if x.GetCoordinator() != c.Name(a) || x.GetReceivedBy() != "" || x.GetN() != 3 || x.GetRequired() != 3 || x.GetReceived() != 3 {
-		t.Errorf("explain: %v", x)
-	}
-	if m := c.replicaTrace(x, fallback, "write"); !m.GetFallback() || m.GetHintFor() != c.Name(deadOwner) ||
-		m.GetOutcome() != "ok" || m.GetAnsweredUs() == 0 {
-		t.Errorf("the fallback's trace: %v", m)
-	}
-	for _, owner := range []int{a, b} {
-		if m := c.replicaTrace(x, owner, "write"); m == nil || m.GetFallback() || m.GetHintFor() != "" ||
-			m.GetOutcome() != "ok" || len(m.GetVersions()) != 1 {
-			t.Errorf("an owner's trace: %v", m)
+		put := c.put(a, &pb.PutRequest{
+			Key: k, Value: []byte("kept"), Options: &pb.WriteOptions{W: levelAll, Explain: true},
+		})
+		if put.GetAcknowledged() != 3 || put.GetFallbacks() != 1 {
+			t.Errorf("acknowledged %d, of fallbacks %d; want 3 and 1", put.GetAcknowledged(), put.GetFallbacks())
 		}
-	}
-	if m := c.replicaTrace(x, deadOwner, "write"); m != nil {
-		t.Errorf("the dead owner was asked: %v", m)
-	}
-	c.waitForHint(fallback, deadOwner)
+		x := put.GetExplain()
+		if x.GetCoordinator() != c.Name(a) || x.GetReceivedBy() != "" || x.GetN() != 3 || x.GetRequired() != 3 || x.GetReceived() != 3 {
+			t.Errorf("explain: %v", x)
+		}
+		if m := c.replicaTrace(x, fallback, "write"); !m.GetFallback() || m.GetHintFor() != c.Name(deadOwner) ||
+			m.GetOutcome() != "ok" || m.GetAnsweredUs() == 0 {
+			t.Errorf("the fallback's trace: %v", m)
+		}
+		for _, owner := range []int{a, b} {
+			if m := c.replicaTrace(x, owner, "write"); m == nil || m.GetFallback() || m.GetHintFor() != "" ||
+				m.GetOutcome() != "ok" || len(m.GetVersions()) != 1 {
+				t.Errorf("an owner's trace: %v", m)
+			}
+		}
+		if m := c.replicaTrace(x, deadOwner, "write"); m != nil {
+			t.Errorf("the dead owner was asked: %v", m)
+		}
+		c.waitForHint(fallback, deadOwner)
 
-	got := c.get(others[1], &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelAll, Explain: true}})
-	if !slices.Equal(valuesOf(got.GetVersions()), []string{"kept"}) || got.GetAnswered() != 3 || got.GetFallbacks() != 1 {
-		t.Errorf("a sloppy read of all: %v", got)
-	}
-	asked := slices.IndexFunc(got.GetExplain().GetReplicas(), func(m *pb.ReplicaTrace) bool {
-		return m.GetNode() == c.Name(fallback) && m.GetFallback() && m.GetHintFor() == c.Name(deadOwner)
-	})
-	if asked < 0 {
-		t.Errorf("the fallback does not show in the trace of the read: %v", got.GetExplain())
-	}
+		got := c.get(others[1], &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelAll, Explain: true}})
+		if !slices.Equal(valuesOf(got.GetVersions()), []string{"kept"}) || got.GetAnswered() != 3 || got.GetFallbacks() != 1 {
+			t.Errorf("a sloppy read of all: %v", got)
+		}
+		asked := slices.IndexFunc(got.GetExplain().GetReplicas(), func(m *pb.ReplicaTrace) bool {
+			return m.GetNode() == c.Name(fallback) && m.GetFallback() && m.GetHintFor() == c.Name(deadOwner)
+		})
+		if asked < 0 {
+			t.Errorf("the fallback does not show in the trace of the read: %v", got.GetExplain())
+		}
 
-	c.Stop(fallback) // so that its hint can't come before the read
-	c.startAndWaitReady(deadOwner)
-	got = c.get(a, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelAll, Explain: true}})
-	if !slices.Equal(valuesOf(got.GetVersions()), []string{"kept"}) || got.GetFallbacks() != 0 {
-		t.Errorf("a read that includes the restarted owner: %v", got)
-	}
-	repaired := slices.IndexFunc(got.GetExplain().GetReplicas(), func(m *pb.ReplicaTrace) bool {
-		return m.GetNode() == c.Name(deadOwner) && m.GetRepaired()
+		c.Stop(fallback) // so that its hint can't come before the read
+		c.startAndWaitReady(deadOwner)
+		got = c.get(a, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelAll, Explain: true}})
+		if !slices.Equal(valuesOf(got.GetVersions()), []string{"kept"}) || got.GetFallbacks() != 0 {
+			t.Errorf("a read that includes the restarted owner: %v", got)
+		}
+		repaired := slices.IndexFunc(got.GetExplain().GetReplicas(), func(m *pb.ReplicaTrace) bool {
+			return m.GetNode() == c.Name(deadOwner) && m.GetRepaired()
+		})
+		back := c.replicaTrace(got.GetExplain(), deadOwner, "write-back")
+		if repaired < 0 || back == nil {
+			t.Errorf("the read did not repair the owner: %v", got.GetExplain())
+		}
+		c.startAndWaitReady(fallback)
+		c.waitHintsDrained()
+		c.stopAndCheckReplicas(k)
 	})
-	back := c.replicaTrace(got.GetExplain(), deadOwner, "write-back")
-	if repaired < 0 || back == nil {
-		t.Errorf("the read did not repair the owner: %v", got.GetExplain())
-	}
-	c.startAndWaitReady(fallback)
-	c.waitHintsDrained()
-	c.stopAndCheckReplicas(k)
 }
 
 // waitForHint waits until every node reports the hint that one node holds for a down node. It polls,

@@ -41,11 +41,10 @@ func (c *cluster) getReadyz(i int) (code int, body string) {
 // httpGet sends a GET request for path to a node's HTTP port.
 func (c *cluster) httpGet(i int, path string) (code int, body string) {
 	c.t.Helper()
-	resp, err := http.Get("http://" + c.HTTPAddr(i) + path)
+	resp, err := c.HTTPClient().Get("http://" + c.HTTPAddr(i) + path)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	defer http.DefaultClient.CloseIdleConnections()
 	text, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if err != nil {

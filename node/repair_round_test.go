@@ -74,44 +74,46 @@ func withFrequentWatermarkRounds(_ int, cfg *config.Config) {
 // Low watermarks advance while all eligible coordinators are up, stall while one is down, and
 // resume when it returns.
 func TestRoundsAdvanceLowWatermarks(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: withFrequentWatermarkRounds})
-	for i := range 40 {
-		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
-	}
-	// Each of the five nodes owns three fifths of the partitions, or one partition fewer.
-	c.EventuallyWithin(5*time.Minute, "each of n5's partitions has a low watermark",
-		func() bool { return len(watermarksByPartition(c.Node(4).Store())) >= roundTestPartitions*3/5-1 })
-	c.crashAndWaitDead(4)
-	stored := c.storedWatermarks(4)
-	if len(stored) < roundTestPartitions*3/5-1 {
-		t.Errorf("only %d partitions have a low watermark on disk", len(stored))
-	}
-	for p, marks := range stored {
-		if age := time.Since(marks.LowWatermark.Time()); marks.Rebuilding ||
-			marks.GCThreshold > marks.LowWatermark || age < 0 || age > time.Minute {
-			t.Errorf("partition %d: %+v, %v old", p, marks, age)
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: withFrequentWatermarkRounds})
+		for i := range 40 {
+			c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 		}
-	}
-	if testing.Short() {
-		return // the rest waits for more watermark rounds
-	}
-	failed := make([]float64, c.Size())
-	for _, i := range c.runningNodes() {
-		failed[i] = c.metricValue(i, "round_partitions_failed_total")
-	}
-	// All five nodes are eligible coordinators of every partition. A node leads one round at a
-	// time, so once one of its rounds fails, those that began before the loss have ended.
-	for _, i := range c.runningNodes() {
-		c.Eventually("a round of "+c.Name(i)+" fails", func() bool { return c.metricValue(i, "round_partitions_failed_total") > failed[i] })
-	}
-	advanced := c.metricSum("round_partitions_total")
-	time.Sleep(3 * time.Second)
-	if now := c.metricSum("round_partitions_total"); now != advanced {
-		t.Errorf("the watermarks of %v partitions advanced without n5", now-advanced)
-	}
-	c.startAndWaitReady(4)
-	c.Eventually("low watermarks advance again", func() bool {
-		return c.metricSum("round_partitions_total") >= advanced+roundTestPartitions
+		// Each of the five nodes owns three fifths of the partitions, or one partition fewer.
+		c.EventuallyWithin(5*time.Minute, "each of n5's partitions has a low watermark",
+			func() bool { return len(watermarksByPartition(c.Node(4).Store())) >= roundTestPartitions*3/5-1 })
+		c.crashAndWaitDead(4)
+		stored := c.storedWatermarks(4)
+		if len(stored) < roundTestPartitions*3/5-1 {
+			t.Errorf("only %d partitions have a low watermark on disk", len(stored))
+		}
+		for p, marks := range stored {
+			if age := time.Since(marks.LowWatermark.Time()); marks.Rebuilding ||
+				marks.GCThreshold > marks.LowWatermark || age < 0 || age > time.Minute {
+				t.Errorf("partition %d: %+v, %v old", p, marks, age)
+			}
+		}
+		if testing.Short() {
+			return // the rest waits for more watermark rounds
+		}
+		failed := make([]float64, c.Size())
+		for _, i := range c.runningNodes() {
+			failed[i] = c.metricValue(i, "round_partitions_failed_total")
+		}
+		// All five nodes are eligible coordinators of every partition. A node leads one round at a
+		// time, so once one of its rounds fails, those that began before the loss have ended.
+		for _, i := range c.runningNodes() {
+			c.Eventually("a round of "+c.Name(i)+" fails", func() bool { return c.metricValue(i, "round_partitions_failed_total") > failed[i] })
+		}
+		advanced := c.metricSum("round_partitions_total")
+		time.Sleep(3 * time.Second)
+		if now := c.metricSum("round_partitions_total"); now != advanced {
+			t.Errorf("the watermarks of %v partitions advanced without n5", now-advanced)
+		}
+		c.startAndWaitReady(4)
+		c.Eventually("low watermarks advance again", func() bool {
+			return c.metricSum("round_partitions_total") >= advanced+roundTestPartitions
+		})
 	})
 }
 

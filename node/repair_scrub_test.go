@@ -219,8 +219,10 @@ func TestCorruptionOfOnlyReplica(t *testing.T) {
 }
 
 func TestFirstScrubOfAnEmptyStoreStartsAtOnce(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1})
-	c.EventuallyWithin(50*time.Second, "the first pass ends before its usual delay of a minute", func() bool {
-		return strings.Contains(c.Log(0), "scrub finished")
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 1})
+		c.EventuallyWithin(50*time.Second, "the first pass ends before its usual delay of a minute", func() bool {
+			return strings.Contains(c.Log(0), "scrub finished")
+		})
 	})
 }

@@ -32,36 +32,38 @@ func (c *cluster) clusterIDs() (ids []string) {
 // Nodes that start at different times report that they are waiting for the bootstrap node, and then
 // form a single cluster that survives a crash of all nodes.
 func TestBootstrap(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{
-		Configure: withLongSlowReplicaWait, UnstartedNodes: []int{0, 3}, SkipWaitReady: true,
-	})
-	for _, i := range []int{1, 2, 4} {
-		c.Eventually(c.Name(i)+" says that it waits", func() bool { return strings.Contains(c.reasonNotReady(i), "waiting for") })
-		_, err := c.tryPut(i, &pb.PutRequest{Key: key("early", ""), Value: []byte("x")})
-		wantReason(t, "a put before there is a cluster", err, pb.Reason_REASON_NOT_READY)
-	}
-	c.Start(0)
-	c.Crash(1) // possibly during bootstrap
-	c.Start(3)
-	c.Start(1)
-	c.WaitReady()
-	ids := c.clusterIDs()
-	if len(ids) != 1 || len(ids[0]) != 16 {
-		t.Fatalf("five nodes bootstrapped %d clusters: %x", len(ids), ids)
-	}
-	c.put(2, &pb.PutRequest{Key: key("kept", ""), Value: []byte("kept")})
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{
+			Configure: withLongSlowReplicaWait, UnstartedNodes: []int{0, 3}, SkipWaitReady: true,
+		})
+		for _, i := range []int{1, 2, 4} {
+			c.Eventually(c.Name(i)+" says that it waits", func() bool { return strings.Contains(c.reasonNotReady(i), "waiting for") })
+			_, err := c.tryPut(i, &pb.PutRequest{Key: key("early", ""), Value: []byte("x")})
+			wantReason(t, "a put before there is a cluster", err, pb.Reason_REASON_NOT_READY)
+		}
+		c.Start(0)
+		c.Crash(1) // possibly during bootstrap
+		c.Start(3)
+		c.Start(1)
+		c.WaitReady()
+		ids := c.clusterIDs()
+		if len(ids) != 1 || len(ids[0]) != 16 {
+			t.Fatalf("five nodes bootstrapped %d clusters: %x", len(ids), ids)
+		}
+		c.put(2, &pb.PutRequest{Key: key("kept", ""), Value: []byte("kept")})
 
-	for i := range c.Size() {
-		c.Crash(i)
-	}
-	for i := range c.Size() {
-		c.Start(c.Size() - 1 - i)
-	}
-	c.WaitReady()
-	if again := c.clusterIDs(); !slices.Equal(again, ids) {
-		t.Errorf("after all nodes crashed, the cluster ID is %x, was %x", again, ids)
-	}
-	c.checkValues(4, "", key("kept", ""), "kept")
+		for i := range c.Size() {
+			c.Crash(i)
+		}
+		for i := range c.Size() {
+			c.Start(c.Size() - 1 - i)
+		}
+		c.WaitReady()
+		if again := c.clusterIDs(); !slices.Equal(again, ids) {
+			t.Errorf("after all nodes crashed, the cluster ID is %x, was %x", again, ids)
+		}
+		c.checkValues(4, "", key("kept", ""), "kept")
+	})
 }
 
 // A node that restarts with an empty disk is rejected because its name is taken, even if it is the

@@ -52,52 +52,54 @@ func (c *cluster) waitForEpoch(at int, e *ring.Epoch) {
 // aborted. All nodes learn the outcome, which survives a full restart. Without a majority no
 // rebalance starts.
 func TestEpochConsensus(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 4, ManualRebalance: true})
-	first := c.Node(0).Epoch()
-	c.Stop(3)
-	c.WaitReady()
-	mine, theirs := c.reweightEpoch(first, 0), c.reweightEpoch(first, 1)
-	errs := make(chan error, 1)
-	go func() { errs <- c.proposeEpoch(1, theirs) }()
-	won, lost := mine, c.proposeEpoch(0, mine)
-	other := <-errs
-	if lost != nil {
-		won, lost, other = theirs, other, lost
-	}
-	var l *consensus.ProposalLostError
-	if lost != nil || !errors.As(other, &l) || l.Epoch != 1 ||
-		!bytes.Equal(ring.AppendEpoch(nil, l.Winner), ring.AppendEpoch(nil, won)) {
-		t.Fatalf("competing proposals: the winner returned %v, the loser %v", lost, other)
-	}
-	aborted, err := won.Abort()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.waitForEpoch(2, won)
-	if err := c.proposeEpoch(2, aborted); err != nil {
-		t.Fatalf("abort: %v", err)
-	}
-	c.Start(3)
-	for i := range 4 {
-		c.waitForEpoch(i, aborted)
-	}
-	c.stopAll()
-	for i := range 4 {
-		c.Start(i)
-	}
-	c.WaitReady()
-	for i := range 4 {
-		c.waitForEpoch(i, aborted)
-	}
-	c.Stop(2)
-	c.Stop(3)
-	c.WaitReady()
-	again := c.reweightEpoch(aborted, 0)
-	c.Eventually("a proposal without a majority is refused", func() bool {
-		var m *consensus.NoMajorityError
-		return errors.As(c.proposeEpoch(0, again), &m) && m.Required == 3
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 4, ManualRebalance: true})
+		first := c.Node(0).Epoch()
+		c.Stop(3)
+		c.WaitReady()
+		mine, theirs := c.reweightEpoch(first, 0), c.reweightEpoch(first, 1)
+		errs := make(chan error, 1)
+		go func() { errs <- c.proposeEpoch(1, theirs) }()
+		won, lost := mine, c.proposeEpoch(0, mine)
+		other := <-errs
+		if lost != nil {
+			won, lost, other = theirs, other, lost
+		}
+		var l *consensus.ProposalLostError
+		if lost != nil || !errors.As(other, &l) || l.Epoch != 1 ||
+			!bytes.Equal(ring.AppendEpoch(nil, l.Winner), ring.AppendEpoch(nil, won)) {
+			t.Fatalf("competing proposals: the winner returned %v, the loser %v", lost, other)
+		}
+		aborted, err := won.Abort()
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.waitForEpoch(2, won)
+		if err := c.proposeEpoch(2, aborted); err != nil {
+			t.Fatalf("abort: %v", err)
+		}
+		c.Start(3)
+		for i := range 4 {
+			c.waitForEpoch(i, aborted)
+		}
+		c.stopAll()
+		for i := range 4 {
+			c.Start(i)
+		}
+		c.WaitReady()
+		for i := range 4 {
+			c.waitForEpoch(i, aborted)
+		}
+		c.Stop(2)
+		c.Stop(3)
+		c.WaitReady()
+		again := c.reweightEpoch(aborted, 0)
+		c.Eventually("a proposal without a majority is refused", func() bool {
+			var m *consensus.NoMajorityError
+			return errors.As(c.proposeEpoch(0, again), &m) && m.Required == 3
+		})
+		if got := c.Node(0).Epoch().Number; got != 2 {
+			t.Errorf("a minority committed epoch %d", got)
+		}
 	})
-	if got := c.Node(0).Epoch().Number; got != 2 {
-		t.Errorf("a minority committed epoch %d", got)
-	}
 }

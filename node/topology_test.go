@@ -324,14 +324,16 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 // Nodes with auto-join enabled join in one rebalance, unless a busy machine delays one of them (see
 // TestIsJoinBatchReady).
 func TestAutoJoin(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1, SpareNodes: 2, Configure: func(_ int, c *config.Config) { c.AutoJoin = true }})
-	c.startSpareNodes(1, 2)
-	for i := range c.Size() {
-		c.EventuallyWithin(3*time.Minute, c.Name(i)+" knows three members", func() bool {
-			e := c.Node(i).Ring()
-			return e != nil && !e.Joint() && len(e.Base.Members()) == 3
-		})
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 1, SpareNodes: 2, Configure: func(_ int, c *config.Config) { c.AutoJoin = true }})
+		c.startSpareNodes(1, 2)
+		for i := range c.Size() {
+			c.EventuallyWithin(3*time.Minute, c.Name(i)+" knows three members", func() bool {
+				e := c.Node(i).Ring()
+				return e != nil && !e.Joint() && len(e.Base.Members()) == 3
+			})
+		}
+	})
 }
 
 // A change that is withdrawn while ApplyChanges waits for a node to become ready is not applied.
