@@ -3,8 +3,8 @@
 // and package historytest builds histories for their tests.
 //
 // To add a checker, give it a Check function, list it in All, and test it on valid and invalid
-// histories. Also add a case to this package's tests that corrupts a random history in a way that
-// the checker must detect.
+// histories in NAME_test.go of this directory, where the checkers share one test binary. Also add a
+// case to check_test.go that corrupts a random history in a way that the checker must detect.
 package check
 
 import (

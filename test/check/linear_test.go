@@ -1,4 +1,4 @@
-package linear_test
+package check_test
 
 import (
 	"fmt"
@@ -18,7 +18,7 @@ func checkAsRegister(run *history.Run) []history.Violation {
 	return linear.Check(run)
 }
 
-func TestCheck(t *testing.T) {
+func TestLinearCheck(t *testing.T) {
 	historytest.RunCases(t, checkAsRegister, []historytest.Case{
 		{Name: "in order", Build: func(s *historytest.Builder) { s.Read(); s.Put("a"); s.Read("a"); s.Put("b", "a"); s.Read("b") }},
 		{Name: "reads concurrent with a write", Build: func(s *historytest.Builder) {

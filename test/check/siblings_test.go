@@ -1,4 +1,4 @@
-package siblings_test
+package check_test
 
 import (
 	"strconv"
@@ -26,7 +26,7 @@ func reappearingWrite(overwrites int, duplicate bool) func(*historytest.Builder)
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestSiblingsCheck(t *testing.T) {
 	historytest.RunCases(t, siblings.Check, []historytest.Case{
 		{Name: "one version", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.SetFinalState("a") }},
 		{Name: "two siblings", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("a", "b"); s.SetFinalState("a", "b") }},

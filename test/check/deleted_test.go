@@ -1,4 +1,4 @@
-package deleted_test
+package check_test
 
 import (
 	"math"
@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-func TestCheck(t *testing.T) {
+func TestDeletedCheck(t *testing.T) {
 	historytest.RunCases(t, deleted.Check, []historytest.Case{
 		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read(); s.SetFinalState("d") }},
 		{Name: "recreated", Build: func(s *historytest.Builder) {

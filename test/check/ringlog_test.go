@@ -1,4 +1,4 @@
-package ringlog_test
+package check_test
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package lww_test
+package check_test
 
 import (
 	"testing"
@@ -10,10 +10,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// setGCThreshold sets a tombstone GC threshold above the timestamps that the builder assigns.
-func setGCThreshold(run *history.Run) { run.PurgedBefore = 1 << 30 }
-
-func TestCheck(t *testing.T) {
+func TestLWWCheck(t *testing.T) {
 	cases := []historytest.Case{
 		{Name: "latest write wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("b") }},
 		{Name: "highest timestamp wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b").Dot.HLC = 50; s.SetFinalState("a") }},
@@ -108,7 +105,7 @@ func TestCheck(t *testing.T) {
 	))
 }
 
-func TestCheckFinals(t *testing.T) {
+func TestLWWCheckFinals(t *testing.T) {
 	historytest.RunCases(t, lww.CheckFinalStates, []historytest.Case{
 		{Name: "a dot below the acknowledged one that was seen", Build: func(s *historytest.Builder) {
 			s.Put("a").Dot.HLC = 900

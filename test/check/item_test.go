@@ -1,4 +1,4 @@
-package item_test
+package check_test
 
 import (
 	"math/rand/v2"

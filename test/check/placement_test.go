@@ -1,4 +1,4 @@
-package placement_test
+package check_test
 
 import (
 	"testing"
@@ -15,7 +15,7 @@ func view(node string) history.LayoutView {
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestPlacementCheck(t *testing.T) {
 	with := func(change func(v *history.LayoutView)) func(*history.Run) {
 		return func(run *history.Run) {
 			run.Layouts = []history.LayoutView{view("n1"), view("n2"), view("n3")}

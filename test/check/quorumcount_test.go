@@ -1,13 +1,14 @@
-package quorumcount
+package check_test
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/starling-db/starling/test/check/quorumcount"
 	"github.com/starling-db/starling/test/history"
 )
 
-func TestCheck(t *testing.T) {
+func TestQuorumCountCheck(t *testing.T) {
 	owner := func(n string) history.Ack { return history.Ack{Node: n} }
 	fallback := func(n string) history.Ack { return history.Ack{Node: n, Fallback: true} }
 	for _, c := range []struct {
@@ -27,7 +28,7 @@ func TestCheck(t *testing.T) {
 		{"strict", history.Op{Quorum: 2, Acks: 2, Fallbacks: 1, Strict: true}, "strict"},
 	} {
 		c.op.Kind, c.op.Outcome, c.op.Key.Bucket = history.Put, history.Done, "b"
-		got := Check(&history.Run{Buckets: map[string]history.Bucket{"b": {N: 3}}, Ops: []history.Op{c.op}})
+		got := quorumcount.Check(&history.Run{Buckets: map[string]history.Bucket{"b": {N: 3}}, Ops: []history.Op{c.op}})
 		switch {
 		case c.want == "" && len(got) > 0:
 			t.Errorf("%s: unexpected violations: %v", c.name, got)

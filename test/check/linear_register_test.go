@@ -1,4 +1,4 @@
-package linear_test
+package check_test
 
 import (
 	"fmt"

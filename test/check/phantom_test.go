@@ -1,4 +1,4 @@
-package phantom_test
+package check_test
 
 import (
 	"testing"
@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-func TestCheck(t *testing.T) {
+func TestPhantomCheck(t *testing.T) {
 	historytest.RunCases(t, phantom.Check, []historytest.Case{
 		{Name: "written", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.Delete("d"); s.Read(); s.SetFinalState("d") }},
 		{Name: "unknown", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Unknown; s.Read("a"); s.SetFinalState("a") }},

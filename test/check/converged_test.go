@@ -1,4 +1,4 @@
-package converged_test
+package check_test
 
 import (
 	"testing"
@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-func TestCheck(t *testing.T) {
+func TestConvergedCheck(t *testing.T) {
 	stray := func(s *historytest.Builder) {
 		s.Put("a")
 		f := s.SetFinalState("a")

@@ -1,4 +1,4 @@
-package durable_test
+package check_test
 
 import (
 	"testing"
@@ -12,7 +12,7 @@ import (
 // setGCThreshold sets a tombstone GC threshold above the timestamps that the builder assigns.
 func setGCThreshold(run *history.Run) { run.PurgedBefore = 1 << 30 }
 
-func TestCheck(t *testing.T) {
+func TestDurableCheck(t *testing.T) {
 	historytest.RunCases(t, durable.Check, []historytest.Case{
 		{Name: "present", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState("a") }},
 		{Name: "siblings", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a", "b") }},

@@ -1,4 +1,4 @@
-package causality
+package check_test
 
 import (
 	"strings"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/test/check/causality"
 	"github.com/starling-db/starling/test/history"
 )
 
@@ -31,8 +32,8 @@ func ackedPut(n byte, d causal.Dot, saw ...byte) history.Op {
 	return op
 }
 
-// TestCheck compares the causal history of a final version with the writes that its writer saw.
-func TestCheck(t *testing.T) {
+// TestCausalityCheck compares the causal history of a final version with the writes that its writer saw.
+func TestCausalityCheck(t *testing.T) {
 	first, second := ackedPut(1, dot(7, 10)), ackedPut(2, dot(8, 20))
 	third := ackedPut(3, dot(7, 30), 1)
 	deleteAll := ackedPut(3, dot(7, 30))
@@ -68,7 +69,7 @@ func TestCheck(t *testing.T) {
 					{Node: "n1", Owner: true, State: causal.AppendState(nil, state)},
 				}}},
 			}
-			wantViolation(t, Check(run), c.want)
+			wantViolation(t, causality.Check(run), c.want)
 		})
 	}
 }
@@ -100,7 +101,7 @@ func TestReadsAreCausallyClosed(t *testing.T) {
 			Buckets: map[string]history.Bucket{"b": {Policy: history.Siblings, N: 3}},
 			Ops:     []history.Op{first, second, third, fourth, read},
 		}
-		t.Run(c.name, func(t *testing.T) { wantViolation(t, Check(run), c.want) })
+		t.Run(c.name, func(t *testing.T) { wantViolation(t, causality.Check(run), c.want) })
 	}
 }
 
@@ -109,7 +110,7 @@ func TestDamagedState(t *testing.T) {
 		Buckets: map[string]history.Bucket{"b": {Policy: history.Siblings, N: 3}},
 		Finals:  []history.FinalState{{Key: key, Copies: []history.ReplicaState{{Node: "n1", State: []byte{0xff}}}}},
 	}
-	wantViolation(t, Check(run), "cannot be decoded")
+	wantViolation(t, causality.Check(run), "cannot be decoded")
 }
 
 func wantViolation(t *testing.T, got []history.Violation, want string) {

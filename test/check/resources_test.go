@@ -1,4 +1,4 @@
-package resources_test
+package check_test
 
 import (
 	"testing"
@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-func TestCheck(t *testing.T) {
+func TestResourcesCheck(t *testing.T) {
 	samples := func(caps history.Limits, samples ...history.Sample) func(*history.Run) {
 		return func(run *history.Run) { run.Limits, run.Samples = caps, samples }
 	}
