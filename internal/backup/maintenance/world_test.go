@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -40,7 +41,12 @@ var (
 	startTime = time.Date(2026, 5, 4, 0, 0, 0, 0, time.UTC)
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// Each restore plan allocates a megabyte, and the live heap is not much larger. At the default,
+	// the runtime collects garbage and returns pages to the kernel after every few plans.
+	debug.SetGCPercent(800)
+	goleak.VerifyTestMain(m)
+}
 
 // tickEnd returns the segment boundary at the end of a tick.
 func tickEnd(ticks int) causal.HLC {
@@ -85,6 +91,7 @@ type clusterSim struct {
 	lastMetadata string
 	inexactSpans []archive.Span // time ranges that the log cannot restore exactly
 	writesPacks  bool
+	blockWriter  archive.BlockWriter // reused, because its compressor is costly to create
 }
 
 func must(t testing.TB, err error) {
@@ -243,7 +250,7 @@ func (w *clusterSim) crashAndRestart(n, takeoverNode *simNode) {
 
 func (w *clusterSim) encodeSegments(parts []logSegment) (blocks archive.Blocks, segments []archive.Segment) {
 	var packed bytes.Buffer
-	var p archive.BlockWriter
+	p := &w.blockWriter
 	for _, s := range parts {
 		must(w.t, p.Begin(&packed))
 		for _, i := range s.items {
