@@ -31,7 +31,10 @@ func configureArchive(dir string, o *config.Config) {
 func TestRestoresEarlierArchives(t *testing.T) {
 	for _, r := range release.All {
 		if r.HasBackups {
-			t.Run(r.Name, func(t *testing.T) { restoreArchive(t, r, r.Testdata("")) })
+			t.Run(r.Name, func(t *testing.T) {
+				t.Parallel() // a restore mostly waits
+				restoreArchive(t, r, r.Testdata(""))
+			})
 		}
 	}
 }
