@@ -1,7 +1,9 @@
 package main
 
 import (
+	"go/ast"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -73,5 +75,39 @@ func TestSplitLongTests(t *testing.T) {
 func TestCIListMatchesRepository(t *testing.T) {
 	if _, _, err := splitLongTests(os.DirFS("../../..")); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestOmittedPackagesHaveOnlyLongTests fails if a package that the quick step omits has a quick test,
+// which no step would run.
+func TestOmittedPackagesHaveOnlyLongTests(t *testing.T) {
+	const root = "../../../"
+	needOwnFlag := []string{"TestSoak", "TestJoinRate", "TestLoadWithSlowNode"}
+	script, err := os.ReadFile(root + "scripts/test")
+	omitted := regexp.MustCompile(`(?m)^only_long='(.+)'$`).FindSubmatch(script)
+	if omitted == nil {
+		t.Fatalf("scripts/test does not set only_long: %v", err)
+	}
+	for dir := range strings.SplitSeq(string(omitted[1]), "|") {
+		fsys := os.DirFS(root + dir)
+		longTests, err := listLongTests(fsys)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = walkSources(fsys, func(name string, file *ast.File) error {
+			for _, decl := range file.Decls {
+				f, ok := decl.(*ast.FuncDecl)
+				if !ok || !testName.MatchString(f.Name.Name) || f.Name.Name == "TestMain" {
+					continue
+				}
+				if !slices.Contains(longTests, "./. "+f.Name.Name) && !slices.Contains(needOwnFlag, f.Name.Name) {
+					t.Errorf("%s/%s: %s must call long.Test, or move to another package", dir, name, f.Name.Name)
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 }
