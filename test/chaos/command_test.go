@@ -1,13 +1,12 @@
 //go:build unix
 
-package main
+package chaos
 
 import (
 	"io"
 	"path/filepath"
 	"testing"
 
-	"github.com/starling-db/starling/test/chaos"
 	"github.com/starling-db/starling/test/history"
 )
 
@@ -26,7 +25,7 @@ func TestExitCodes(t *testing.T) {
 	dir := t.TempDir()
 	wholeFile, lostFile := filepath.Join(dir, "whole"), filepath.Join(dir, "lost")
 	for path, run := range map[string]*history.Run{wholeFile: whole, lostFile: &lost} {
-		if err := chaos.WriteHistoryFile(path, run); err != nil {
+		if err := WriteHistoryFile(path, run); err != nil {
 			t.Fatal(err)
 		}
 	}
