@@ -11,4 +11,5 @@
 //   - options: every call of the packages client and typed honors or rejects every CallOption.
 //   - positions: each position that a client keeps, such as a checkpoint or a token, either stays
 //     correct across an accepted loss or is rejected.
+//   - tracing: client/otelstarling creates the documented spans.
 package scenario

@@ -1,4 +1,4 @@
-package otelstarling_test
+package scenario
 
 import (
 	"context"
@@ -126,7 +126,7 @@ func openTracedClient(t *testing.T, nodes int, p *recordingProvider) (*client.Cl
 	return c, cluster
 }
 
-var key = client.NewKey("k", "")
+var tracedKey = client.NewKey("k", "")
 
 func TestSpansOfCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -136,15 +136,15 @@ func TestSpansOfCalls(t *testing.T) {
 			t.Errorf("schema %q", p.schemaURL)
 		}
 		ctx, parent := (&tracer{provider: p}).Start(t.Context(), "the caller's")
-		keys := []client.Key{key, client.NewKey("l", "")}
+		keys := []client.Key{tracedKey, client.NewKey("l", "")}
 		for _, test := range []struct {
 			call func() error
 			name string
 			want attributes
 		}{
-			{func() error { _, err := c.Put(ctx, "default", key, nil); return err }, "put default",
+			{func() error { _, err := c.Put(ctx, "default", tracedKey, nil); return err }, "put default",
 				attributes{"db.operation.name": "put", "db.collection.name": "default"}},
-			{func() error { _, err := c.Get(ctx, "default", key); return err }, "get default",
+			{func() error { _, err := c.Get(ctx, "default", tracedKey); return err }, "get default",
 				attributes{"db.operation.name": "get", "db.collection.name": "default"}},
 			{func() error { return c.BatchGet(ctx, "default", keys)[1].Err }, "BATCH get default",
 				attributes{"db.operation.name": "BATCH get", "db.collection.name": "default",
@@ -173,12 +173,12 @@ func TestSpansOfFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &recordingProvider{}
 		c, cluster := openTracedClient(t, 3, p)
-		owners := cluster.Owners(t, key.Partition)
+		owners := cluster.Owners(t, tracedKey.Partition)
 		owners[0].Intercept(func(context.Context, string, any) error {
 			return memcluster.ServerError(grpccodes.Unavailable, pb.Reason_REASON_NOT_READY, "stopping")
 		})
 		began := time.Now()
-		if _, err := c.Put(t.Context(), "default", key, nil); err != nil {
+		if _, err := c.Put(t.Context(), "default", tracedKey, nil); err != nil {
 			t.Fatal(err)
 		}
 		s := p.lastSpan(t)
@@ -193,7 +193,7 @@ func TestSpansOfFailures(t *testing.T) {
 		cluster.Intercept(func(context.Context, string, any) error {
 			return memcluster.ServerError(grpccodes.InvalidArgument, pb.Reason_REASON_VALUE_TOO_LARGE, "too large")
 		})
-		_, err := c.Put(t.Context(), "default", key, nil)
+		_, err := c.Put(t.Context(), "default", tracedKey, nil)
 		e, ok := errors.AsType[*client.Error](err)
 		if !ok {
 			t.Fatal(err)
@@ -206,7 +206,7 @@ func TestSpansOfFailures(t *testing.T) {
 		}
 
 		cluster.Intercept(func(ctx context.Context, _ string, _ any) error { <-ctx.Done(); return ctx.Err() })
-		if _, err = c.Get(t.Context(), "default", key, client.Timeout(time.Second)); err == nil {
+		if _, err = c.Get(t.Context(), "default", tracedKey, client.Timeout(time.Second)); err == nil {
 			t.Fatal("Get succeeded although every node hangs")
 		}
 		if s = p.lastSpan(t); s.attributes["error.type"] != "DeadlineExceeded" ||
@@ -246,12 +246,4 @@ func TestNonRecordingSpans(t *testing.T) {
 	ctx := hooks.Begin(t.Context(), client.TracedCall{Op: "get", Bucket: "b"})
 	hooks.Attempt(ctx, client.TracedAttempt{Addr: "a:1"})
 	hooks.End(ctx, errors.New("another"))
-}
-
-func ExampleTracer() {
-	// A real program would use otel.GetTracerProvider().
-	provider := noop.NewTracerProvider()
-	_ = func(ctx context.Context, addrs []string) (*client.Client, error) {
-		return client.Open(ctx, addrs, client.Trace(otelstarling.Tracer(provider)))
-	}
 }
