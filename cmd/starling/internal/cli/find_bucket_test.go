@@ -26,12 +26,14 @@ func (c locateTimeoutConn) Invoke(ctx context.Context, method string, req, reply
 }
 
 func TestFindBucketDistinguishesTimeoutFromAbsence(t *testing.T) {
-	conn := testcluster.New(t, testcluster.Options{Nodes: 1}).Conn(0)
-	if b, err := cmdenv.FindBucket(t.Context(), client.Through(conn), "missing"); b != nil || err != nil {
-		t.Errorf("got %v, %v, want no bucket and no error", b, err)
-	}
-	_, err := cmdenv.FindBucket(t.Context(), client.Through(locateTimeoutConn{conn}), "missing")
-	if !errors.Is(err, client.ErrConnect) {
-		t.Errorf("got %v, want %v", err, client.ErrConnect)
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		conn := testcluster.New(t, testcluster.Options{Nodes: 1}).Conn(0)
+		if b, err := cmdenv.FindBucket(t.Context(), client.Through(conn), "missing"); b != nil || err != nil {
+			t.Errorf("got %v, %v, want no bucket and no error", b, err)
+		}
+		_, err := cmdenv.FindBucket(t.Context(), client.Through(locateTimeoutConn{conn}), "missing")
+		if !errors.Is(err, client.ErrConnect) {
+			t.Errorf("got %v, want %v", err, client.ErrConnect)
+		}
+	})
 }
