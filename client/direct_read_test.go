@@ -302,32 +302,34 @@ func TestDirectReadBreakerOpens(t *testing.T) {
 
 // TestDirectReadsOnRealNodes checks client-coordinated reads of a changing item against real nodes.
 func TestDirectReadsOnRealNodes(t *testing.T) {
-	cluster := testcluster.New(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true})
-	c := cluster.Client()
-	key := client.NewKey("k", "")
-	for i := range 100 {
-		want := string(rune('a' + i%26))
-		if _, err := c.Set(t.Context(), bucket, key, []byte(want)); err != nil {
+	testcluster.Test(t, func(t *testing.T) {
+		cluster := testcluster.New(t, testcluster.Options{Nodes: 3})
+		c := cluster.Client()
+		key := client.NewKey("k", "")
+		for i := range 100 {
+			want := string(rune('a' + i%26))
+			if _, err := c.Set(t.Context(), bucket, key, []byte(want)); err != nil {
+				t.Fatal(err)
+			}
+			for range 3 {
+				if got, err := mustGet(t, c, key).Value(); err != nil || string(got) != want {
+					t.Fatalf("after %q was written a read returns %q, %v", want, got, err)
+				}
+			}
+		}
+		if _, err := c.Delete(t.Context(), bucket, key); err != nil {
 			t.Fatal(err)
 		}
 		for range 3 {
-			if got, err := mustGet(t, c, key).Value(); err != nil || string(got) != want {
-				t.Fatalf("after %q was written a read returns %q, %v", want, got, err)
+			if got := mustGet(t, c, key); got.Found() || got.Context.IsZero() {
+				t.Errorf("after the delete: %+v", got)
+			}
+			if got := mustGet(t, c, client.NewKey("never", "")); got.Found() || !got.Context.IsZero() || got.Answered != 2 {
+				t.Errorf("read of a missing item: %+v", got)
 			}
 		}
-	}
-	if _, err := c.Delete(t.Context(), bucket, key); err != nil {
-		t.Fatal(err)
-	}
-	for range 3 {
-		if got := mustGet(t, c, key); got.Found() || got.Context.IsZero() {
-			t.Errorf("after the delete: %+v", got)
+		if n := c.Stats().Compared; n < 50 {
+			t.Errorf("only %d of 306 reads were client-coordinated", n)
 		}
-		if got := mustGet(t, c, client.NewKey("never", "")); got.Found() || !got.Context.IsZero() || got.Answered != 2 {
-			t.Errorf("read of a missing item: %+v", got)
-		}
-	}
-	if n := c.Stats().Compared; n < 50 {
-		t.Errorf("only %d of 306 reads were client-coordinated", n)
-	}
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
+	"github.com/starling-db/starling/internal/testcluster"
 )
 
 // withAccessKey returns a caller that signs its requests with an access key.
@@ -56,42 +57,44 @@ func startSecureNode(t *testing.T) (apiCaller, *client.Client) {
 }
 
 func TestPermissions(t *testing.T) {
-	c, native := startSecureNode(t)
-	newKey := func(user string, permissions ...client.Permission) (id, secret string) {
-		for _, p := range permissions {
-			must(0, native.GrantRights(t.Context(), []client.Grant{{To: user, Right: p, Bucket: "secure", Prefix: []byte("a")}}))
+	testcluster.Test(t, func(t *testing.T) {
+		c, native := startSecureNode(t)
+		newKey := func(user string, permissions ...client.Permission) (id, secret string) {
+			for _, p := range permissions {
+				must(0, native.GrantRights(t.Context(), []client.Grant{{To: user, Right: p, Bucket: "secure", Prefix: []byte("a")}}))
+			}
+			return must(native.CreateToken(t.Context(), user, time.Hour, client.AsAccessKey())).AccessKey()
 		}
-		return must(native.CreateToken(t.Context(), user, time.Hour, client.AsAccessKey())).AccessKey()
-	}
-	id, secret := newKey("admin")
-	admin := c.withAccessKey(id, secret)
-	table := admin.createTable("secure")
-	c.do("ListTables", "").wantError(missingCredentials)
-	c.withAccessKey("AKIAUNKNOWN", secret).do("ListTables", "").wantError(unrecognizedClient)
-	c.withAccessKey(id, "wrong").do("ListTables", "").wantError(invalidSignature)
-	c.sign = func(r *http.Request, _ string) { admin.sign(r, "{}") }
-	c.do("ListTables", `"Limit":1`).wantError(invalidSignature)
+		id, secret := newKey("admin")
+		admin := c.withAccessKey(id, secret)
+		table := admin.createTable("secure")
+		c.do("ListTables", "").wantError(missingCredentials)
+		c.withAccessKey("AKIAUNKNOWN", secret).do("ListTables", "").wantError(unrecognizedClient)
+		c.withAccessKey(id, "wrong").do("ListTables", "").wantError(invalidSignature)
+		c.sign = func(r *http.Request, _ string) { admin.sign(r, "{}") }
+		c.do("ListTables", `"Limit":1`).wantError(invalidSignature)
 
-	writer := c.withAccessKey(newKey("writer", client.PermissionWrite))
-	writer.do("DeleteTable", "%s", table).wantError(accessDenied)
-	writer.do("BatchWriteItem", `"RequestItems":{"secure":[{"PutRequest":{"Item":{"k":{"S":"a"}}}},`+
-		`{"PutRequest":{"Item":{"k":{"S":"b"}}}}]}`).wantError(accessDenied)
-	admin.do("Scan", "%s", table).wantOK("Count=0")
-	writer.do("PutItem", "%s,%s", table,
-		`"Item":{"k":{"S":"a"},"e":{"N":"`+fmt.Sprint(time.Now().Unix()-1)+`"}}`).wantOK()
+		writer := c.withAccessKey(newKey("writer", client.PermissionWrite))
+		writer.do("DeleteTable", "%s", table).wantError(accessDenied)
+		writer.do("BatchWriteItem", `"RequestItems":{"secure":[{"PutRequest":{"Item":{"k":{"S":"a"}}}},`+
+			`{"PutRequest":{"Item":{"k":{"S":"b"}}}}]}`).wantError(accessDenied)
+		admin.do("Scan", "%s", table).wantOK("Count=0")
+		writer.do("PutItem", "%s,%s", table,
+			`"Item":{"k":{"S":"a"},"e":{"N":"`+fmt.Sprint(time.Now().Unix()-1)+`"}}`).wantOK()
 
-	// A user without the read permission must not read an item by joining another user's group commit.
-	update := func(c apiCaller) func() response {
-		return func() response { return c.do("UpdateItem", `%s,%s,"ReturnValues":"ALL_OLD"`, table, keyA) }
-	}
-	got := c.runQueued(nil, update(admin), update(admin), update(writer))
-	got[1].wantOK()
-	got[2].wantError(accessDenied)
+		// A user without the read permission must not read an item by joining another user's group commit.
+		update := func(c apiCaller) func() response {
+			return func() response { return c.do("UpdateItem", `%s,%s,"ReturnValues":"ALL_OLD"`, table, keyA) }
+		}
+		got := c.runQueued(nil, update(admin), update(admin), update(writer))
+		got[1].wantOK()
+		got[2].wantError(accessDenied)
 
-	admin.do("UpdateTimeToLive", `%s,"TimeToLiveSpecification":{"AttributeName":"e","Enabled":true}`, table).wantOK()
-	c.cluster.Eventually("the node deletes the expired item with its own permissions", func() bool {
-		return admin.do("GetItem", "%s,%s", table, keyA).wantOK().field("Item") == ""
+		admin.do("UpdateTimeToLive", `%s,"TimeToLiveSpecification":{"AttributeName":"e","Enabled":true}`, table).wantOK()
+		c.cluster.Eventually("the node deletes the expired item with its own permissions", func() bool {
+			return admin.do("GetItem", "%s,%s", table, keyA).wantOK().field("Item") == ""
+		})
+		must(native.RevokeToken(t.Context(), id))
+		admin.do("ListTables", "").wantError(unrecognizedClient)
 	})
-	must(native.RevokeToken(t.Context(), id))
-	admin.do("ListTables", "").wantError(unrecognizedClient)
 }

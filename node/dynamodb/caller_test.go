@@ -57,7 +57,7 @@ type apiCaller struct {
 
 // startCluster starts nodes that use TLS and permissions if certDir is not empty.
 func startCluster(t *testing.T, nodes int, certDir string) apiCaller {
-	c := apiCaller{T: t, interceptor: new(atomic.Pointer[interceptor]), transport: new(http.Transport)}
+	c := apiCaller{T: t, interceptor: new(atomic.Pointer[interceptor])}
 	c.cluster = testcluster.New(t, testcluster.Options{
 		Nodes: nodes, SkipWaitReady: certDir != "",
 		Configure: func(_ int, cfg *config.Config) {
@@ -73,10 +73,22 @@ func startCluster(t *testing.T, nodes int, certDir string) apiCaller {
 		},
 	})
 	c.cluster.Eventually("the node is ready", func() bool { return c.cluster.Node(0).NotReady() == "" })
+	c.transport = c.cluster.HTTPTransport()
 	t.Cleanup(c.transport.CloseIdleConnections)
 	return c
 }
 
+// runInFakeTime runs each test as a subtest with a cluster of its own.
+func runInFakeTime(t *testing.T, nodes int, tests map[string]func(apiCaller)) {
+	t.Parallel()
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) { test(startCluster(t, nodes, "")) })
+		})
+	}
+}
+
+// runSubtests runs the tests in turn on c's cluster, which must run in real time.
 func (c apiCaller) runSubtests(tests map[string]func(apiCaller)) {
 	for name, test := range tests {
 		c.Run(name, func(t *testing.T) {

@@ -83,7 +83,7 @@ func (t rankedTable) accept(id, rank, count int, at time.Time, nodes ...int) {
 }
 
 func TestConsistentLocalIndex(t *testing.T) {
-	startCluster(t, 2, "").runSubtests(map[string]func(apiCaller){
+	runInFakeTime(t, 2, map[string]func(apiCaller){
 		"cost": testLocalIndexCost, "moved item": testLocalIndexMovedItem, "unfinished write": testLocalIndexUnfinishedWrite,
 		"concurrent writes": testLocalIndexConcurrentWrites, "large items": testLocalIndexLargeItems,
 	})

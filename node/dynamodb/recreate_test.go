@@ -52,7 +52,7 @@ func TestRecreatedTable(t *testing.T) {
 			}
 		}
 	}
-	startCluster(t, 1, "").runSubtests(tests)
+	runInFakeTime(t, 1, tests)
 }
 
 func testSweepOfRecreatedTable(c apiCaller) {

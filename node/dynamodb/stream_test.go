@@ -12,6 +12,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/dynamodb/stream"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
@@ -19,7 +20,7 @@ import (
 
 func TestStreams(t *testing.T) {
 	long.Test(t)
-	startCluster(t, 1, "").runSubtests(map[string]func(apiCaller){
+	runInFakeTime(t, 1, map[string]func(apiCaller){
 		"views": testStreamViews, "write paths": testStreamWritePaths, "iterators": testStreamIterators,
 		"hidden records": testPendingRecordsAreHidden, "large items": testStreamOfLargeItems,
 		"lifecycle": testStreamLifecycle, "late write": testWriteFromBeforeTheStream, "retention": testStreamRetention,
@@ -243,66 +244,70 @@ func testStreamRetention(c apiCaller) {
 }
 
 func TestStreamPermissions(t *testing.T) {
-	c, native := startSecureNode(t)
-	user := func(name, prefix string, rights ...client.Permission) apiCaller {
-		for _, right := range rights {
-			grant := client.Grant{To: name, Right: right, Bucket: "secure", Prefix: append([]byte(nil), prefix...)}
-			must(0, native.GrantRights(t.Context(), []client.Grant{grant}))
+	testcluster.Test(t, func(t *testing.T) {
+		c, native := startSecureNode(t)
+		user := func(name, prefix string, rights ...client.Permission) apiCaller {
+			for _, right := range rights {
+				grant := client.Grant{To: name, Right: right, Bucket: "secure", Prefix: append([]byte(nil), prefix...)}
+				must(0, native.GrantRights(t.Context(), []client.Grant{grant}))
+			}
+			return c.withAccessKey(must(native.CreateToken(t.Context(), name, time.Hour, client.AsAccessKey())).AccessKey())
 		}
-		return c.withAccessKey(must(native.CreateToken(t.Context(), name, time.Hour, client.AsAccessKey())).AccessKey())
-	}
-	table, arn := user("admin", "").createStreamedTable("secure", bothImages)
-	writer := user("writer", "a", client.PermissionWrite)
-	writer.putValue(table, "a", "1").wantOK()
-	writer.putValue(table, "b", "1").wantError(accessDenied)
-	writer.do("DeleteItem", "%s,%s", table, keyA).wantError(accessDenied)
-	writer.do("PutItem", `%s,"Item":{"k":{"S":"a"}},"ReturnValues":"ALL_OLD"`, table).wantError(accessDenied)
-	writer.do("TransactWriteItems", `"TransactItems":[{"ConditionCheck":{%s,%s,"ConditionExpression":"v=k"}}]`, table, keyB).
-		wantError(accessDenied)
-	writer.do("UpdateTable", "%s,%s", table, disableStream).wantError(accessDenied)
-	user("deleter", "a", client.PermissionDelete).do("DeleteItem", "%s,%s", table, keyA).wantOK()
+		table, arn := user("admin", "").createStreamedTable("secure", bothImages)
+		writer := user("writer", "a", client.PermissionWrite)
+		writer.putValue(table, "a", "1").wantOK()
+		writer.putValue(table, "b", "1").wantError(accessDenied)
+		writer.do("DeleteItem", "%s,%s", table, keyA).wantError(accessDenied)
+		writer.do("PutItem", `%s,"Item":{"k":{"S":"a"}},"ReturnValues":"ALL_OLD"`, table).wantError(accessDenied)
+		writer.do("TransactWriteItems", `"TransactItems":[{"ConditionCheck":{%s,%s,"ConditionExpression":"v=k"}}]`, table, keyB).
+			wantError(accessDenied)
+		writer.do("UpdateTable", "%s,%s", table, disableStream).wantError(accessDenied)
+		user("deleter", "a", client.PermissionDelete).do("DeleteItem", "%s,%s", table, keyA).wantOK()
 
-	reader := user("reader", "", client.PermissionRead)
-	s := reader.newConsumer(arn).want(reader, "INSERT >1", "REMOVE 1>")
-	partial := user("partial", "a", client.PermissionRead)
-	partial.getIterator(arn, 0, "LATEST", "").wantError(accessDenied)
-	partial.doStreams("GetRecords", `"ShardIterator":%q`, s.iterators[0]).wantError(accessDenied)
-	user("manager", "", client.PermissionManage).do("DeleteTable", "%s", table).wantOK()
+		reader := user("reader", "", client.PermissionRead)
+		s := reader.newConsumer(arn).want(reader, "INSERT >1", "REMOVE 1>")
+		partial := user("partial", "a", client.PermissionRead)
+		partial.getIterator(arn, 0, "LATEST", "").wantError(accessDenied)
+		partial.doStreams("GetRecords", `"ShardIterator":%q`, s.iterators[0]).wantError(accessDenied)
+		user("manager", "", client.PermissionManage).do("DeleteTable", "%s", table).wantOK()
+	})
 }
 
 // A stream outlives its table, whose name another table can take.
 func TestStreamPermissionFollowsTable(t *testing.T) {
-	c, native := startSecureNode(t)
-	user := func(name string) apiCaller {
-		return c.withAccessKey(must(native.CreateToken(t.Context(), name, time.Hour, client.AsAccessKey())).AccessKey())
-	}
-	reader := func(name, bucket string) apiCaller {
-		must(0, native.GrantRights(t.Context(), []client.Grant{{To: name, Right: client.PermissionRead, Bucket: bucket}}))
-		return user(name)
-	}
-	admin := user("admin")
-	table, arn := admin.createStreamedTable("orders", bothImages)
-	admin.putValue(table, "a", "1").wantOK()
-	former := reader("former", "orders")
-	iterator := former.newConsumer(arn).iterators[shardOfA]
-	admin.do("DeleteTable", "%s", table).wantOK()
-	former.newConsumer(arn).want(former, "INSERT >1")
+	testcluster.Test(t, func(t *testing.T) {
+		c, native := startSecureNode(t)
+		user := func(name string) apiCaller {
+			return c.withAccessKey(must(native.CreateToken(t.Context(), name, time.Hour, client.AsAccessKey())).AccessKey())
+		}
+		reader := func(name, bucket string) apiCaller {
+			must(0, native.GrantRights(t.Context(), []client.Grant{{To: name, Right: client.PermissionRead, Bucket: bucket}}))
+			return user(name)
+		}
+		admin := user("admin")
+		table, arn := admin.createStreamedTable("orders", bothImages)
+		admin.putValue(table, "a", "1").wantOK()
+		former := reader("former", "orders")
+		iterator := former.newConsumer(arn).iterators[shardOfA]
+		admin.do("DeleteTable", "%s", table).wantOK()
+		former.newConsumer(arn).want(former, "INSERT >1")
 
-	_, newARN := admin.createStreamedTable("orders", bothImages)
-	later := reader("later", "orders")
-	later.getIterator(newARN, 0, "LATEST", "").wantOK()
-	later.doStreams("GetRecords", `"ShardIterator":%q`, iterator).wantError(accessDenied)
-	denial := later.getIterator(arn, shardOfA, "TRIM_HORIZON", "").wantError(accessDenied).field("message")
-	if strings.Contains(denial, "user grant") {
-		t.Errorf("the denial suggests a grant, which would apply to the new table: %s", denial)
-	}
-	former.getIterator(newARN, 0, "LATEST", "").wantError(accessDenied)
-	former.newConsumer(arn).want(former, "INSERT >1")
-	byPattern := reader("pattern", "ord*")
-	byPattern.newConsumer(arn).want(byPattern, "INSERT >1")
+		_, newARN := admin.createStreamedTable("orders", bothImages)
+		later := reader("later", "orders")
+		later.getIterator(newARN, 0, "LATEST", "").wantOK()
+		later.doStreams("GetRecords", `"ShardIterator":%q`, iterator).wantError(accessDenied)
+		denial := later.getIterator(arn, shardOfA, "TRIM_HORIZON", "").wantError(accessDenied).field("message")
+		if strings.Contains(denial, "user grant") {
+			t.Errorf("the denial suggests a grant, which would apply to the new table: %s", denial)
+		}
+		former.getIterator(newARN, 0, "LATEST", "").wantError(accessDenied)
+		former.newConsumer(arn).want(former, "INSERT >1")
+		byPattern := reader("pattern", "ord*")
+		byPattern.newConsumer(arn).want(byPattern, "INSERT >1")
 
-	must(0, native.RevokeRights(t.Context(), []client.Grant{{To: "former", Right: client.PermissionRead, Bucket: "orders"}}))
-	former.doStreams("GetRecords", `"ShardIterator":%q`, iterator).wantError(accessDenied)
+		must(0, native.RevokeRights(t.Context(), []client.Grant{{To: "former", Right: client.PermissionRead, Bucket: "orders"}}))
+		former.doStreams("GetRecords", `"ShardIterator":%q`, iterator).wantError(accessDenied)
+	})
 }
 
 // Consumers do not wait for the status ENABLED, and some take ResourceNotFoundException for the end of a shard.

@@ -29,7 +29,7 @@ func TestInterruptedIndexCreation(t *testing.T) {
 	const otherSetting = `"TableClass":"STANDARD"`
 	const oneIndex = "Table.GlobalSecondaryIndexes.#=1"
 	otherType := strings.Replace(addIndexOnN, `"N"`, `"S"`, 1)
-	startCluster(t, 2, "").runSubtests(map[string]func(apiCaller){
+	runInFakeTime(t, 2, map[string]func(apiCaller){
 		"repeat": func(c apiCaller) {
 			table := c.createTable("repeat")
 			interrupt(c, table, otherSetting, errLostReply).wantError(internalServerError)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -41,7 +42,7 @@ func TestAPI(t *testing.T) {
 	}
 }
 
-func newIdempotencyKey() []string { return []string{"Idempotency-Key", must(uuid.NewV7()).String()} }
+func newIdempotencyKey() []string { return []string{"Idempotency-Key", newUUIDv7(time.Now())} }
 
 func testItems(c *apiCaller) {
 	const item, page = " default/items/page.html", "<html><script>1</script>"

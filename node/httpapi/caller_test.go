@@ -18,6 +18,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
@@ -30,6 +33,12 @@ func must[T any](v T, err error) T {
 		panic(err)
 	}
 	return v
+}
+
+// newUUIDv7 returns a UUID with the given time. uuid.NewV7 never goes back in time, so it cannot serve
+// tests in both real and fake time.
+func newUUIDv7(at time.Time) string {
+	return uuid.UUID(must(causal.NewRequestID(at.UnixMilli(), rand.Reader))).String()
 }
 
 // useArchive configures a new backup archive, which the change feed requires.
@@ -53,7 +62,8 @@ type apiCaller struct {
 
 func newCaller(t *testing.T, cluster *testcluster.Cluster, tlsConfig *tls.Config) *apiCaller {
 	c := &apiCaller{T: t, cluster: cluster.ForSubtest(t), addr: cluster.Node(0).Addrs().API}
-	c.transport = &http.Transport{TLSClientConfig: tlsConfig}
+	c.transport = cluster.HTTPTransport()
+	c.transport.TLSClientConfig = tlsConfig
 	if c.baseURL = "http://" + c.addr; tlsConfig != nil {
 		c.baseURL = "https://" + c.addr
 	}
@@ -100,7 +110,7 @@ func (c *apiCaller) do(line, body string, headers ...string) response {
 
 // sendRaw sends the start of a request on a new connection. The caller may write the rest.
 func (c *apiCaller) sendRaw(line, rest string) (conn net.Conn, readResponse func() *http.Response) {
-	conn = must(net.Dial("tcp", c.addr))
+	conn = must(c.cluster.Dial(c.Context(), c.addr))
 	if strings.HasPrefix(c.baseURL, "https:") {
 		conn = tls.Client(conn, c.transport.TLSClientConfig)
 	}

@@ -74,24 +74,25 @@ func TestConnectionLimitIsAStatus(t *testing.T) {
 
 func TestHealthCheckFailsBeforeRequests(t *testing.T) {
 	long.Test(t)
-	t.Parallel()
-	c := newWatchCaller(t, func(c *config.Config) {
-		c.DrainTimeout = time.Hour
-		c.APIShutdownDelay = 30 * time.Minute
+	testcluster.Test(t, func(t *testing.T) {
+		c := newWatchCaller(t, func(c *config.Config) {
+			c.DrainTimeout = time.Hour
+			c.APIShutdownDelay = 30 * time.Minute
+		})
+		n := c.cluster.Node(0)
+		var closing sync.WaitGroup
+		t.Cleanup(closing.Wait)
+		closing.Go(func() { _ = n.Close(t.Context()) }) // the end of the test ends the delay
+		probe := &http.Client{Transport: c.transport}
+		c.cluster.Eventually("/readyz fails", func() bool {
+			reply := must(probe.Get("http://" + n.Addrs().HTTP + "/readyz"))
+			defer reply.Body.Close()
+			return reply.StatusCode == http.StatusServiceUnavailable
+		})
+		if !c.do("PUT default/items/k", "v").want(200).Close {
+			t.Error("the stopping node keeps the connection open")
+		}
 	})
-	n := c.cluster.Node(0)
-	var closing sync.WaitGroup
-	t.Cleanup(closing.Wait)
-	closing.Go(func() { _ = n.Close(t.Context()) }) // the end of the test ends the delay
-	probe := &http.Client{Transport: c.transport}
-	c.cluster.Eventually("/readyz fails", func() bool {
-		reply := must(probe.Get("http://" + n.Addrs().HTTP + "/readyz"))
-		defer reply.Body.Close()
-		return reply.StatusCode == http.StatusServiceUnavailable
-	})
-	if !c.do("PUT default/items/k", "v").want(200).Close {
-		t.Error("the stopping node keeps the connection open")
-	}
 }
 
 func TestSlowConsumerFinishesScan(t *testing.T) {

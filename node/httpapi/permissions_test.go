@@ -92,89 +92,91 @@ func validRequest(admin *apiCaller, rt *route, bucket string) (line, body string
 // TestPermissions checks that each route requires authentication, and that the permissions in the
 // OpenAPI document are both necessary and sufficient.
 func TestPermissions(t *testing.T) {
-	cluster, tlsConfigFor := startSecureNode(t)
-	direct := cluster.Client(client.WithTLS(tlsConfigFor("admin")))
-	if err := direct.SetArchiving(t.Context(), true); err != nil {
-		t.Fatal(err)
-	}
-	cluster.Eventually("the node can issue tokens", func() bool {
-		_, err := direct.CreateToken(t.Context(), "admin", time.Hour)
-		return err == nil
+	testcluster.Test(t, func(t *testing.T) {
+		cluster, tlsConfigFor := startSecureNode(t)
+		direct := cluster.Client(client.WithTLS(tlsConfigFor("admin")))
+		if err := direct.SetArchiving(t.Context(), true); err != nil {
+			t.Fatal(err)
+		}
+		cluster.Eventually("the node can issue tokens", func() bool {
+			_, err := direct.CreateToken(t.Context(), "admin", time.Hour)
+			return err == nil
+		})
+		permissions := map[any]client.Permission{
+			"read": client.PermissionRead, "write": client.PermissionWrite, "delete": client.PermissionDelete,
+			"manage": client.PermissionManage,
+		}
+		// newUser grants the selected permissions and returns the user's Authorization header.
+		newUser := func(user string, selected func(permission any) bool) []string {
+			grants := []client.Grant{{To: user, Right: client.PermissionView}}
+			for name, right := range permissions {
+				if selected(name) {
+					grants = append(grants, client.Grant{To: user, Right: right, Bucket: "*"})
+				}
+			}
+			if err := direct.GrantRights(t.Context(), grants); err != nil {
+				t.Fatal(err)
+			}
+			return []string{"Authorization", "Bearer " + must(direct.CreateToken(t.Context(), user, time.Hour)).Text()}
+		}
+		without := map[any][]string{}
+		for name := range permissions {
+			without[name] = newUser(fmt.Sprint("no-", name), func(p any) bool { return p != name })
+		}
+		admin, plaintext := newCaller(t, cluster, tlsConfigFor("admin")), newCaller(t, cluster, nil)
+		c := newCaller(t, cluster, &tls.Config{InsecureSkipVerify: true}) // all token users share its connection
+		for i, rt := range routes {
+			name := fmt.Sprint("route", i)
+			line, body := validRequest(admin, rt, name)
+			_, operation := routeSpec(rt)
+			needed := jsonListAt(operation, "x-permissions")
+			token := newUser(name, func(p any) bool { return slices.Contains(needed, p) })
+			c.do(line, body).want(401, "reason=UNAUTHENTICATED")
+			plaintext.do(line, body, token...).want(401)
+			for _, permission := range needed {
+				c.do(line, body, without[permission]...).want(403, "reason=FORBIDDEN")
+			}
+			r := c.do(line, body, token...)
+			if r.StatusCode >= 300 {
+				t.Fatalf("%s with %v: status %d: %s", line, needed, r.StatusCode, r.body)
+			}
+			if rt.kind == streamRoute {
+				must(direct.RevokeToken(t.Context(), strings.TrimPrefix(token[1], "Bearer ")))
+				admin.do("PUT "+name+"/items/k", "2").want(200)
+				event, _ := r.nextEvent("problem")
+				event.want(200, "reason=UNAUTHENTICATED")
+			}
+		}
+		for line, right := range map[string]string{
+			"PUT default/items/k": "write", "POST default/batch/put": "write", "POST default/batch/get": "read",
+			"POST default/batch/delete": "delete", "POST /v1/transactions/write": "read",
+			"POST /v1/transactions/get": "read",
+		} {
+			user := "prefix-" + right
+			grant := client.Grant{To: user, Right: permissions[right], Bucket: "default", Prefix: []byte("k")}
+			if err := direct.GrantRights(t.Context(), []client.Grant{grant}); err != nil {
+				t.Fatal(err)
+			}
+			for user, want := range map[string]int{user: 100, "no-" + right: 403} {
+				// The node sends 100 Continue once it has reserved memory for the body.
+				conn, read := newCaller(t, cluster, tlsConfigFor(user)).sendRaw(line,
+					fmt.Sprintf("Content-Length: %d\r\nExpect: 100-continue\r\n\r\n", nodehttp.SmallBodyBytes+1))
+				if got := read().StatusCode; got != want {
+					t.Errorf("large %s as %s: status %d, want %d", line, user, got, want)
+				}
+				_ = conn.Close()
+			}
+		}
+		admin.do("GET default", "", "Host", "any.example").want(200)
+		admin.do("GET default", "", "Origin", "https://app.example").want(403)
+		for _, entry := range []string{
+			`event=CreateBucket target=route0 user=admin addr=127.77.0.0:\d+ outcome=done`,
+			`event=DropBucket target=\w+ user=route\d+ addr=127.77.0.0:\d+ outcome=done caller_token_id=`,
+			`event=DropBucket target=\w+ user=no-manage addr=127.77.0.0:\d+`,
+		} {
+			if !regexp.MustCompile(entry).MatchString(cluster.Log(0)) {
+				t.Errorf("the audit log lacks %s", entry)
+			}
+		}
 	})
-	permissions := map[any]client.Permission{
-		"read": client.PermissionRead, "write": client.PermissionWrite, "delete": client.PermissionDelete,
-		"manage": client.PermissionManage,
-	}
-	// newUser grants the selected permissions and returns the user's Authorization header.
-	newUser := func(user string, selected func(permission any) bool) []string {
-		grants := []client.Grant{{To: user, Right: client.PermissionView}}
-		for name, right := range permissions {
-			if selected(name) {
-				grants = append(grants, client.Grant{To: user, Right: right, Bucket: "*"})
-			}
-		}
-		if err := direct.GrantRights(t.Context(), grants); err != nil {
-			t.Fatal(err)
-		}
-		return []string{"Authorization", "Bearer " + must(direct.CreateToken(t.Context(), user, time.Hour)).Text()}
-	}
-	without := map[any][]string{}
-	for name := range permissions {
-		without[name] = newUser(fmt.Sprint("no-", name), func(p any) bool { return p != name })
-	}
-	admin, plaintext := newCaller(t, cluster, tlsConfigFor("admin")), newCaller(t, cluster, nil)
-	c := newCaller(t, cluster, &tls.Config{InsecureSkipVerify: true}) // all token users share its connection
-	for i, rt := range routes {
-		name := fmt.Sprint("route", i)
-		line, body := validRequest(admin, rt, name)
-		_, operation := routeSpec(rt)
-		needed := jsonListAt(operation, "x-permissions")
-		token := newUser(name, func(p any) bool { return slices.Contains(needed, p) })
-		c.do(line, body).want(401, "reason=UNAUTHENTICATED")
-		plaintext.do(line, body, token...).want(401)
-		for _, permission := range needed {
-			c.do(line, body, without[permission]...).want(403, "reason=FORBIDDEN")
-		}
-		r := c.do(line, body, token...)
-		if r.StatusCode >= 300 {
-			t.Fatalf("%s with %v: status %d: %s", line, needed, r.StatusCode, r.body)
-		}
-		if rt.kind == streamRoute {
-			must(direct.RevokeToken(t.Context(), strings.TrimPrefix(token[1], "Bearer ")))
-			admin.do("PUT "+name+"/items/k", "2").want(200)
-			event, _ := r.nextEvent("problem")
-			event.want(200, "reason=UNAUTHENTICATED")
-		}
-	}
-	for line, right := range map[string]string{
-		"PUT default/items/k": "write", "POST default/batch/put": "write", "POST default/batch/get": "read",
-		"POST default/batch/delete": "delete", "POST /v1/transactions/write": "read",
-		"POST /v1/transactions/get": "read",
-	} {
-		user := "prefix-" + right
-		grant := client.Grant{To: user, Right: permissions[right], Bucket: "default", Prefix: []byte("k")}
-		if err := direct.GrantRights(t.Context(), []client.Grant{grant}); err != nil {
-			t.Fatal(err)
-		}
-		for user, want := range map[string]int{user: 100, "no-" + right: 403} {
-			// The node sends 100 Continue once it has reserved memory for the body.
-			conn, read := newCaller(t, cluster, tlsConfigFor(user)).sendRaw(line,
-				fmt.Sprintf("Content-Length: %d\r\nExpect: 100-continue\r\n\r\n", nodehttp.SmallBodyBytes+1))
-			if got := read().StatusCode; got != want {
-				t.Errorf("large %s as %s: status %d, want %d", line, user, got, want)
-			}
-			_ = conn.Close()
-		}
-	}
-	admin.do("GET default", "", "Host", "any.example").want(200)
-	admin.do("GET default", "", "Origin", "https://app.example").want(403)
-	for _, entry := range []string{
-		`event=CreateBucket target=route0 user=admin addr=127.0.0.1:\d+ outcome=done`,
-		`event=DropBucket target=\w+ user=route\d+ addr=127.0.0.1:\d+ outcome=done caller_token_id=`,
-		`event=DropBucket target=\w+ user=no-manage addr=127.0.0.1:\d+`,
-	} {
-		if !regexp.MustCompile(entry).MatchString(cluster.Log(0)) {
-			t.Errorf("the audit log lacks %s", entry)
-		}
-	}
 }
