@@ -107,6 +107,7 @@ func TestAccessKeyLifecycle(t *testing.T) {
 }
 
 func TestInternalContextActsAsNode(t *testing.T) {
+	t.Parallel()
 	for _, mode := range []string{config.TLSRequire, config.TLSAccept} {
 		p := startAPIProbe(t, mode)
 		ctx, cluster := p.backend.InternalContext(t.Context()), pb.NewClusterClient(p.backend.Conn)

@@ -33,6 +33,7 @@ lines:
 }
 
 func TestEachRefusedAdministrativeCallIsAudited(t *testing.T) {
+	t.Parallel()
 	g := startLoginNode(t)
 	conn := g.dialClientPort(g.tlsConfigFor(userIdentity("app"), time.Hour))
 	_, err := pb.NewKVClient(conn).Get(t.Context(), &pb.GetRequest{Key: itemKey("PLANTED")})
@@ -64,6 +65,7 @@ func TestEachRefusedAdministrativeCallIsAudited(t *testing.T) {
 // A node checks the caller's permissions before it decodes a large administrative request. The
 // request is not valid protobuf, so the error shows whether the node tried to decode it.
 func TestLargeAdministrativeRequestsAreAuthorizedFirst(t *testing.T) {
+	t.Parallel()
 	g := startLoginNode(t)
 	request := &emptypb.Empty{}
 	request.ProtoReflect().SetUnknown(bytes.Repeat([]byte{0xff}, 1<<20))
@@ -92,6 +94,7 @@ func TestLargeAdministrativeRequestsAreAuthorizedFirst(t *testing.T) {
 }
 
 func TestRevokeToken(t *testing.T) {
+	t.Parallel()
 	g, ctx := startLoginNode(t), t.Context()
 	admin := g.mustOpenClient(g.adminCertDir)
 	create := func(c *client.Client, user string, ttl time.Duration) (client.Token, *client.Client) {

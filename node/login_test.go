@@ -169,6 +169,7 @@ func staticSecret(s string) func(context.Context) (string, error) {
 // TestTokenAuthentication checks that a user without a certificate can read, write and use a stream
 // until a password change invalidates the token.
 func TestTokenAuthentication(t *testing.T) {
+	t.Parallel()
 	const password = "correct horse battery"
 	g, ctx := startLoginNode(t), t.Context()
 	admin := g.mustOpenClient(g.adminCertDir)
@@ -287,6 +288,7 @@ func TestTokenRefresh(t *testing.T) {
 // TestSecretsAreNotDisclosed passes known secrets through many error paths and checks that they
 // appear in no response, log or metric.
 func TestSecretsAreNotDisclosed(t *testing.T) {
+	t.Parallel()
 	const password, wrong = "planted-password-1", "planted-wrong-password-2"
 	g, ctx := startLoginNode(t), t.Context()
 	admin := g.mustOpenClient(g.adminCertDir)
@@ -362,6 +364,7 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 // authentication even while permissions are not enforced, because those credentials stay valid
 // after enforcement is enabled.
 func TestTokenCreationPermissions(t *testing.T) {
+	t.Parallel()
 	for name, change := range map[string]func(*config.Config){
 		"--client-tls accept": func(c *config.Config) { c.ClientTLS = config.TLSAccept },
 		"--auth off":          func(c *config.Config) { c.Auth = config.AuthOff },
@@ -410,6 +413,7 @@ func TestTokenCreationPermissions(t *testing.T) {
 
 // TestSecretsNeedTLS checks that the client refuses to send passwords or tokens without TLS.
 func TestSecretsNeedTLS(t *testing.T) {
+	t.Parallel()
 	n := startWithPublicClients(t, func(c *config.Config) { c.Insecure = true })
 	<-n.Ready()
 	c, err := client.Open(t.Context(), []string{n.Addrs().Client})

@@ -35,6 +35,7 @@ func scanKeys(t *testing.T, kv pb.KVClient, req *pb.ScanRequest) (pages []*pb.Sc
 }
 
 func TestPrefixScan(t *testing.T) {
+	t.Parallel()
 	g := startSecureNode(t, func(c *config.Config) { c.Partitions = 8 })
 	admin, app, prefix := g.kvClientFor("admin"), g.kvClientFor("app"), []byte("mine:")
 	g.grant(&pb.Grant{To: "app", Right: pb.Right_RIGHT_READ, Bucket: "default", Prefix: prefix})

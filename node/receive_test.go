@@ -20,6 +20,7 @@ import (
 )
 
 func TestListsAreCountedBeforeDecoding(t *testing.T) {
+	t.Parallel()
 	g := startLoginNode(t)
 	conn := g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))
 	for method, request := range map[string]proto.Message{
@@ -60,6 +61,7 @@ func rawRequest(b []byte) proto.Message {
 
 // The request is not valid protobuf, so the error shows whether the node tried to decode it.
 func TestLargeUploadNeedsADataPermission(t *testing.T) {
+	t.Parallel()
 	g := startLoginNode(t)
 	conn := g.dialClientPort(g.tlsConfigFor(userIdentity("app"), time.Hour))
 	ctx := metadata.AppendToOutgoingContext(t.Context(), frames.RequestSizeHeader, "2097152")
@@ -76,6 +78,7 @@ func TestLargeUploadNeedsADataPermission(t *testing.T) {
 }
 
 func TestIdleCallsHoldNoMemory(t *testing.T) {
+	t.Parallel()
 	g := startLoginNode(t)
 	conn := g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))
 	idle, cancel := context.WithTimeout(t.Context(), time.Hour)

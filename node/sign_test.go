@@ -20,6 +20,7 @@ import (
 // On the client port, a node certificate authorizes only its own renewal. No other caller can have
 // a certificate signed.
 func TestSignRenewsOnlyNodeCertificates(t *testing.T) {
+	t.Parallel()
 	dir, now := t.TempDir(), time.Now()
 	ca, err := identity.NewAuthority("starling", now)
 	if err != nil {

@@ -61,6 +61,7 @@ func startSingleNode(t testing.TB, o Options, change func(*config.Config)) *Node
 // TestPublicClientsRequireTLS checks that a new cluster without TLS rejects clients at public addresses
 // unless Insecure is set.
 func TestPublicClientsRequireTLS(t *testing.T) {
+	t.Parallel()
 	for _, insecurely := range []bool{false, true} {
 		n := startWithPublicClients(t, func(c *config.Config) { c.Insecure = insecurely })
 		select {
@@ -88,6 +89,7 @@ func TestPublicClientsRequireTLS(t *testing.T) {
 // Without TLS, nodes at public addresses would reject each other, so they refuse to bootstrap a
 // cluster and report why.
 func TestNoClusterAtPublicAddresses(t *testing.T) {
+	t.Parallel()
 	n := startWithPublicClients(t, func(c *config.Config) { c.PeerAdvertise = "203.0.113.5:7401" })
 	for began := time.Now(); !strings.Contains(n.status.NotReadyReason(), "has the public address 203.0.113.5:7401"); time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > time.Minute {

@@ -32,6 +32,7 @@ import (
 // TestUnauthorizedClients calls a node as unauthorized clients. Each subtest covers a kind of
 // vulnerability that has affected other systems.
 func TestUnauthorizedClients(t *testing.T) {
+	t.Parallel()
 	g := startSecureNode(t, keepDefaultConfig)
 	for name, test := range map[string]func(*testing.T, *secureNode){
 		"a certificate opens only the ports of its kind": testCertificatesPerPort,
@@ -52,6 +53,7 @@ func TestUnauthorizedClients(t *testing.T) {
 // TestNoSettingAllowsAnonymousAccess makes calls without credentials under every configuration that
 // requires client TLS. No setting creates a default user.
 func TestNoSettingAllowsAnonymousAccess(t *testing.T) {
+	t.Parallel()
 	for name, change := range map[string]func(*config.Config){
 		"default settings":      keepDefaultConfig,
 		"permissions disabled":  func(c *config.Config) { c.Auth = config.AuthOff },
@@ -76,6 +78,7 @@ func TestNoSettingAllowsAnonymousAccess(t *testing.T) {
 // TestPermissionTableCoversHTTPPaths requests every HTTP path. A path missing from the permission table would be
 // denied even to an administrator.
 func TestPermissionTableCoversHTTPPaths(t *testing.T) {
+	t.Parallel()
 	g := startSecureNode(t, func(c *config.Config) { c.Pprof = true })
 	open := []string{"GET /healthz", "GET /readyz"}
 	if len(g.httpSrv.RoutePatterns) < 4 {

@@ -15,6 +15,7 @@ import (
 
 // Every feature level check produces an error that matches ErrUnsupported and names the old node,
 func TestFeatureGatesNameOldNodes(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	g := startLoginNode(t, func(c *config.Config) { c.RepairInterval = time.Hour })
 	c := g.mustOpenClient(g.adminCertDir)
