@@ -25,72 +25,74 @@ import (
 // planning and Verify must report it.
 func TestLostLogBeforeADiskRollback(t *testing.T) {
 	long.Test(t)
-	configure := withLongRequestTimeout(newArchiveConfigurer(t))
-	var cfg config.Config
-	configure(0, &cfg)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: configure})
-	c.setArchiving(true)
-	c.waitArchived(0)
-	c.createBucket(&pb.Bucket{Name: "b"})
-	c.Stop(1)
-	rollBackDisk := c.SnapshotDisk(1)
-	logFolders := func() []string {
-		folders, err := filepath.Glob(filepath.Join(cfg.Archive, "*", "log", "*", "*"))
-		must(t, err)
-		return folders
-	}
-	earlier := logFolders()
-	c.startAndWaitReady(1)
-	c.waitArchived(0) // the first segments after a restart contain the writes of all nodes
-	sleepUntilNextSecond()
-	c.put(1, &pb.PutRequest{Bucket: "b", Key: key("k", ""), Value: []byte("v")})
-	c.waitArchived(0)
-	c.waitArchived(0)
-	c.Stop(1)
-	lost := slices.DeleteFunc(logFolders(), func(folder string) bool { return slices.Contains(earlier, folder) })
-	if len(lost) != 1 {
-		t.Fatalf("new processes: %v, want one", lost)
-	}
-	at := time.Now()
-	rollBackDisk()
-	c.startAndWaitReady(1)
-	c.waitArchived(0)
-	c.waitArchived(0)
+	testcluster.Test(t, func(t *testing.T) {
+		configure := withLongRequestTimeout(newArchiveConfigurer(t))
+		var cfg config.Config
+		configure(0, &cfg)
+		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: configure})
+		c.setArchiving(true)
+		c.waitArchived(0)
+		c.createBucket(&pb.Bucket{Name: "b"})
+		c.Stop(1)
+		rollBackDisk := c.SnapshotDisk(1)
+		logFolders := func() []string {
+			folders, err := filepath.Glob(filepath.Join(cfg.Archive, "*", "log", "*", "*"))
+			must(t, err)
+			return folders
+		}
+		earlier := logFolders()
+		c.startAndWaitReady(1)
+		c.waitArchived(0) // the first segments after a restart contain the writes of all nodes
+		sleepUntilNextSecond()
+		c.put(1, &pb.PutRequest{Bucket: "b", Key: key("k", ""), Value: []byte("v")})
+		c.waitArchived(0)
+		c.waitArchived(0)
+		c.Stop(1)
+		lost := slices.DeleteFunc(logFolders(), func(folder string) bool { return slices.Contains(earlier, folder) })
+		if len(lost) != 1 {
+			t.Fatalf("new processes: %v, want one", lost)
+		}
+		at := time.Now()
+		rollBackDisk()
+		c.startAndWaitReady(1)
+		c.waitArchived(0)
+		c.waitArchived(0)
 
-	text, err := os.ReadFile(cfg.ArchiveKey)
-	must(t, err)
-	secret, err := archive.ParseKey(text)
-	must(t, err)
-	archiveStore, err := store.Open(cfg.Archive, store.Options{})
-	must(t, err)
-	a, err := maintenance.Open(t.Context(), maintenance.Options{
-		Store: archiveStore, Key: secret, Now: time.Now, Rand: rand.Reader, ParseMetadata: backup.SummarizeMetadata,
+		text, err := os.ReadFile(cfg.ArchiveKey)
+		must(t, err)
+		secret, err := archive.ParseKey(text)
+		must(t, err)
+		archiveStore, err := store.Open(cfg.Archive, store.Options{})
+		must(t, err)
+		a, err := maintenance.Open(t.Context(), maintenance.Options{
+			Store: archiveStore, Key: secret, Now: time.Now, Rand: rand.Reader, ParseMetadata: backup.SummarizeMetadata,
+		})
+		must(t, err)
+		clusters, err := a.Clusters(t.Context())
+		must(t, err)
+		nodeLog := "log/" + filepath.Base(filepath.Dir(lost[0]))
+		verifyNamesLog := func() bool {
+			report, err := a.Verify(t.Context(), clusters[0], 1)
+			must(t, err)
+			return slices.ContainsFunc(report.Problems, func(p maintenance.Problem) bool { return strings.Contains(p.Description, nodeLog) })
+		}
+		// Unlike a restore, this replay plan does not depend on when the full backups were taken.
+		replay := func() error {
+			h, err := archivehistory.Read(t.Context(), archiveStore.Sub(clusters[0]), secret)
+			must(t, err)
+			end := archive.BoundaryBefore(at)
+			_, err = h.PlanChangesFromLog(t.Context(), archivehistory.Bucket{}, end.Boundary(), end)
+			return err
+		}
+		if err := replay(); err != nil || verifyNamesLog() {
+			t.Fatalf("the intact archive is reported as incomplete: %v", err)
+		}
+		must(t, os.RemoveAll(lost[0]))
+		if err := replay(); err == nil || !strings.Contains(err.Error(), nodeLog) {
+			t.Errorf("replay: %v, want a refusal that names %s", err, nodeLog)
+		}
+		if !verifyNamesLog() {
+			t.Errorf("verify does not name %s", nodeLog)
+		}
 	})
-	must(t, err)
-	clusters, err := a.Clusters(t.Context())
-	must(t, err)
-	nodeLog := "log/" + filepath.Base(filepath.Dir(lost[0]))
-	verifyNamesLog := func() bool {
-		report, err := a.Verify(t.Context(), clusters[0], 1)
-		must(t, err)
-		return slices.ContainsFunc(report.Problems, func(p maintenance.Problem) bool { return strings.Contains(p.Description, nodeLog) })
-	}
-	// Unlike a restore, this replay plan does not depend on when the full backups were taken.
-	replay := func() error {
-		h, err := archivehistory.Read(t.Context(), archiveStore.Sub(clusters[0]), secret)
-		must(t, err)
-		end := archive.BoundaryBefore(at)
-		_, err = h.PlanChangesFromLog(t.Context(), archivehistory.Bucket{}, end.Boundary(), end)
-		return err
-	}
-	if err := replay(); err != nil || verifyNamesLog() {
-		t.Fatalf("the intact archive is reported as incomplete: %v", err)
-	}
-	must(t, os.RemoveAll(lost[0]))
-	if err := replay(); err == nil || !strings.Contains(err.Error(), nodeLog) {
-		t.Errorf("replay: %v, want a refusal that names %s", err, nodeLog)
-	}
-	if !verifyNamesLog() {
-		t.Errorf("verify does not name %s", nodeLog)
-	}
 }

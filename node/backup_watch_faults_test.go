@@ -78,41 +78,43 @@ func TestWatchOnAPartitionedNode(t *testing.T) {
 // node, the watch ends before any checkpoint passes the member's new writes.
 func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{
-		Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
-	})
-	c.setArchiving(true)
-	c.waitArchived(0)
-	c.Crash(2)
-	c.CutLinkBothWays(0, 2)
-	down := c.waitArchived(0)
-	stream, err := c.openRawWatch(0, &pb.WatchRequest{FromMs: down.UnixMilli()})
-	must(t, err)
-	c.waitArchived(0)
-	for until := int64(0); until <= down.UnixMilli(); {
-		reply, err := stream.Recv()
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{
+			Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+		})
+		c.setArchiving(true)
+		c.waitArchived(0)
+		c.Crash(2)
+		c.CutLinkBothWays(0, 2)
+		down := c.waitArchived(0)
+		stream, err := c.openRawWatch(0, &pb.WatchRequest{FromMs: down.UnixMilli()})
 		must(t, err)
-		until = reply.GetUntilMs()
-	}
-
-	c.Start(2)
-	c.put(2, &pb.PutRequest{Key: key("k", ""), Value: []byte("v")})
-	written := time.Now()
-	ended := make(chan error, 1)
-	go func() {
-		for {
+		c.waitArchived(0)
+		for until := int64(0); until <= down.UnixMilli(); {
 			reply, err := stream.Recv()
-			if err == nil && reply.GetUntilMs() > written.UnixMilli() {
-				err = errors.New("a checkpoint passed the write of n3")
-			}
-			if err != nil {
-				ended <- err
-				return
-			}
+			must(t, err)
+			until = reply.GetUntilMs()
 		}
-	}()
-	c.eventuallyWithWrites("the watch ends", func() bool { return len(ended) > 0 })
-	wantReason(t, "the watch", <-ended, pb.Reason_REASON_NOT_READY)
+
+		c.Start(2)
+		c.put(2, &pb.PutRequest{Key: key("k", ""), Value: []byte("v")})
+		written := time.Now()
+		ended := make(chan error, 1)
+		go func() {
+			for {
+				reply, err := stream.Recv()
+				if err == nil && reply.GetUntilMs() > written.UnixMilli() {
+					err = errors.New("a checkpoint passed the write of n3")
+				}
+				if err != nil {
+					ended <- err
+					return
+				}
+			}
+		}()
+		c.eventuallyWithWrites("the watch ends", func() bool { return len(ended) > 0 })
+		wantReason(t, "the watch", <-ended, pb.Reason_REASON_NOT_READY)
+	})
 }
 
 // After a bucket is dropped and recreated, a watch can resume from a checkpoint of the new bucket

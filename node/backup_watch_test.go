@@ -191,32 +191,34 @@ func TestWatchMissesNothing(t *testing.T) {
 // log, are read from the archive.
 func TestWatchWhenANodeLeaves(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{
-		Nodes: 4, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{
+			Nodes: 4, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+		})
+		c.setArchiving(true)
+		c.waitArchived(0) // initially each node also archives writes that other nodes coordinated
+		cl := c.Client()
+		w := c.startWatch(cl, "", client.WatchOptions{})
+		want := map[string]string{}
+		write := func(first, at int) {
+			for i := first; i < first+100; i++ {
+				want[numberedName("k", i)] = "v"
+				c.put(at, &pb.PutRequest{Key: key(numberedName("k", i), ""), Value: []byte("v")})
+			}
+		}
+		write(0, 3)
+		c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_LEAVE, 3))
+		<-c.Node(3).Done()
+		write(100, 0)
+		end := time.Now()
+		late := c.startWatch(cl, "", client.WatchOptions{From: w.checkpoints()[0]})
+		for who, w := range map[string]*watchRecorder{"the continuous watch": w, "the resumed watch": late} {
+			w.waitCheckpointAfter(end)
+			if got := w.values(); !maps.Equal(got, want) {
+				t.Errorf("%s has %d items, want %d", who, len(got), len(want))
+			}
+		}
 	})
-	c.setArchiving(true)
-	c.waitArchived(0) // initially each node also archives writes that other nodes coordinated
-	cl := c.Client()
-	w := c.startWatch(cl, "", client.WatchOptions{})
-	want := map[string]string{}
-	write := func(first, at int) {
-		for i := first; i < first+100; i++ {
-			want[numberedName("k", i)] = "v"
-			c.put(at, &pb.PutRequest{Key: key(numberedName("k", i), ""), Value: []byte("v")})
-		}
-	}
-	write(0, 3)
-	c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_LEAVE, 3))
-	<-c.Node(3).Done()
-	write(100, 0)
-	end := time.Now()
-	late := c.startWatch(cl, "", client.WatchOptions{From: w.checkpoints()[0]})
-	for who, w := range map[string]*watchRecorder{"the continuous watch": w, "the resumed watch": late} {
-		w.waitCheckpointAfter(end)
-		if got := w.values(); !maps.Equal(got, want) {
-			t.Errorf("%s has %d items, want %d", who, len(got), len(want))
-		}
-	}
 }
 
 // TestWatchFromTheBeginning builds a copy of a bucket from a watch: first the existing items, then

@@ -31,95 +31,99 @@ func (c *cluster) reasonNotReady(i int) string {
 // corrected.
 func TestClockSkew(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 200 * time.Millisecond }})
-	const skewedNode = 2
-	for _, test := range []struct {
-		name            string
-		offset          time.Duration
-		restart         bool // starts with the wrong clock
-		restartAfterFix bool // restarts after the clock is corrected
-	}{
-		{"an hour ahead, at once", time.Hour, false, false},
-		{"an hour ahead, from the start", time.Hour, true, false},
-		{"an hour ahead, from one start to the next", time.Hour, true, true},
-		{"an hour behind, at once", -time.Hour, false, false},
-	} {
-		c.step(test.name, func() {
-			if test.restart {
-				c.Stop(skewedNode)
-			}
-			c.SetClockOffset(skewedNode, test.offset)
-			if test.restart {
-				c.Start(skewedNode)
-			}
-			c.Eventually("the node says that its clock is off", func() bool {
-				return strings.Contains(c.reasonNotReady(skewedNode), "its clock differs by")
-			})
-			_, err := c.tryPut(skewedNode, &pb.PutRequest{Key: key("wrong", ""), Value: []byte("x")})
-			wantReason(t, "a put at a node whose clock is off", err, pb.Reason_REASON_NOT_READY)
-			_, err = c.tryGet(skewedNode, &pb.GetRequest{Key: key("wrong", "")})
-			wantReason(t, "a get at a node whose clock is off", err, pb.Reason_REASON_NOT_READY)
-			for i := range c.Size() {
-				if i == skewedNode {
-					continue
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 200 * time.Millisecond }})
+		const skewedNode = 2
+		for _, test := range []struct {
+			name            string
+			offset          time.Duration
+			restart         bool // starts with the wrong clock
+			restartAfterFix bool // restarts after the clock is corrected
+		}{
+			{"an hour ahead, at once", time.Hour, false, false},
+			{"an hour ahead, from the start", time.Hour, true, false},
+			{"an hour ahead, from one start to the next", time.Hour, true, true},
+			{"an hour behind, at once", -time.Hour, false, false},
+		} {
+			c.step(test.name, func() {
+				if test.restart {
+					c.Stop(skewedNode)
 				}
-				for n := range 20 {
-					k := key(test.name+numberedName(c.Name(i), n), "")
-					resp := c.put(i, &pb.PutRequest{Key: k, Value: []byte("fine"), Options: &pb.WriteOptions{Explain: true}})
-					if resp.GetExplain().GetCoordinator() == c.Name(skewedNode) {
-						t.Errorf("the node whose clock is off coordinated a write")
+				c.SetClockOffset(skewedNode, test.offset)
+				if test.restart {
+					c.Start(skewedNode)
+				}
+				c.Eventually("the node says that its clock is off", func() bool {
+					return strings.Contains(c.reasonNotReady(skewedNode), "its clock differs by")
+				})
+				_, err := c.tryPut(skewedNode, &pb.PutRequest{Key: key("wrong", ""), Value: []byte("x")})
+				wantReason(t, "a put at a node whose clock is off", err, pb.Reason_REASON_NOT_READY)
+				_, err = c.tryGet(skewedNode, &pb.GetRequest{Key: key("wrong", "")})
+				wantReason(t, "a get at a node whose clock is off", err, pb.Reason_REASON_NOT_READY)
+				for i := range c.Size() {
+					if i == skewedNode {
+						continue
 					}
-					got := c.get(i, &pb.GetRequest{Key: k})
-					if have := valuesOf(got.GetVersions()); len(have) != 1 || have[0] != "fine" {
-						t.Errorf("%q through %s: %q", k.GetPartitionKey(), c.Name(i), have)
+					for n := range 20 {
+						k := key(test.name+numberedName(c.Name(i), n), "")
+						resp := c.put(i, &pb.PutRequest{Key: k, Value: []byte("fine"), Options: &pb.WriteOptions{Explain: true}})
+						if resp.GetExplain().GetCoordinator() == c.Name(skewedNode) {
+							t.Errorf("the node whose clock is off coordinated a write")
+						}
+						got := c.get(i, &pb.GetRequest{Key: k})
+						if have := valuesOf(got.GetVersions()); len(have) != 1 || have[0] != "fine" {
+							t.Errorf("%q through %s: %q", k.GetPartitionKey(), c.Name(i), have)
+						}
+					}
+					k := key(test.name+c.Name(i), "dated")
+					if ahead := time.Until(writeTime(c.put(i, &pb.PutRequest{Key: k, Value: []byte("now")}))); ahead > time.Second || ahead < -time.Minute {
+						t.Errorf("a write through %s is dated %v ahead", c.Name(i), ahead)
 					}
 				}
-				k := key(test.name+c.Name(i), "dated")
-				if ahead := time.Until(writeTime(c.put(i, &pb.PutRequest{Key: k, Value: []byte("now")}))); ahead > time.Second || ahead < -time.Minute {
-					t.Errorf("a write through %s is dated %v ahead", c.Name(i), ahead)
+				if test.restartAfterFix {
+					time.Sleep(time.Second) // a watermark round with its skewed clock must not start either
+					c.Crash(skewedNode)
 				}
-			}
-			if test.restartAfterFix {
-				time.Sleep(time.Second) // a watermark round with its skewed clock must not start either
-				c.Crash(skewedNode)
-			}
-			c.SetClockOffset(skewedNode, 0)
-			if test.restartAfterFix {
-				c.Start(skewedNode)
-			}
-			c.WaitReady()
-			resp := c.put(skewedNode, &pb.PutRequest{
-				Key: key(test.name, "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: levelAll},
+				c.SetClockOffset(skewedNode, 0)
+				if test.restartAfterFix {
+					c.Start(skewedNode)
+				}
+				c.WaitReady()
+				resp := c.put(skewedNode, &pb.PutRequest{
+					Key: key(test.name, "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: levelAll},
+				})
+				if ahead := time.Until(writeTime(resp)); ahead > time.Second || ahead < -time.Minute {
+					t.Errorf("after the clock was corrected, a write's timestamp is %v ahead", ahead)
+				}
 			})
-			if ahead := time.Until(writeTime(resp)); ahead > time.Second || ahead < -time.Minute {
-				t.Errorf("after the clock was corrected, a write's timestamp is %v ahead", ahead)
-			}
-		})
-	}
+		}
+	})
 }
 
 // A node that restarts with its wall clock set back serves no request until the clock has caught up,
 // even if it has no peer to compare clocks with.
 func TestRestartWaitsForWallClock(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1})
-	put := func(value string) *pb.PutRequest { return &pb.PutRequest{Key: key("k", ""), Value: []byte(value)} }
-	before := c.put(0, put("before")).GetDot().GetHlc()
-	c.Crash(0)
-	c.SetClockOffset(0, -time.Hour)
-	c.Start(0)
-	c.Eventually("the node waits for its clock", func() bool {
-		return strings.Contains(c.Node(0).NotReady(), "waiting for its clock to catch up")
-	})
-	_, err := c.tryPut(0, put("rejected"))
-	wantReason(t, "a put while the clock is behind", err, pb.Reason_REASON_NOT_READY)
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 1})
+		put := func(value string) *pb.PutRequest { return &pb.PutRequest{Key: key("k", ""), Value: []byte(value)} }
+		before := c.put(0, put("before")).GetDot().GetHlc()
+		c.Crash(0)
+		c.SetClockOffset(0, -time.Hour)
+		c.Start(0)
+		c.Eventually("the node waits for its clock", func() bool {
+			return strings.Contains(c.Node(0).NotReady(), "waiting for its clock to catch up")
+		})
+		_, err := c.tryPut(0, put("rejected"))
+		wantReason(t, "a put while the clock is behind", err, pb.Reason_REASON_NOT_READY)
 
-	c.SetClockOffset(0, 0)
-	c.WaitReady()
-	if after := c.put(0, put("after")).GetDot().GetHlc(); after <= before {
-		t.Errorf("the timestamp after the restart is %d, want more than %d", after, before)
-	}
-	c.checkValues(0, "", key("k", ""), "after", "before")
+		c.SetClockOffset(0, 0)
+		c.WaitReady()
+		if after := c.put(0, put("after")).GetDot().GetHlc(); after <= before {
+			t.Errorf("the timestamp after the restart is %d, want more than %d", after, before)
+		}
+		c.checkValues(0, "", key("k", ""), "after", "before")
+	})
 }
 
 // Clock skew that exceeds the network latency is detected, even on a high-latency link.

@@ -20,87 +20,91 @@ import (
 
 // Set leaves exactly one value, regardless of the item's previous state.
 func TestSet(t *testing.T) {
-	c := clienttest.Start(t, clienttest.Options{})
-	cl, ctx := c.Client(), t.Context()
-	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "last", Conflict: client.ConflictLWW}); err != nil {
-		t.Fatal(err)
-	}
-	must := func(w *client.Written, err error) *client.Written {
-		t.Helper()
-		if err != nil {
+	testcluster.Test(t, func(t *testing.T) {
+		c := clienttest.Start(t, clienttest.Options{})
+		cl, ctx := c.Client(), t.Context()
+		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "last", Conflict: client.ConflictLWW}); err != nil {
 			t.Fatal(err)
 		}
-		return w
-	}
-	for _, bucket := range []string{"default", "last"} {
-		k := client.NewKey("k", "")
-		checkValue := func(want string) {
+		must := func(w *client.Written, err error) *client.Written {
 			t.Helper()
-			r, err := cl.Get(ctx, bucket, k, client.R(client.All))
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, err := r.Value()
-			if want == "" && errors.Is(err, client.ErrNotFound) {
-				return
+			return w
+		}
+		for _, bucket := range []string{"default", "last"} {
+			k := client.NewKey("k", "")
+			checkValue := func(want string) {
+				t.Helper()
+				r, err := cl.Get(ctx, bucket, k, client.R(client.All))
+				if err != nil {
+					t.Fatal(err)
+				}
+				got, err := r.Value()
+				if want == "" && errors.Is(err, client.ErrNotFound) {
+					return
+				}
+				if err != nil || string(got) != want || len(r.Versions) != 1 {
+					t.Errorf("%s: %q, %v, of %d versions, want %q", bucket, got, err, len(r.Versions), want)
+				}
 			}
-			if err != nil || string(got) != want || len(r.Versions) != 1 {
-				t.Errorf("%s: %q, %v, of %d versions, want %q", bucket, got, err, len(r.Versions), want)
+			must(cl.Set(ctx, bucket, k, []byte("first")))
+			checkValue("first")
+			must(cl.Put(ctx, bucket, k, []byte("beside")))
+			id, err := cl.NewRequestID()
+			if err != nil {
+				t.Fatal(err)
 			}
+			set := must(cl.Set(ctx, bucket, k, []byte("over both"), client.WithRequestID(id)))
+			if set.Versions != 1 || set.Context.IsZero() {
+				t.Errorf("%s: %+v", bucket, set)
+			}
+			checkValue("over both")
+			must(cl.Delete(ctx, bucket, k))
+			checkValue("")
+			must(cl.Set(ctx, bucket, k, []byte("again")))
+			checkValue("again")
+			// A retry of an applied write does not overwrite later writes.
+			if w := must(cl.Set(ctx, bucket, k, []byte("over both"), client.WithRequestID(id))); !w.Repeated {
+				t.Errorf("%s: a retry was written: %+v", bucket, w)
+			}
+			checkValue("again")
 		}
-		must(cl.Set(ctx, bucket, k, []byte("first")))
-		checkValue("first")
-		must(cl.Put(ctx, bucket, k, []byte("beside")))
-		id, err := cl.NewRequestID()
-		if err != nil {
-			t.Fatal(err)
-		}
-		set := must(cl.Set(ctx, bucket, k, []byte("over both"), client.WithRequestID(id)))
-		if set.Versions != 1 || set.Context.IsZero() {
-			t.Errorf("%s: %+v", bucket, set)
-		}
-		checkValue("over both")
-		must(cl.Delete(ctx, bucket, k))
-		checkValue("")
-		must(cl.Set(ctx, bucket, k, []byte("again")))
-		checkValue("again")
-		// A retry of an applied write does not overwrite later writes.
-		if w := must(cl.Set(ctx, bucket, k, []byte("over both"), client.WithRequestID(id))); !w.Repeated {
-			t.Errorf("%s: a retry was written: %+v", bucket, w)
-		}
-		checkValue("again")
-	}
+	})
 }
 
 // Touch changes only a value's expiration time. BatchDelete succeeds for both present and absent
 // keys.
 func TestTouchAndBatchDelete(t *testing.T) {
-	c := clienttest.Start(t, clienttest.Options{})
-	cl, ctx := c.Client(), t.Context()
-	keys := []client.Key{client.NewKey("a", ""), client.NewKey("b", "1"), client.NewKey("nothing", "")}
-	for _, k := range keys[:2] {
-		if _, err := cl.Set(ctx, "default", k, []byte("v"), client.TTL(time.Hour)); err != nil {
+	testcluster.Test(t, func(t *testing.T) {
+		c := clienttest.Start(t, clienttest.Options{})
+		cl, ctx := c.Client(), t.Context()
+		keys := []client.Key{client.NewKey("a", ""), client.NewKey("b", "1"), client.NewKey("nothing", "")}
+		for _, k := range keys[:2] {
+			if _, err := cl.Set(ctx, "default", k, []byte("v"), client.TTL(time.Hour)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := cl.Touch(ctx, "default", keys[0], 48*time.Hour); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if _, err := cl.Touch(ctx, "default", keys[0], 48*time.Hour); err != nil {
-		t.Fatal(err)
-	}
-	r, err := cl.Get(ctx, "default", keys[0])
-	if err != nil || len(r.Versions) != 1 || string(r.Versions[0].Value) != "v" || time.Until(r.Versions[0].Expires) < 47*time.Hour {
-		t.Errorf("%+v, %v", r, err)
-	}
-	if _, err := cl.Touch(ctx, "default", keys[2], time.Hour); !errors.Is(err, client.ErrNotFound) {
-		t.Errorf("Touch of an absent item: %v", err)
-	}
-	for i, o := range cl.BatchDelete(ctx, "default", keys) {
-		if o.Err != nil {
-			t.Errorf("%s: %v", keys[i], o.Err)
+		r, err := cl.Get(ctx, "default", keys[0])
+		if err != nil || len(r.Versions) != 1 || string(r.Versions[0].Value) != "v" || time.Until(r.Versions[0].Expires) < 47*time.Hour {
+			t.Errorf("%+v, %v", r, err)
 		}
-		if r, err := cl.Get(ctx, "default", keys[i]); err != nil || r.Found() {
-			t.Errorf("%s still exists: %v", keys[i], err)
+		if _, err := cl.Touch(ctx, "default", keys[2], time.Hour); !errors.Is(err, client.ErrNotFound) {
+			t.Errorf("Touch of an absent item: %v", err)
 		}
-	}
+		for i, o := range cl.BatchDelete(ctx, "default", keys) {
+			if o.Err != nil {
+				t.Errorf("%s: %v", keys[i], o.Err)
+			}
+			if r, err := cl.Get(ctx, "default", keys[i]); err != nil || r.Found() {
+				t.Errorf("%s still exists: %v", keys[i], err)
+			}
+		}
+	})
 }
 
 // A client with gRPC's default 4 MiB limit can read every page, provided that each item fits.

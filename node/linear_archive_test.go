@@ -47,68 +47,70 @@ func (c *cluster) mustVote(at int, item causal.ItemKey, from uint64, m register.
 // coordinator's own replica did not accept, and writes completed by a non-owner.
 func TestRestoreLinearizableBucket(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Configure: newArchiveConfigurer(t)})
-	c.setArchiving(true)
-	c.waitArchived(0)
-	c.createBucket(&pb.Bucket{Name: "stock", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
-	id := c.lookUpBucket(0, "stock").GetId()
-	want := map[string][]string{}
-	for i := range 20 {
-		k := numberedName("k", i)
-		c.mustChange(i%5, &pb.ChangeRequest{
-			Bucket: "stock", Key: key(k, ""), Action: &pb.ChangeRequest_Put{Put: []byte(k)}, Fence: 1000,
-		})
-		want[k] = []string{k}
-	}
-	resent := &pb.ChangeRequest{Bucket: "stock", Key: key("k0000", ""), Action: &pb.ChangeRequest_Put{Put: []byte("resent")}}
-	c.mustChange(0, resent)
-	want["k0000"] = []string{"resent"}
-
-	rejectedLocally := causal.ItemKey{Bucket: id, Partition: []byte("refused")}
-	owners, _ := c.Owners("stock", rejectedLocally.Partition)
-	ahead := causal.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Hour).UnixMilli(), 0)), Actor: math.MaxUint64}
-	c.mustVote(owners[0], rejectedLocally, 9, register.Message[causal.State]{Kind: register.Prepare, Ballot: ahead})
-	_, err := c.Node(owners[0]).Change(t.Context(), coordinator.ChangeRequest{
-		Item: rejectedLocally, Group: 3, Change: coordinator.Change{
-			Write: causal.Write{RequestID: causal.RequestID(requestID()), Value: []byte("by two")},
-		},
-	})
-	must(t, err)
-	want["refused"] = []string{"by two"}
-
-	unfinished := causal.ItemKey{Bucket: id, Partition: []byte("left")}
-	owners, others := c.Owners("stock", unfinished.Partition)
-	now := causal.NewHLC(time.Now().UnixMilli(), 0)
-	b := causal.Ballot{Number: uint64(now), Actor: 9}
-	c.mustVote(owners[1], unfinished, 9, register.Message[causal.State]{Kind: register.Accept,
-		Ballot: b, Value: causal.State{Versions: []causal.Version{{
-			Dot: causal.Dot{Actor: 9, HLC: now}, RequestID: causal.RequestID(requestID()), Value: []byte("finished"),
-			Paxos: &causal.PaxosMeta{Ballot: b},
-		}}}})
-	c.Eventually("a non-owner completes the proposal", func() bool {
-		got, err := c.Node(others[0]).ReadLinearizable(t.Context(), coordinator.GetRequest{Item: unfinished, Group: 3})
-		must(t, err)
-		return len(got.State.Versions) == 1
-	})
-	want["left"] = []string{"finished"}
-
-	at := time.Now().Truncate(time.Second).Add(time.Second)
-	time.Sleep(time.Until(at) + 100*time.Millisecond)
-	for i := range 10 {
-		c.mustChange(i%5, &pb.ChangeRequest{
-			Bucket: "stock", Key: key(numberedName("k", i), ""),
-			Action: &pb.ChangeRequest_Delete{Delete: true}, Fence: 2000,
-		})
-	}
-	c.waitArchived(2)
-	for _, to := range []string{"noon", "again"} {
-		if to == "again" { // restore into an existing empty bucket
-			c.createBucket(&pb.Bucket{Name: to, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Configure: newArchiveConfigurer(t)})
+		c.setArchiving(true)
+		c.waitArchived(0)
+		c.createBucket(&pb.Bucket{Name: "stock", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
+		id := c.lookUpBucket(0, "stock").GetId()
+		want := map[string][]string{}
+		for i := range 20 {
+			k := numberedName("k", i)
+			c.mustChange(i%5, &pb.ChangeRequest{
+				Bucket: "stock", Key: key(k, ""), Action: &pb.ChangeRequest_Put{Put: []byte(k)}, Fence: 1000,
+			})
+			want[k] = []string{k}
 		}
-		c.restoreAndWait(3, &pb.RestoreBucketRequest{Bucket: "stock", AtMs: at.UnixMilli(), To: to})
-		c.wantContents(4, to, want)
-		c.checkWritesAfterRestore(to, resent)
-	}
+		resent := &pb.ChangeRequest{Bucket: "stock", Key: key("k0000", ""), Action: &pb.ChangeRequest_Put{Put: []byte("resent")}}
+		c.mustChange(0, resent)
+		want["k0000"] = []string{"resent"}
+
+		rejectedLocally := causal.ItemKey{Bucket: id, Partition: []byte("refused")}
+		owners, _ := c.Owners("stock", rejectedLocally.Partition)
+		ahead := causal.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Hour).UnixMilli(), 0)), Actor: math.MaxUint64}
+		c.mustVote(owners[0], rejectedLocally, 9, register.Message[causal.State]{Kind: register.Prepare, Ballot: ahead})
+		_, err := c.Node(owners[0]).Change(t.Context(), coordinator.ChangeRequest{
+			Item: rejectedLocally, Group: 3, Change: coordinator.Change{
+				Write: causal.Write{RequestID: causal.RequestID(requestID()), Value: []byte("by two")},
+			},
+		})
+		must(t, err)
+		want["refused"] = []string{"by two"}
+
+		unfinished := causal.ItemKey{Bucket: id, Partition: []byte("left")}
+		owners, others := c.Owners("stock", unfinished.Partition)
+		now := causal.NewHLC(time.Now().UnixMilli(), 0)
+		b := causal.Ballot{Number: uint64(now), Actor: 9}
+		c.mustVote(owners[1], unfinished, 9, register.Message[causal.State]{Kind: register.Accept,
+			Ballot: b, Value: causal.State{Versions: []causal.Version{{
+				Dot: causal.Dot{Actor: 9, HLC: now}, RequestID: causal.RequestID(requestID()), Value: []byte("finished"),
+				Paxos: &causal.PaxosMeta{Ballot: b},
+			}}}})
+		c.Eventually("a non-owner completes the proposal", func() bool {
+			got, err := c.Node(others[0]).ReadLinearizable(t.Context(), coordinator.GetRequest{Item: unfinished, Group: 3})
+			must(t, err)
+			return len(got.State.Versions) == 1
+		})
+		want["left"] = []string{"finished"}
+
+		at := time.Now().Truncate(time.Second).Add(time.Second)
+		time.Sleep(time.Until(at) + 100*time.Millisecond)
+		for i := range 10 {
+			c.mustChange(i%5, &pb.ChangeRequest{
+				Bucket: "stock", Key: key(numberedName("k", i), ""),
+				Action: &pb.ChangeRequest_Delete{Delete: true}, Fence: 2000,
+			})
+		}
+		c.waitArchived(2)
+		for _, to := range []string{"noon", "again"} {
+			if to == "again" { // restore into an existing empty bucket
+				c.createBucket(&pb.Bucket{Name: to, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
+			}
+			c.restoreAndWait(3, &pb.RestoreBucketRequest{Bucket: "stock", AtMs: at.UnixMilli(), To: to})
+			c.wantContents(4, to, want)
+			c.checkWritesAfterRestore(to, resent)
+		}
+	})
 }
 
 // checkWritesAfterRestore checks linearizable writes to a restored bucket. resent is a request that was first

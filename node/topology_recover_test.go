@@ -144,78 +144,80 @@ func TestRunningNodeDeclaredDead(t *testing.T) {
 // over their partitions, and reject a lost node that returns.
 func TestRecoverFromMajorityLoss(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{})
-	for i := range 100 {
-		c.put(i%5, &pb.PutRequest{
-			Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
-		})
-	}
-	kept := 0
-	for i := range 100 {
-		owners, _ := c.Owners("", fmt.Append(nil, "item-", i))
-		if slices.Contains(owners, 0) || slices.Contains(owners, 1) {
-			kept++
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{})
+		for i := range 100 {
+			c.put(i%5, &pb.PutRequest{
+				Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+			})
 		}
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-	defer cancel()
-	recover := func(at int, req *pb.RecoverRequest) (*pb.RecoverResponse, error) {
-		return c.Admin(at).Recover(ctx, req)
-	}
-	_, err := recover(0, &pb.RecoverRequest{Survivors: []string{"n1", "n2"}})
-	wantReason(t, "others are alive", err, pb.Reason_REASON_RING_CHANGE)
-	c.crashPermanently(4)
-	_, err = recover(0, &pb.RecoverRequest{Survivors: []string{"n1", "n2", "n3", "n4"}})
-	wantReason(t, "a majority is left", err, pb.Reason_REASON_RING_CHANGE)
-	c.crashPermanently(2, 3)
-	if err := c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REMOVE, 4)); err != nil {
-		t.Fatal(err)
-	}
-	_, err = c.Admin(0).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
-	wantReason(t, "no majority is left", err, pb.Reason_REASON_QUORUM_UNAVAILABLE)
-	_, err = recover(0, &pb.RecoverRequest{Survivors: []string{"n2"}})
-	wantReason(t, "a survivor that was left out", err, pb.Reason_REASON_RING_CHANGE)
-	first, err := recover(0, &pb.RecoverRequest{Survivors: []string{"n1", "n2"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range 2 { // recovery is idempotent
-		if _, err := recover(1, &pb.RecoverRequest{Document: first.GetDocument()}); err != nil {
+		kept := 0
+		for i := range 100 {
+			owners, _ := c.Owners("", fmt.Append(nil, "item-", i))
+			if slices.Contains(owners, 0) || slices.Contains(owners, 1) {
+				kept++
+			}
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+		defer cancel()
+		recover := func(at int, req *pb.RecoverRequest) (*pb.RecoverResponse, error) {
+			return c.Admin(at).Recover(ctx, req)
+		}
+		_, err := recover(0, &pb.RecoverRequest{Survivors: []string{"n1", "n2"}})
+		wantReason(t, "others are alive", err, pb.Reason_REASON_RING_CHANGE)
+		c.crashPermanently(4)
+		_, err = recover(0, &pb.RecoverRequest{Survivors: []string{"n1", "n2", "n3", "n4"}})
+		wantReason(t, "a majority is left", err, pb.Reason_REASON_RING_CHANGE)
+		c.crashPermanently(2, 3)
+		if err := c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REMOVE, 4)); err != nil {
 			t.Fatal(err)
 		}
-	}
-	c.Eventually("the removal of the others can be begun", func() bool {
-		_, err := c.Admin(1).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
-		return err == nil
-	})
-	c.waitRebalanced(0, 2)
-	if members := c.Node(1).Ring().Base.Members(); len(members) != 2 {
-		t.Fatalf("%d members", len(members))
-	}
-	check := func() {
-		t.Helper()
-		found := 0
-		for i := range 100 {
-			found += len(c.get(i%2, &pb.GetRequest{
-				Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: levelQuorum},
-			}).GetVersions())
+		_, err = c.Admin(0).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
+		wantReason(t, "no majority is left", err, pb.Reason_REASON_QUORUM_UNAVAILABLE)
+		_, err = recover(0, &pb.RecoverRequest{Survivors: []string{"n2"}})
+		wantReason(t, "a survivor that was left out", err, pb.Reason_REASON_RING_CHANGE)
+		first, err := recover(0, &pb.RecoverRequest{Survivors: []string{"n1", "n2"}})
+		if err != nil {
+			t.Fatal(err)
 		}
-		if found != kept {
-			t.Errorf("%d items are there, want the %d of which a survivor had a copy", found, kept)
+		for range 2 { // recovery is idempotent
+			if _, err := recover(1, &pb.RecoverRequest{Document: first.GetDocument()}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	check()
-	c.put(0, &pb.PutRequest{
-		Key: key("new", ""), Value: []byte("v"),
-		Options: &pb.WriteOptions{W: consistencyReplicas(2), Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
+		c.Eventually("the removal of the others can be begun", func() bool {
+			_, err := c.Admin(1).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
+			return err == nil
+		})
+		c.waitRebalanced(0, 2)
+		if members := c.Node(1).Ring().Base.Members(); len(members) != 2 {
+			t.Fatalf("%d members", len(members))
+		}
+		check := func() {
+			t.Helper()
+			found := 0
+			for i := range 100 {
+				found += len(c.get(i%2, &pb.GetRequest{
+					Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: levelQuorum},
+				}).GetVersions())
+			}
+			if found != kept {
+				t.Errorf("%d items are there, want the %d of which a survivor had a copy", found, kept)
+			}
+		}
+		check()
+		c.put(0, &pb.PutRequest{
+			Key: key("new", ""), Value: []byte("v"),
+			Options: &pb.WriteOptions{W: consistencyReplicas(2), Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
+		})
+		// Count the rejections, because the survivors can reject each other until both have recovered.
+		rejections := func() int { return strings.Count(c.Log(0)+c.Log(1), "missed a recovery") }
+		before := rejections()
+		c.Start(2)
+		c.Eventually("the returning node is rejected", func() bool { return rejections() > before })
+		check()
+		if c.Node(0).Ring().Number != 2 || c.Node(2).Ring().Number != 0 {
+			t.Error("the lost node rejoined the recovered cluster")
+		}
 	})
-	// Count the rejections, because the survivors can reject each other until both have recovered.
-	rejections := func() int { return strings.Count(c.Log(0)+c.Log(1), "missed a recovery") }
-	before := rejections()
-	c.Start(2)
-	c.Eventually("the returning node is rejected", func() bool { return rejections() > before })
-	check()
-	if c.Node(0).Ring().Number != 2 || c.Node(2).Ring().Number != 0 {
-		t.Error("the lost node rejoined the recovered cluster")
-	}
 }
