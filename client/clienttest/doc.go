@@ -30,6 +30,8 @@
 //     of memory. Kill may discard unsynced data, and closing the cluster discards all data.
 //   - Nodes listen on free loopback ports, so any local program can connect to [Cluster.Addrs].
 //     Network faults affect a client only if [Cluster.ClientAt] opened it.
+//   - In a [testing/synctest] bubble, nodes use an in-memory network instead, which only the
+//     cluster's own clients can reach.
 //   - Delays do not apply to gossip, so a delayed node is never declared dead.
 //   - A three-node cluster takes about a second to start and about as long to stop, or longer on a
 //     busy machine. Share one cluster among tests that can use separate buckets or keys.
