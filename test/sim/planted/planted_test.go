@@ -316,7 +316,8 @@ func runTest(t *testing.T, binary, test, bug string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), runTimeout+killDelay)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, "-test.run", "^"+test+"$", "-test.failfast",
+	pattern := "^" + strings.ReplaceAll(test, "/", "$/^") + "$" // each level is matched separately
+	cmd := exec.CommandContext(ctx, binary, "-test.run", pattern, "-test.failfast",
 		"-test.timeout", runTimeout.String())
 	if binary == cachedBinary { // only the simulation has this flag
 		cmd.Args = append(cmd.Args, "-deletes", "200")
