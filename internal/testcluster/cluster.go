@@ -2,6 +2,7 @@ package testcluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	mathrand "math/rand/v2"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/membership"
+	"github.com/starling-db/starling/internal/testcluster/memdisk"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
@@ -32,6 +34,9 @@ type Options struct {
 	RealGossip bool
 	// RealDisk stores data in a temporary directory. It is incompatible with Crash.
 	RealDisk bool
+	// DiskBytes holds the size of each node's simulated disk, whose free space then follows its files;
+	// see Cluster.Disk. A node without an entry, or with zero, has a disk of unknown size.
+	DiskBytes []int64
 	// UnstartedNodes lists the nodes that New does not start.
 	UnstartedNodes []int
 	// SpareNodes is the number of extra nodes that a test can start later. Their indexes start at
@@ -86,6 +91,7 @@ type member struct {
 	clientAddr, peerAddr, httpAddr string // as reserved; Options.Configure may change those in cfg
 
 	readErrors readErrorInjector
+	disk       *memdisk.Disk // nil unless Options.DiskBytes has a size for the node
 
 	mu     bubbleMutex // held while the node starts or stops
 	fs     *vfs.MemFS  // the simulated disk; nil if Options.RealDisk is set
@@ -179,6 +185,12 @@ func (c *Cluster) addMember(i int) error {
 		m.cfg.Dir = c.t.TempDir()
 	} else {
 		m.cfg.Dir, m.fs = "/data", vfs.NewCrashableMem()
+	}
+	if i < len(c.opts.DiskBytes) && c.opts.DiskBytes[i] > 0 {
+		if c.opts.RealDisk {
+			return errors.New("DiskBytes needs simulated disks, but RealDisk is set")
+		}
+		m.disk = memdisk.New(c.opts.DiskBytes[i])
 	}
 	if c.opts.API != nil {
 		m.cfg.APIAddr = anyPort

@@ -5,6 +5,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/starling-db/starling/internal/testcluster/memdisk"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/node/config"
 )
@@ -40,6 +41,34 @@ func (c *Cluster) SetLinkDelay(from, to int, d time.Duration) {
 	c.network.UpdateLink(c.sockets.host(from), c.sockets.host(to), func(w *memnet.LinkState) { w.Delay = d })
 }
 
+// SetDistance adds a round-trip time to all traffic between two groups of nodes. Heal does not remove it.
+func (c *Cluster) SetDistance(a, b []int, roundTrip time.Duration) {
+	for _, from := range c.hosts(a) {
+		for _, to := range c.hosts(b) {
+			c.network.SetDistance(from, to, roundTrip)
+		}
+	}
+}
+
+// LimitBandwidth puts a bottleneck in each direction between two groups of nodes, such as two
+// datacenters. It returns those from a to b and from b to a. Heal does not remove them.
+func (c *Cluster) LimitBandwidth(a, b []int, bytesPerSecond int64) (out, back *memnet.Bottleneck) {
+	c.t.Helper()
+	if !c.fakeTime {
+		c.t.Fatal("LimitBandwidth needs the in-memory network: start the cluster inside testcluster.Test")
+	}
+	out = c.network.AddBottleneck(c.hosts(a), c.hosts(b), bytesPerSecond)
+	back = c.network.AddBottleneck(c.hosts(b), c.hosts(a), bytesPerSecond)
+	return out, back
+}
+
+func (c *Cluster) hosts(nodes []int) (hosts []string) {
+	for _, i := range nodes {
+		hosts = append(hosts, c.sockets.host(i))
+	}
+	return hosts
+}
+
 // Heal restores all links that CutLink blocked and removes all delays.
 func (c *Cluster) Heal() { c.network.Heal() }
 
@@ -52,13 +81,26 @@ func (c *Cluster) SetClockOffset(i int, d time.Duration) {
 func (c *Cluster) Configure(i int, change func(*config.Config)) { change(&c.members[i].cfg) }
 
 // SetDiskFree sets the free space that a node's simulated 8 GiB disk reports. The first call for a
-// disk takes effect only after the node restarts.
+// disk takes effect only after the node restarts. On a disk of Options.DiskBytes, it calls LeaveFree.
 func (c *Cluster) SetDiskFree(i int, bytes uint64) {
 	m := c.members[i]
+	if m.disk != nil {
+		m.disk.LeaveFree(int64(bytes))
+		return
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	const total = 8 << 30
 	m.fs.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: total, AvailBytes: bytes, UsedBytes: total - bytes})
+}
+
+// Disk returns the disk of a node that has a size in Options.DiskBytes. It outlasts restarts.
+func (c *Cluster) Disk(i int) *memdisk.Disk {
+	c.t.Helper()
+	if c.members[i].disk == nil {
+		c.t.Fatalf("%s has no size in Options.DiskBytes", c.Name(i))
+	}
+	return c.members[i].disk
 }
 
 // Log returns a node's log output, across restarts.

@@ -41,7 +41,9 @@ func (c *Cluster) TryStart(i int) error {
 	if m.node != nil {
 		return errors.New("the node is already running")
 	}
-	if m.fs != nil {
+	if m.disk != nil {
+		o.FS = errorfs.Wrap(m.disk.Mount(m.fs), &m.readErrors)
+	} else if m.fs != nil {
 		o.FS = errorfs.Wrap(m.fs, &m.readErrors)
 	}
 	if !c.opts.RealGossip {

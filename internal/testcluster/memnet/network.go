@@ -1,5 +1,5 @@
 // Package memnet is an in-memory network with TCP-like streams and UDP-like gossip packets. It
-// simulates latency, packet loss, one-way partitions and host crashes. It has no clock or
+// simulates latency, bandwidth, packet loss, one-way partitions and host crashes. It has no clock or
 // goroutines of its own, so it works under testing/synctest. memberlist's MockNetwork is unsuitable
 // because writes to a stopped peer block forever.
 package memnet
@@ -49,6 +49,7 @@ type Network struct {
 	opts        Options
 	links       map[link]LinkState
 	distances   map[link]time.Duration
+	bottlenecks map[link]*Bottleneck
 	linkChanged chan struct{} // closed and replaced when a link changes
 	transports  map[netip.AddrPort]*Transport
 	listeners   map[netip.AddrPort]*listener
@@ -71,7 +72,7 @@ func New(o Options) *Network {
 	}
 	return &Network{
 		opts: o, links: map[link]LinkState{}, linkChanged: make(chan struct{}),
-		distances:  map[link]time.Duration{},
+		distances: map[link]time.Duration{}, bottlenecks: map[link]*Bottleneck{},
 		transports: map[netip.AddrPort]*Transport{},
 		listeners:  map[netip.AddrPort]*listener{}, conns: map[*conn]struct{}{},
 	}
@@ -108,10 +109,13 @@ func (n *Network) SetDistance(a, b string, roundTrip time.Duration) {
 	n.distances[l.reverse()] = roundTrip / 2
 }
 
-// notifyLinkChanged wakes all goroutines waiting for a link. The caller must hold n.mu.
+// notifyLinkChanged wakes all goroutines and streams waiting for a link. The caller must hold n.mu.
 func (n *Network) notifyLinkChanged() {
 	close(n.linkChanged)
 	n.linkChanged = make(chan struct{})
+	for _, b := range n.bottlenecks {
+		b.fillQueue()
+	}
 }
 
 // CutLink blocks all traffic in one direction between two IP addresses; see LinkState.Cut.
@@ -218,6 +222,16 @@ func (n *Network) latency(l link) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.distances[l] + n.latencyLocked(n.links[l])
+}
+
+// bottleneck returns the bottleneck of a link and the size of a send buffer, or nil if there is none.
+func (n *Network) bottleneck(l link) (b *Bottleneck, sendBufferBytes int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if b = n.bottlenecks[l]; b == nil {
+		return nil, 0
+	}
+	return b, b.sendBufferBytes(l)
 }
 
 // latencyLocked returns a random latency. The caller must hold n.mu.

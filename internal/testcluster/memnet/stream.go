@@ -3,6 +3,7 @@ package memnet
 import (
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"time"
 )
@@ -15,8 +16,11 @@ const windowBytes = 1 << 20
 type stream struct {
 	network *Network
 	link    link
+	// isScheduled is set while the stream waits for a bottleneck. The network's mutex guards it.
+	isScheduled bool
 
 	mu                          sync.Mutex
+	unsent                      []byte // the send buffer; used only in front of a bottleneck
 	chunks                      []chunk
 	bufferedBytes               int
 	lastArrival                 time.Time     // arrival time of the newest chunk; keeps FIFO order
@@ -43,37 +47,81 @@ func (s *stream) notify() {
 }
 
 func (s *stream) write(b []byte) (int, error) {
+	if bottleneck, sendBufferBytes := s.network.bottleneck(s.link); bottleneck != nil {
+		return s.writeThrough(bottleneck, sendBufferBytes, b)
+	}
 	latency := s.network.latency(s.link)
-	for {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.waitForRoom(windowBytes); err != nil {
+		return 0, err
+	}
+	if !s.readerClosed {
+		s.bufferedBytes += len(b)
+		s.addChunk(time.Now().Add(latency), slices.Clone(b))
+	}
+	return len(b), nil
+}
+
+// writeThrough copies b to the send buffer as fast as the bottleneck empties it.
+func (s *stream) writeThrough(bottleneck *Bottleneck, sendBufferBytes int, b []byte) (written int, err error) {
+	for piece := range slices.Chunk(b, sendBufferBytes/2) {
 		s.mu.Lock()
+		if err = s.waitForRoom(sendBufferBytes); err == nil && !s.readerClosed {
+			s.bufferedBytes += len(piece)
+			s.unsent = append(s.unsent, piece...)
+		}
+		s.mu.Unlock()
+		if err != nil {
+			return written, err
+		}
+		written += len(piece)
+		bottleneck.schedule(s)
+	}
+	return written, nil
+}
+
+// waitForRoom waits until the window and the send buffer both have room. The caller must hold s.mu,
+// which is released meanwhile.
+func (s *stream) waitForRoom(sendBufferBytes int) error {
+	for {
 		switch {
 		case s.resetErr != nil:
-			defer s.mu.Unlock()
-			return 0, s.resetErr
+			return s.resetErr
 		case s.closeErr != nil:
-			defer s.mu.Unlock()
-			return 0, net.ErrClosed
-		case s.readerClosed:
-			defer s.mu.Unlock()
-			return len(b), nil
-		case s.bufferedBytes < windowBytes:
-			defer s.mu.Unlock()
-			at := time.Now().Add(latency)
-			if at.Before(s.lastArrival) {
-				at = s.lastArrival
-			}
-			s.lastArrival = at
-			s.chunks = append(s.chunks, chunk{at, append([]byte(nil), b...)})
-			s.bufferedBytes += len(b)
-			s.notify()
-			return len(b), nil
+			return net.ErrClosed
+		case s.bufferedBytes < windowBytes && len(s.unsent) < sendBufferBytes:
+			return nil
 		}
 		wake, deadline := s.wake, s.writeDeadline
 		s.mu.Unlock()
-		if err := waitForWakeup(deadline, time.Time{}, wake, nil); err != nil {
-			return 0, err
+		err := waitForWakeup(deadline, time.Time{}, wake, nil)
+		s.mu.Lock()
+		if err != nil {
+			return err
 		}
 	}
+}
+
+// sendSegment moves up to maxBytes from the send buffer to the bottleneck's queue, and reports whether
+// more remain. The caller must hold the network's mutex.
+func (s *stream) sendSegment(b *Bottleneck, maxBytes int, latency time.Duration) (more bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if size := min(maxBytes, len(s.unsent)); size > 0 {
+		s.addChunk(b.enqueue(size).Add(latency), s.unsent[:size])
+		s.unsent = s.unsent[size:]
+	}
+	return len(s.unsent) > 0
+}
+
+// addChunk makes data readable at the given time, but not before earlier chunks. The caller must hold s.mu.
+func (s *stream) addChunk(arrival time.Time, data []byte) {
+	if arrival.After(s.lastArrival) {
+		s.lastArrival = arrival
+	}
+	s.chunks = append(s.chunks, chunk{s.lastArrival, data})
+	s.notify()
 }
 
 func (s *stream) read(b []byte) (int, error) {
@@ -91,7 +139,7 @@ func (s *stream) read(b []byte) (int, error) {
 		var next time.Time
 		if !cut {
 			linkChanged = nil
-			if len(s.chunks) == 0 && s.closeErr != nil {
+			if len(s.chunks) == 0 && len(s.unsent) == 0 && s.closeErr != nil {
 				defer s.mu.Unlock()
 				return 0, s.closeErr
 			}
@@ -170,7 +218,7 @@ func (s *stream) closeRead() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.readerClosed = true
-	s.chunks, s.bufferedBytes = nil, 0
+	s.unsent, s.chunks, s.bufferedBytes = nil, nil, 0
 	s.notify()
 }
 
@@ -180,7 +228,7 @@ func (s *stream) fail(err error) {
 	defer s.mu.Unlock()
 	if s.resetErr == nil {
 		s.resetErr = err
-		s.chunks, s.bufferedBytes = nil, 0
+		s.unsent, s.chunks, s.bufferedBytes = nil, nil, 0
 		s.notify()
 	}
 }

@@ -76,8 +76,15 @@ func (n *Network) send(from, to netip.AddrPort, b []byte) {
 		n.opts.LossProbability > 0 && n.opts.Rand.Float64() < n.opts.LossProbability {
 		return
 	}
+	var queued time.Duration
+	if bottleneck := n.bottlenecks[l]; bottleneck != nil {
+		var fits bool
+		if queued, fits = bottleneck.enqueuePacket(len(b)); !fits {
+			return
+		}
+	}
 	b = slices.Clone(b) // the sender may reuse its buffer
-	if d := n.distances[l] + n.latencyLocked(LinkState{}); d > 0 {
+	if d := queued + n.distances[l] + n.latencyLocked(LinkState{}); d > 0 {
 		time.AfterFunc(d, func() {
 			n.mu.Lock()
 			defer n.mu.Unlock()
