@@ -5,11 +5,12 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/starling-db/starling/internal/testcluster/memdisk"
 )
 
 // errDisk is the injected I/O error.
@@ -25,13 +26,12 @@ type diskFaults struct {
 	syncDelay time.Duration
 	// stalled blocks WAL syncs.
 	stalled bool
-	// full limits the free space to freeBytes. Writes fail once it is used up.
-	full      bool
-	freeBytes int64
 }
 
 // disk is a node's simulated disk. It persists across restarts, but a crash may lose unsynced data.
 type disk struct {
+	space *memdisk.Disk
+
 	mu            sync.Mutex
 	rng           *rand.Rand
 	fs            *vfs.MemFS // used by the current node instance
@@ -46,11 +46,13 @@ type disk struct {
 	onWALEntries func(entries []walEntry, synced bool)
 }
 
-// diskCapacityBytes is the reported disk size in bytes.
+// diskCapacityBytes is the size of a disk, unless the plan makes it small.
 const diskCapacityBytes = 8 << 30
 
 func newDisk(rng *rand.Rand) *disk {
-	return &disk{rng: rng, fs: vfs.NewCrashableMem(), faultsChanged: make(chan struct{})}
+	return &disk{
+		space: memdisk.New(diskCapacityBytes), rng: rng, fs: vfs.NewCrashableMem(), faultsChanged: make(chan struct{}),
+	}
 }
 
 // open mounts the disk for a new node instance. Earlier instances can no longer access it.
@@ -58,7 +60,7 @@ func (d *disk) open() vfs.FS {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mount = &mount{disk: d, detachedCh: make(chan struct{}), walSizes: map[string]int64{}}
-	return &faultFS{FS: errorfs.Wrap(d.fs, errorfs.InjectorFunc(d.mount.inject)), mount: d.mount}
+	return &faultFS{FS: errorfs.Wrap(d.space.Mount(d.fs), errorfs.InjectorFunc(d.mount.inject)), mount: d.mount}
 }
 
 // rawFS returns the file system without fault injection, for inspection while the node is down.
@@ -186,9 +188,6 @@ func (g *mount) inject(op errorfs.Op) error {
 		if _, _, fail := g.sampleFaults(); fail {
 			return errDisk
 		}
-		if !g.allocate(assumedWriteBytes) {
-			return syscall.ENOSPC
-		}
 	}
 	return nil
 }
@@ -217,39 +216,10 @@ func (g *mount) delaySync(a diskFaults) {
 	}
 }
 
-// assumedWriteBytes is the space charged per write on a full disk. The injector cannot see the real size.
-const assumedWriteBytes = 4 << 10
-
-// allocate reserves n bytes and reports whether the disk had enough space.
-func (g *mount) allocate(n int64) bool {
-	d := g.disk
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if g.detached || !d.faults.full {
-		return true
-	}
-	if d.faults.freeBytes < n {
-		return false
-	}
-	d.faults.freeBytes -= n
-	return true
-}
-
-// faultFS reports simulated disk usage and tracks writes to new files.
+// faultFS tracks writes to new files.
 type faultFS struct {
 	vfs.FS
 	mount *mount
-}
-
-func (s *faultFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
-	a, _, _ := s.mount.sampleFaults()
-	u := vfs.DiskUsage{
-		TotalBytes: diskCapacityBytes, AvailBytes: diskCapacityBytes / 2, UsedBytes: diskCapacityBytes / 2,
-	}
-	if a.full {
-		u.AvailBytes, u.UsedBytes = uint64(a.freeBytes), diskCapacityBytes-uint64(a.freeBytes)
-	}
-	return u, nil
 }
 
 // Create wraps new files so that WAL writes are tracked.

@@ -221,8 +221,9 @@ func (in *injector) startDiskFault(f Fault) (heal func()) {
 		in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.syncDelay = f.Amount })
 		return func() { in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.syncDelay = 0 }) }
 	case DiskFull:
-		in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.full, a.freeBytes = true, f.FreeBytes })
-		return func() { in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.full, a.freeBytes = false, 0 }) }
+		space := in.c.members[f.Nodes[0]].disk.space
+		space.LeaveFree(f.FreeBytes)
+		return func() { space.SetFiller(0) }
 	case DiskWiped:
 		return in.holdDown(f.Nodes, func(i int) bool {
 			in.crash(i, 0)

@@ -210,14 +210,14 @@ func TestRestoreShares(t *testing.T) {
 	withShareScenario(t, "FullDisk", 1, 200, func(s *shareScenario) {
 		s.startAndBlock(1, 2)
 		reserve := int64(s.store(2).SpaceStats().ReserveBytes)
-		s.c.members[2].disk.setFaults(diskFaults{full: true, freeBytes: reserve * 5 / 4})
+		s.c.members[2].disk.space.LeaveFree(reserve * 5 / 4)
 		time.Sleep(10 * time.Second)
 		s.unblock()
 		time.Sleep(20 * time.Second)
 		if !s.copyBucket().Restoring {
 			s.Fatal("the restore finished without spare space")
 		}
-		s.c.members[2].disk.setFaults(diskFaults{})
+		s.c.members[2].disk.space.SetFiller(0)
 		s.check(2)
 	})
 	withShareScenario(t, "NewEpoch", 1, 200, func(s *shareScenario) {
