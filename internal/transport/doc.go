@@ -11,7 +11,8 @@
 // their writes can share one storage batch.
 //
 // Each side sends a handshake message (Hello) first and validates the other's. A stream never
-// carries a request between different clusters or to a node other than the intended one.
+// carries a request between different clusters or to a node other than the intended one. The
+// handshake also decides whether the later frames may be compressed; see Compression.
 //
 // A caller observes peer failures as follows:
 //

@@ -108,6 +108,9 @@ type Options struct {
 	TLS *tlsconn.Layer
 	// TLSPolicy applies to plaintext connections. If nil, they are all accepted.
 	TLSPolicy TLSPolicy
+	// Compression applies between datacenters. A node's Pool and Server should share it. If nil, all
+	// frames are plain.
+	Compression *Compression
 	// Rand is the source of backoff jitter. It must be safe for concurrent use.
 	Rand io.Reader
 	// Logger logs established, lost and rejected connections.

@@ -112,6 +112,7 @@ func (rs *responder) handshakeAndServe(timer *time.Timer, ended chan<- error) er
 	}
 	defer release()
 	rs.peerLogPosition = rs.opts.recordHello(h, rs.opts.Now())
+	rs.stream = rs.opts.Compression.wrapServer(rs.stream, h, rs.bulk)
 	timer.Stop()
 	rs.server.wg.Go(func() { ended <- rs.writeLoop() })
 	return rs.readLoop()

@@ -4,7 +4,7 @@ import "sync/atomic"
 
 // linkCounters holds the metrics of one connection to a peer. Reconnecting does not reset them.
 type linkCounters struct {
-	connects, overloads, frames, requests, bytesSent, bytesReceived atomic.Uint64
+	connects, overloads, frames, requests, bytesSent, bytesReceived, bytesSaved atomic.Uint64
 }
 
 // Stats aggregates either the latency-sensitive or the bulk connections of a Pool. Counters are
@@ -22,8 +22,9 @@ type Stats struct {
 	Overloads uint64
 	// Frames and Requests count the frames and requests sent. Their ratio is the mean batch size.
 	Frames, Requests uint64
-	// BytesSent and BytesReceived are the total sizes of request frames and reply frames.
-	BytesSent, BytesReceived uint64
+	// BytesSent and BytesReceived are the total sizes of request frames and reply frames, without
+	// compression. BytesSaved is the number of those bytes that compression kept off the network.
+	BytesSent, BytesReceived, BytesSaved uint64
 }
 
 // Stats returns the statistics of the bulk links if bulk is true, and otherwise of the
@@ -42,6 +43,7 @@ func (p *Pool) Stats(bulk bool) (st Stats) {
 		st.Requests += c.requests.Load()
 		st.BytesSent += c.bytesSent.Load()
 		st.BytesReceived += c.bytesReceived.Load()
+		st.BytesSaved += c.bytesSaved.Load()
 		if s := l.currentStream; s != nil {
 			s.mu.Lock()
 			st.Streams++

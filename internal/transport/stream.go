@@ -180,7 +180,8 @@ func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 		return nil, err
 	}
 	sentAt := s.opts.Now()
-	h, err := s.opts.exchangeHellos(st, s.self, s.peer, s.opts.newHello(s.self, s.peer.ID, sentAt))
+	hello := s.opts.Compression.offer(s.opts.newHello(s.self, s.peer.ID, sentAt))
+	h, err := s.opts.exchangeHellos(st, s.self, s.peer, hello)
 	if err != nil {
 		return nil, err
 	}
@@ -195,7 +196,7 @@ func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 	// To estimate the clock offset, assume that the peer read its clock halfway through the round
 	// trip.
 	s.peerLogPosition = s.opts.recordHello(h, sentAt.Add(receivedAt.Sub(sentAt)/2))
-	return st, nil
+	return s.opts.Compression.wrapClient(st, h, s.link.bulk, &s.counters.bytesSaved), nil
 }
 
 // runReadWriteLoops runs the reader and the writer until either fails. It returns the reader's

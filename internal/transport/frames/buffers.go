@@ -19,6 +19,10 @@ const (
 // and rounds sizes above 32 KiB up to 1 MiB.
 var buffers bufferPool
 
+// Buffers returns the pool of frame buffers. Its Put ignores a buffer that a decoded message may
+// point into.
+func Buffers() mem.BufferPool { return &buffers }
+
 type bufferPool struct {
 	bySize [maxBufferLog2 - minBufferLog2 + 1]sync.Pool // *[]byte, one pool per power of two
 }

@@ -50,6 +50,12 @@ type Receiver interface {
 	Decode(b []byte) error
 }
 
+// Sender is passed to gRPC's SendMsg in place of a message, to produce the message's bytes itself.
+type Sender interface {
+	// Encode returns the bytes to send, which gRPC frees. An error ends the stream.
+	Encode() (mem.BufferSlice, error)
+}
+
 // SizedMessage wraps an outgoing message and records its encoded size.
 type SizedMessage struct {
 	Message proto.Message
@@ -115,8 +121,8 @@ func (releaseCallback) Get(length int) *[]byte { b := make([]byte, length); retu
 // Put runs the callback.
 func (f releaseCallback) Put(*[]byte) { f() }
 
-// Codec extends gRPC's protobuf codec with support for Receiver, *RawMessage, *SizedMessage and
-// *TrackedMessage. It encodes internode frames and KV.Session replies with the faster package wire.
+// Codec extends gRPC's protobuf codec with support for Sender, Receiver, *RawMessage, *SizedMessage
+// and *TrackedMessage. It encodes internode frames and KV.Session replies with the faster package wire.
 type Codec struct{ encoding.CodecV2 }
 
 // NewCodec returns the codec.
@@ -133,6 +139,8 @@ func (c Codec) Marshal(v any) (mem.BufferSlice, error) {
 		return data, err
 	case *pb.Frame, *pb.SessionReplies:
 		return encode(v.(proto.Message))
+	case Sender:
+		return out.Encode()
 	}
 	return c.CodecV2.Marshal(v)
 }
