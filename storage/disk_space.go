@@ -1,17 +1,16 @@
 package storage
 
-// spaceLevel classifies free disk space, and determines which writes the store admits.
+// spaceLevel classifies free disk space.
 type spaceLevel int32
 
 const (
-	// spaceOK admits all writes.
+	// spaceOK admits clients' writes.
 	spaceOK spaceLevel = iota
 	// spaceFull means that only the disk reserve (the space that the store keeps free) is left.
-	// Writes to items are rejected. Small writes and removals continue, using the reserve.
+	// Writes of ClassGrowing are rejected.
 	spaceFull
-	// spaceCritical means that most of the reserve is used, possibly by another program. Hint
-	// updates are rejected too, and no compactions start, because they need space before they free
-	// any.
+	// spaceCritical means that most of the reserve is used, possibly by another program. Writes of
+	// every WriteClass are rejected.
 	spaceCritical
 )
 
@@ -51,16 +50,23 @@ type spaceThresholds struct {
 	ballast uint64
 }
 
-// criticalThreshold returns the free space below which the level is spaceCritical.
-func (r spaceThresholds) criticalThreshold() uint64 { return r.reserve / 4 }
-
-// fullThreshold returns the free space below which the store stops admitting writes. Writes resume
-// at the higher resumeThreshold; this hysteresis prevents flapping.
-func (r spaceThresholds) fullThreshold(ballastMissing bool) uint64 {
-	if ballastMissing {
-		return r.reserve + r.ballast
+// floor returns the free space that writes of a class must leave.
+func (r spaceThresholds) floor(class WriteClass, ballastMissing bool) uint64 {
+	c := writeClasses[class]
+	floor := r.reserve * c.reserveEighths / 8
+	if c.leavesBallast && ballastMissing {
+		floor += r.ballast
 	}
-	return r.reserve
+	return floor
+}
+
+// criticalThreshold returns the free space below which the level is spaceCritical.
+func (r spaceThresholds) criticalThreshold() uint64 { return r.floor(ClassShrinking, false) }
+
+// fullThreshold returns the free space below which the disk is full. Clients' writes resume at the
+// higher resumeThreshold; this hysteresis prevents flapping.
+func (r spaceThresholds) fullThreshold(ballastMissing bool) uint64 {
+	return r.floor(ClassGrowing, ballastMissing)
 }
 
 // resumeThreshold returns the free space at which a full store admits writes again.

@@ -9,18 +9,12 @@ import (
 // Work that can wait, such as a restore, uses only spare space. It stops before the disk is full, so
 // that it does not make the store reject clients' writes.
 
-// backgroundThreshold returns the free space, in bytes, that background work must leave: half a
-// reserve more than clients' writes need.
-func (w *spaceMonitor) backgroundThreshold() uint64 {
-	return w.pollThresholdBytes.Load() + w.effectiveReserve.Load()/2
-}
-
-// spareBytes estimates the space that background work may still use. It can be negative.
+// spareBytes estimates the space that writes of ClassDeferrable may still use. It can be negative.
 func (w *spaceMonitor) spareBytes() int64 {
-	if w.pollThresholdBytes.Load() == 0 {
-		return math.MaxInt64 // the free space is unknown
+	if !w.isMeasured() {
+		return math.MaxInt64
 	}
-	unavailable := int64(w.backgroundThreshold()+w.bytesSincePoll.Load()) + w.heldBytes.Load()
+	unavailable := int64(w.floors[ClassDeferrable].Load()+w.bytesSincePoll.Load()) + w.heldBytes.Load()
 	return int64(w.freeBytes.Load()) - unavailable
 }
 
@@ -28,22 +22,11 @@ func (w *spaceMonitor) spareBytes() int64 {
 func (w *spaceMonitor) withSpareSpace(n int, write func() error) error {
 	w.heldBytes.Add(int64(n))
 	defer w.heldBytes.Add(-int64(n))
-	if w.spareBytes() < 0 {
-		// The estimate counts some bytes several times, so only a measurement may reject the write.
-		w.poll(0)
-		free := w.freeBytes.Load()
-		needed := w.backgroundThreshold() + uint64(w.heldBytes.Load())
-		if free < needed {
-			return &DiskFullError{Dir: w.dir, FreeBytes: free, ReserveBytes: w.effectiveReserve.Load(), NeededBytes: needed}
-		}
+	if err := w.admit(ClassDeferrable, 0, 0); err != nil { // admit counts the held bytes
+		return err
 	}
 	defer w.addWritten(n)
 	return write()
-}
-
-// admitBackground is like admit for a small write of background work.
-func (w *spaceMonitor) admitBackground(n int) error {
-	return w.withSpareSpace(n, func() error { return nil })
 }
 
 // Disk gives background work access to the spare space on a store's disk.
@@ -63,7 +46,7 @@ func (d Disk) SpareBytes() int64 { return max(d.store.engine.space.spareBytes(),
 
 // MeasureSpace is like Store.SpaceStats, but polls the disk first.
 func (d Disk) MeasureSpace() SpaceStats {
-	if w := d.store.engine.space; w.pollThresholdBytes.Load() > 0 {
+	if w := d.store.engine.space; w.isMeasured() {
 		w.poll(0)
 	}
 	return d.store.SpaceStats()

@@ -17,7 +17,7 @@ import (
 const spacePollInterval = time.Second
 
 // spaceMonitor tracks the free space on the store's disk, and rejects writes when it runs low (see
-// spaceLevel). While free space cannot be determined, it admits all writes, and a full disk then
+// WriteClass). While free space cannot be determined, it admits all writes, and a full disk then
 // fails the store.
 type spaceMonitor struct {
 	fs                vfs.FS
@@ -28,14 +28,15 @@ type spaceMonitor struct {
 
 	ballast *ballast // placeholder file that is deleted to free space on a full disk
 	// level holds the current spaceLevel.
-	level              atomic.Int32
-	freeBytes          atomic.Uint64 // free bytes at the last poll
-	pollThresholdBytes atomic.Uint64 // estimated free space that triggers a poll; 0 if unknown
-	effectiveReserve   atomic.Uint64 // bytes to keep free, as of the last poll
-	bytesSincePoll     atomic.Uint64 // bytes written since the last poll
-	heldBytes          atomic.Int64  // size of the background writes in progress
-	rejectedWrites     atomic.Uint64
-	becameFull         atomic.Bool // the disk became full and tick has not yet reported it
+	level            atomic.Int32
+	freeBytes        atomic.Uint64 // free bytes at the last poll
+	effectiveReserve atomic.Uint64 // bytes to keep free, as of the last poll
+	bytesSincePoll   atomic.Uint64 // bytes written since the last poll
+	heldBytes        atomic.Int64  // size of the background writes in progress
+	rejectedWrites   atomic.Uint64
+	becameFull       atomic.Bool // the disk became full and tick has not yet reported it
+	// floors holds the free space that each WriteClass must leave, or zeros while free space is unknown.
+	floors [numWriteClasses]atomic.Uint64
 
 	mu         sync.Mutex // serializes polls
 	pollFailed bool       // the last poll failed
@@ -84,7 +85,7 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 				"dir", w.dir, "error", err)
 		}
 		w.pollFailed = true
-		w.pollThresholdBytes.Store(0)
+		w.setFloors(spaceThresholds{}, false)
 		w.setLevel(spaceOK)
 		return
 	}
@@ -93,9 +94,18 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 	w.freeBytes.Store(u.AvailBytes)
 	w.effectiveReserve.Store(rule.reserve)
 	ballastMissing := w.ballast.missing()
-	w.pollThresholdBytes.Store(rule.fullThreshold(ballastMissing))
+	w.setFloors(rule, ballastMissing)
 	w.setLevel(rule.nextLevel(spaceLevel(w.level.Load()), saturatingSub(u.AvailBytes, extraBytes), ballastMissing))
 }
+
+func (w *spaceMonitor) setFloors(rule spaceThresholds, ballastMissing bool) {
+	for class := range w.floors {
+		w.floors[class].Store(rule.floor(WriteClass(class), ballastMissing))
+	}
+}
+
+// isMeasured reports whether the last poll succeeded.
+func (w *spaceMonitor) isMeasured() bool { return w.floors[ClassGrowing].Load() > 0 }
 
 // setLevel sets the spaceLevel and logs when writes stop or resume. The caller must hold mu.
 func (w *spaceMonitor) setLevel(level spaceLevel) {
@@ -151,38 +161,65 @@ func (w *spaceMonitor) ensureBallast() {
 func (w *spaceMonitor) addWritten(n int) { w.bytesSincePoll.Add(uint64(n)) }
 
 // admit accounts for a write of n bytes, or rejects it with *DiskFullError. Call it before making
-// any change.
-func (w *spaceMonitor) admit(n int) error { return w.admitToBatch(n, 0) }
+// any change. stagedBytes is the size of the batch that the write joins. A poll cannot see those
+// bytes, because they are not on the disk yet.
+func (w *spaceMonitor) admit(class WriteClass, n, stagedBytes int) error {
+	size := uint64(n + stagedBytes)
+	floor := w.floors[class].Load()
+	var fits bool
+	switch class {
+	case ClassGrowing:
+		if !w.isFull() && !w.surelyLeaves(floor+size) {
+			w.poll(size)
+		}
+		fits = !w.isFull()
+	case ClassDeferrable:
+		size += uint64(w.heldBytes.Load())
+		fits = w.leaves(floor + size)
+	default:
+		fits = w.leaves(floor + size)
+	}
+	if fits {
+		w.addWritten(n)
+		return nil
+	}
+	err := &DiskFullError{Dir: w.dir, FreeBytes: w.freeBytes.Load(), ReserveBytes: w.effectiveReserve.Load()}
+	if class == ClassDeferrable {
+		err.NeededBytes = floor + size
+	}
+	return err
+}
 
-// admitToBatch is like admit for a write that joins a batch of stagedBytes bytes. A poll cannot see
-// those bytes, because they are not on the disk yet.
-func (w *spaceMonitor) admitToBatch(n, stagedBytes int) error {
-	err := w.admitUpToLevel(spaceOK, n, stagedBytes)
-	if err != nil {
+// surelyLeaves reports whether n bytes are free even if all writes since the last poll took new
+// space. It is true while free space is unknown.
+func (w *spaceMonitor) surelyLeaves(n uint64) bool {
+	return w.freeBytes.Load() >= w.bytesSincePoll.Load()+n || !w.isMeasured()
+}
+
+// leaves reports whether n bytes are free. The estimate counts some bytes several times, so only a
+// measurement may deny it. On a full disk, the last poll suffices for that.
+func (w *spaceMonitor) leaves(n uint64) bool {
+	if w.surelyLeaves(n) {
+		return true
+	}
+	if w.isFull() && w.freeBytes.Load() < n {
+		return false
+	}
+	w.poll(0)
+	return w.freeBytes.Load() >= n || !w.isMeasured()
+}
+
+// countRejection returns err, and counts a *DiskFullError in SpaceStats.RejectedWrites. Deferrable work
+// only pauses, so it does not count.
+func (w *spaceMonitor) countRejection(class WriteClass, err error) error {
+	if class != ClassDeferrable && errors.Is(err, ErrDiskFull) {
 		w.rejectedWrites.Add(1)
 	}
 	return err
 }
 
-// admitUsingReserve is like admit, but lets the write use the disk reserve: it rejects the write
-// only at spaceCritical.
-func (w *spaceMonitor) admitUsingReserve(n int) error { return w.admitUpToLevel(spaceFull, n, 0) }
-
-// admitUpToLevel accounts for a write of extraBytes bytes, or returns *DiskFullError if the disk is
-// fuller than maxLevel. If the write might make the disk full, it first measures free space again.
-func (w *spaceMonitor) admitUpToLevel(maxLevel spaceLevel, extraBytes, stagedBytes int) error {
-	n := uint64(extraBytes + stagedBytes)
-	if spaceLevel(w.level.Load()) == spaceOK &&
-		w.freeBytes.Load() < w.bytesSincePoll.Load()+n+w.pollThresholdBytes.Load() &&
-		w.pollThresholdBytes.Load() > 0 {
-		w.poll(n)
-	}
-	if spaceLevel(w.level.Load()) <= maxLevel {
-		w.addWritten(extraBytes)
-		return nil
-	}
-	return &DiskFullError{Dir: w.dir, FreeBytes: w.freeBytes.Load(), ReserveBytes: w.effectiveReserve.Load()}
-}
+// isFull reports whether writes of ClassGrowing are rejected.
+func (w *spaceMonitor) isFull() bool { return spaceLevel(w.level.Load()) != spaceOK }
 
 // isCritical reports whether free space has fallen below a quarter of the disk reserve.
 func (w *spaceMonitor) isCritical() bool { return spaceLevel(w.level.Load()) == spaceCritical }
@@ -194,7 +231,7 @@ func (w *spaceMonitor) isNearlyFull() bool { return w.freeBytes.Load() < 2*w.eff
 type SpaceStats struct {
 	// FreeBytes and ReserveBytes are in bytes, as of the last poll. They are 0 if unknown.
 	FreeBytes, ReserveBytes uint64
-	// Full is set while writes are rejected.
+	// Full is set while writes of ClassGrowing are rejected.
 	Full bool
 	// RejectedWrites counts the writes rejected for lack of space.
 	RejectedWrites uint64
@@ -205,7 +242,7 @@ func (s *Store) SpaceStats() SpaceStats {
 	w := s.engine.space
 	return SpaceStats{
 		FreeBytes: w.freeBytes.Load(), ReserveBytes: w.effectiveReserve.Load(),
-		Full:           spaceLevel(w.level.Load()) != spaceOK,
+		Full:           w.isFull(),
 		RejectedWrites: w.rejectedWrites.Load(),
 	}
 }

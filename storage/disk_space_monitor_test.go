@@ -72,7 +72,7 @@ func TestFullDisk(t *testing.T) {
 	errs := s.Merge(ctx, []MergeRequest{unseen, known})
 	wantDiskFull(t, errs[0])
 	must(t, errs[1]) // already stored
-	hinted := known
+	hinted := unseen
 	hinted.FallbackFor = testNodeID(8)
 	wantDiskFull(t, s.Merge(ctx, []MergeRequest{hinted})[0])
 	if r := s.put(t, a, first, testNodeID(9)); !r.AlreadyApplied { // retries are still recognized

@@ -21,6 +21,8 @@ var (
 	ErrLateWrite = errors.New("storage: the write arrived too late")
 	// ErrDiskFull matches every *DiskFullError.
 	ErrDiskFull = errors.New("storage: the disk is full")
+	// ErrMustShrink rejects a write that violates PutRequest.MustShrink.
+	ErrMustShrink = errors.New("storage: the write does not shrink the item")
 	// ErrExcludedFromQuorum matches every *ExcludedFromQuorumError.
 	ErrExcludedFromQuorum = errors.New("storage: the replica is excluded from quorums")
 	// ErrNoClock is returned by a write that needs a clock before UseClock has been called.

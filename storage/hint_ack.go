@@ -73,7 +73,7 @@ func (hs *HintStore) ack(b *batch, seen map[string]*itemUpdate, ack *HintAck) (b
 	it.removeHintTarget(h.Target)
 	drop := ack.DropIfHandedOff && len(it.new.hintTargets) == 0 && !it.new.quarantined
 	if !drop { // dropping a record frees space, so skip the disk space check
-		if err := hs.engine.space.admitUsingReserve(it.newSize()); err != nil {
+		if err := hs.engine.space.admit(ClassShrinking, it.newSize(), b.Len()); err != nil {
 			it.new = before
 			return false, err
 		}

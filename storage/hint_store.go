@@ -170,7 +170,7 @@ func (hs *HintStore) ItemState(ctx context.Context, h Hint) (causal.State, bool,
 
 // Add durably records that target lacks the current state of an item that this node owns. It does
 // nothing if the item does not exist. The hint only refers to the owner's existing record, so it is
-// cheap: the hint quota never rejects it, and it fails with *DiskFullError only when most of the
+// cheap: the hint quota never rejects it, and it fails with *DiskFullError only when half of the
 // disk reserve is used.
 func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64) error {
 	return hs.add(ctx, k, target, epoch, false)
@@ -203,7 +203,7 @@ func (hs *HintStore) add(ctx context.Context, k Key, target NodeID, epoch uint64
 		if !changed {
 			return hs.engine.syncBarrier(stripe)
 		}
-		if err := hs.engine.space.admitUsingReserve(it.newSize()); err != nil {
+		if err := hs.engine.space.admit(ClassRecovery, it.newSize(), 0); err != nil {
 			return nil, err
 		}
 		return hs.items.writeItem(it, nil, false, true)

@@ -63,7 +63,7 @@ func (is *IndexStore) applyInBackground(latches []int, fill func(*batch) error) 
 	if err := fill(b); err != nil || b.Empty() {
 		return errors.Join(err, b.Close())
 	}
-	if err := is.engine.space.admitBackground(b.Len()); err != nil {
+	if err := is.engine.space.admit(ClassDeferrable, b.Len(), 0); err != nil {
 		return errors.Join(err, b.Close())
 	}
 	_, err := is.engine.apply(b, false, latches...)

@@ -33,6 +33,8 @@ type VoteRequest struct {
 	// SenderProcessID identifies the coordinating process; zero means this process. Continuous
 	// backup uses it to track which process is responsible for archiving the change.
 	SenderProcessID uint64
+	// Class determines how much disk space an accepted value must leave if it grows the item.
+	Class WriteClass
 }
 
 // StartVote applies a Paxos message to the item's register and returns before the fsync. The caller
@@ -122,7 +124,7 @@ func (acc *Acceptor) vote(v *VoteRequest, stripe int) (a register.Reply[causal.S
 		// The state may come from an unsynced Merge, so it must be synced before it is reported.
 		c, err = acc.engine.syncBarrier(stripe)
 	} else {
-		c, err = acc.storeRegister(it, &a.Register, cmp.Or(v.SenderProcessID, acc.engine.processID))
+		c, err = acc.storeRegister(it, &a.Register, v.Class, cmp.Or(v.SenderProcessID, acc.engine.processID))
 	}
 	// Ballots at or below cutoff are rejected. Report that as a promise, so that a coordinator with
 	// a slow clock learns how high its next ballot must be.
@@ -147,18 +149,12 @@ func (acc *Acceptor) loadRegister(it *itemUpdate) (register.Register[causal.Stat
 // commit that finishes once the earlier writes to the item's stripe are durable. The argument from
 // is the ID of the coordinating process.
 func (acc *Acceptor) storeRegister(
-	it *itemUpdate, r *register.Register[causal.State], from uint64,
+	it *itemUpdate, r *register.Register[causal.State], class WriteClass, from uint64,
 ) (*inFlightCommit, error) {
 	it.promise.ballot = r.Promised
-	admit := acc.engine.space.admit
-	// Reading an item that a transaction has locked can require a write to resolve the lock. Let
-	// that write use the disk reserve, so that reads keep working on a full disk.
-	if it.old.state.Lock() != nil {
-		admit = acc.engine.space.admitUsingReserve
-	}
 	if r.Accepted != stateBallot(it.old.state) || r.StoredWithoutVote != it.old.storedWithoutVote {
 		it.new.state, it.new.storedWithoutVote, it.processID = r.Value, r.StoredWithoutVote, from
-		if err := admit(it.newSize()); err != nil {
+		if err := acc.items.admitItem(it, class, 0); err != nil {
 			return nil, err
 		}
 		return acc.items.writeItem(it, nil, false, true)
@@ -167,7 +163,8 @@ func (acc *Acceptor) storeRegister(
 	b := acc.engine.newBatch()
 	err := acc.promises.stage(b, it)
 	if err == nil && !b.Empty() {
-		err = admit(b.Len())
+		// A promise does not show which write follows, and a delete needs one too.
+		err = acc.engine.space.countRejection(class, acc.engine.space.admit(ClassShrinking, b.Len(), 0))
 	}
 	if err != nil {
 		return nil, errors.Join(err, b.Close())

@@ -96,5 +96,5 @@ func (p *Purger) migratePage(ctx context.Context, from []byte, throttle func(int
 // stageMigrated adds an item's entry to the queue.
 func (p *Purger) stageMigrated(b *batch, e purgeEntry, it *itemUpdate) error {
 	b.movePurgeEntry(e.itemKey, 0, it.old.purgeDue())
-	return p.engine.space.admitBackground(purgeKeyPrefixSize + len(e.itemKey))
+	return p.engine.space.admit(ClassDeferrable, purgeKeyPrefixSize+len(e.itemKey), 0)
 }

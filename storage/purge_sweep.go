@@ -21,7 +21,7 @@ func (s *garbageSweep) observe(key []byte, r *record) {
 	if !changed {
 		return
 	}
-	if len(remaining.Versions) > 0 && s.purger.engine.space.admitBackground(remaining.Size()) != nil {
+	if len(remaining.Versions) > 0 && s.purger.engine.space.admit(ClassDeferrable, remaining.Size(), 0) != nil {
 		return // a rewrite takes space before it frees any
 	}
 	s.pending = append(s.pending, purgeEntry{itemKey: slices.Clone(key)})

@@ -224,7 +224,7 @@ func (q *Quarantine) applyRepair(m *RepairRequest) (*inFlightCommit, error) {
 	}
 	remove := len(it.new.hintTargets) == 0 && (m.DropIfHandedOff || len(it.new.state.Versions) == 0)
 	if !remove {
-		if err := q.engine.space.admit(it.newSize()); err != nil {
+		if err := q.engine.space.admit(ClassRecovery, it.newSize(), 0); err != nil {
 			return nil, err
 		}
 	}

@@ -58,7 +58,7 @@ func (q *Quarantine) applyQuarantine(ctx context.Context, key []byte, stripe int
 		// replaced the record without reading it would have subtracted the hash again.
 		return nil, false, q.trees.recomputeLeaf(ctx, leafIDForItem(key))
 	}
-	if err := q.engine.space.admit(len(key) + len(value)); err != nil {
+	if err := q.engine.space.admit(ClassRecovery, len(key)+len(value), 0); err != nil {
 		return nil, false, err
 	}
 	b := q.engine.newBatch()

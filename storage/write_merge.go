@@ -30,6 +30,8 @@ type MergeRequest struct {
 	// or is nil. If they match, this replica can overwrite the item without reading it. See
 	// write_predecessor.go.
 	PredecessorHashes []byte
+	// Class determines how much disk space the merge must leave if it grows the item.
+	Class WriteClass
 	// Background is set if no client request is known to have caused the merge. A new item then
 	// bypasses the cache, to avoid evicting other items.
 	Background bool
@@ -51,8 +53,8 @@ type MergeRequest struct {
 // Merge applies merges in one batch with one fsync, and returns when those with Sync are durable. A
 // quarantined item accepts merges but stays quarantined until Quarantine.Repair.
 //
-// The result has one entry per merge: nil, *HintQuotaError, *DiskFullError if the merge would
-// change the item, *LateWriteError, *CorruptRecordError for a corrupt record that is not yet
+// The result has one entry per merge: nil, *HintQuotaError, *DiskFullError (see WriteClass),
+// *LateWriteError, *CorruptRecordError for a corrupt record that is not yet
 // quarantined, *KeySizeError, *ItemLimitError above causal.MaxVersions, or an error that failed the
 // whole batch. After a context error, the merges may or may not have been applied.
 func (s *Store) Merge(ctx context.Context, merges []MergeRequest) []error {
@@ -255,7 +257,7 @@ func (s *Store) merge(b *batch, seen map[string]*itemUpdate, m *MergeRequest, re
 			s.requests.addMerge(m, before.state)
 			return it.dirty, nil
 		}
-		err = s.engine.space.admitToBatch(it.newSize(), b.Len())
+		err = s.items.admitItem(it, m.Class, b.Len())
 	}
 	if err == nil {
 		err = s.items.stage(b, it, []NodeID{m.FallbackFor}, len(merged.Versions) == 0 && !it.new.quarantined)

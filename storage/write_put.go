@@ -26,6 +26,9 @@ type PutRequest struct {
 	// ReplicaMayBeStale is set if this node may have missed deletes that the owners have purged. A
 	// write to a counter, or a put that keeps the expiration time, can then fail with ErrStaleReplica.
 	ReplicaMayBeStale bool
+	// MustShrink is set if too few replicas have disk space. A new value then fails with ErrMustShrink
+	// unless it is smaller than the values that it replaces.
+	MustShrink bool
 	// Sync requests an fsync, for which the Commit waits. Without it, a process crash can lose the
 	// write.
 	Sync bool
@@ -80,7 +83,7 @@ type PutResult struct {
 // Put creates no version for a request ID that the item has already seen. Put has no effect if it
 // fails with ErrRequestIDTooOld or *causal.OffsetError (the request ID's time is out of bounds),
 // *causal.BoundError (the clock has reached the limit set by SetHLCBound), *ItemLimitError,
-// *HintQuotaError or *DiskFullError.
+// *HintQuotaError, ErrMustShrink or *DiskFullError.
 func (s *Store) Put(ctx context.Context, p PutRequest) (PutResult, Commit, error) {
 	result, c, err := s.put(ctx, p)
 	if err == nil && result.syncBeforeReplicating {
@@ -302,7 +305,7 @@ func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causa
 		}
 		return s.engine.syncBarrier(stripe)
 	}
-	if err := s.engine.space.admit(it.newSize()); err != nil {
+	if err := s.items.admitPut(it, &p, 0); err != nil {
 		return nil, err
 	}
 	return s.items.writeItem(it, p.FallbackFor, false, p.Sync)

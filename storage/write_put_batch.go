@@ -165,7 +165,7 @@ func (s *Store) applyPutBatch(
 	before := make([]causal.State, len(puts))
 	for i, it := range items {
 		r := &results[i]
-		if r.Written = r.Written && s.engine.space.admitToBatch(it.newSize(), b.Len()) == nil; !r.Written {
+		if r.Written = r.Written && s.items.admitPut(it, &puts[i], b.Len()) == nil; !r.Written {
 			continue
 		}
 		before[i] = it.old.state
