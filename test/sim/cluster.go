@@ -37,6 +37,8 @@ type cluster struct {
 	archive *memarchive.Backend
 	members []*member
 	regions Regions
+	// bottlenecks holds both directions of the thin link, if the plan has one.
+	bottlenecks []*memnet.Bottleneck
 	// memoryLimit applies to each node. Zero means no limit.
 	memoryLimit config.Bytes
 	// api serves the API port of the members that have one. It may be nil.
@@ -118,6 +120,9 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 			return nil, err
 		}
 		c.members = append(c.members, m)
+	}
+	if p.Scarcity != nil {
+		c.applyScarcity(p.Scarcity)
 	}
 	return c, nil
 }

@@ -63,6 +63,8 @@ type Plan struct {
 	// Transactions adds a workload of transactions, and crashes their coordinators. If the run ends
 	// by restoring a backup and verifying it, only this workload's buckets are restored.
 	Transactions bool
+	// Scarcity, if set, makes disks or a link too small for a load, and enables the liveness checker.
+	Scarcity *Scarcity
 }
 
 // ClockSkew is a node's clock error: an offset, and a drift in seconds per second.
@@ -253,6 +255,10 @@ func (p *Plan) hasBackups() bool { return p.RepairInterval > 0 && !p.NoBackups }
 
 func (p *Plan) hasFault(kind FaultKind) bool {
 	return slices.ContainsFunc(p.Faults, func(f Fault) bool { return f.Kind == kind })
+}
+
+func (p *Plan) mayFillDisks() bool {
+	return p.hasFault(DiskFull) || p.Scarcity != nil && p.Scarcity.DiskBytes != nil
 }
 
 // maybeAddHotKeySession adds a session that repeatedly overwrites one item of the first bucket,

@@ -43,6 +43,15 @@ func (r Regions) nodes(region int) (nodes []int) {
 	return nodes
 }
 
+// addresses returns the IP addresses of a region's nodes and of its client host.
+func (r Regions) addresses(region int) []string {
+	ips := []string{regionClient(region).ip()}
+	for _, node := range r.nodes(region) {
+		ips = append(ips, hostIP(node))
+	}
+	return ips
+}
+
 // borderLinks returns the links into and out of the region that contains a node.
 func (r Regions) borderLinks(node int) []link {
 	var inside, outside []int
@@ -81,15 +90,21 @@ func (c *cluster) clientOptions(region int) []client.Option {
 
 // newIdleRegionPlan returns a plan with the given regions, and no workload or faults.
 func newIdleRegionPlan(seed uint64, r Regions) *Plan {
-	p := &Plan{Seed: seed, Regions: r, Partitions: 16, NumPartitionKeys: 4, MaxSiblings: 100, MemTableBytes: 4 << 20}
+	p := &Plan{Seed: seed, Partitions: 16, NumPartitionKeys: 4, MaxSiblings: 100, MemTableBytes: 4 << 20}
+	p.setRegions(r)
+	p.Nodes = len(p.Zones)
+	p.Clocks = make([]ClockSkew, p.Nodes)
+	return p
+}
+
+// setRegions gives each node a zone of its own in its region.
+func (p *Plan) setRegions(r Regions) {
+	p.Regions = r
 	for region, size := range r.Sizes {
 		for zone := range size {
 			p.Zones = append(p.Zones, fmt.Sprintf("%s/%d", regionName(region), zone+1))
 		}
 	}
-	p.Nodes = len(p.Zones)
-	p.Clocks = make([]ClockSkew, p.Nodes)
-	return p
 }
 
 // NewRegionPlan generates a plan whose nodes and Go clients are spread over distant regions, and

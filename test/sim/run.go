@@ -74,6 +74,9 @@ type run struct {
 	indexes   *indexWorkload // nil unless the plan has an index workload
 	// transactions is nil unless Plan.Transactions is set.
 	transactions *transactions.Workload
+	// load is nil unless Plan.Scarcity is set. linkBeforeBacklog is read when the load has been written.
+	load              *largeLoad
+	linkBeforeBacklog linkReading
 
 	bucketIDs       map[string]uint64
 	workloadEnd     time.Time // when the last session finished
@@ -136,6 +139,13 @@ func (r *run) execute() {
 			return
 		}
 	}
+	if r.plan.Scarcity != nil {
+		if err := r.openLoad(); err != nil {
+			r.addViolation("create the buckets for large values: %v", err)
+			return
+		}
+		defer func() { _ = r.load.db.Close() }() // never fails
+	}
 	if err := r.makeBuckets(); err != nil {
 		r.addViolation("%v", err)
 		return
@@ -154,8 +164,14 @@ func (r *run) execute() {
 		return
 	}
 	r.workloadEnd = time.Now()
+	if r.load != nil && !r.checkLiveness() {
+		return
+	}
 	if !r.awaitRecovery() {
 		return
+	}
+	if r.load != nil {
+		r.checkLoad()
 	}
 	if r.in.disksLost == 0 && strings.Contains(r.trace.String(), rollbackLogMessage) {
 		r.addViolation("a node detected a disk rollback, but none was injected")
@@ -200,7 +216,7 @@ func (r *run) inMemoryBucket(k history.Key) bool {
 // hintsSuffice reports whether hinted handoff alone must have made the replicas converge. Read
 // repair is also needed if a node crashed during a write or could not store a hint.
 func (r *run) hintsSuffice() bool {
-	full := r.plan.hasFault(DiskFull)
+	full := r.plan.mayFillDisks()
 	return len(r.plan.TopologyChanges) == 0 && r.in.crashes == 0 && r.in.disksLost == 0 && !full
 }
 
@@ -264,6 +280,14 @@ func (r *run) runWorkload() error {
 	working.Go(func() { r.runIndexes(ctx) })
 	if r.transactions != nil {
 		working.Go(func() { r.runTransactions(ctx) })
+	}
+	if r.load != nil {
+		working.Go(func() {
+			r.load.write(ctx)
+			if r.load.LinkBytesPerSecond > 0 {
+				r.linkBeforeBacklog = r.readLink()
+			}
+		})
 	}
 	if r.dataTypes != nil {
 		working.Go(func() { r.runDataTypes(ctx) })

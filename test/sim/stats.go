@@ -47,7 +47,12 @@ type Stats struct {
 	// BatchRuns counts the runs with batch sessions. WriteBatches and DigestBatches count their
 	// WriteBatch and ReadDigests peer requests.
 	BatchRuns, WriteBatches, DigestBatches int
-	SimulatedTime                          time.Duration
+	// The number of runs with small disks, of those among them in which a disk filled, and of runs
+	// with a thin link.
+	SmallDiskRuns, FilledDiskRuns, ThinLinkRuns int
+	// The bytes that crossed thin links during bulk work, and the bytes that it delivered.
+	BulkBytesSent, BulkBytesDelivered int64
+	SimulatedTime                     time.Duration
 }
 
 // Add adds the counters of o to s.
@@ -75,6 +80,11 @@ func (s *Stats) Add(o Stats) {
 	s.DigestBatches += o.DigestBatches
 	s.TopologyChanges += o.TopologyChanges
 	s.DepartedNodes += o.DepartedNodes
+	s.SmallDiskRuns += o.SmallDiskRuns
+	s.FilledDiskRuns += o.FilledDiskRuns
+	s.ThinLinkRuns += o.ThinLinkRuns
+	s.BulkBytesSent += o.BulkBytesSent
+	s.BulkBytesDelivered += o.BulkBytesDelivered
 	s.SimulatedTime += o.SimulatedTime
 	for k, n := range o.Outcomes {
 		s.Outcomes[k] += n
@@ -98,6 +108,8 @@ func (s Stats) String() string {
 	fmt.Fprintf(&b, "\nsession tokens: %d operations, %d done", s.TokenOps, s.TokenOpsDone)
 	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
 		s.BatchRuns, s.WriteBatches, s.DigestBatches)
+	fmt.Fprintf(&b, "\nscarcity: %d runs with small disks, %d filled one; %d thin links carried %d MiB to deliver %d MiB",
+		s.SmallDiskRuns, s.FilledDiskRuns, s.ThinLinkRuns, s.BulkBytesSent>>20, s.BulkBytesDelivered>>20)
 	fmt.Fprintf(&b, "\nnodes: %d crashes, %d of them stopped by themselves, %d disks lost; %d runs in which hints alone made replicas converge\nring: %d moves, %d nodes left\narchive: %d runs restored at some second, %d with an inexact restore time\nfaults:",
 		s.Crashes, s.SelfStops, s.DisksLost, s.HandoffOnlyRuns,
 		s.TopologyChanges, s.DepartedNodes, s.CheckedRestores, s.InexactRestores)

@@ -16,13 +16,18 @@ const chartMemoryLimit config.Bytes = 1 << 30
 // NewSwarmPlan generates a plan in which the seed also chooses the features, the consistency levels
 // and the faults that surround topology changes. Any two features therefore meet in some seeds,
 // and no seed pays for all of them.
-func NewSwarmPlan(seed uint64) *Plan {
+func NewSwarmPlan(seed uint64) *Plan { return newSwarmPlan(seed, false) }
+
+func newSwarmPlan(seed uint64, scarce bool) *Plan {
 	rng := (&Plan{Seed: seed}).rng("swarm")
 	shape := planShape{
 		scenario: pick(rng, fixedRing, fixedRing, fixedRing, repeatedPartition,
 			changingRing, changingRing, changingRing, ringDetour),
 		linearizable: oneIn(rng, 2),
 		batches:      oneIn(rng, 4),
+	}
+	if scarce {
+		shape.scenario = fixedRing
 	}
 	p := newPlan(seed, shape)
 	p.chooseFeatures(p.rng("features"))
@@ -40,6 +45,9 @@ func NewSwarmPlan(seed uint64) *Plan {
 	}
 	if p.hasBucket(linearBucket) && oneIn(rng, 4) {
 		p.addClone(p.rng("clone"))
+	}
+	if scarce {
+		p.addScarcity(p.rng("scarcity"))
 	}
 	return p
 }

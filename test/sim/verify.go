@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -28,7 +27,7 @@ func (r *run) verifyArchive() (restorable map[string]archive.Spans) {
 		r.addViolation("verify the archive: %v", err)
 		return nil
 	}
-	diskFull := slices.ContainsFunc(r.plan.Faults, func(f Fault) bool { return f.Kind == DiskFull })
+	diskFull := r.plan.mayFillDisks()
 	for _, p := range report.Problems {
 		switch {
 		case strings.Contains(p.Description, "has not been taken yet"): // faults can delay full backups
