@@ -177,6 +177,7 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	must(t, s.BackupChangeLog().Start(t.Context(), 0))
 	s.finishSegment(t)
 	s.overwrite(t, testKey("a", ""), "1")
+	s.time.advance(9 * time.Minute) // the resolution of a leaf's modification time
 	archived := s.finishSegment(t).End
 	s.overwrite(t, testKey("b", ""), "1")
 	s.finishSegment(t)

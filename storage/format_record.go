@@ -21,7 +21,8 @@ const (
 	// casting a Paxos vote for it.
 	storedWithoutVoteFormat = 3
 	// summaryFormat marks a summary, a record whose values are omitted. See write_summary.go.
-	summaryFormat = 4
+	// Release 0.4 uses format 4, which lacks the size of the values. Each release ignores the other's.
+	summaryFormat = 5
 	// maxHintTargets bounds the hint targets of one record. An item has at most seven owners, or
 	// twice as many during a topology change.
 	maxHintTargets = 64
@@ -36,7 +37,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // record is the value stored under an item's key:
 //
-//	format(1) crc(4) actorProcessID(8) actor(8) count(varint) target* state
+//	format(1) crc(4) actorProcessID(8) actor(8) count(varint) target* [omittedBytes(4)] state
 //	target = node(16) kind(1) since(8) epoch(varint)
 //
 // Targets are sorted by node ID. The format is one of the four constants above. In a quarantined
@@ -58,7 +59,8 @@ type record struct {
 	// register.Register.StoredWithoutVote.
 	storedWithoutVote bool
 	// isSummary is set if this is a copy of a large record without its values. See write_summary.go.
-	isSummary bool
+	isSummary    bool
+	omittedBytes uint32 // the total length of the values; stored and valid only in a summary
 }
 
 // hintTarget is an owner that lacks the record's state. Each target has a corresponding hint.
@@ -120,6 +122,9 @@ func appendRecord(dst, key []byte, r *record) []byte {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t.createdAt))
 		dst = binary.AppendUvarint(dst, t.epoch)
 	}
+	if r.isSummary {
+		dst = binary.BigEndian.AppendUint32(dst, r.omittedBytes)
+	}
 	dst = causal.AppendState(dst, r.state)
 	setChecksum(dst[start:], key)
 	return dst
@@ -145,6 +150,12 @@ func decodeRecord(key, b []byte) (record, error) {
 	}
 	if r.hintTargets, b, err = decodeTargets(b[16:]); err != nil {
 		return record{}, err
+	}
+	if r.isSummary {
+		if len(b) < 4 {
+			return record{}, errTruncated
+		}
+		r.omittedBytes, b = binary.BigEndian.Uint32(b), b[4:]
 	}
 	if r.state, err = causal.DecodeState(b); err != nil {
 		return record{}, err

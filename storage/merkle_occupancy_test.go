@@ -26,10 +26,10 @@ func TestLeafOccupancy(t *testing.T) {
 				}
 			}
 		case rng.IntN(20) == 0:
-			trees.set(k, Leaf{Items: int64(1 + rng.IntN(3))})
+			trees.set(k, sizedLeaf{Leaf: Leaf{Items: int64(1 + rng.IntN(3))}})
 			occupied[k] = true
 		default:
-			trees.set(k, Leaf{})
+			trees.set(k, sizedLeaf{})
 			delete(occupied, k)
 		}
 		first := rng.IntN(8 * leavesPerBlock)
@@ -54,7 +54,7 @@ func TestLeafOccupancy(t *testing.T) {
 func BenchmarkLeafOccupancy(b *testing.B) {
 	trees := newLeafIndex()
 	for leaf := range 16 {
-		trees.set(leafID{1, uint16(leaf * 256)}, Leaf{Items: 1})
+		trees.set(leafID{1, uint16(leaf * 256)}, sizedLeaf{Leaf: Leaf{Items: 1}})
 	}
 	for b.Loop() {
 		for first := 0; first < LeafCount; first += 256 {

@@ -70,20 +70,20 @@ func leafIDForItem(dbKey []byte) leafID {
 }
 
 const (
-	leafFormat        = 1
-	leafKeySize       = 1 + 8 + 2
-	leafBodySize      = merkle.HashSize + 8
-	leafTimestampSize = 8
+	leafFormat      = 1
+	leafKeySize     = 1 + 8 + 2
+	leafBodySize    = merkle.HashSize + 8
+	leafTrailerSize = 8
 )
 
 // leafChange is a batch's change to one Merkle leaf.
 type leafChange struct {
 	leafID
-	delta, result Leaf // result is the leaf's value after adding delta; stageLeaves sets it
+	delta, result sizedLeaf // result is the leaf's value after adding delta; stageLeaves sets it
 }
 
 // addLeafDelta adds delta to the batch's change to Merkle leaf k.
-func (b *batch) addLeafDelta(k leafID, delta Leaf) {
+func (b *batch) addLeafDelta(k leafID, delta sizedLeaf) {
 	// Search backward. A batch's items are usually sorted, so a matching leaf tends to be the last
 	// one added.
 	for i := len(b.leafChanges) - 1; i >= 0 && k.leaf <= b.maxChangedLeaf; i-- {
@@ -111,7 +111,7 @@ func (e *engine) stageLeaves(b *batch) error {
 	}
 	for i := range b.leafChanges {
 		c := &b.leafChanges[i]
-		c.result = e.merkleLeaves.get(c.leafID).plus(c.delta)
+		c.result = e.merkleLeaves.getSized(c.leafID).plus(c.delta)
 		if err := putLeaf(b, c.leafID, c.result, modifiedAt); err != nil {
 			return err
 		}
@@ -120,15 +120,15 @@ func (e *engine) stageLeaves(b *batch) error {
 }
 
 // putLeaf adds a Merkle leaf to the batch. modifiedAt is its modification time, which continuous
-// backup uses to find changed items; it is zero unless backup log segments are enabled. Older
-// releases treat a leaf with a timestamp as corrupt, and recompute it from its items.
-func putLeaf(b *batch, k leafID, l Leaf, modifiedAt causal.HLC) error {
-	if l == (Leaf{}) {
+// backup uses to find changed items; it is zero unless backup log segments are enabled.
+func putLeaf(b *batch, k leafID, l sizedLeaf, modifiedAt causal.HLC) error {
+	if l.Leaf == (Leaf{}) {
 		return b.Delete(k.dbKey(), nil)
 	}
 	size := headerSize + leafBodySize
-	if modifiedAt != 0 {
-		size += leafTimestampSize
+	trailer := encodeLeafTrailer(l.bytes, modifiedAt)
+	if trailer != 0 {
+		size += leafTrailerSize
 	}
 	// Encode directly into the batch to avoid a copy, because every write updates a leaf.
 	op := b.SetDeferred(leafKeySize, size)
@@ -136,8 +136,8 @@ func putLeaf(b *batch, k leafID, l Leaf, modifiedAt causal.HLC) error {
 	value := appendHeader(op.Value[:0], leafFormat)
 	value = merkle.AppendHashes(value, l.Hash)
 	value = binary.BigEndian.AppendUint64(value, uint64(l.Items))
-	if modifiedAt != 0 {
-		value = binary.BigEndian.AppendUint64(value, uint64(modifiedAt))
+	if trailer != 0 {
+		value = binary.BigEndian.AppendUint64(value, trailer)
 	}
 	setChecksum(value, op.Key)
 	return op.Finish()
@@ -162,9 +162,9 @@ type MerkleTrees struct {
 	needsRecount atomic.Bool
 }
 
-// decodeLeaf is the inverse of putLeaf. modifiedAt, the leaf's modification time, is 0 if the leaf
-// has no timestamp.
-func decodeLeaf(key, value []byte) (k leafID, l Leaf, modifiedAt causal.HLC, err error) {
+// decodeLeaf is the inverse of putLeaf. modifiedAt is an upper bound on the leaf's modification
+// time, or 0 if the leaf has no timestamp.
+func decodeLeaf(key, value []byte) (k leafID, l sizedLeaf, modifiedAt causal.HLC, err error) {
 	if len(key) != leafKeySize {
 		return k, l, 0, fmt.Errorf("invalid key length: %d bytes", len(key))
 	}
@@ -173,17 +173,20 @@ func decodeLeaf(key, value []byte) (k leafID, l Leaf, modifiedAt causal.HLC, err
 	if err != nil {
 		return k, l, 0, err
 	}
-	if len(body) != leafBodySize && len(body) != leafBodySize+leafTimestampSize {
+	if len(body) != leafBodySize && len(body) != leafBodySize+leafTrailerSize {
 		return k, l, 0, fmt.Errorf("got %d bytes, expected %d", len(body), leafBodySize)
 	}
+	var trailer uint64
 	if len(body) > leafBodySize {
-		modifiedAt = causal.HLC(binary.BigEndian.Uint64(body[leafBodySize:]))
+		trailer = binary.BigEndian.Uint64(body[leafBodySize:])
 	}
+	size, modifiedAt := decodeLeafTrailer(trailer)
 	sums, err := merkle.DecodeHashes(body[:merkle.HashSize])
 	if err != nil {
 		return k, l, 0, err
 	}
-	return k, Leaf{sums[0], int64(binary.BigEndian.Uint64(body[merkle.HashSize:]))}, modifiedAt, nil
+	items := int64(binary.BigEndian.Uint64(body[merkle.HashSize:]))
+	return k, sizedLeaf{Leaf{sums[0], items}, size}, modifiedAt, nil
 }
 
 // NeedsRecount reports whether the Merkle leaves may disagree with their items, because a leaf is
@@ -314,10 +317,10 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 		return RecountStats{}, err
 	}
 	snapshot := mt.engine.db.NewSnapshot()
-	drift := make(map[leafID]Leaf) // stored value minus recomputed value
+	drift := make(map[leafID]sizedLeaf) // stored value minus recomputed value
 	for leaf := r.First; leaf <= r.Last; leaf++ {
 		k := leafID{r.Bucket, uint16(leaf)}
-		if l := mt.engine.merkleLeaves.get(k); l != (Leaf{}) {
+		if l := mt.engine.merkleLeaves.getSized(k); l.Leaf != (Leaf{}) {
 			drift[k] = l
 		}
 	}
@@ -330,13 +333,16 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 		return found, err
 	}
 	for k, l := range drift {
-		if l == (Leaf{}) {
+		if l == (sizedLeaf{}) {
 			continue
 		}
 		if err := mt.correctLeaf(ctx, k, l); err != nil {
 			return found, err
 		}
-		found.CorrectedLeaves++
+		if l.Leaf != (Leaf{}) {
+			found.CorrectedLeaves++
+		}
+		mt.reportSizeDrift(k, l)
 	}
 	return found, nil
 }
@@ -345,7 +351,7 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 // its Merkle leaf's entry in drift. The map initially holds the stored leaves, so a nonzero
 // remainder is the amount by which a leaf is wrong.
 func (mt *MerkleTrees) computeLeafDrift(
-	ctx context.Context, from *pebble.Snapshot, r LeafRange, drift map[leafID]Leaf, throttle func(int) error,
+	ctx context.Context, from *pebble.Snapshot, r LeafRange, drift map[leafID]sizedLeaf, throttle func(int) error,
 ) (found RecountStats, err error) {
 	sweep := garbageSweep{purger: mt.purger}
 	err = mt.engine.forEachItemInLeaves(ctx, from, r, sweep.flushBefore(ctx, throttle), func(key, value []byte) {
@@ -361,20 +367,20 @@ func (mt *MerkleTrees) computeLeafDrift(
 		default:
 			k := leafIDForItem(key)
 			sweep.observe(key, &rec)
-			drift[k] = drift[k].minus(leafDeltaForItem(key, rec.state.Digest()))
+			drift[k] = drift[k].minus(rec.leafShare(key, rec.state.Digest()))
 		}
 	})
 	return found, err
 }
 
 // correctLeaf subtracts drift, the stored value minus the correct value, from Merkle leaf k.
-func (mt *MerkleTrees) correctLeaf(ctx context.Context, k leafID, drift Leaf) error {
+func (mt *MerkleTrees) correctLeaf(ctx context.Context, k leafID, drift sizedLeaf) error {
 	if err := mt.engine.lockStripes(ctx, k.stripe()); err != nil {
 		return err
 	}
 	defer mt.engine.stripes.unlock(k.stripe())
 	b := mt.engine.newBatch()
-	b.addLeafDelta(k, Leaf{}.minus(drift))
+	b.addLeafDelta(k, correction(mt.engine.merkleLeaves.getSized(k), drift))
 	_, err := mt.engine.apply(b, false, k.stripe())
 	return err
 }

@@ -16,8 +16,6 @@ type leafIndex struct {
 	occupancy leafOccupancy // counts nonempty leaves, so that queries can skip empty ranges
 	// numItems is the approximate number of items in all buckets.
 	numItems atomic.Int64
-	// sizeSamples maps a bucket to its latest sizeSample.
-	sizeSamples sync.Map
 }
 
 type leafShard struct {
@@ -32,8 +30,8 @@ func (s *shardBlocks) block(k leafID) *leafBlock { return &s[k.leaf/leavesPerBlo
 
 // leafBlock is a sparse array of leavesPerBlock consecutive leaves.
 type leafBlock struct {
-	present uint64 // bit i is set if the leaf at offset i is nonempty
-	leaves  []Leaf // one for each set bit, in order
+	present uint64      // bit i is set if the leaf at offset i is nonempty
+	leaves  []sizedLeaf // one for each set bit, in order
 }
 
 // find returns the position in b.leaves at which leaf k is, or would be inserted.
@@ -45,7 +43,7 @@ func (b *leafBlock) find(k leafID) (i int, found bool) {
 func (k leafID) blockBit() uint64 { return 1 << (k.leaf % leavesPerBlock) }
 
 // all yields the nonempty leaves with their offsets in the block.
-func (b *leafBlock) all(yield func(int, Leaf) bool) {
+func (b *leafBlock) all(yield func(int, sizedLeaf) bool) {
 	rest := b.present
 	for _, l := range b.leaves {
 		if !yield(bits.TrailingZeros64(rest), l) {
@@ -67,25 +65,34 @@ func newLeafIndex() *leafIndex {
 // that summing a range takes one lock per block rather than one per leaf.
 func (t *leafIndex) shard(k leafID) *leafShard { return &t.shards[k.leaf/leavesPerBlock%numLeafShards] }
 
-func (t *leafIndex) get(k leafID) Leaf {
+func (t *leafIndex) get(k leafID) Leaf { return t.getSized(k).Leaf }
+
+func (t *leafIndex) getSized(k leafID) sizedLeaf {
 	sh := t.shard(k)
 	sh.mu.RLock()
 	defer sh.mu.RUnlock()
 	blocks := sh.blocks[k.bucket]
 	if blocks == nil {
-		return Leaf{}
+		return sizedLeaf{}
 	}
 	b := blocks.block(k)
 	if i, found := b.find(k); found {
 		return b.leaves[i]
 	}
-	return Leaf{}
+	return sizedLeaf{}
 }
 
 // sumLeavesInto adds len(dst) consecutive Merkle leaves of a bucket to the running sums in dst:
-// leaf number first+i is added to dst[i]. It locks only one shard, so the range must not cross a
-// multiple of leavesPerBlock.
+// leaf number first+i is added to dst[i]. The range must not cross a multiple of leavesPerBlock.
 func (t *leafIndex) sumLeavesInto(dst []Leaf, bucket uint64, first int) {
+	t.forEachInBlock(bucket, first, first+len(dst)-1, func(number int, l sizedLeaf) {
+		dst[number-first] = dst[number-first].plus(l.Leaf)
+	})
+}
+
+// forEachInBlock visits a bucket's nonempty leaves first through last, which must be in one block.
+// It calls visit with the shard's lock held.
+func (t *leafIndex) forEachInBlock(bucket uint64, first, last int, visit func(number int, l sizedLeaf)) {
 	k := leafID{bucket, uint16(first)}
 	sh := t.shard(k)
 	sh.mu.RLock()
@@ -95,13 +102,14 @@ func (t *leafIndex) sumLeavesInto(dst []Leaf, bucket uint64, first int) {
 		return
 	}
 	for offset, l := range blocks.block(k).all {
-		if i := offset - first%leavesPerBlock; i >= 0 && i < len(dst) {
-			dst[i] = dst[i].plus(l)
+		if number := first - first%leavesPerBlock + offset; number >= first && number <= last {
+			visit(number, l)
 		}
 	}
 }
 
-func (t *leafIndex) set(k leafID, l Leaf) {
+// set replaces a leaf. The size of an empty leaf is zero, whatever l says.
+func (t *leafIndex) set(k leafID, l sizedLeaf) {
 	sh := t.shard(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -112,13 +120,13 @@ func (t *leafIndex) set(k leafID, l Leaf) {
 	}
 	b := blocks.block(k)
 	i, existed := b.find(k)
-	var before Leaf
+	var before sizedLeaf
 	if existed {
 		before = b.leaves[i]
 	}
 	t.numItems.Add(l.Items - before.Items)
 	switch {
-	case existed && l != (Leaf{}):
+	case existed && l.Leaf != (Leaf{}):
 		b.leaves[i] = l
 	case existed:
 		b.leaves = slices.Delete(b.leaves, i, i+1)
@@ -127,10 +135,10 @@ func (t *leafIndex) set(k leafID, l Leaf) {
 			b.leaves = nil
 		}
 		t.occupancy.add(k, -1)
-	case l != (Leaf{}):
+	case l.Leaf != (Leaf{}):
 		if n := len(b.leaves); n == cap(b.leaves) {
 			const growth = 4 // append would double the capacity
-			b.leaves = append(make([]Leaf, 0, n+growth), b.leaves...)
+			b.leaves = append(make([]sizedLeaf, 0, n+growth), b.leaves...)
 		}
 		b.leaves = slices.Insert(b.leaves, i, l)
 		b.present |= k.blockBit()
@@ -148,7 +156,6 @@ func (t *leafIndex) drop(bucket uint64) {
 		sh.mu.Unlock()
 	}
 	t.occupancy.drop(bucket)
-	t.sizeSamples.Delete(bucket)
 }
 
 // sum returns the sum of a bucket's Merkle leaves.
@@ -168,7 +175,7 @@ func (s *shardBlocks) sum() (total Leaf) {
 	}
 	for i := range s {
 		for _, l := range s[i].leaves {
-			total = total.plus(l)
+			total = total.plus(l.Leaf)
 		}
 	}
 	return total

@@ -15,7 +15,7 @@ func TestLeafIndex(t *testing.T) {
 		for range steps {
 			leaf := rng.IntN(LeafCount)
 			want[leaf] = Leaf{Items: rng.Int64N(8)}
-			index.set(leafID{1, uint16(leaf)}, want[leaf])
+			index.set(leafID{1, uint16(leaf)}, sizedLeaf{Leaf: want[leaf]})
 		}
 		var items, nonempty int64
 		for leaf, l := range want {
@@ -33,10 +33,10 @@ func TestLeafIndex(t *testing.T) {
 		size := unsafe.Sizeof(occupiedLeafCounts{})
 		for i := range index.shards {
 			for _, b := range index.shards[i].blocks[1] {
-				size += unsafe.Sizeof(b) + uintptr(cap(b.leaves))*unsafe.Sizeof(Leaf{})
+				size += unsafe.Sizeof(b) + uintptr(cap(b.leaves))*unsafe.Sizeof(sizedLeaf{})
 			}
 		}
-		if int64(size) > 48*nonempty {
+		if int64(size) > 2*int64(unsafe.Sizeof(sizedLeaf{}))*nonempty {
 			t.Errorf("%d bytes for %d leaves", size, nonempty)
 		}
 	}

@@ -16,24 +16,24 @@ import (
 )
 
 // recountedLeaves recomputes the Merkle leaves from the stored records.
-func (s *testStore) recountedLeaves(t testing.TB) map[leafID]Leaf {
+func (s *testStore) recountedLeaves(t testing.TB) map[leafID]sizedLeaf {
 	t.Helper()
-	leaves := make(map[leafID]Leaf)
+	leaves := make(map[leafID]sizedLeaf)
 	must(t, s.engine.forEachRecord([]byte{itemPrefix}, []byte{itemPrefix + 1}, func(key, value []byte) (bool, error) {
 		r, err := decodeRecord(key, value)
 		if r.quarantined {
 			return true, err
 		}
 		k := leafIDForItem(key)
-		leaves[k] = leaves[k].plus(leafDeltaForItem(key, r.state.Digest()))
+		leaves[k] = leaves[k].plus(r.leafShare(key, r.state.Digest()))
 		return true, err
 	}))
 	return leaves
 }
 
 // inMemoryLeaves returns the in-memory Merkle leaves.
-func (s *testStore) inMemoryLeaves() map[leafID]Leaf {
-	leaves := make(map[leafID]Leaf)
+func (s *testStore) inMemoryLeaves() map[leafID]sizedLeaf {
+	leaves := make(map[leafID]sizedLeaf)
 	for i := range s.engine.merkleLeaves.shards {
 		for bucket, blocks := range s.engine.merkleLeaves.shards[i].blocks {
 			for j := range blocks {
@@ -46,6 +46,11 @@ func (s *testStore) inMemoryLeaves() map[leafID]Leaf {
 	return leaves
 }
 
+// setLeafInMemory replaces the hash and item count of a Merkle leaf.
+func (s *testStore) setLeafInMemory(k leafID, l Leaf) {
+	s.engine.merkleLeaves.set(k, sizedLeaf{l, s.engine.merkleLeaves.getSized(k).bytes})
+}
+
 // checkMerkleLeaves checks that the Merkle leaves in memory and on disk match the items. No write may be
 // in flight.
 func (s *testStore) checkMerkleLeaves(t testing.TB) {
@@ -54,7 +59,7 @@ func (s *testStore) checkMerkleLeaves(t testing.TB) {
 	if have := s.inMemoryLeaves(); !maps.Equal(have, want) {
 		t.Fatalf("the %d in-memory leaves differ from the %d recomputed ones", len(have), len(want))
 	}
-	stored := make(map[leafID]Leaf)
+	stored := make(map[leafID]sizedLeaf)
 	must(t, s.engine.forEachRecord([]byte{leafPrefix}, []byte{leafPrefix + 1}, func(key, value []byte) (bool, error) {
 		k, l, _, err := decodeLeaf(key, value)
 		stored[k] = l
@@ -158,10 +163,10 @@ func TestRecountCorrectsLeaves(t *testing.T) {
 	// Break three leaves: one overcounts, one is cleared, and one exists without any items.
 	wrong := []leafID{leafIDForItem(AppendKey(nil, testKey("1", ""))), leafIDForItem(AppendKey(nil, testKey("2", ""))),
 		{bucket: 7, leaf: 4711}}
-	s.engine.merkleLeaves.set(wrong[0], s.engine.merkleLeaves.get(wrong[0]).plus(Leaf{ItemHash([]byte("x"),
+	s.setLeafInMemory(wrong[0], s.engine.merkleLeaves.get(wrong[0]).plus(Leaf{ItemHash([]byte("x"),
 		causal.Digest{}), 3}))
-	s.engine.merkleLeaves.set(wrong[1], Leaf{})
-	s.engine.merkleLeaves.set(wrong[2], Leaf{Items: -5})
+	s.setLeafInMemory(wrong[1], Leaf{})
+	s.setLeafInMemory(wrong[2], Leaf{Items: -5})
 
 	one := LeafRange{Bucket: 7, First: int(wrong[2].leaf), Last: int(wrong[2].leaf)}
 	if found, err := s.MerkleTrees().Recount(ctx, one, noDelay); err != nil ||
@@ -258,7 +263,7 @@ func TestConcurrentRecounts(t *testing.T) {
 	}
 	for i := range 20 {
 		k := leafIDForItem(AppendKey(nil, testKey(fmt.Sprint(i), "")))
-		s.engine.merkleLeaves.set(k, s.engine.merkleLeaves.get(k).plus(Leaf{ItemHash([]byte("x"), causal.Digest{}), 1}))
+		s.setLeafInMemory(k, s.engine.merkleLeaves.get(k).plus(Leaf{ItemHash([]byte("x"), causal.Digest{}), 1}))
 	}
 	var wg sync.WaitGroup
 	var wrong [3]int

@@ -13,7 +13,10 @@ import (
 type Metrics struct {
 	// DiskBytes is the database's total size on disk, and WALBytes is the write-ahead log's share.
 	DiskBytes, WALBytes uint64
-	MemTableBytes       uint64
+	// LiveBytes is the part of DiskBytes that holds data. It excludes obsolete files, the output of
+	// running compactions, and the unused part of the write-ahead log.
+	LiveBytes     uint64
+	MemTableBytes uint64
 	// CacheBytes is the size of the block cache. CacheHits and CacheMisses count its lookups.
 	CacheBytes             int64
 	CacheHits, CacheMisses int64
@@ -71,13 +74,15 @@ func (e *engine) readMetrics() Metrics {
 	defer e.ops.exit()
 	m := e.db.Metrics()
 	var flushed, compacted uint64
+	live := m.WAL.Size + m.BlobFiles.LiveSize
 	for _, l := range m.Levels {
+		live += uint64(l.TablesSize)
 		flushed += l.TableBytesFlushed + l.BlobBytesFlushed
 		// Pebble includes flushed blob bytes in BlobBytesCompacted.
 		compacted += l.TableBytesCompacted + l.BlobBytesCompacted - l.BlobBytesFlushed
 	}
 	return Metrics{
-		DiskBytes: diskBytes(m), WALBytes: m.WAL.PhysicalSize,
+		DiskBytes: diskBytes(m), WALBytes: m.WAL.PhysicalSize, LiveBytes: live,
 		MemTableBytes: m.MemTable.Size,
 		CacheBytes:    m.BlockCache.Size, CacheHits: m.BlockCache.Hits, CacheMisses: m.BlockCache.Misses,
 		ItemCacheBytes: e.cache.bytes.Load(), ItemCacheHits: e.cache.hits.Load(),

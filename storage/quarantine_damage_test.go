@@ -395,7 +395,7 @@ func TestScrub(t *testing.T) {
 		CurrentStartMillis: testStartMillis, LastStartMillis: testStartMillis - 5, LastEndMillis: testStartMillis - 1,
 	}
 	for steps := 0; ; steps++ {
-		s.engine.merkleLeaves.set(miscounted, wrongLeaf) // in memory only, so a restart undoes it
+		s.setLeafInMemory(miscounted, wrongLeaf) // in memory only, so a restart undoes it
 		found, next, more, err := s.MerkleTrees().Scrub(ctx, progress.Position, func(n int) error { read += n; return nil })
 		must(t, err)
 		all = all.plus(found)

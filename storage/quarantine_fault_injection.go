@@ -85,5 +85,5 @@ func (f *FaultInjector) InjectLeafError(ctx context.Context, bucket uint64, leaf
 		return err
 	}
 	defer f.engine.ops.exit()
-	return f.trees.correctLeaf(ctx, leafID{bucket, uint16(leaf)}, Leaf{}.minus(delta))
+	return f.trees.correctLeaf(ctx, leafID{bucket, uint16(leaf)}, sizedLeaf{Leaf: Leaf{}.minus(delta)})
 }

@@ -24,7 +24,7 @@ func TestInjectLeafError(t *testing.T) {
 	s = openTestStore(t, fs)
 	defer mustClose(t, s)
 	if got := s.inMemoryLeaves()[leafIDForItem(AppendKey(nil, k))]; got != right[leafIDForItem(AppendKey(nil,
-		k))].plus(delta) {
+		k))].plus(sizedLeaf{Leaf: delta}) {
 		t.Errorf("the leaf is %+v", got)
 	}
 	found, err := s.MerkleTrees().Recount(ctx, LeafRange{WholeStore: true}, noDelay)

@@ -73,7 +73,7 @@ func (q *Quarantine) applyQuarantine(ctx context.Context, key []byte, stripe int
 		err = b.Delete(key, nil)
 	case cached != nil:
 		quarantined = false
-		actual = actual.plus(leafDeltaForItem(key, cached.oldDigest))
+		actual = actual.plus(cached.oldLeafShare())
 		err = q.items.stage(b, cached, nil, false)
 	default:
 		err = q.items.stage(b, &itemUpdate{key: itemKey, dbKey: key, new: record{quarantined: true}}, nil, false)
@@ -83,7 +83,7 @@ func (q *Quarantine) applyQuarantine(ctx context.Context, key []byte, stripe int
 	}
 	// Nothing staged above changes the Merkle leaf, so set it to the recomputed value here.
 	leaf := leafIDForItem(key)
-	if delta := actual.minus(q.engine.merkleLeaves.get(leaf)); delta != (Leaf{}) {
+	if delta := actual.minus(q.engine.merkleLeaves.getSized(leaf)); delta != (sizedLeaf{}) {
 		b.addLeafDelta(leaf, delta)
 	}
 	c, err := q.engine.apply(b, true, stripe)
@@ -108,8 +108,8 @@ func (t *itemTable) cachedItem(itemKey Key, key []byte, stripe int) *itemUpdate 
 // latches of the leaf and of leafMaintenanceStripe.
 func (mt *MerkleTrees) recomputeLeaf(ctx context.Context, k leafID) error {
 	actual, err := mt.sumLeafExcluding(ctx, k, nil)
-	delta := actual.minus(mt.engine.merkleLeaves.get(k))
-	if err != nil || delta == (Leaf{}) {
+	delta := actual.minus(mt.engine.merkleLeaves.getSized(k))
+	if err != nil || delta == (sizedLeaf{}) {
 		return err
 	}
 	b := mt.engine.newBatch()
@@ -120,11 +120,11 @@ func (mt *MerkleTrees) recomputeLeaf(ctx context.Context, k leafID) error {
 
 // sumLeafExcluding computes Merkle leaf k from its items, omitting the one under excludeKey. The
 // caller must hold the leaf's latch.
-func (mt *MerkleTrees) sumLeafExcluding(ctx context.Context, k leafID, excludeKey []byte) (sum Leaf, err error) {
+func (mt *MerkleTrees) sumLeafExcluding(ctx context.Context, k leafID, excludeKey []byte) (sum sizedLeaf, err error) {
 	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
 	err = mt.engine.forEachItemInLeaves(ctx, mt.engine.db, r, noThrottle, func(key, value []byte) {
 		if r, err := decodeRecord(key, value); err == nil && !r.quarantined && !bytes.Equal(key, excludeKey) {
-			sum = sum.plus(leafDeltaForItem(key, r.state.Digest()))
+			sum = sum.plus(r.leafShare(key, r.state.Digest()))
 		}
 	})
 	return sum, err

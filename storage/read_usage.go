@@ -1,87 +1,80 @@
 package storage
 
-import (
-	"encoding/binary"
-	"math"
-	"time"
-)
+import "math"
 
-// Usage is an estimate of a bucket's size on this node.
+// Usage is the size of a bucket, or of a part of it, on this node.
 type Usage struct {
 	// Items includes deleted and expired items until they are purged.
 	Items int64
-	// Bytes is the uncompressed size of keys and values.
+	// Bytes is the logical size: the length of the partition key, the sort key and the values of
+	// each item that is not deleted, without compression or metadata. An expired value counts until
+	// it is removed. Bytes is exact, except while MerkleTrees.HasUncountedSizes.
 	Bytes int64
 }
 
-const (
-	// Usage samples item sizes at usageSamplePoints evenly spaced tokens. Each sample ends after
-	// maxItemsPerSample items or maxBytesPerSample bytes.
-	usageSamplePoints = 8
-	maxItemsPerSample = 128
-	maxBytesPerSample = 512 << 10
-	// maxSampleAge is how long the sample of a large bucket is used while the bucket changes.
-	maxSampleAge = time.Minute
-)
+// Plus returns the sum of u and o.
+func (u Usage) Plus(o Usage) Usage { return Usage{u.Items + o.Items, u.Bytes + o.Bytes} }
 
-// sizeSample is the mean size of a bucket's items at one time. Samples are reused, because clients
-// poll for usage, for example with DynamoDB's DescribeTable.
-type sizeSample struct {
-	meanBytes float64
-	leaves    Leaf // the sum of the bucket's Merkle leaves
-	taken     time.Time
-}
-
-// describes reports whether the sample is still valid for a bucket whose leaves have the given sum.
-func (s sizeSample) describes(leaves Leaf, now time.Time) bool {
-	if leaves == s.leaves {
-		return true
-	}
-	isLarge := leaves.Items > usageSamplePoints*maxItemsPerSample
-	change := max(leaves.Items-s.leaves.Items, s.leaves.Items-leaves.Items)
-	return isLarge && change < leaves.Items/10 && now.Sub(s.taken) < maxSampleAge
-}
-
-// Usage counts a bucket's items and estimates their total size from a sample.
+// Usage returns the size of a bucket. It reads no items.
 func (s *Store) Usage(bucket uint64) (Usage, error) {
+	return s.RangeUsage(LeafRange{Bucket: bucket, Last: LeafCount - 1})
+}
+
+// RangeUsage returns the size of the items in a range of Merkle leaves (see LeafOf), or in the whole
+// store. It reads no items, and takes time in proportion to the nonempty leaves in the range.
+func (s *Store) RangeUsage(r LeafRange) (total Usage, err error) {
 	if err := s.engine.enterOp(); err != nil {
 		return Usage{}, err
 	}
 	defer s.engine.ops.exit()
-	leaves := s.engine.merkleLeaves.sum(bucket)
-	if leaves.Items <= 0 {
-		return Usage{}, nil // the count can be negative until Recount corrects the Merkle leaves
+	if !r.WholeStore {
+		return s.engine.usage(r.Bucket, r.First, r.Last)
 	}
-	cached, _ := s.engine.merkleLeaves.sizeSamples.Load(bucket)
-	sample, _ := cached.(sizeSample)
-	if !sample.describes(leaves, time.Now()) {
-		mean, err := sampleMeanItemSize(s.engine, bucket)
+	for _, bucket := range s.engine.merkleLeaves.occupancy.nonemptyBuckets() {
+		u, err := s.engine.usage(bucket, 0, LeafCount-1)
 		if err != nil {
 			return Usage{}, err
 		}
-		sample = sizeSample{meanBytes: mean, leaves: leaves, taken: time.Now()}
-		s.engine.merkleLeaves.sizeSamples.Store(bucket, sample)
+		total = total.Plus(u)
 	}
-	return Usage{Items: leaves.Items, Bytes: int64(sample.meanBytes * float64(leaves.Items))}, nil
+	return total, nil
 }
 
-func sampleMeanItemSize(e *engine, bucket uint64) (float64, error) {
-	items, size := 0, 0
-	end := prefixEnd(bucketPrefix(itemPrefix, bucket))
-	for point := range uint64(usageSamplePoints) {
-		from := binary.BigEndian.AppendUint64(bucketPrefix(itemPrefix, bucket),
-			point*(math.MaxUint64/usageSamplePoints))
-		seen, seenBytes := 0, 0
-		err := e.forEachValueSize(from, end, func(key []byte, size int) (bool, error) {
-			seen, seenBytes = seen+1, seenBytes+len(key)+size
-			return seen < maxItemsPerSample && seenBytes < maxBytesPerSample, nil
-		})
-		if err != nil {
-			return 0, err
-		}
-		items, size = items+seen, size+seenBytes
+// usage returns the size of a bucket's leaves first through last. For uncounted leaves, it
+// substitutes their share of the bytes on disk.
+func (e *engine) usage(bucket uint64, first, last int) (Usage, error) {
+	sum := e.merkleLeaves.sumSizes(bucket, first, last)
+	u := Usage{Items: sum.items, Bytes: sum.countedBytes}
+	if sum.uncountedItems == 0 {
+		return u, nil
 	}
-	return float64(size) / float64(max(items, 1)), nil
+	span := LeafRange{Bucket: bucket, First: sum.firstUncounted, Last: sum.lastUncounted}
+	lower, upper := span.bounds(itemPrefix)
+	onDisk, err := e.db.EstimateDiskUsage(lower, upper)
+	if err != nil {
+		return Usage{}, e.readError(lower, err)
+	}
+	itemsInSpan := max(e.merkleLeaves.sumSizes(bucket, span.First, span.Last).items, sum.uncountedItems)
+	u.Bytes += int64(float64(onDisk) * float64(sum.uncountedItems) / float64(itemsInSpan))
+	return u, nil
+}
+
+// minBytesForDiskRatio is the logical size below which fixed overheads would dominate DiskRatio.
+const minBytesForDiskRatio = 1 << 20
+
+// DiskRatio returns the bytes on disk for each logical byte (see Usage) of this node. Compression
+// lowers the ratio. Metadata, tombstones, indexes, hints and garbage that awaits compaction raise it.
+// It is 1 if the store is closed or holds too little to tell.
+func (s *Store) DiskRatio() float64 {
+	logical, err := s.RangeUsage(LeafRange{WholeStore: true})
+	if err != nil || logical.Bytes < minBytesForDiskRatio {
+		return 1
+	}
+	onDisk := s.Metrics().LiveBytes
+	if onDisk == 0 {
+		return 1
+	}
+	return float64(onDisk) / float64(logical.Bytes)
 }
 
 // Buckets returns the sorted IDs of the buckets that have an item or a nonempty Merkle leaf.

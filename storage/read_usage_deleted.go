@@ -6,10 +6,13 @@ import (
 	"time"
 )
 
-// A sample of the purge queue ends after this many items or bytes.
 const (
-	maxPurgeSampleItems = usageSamplePoints * maxItemsPerSample
-	maxPurgeSampleBytes = usageSamplePoints * maxBytesPerSample
+	// A sample of the purge queue ends after this many items or bytes.
+	maxPurgeSampleItems = 1024
+	maxPurgeSampleBytes = 4 << 20
+	// maxSampleAge is how long the sample of a long queue is used while the bucket changes. Samples
+	// are reused, because clients poll DynamoDB's DescribeTable.
+	maxSampleAge = time.Minute
 )
 
 // purgeSample records how many of a bucket's entries in the purge queue belong to deleted items. The

@@ -30,6 +30,7 @@ type itemUpdate struct {
 	// oldRecordInferred is set if the stored record was not read: oldDigest came from the
 	// coordinator, and old is empty. See inferItemWithoutRead.
 	oldRecordInferred bool
+	inferredBytes     uint32 // the logical size of an inferred record
 	// skipCache keeps the new record out of the item cache.
 	skipCache        bool
 	segmentLogLocked bool // the caller holds BackupChangeLog.mu for reading
@@ -155,16 +156,16 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	b.hasHintsOrQuarantine = b.hasHintsOrQuarantine || len(it.new.hintTargets) > 0 || it.new.quarantined
 	// A quarantined record is excluded from its Merkle leaf, so that anti-entropy detects a
 	// difference.
-	var delta Leaf
+	var delta sizedLeaf
 	if it.exists && !it.old.quarantined {
-		delta = delta.minus(leafDeltaForItem(it.dbKey, it.oldDigest))
+		delta = delta.minus(it.oldLeafShare())
 	}
 	if !remove && !it.new.quarantined {
-		delta = delta.plus(leafDeltaForItem(it.dbKey, ch.digest))
+		delta = delta.plus(it.new.leafShare(it.dbKey, ch.digest))
 	}
-	if delta != (Leaf{}) {
+	if delta != (sizedLeaf{}) {
 		b.addLeafDelta(leafIDForItem(it.dbKey), delta)
-		b.recordChanges[len(b.recordChanges)-1].leafDelta = delta
+		b.recordChanges[len(b.recordChanges)-1].leafDelta = delta.Leaf
 	}
 	// A later change in the same batch starts from the staged record.
 	it.old, it.oldDigest, it.exists, it.oldRecordInferred = it.new, ch.digest, !remove, false

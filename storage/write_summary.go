@@ -100,6 +100,7 @@ func (e *engine) addSummaryChange(b *batch, it *itemUpdate, size int) {
 	case size >= limit && it.new.canSummarize() && 2*valueBytes(it.new.state) >= size:
 		summary := it.new
 		summary.isSummary, summary.state.Versions = true, slices.Clone(it.new.state.Versions)
+		summary.omittedBytes = uint32(valueBytes(it.new.state))
 		for i := range summary.state.Versions {
 			summary.state.Versions[i].Value = nil
 		}
