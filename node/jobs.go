@@ -63,6 +63,7 @@ func (n *Node) jobs() []job {
 		n.afterReady(n.rebuilder.Run),
 		n.afterReady(n.scrubber.RunRepairLoop),
 		n.afterReady(n.scrubber.RunIndexScrubLoop),
+		n.afterReady(n.scrubber.RunSizeCount),
 		n.afterReady(func(ctx context.Context) {
 			if err := n.topology.Run(ctx); err != nil {
 				n.reportFatalError(err)
