@@ -24,6 +24,9 @@ type Facts struct {
 	// because the cluster's initial owners have nothing to stream. Data streamed before a partition
 	// was split counts for all of its parts.
 	Complete func(node NodeID, p, n int, origin uint64) bool
+	// WaitsForSpace, if set, reports whether a node cannot finish streaming for lack of disk space.
+	// Only [Epoch.MayDrop] uses it. It is not monotonic, and no acknowledged write depends on it.
+	WaitsForSpace func(NodeID) bool
 }
 
 // complete reports whether node has finished streaming partition p for replication group n. origin
@@ -133,17 +136,24 @@ func clampQuorum(owners, want int) int { return min(max(want, 1), owners) }
 // requires that the node is neither a current nor a future owner, and that all current owners have
 // complete data. The first condition alone would keep the data on a quorum of owners, but could
 // leave fewer than N copies.
+//
+// A minority of the owners may be incomplete if they wait for disk space. Otherwise two full nodes
+// could each wait for space that only the other's drop would free.
 func (e *Epoch) MayDrop(node NodeID, p, group int, facts Facts) bool {
 	owners := e.Owners(p, group)
 	if slices.Contains(owners, node) || slices.Contains(e.NextOwners(p, group), node) {
 		return false
 	}
+	waiting := 0
 	for _, id := range owners {
 		if !facts.complete(id, p, group, e.Origin(p, group)) {
-			return false
+			if facts.WaitsForSpace == nil || !facts.WaitsForSpace(id) {
+				return false
+			}
+			waiting++
 		}
 	}
-	return true
+	return 2*waiting < len(owners)
 }
 
 // Pull describes the range streaming that an owner must perform to have complete data for a

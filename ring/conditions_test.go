@@ -166,6 +166,28 @@ func TestMayDrop(t *testing.T) {
 	}
 }
 
+func TestMayDropWithoutOwnersThatWaitForSpace(t *testing.T) {
+	stable, err := fiveNodeJointEpoch(t).Commit()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		complete, waiting []int
+		want              bool
+	}{
+		{[]int{2, 3}, []int{4}, true},
+		{[]int{2, 3}, []int{0, 2, 3}, false},
+		{[]int{2}, []int{3, 4}, false},
+		{[]int{2}, []int{3}, false},
+	} {
+		facts := makeFacts(nil, c.complete)
+		facts.WaitsForSpace = func(id NodeID) bool { return slices.Contains(c.waiting, simNodeIndex(id)) }
+		if got := stable.MayDrop(simNodeID(0), 1, 3, facts); got != c.want {
+			t.Errorf("complete %v, waiting %v: MayDrop = %t, want %t", c.complete, c.waiting, got, c.want)
+		}
+	}
+}
+
 func TestPullSources(t *testing.T) {
 	joint := fiveNodeJointEpoch(t)
 	stable, err := joint.Commit()
