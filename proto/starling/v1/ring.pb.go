@@ -222,7 +222,7 @@ func (x AcceptedLoss_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AcceptedLoss_Kind.Descriptor instead.
 func (AcceptedLoss_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{15, 0}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{16, 0}
 }
 
 // Kind is the type of a ring event.
@@ -279,7 +279,7 @@ func (x RingEvent_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RingEvent_Kind.Descriptor instead.
 func (RingEvent_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{22, 0}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{23, 0}
 }
 
 // RingChange is one topology change requested by an operator.
@@ -629,8 +629,10 @@ type PlanChangesResponse struct {
 	// The losses of nodes and datacenters that each placement survives after the change, one
 	// human-readable line each.
 	FaultTolerance []string `protobuf:"bytes,7,rep,name=fault_tolerance,json=faultTolerance,proto3" json:"fault_tolerance,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The disk space of each node that gains partitions, sorted by name.
+	Space         []*PlannedSpace `protobuf:"bytes,8,rep,name=space,proto3" json:"space,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlanChangesResponse) Reset() {
@@ -712,6 +714,144 @@ func (x *PlanChangesResponse) GetFaultTolerance() []string {
 	return nil
 }
 
+func (x *PlanChangesResponse) GetSpace() []*PlannedSpace {
+	if x != nil {
+		return x.Space
+	}
+	return nil
+}
+
+// PlannedSpace describes the disk of a node that gains partitions. All sizes are estimates of bytes
+// on disk.
+type PlannedSpace struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node ID (16 bytes).
+	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The node name.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// True if the node did not report its free space. The plan then assumes that the data fits.
+	FreeUnknown bool `protobuf:"varint,3,opt,name=free_unknown,json=freeUnknown,proto3" json:"free_unknown,omitempty"`
+	// True if no owner reported the size of some partitions. They count as empty.
+	SizeUnknown bool `protobuf:"varint,4,opt,name=size_unknown,json=sizeUnknown,proto3" json:"size_unknown,omitempty"`
+	// The free space now.
+	FreeBytes uint64 `protobuf:"varint,5,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// The part of the free space that streaming may use. The rest is kept for clients' writes and
+	// the disk reserve.
+	AvailableBytes uint64 `protobuf:"varint,6,opt,name=available_bytes,json=availableBytes,proto3" json:"available_bytes,omitempty"`
+	// The data that the node receives.
+	IncomingBytes uint64 `protobuf:"varint,7,opt,name=incoming_bytes,json=incomingBytes,proto3" json:"incoming_bytes,omitempty"`
+	// The data that the node drops after the rebalance has committed.
+	OutgoingBytes uint64 `protobuf:"varint,8,opt,name=outgoing_bytes,json=outgoingBytes,proto3" json:"outgoing_bytes,omitempty"`
+	// The free space after the node has received its data, and before it drops any. It is negative if
+	// the data exceeds the free space.
+	FreeAfterBytes int64 `protobuf:"zigzag64,9,opt,name=free_after_bytes,json=freeAfterBytes,proto3" json:"free_after_bytes,omitempty"`
+	// The additional free space that the change needs. If it is not zero, `Cluster.ApplyChanges`
+	// rejects the plan unless it is forced.
+	MissingBytes  uint64 `protobuf:"varint,10,opt,name=missing_bytes,json=missingBytes,proto3" json:"missing_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlannedSpace) Reset() {
+	*x = PlannedSpace{}
+	mi := &file_starling_v1_ring_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlannedSpace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlannedSpace) ProtoMessage() {}
+
+func (x *PlannedSpace) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_ring_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlannedSpace.ProtoReflect.Descriptor instead.
+func (*PlannedSpace) Descriptor() ([]byte, []int) {
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PlannedSpace) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *PlannedSpace) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PlannedSpace) GetFreeUnknown() bool {
+	if x != nil {
+		return x.FreeUnknown
+	}
+	return false
+}
+
+func (x *PlannedSpace) GetSizeUnknown() bool {
+	if x != nil {
+		return x.SizeUnknown
+	}
+	return false
+}
+
+func (x *PlannedSpace) GetFreeBytes() uint64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *PlannedSpace) GetAvailableBytes() uint64 {
+	if x != nil {
+		return x.AvailableBytes
+	}
+	return 0
+}
+
+func (x *PlannedSpace) GetIncomingBytes() uint64 {
+	if x != nil {
+		return x.IncomingBytes
+	}
+	return 0
+}
+
+func (x *PlannedSpace) GetOutgoingBytes() uint64 {
+	if x != nil {
+		return x.OutgoingBytes
+	}
+	return 0
+}
+
+func (x *PlannedSpace) GetFreeAfterBytes() int64 {
+	if x != nil {
+		return x.FreeAfterBytes
+	}
+	return 0
+}
+
+func (x *PlannedSpace) GetMissingBytes() uint64 {
+	if x != nil {
+		return x.MissingBytes
+	}
+	return 0
+}
+
 // PlannedN describes the planned rebalance for one replication group.
 type PlannedN struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -736,7 +876,7 @@ type PlannedN struct {
 
 func (x *PlannedN) Reset() {
 	*x = PlannedN{}
-	mi := &file_starling_v1_ring_proto_msgTypes[5]
+	mi := &file_starling_v1_ring_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -748,7 +888,7 @@ func (x *PlannedN) String() string {
 func (*PlannedN) ProtoMessage() {}
 
 func (x *PlannedN) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[5]
+	mi := &file_starling_v1_ring_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -761,7 +901,7 @@ func (x *PlannedN) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedN.ProtoReflect.Descriptor instead.
 func (*PlannedN) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{5}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PlannedN) GetN() uint32 {
@@ -832,8 +972,7 @@ type PlannedNode struct {
 	ShareAfter float64 `protobuf:"fixed64,7,opt,name=share_after,json=shareAfter,proto3" json:"share_after,omitempty"`
 	// The number of partitions that the node gains.
 	New uint32 `protobuf:"varint,8,opt,name=new,proto3" json:"new,omitempty"`
-	// The approximate size of the gained partitions in bytes, estimated from the members' current
-	// data. Zero if unknown.
+	// The approximate size of the gained partitions on disk, in bytes. Zero if unknown.
 	Bytes         uint64 `protobuf:"varint,9,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -841,7 +980,7 @@ type PlannedNode struct {
 
 func (x *PlannedNode) Reset() {
 	*x = PlannedNode{}
-	mi := &file_starling_v1_ring_proto_msgTypes[6]
+	mi := &file_starling_v1_ring_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -853,7 +992,7 @@ func (x *PlannedNode) String() string {
 func (*PlannedNode) ProtoMessage() {}
 
 func (x *PlannedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[6]
+	mi := &file_starling_v1_ring_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -866,7 +1005,7 @@ func (x *PlannedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedNode.ProtoReflect.Descriptor instead.
 func (*PlannedNode) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{6}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PlannedNode) GetId() []byte {
@@ -937,14 +1076,18 @@ type ApplyChangesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The plan ID returned by `Cluster.PlanChanges`. The request is rejected if the plan has changed
 	// since then. If empty, the currently staged changes are applied.
-	Plan          string `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
+	Plan string `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
+	// If true, the rebalance starts even if its data does not fit on the nodes that receive it.
+	// Otherwise such a request fails with REASON_RING_CHANGE, and the error's metadata has the key
+	// "short_of_space", whose value lists those nodes.
+	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ApplyChangesRequest) Reset() {
 	*x = ApplyChangesRequest{}
-	mi := &file_starling_v1_ring_proto_msgTypes[7]
+	mi := &file_starling_v1_ring_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1099,7 @@ func (x *ApplyChangesRequest) String() string {
 func (*ApplyChangesRequest) ProtoMessage() {}
 
 func (x *ApplyChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[7]
+	mi := &file_starling_v1_ring_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1112,7 @@ func (x *ApplyChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyChangesRequest.ProtoReflect.Descriptor instead.
 func (*ApplyChangesRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{7}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ApplyChangesRequest) GetPlan() string {
@@ -977,6 +1120,13 @@ func (x *ApplyChangesRequest) GetPlan() string {
 		return x.Plan
 	}
 	return ""
+}
+
+func (x *ApplyChangesRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
 }
 
 // The response message for `Cluster.ApplyChanges`.
@@ -993,7 +1143,7 @@ type ApplyChangesResponse struct {
 
 func (x *ApplyChangesResponse) Reset() {
 	*x = ApplyChangesResponse{}
-	mi := &file_starling_v1_ring_proto_msgTypes[8]
+	mi := &file_starling_v1_ring_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1155,7 @@ func (x *ApplyChangesResponse) String() string {
 func (*ApplyChangesResponse) ProtoMessage() {}
 
 func (x *ApplyChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[8]
+	mi := &file_starling_v1_ring_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1168,7 @@ func (x *ApplyChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyChangesResponse.ProtoReflect.Descriptor instead.
 func (*ApplyChangesResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{8}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ApplyChangesResponse) GetEpoch() uint64 {
@@ -1044,7 +1194,7 @@ type AbortMoveRequest struct {
 
 func (x *AbortMoveRequest) Reset() {
 	*x = AbortMoveRequest{}
-	mi := &file_starling_v1_ring_proto_msgTypes[9]
+	mi := &file_starling_v1_ring_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1056,7 +1206,7 @@ func (x *AbortMoveRequest) String() string {
 func (*AbortMoveRequest) ProtoMessage() {}
 
 func (x *AbortMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[9]
+	mi := &file_starling_v1_ring_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1069,7 +1219,7 @@ func (x *AbortMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortMoveRequest.ProtoReflect.Descriptor instead.
 func (*AbortMoveRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{9}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{10}
 }
 
 // The response message for `Cluster.AbortMove`.
@@ -1083,7 +1233,7 @@ type AbortMoveResponse struct {
 
 func (x *AbortMoveResponse) Reset() {
 	*x = AbortMoveResponse{}
-	mi := &file_starling_v1_ring_proto_msgTypes[10]
+	mi := &file_starling_v1_ring_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1095,7 +1245,7 @@ func (x *AbortMoveResponse) String() string {
 func (*AbortMoveResponse) ProtoMessage() {}
 
 func (x *AbortMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[10]
+	mi := &file_starling_v1_ring_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1108,7 +1258,7 @@ func (x *AbortMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortMoveResponse.ProtoReflect.Descriptor instead.
 func (*AbortMoveResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{10}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AbortMoveResponse) GetEpoch() uint64 {
@@ -1137,7 +1287,7 @@ type SkipNodesRequest struct {
 
 func (x *SkipNodesRequest) Reset() {
 	*x = SkipNodesRequest{}
-	mi := &file_starling_v1_ring_proto_msgTypes[11]
+	mi := &file_starling_v1_ring_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1149,7 +1299,7 @@ func (x *SkipNodesRequest) String() string {
 func (*SkipNodesRequest) ProtoMessage() {}
 
 func (x *SkipNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[11]
+	mi := &file_starling_v1_ring_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1162,7 +1312,7 @@ func (x *SkipNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipNodesRequest.ProtoReflect.Descriptor instead.
 func (*SkipNodesRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{11}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SkipNodesRequest) GetNodes() []string {
@@ -1205,7 +1355,7 @@ type SkipNodesResponse struct {
 
 func (x *SkipNodesResponse) Reset() {
 	*x = SkipNodesResponse{}
-	mi := &file_starling_v1_ring_proto_msgTypes[12]
+	mi := &file_starling_v1_ring_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1217,7 +1367,7 @@ func (x *SkipNodesResponse) String() string {
 func (*SkipNodesResponse) ProtoMessage() {}
 
 func (x *SkipNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[12]
+	mi := &file_starling_v1_ring_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1230,7 +1380,7 @@ func (x *SkipNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipNodesResponse.ProtoReflect.Descriptor instead.
 func (*SkipNodesResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{12}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SkipNodesResponse) GetLoss() *AcceptedLoss {
@@ -1255,7 +1405,7 @@ type RecoverRequest struct {
 
 func (x *RecoverRequest) Reset() {
 	*x = RecoverRequest{}
-	mi := &file_starling_v1_ring_proto_msgTypes[13]
+	mi := &file_starling_v1_ring_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1417,7 @@ func (x *RecoverRequest) String() string {
 func (*RecoverRequest) ProtoMessage() {}
 
 func (x *RecoverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[13]
+	mi := &file_starling_v1_ring_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1430,7 @@ func (x *RecoverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverRequest.ProtoReflect.Descriptor instead.
 func (*RecoverRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{13}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RecoverRequest) GetSurvivors() []string {
@@ -1323,7 +1473,7 @@ type RecoverResponse struct {
 
 func (x *RecoverResponse) Reset() {
 	*x = RecoverResponse{}
-	mi := &file_starling_v1_ring_proto_msgTypes[14]
+	mi := &file_starling_v1_ring_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1485,7 @@ func (x *RecoverResponse) String() string {
 func (*RecoverResponse) ProtoMessage() {}
 
 func (x *RecoverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[14]
+	mi := &file_starling_v1_ring_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1498,7 @@ func (x *RecoverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverResponse.ProtoReflect.Descriptor instead.
 func (*RecoverResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{14}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RecoverResponse) GetDocument() []byte {
@@ -1400,7 +1550,7 @@ type AcceptedLoss struct {
 
 func (x *AcceptedLoss) Reset() {
 	*x = AcceptedLoss{}
-	mi := &file_starling_v1_ring_proto_msgTypes[15]
+	mi := &file_starling_v1_ring_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1412,7 +1562,7 @@ func (x *AcceptedLoss) String() string {
 func (*AcceptedLoss) ProtoMessage() {}
 
 func (x *AcceptedLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[15]
+	mi := &file_starling_v1_ring_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1425,7 +1575,7 @@ func (x *AcceptedLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptedLoss.ProtoReflect.Descriptor instead.
 func (*AcceptedLoss) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{15}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AcceptedLoss) GetAcceptedHlc() uint64 {
@@ -1488,7 +1638,7 @@ type AffectedBuckets struct {
 
 func (x *AffectedBuckets) Reset() {
 	*x = AffectedBuckets{}
-	mi := &file_starling_v1_ring_proto_msgTypes[16]
+	mi := &file_starling_v1_ring_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1500,7 +1650,7 @@ func (x *AffectedBuckets) String() string {
 func (*AffectedBuckets) ProtoMessage() {}
 
 func (x *AffectedBuckets) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[16]
+	mi := &file_starling_v1_ring_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1513,7 +1663,7 @@ func (x *AffectedBuckets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AffectedBuckets.ProtoReflect.Descriptor instead.
 func (*AffectedBuckets) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{16}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AffectedBuckets) GetExtent() LossExtent {
@@ -1564,7 +1714,7 @@ type CrossedLoss struct {
 
 func (x *CrossedLoss) Reset() {
 	*x = CrossedLoss{}
-	mi := &file_starling_v1_ring_proto_msgTypes[17]
+	mi := &file_starling_v1_ring_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1726,7 @@ func (x *CrossedLoss) String() string {
 func (*CrossedLoss) ProtoMessage() {}
 
 func (x *CrossedLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[17]
+	mi := &file_starling_v1_ring_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1739,7 @@ func (x *CrossedLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrossedLoss.ProtoReflect.Descriptor instead.
 func (*CrossedLoss) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{17}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CrossedLoss) GetAcceptedMs() int64 {
@@ -1636,7 +1786,7 @@ type DescribeRingRequest struct {
 
 func (x *DescribeRingRequest) Reset() {
 	*x = DescribeRingRequest{}
-	mi := &file_starling_v1_ring_proto_msgTypes[18]
+	mi := &file_starling_v1_ring_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1798,7 @@ func (x *DescribeRingRequest) String() string {
 func (*DescribeRingRequest) ProtoMessage() {}
 
 func (x *DescribeRingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[18]
+	mi := &file_starling_v1_ring_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1811,7 @@ func (x *DescribeRingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRingRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRingRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{18}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{19}
 }
 
 // The response message for `Cluster.DescribeRing`.
@@ -1696,7 +1846,7 @@ type DescribeRingResponse struct {
 
 func (x *DescribeRingResponse) Reset() {
 	*x = DescribeRingResponse{}
-	mi := &file_starling_v1_ring_proto_msgTypes[19]
+	mi := &file_starling_v1_ring_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1708,7 +1858,7 @@ func (x *DescribeRingResponse) String() string {
 func (*DescribeRingResponse) ProtoMessage() {}
 
 func (x *DescribeRingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[19]
+	mi := &file_starling_v1_ring_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1721,7 +1871,7 @@ func (x *DescribeRingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRingResponse.ProtoReflect.Descriptor instead.
 func (*DescribeRingResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{19}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DescribeRingResponse) GetEpoch() uint64 {
@@ -1829,7 +1979,7 @@ type RingMember struct {
 
 func (x *RingMember) Reset() {
 	*x = RingMember{}
-	mi := &file_starling_v1_ring_proto_msgTypes[20]
+	mi := &file_starling_v1_ring_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +1991,7 @@ func (x *RingMember) String() string {
 func (*RingMember) ProtoMessage() {}
 
 func (x *RingMember) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[20]
+	mi := &file_starling_v1_ring_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +2004,7 @@ func (x *RingMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingMember.ProtoReflect.Descriptor instead.
 func (*RingMember) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{20}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RingMember) GetId() []byte {
@@ -1935,14 +2085,17 @@ type MoveProgress struct {
 	// The number of hints that the node stores for other nodes.
 	Hints uint64 `protobuf:"varint,9,opt,name=hints,proto3" json:"hints,omitempty"`
 	// The size of the node's tables on disk, in bytes.
-	DataBytes     uint64 `protobuf:"varint,10,opt,name=data_bytes,json=dataBytes,proto3" json:"data_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DataBytes uint64 `protobuf:"varint,10,opt,name=data_bytes,json=dataBytes,proto3" json:"data_bytes,omitempty"`
+	// The additional free disk space that the node needs to finish streaming, in bytes. Zero unless
+	// the node or the rebalance waits for that space.
+	MissingSpaceBytes uint64 `protobuf:"varint,11,opt,name=missing_space_bytes,json=missingSpaceBytes,proto3" json:"missing_space_bytes,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *MoveProgress) Reset() {
 	*x = MoveProgress{}
-	mi := &file_starling_v1_ring_proto_msgTypes[21]
+	mi := &file_starling_v1_ring_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1954,7 +2107,7 @@ func (x *MoveProgress) String() string {
 func (*MoveProgress) ProtoMessage() {}
 
 func (x *MoveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[21]
+	mi := &file_starling_v1_ring_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1967,7 +2120,7 @@ func (x *MoveProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveProgress.ProtoReflect.Descriptor instead.
 func (*MoveProgress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{21}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MoveProgress) GetEpoch() uint64 {
@@ -2040,6 +2193,13 @@ func (x *MoveProgress) GetDataBytes() uint64 {
 	return 0
 }
 
+func (x *MoveProgress) GetMissingSpaceBytes() uint64 {
+	if x != nil {
+		return x.MissingSpaceBytes
+	}
+	return 0
+}
+
 // RingEvent is an entry in the history of the ring.
 type RingEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2071,7 +2231,7 @@ type RingEvent struct {
 
 func (x *RingEvent) Reset() {
 	*x = RingEvent{}
-	mi := &file_starling_v1_ring_proto_msgTypes[22]
+	mi := &file_starling_v1_ring_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2083,7 +2243,7 @@ func (x *RingEvent) String() string {
 func (*RingEvent) ProtoMessage() {}
 
 func (x *RingEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[22]
+	mi := &file_starling_v1_ring_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2096,7 +2256,7 @@ func (x *RingEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingEvent.ProtoReflect.Descriptor instead.
 func (*RingEvent) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{22}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RingEvent) GetEpoch() uint64 {
@@ -2197,7 +2357,7 @@ type ResizedBucket struct {
 
 func (x *ResizedBucket) Reset() {
 	*x = ResizedBucket{}
-	mi := &file_starling_v1_ring_proto_msgTypes[23]
+	mi := &file_starling_v1_ring_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +2369,7 @@ func (x *ResizedBucket) String() string {
 func (*ResizedBucket) ProtoMessage() {}
 
 func (x *ResizedBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[23]
+	mi := &file_starling_v1_ring_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +2382,7 @@ func (x *ResizedBucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizedBucket.ProtoReflect.Descriptor instead.
 func (*ResizedBucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{23}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ResizedBucket) GetBucketId() uint64 {
@@ -2313,7 +2473,7 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\x05force\x18\x04 \x01(\bR\x05force\"G\n" +
 	"\x14StageChangesResponse\x12/\n" +
 	"\x06staged\x18\x01 \x03(\v2\x17.starling.v1.RingChangeR\x06staged\"\x14\n" +
-	"\x12PlanChangesRequest\"\x98\x02\n" +
+	"\x12PlanChangesRequest\"\xc9\x02\n" +
 	"\x13PlanChangesResponse\x12\x12\n" +
 	"\x04plan\x18\x01 \x01(\tR\x04plan\x121\n" +
 	"\achanges\x18\x02 \x03(\v2\x17.starling.v1.RingChangeR\achanges\x12+\n" +
@@ -2323,7 +2483,21 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"partitions\x12(\n" +
 	"\x04by_n\x18\x05 \x03(\v2\x15.starling.v1.PlannedNR\x03byN\x12\x1a\n" +
 	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x12'\n" +
-	"\x0ffault_tolerance\x18\a \x03(\tR\x0efaultTolerance\"\xbe\x03\n" +
+	"\x0ffault_tolerance\x18\a \x03(\tR\x0efaultTolerance\x12/\n" +
+	"\x05space\x18\b \x03(\v2\x19.starling.v1.PlannedSpaceR\x05space\"\xdd\x02\n" +
+	"\fPlannedSpace\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
+	"\ffree_unknown\x18\x03 \x01(\bR\vfreeUnknown\x12!\n" +
+	"\fsize_unknown\x18\x04 \x01(\bR\vsizeUnknown\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x05 \x01(\x04R\tfreeBytes\x12'\n" +
+	"\x0favailable_bytes\x18\x06 \x01(\x04R\x0eavailableBytes\x12%\n" +
+	"\x0eincoming_bytes\x18\a \x01(\x04R\rincomingBytes\x12%\n" +
+	"\x0eoutgoing_bytes\x18\b \x01(\x04R\routgoingBytes\x12(\n" +
+	"\x10free_after_bytes\x18\t \x01(\x12R\x0efreeAfterBytes\x12#\n" +
+	"\rmissing_bytes\x18\n" +
+	" \x01(\x04R\fmissingBytes\"\xbe\x03\n" +
 	"\bPlannedN\x12\f\n" +
 	"\x01n\x18\x01 \x01(\rR\x01n\x12\x14\n" +
 	"\x05moves\x18\x02 \x01(\rR\x05moves\x12.\n" +
@@ -2348,9 +2522,10 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\vshare_after\x18\a \x01(\x01R\n" +
 	"shareAfter\x12\x10\n" +
 	"\x03new\x18\b \x01(\rR\x03new\x12\x14\n" +
-	"\x05bytes\x18\t \x01(\x04R\x05bytes\")\n" +
+	"\x05bytes\x18\t \x01(\x04R\x05bytes\"?\n" +
 	"\x13ApplyChangesRequest\x12\x12\n" +
-	"\x04plan\x18\x01 \x01(\tR\x04plan\"@\n" +
+	"\x04plan\x18\x01 \x01(\tR\x04plan\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"@\n" +
 	"\x14ApplyChangesResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\"\x12\n" +
@@ -2429,7 +2604,7 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"partitions\x12'\n" +
 	"\x0fnext_partitions\x18\x06 \x01(\rR\x0enextPartitions\x125\n" +
 	"\bprogress\x18\a \x01(\v2\x19.starling.v1.MoveProgressR\bprogress\x12\x1c\n" +
-	"\tdeparting\x18\b \x01(\bR\tdeparting\"\x9d\x02\n" +
+	"\tdeparting\x18\b \x01(\bR\tdeparting\"\xcd\x02\n" +
 	"\fMoveProgress\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06ranges\x18\x02 \x01(\rR\x06ranges\x12\x1f\n" +
@@ -2445,7 +2620,8 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\x05hints\x18\t \x01(\x04R\x05hints\x12\x1d\n" +
 	"\n" +
 	"data_bytes\x18\n" +
-	" \x01(\x04R\tdataBytes\"\xce\x03\n" +
+	" \x01(\x04R\tdataBytes\x12.\n" +
+	"\x13missing_space_bytes\x18\v \x01(\x04R\x11missingSpaceBytes\"\xce\x03\n" +
 	"\tRingEvent\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1b.starling.v1.RingEvent.KindR\x04kind\x12\x1f\n" +
@@ -2504,7 +2680,7 @@ func file_starling_v1_ring_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_ring_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_ring_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_starling_v1_ring_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_starling_v1_ring_proto_goTypes = []any{
 	(LossExtent)(0),              // 0: starling.v1.LossExtent
 	(RingChange_Kind)(0),         // 1: starling.v1.RingChange.Kind
@@ -2515,61 +2691,63 @@ var file_starling_v1_ring_proto_goTypes = []any{
 	(*StageChangesResponse)(nil), // 6: starling.v1.StageChangesResponse
 	(*PlanChangesRequest)(nil),   // 7: starling.v1.PlanChangesRequest
 	(*PlanChangesResponse)(nil),  // 8: starling.v1.PlanChangesResponse
-	(*PlannedN)(nil),             // 9: starling.v1.PlannedN
-	(*PlannedNode)(nil),          // 10: starling.v1.PlannedNode
-	(*ApplyChangesRequest)(nil),  // 11: starling.v1.ApplyChangesRequest
-	(*ApplyChangesResponse)(nil), // 12: starling.v1.ApplyChangesResponse
-	(*AbortMoveRequest)(nil),     // 13: starling.v1.AbortMoveRequest
-	(*AbortMoveResponse)(nil),    // 14: starling.v1.AbortMoveResponse
-	(*SkipNodesRequest)(nil),     // 15: starling.v1.SkipNodesRequest
-	(*SkipNodesResponse)(nil),    // 16: starling.v1.SkipNodesResponse
-	(*RecoverRequest)(nil),       // 17: starling.v1.RecoverRequest
-	(*RecoverResponse)(nil),      // 18: starling.v1.RecoverResponse
-	(*AcceptedLoss)(nil),         // 19: starling.v1.AcceptedLoss
-	(*AffectedBuckets)(nil),      // 20: starling.v1.AffectedBuckets
-	(*CrossedLoss)(nil),          // 21: starling.v1.CrossedLoss
-	(*DescribeRingRequest)(nil),  // 22: starling.v1.DescribeRingRequest
-	(*DescribeRingResponse)(nil), // 23: starling.v1.DescribeRingResponse
-	(*RingMember)(nil),           // 24: starling.v1.RingMember
-	(*MoveProgress)(nil),         // 25: starling.v1.MoveProgress
-	(*RingEvent)(nil),            // 26: starling.v1.RingEvent
-	(*ResizedBucket)(nil),        // 27: starling.v1.ResizedBucket
-	nil,                          // 28: starling.v1.RingChange.DatacentersEntry
-	nil,                          // 29: starling.v1.PlannedN.DatacentersEntry
-	nil,                          // 30: starling.v1.PlannedN.DatacentersBeforeEntry
-	nil,                          // 31: starling.v1.ResizedBucket.FromDatacentersEntry
-	nil,                          // 32: starling.v1.ResizedBucket.ToDatacentersEntry
+	(*PlannedSpace)(nil),         // 9: starling.v1.PlannedSpace
+	(*PlannedN)(nil),             // 10: starling.v1.PlannedN
+	(*PlannedNode)(nil),          // 11: starling.v1.PlannedNode
+	(*ApplyChangesRequest)(nil),  // 12: starling.v1.ApplyChangesRequest
+	(*ApplyChangesResponse)(nil), // 13: starling.v1.ApplyChangesResponse
+	(*AbortMoveRequest)(nil),     // 14: starling.v1.AbortMoveRequest
+	(*AbortMoveResponse)(nil),    // 15: starling.v1.AbortMoveResponse
+	(*SkipNodesRequest)(nil),     // 16: starling.v1.SkipNodesRequest
+	(*SkipNodesResponse)(nil),    // 17: starling.v1.SkipNodesResponse
+	(*RecoverRequest)(nil),       // 18: starling.v1.RecoverRequest
+	(*RecoverResponse)(nil),      // 19: starling.v1.RecoverResponse
+	(*AcceptedLoss)(nil),         // 20: starling.v1.AcceptedLoss
+	(*AffectedBuckets)(nil),      // 21: starling.v1.AffectedBuckets
+	(*CrossedLoss)(nil),          // 22: starling.v1.CrossedLoss
+	(*DescribeRingRequest)(nil),  // 23: starling.v1.DescribeRingRequest
+	(*DescribeRingResponse)(nil), // 24: starling.v1.DescribeRingResponse
+	(*RingMember)(nil),           // 25: starling.v1.RingMember
+	(*MoveProgress)(nil),         // 26: starling.v1.MoveProgress
+	(*RingEvent)(nil),            // 27: starling.v1.RingEvent
+	(*ResizedBucket)(nil),        // 28: starling.v1.ResizedBucket
+	nil,                          // 29: starling.v1.RingChange.DatacentersEntry
+	nil,                          // 30: starling.v1.PlannedN.DatacentersEntry
+	nil,                          // 31: starling.v1.PlannedN.DatacentersBeforeEntry
+	nil,                          // 32: starling.v1.ResizedBucket.FromDatacentersEntry
+	nil,                          // 33: starling.v1.ResizedBucket.ToDatacentersEntry
 }
 var file_starling_v1_ring_proto_depIdxs = []int32{
 	1,  // 0: starling.v1.RingChange.kind:type_name -> starling.v1.RingChange.Kind
-	28, // 1: starling.v1.RingChange.datacenters:type_name -> starling.v1.RingChange.DatacentersEntry
+	29, // 1: starling.v1.RingChange.datacenters:type_name -> starling.v1.RingChange.DatacentersEntry
 	4,  // 2: starling.v1.StageChangesRequest.changes:type_name -> starling.v1.RingChange
 	4,  // 3: starling.v1.StageChangesResponse.staged:type_name -> starling.v1.RingChange
 	4,  // 4: starling.v1.PlanChangesResponse.changes:type_name -> starling.v1.RingChange
-	9,  // 5: starling.v1.PlanChangesResponse.by_n:type_name -> starling.v1.PlannedN
-	10, // 6: starling.v1.PlannedN.nodes:type_name -> starling.v1.PlannedNode
-	29, // 7: starling.v1.PlannedN.datacenters:type_name -> starling.v1.PlannedN.DatacentersEntry
-	30, // 8: starling.v1.PlannedN.datacenters_before:type_name -> starling.v1.PlannedN.DatacentersBeforeEntry
-	19, // 9: starling.v1.SkipNodesResponse.loss:type_name -> starling.v1.AcceptedLoss
-	19, // 10: starling.v1.RecoverResponse.loss:type_name -> starling.v1.AcceptedLoss
-	2,  // 11: starling.v1.AcceptedLoss.kind:type_name -> starling.v1.AcceptedLoss.Kind
-	20, // 12: starling.v1.AcceptedLoss.affected:type_name -> starling.v1.AffectedBuckets
-	0,  // 13: starling.v1.AffectedBuckets.extent:type_name -> starling.v1.LossExtent
-	0,  // 14: starling.v1.CrossedLoss.extent:type_name -> starling.v1.LossExtent
-	24, // 15: starling.v1.DescribeRingResponse.members:type_name -> starling.v1.RingMember
-	4,  // 16: starling.v1.DescribeRingResponse.staged:type_name -> starling.v1.RingChange
-	26, // 17: starling.v1.DescribeRingResponse.history:type_name -> starling.v1.RingEvent
-	19, // 18: starling.v1.DescribeRingResponse.losses:type_name -> starling.v1.AcceptedLoss
-	25, // 19: starling.v1.RingMember.progress:type_name -> starling.v1.MoveProgress
-	3,  // 20: starling.v1.RingEvent.kind:type_name -> starling.v1.RingEvent.Kind
-	27, // 21: starling.v1.RingEvent.buckets:type_name -> starling.v1.ResizedBucket
-	31, // 22: starling.v1.ResizedBucket.from_datacenters:type_name -> starling.v1.ResizedBucket.FromDatacentersEntry
-	32, // 23: starling.v1.ResizedBucket.to_datacenters:type_name -> starling.v1.ResizedBucket.ToDatacentersEntry
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	10, // 5: starling.v1.PlanChangesResponse.by_n:type_name -> starling.v1.PlannedN
+	9,  // 6: starling.v1.PlanChangesResponse.space:type_name -> starling.v1.PlannedSpace
+	11, // 7: starling.v1.PlannedN.nodes:type_name -> starling.v1.PlannedNode
+	30, // 8: starling.v1.PlannedN.datacenters:type_name -> starling.v1.PlannedN.DatacentersEntry
+	31, // 9: starling.v1.PlannedN.datacenters_before:type_name -> starling.v1.PlannedN.DatacentersBeforeEntry
+	20, // 10: starling.v1.SkipNodesResponse.loss:type_name -> starling.v1.AcceptedLoss
+	20, // 11: starling.v1.RecoverResponse.loss:type_name -> starling.v1.AcceptedLoss
+	2,  // 12: starling.v1.AcceptedLoss.kind:type_name -> starling.v1.AcceptedLoss.Kind
+	21, // 13: starling.v1.AcceptedLoss.affected:type_name -> starling.v1.AffectedBuckets
+	0,  // 14: starling.v1.AffectedBuckets.extent:type_name -> starling.v1.LossExtent
+	0,  // 15: starling.v1.CrossedLoss.extent:type_name -> starling.v1.LossExtent
+	25, // 16: starling.v1.DescribeRingResponse.members:type_name -> starling.v1.RingMember
+	4,  // 17: starling.v1.DescribeRingResponse.staged:type_name -> starling.v1.RingChange
+	27, // 18: starling.v1.DescribeRingResponse.history:type_name -> starling.v1.RingEvent
+	20, // 19: starling.v1.DescribeRingResponse.losses:type_name -> starling.v1.AcceptedLoss
+	26, // 20: starling.v1.RingMember.progress:type_name -> starling.v1.MoveProgress
+	3,  // 21: starling.v1.RingEvent.kind:type_name -> starling.v1.RingEvent.Kind
+	28, // 22: starling.v1.RingEvent.buckets:type_name -> starling.v1.ResizedBucket
+	32, // 23: starling.v1.ResizedBucket.from_datacenters:type_name -> starling.v1.ResizedBucket.FromDatacentersEntry
+	33, // 24: starling.v1.ResizedBucket.to_datacenters:type_name -> starling.v1.ResizedBucket.ToDatacentersEntry
+	25, // [25:25] is the sub-list for method output_type
+	25, // [25:25] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_ring_proto_init() }
@@ -2583,7 +2761,7 @@ func file_starling_v1_ring_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_ring_proto_rawDesc), len(file_starling_v1_ring_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   29,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
