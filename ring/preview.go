@@ -21,6 +21,8 @@ type Preview struct {
 type PreviewN struct {
 	// N is the replication factor after the rebalance.
 	N int
+	// Group is the number of the replication group during the rebalance.
+	Group int
 	// Bucket is set if the entry covers a single bucket, whose replication has been or will be
 	// changed. It is zero if the entry covers all buckets that have had replication factor N since
 	// their creation.
@@ -92,7 +94,7 @@ func (e *Epoch) Preview(next *Layout, groups []int, resizes ...Resize) (*Preview
 	for c, ok := range requested {
 		if ok {
 			n := j.NextReplicas(c)
-			entry := PreviewN{N: n, Nodes: j.nodeChanges(c), Moves: j.partitionMoves(c),
+			entry := PreviewN{N: n, Group: c, Nodes: j.nodeChanges(c), Moves: j.partitionMoves(c),
 				Zones: j.nextPlacement(c).zoneSpread()}
 			entry.Bucket, _ = j.Resized(c)
 			v.ByN = append(v.ByN, entry)
