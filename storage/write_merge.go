@@ -257,7 +257,7 @@ func (s *Store) merge(b *batch, seen map[string]*itemUpdate, m *MergeRequest, re
 			s.requests.addMerge(m, before.state)
 			return it.dirty, nil
 		}
-		err = s.items.admitItem(it, m.Class, b.Len())
+		err = s.items.admitItem(it, s.classOfMerge(m), b.Len())
 	}
 	if err == nil {
 		err = s.items.stage(b, it, []NodeID{m.FallbackFor}, len(merged.Versions) == 0 && !it.new.quarantined)
