@@ -89,6 +89,7 @@ func (n *Node) openRangeStreamer() {
 			return n.backup.AwaitsRestoredItems(group, token)
 		},
 	})
+	n.store.Disk().DeferRepairsOf(n.rangeStreamer)
 }
 
 func (n *Node) openScrubber() {

@@ -50,7 +50,11 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 			droppedItems = 0
 		}
 		throttle := mv.cleanupThrottle(ctx)
-		for _, r := range DroppableRanges(e, mv.opts.Self, handedOver, tracker.Facts()) {
+		facts := tracker.Facts()
+		if mv.isShortOfSpace() { // otherwise this node keeps its copy until every owner has one
+			facts.WaitsForSpace = tracker.waitsForSpace
+		}
+		for _, r := range DroppableRanges(e, mv.opts.Self, handedOver, facts) {
 			items, err := mv.DropRange(ctx, e, r)
 			if items > 0 && droppedItems == 0 {
 				mv.opts.Logger.Info("started deleting the token ranges that this node no longer owns",

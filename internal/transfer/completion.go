@@ -35,6 +35,7 @@ func (mv *Mover) PollCommitBlockers(ctx context.Context, tracker *CompletionTrac
 // progress matters for deleting those ranges or for committing the rebalance. Unreachable nodes are
 // queried again on the next call.
 func (mv *Mover) queryCompletion(ctx context.Context, tracker *CompletionTracker, drop []Range) {
+	tracker.forgetWaitingForSpace()
 	sem := make(chan struct{}, maxConcurrentQueries)
 	var wg sync.WaitGroup
 	for id, ranges := range tracker.PendingQueries(drop) {
@@ -66,6 +67,9 @@ func (mv *Mover) queryNodeCompletion(
 			return err
 		}
 		tracker.RecordReply(id, reply.GetEpoch(), batch, reply.GetComplete())
+		if reply.GetWaitsForSpace() {
+			tracker.recordWaitingForSpace(id)
+		}
 	}
 	return nil
 }
@@ -119,5 +123,8 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ReadMovesReply{Epoch: epoch, Complete: CompletedRangeIndexes(markers, queried)}, nil
+	return &pb.ReadMovesReply{
+		Epoch: epoch, Complete: CompletedRangeIndexes(markers, queried),
+		WaitsForSpace: mv.streamer.stats.missingSpace() > 0,
+	}, nil
 }

@@ -71,6 +71,7 @@ type Mover struct {
 	// the epoch of the current or most recent stream.
 	plannedEpoch, streamingEpoch atomic.Uint64
 	incompletePartitions         atomic.Pointer[incompleteSet] // owned partitions that still lack data
+	gainedPartitions             atomic.Pointer[gainedSet]     // nil if the node gains none
 	// lastServedNanos is the Unix time at which this node last received a valid page request.
 	lastServedNanos atomic.Int64
 }
@@ -95,6 +96,7 @@ func (mv *Mover) StreamRanges(ctx context.Context, e *ring.Epoch, quorums []ring
 			return
 		}
 		mv.incompletePartitions.Store(newIncompleteSet(e, tasks))
+		mv.gainedPartitions.Store(mv.newGainedSet(e, tasks))
 		if len(tasks) == 0 {
 			mv.plannedEpoch.Store(e.Number)
 			return
@@ -148,7 +150,7 @@ func (mv *Mover) ProgressForEpochs(planned, streaming uint64) *pb.MoveProgress {
 	}
 	p := mv.streamer.Progress()
 	out := &pb.MoveProgress{
-		Epoch: snap.Epoch.Number, Bytes: p.FetchedBytes, Error: p.LastError,
+		Epoch: snap.Epoch.Number, Bytes: p.FetchedBytes, Error: p.LastError, MissingSpaceBytes: p.MissingSpaceBytes,
 		DataBytes: mv.opts.Store.Metrics().DiskBytes,
 		Leftovers: uint32(len(LeftoverRanges(snap.Epoch, mv.opts.Self, snap.DistinctQuorums(), mv.HasData))),
 	}

@@ -38,6 +38,7 @@ type Store interface {
 	// holds the given ring token in a replication group.
 	WatermarksFor(group int, token uint64) storage.Watermarks
 	MerkleTrees() *storage.MerkleTrees
+	Disk() storage.Disk
 	// TransferLog returns the stored streaming checkpoints and records of fully streamed ranges.
 	TransferLog() *storage.TransferLog
 }

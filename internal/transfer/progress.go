@@ -30,6 +30,8 @@ type Progress struct {
 	// Ranges with no reported item count are assumed to be of average size. BytesLeft is 0 until
 	// the first item arrives.
 	BytesLeft int64
+	// MissingSpaceBytes is the additional disk space that the paused ranges need to resume, or 0.
+	MissingSpaceBytes uint64
 }
 
 // progressStats accumulates Progress. It is safe for concurrent use.
@@ -43,7 +45,10 @@ type progressStats struct {
 
 // rangeProgress is the progress of one range: the number of source nodes left to read, the range's
 // item count, and the number of items read from the current source.
-type rangeProgress struct{ sourcesLeft, totalItems, itemsRead int64 }
+type rangeProgress struct {
+	sourcesLeft, totalItems, itemsRead int64
+	complete                           bool
+}
 
 // begin resets the progress for a new call to Stream. It keeps the totals since startup.
 func (t *progressStats) begin(tasks []Task, now time.Time) {
@@ -112,6 +117,7 @@ func (t *progressStats) recordComplete(m storage.Transfer) {
 	t.progress.CompletedRanges++
 	if r := t.ranges[m]; r != nil {
 		r.sourcesLeft = 0
+		r.complete = true
 	}
 }
 
@@ -120,6 +126,27 @@ func (t *progressStats) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.activeSources)
+	t.progress.MissingSpaceBytes = 0
+}
+
+func (t *progressStats) setMissingSpace(bytes uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.progress.MissingSpaceBytes = bytes
+}
+
+func (t *progressStats) missingSpace() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.progress.MissingSpaceBytes
+}
+
+// isComplete reports whether the latest call to Stream has completed range m.
+func (t *progressStats) isComplete(m storage.Transfer) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.ranges[m]
+	return r != nil && r.complete
 }
 
 // Progress returns a snapshot of the streaming progress.

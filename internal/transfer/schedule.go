@@ -26,6 +26,11 @@ type job struct {
 	// numOptionalSourcesDown counts the unread sources that the job does not wait for, because they were
 	// declared dead and are down (see Task.OptionalSources). updateOptionalSourcesDown refreshes it.
 	numOptionalSourcesDown int
+	// awaitedBytes is the disk space for which the job is suspended, or 0. rejectedAt is when the store
+	// last rejected one of its pages.
+	awaitedBytes int64
+	rejectedAt   time.Time
+	probing      bool // the job may run once although it is suspended
 }
 
 // updateOptionalSourcesDown recounts the Task.OptionalSources (nodes declared dead) that are down and
@@ -100,7 +105,7 @@ func pickNextRead(
 		}
 	}
 	for _, j := range jobs {
-		if j.done || j.running {
+		if j.done || j.running || j.awaitedBytes > 0 && !j.probing {
 			continue
 		}
 		if j.retryAt.After(now) {

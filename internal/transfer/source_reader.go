@@ -166,9 +166,10 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	sr.pendingMerges, sr.pendingMergeBytes =
 		append(append(sr.pendingMerges, merges...), purges...), sr.pendingMergeBytes+size
 	idle := opts.Budget.Stream.ClientsIdle()
-	full := sr.pendingMergeBytes >= sr.streamer.checkpointBytes || len(sr.pendingMerges) >= maxBufferedItems
+	full := sr.pendingMergeBytes >= sr.streamer.checkpointBytes || len(sr.pendingMerges) >= maxBufferedItems ||
+		sr.streamer.isLowOnSpace(sr.task)
 	if !idle || !page.GetMore() || len(purges) > 0 || full {
-		if err := sr.flush(ctx, idle); err != nil {
+		if err := sr.storePending(ctx, idle, size); err != nil {
 			return 0, false, fmt.Errorf("%w: %w", errLocalFailure, err)
 		}
 		// If the local tombstone GC threshold was reset while pages were buffered, the merge may

@@ -20,10 +20,13 @@ type Streamer struct {
 	// checkpointBytes is the number of bytes fetched between checkpoints, and the merge batch size
 	// when there is no client traffic. Reading one range uses a few times this much memory.
 	checkpointBytes int64
+	lowSpaceLock    chan struct{} // held while a page is stored on a nearly full disk; capacity 1
 }
 
 // New returns a Streamer that is idle until Stream is called.
-func New(opts Options) *Streamer { return &Streamer{opts: opts, checkpointBytes: 4 << 20} }
+func New(opts Options) *Streamer {
+	return &Streamer{opts: opts, checkpointBytes: 4 << 20, lowSpaceLock: make(chan struct{}, 1)}
+}
 
 // jobResult is the result of a goroutine that Stream started. A goroutine that read a range from
 // one node sets job and source. A goroutine that durably marked ranges as complete sets
@@ -44,7 +47,7 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 	r := &streamRun{
 		streamer: s, epoch: epoch, activeReads: make(map[ring.NodeID]int),
 		sourceBackoffs: make(map[ring.NodeID]sourceBackoff), results: results,
-		lastWarnings: make(map[ring.NodeID]time.Time),
+		lastWarnings: make(map[ring.NodeID]time.Time), maxReads: maxConcurrentReads,
 	}
 	defer func() {
 		cancel()
@@ -80,6 +83,11 @@ type streamRun struct {
 	jobsToFinalize []*job
 	finalizing     bool                      // a goroutine is finalizing a batch
 	lastWarnings   map[ring.NodeID]time.Time // when a failure of each source was last logged as a warning
+	// maxReads limits numActiveReads. It falls to 1 when space runs out, and grows with each finished read.
+	maxReads int
+	// nextProbe is when a range that waits for space is tried regardless. See probeBackoff.
+	nextProbe       time.Time
+	numFailedProbes int
 }
 
 // failureWarnInterval is the minimum time between warnings about one source. A source that is
@@ -115,8 +123,9 @@ func (r *streamRun) loop(ctx context.Context) error {
 	}
 	for {
 		r.streamer.opts.Budget.Stream.UpdateRates()
+		r.resumeJobs()
 		wait := pollInterval
-		for r.numActiveReads < maxConcurrentReads {
+		for r.numActiveReads < r.maxReads {
 			j, source, until := pickNextRead(r.jobs, r.activeReads, r.sourceBackoffs,
 				r.streamer.opts.Members.FullyHealthy, r.streamer.opts.Members.IsDistant,
 				r.streamer.opts.Clock.WallTime())
@@ -201,14 +210,17 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	if result.finalizedJobs != nil {
 		return r.onFinalized(ctx, result.finalizedJobs, result.err)
 	}
-	j.running = false
+	j.running, j.probing = false, false
 	r.numActiveReads--
 	if r.activeReads[result.source]--; r.activeReads[result.source] == 0 {
 		delete(r.activeReads, result.source)
 		r.streamer.stats.setSourceActive(result.source, false)
 	}
+	noSpace, _ := errors.AsType[*noSpaceError](result.err)
 	switch {
 	case result.err == nil:
+		r.maxReads = min(r.maxReads+1, maxConcurrentReads)
+		j.awaitedBytes = 0
 		delete(r.sourceBackoffs, result.source)
 		j.sourcesRead[result.source], j.numFailures = true, 0
 		if err := r.enqueueIfReady(j); err != nil {
@@ -219,6 +231,9 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 		return ctx.Err()
 	case errors.Is(result.err, storage.ErrFailed), errors.Is(result.err, storage.ErrClosed):
 		return result.err
+	case noSpace != nil:
+		r.waitForSpace(j, noSpace)
+		return nil
 	}
 	r.streamer.stats.recordError(result.err)
 	opts.Logger.Log(ctx, r.failureLogLevel(result.source), "failed to stream a token range from one of its owners",

@@ -20,13 +20,14 @@ type CompletionTracker struct {
 	mu              sync.Mutex
 	nodeEpochs      map[ring.NodeID]uint64                    // latest ring epoch that each node reported
 	completedRanges map[ring.NodeID]map[storage.Transfer]bool // ranges that each node has finished streaming
+	waitingForSpace map[ring.NodeID]bool                      // as of the latest round of queries only
 }
 
 // NewCompletionTracker returns an empty CompletionTracker for epoch e.
 func NewCompletionTracker(e *ring.Epoch, quorums []ring.Quorums) *CompletionTracker {
 	return &CompletionTracker{
 		epoch: e, quorums: quorums, nodeEpochs: make(map[ring.NodeID]uint64),
-		completedRanges: make(map[ring.NodeID]map[storage.Transfer]bool),
+		completedRanges: make(map[ring.NodeID]map[storage.Transfer]bool), waitingForSpace: make(map[ring.NodeID]bool),
 	}
 }
 
@@ -84,6 +85,24 @@ func (t *CompletionTracker) RecordReply(
 			t.completedRanges[id][queried[i].Transfer] = true
 		}
 	}
+}
+
+func (t *CompletionTracker) recordWaitingForSpace(id ring.NodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.waitingForSpace[id] = true
+}
+
+func (t *CompletionTracker) forgetWaitingForSpace() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.waitingForSpace)
+}
+
+func (t *CompletionTracker) waitsForSpace(id ring.NodeID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.waitingForSpace[id]
 }
 
 // StopWaitingForEpoch treats a permanently removed node as if it knew every epoch, so that
