@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/testcluster/memnet"
+	"github.com/starling-db/starling/internal/transport"
+	"github.com/starling-db/starling/internal/transport/compression"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -22,6 +24,8 @@ type message struct {
 	kind    string
 	isReply bool
 	request *pb.PeerRequest // nil in a reply
+	// compressed is true if the message's frame is compressed.
+	compressed bool
 }
 
 func (m message) String() string {
@@ -46,7 +50,7 @@ type tapAction int
 const (
 	deliver tapAction = iota
 	// failRequest strips the request's body, so that the receiver rejects it. The connection
-	// stays open.
+	// stays open, unless the frame is compressed or partly sent and so cannot be changed.
 	failRequest
 	// resetConn resets the connection, dropping this message and all others in flight.
 	resetConn
@@ -67,6 +71,8 @@ type tapDecoder struct {
 	mu           sync.Mutex
 	partialFrame []byte            // incomplete HTTP/2 frame
 	streams      map[uint32][]byte // incomplete gRPC message per stream
+	// decompressor serves the whole connection, which carries only one stream.
+	decompressor *compression.Decompressor
 	// sent tracks requests in this direction, and received those in the opposite one.
 	sent, received *pendingRequests
 }
@@ -105,11 +111,14 @@ const (
 
 func newTapFilters(observe tap, from, to hostID) (out, back memnet.Filter) {
 	outbound, inbound := newPendingRequests(), newPendingRequests()
+	coders := compression.NewCoders()
 	near := &tapDecoder{
 		from: from, to: to, tap: observe, streams: map[uint32][]byte{}, sent: outbound, received: inbound,
+		decompressor: coders.NewDecompressor(),
 	}
 	far := &tapDecoder{
 		from: to, to: from, tap: observe, streams: map[uint32][]byte{}, sent: inbound, received: outbound,
+		decompressor: coders.NewDecompressor(),
 	}
 	return near.filter, far.filter
 }
@@ -120,6 +129,9 @@ type decodedFrame struct {
 	frame    *pb.Frame
 	messages []message
 }
+
+// Decode implements frames.Receiver.
+func (d *decodedFrame) Decode(b []byte) error { return proto.Unmarshal(b, d.frame) }
 
 // filter implements memnet.Filter. It passes each message in b to the tap, and returns the bytes to
 // send, which have the same length as b. It returns false to reset the connection.
@@ -139,7 +151,8 @@ func (t *tapDecoder) filter(b []byte) (replacement []byte, intact bool) {
 			continue
 		}
 		at := bytes.Index(b, s.encoded)
-		if at < 0 { // part of the frame was already sent
+		// A frame cannot change if a part of it was already sent, or if later frames may refer to its bytes.
+		if at < 0 || compression.IsCompressed(s.encoded) {
 			return b, false
 		}
 		b = bytes.Clone(b)
@@ -200,11 +213,13 @@ func (t *tapDecoder) decodeStream(id uint32) (out []decodedFrame) {
 		if len(b) < end {
 			return out
 		}
-		var f pb.Frame
-		if proto.Unmarshal(b[grpcHeaderSize:end], &f) == nil {
-			out = append(out, decodedFrame{
-				encoded: bytes.Clone(b[grpcHeaderSize:end]), frame: &f, messages: t.frameMessages(id, &f),
-			})
+		d := decodedFrame{encoded: bytes.Clone(b[grpcHeaderSize:end]), frame: new(pb.Frame)}
+		if t.decompressor.Decompress(d.encoded, transport.MaxMessageBytes, &d) == nil {
+			d.messages = t.frameMessages(id, d.frame)
+			for i := range d.messages {
+				d.messages[i].compressed = compression.IsCompressed(d.encoded)
+			}
+			out = append(out, d)
 		}
 		t.streams[id] = b[end:]
 	}
