@@ -125,7 +125,7 @@ func (m metricSource) transportStats() telemetry.Transport {
 func (m metricSource) streamStats() []telemetry.StreamTraffic {
 	requests, bulk := m.n.peerPool.Stats(false), m.n.peerPool.Stats(true)
 	return []telemetry.StreamTraffic{
-		{Stream: "requests", Sent: requests.BytesSent, Received: requests.BytesReceived},
-		{Stream: "bulk", Sent: bulk.BytesSent, Received: bulk.BytesReceived},
+		{Stream: "requests", Sent: requests.BytesSent, Received: requests.BytesReceived, Saved: requests.BytesSaved},
+		{Stream: "bulk", Sent: bulk.BytesSent, Received: bulk.BytesReceived, Saved: bulk.BytesSaved},
 	}
 }

@@ -10,6 +10,9 @@ import (
 // openPeers creates the client side of the peer protocol.
 func (n *Node) openPeers(l *listeners, undo *cleanupStack) {
 	n.processes = transport.NewProcesses(l.peerAdvertise, fence{n})
+	if n.cfg.PeerCompression {
+		n.peerCompression = transport.NewCompression(n.datacenter)
+	}
 	n.peerPool = transport.NewPool(n.transportOptions())
 	undo.add(func() error { n.peerPool.Close(); return nil })
 	n.peers = peers.New(peers.Options{

@@ -26,9 +26,20 @@ func (n *Node) transportOptions() transport.Options {
 		Removals:     fence{n},
 		ProcessID:    n.store.ProcessID(),
 		Processes:    n.processes,
+		Compression:  n.peerCompression,
 		Now:          n.opts.Now, Dial: n.opts.Dial, TLS: n.tls.peers, TLSPolicy: n.exposurePolicy,
 		Rand: n.opts.Rand, Logger: n.log, Limits: limits,
 	}
+}
+
+// datacenter returns this node's datacenter in the ring or, if it is not a member, in its configuration.
+func (n *Node) datacenter() string {
+	if epoch := n.metadataManager.Snapshot().Epoch; epoch != nil {
+		if name, member := epoch.DatacenterOf(n.id); member {
+			return name
+		}
+	}
+	return ring.Datacenter(n.cfg.Zone)
 }
 
 // localIdentity implements transport.LocalNode.

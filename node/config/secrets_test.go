@@ -27,7 +27,7 @@ func TestWithoutSecrets(t *testing.T) {
 func TestNamedListsFreeFormSettings(t *testing.T) {
 	keywordSettings := []string{"console", "pprof", "tls", "client-tls",
 		"auth", "insecure", "auto-join", "renew", "hedge",
-		"repair-window", "drills", "log-level", "log-format", "encrypted-volumes"}
+		"repair-window", "drills", "log-level", "log-format", "encrypted-volumes", "peer-compression"}
 	for _, s := range settings {
 		if text := s.kind == kindText ||
 			s.kind == kindList; text != (slices.Contains(keywordSettings, s.key) || slices.Contains(Named(), s.key)) {

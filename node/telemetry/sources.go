@@ -265,8 +265,9 @@ type Transport struct {
 // StreamTraffic counts the request and reply bytes on one kind of peer stream.
 type StreamTraffic struct {
 	Stream   string `label:"stream"`
-	Sent     uint64 `metric:"peer_sent_bytes_total" help:"Bytes of requests sent to other nodes, by stream type. The bulk stream carries repair traffic, hinted handoff traffic and large messages."`
-	Received uint64 `metric:"peer_received_bytes_total" help:"Bytes of replies received from other nodes, by stream type."`
+	Sent     uint64 `metric:"peer_sent_bytes_total" help:"Bytes of requests sent to other nodes, before compression, by stream type. The bulk stream carries repair traffic, hinted handoff traffic and large messages."`
+	Received uint64 `metric:"peer_received_bytes_total" help:"Bytes of replies received from other nodes, after decompression, by stream type."`
+	Saved    uint64 `metric:"peer_compression_saved_bytes_total" help:"Bytes that compression between datacenters saved on the requests that this node sent and on their replies, by stream type. Subtract it from the sum of the sent and received bytes to get the size of the frames on the network."`
 }
 
 // Sessions holds the metrics of client sessions, which multiplex calls on one stream.

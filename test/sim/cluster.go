@@ -103,6 +103,8 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 		if p.Zones != nil {
 			m.cfg.Zone = p.Zones[i]
 		}
+		// A tap could fail a compressed request only by resetting its connection.
+		m.cfg.PeerCompression = !p.hasFault(StalledRangeDrop) && !p.hasFault(StalledTransfer)
 		m.cfg.CacheBytes, m.cfg.MemTableBytes, m.cfg.ItemCacheBytes = 1<<20, config.Bytes(p.MemTableBytes), 1<<20
 		m.cfg.DrainTimeout = 5 * time.Second
 		if m.cfg.RepairInterval = p.RepairInterval; p.RepairInterval == 0 {

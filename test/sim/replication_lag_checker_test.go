@@ -48,6 +48,7 @@ func newLagCluster(t *testing.T, regions []string, replicas uint32, configure fu
 			m.cfg.Zone = fmt.Sprintf("%s/%d", regions[i], i)
 			m.cfg.RepairInterval = 10 * time.Minute
 			m.cfg.RequestTimeout = 2 * time.Second
+			m.cfg.PeerCompression = false // blockData must not reset the connections that carry polls
 			configure(m)
 		}
 	})
