@@ -243,14 +243,12 @@ func (d *decoder) versions() []Version {
 // version decodes one version of an item into v.
 func (d *decoder) version(v *Version) {
 	flags := d.byte()
-	if flags&^allFlags != 0 {
-		d.fail(fmt.Sprintf("unknown flags %#x", flags))
-	}
 	v.Dot = d.dot()
 	if d.err == nil && v.Dot.HLC == 0 {
 		d.fail("a version's dot has no timestamp")
 	}
 	v.Tombstone = flags&flagTombstone != 0
+	v.ValueDiscarded = flags&flagValueDiscarded != 0
 	if flags&flagRequestID != 0 {
 		v.RequestID = d.requestID()
 	}
@@ -279,7 +277,10 @@ func (d *decoder) version(v *Version) {
 	if d.err == nil && v.flags() != flags {
 		d.fail("the flags of an item version mark a field as present, but the field is empty")
 	}
-	if !v.Tombstone {
+	if v.ValueDiscarded && !v.ttlEndedBy(MaxHLC) {
+		d.fail("a version's value is marked as discarded, but the version cannot expire")
+	}
+	if v.hasValue() {
 		v.Value = d.take(d.listLen(1))
 	}
 }

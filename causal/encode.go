@@ -38,8 +38,8 @@ const (
 // versions, so an item can end up with more versions than the sibling limit.
 const MaxVersions = 4096
 
-// Bits in the flags byte of an encoded version. Except for flagTombstone, each marks an optional
-// field as present.
+// Bits in the flags byte of an encoded version. flagTombstone and flagValueDiscarded mark the value
+// as absent. Each of the others marks an optional field as present.
 const (
 	flagTombstone = 1 << iota
 	flagRequestID
@@ -48,7 +48,7 @@ const (
 	flagPaxosMeta
 	flagTTLUpdate // the version has the timestamp of a TTL update
 	flagTransaction
-	allFlags = 1<<iota - 1
+	flagValueDiscarded
 )
 
 // flags returns the first byte of v's encoding, which marks a tombstone and the optional fields
@@ -57,6 +57,9 @@ func (v *Version) flags() byte {
 	var f byte
 	if v.Tombstone {
 		f |= flagTombstone
+	}
+	if v.ValueDiscarded {
+		f |= flagValueDiscarded
 	}
 	if !v.RequestID.IsZero() {
 		f |= flagRequestID
@@ -78,6 +81,9 @@ func (v *Version) flags() byte {
 	}
 	return f
 }
+
+// hasValue reports whether v's encoding ends with a value, which may be empty.
+func (v *Version) hasValue() bool { return !v.Tombstone && !v.ValueDiscarded }
 
 // Size returns the encoded size of p in bytes.
 func (p Past) Size() int {
@@ -118,7 +124,7 @@ func (v *Version) size() int {
 			n += t.size()
 		}
 	}
-	if !v.Tombstone {
+	if v.hasValue() {
 		n += uvarintSize(uint64(len(v.Value))) + len(v.Value)
 	}
 	return n
@@ -175,7 +181,7 @@ func appendVersion(dst []byte, v *Version) []byte {
 	if v.Paxos != nil {
 		dst = appendPaxosMeta(dst, v.Paxos)
 	}
-	if !v.Tombstone {
+	if v.hasValue() {
 		dst = binary.AppendUvarint(dst, uint64(len(v.Value)))
 		dst = append(dst, v.Value...)
 	}

@@ -33,8 +33,11 @@ func expirationTime(h HLC, ttl time.Duration) HLC {
 }
 
 // Expired reports whether v has expired at the given time, so that reads must omit it. Tombstones
-// and locked items do not expire.
-func (v *Version) Expired(now HLC) bool {
+// and locked items do not expire. A copy whose value was discarded has expired at any time.
+func (v *Version) Expired(now HLC) bool { return v.ValueDiscarded || v.ttlEndedBy(now) }
+
+// ttlEndedBy is like Expired, but gives the same result for copies with and without the value.
+func (v *Version) ttlEndedBy(now HLC) bool {
 	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone && v.transactionMeta().Lock == nil
 }
 

@@ -82,7 +82,8 @@ func sameState(a, b State) bool {
 
 func sameVersion(a, b Version) bool {
 	return a.Dot == b.Dot && a.Past.Equal(b.Past) && a.RequestID == b.RequestID &&
-		a.Tombstone == b.Tombstone && a.ExpiresAt == b.ExpiresAt && a.Touched == b.Touched && string(a.Value) == string(b.Value)
+		a.Tombstone == b.Tombstone && a.ExpiresAt == b.ExpiresAt && a.Touched == b.Touched &&
+		a.ValueDiscarded == b.ValueDiscarded && string(a.Value) == string(b.Value)
 }
 
 // checkCanonical checks that the versions are sorted by dot and that none replaces itself or

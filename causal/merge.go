@@ -49,8 +49,8 @@ func (p Policy) String() string {
 
 // Merge joins two states of one item. The result is canonical (see [State]), and has the higher low
 // watermark and the higher GC threshold. If both states have a version with the same dot, the two
-// copies are combined: their histories are joined, the later TTL update wins (see [Touch]), and all
-// other fields come from a.
+// copies are combined: their histories are joined, the later TTL update wins (see [Touch]), the
+// value survives unless both have discarded it, and all other fields come from a.
 //
 // Suppose that state a has a version that state b lacks, and that the version is at or below b's GC
 // threshold. There are two cases, which also apply with a and b swapped:
@@ -116,9 +116,8 @@ func mergeSiblings(a, b State) []Version {
 			if pa, pb := shared.v.Past, shared.otherCopy.Past; !pa.Equal(pb) {
 				equalsA, equalsB = equalsA && pa.includes(pb), equalsB && pb.includes(pa)
 			}
-			if c := compareTTLUpdates(shared.v, shared.otherCopy); c != 0 {
-				equalsA, equalsB = equalsA && c > 0, equalsB && c < 0
-			}
+			equalsA = equalsA && shared.v.hasAbsorbed(shared.otherCopy)
+			equalsB = equalsB && shared.otherCopy.hasAbsorbed(shared.v)
 			survivors = append(survivors, shared)
 			i, j = i+1, j+1
 		}
@@ -135,7 +134,7 @@ func mergeSiblings(a, b State) []Version {
 	for i, k := range survivors {
 		if out[i] = *k.v; k.otherCopy != nil {
 			out[i].Past = k.v.Past.Join(k.otherCopy.Past)
-			out[i].copyLaterTTLUpdate(k.otherCopy)
+			out[i].absorb(k.otherCopy)
 		}
 	}
 	return out
@@ -205,14 +204,14 @@ func mergeKeepingHighest(a, b State, compare func(a, b *Version) int) []Version 
 		return singleVersionSlice(va, a.Versions)
 	case c < 0:
 		return singleVersionSlice(vb, b.Versions)
-	case va.Past.includes(vb.Past) && compareTTLUpdates(va, vb) >= 0:
+	case va.Past.includes(vb.Past) && va.hasAbsorbed(vb):
 		return singleVersionSlice(va, a.Versions)
-	case vb.Past.includes(va.Past) && compareTTLUpdates(vb, va) >= 0:
+	case vb.Past.includes(va.Past) && vb.hasAbsorbed(va):
 		return singleVersionSlice(vb, b.Versions)
 	}
 	v := *va
 	v.Past = va.Past.Join(vb.Past)
-	v.copyLaterTTLUpdate(vb)
+	v.absorb(vb)
 	return []Version{v}
 }
 

@@ -71,8 +71,11 @@ func (v *Version) hasGarbage(gcThreshold, cutoff HLC) bool {
 // isRemovable reports whether v can be removed entirely. That requires a tombstone or an expired
 // value. The value's last TTL update must also be at or below cutoff, which ensures that the update
 // has reached the backup archive.
+//
+// A discarded value makes no difference. Until gcThreshold passes the expiration time, another
+// replica may hold a touch that revives the version.
 func (v *Version) isRemovable(gcThreshold, cutoff HLC) bool {
-	return v.Tombstone || v.Expired(gcThreshold) && v.Touched <= cutoff
+	return v.Tombstone || v.ttlEndedBy(gcThreshold) && v.Touched <= cutoff
 }
 
 // PurgeableAt returns the time at which s becomes eligible for garbage collection. Once the cutoff

@@ -117,6 +117,7 @@ func RecordRejection(s State, d Dot, id RequestID) State {
 	}
 	if v.Expired(d.HLC) {
 		v.Tombstone, v.Value, v.ExpiresAt = true, nil, 0
+		v.ValueDiscarded = false
 	}
 	var order PaxosMeta
 	if v.Paxos != nil {

@@ -15,6 +15,9 @@ type Version struct {
 	RequestID RequestID
 	// Tombstone marks a delete. A tombstone has no value.
 	Tombstone bool
+	// ValueDiscarded marks an expired version whose value was removed to free space (see
+	// [Policy.DiscardValues]). Such a copy is expired at all times.
+	ValueDiscarded bool
 	// ExpiresAt is the time from which reads omit the version, or zero if it never expires.
 	ExpiresAt HLC
 	// Touched is the timestamp of the latest touch, a write that changes only ExpiresAt (see

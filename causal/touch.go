@@ -64,24 +64,33 @@ func compareTTLUpdates(a, b *Version) int {
 	return cmp.Or(cmp.Compare(a.Touched, b.Touched), cmp.Compare(a.ExpiresAt, b.ExpiresAt))
 }
 
-// copyLaterTTLUpdate copies the expiration time and touch timestamp from other to v, if other has
-// the later TTL update. v and other must be copies of the same version.
-func (v *Version) copyLaterTTLUpdate(other *Version) {
+// absorb gives v the later TTL update of the two copies of one version, and the value if only other
+// has it. A touch must never move without the value, because it may revive a copy that discarded it.
+func (v *Version) absorb(other *Version) {
 	if compareTTLUpdates(v, other) < 0 {
 		v.Touched, v.ExpiresAt = other.Touched, other.ExpiresAt
 	}
+	if v.ValueDiscarded && !other.ValueDiscarded {
+		v.Value, v.ValueDiscarded = other.Value, false
+	}
+}
+
+// hasAbsorbed reports whether v.absorb(other) would change nothing.
+func (v *Version) hasAbsorbed(other *Version) bool {
+	return compareTTLUpdates(v, other) >= 0 && (!v.ValueDiscarded || other.ValueDiscarded)
 }
 
 // WithTouches returns s with the TTL updates (see [Touch]) found in the given versions. A version
 // of s is updated if the list holds a version with the same dot and a later TTL update. Unlike
-// [Merge], WithTouches never adds or removes a version.
+// [Merge], WithTouches never adds or removes a version. The copies must include their values, which
+// replace any that s has discarded.
 func (s State) WithTouches(copies []Version) State {
 	if len(copies) > 0 {
 		s.Versions = slices.Clone(s.Versions)
 	}
 	for i := range copies {
 		if at := indexOfDot(s.Versions, copies[i].Dot); at >= 0 {
-			s.Versions[at].copyLaterTTLUpdate(&copies[i])
+			s.Versions[at].absorb(&copies[i])
 		}
 	}
 	return s
