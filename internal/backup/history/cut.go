@@ -203,7 +203,8 @@ func (c *ConsistentCut) readLogObject(
 					// its dot, so the ballot is checked too.
 					versions = append(versions, v)
 				case v.Touched > watermarks[leaf]:
-					v.Value = nil // only the TTL changed since the full backup, which has the value
+					// Only the TTL changed since the full backup. The value is still needed, because
+					// the backup's replica may have missed the touch and discarded the value.
 					touched = append(touched, v)
 				}
 			}

@@ -114,12 +114,21 @@ func (w *archiveWriter) lastLogEnd() causal.HLC {
 // writeRangeBackup writes a full backup with a single range.
 func (w *archiveWriter) writeRangeBackup(r archive.Range, writes ...testWrite) {
 	w.t.Helper()
+	var items []archive.Item
+	for _, x := range writes {
+		items = append(items, x.item())
+	}
+	w.writeRangeItems(r, items...)
+}
+
+func (w *archiveWriter) writeRangeItems(r archive.Range, items ...archive.Item) {
+	w.t.Helper()
 	w.lastObjectNumber++
 	var blocks bytes.Buffer
 	var p archive.BlockWriter
 	must(w.t, p.Begin(&blocks))
-	for _, x := range writes {
-		must(w.t, p.Add(x.item()))
+	for _, item := range items {
+		must(w.t, p.Add(item))
 	}
 	must(w.t, p.End())
 	r.NumBlocks = len(p.BlockSizes)

@@ -2,6 +2,7 @@ package history
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -45,10 +46,23 @@ func SortVersions(sorter Sorter, key, header []byte, s causal.State) error {
 func (j *Merger) Add(p causal.Policy, part causal.State) {
 	// ConsistentCut.ForEachItem sets Floor only on states that are TTL updates.
 	if part.Floor != 0 {
-		j.ttlUpdates = append(j.ttlUpdates, part.Versions...)
+		j.addTTLUpdates(part.Versions)
 		return
 	}
 	j.state = causal.Merge(p, j.state, part)
+}
+
+// addTTLUpdates keeps one copy of each touched version, because every copy carries the value.
+func (j *Merger) addTTLUpdates(copies []causal.Version) {
+	for i, v := range copies {
+		at := slices.IndexFunc(j.ttlUpdates, func(kept causal.Version) bool { return kept.Dot == v.Dot })
+		if at < 0 {
+			j.ttlUpdates = append(j.ttlUpdates, v)
+			continue
+		}
+		kept := causal.State{Versions: j.ttlUpdates[at : at+1]}
+		j.ttlUpdates[at] = kept.WithTouches(copies[i : i+1]).Versions[0]
+	}
 }
 
 // AddEncoded is like Add for an encoded state, which it does not retain.

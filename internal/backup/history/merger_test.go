@@ -13,18 +13,26 @@ import (
 )
 
 // A touch (an expiry update) in the log must apply to the matching version in the full backup. It
-// must not resurrect a version that the full backup lacks.
+// must not resurrect a version that the full backup lacks, and must bring back a value that the backup's
+// replica discarded.
 func TestTouchOlderThanFullBackup(t *testing.T) {
 	place := memarchive.New()
 	w := &archiveWriter{t, place, 1, 11, 0, nil}
 	kept, deleted := testWrite{1, "kept", withinSecond(0)}, testWrite{2, "deleted", withinSecond(0)}
 	w.writeLogObject(0, boundaryAt(3), map[archive.Segment][]testWrite{segmentBetween(0, 3): {kept, deleted}})
-	w.writeRangeBackup(archive.Range{LastLeaf: 1<<16 - 1, LowWatermark: boundaryAt(2), End: boundaryAt(3)}, kept)
+	revived := testWrite{3, "revived", withinSecond(0)}
+	discarded := revived.item()
+	state, err := causal.DecodeState(discarded.State)
+	must(t, err)
+	state.Versions[0].ExpiresAt, state.Versions[0].ValueDiscarded = withinSecond(1), true
+	discarded.State = causal.AppendState(nil, state)
+	w.writeRangeItems(archive.Range{LastLeaf: 1<<16 - 1, LowWatermark: boundaryAt(2), End: boundaryAt(3)},
+		kept.item(), discarded)
 
 	var blocks bytes.Buffer
 	var p archive.BlockWriter
 	must(t, p.Begin(&blocks))
-	for _, x := range []testWrite{kept, deleted} {
+	for _, x := range []testWrite{kept, deleted, revived} {
 		item := x.item()
 		s, err := causal.DecodeState(item.State)
 		must(t, err)
@@ -41,12 +49,14 @@ func TestTouchOlderThanFullBackup(t *testing.T) {
 	}
 	w.sealAndUpload(name, log.Append(nil), p.BlockSizes, &blocks)
 
-	for at, touched := range map[int]causal.HLC{3: 0, 4: withinSecond(3)} {
+	for at, want := range map[int]map[string]causal.HLC{
+		3: {"kept": 0}, 4: {"kept": withinSecond(3), "revived": withinSecond(3)},
+	} {
 		cut, err := mustReadHistory(t, place).PlanCut(t.Context(),
 			Bucket{ID: 7, Created: boundaryAt(0) + 1}, boundaryAt(at), boundaryAt(0))
 		must(t, err)
 		var mu sync.Mutex
-		var items [3]Merger
+		var items [4]Merger
 		must(t, cut.ForEachItem(t.Context(), func(key []byte, s causal.State) error {
 			mu.Lock()
 			defer mu.Unlock()
@@ -57,10 +67,12 @@ func TestTouchOlderThanFullBackup(t *testing.T) {
 		got := map[string]causal.HLC{}
 		for i := range items {
 			for _, v := range items[i].Take().Versions {
-				got[string(v.Value)] = v.Touched
+				if !v.Expired(0) {
+					got[string(v.Value)] = v.Touched
+				}
 			}
 		}
-		if want := map[string]causal.HLC{"kept": touched}; !maps.Equal(got, want) {
+		if !maps.Equal(got, want) {
 			t.Errorf("at second %d: got %v, want %v", at, got, want)
 		}
 	}
