@@ -11,7 +11,7 @@ import (
 
 // MaxDirFormat is the newest data directory format that this package supports. Open rejects a
 // directory with a higher format.
-const MaxDirFormat = overflowHintDirFormat
+const MaxDirFormat = discardedValueDirFormat
 
 const (
 	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
@@ -27,6 +27,8 @@ const (
 	overflowHintDirFormat = 5
 	// extendedIndexDirFormat adds indexes with the version index.Extended.
 	extendedIndexDirFormat = overflowHintDirFormat
+	// discardedValueDirFormat adds expired versions without their values. See Purger.Discard.
+	discardedValueDirFormat = 6
 )
 
 // Identity identifies the node that owns a data directory.

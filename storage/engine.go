@@ -267,12 +267,15 @@ func (e *engine) lockStripes(ctx context.Context, indexes ...int) error {
 	return nil
 }
 
-// upgradeFormatForTTLUpdates durably raises the directory's format before the first version with a
-// TTL update (causal.Touch) is stored. Older releases would treat such a record as corrupt, so they
-// must refuse the directory instead.
-func (e *engine) upgradeFormatForTTLUpdates(state causal.State) error {
-	if state.LastTouched() == 0 {
-		return nil
+// upgradeFormatForState durably raises the directory's format before the first version with a
+// TTL update (causal.Touch) or a discarded value is stored. Older releases would treat such a record
+// as corrupt, so they must refuse the directory instead.
+func (e *engine) upgradeFormatForState(state causal.State) error {
+	switch {
+	case state.HasDiscardedValue():
+		return e.upgradeFormat(discardedValueDirFormat)
+	case state.LastTouched() != 0:
+		return e.upgradeFormat(ttlUpdateDirFormat)
 	}
-	return e.upgradeFormat(ttlUpdateDirFormat)
+	return nil
 }

@@ -49,6 +49,8 @@ var (
 	purgeMigrationKey = append([]byte{systemPrefix}, "purge-from"...)
 	// purgeCountsKey holds the approximate length of each bucket's purge queue.
 	purgeCountsKey = append([]byte{systemPrefix}, "purge-counts"...)
+	// discardedUpToKey holds the due time after which Purger.Discard resumes.
+	discardedUpToKey = append([]byte{systemPrefix}, "discarded-to"...)
 )
 
 // SetMeta durably stores a named metadata record. The name must have 1 to 255 bytes, and the value

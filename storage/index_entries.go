@@ -36,7 +36,7 @@ func (keys indexEntryKeys) has(key []byte) bool {
 // current as soon as the transaction commits, before this record is updated.
 //
 // count is the item's contribution to the counts of the index. The item is indexed if any sibling is, and
-// is not counted if it is deleted.
+// is not counted if it is deleted or its values were discarded.
 func (ix *localIndex) indexItem(dbKey []byte, s causal.State) (keys indexEntryKeys, count index.Counts) {
 	rangeKey := dbKey[bucketPrefixSize:]
 	add := func(value []byte) index.Outcome {
@@ -47,6 +47,9 @@ func (ix *localIndex) indexItem(dbKey []byte, s causal.State) (keys indexEntryKe
 		return outcome
 	}
 	for i := range s.Versions {
+		if s.Versions[i].ValueDiscarded {
+			continue
+		}
 		outcome := add(s.Versions[i].Value)
 		if !s.Versions[i].Tombstone && count[index.Indexed] == 0 {
 			count = index.Counts{}

@@ -25,6 +25,7 @@ type Purger struct {
 	// numPurged and numRemoved count the items that no PurgeStats has reported yet.
 	numPurged, numRemoved atomic.Int64
 	savedCounts           []byte // the body of the record under purgeCountsKey
+	discard               discardState
 }
 
 // BucketLookup returns a bucket's replication group and conflict policy. The group is zero if the
@@ -143,7 +144,8 @@ func (p *Purger) readDueEntries(lower, upper []byte, limit causal.HLC) (due []pu
 // stageQueued purges the item of a queue entry. It either removes the entry or schedules it again.
 func (p *Purger) stageQueued(b *batch, e purgeEntry, it *itemUpdate) error {
 	rule := p.ruleFor(leafIDForItem(e.itemKey))
-	if e.due != it.old.purgeDue() {
+	times := it.old.queueTimes()
+	if !times.has(e.due) {
 		// The entry is stale or a retry, unless a write has removed it since it was read.
 		key := e.dbKey()
 		exists, err := p.engine.hasKeys(key, slices.Concat(key, []byte{0}))
@@ -151,7 +153,7 @@ func (p *Purger) stageQueued(b *batch, e purgeEntry, it *itemUpdate) error {
 			return err
 		}
 		b.movePurgeEntry(e.itemKey, e.due, 0)
-	} else if e.due > rule.cutoff { // for example, the partition has begun to rebuild
+	} else if e.due > rule.cutoff || times.purge == 0 { // the partition is rebuilding, or the item has hints
 		p.engine.purgeQueue.schedule(e)
 		return nil
 	}

@@ -32,7 +32,7 @@ func (p *Purger) load() error {
 			return err
 		}
 	}
-	return p.loadCounts()
+	return errors.Join(p.loadCounts(), p.loadDiscardPosition())
 }
 
 // purgeCountSize is the size of one element under purgeCountsKey: a bucket and its number of entries.

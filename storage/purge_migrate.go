@@ -74,7 +74,7 @@ func (p *Purger) migratePage(ctx context.Context, from []byte, throttle func(int
 		}
 		read += len(key) + len(value)
 		r, err := decodeRecord(key, value)
-		if err == nil && len(key) >= minItemKeySize && r.purgeDue() != 0 {
+		if err == nil && len(key) >= minItemKeySize && r.queueTimes() != (queueTimes{}) {
 			entries = append(entries, purgeEntry{itemKey: slices.Clone(key)})
 		}
 		return true, nil
@@ -95,6 +95,6 @@ func (p *Purger) migratePage(ctx context.Context, from []byte, throttle func(int
 
 // stageMigrated adds an item's entry to the queue.
 func (p *Purger) stageMigrated(b *batch, e purgeEntry, it *itemUpdate) error {
-	b.movePurgeEntry(e.itemKey, 0, it.old.purgeDue())
+	b.moveQueueEntries(e.itemKey, queueTimes{}, it.old.queueTimes(), &p.engine.purgeQueue)
 	return p.engine.space.admit(ClassDeferrable, purgeKeyPrefixSize+len(e.itemKey), 0)
 }

@@ -11,8 +11,9 @@ import (
 )
 
 // The purge queue is an index of the items that hold garbage, ordered by bucket, shard and due time.
-// A record has one entry, at record.purgeDue, or none if that time is zero. The batch that changes
-// the record also moves the entry.
+// A record has an entry at record.purgeDue and one at record.discardDue, unless that time is zero.
+// Most records with both times have only one entry, because the times are equal. The batch that
+// changes the record also moves its entries.
 //
 // An entry only prompts the Purger to examine the item under its latch. A stale entry therefore
 // costs one read, and a lost entry wastes space until the next scrub.
@@ -59,11 +60,38 @@ func (r *record) purgeDue() (due causal.HLC) {
 			due = earlierDue(due, roundDueUp(at, maxPurgeRoundingMillis))
 		}
 		if v.ExpiresAt != 0 {
-			ttlMillis := v.ExpiresAt.Millis() - max(v.Dot.HLC, v.Touched).Millis()
-			due = earlierDue(due, roundDueUp(max(at, v.ExpiresAt, v.Touched), ttlMillis/ttlRoundingDivisor))
+			due = earlierDue(due, roundExpiryUp(v, max(at, v.ExpiresAt, v.Touched)))
 		}
 	}
 	return due
+}
+
+// discardDue returns the time at which Purger.Discard must examine the record, or zero if the record
+// has no value that expires. Hints do not delay it.
+func (r *record) discardDue() (due causal.HLC) {
+	if r.quarantined {
+		return 0
+	}
+	for i := range r.state.Versions {
+		v := &r.state.Versions[i]
+		if at := v.DiscardableAt(); at != 0 {
+			due = earlierDue(due, roundExpiryUp(v, at))
+		}
+	}
+	return due
+}
+
+// queueTimes holds the due times of a record's entries. Zero means no entry.
+type queueTimes struct{ purge, discard causal.HLC }
+
+func (r *record) queueTimes() queueTimes { return queueTimes{r.purgeDue(), r.discardDue()} }
+
+func (t queueTimes) has(due causal.HLC) bool { return due == t.purge || due == t.discard }
+
+// roundExpiryUp rounds up the time at which the expiring version v is due.
+func roundExpiryUp(v *causal.Version, at causal.HLC) causal.HLC {
+	ttlMillis := v.ExpiresAt.Millis() - max(v.Dot.HLC, v.Touched).Millis()
+	return roundDueUp(at, ttlMillis/ttlRoundingDivisor)
 }
 
 // hasLargeHistory reports whether v's causal history is worth a queue entry. That of a
@@ -149,6 +177,33 @@ type purgeChange struct {
 	purgeEntry
 	key    []byte
 	remove bool
+	// forDiscard is set if Purger.Discard must examine the added entry.
+	forDiscard bool
+}
+
+// moveQueueEntries makes b replace the entries of an item's old record with those of its new one.
+func (b *batch) moveQueueEntries(itemKey []byte, from, to queueTimes, q *purgeQueue) {
+	if from == to {
+		return
+	}
+	if !to.has(from.purge) {
+		b.movePurgeEntry(itemKey, from.purge, 0)
+	}
+	if !to.has(from.discard) && from.discard != from.purge {
+		b.movePurgeEntry(itemKey, from.discard, 0)
+	}
+	if !from.has(to.purge) && to.purge != to.discard {
+		b.movePurgeEntry(itemKey, 0, to.purge)
+	}
+	if to.discard == 0 || to.discard == from.discard {
+		return
+	}
+	b.movePurgeEntry(itemKey, 0, to.discard)
+	extra := causal.HLC(q.discardHorizon.Load()) + 1
+	if to.discard < extra && !from.has(extra) && !to.has(extra) { // an ingested batch cannot repeat a key
+		b.movePurgeEntry(itemKey, 0, extra)
+	}
+	b.purgeChanges[len(b.purgeChanges)-1].forDiscard = true
 }
 
 // movePurgeEntry makes b move an item's entry from one due time to another. Zero means no entry.

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -17,11 +18,15 @@ type purgeQueue struct {
 	// that shard since the visit began. It covers the entries that the visit's iterators missed.
 	visiting purgeShard
 	nextHead causal.HLC
+	// discardHorizon is the highest due time that Purger.Discard may have passed.
+	discardHorizon atomic.Uint64
 }
 
 type bucketSchedule struct {
 	// heads has, for each shard that may have entries, a time at or before its first entry.
 	heads map[uint16]causal.HLC
+	// discardHeads is like heads, for the entries that Purger.Discard has yet to examine.
+	discardHeads map[uint16]causal.HLC
 	// numEntries is an estimate, because a crash loses its changes since the last pass, and writers do
 	// not check whether an entry exists. The error disappears whenever the bucket's queue drains.
 	numEntries int64
@@ -40,7 +45,11 @@ func (q *purgeQueue) publish(b *batch) {
 	for _, c := range b.purgeChanges {
 		shard := c.shard()
 		if !c.remove {
-			q.scheduleLocked(shard, c.due).numEntries++
+			s := q.scheduleLocked(shard, c.due)
+			s.numEntries++
+			if c.forDiscard {
+				s.discardHeads[shard.index] = earlierDue(s.discardHeads[shard.index], c.due)
+			}
 		} else if s := q.buckets[shard.bucket]; s != nil {
 			s.numEntries--
 		}
@@ -64,7 +73,7 @@ func (q *purgeQueue) schedule(e purgeEntry) {
 func (q *purgeQueue) scheduleLocked(shard purgeShard, due causal.HLC) *bucketSchedule {
 	s := q.buckets[shard.bucket]
 	if s == nil {
-		s = &bucketSchedule{heads: make(map[uint16]causal.HLC)}
+		s = &bucketSchedule{heads: make(map[uint16]causal.HLC), discardHeads: make(map[uint16]causal.HLC)}
 		q.buckets[shard.bucket] = s
 	}
 	s.heads[shard.index] = earlierDue(s.heads[shard.index], due)
@@ -105,6 +114,41 @@ func (q *purgeQueue) endVisit() {
 	}
 }
 
+// takeDiscardHead returns the time at which Purger.Discard must resume in a shard, or zero, and forgets
+// it. The caller must pass the first entry that it leaves unexamined to scheduleDiscard.
+func (q *purgeQueue) takeDiscardHead(shard purgeShard) causal.HLC {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := q.buckets[shard.bucket]
+	if s == nil {
+		return 0
+	}
+	head := s.discardHeads[shard.index]
+	delete(s.discardHeads, shard.index)
+	if head == 0 || s.heads[shard.index] == 0 {
+		return 0
+	}
+	return max(head, s.heads[shard.index]) // skips the entries that Purge has deleted
+}
+
+// scheduleDiscard makes Purger.Discard examine a shard's entries from the given time, unless it is zero.
+func (q *purgeQueue) scheduleDiscard(shard purgeShard, due causal.HLC) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if s := q.buckets[shard.bucket]; s != nil && due != 0 {
+		s.discardHeads[shard.index] = earlierDue(s.discardHeads[shard.index], due)
+	}
+}
+
+// rewindDiscards makes Purger.Discard examine every entry that is due after the given time.
+func (q *purgeQueue) rewindDiscards(after causal.HLC) {
+	for bucket, s := range q.all {
+		for index, head := range s.heads {
+			q.scheduleDiscard(purgeShard{bucket, index}, max(head, after+1))
+		}
+	}
+}
+
 // copySchedule returns a copy of a bucket's schedule, which is empty if the bucket has no entries.
 func (q *purgeQueue) copySchedule(bucket uint64) bucketSchedule {
 	q.mu.Lock()
@@ -113,7 +157,10 @@ func (q *purgeQueue) copySchedule(bucket uint64) bucketSchedule {
 	if s == nil {
 		return bucketSchedule{}
 	}
-	return bucketSchedule{heads: maps.Clone(s.heads), numEntries: max(s.numEntries, 0), sample: s.sample}
+	return bucketSchedule{
+		heads: maps.Clone(s.heads), discardHeads: maps.Clone(s.discardHeads),
+		numEntries: max(s.numEntries, 0), sample: s.sample,
+	}
 }
 
 // all yields a copy of each bucket's schedule, in order. It locks out writers for one copy at a time.
@@ -130,7 +177,7 @@ func (q *purgeQueue) all(yield func(uint64, bucketSchedule) bool) {
 }
 
 // PurgeBacklog describes the garbage that a store has yet to purge. It omits items with undelivered
-// hints.
+// hints, unless they have a value with a TTL.
 type PurgeBacklog struct {
 	// Entries is the approximate number of queued items, including values that have not expired yet.
 	Entries int64

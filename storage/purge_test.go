@@ -24,8 +24,10 @@ func (s *testStore) checkPurgeQueue(t testing.TB) int {
 	for key, value := range s.itemRecords(t) {
 		r, err := decodeRecord([]byte(key), []byte(value))
 		must(t, err)
-		if due := r.purgeDue(); due != 0 {
-			want[string(purgeEntry{[]byte(key), due}.dbKey())] = true
+		for _, due := range []causal.HLC{r.purgeDue(), r.discardDue()} {
+			if due != 0 {
+				want[string(purgeEntry{[]byte(key), due}.dbKey())] = true
+			}
 		}
 	}
 	schedule := maps.Collect(s.engine.purgeQueue.all)
@@ -178,14 +180,15 @@ func TestOverwritesAddNoQueueKeys(t *testing.T) {
 	for _, tc := range []struct {
 		ttl              time.Duration
 		minKeys, maxKeys int
-	}{{0, 0, 2}, {time.Hour, 1, 3}} {
+		maxEntries       int // one for the causal history, and one for the expiration
+	}{{0, 0, 2, 1}, {time.Hour, 1, 3, 2}} {
 		s := openTestStore(t, vfs.NewMem())
 		keysUsed := map[string]bool{}
 		start := []byte{purgeQueuePrefix}
 		for range 100 {
 			s.time.advance(100 * time.Millisecond)
 			s.putWithTTL(t, testKey("a", ""), "v", tc.ttl)
-			if got := s.checkPurgeQueue(t); got > 1 {
+			if got := s.checkPurgeQueue(t); got > tc.maxEntries {
 				t.Fatalf("with TTL %v, the queue has %d entries for one item", tc.ttl, got)
 			}
 			must(t, s.engine.forEachValueSize(start, prefixEnd(start), func(key []byte, _ int) (bool, error) {

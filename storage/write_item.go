@@ -97,7 +97,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	if it.needsOldValues(it.new.state) {
 		return errValuesNotLoaded
 	}
-	if err := t.engine.upgradeFormatForTTLUpdates(it.new.state); err != nil {
+	if err := t.engine.upgradeFormatForState(it.new.state); err != nil {
 		return err
 	}
 	indexChanges, err := t.indexes.changesFor(it)
@@ -148,7 +148,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		t.engine.stripes.assertLatched(ch.stripe)
 		it.assertStaged(encoded)
 	}
-	b.movePurgeEntry(it.dbKey, it.old.purgeDue(), it.new.purgeDue())
+	b.moveQueueEntries(it.dbKey, it.old.queueTimes(), it.new.queueTimes(), &t.engine.purgeQueue)
 	t.engine.countDeleted(it, remove)
 	t.engine.addSummaryChange(b, it, len(encoded))
 	ch.dead = it.deadChange(ch.digest, remove)
