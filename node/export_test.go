@@ -224,3 +224,17 @@ func (n *Node) CallPeer(ctx context.Context, to ring.NodeID, req *pb.PeerRequest
 
 // LatestHLC returns the highest timestamp that the node has issued or observed.
 func (n *Node) LatestHLC() causal.HLC { return n.clock.Latest() }
+
+// AdvertiseFeatureLevel makes the node claim the feature level of another release.
+func (n *Node) AdvertiseFeatureLevel(ctx context.Context, level uint32) error {
+	self := n.metadataManager.Self()
+	self.FeatureLevel = level
+	return n.metadataManager.SetSelf(ctx, self)
+}
+
+// AdmitsFeatureLevel reports whether a node with the given feature level could join the cluster.
+func (n *Node) AdmitsFeatureLevel(level uint32) bool {
+	other := n.metadataManager.Self()
+	other.FeatureLevel = level
+	return n.metadataManager.Snapshot().CheckCompatible(other) == nil
+}

@@ -88,5 +88,6 @@ func (m metricSource) LagStats() telemetry.RepairLag {
 	}
 	out.RebuildingPartitions = m.RebuildingPartitions()
 	out.ItemsPurged, out.ItemsRemoved = m.n.tombstonePurger.Stats()
+	out.DiscardedBytes = m.n.store.Purger().DiscardedBytes()
 	return out
 }

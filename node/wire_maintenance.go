@@ -65,7 +65,11 @@ func (l rollbackListener) OnRollback() error {
 // openAntiEntropy creates the components that run anti-entropy sessions, periodic repairs
 // (watermark rounds), replica rebuilds and tombstone GC.
 func (n *Node) openAntiEntropy() {
-	n.tombstonePurger = gc.NewPurger(n.store, n.metadataManager, n.log)
+	n.tombstonePurger = gc.NewPurger(gc.PurgerOptions{
+		Store: n.store, Metadata: n.metadataManager, Clock: n.clock, ClockGuard: n.clockGuard,
+		ClockCorroborated: n.status.ClockCorroborated, Alive: n.view.Alive, RepairInterval: n.cfg.RepairInterval,
+		Logger: n.log,
+	})
 	n.repairSessions = repair.NewSessions(repair.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, Metadata: n.metadataManager,
 		FailureDetector: n.failureDetector, ClockConfirmed: n.status.ClockConfirmed,

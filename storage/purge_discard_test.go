@@ -63,8 +63,8 @@ func TestDiscardMatchesScan(t *testing.T) {
 		}
 		leaves := s.inMemoryLeaves()
 		s.discardAfter(t, time.Duration(1+rng.IntN(200))*time.Second)
-		if !maps.Equal(leaves, s.inMemoryLeaves()) {
-			t.Fatal("discarding changed a Merkle leaf")
+		if !maps.EqualFunc(leaves, s.inMemoryLeaves(), func(a, b sizedLeaf) bool { return a.Leaf == b.Leaf }) {
+			t.Fatal("discarding changed a Merkle hash")
 		}
 		cutoff := s.discardRule(t, 0).Cutoff
 		for key, value := range s.itemRecords(t) {

@@ -1,5 +1,6 @@
 // Package gc reclaims the space of deleted data. Purger removes a tombstone once watermark rounds
-// have proved that every owner has seen it. BucketReaper deletes dropped buckets.
+// have proved that every owner has seen it, and discards expired values that cannot wait for a round.
+// BucketReaper deletes dropped buckets.
 package gc
 
 import (
@@ -13,14 +14,30 @@ import (
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
 
+// PurgerOptions holds the dependencies of a Purger. All are required.
+type PurgerOptions struct {
+	Store      *storage.Store
+	Metadata   *metadata.Manager
+	Clock      *causal.Clock
+	ClockGuard ClockGuard
+	// ClockCorroborated reports whether the other members agree with this node's wall clock.
+	ClockCorroborated func() bool
+	// Alive reports whether a member is up.
+	Alive func(ring.NodeID) bool
+	// RepairInterval is the time between watermark rounds, or zero if they are off.
+	RepairInterval time.Duration
+	Logger         *slog.Logger
+}
+
 // Purger purges tombstones, old causal history and expired values below the GC thresholds.
 type Purger struct {
-	store           *storage.Store
-	metadataManager *metadata.Manager
-	logger          *slog.Logger
+	opts PurgerOptions
+	// outageStart is when Run first found a member down, or zero if all are up.
+	outageStart time.Time
 	// wake signals Run to start a pass. It has capacity 1.
 	wake chan struct{}
 
@@ -29,8 +46,8 @@ type Purger struct {
 }
 
 // NewPurger returns a Purger that is idle until Run is called.
-func NewPurger(store *storage.Store, state *metadata.Manager, logger *slog.Logger) *Purger {
-	return &Purger{store: store, metadataManager: state, logger: logger, wake: make(chan struct{}, 1)}
+func NewPurger(opts PurgerOptions) *Purger {
+	return &Purger{opts: opts, wake: make(chan struct{}, 1)}
 }
 
 // TriggerPurge asks Run to make a garbage collection pass. It does not block.
@@ -45,39 +62,58 @@ func (p *Purger) Stats() (purged, removed uint64) {
 }
 
 // Run makes a garbage collection pass over the store after each call to TriggerPurge, until ctx is
-// done. After an upgrade, it also builds the store's purge queue.
+// done. Between passes, it discards expired values. After an upgrade, it also builds the store's
+// purge queue.
 func (p *Purger) Run(ctx context.Context) {
 	var migration sync.WaitGroup
 	defer migration.Wait()
 	migration.Go(func() { p.migrate(ctx) })
-	buckets := func(bucket uint64) (int, causal.Policy) {
-		snap := p.metadataManager.Snapshot()
-		if b, ok := snap.BucketByID(bucket); ok && !snap.IsBucketDropped(bucket) {
-			return b.ReplicationGroup, b.Policy
-		}
-		return 0, 0
-	}
+	ticker := time.NewTicker(discardInterval)
+	defer ticker.Stop()
+	wasFailing := false
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-p.wake:
-		}
-		result, err := p.store.Purger().Purge(ctx, buckets, newPassPacer(ctx))
-		p.mu.Lock()
-		p.totalStats.PurgedItems += result.PurgedItems
-		p.totalStats.RemovedItems += result.RemovedItems
-		p.mu.Unlock()
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			p.logger.Warn("tombstone garbage collection was interrupted", "error", err)
-		case result.PurgedItems > 0:
-			p.logger.Info("purged tombstones",
-				"items", result.PurgedItems, "removed", result.RemovedItems)
+			p.purge(ctx)
+		case <-ticker.C:
+			err := p.discardExpired(ctx)
+			if err != nil && !wasFailing && ctx.Err() == nil {
+				p.opts.Logger.Warn("failed to discard expired values; will retry", "error", err)
+			}
+			wasFailing = err != nil
 		}
 	}
+}
+
+func (p *Purger) purge(ctx context.Context) {
+	buckets := func(bucket uint64) (int, causal.Policy) {
+		if b, ok := p.liveBucket(bucket); ok {
+			return b.ReplicationGroup, b.Policy
+		}
+		return 0, 0
+	}
+	result, err := p.opts.Store.Purger().Purge(ctx, buckets, newPassPacer(ctx))
+	p.mu.Lock()
+	p.totalStats.PurgedItems += result.PurgedItems
+	p.totalStats.RemovedItems += result.RemovedItems
+	p.mu.Unlock()
+	switch {
+	case ctx.Err() != nil:
+	case err != nil:
+		p.opts.Logger.Warn("tombstone garbage collection was interrupted", "error", err)
+	case result.PurgedItems > 0:
+		p.opts.Logger.Info("purged tombstones",
+			"items", result.PurgedItems, "removed", result.RemovedItems)
+	}
+}
+
+// liveBucket returns a bucket, or false if it is unknown or dropped.
+func (p *Purger) liveBucket(id uint64) (*metadata.Bucket, bool) {
+	snap := p.opts.Metadata.Snapshot()
+	b, ok := snap.BucketByID(id)
+	return b, ok && !snap.IsBucketDropped(id)
 }
 
 // pacedPassDuration is how long a pass pauses between batches. A longer pass has a backlog and runs
@@ -100,18 +136,18 @@ var migrationBackoff = backoff.Policy{Min: time.Minute, Max: 15 * time.Minute}
 
 // migrate builds the purge queue if it is incomplete.
 func (p *Purger) migrate(ctx context.Context) {
-	if !p.store.Purger().Backlog().Migrating {
+	if !p.opts.Store.Purger().Backlog().Migrating {
 		return
 	}
-	p.logger.Info("building the purge queue")
+	p.opts.Logger.Info("building the purge queue")
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		err := p.store.Purger().Migrate(ctx, budget.NewScanPacer(ctx))
+		err := p.opts.Store.Purger().Migrate(ctx, budget.NewScanPacer(ctx))
 		if err == nil {
-			p.logger.Info("built the purge queue")
+			p.opts.Logger.Info("built the purge queue")
 			return
 		}
 		if ctx.Err() == nil {
-			p.logger.Warn("failed to build the purge queue; will retry", "error", err)
+			p.opts.Logger.Warn("failed to build the purge queue; will retry", "error", err)
 			workers.Sleep(ctx, migrationBackoff.Delay(attempt))
 		}
 	}

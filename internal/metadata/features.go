@@ -75,6 +75,9 @@ const (
 	// FeatureLossRecords means that the cluster metadata records each accepted loss of data.
 	FeatureLossRecords uint32 = 12
 
+	// FeatureDiscardedValues means that nodes can read expired versions whose values were discarded.
+	FeatureDiscardedValues = FeatureLossRecords
+
 	// CurrentFeatureLevel is the feature level of this release.
 	CurrentFeatureLevel = FeatureLossRecords
 )
@@ -144,6 +147,12 @@ func (m *Manager) EnableTouchFeature(ctx context.Context) error {
 // individual access tokens. After it has succeeded once, older nodes can no longer join.
 func (m *Manager) EnableTokenRevocation(ctx context.Context) error {
 	return m.enableFeature(ctx, FeatureTokenRevocation)
+}
+
+// EnableDiscardedValues returns an *UnsupportedFeatureError unless all nodes can read expired versions
+// without their values. After it has succeeded once, older nodes can no longer join.
+func (m *Manager) EnableDiscardedValues(ctx context.Context) error {
+	return m.enableFeature(ctx, FeatureDiscardedValues)
 }
 
 // CheckCompatible returns an *UnsupportedFeatureError if node n lacks a feature that the cluster

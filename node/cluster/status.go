@@ -155,6 +155,9 @@ func (s *ServingStatus) ClockConfirmed() bool {
 	return s.skew.Corroborated() || s.clockGuard.BoundFollowsWallClock()
 }
 
+// ClockCorroborated is like ClockConfirmed, but a request cannot stand in for the agreement of a peer.
+func (s *ServingStatus) ClockCorroborated() bool { return s.ClockConfirmed() && s.skew.Corroborated() }
+
 // PeerClockProblem returns why this node discards the replies of a peer, or "" if it does not.
 func (s *ServingStatus) PeerClockProblem(id ring.NodeID) string { return s.skew.PeerProblem(id) }
 

@@ -95,6 +95,9 @@ func (s *Service) directReadReply(
 			// sees one retries with Get. Get reports the item as expired only after ensuring that
 			// no other node still returns the value.
 			at = 0
+			if result.State.HasDiscardedValue() {
+				return nil, redirectToGet(rpcerr.NotReady("the item has expired"))
+			}
 		}
 		view, err := policy.View(result.State, at)
 		if err != nil {

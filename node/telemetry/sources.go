@@ -146,6 +146,7 @@ type RepairLag struct {
 	AdvanceFailures      uint64        `metric:"round_partitions_failed_total" help:"Number of times that an anti-entropy round led by this node failed to advance a partition's low watermark."`
 	ItemsPurged          uint64        `metric:"purged_items_total" help:"Items from which garbage collection purged a tombstone, old causal history or an expired value."`
 	ItemsRemoved         uint64        `metric:"purged_items_removed_total" help:"Items that garbage collection removed entirely."`
+	DiscardedBytes       uint64        `metric:"expired_discarded_bytes_total" help:"Bytes of expired values that were discarded before their purge, because the purge was overdue or the disk was short of space."`
 	LeavesAwaitingGC     uint64        `metric:"purge_leaves" help:"Merkle tree leaves that contain data awaiting garbage collection, including data that cannot be removed yet."`
 }
 

@@ -50,7 +50,7 @@ func recompute(s *storage.Store, id storage.IndexID) (want expectation, _ error)
 				}
 			}
 		}
-		if item.State.Live() {
+		if item.State.LiveAt(0) { // an expired item counts until its values are discarded
 			want.liveItems++
 		}
 		if len(want.entries) > before {
