@@ -82,7 +82,7 @@ func BenchmarkGet(b *testing.B) {
 	for i := range items {
 		s.merge(b, MergeRequest{Key: testKey(strconv.Itoa(i), ""), State: s.remoteState(b, string(make([]byte, 512)))})
 	}
-	must(b, s.engine.db.Flush())
+	must(b, dbOf(s.engine).Flush())
 	for _, hit := range []bool{true, false} {
 		b.Run(fmt.Sprintf("hit=%t", hit), func(b *testing.B) {
 			var n atomic.Uint64
@@ -120,8 +120,8 @@ func BenchmarkColdKeys(b *testing.B) {
 	}
 	next := items
 	flushAndCompact := func() {
-		must(b, s.engine.db.Flush())
-		must(b, s.engine.db.Compact(b.Context(), []byte{0}, []byte{255}, true))
+		must(b, dbOf(s.engine).Flush())
+		must(b, dbOf(s.engine).Compact(b.Context(), []byte{0}, []byte{255}, true))
 	}
 	value := make([]byte, 100)
 	put := func(i int) error {

@@ -50,12 +50,12 @@ func (sl *BackupChangeLog) ForEachItemInLeaves(
 		return 0, err
 	}
 	defer sl.engine.ops.exit()
-	snapshot := sl.engine.db.NewSnapshot()
+	snapshot := dbOf(sl.engine).NewSnapshot()
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
 	until = sl.engine.clock.Load().Latest()
 	lower, upper := r.bounds(itemPrefix)
 	read := 0
-	err = sl.engine.forEachRecordIn(ctx, snapshot, lower, upper, false, func(key, value []byte) (bool, error) {
+	err = forEachRecordIn(ctx, sl.engine, snapshot, lower, upper, false, func(key, value []byte) (bool, error) {
 		record, err := decodeRecord(key, value)
 		if err == nil && record.quarantined {
 			err = errors.New("the item is quarantined and awaiting repair")

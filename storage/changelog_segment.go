@@ -86,7 +86,7 @@ type Segment struct {
 	Start, End causal.HLC
 
 	segmentLog *BackupChangeLog
-	snapshot   *pebble.Snapshot // the database at End
+	snapshot   handle // the database at End; see snapshotOf
 	shards     [segmentShards]segmentShard
 	// needsScan is set if the segment's entries do not list all of its changes, for example after a
 	// restart or above the entry limit. The changes must then be found by scanning item timestamps,
@@ -288,7 +288,7 @@ func (sl *BackupChangeLog) rotate(h causal.HLC) {
 	if len(sl.finished) == maxFinishedSegments {
 		return
 	}
-	sl.openSegment.End, sl.openSegment.snapshot = end, sl.engine.db.NewSnapshot()
+	sl.openSegment.End, sl.openSegment.snapshot = end, handle{dbOf(sl.engine).NewSnapshot()}
 	sl.finished = append(sl.finished, sl.openSegment)
 	next := &Segment{Start: end, segmentLog: sl}
 	for i := range next.shards { // expect about as many entries as in the previous segment
@@ -417,10 +417,10 @@ func (l *Segment) close() error {
 		l.segmentLog.numEntries.Add(-int64(len(l.shards[i].entries)))
 		l.shards[i].entries, l.shards[i].chosenBallots = nil, nil
 	}
-	if l.snapshot == nil { // the segment was still open
+	if snapshotOf(l) == nil { // the segment was still open
 		return nil
 	}
-	return l.snapshot.Close()
+	return snapshotOf(l).Close()
 }
 
 // releaseRecords frees the records that the entries retain. The caller must hold readMu.
@@ -499,7 +499,7 @@ func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []
 	if last := entries[len(entries)-1]; last.record != nil {
 		return errors.Join(l.segmentLog.emitRecord(key, last.record, emit), emitExtraStates(entries, emit))
 	}
-	value, closer, err := l.snapshot.Get(key)
+	value, closer, err := snapshotOf(l).Get(key)
 	l.segmentLog.engine.reads.countLookup(key, value)
 	switch {
 	case errors.Is(err, pebble.ErrNotFound):

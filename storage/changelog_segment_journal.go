@@ -50,7 +50,7 @@ func (sl *BackupChangeLog) stageJournal(b *batch, modifiedAt causal.HLC) error {
 
 // startJournal records that the journal is complete after now, unless it already has a start.
 func (sl *BackupChangeLog) startJournal(ctx context.Context, now causal.HLC) error {
-	start, err := sl.readJournalStart(ctx, sl.engine.db)
+	start, err := readJournalStart(ctx, sl.engine, dbOf(sl.engine))
 	if err != nil || start != 0 {
 		sl.journalStart.Store(uint64(start))
 		return err
@@ -82,9 +82,9 @@ func (b *batch) discardJournal() error {
 }
 
 // readJournalStart returns the time after which src has a complete journal, or 0 if that is unknown.
-func (sl *BackupChangeLog) readJournalStart(ctx context.Context, src pebble.Reader) (start causal.HLC, err error) {
+func readJournalStart(ctx context.Context, e *engine, src pebble.Reader) (start causal.HLC, err error) {
 	only := singleKeyRange(journalStartKey)
-	err = sl.engine.forEachRecordIn(ctx, src, only.lower, only.upper, false, func(key, value []byte) (bool, error) {
+	err = forEachRecordIn(ctx, e, src, only.lower, only.upper, false, func(key, value []byte) (bool, error) {
 		if body, err := verifyHeader(key, value, metaFormat); err == nil && len(body) == 8 {
 			start = causal.HLC(binary.BigEndian.Uint64(body))
 		}
@@ -96,7 +96,7 @@ func (sl *BackupChangeLog) readJournalStart(ctx context.Context, src pebble.Read
 // journaledItems returns a range for each item written since the start of the segment, in token order.
 // complete is false if the journal starts too late, is corrupt or is too large.
 func (l *Segment) journaledItems(ctx context.Context) (items []keyRange, complete bool, err error) {
-	start, err := l.segmentLog.readJournalStart(ctx, l.snapshot)
+	start, err := readJournalStart(ctx, l.segmentLog.engine, snapshotOf(l))
 	if err != nil || start == 0 || start > l.Start {
 		return nil, false, err
 	}
@@ -104,7 +104,7 @@ func (l *Segment) journaledItems(ctx context.Context) (items []keyRange, complet
 	lower := journalKeyAt(causal.NewHLC(l.Start.Millis()-1000, 0))
 	size := 0
 	complete = true
-	err = l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, lower, []byte{journalPrefix + 1}, false,
+	err = forEachRecordIn(ctx, l.segmentLog.engine, snapshotOf(l), lower, []byte{journalPrefix + 1}, false,
 		func(key, value []byte) (bool, error) {
 			size += len(key) + len(value)
 			var corruption error

@@ -73,12 +73,12 @@ func TestIncompleteJournalLosesNoChange(t *testing.T) {
 	lower, upper := []byte{journalPrefix}, []byte{journalPrefix + 1}
 	for name, damage := range map[string]func(*testing.T, *testStore){
 		"older release": func(t *testing.T, s *testStore) {
-			must(t, s.engine.db.DeleteRange(lower, upper, pebble.Sync))
-			must(t, s.engine.db.Delete(lastRunKey, pebble.Sync))
+			must(t, dbOf(s.engine).DeleteRange(lower, upper, pebble.Sync))
+			must(t, dbOf(s.engine).Delete(lastRunKey, pebble.Sync))
 		},
 		"corrupt": func(t *testing.T, s *testStore) {
 			must(t, s.engine.forEachRecord(lower, upper, func(key, _ []byte) (bool, error) {
-				return true, s.engine.db.Set(key, []byte("garbage"), pebble.Sync)
+				return true, dbOf(s.engine).Set(key, []byte("garbage"), pebble.Sync)
 			}))
 		},
 		"disabled": func(t *testing.T, s *testStore) { must(t, s.BackupChangeLog().Disable(t.Context())) },

@@ -27,7 +27,7 @@ func (l *Segment) emitByScan(
 			return err
 		}
 		entries = entries[n:]
-		err := l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, changed.lower, changed.upper, false,
+		err := forEachRecordIn(ctx, l.segmentLog.engine, snapshotOf(l), changed.lower, changed.upper, false,
 			func(key, value []byte) (bool, error) {
 				r, err := decodeRecord(key, value)
 				if err == nil && storedAtUpperBound(r.state) <= l.Start {
@@ -77,7 +77,7 @@ func (l *Segment) changedRanges(ctx context.Context) (iter.Seq[keyRange], error)
 // included.
 func (l *Segment) changedLeaves(ctx context.Context) (out []leafID, err error) {
 	untimed := causal.HLC(l.segmentLog.defaultLeafModTime.Load())
-	err = l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, []byte{leafPrefix}, []byte{leafPrefix + 1}, false,
+	err = forEachRecordIn(ctx, l.segmentLog.engine, snapshotOf(l), []byte{leafPrefix}, []byte{leafPrefix + 1}, false,
 		func(key, value []byte) (bool, error) {
 			k, _, written, err := decodeLeaf(key, value)
 			if len(key) == leafKeySize && (err != nil || cmp.Or(written, untimed) > l.Start) {

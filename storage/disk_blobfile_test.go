@@ -43,7 +43,7 @@ func newFSWithBlobFile(t *testing.T, items int) (mem *vfs.MemFS, blob string) {
 	for i := range items {
 		s.merge(t, MergeRequest{Key: testKey(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
 	}
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	mustClose(t, s)
 	paths := blobFiles(t, mem)
 	if len(paths) != 1 {
@@ -133,7 +133,7 @@ func TestSegmentWithDamagedBlob(t *testing.T) {
 	s.finishSegment(t)
 	s.merge(t, MergeRequest{Key: testKey("k", ""), State: s.remoteState(t, largeValue(0)), SenderProcessID: 9})
 	segment := s.finishSegment(t)
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	blob, err := mem.OpenReadWrite(blobFiles(t, mem)[0], vfs.WriteCategoryUnspecified)
 	must(t, err)
 	_, err = blob.WriteAt([]byte("damage"), 100)

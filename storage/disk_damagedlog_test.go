@@ -150,7 +150,7 @@ func TestOpenDetectsCorruptManifest(t *testing.T) {
 	s := openTestStore(t, mem)
 	for range 3 {
 		s.putMany(t, 10, 100)
-		must(t, s.engine.db.Flush())
+		must(t, dbOf(s.engine).Flush())
 	}
 	crashedFS := cloneWithUnsynced(mem)
 	manifests := walOrManifestPaths(t, crashedFS, 'm')

@@ -196,7 +196,7 @@ func TestFailedBlobFile(t *testing.T) {
 		s := openTestStore(t, errorfs.Wrap(mem, f))
 		s.put(t, testKey("a", ""), s.newWrite(largeValue(1)))
 		f.enabled.Store(true)
-		must(t, s.engine.db.Flush())
+		must(t, dbOf(s.engine).Flush())
 		if err := s.Close(); !errors.Is(err, ErrFailed) {
 			t.Errorf("%s: close: %v", name, err)
 		}
@@ -237,7 +237,7 @@ func TestCorruptTable(t *testing.T) {
 	s := openTestStore(t, mem)
 	k := testKey("a", "")
 	s.put(t, k, s.newWrite(strings.Repeat("x", 1000)))
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	mustClose(t, s)
 	corruptTables(t, mem)
 	s, err := tryOpenTestStore(mem)
@@ -278,7 +278,7 @@ func TestOpenDoesNotHangOnDiskFailure(t *testing.T) {
 		for k := range 20 {
 			s.put(t, testKey(fmt.Sprint(k), ""), s.newWrite(fmt.Sprint(i)))
 		}
-		if err := s.engine.db.Flush(); err != nil {
+		if err := dbOf(s.engine).Flush(); err != nil {
 			t.Fatal(err)
 		}
 	}

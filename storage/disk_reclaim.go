@@ -58,7 +58,7 @@ type reclaimer struct {
 
 // isBusy reports whether a memtable's worth of data was written since the latest run began.
 func (r *reclaimer) isBusy() bool {
-	return r.engine.db.Metrics().WAL.BytesIn-r.logBytes >= uint64(r.engine.opts.MemTableBytes)
+	return dbOf(r.engine).Metrics().WAL.BytesIn-r.logBytes >= uint64(r.engine.opts.MemTableBytes)
 }
 
 func (r *reclaimer) runOnce(ctx context.Context) error {
@@ -68,7 +68,7 @@ func (r *reclaimer) runOnce(ctx context.Context) error {
 	}
 	defer e.ops.exit()
 	busy := r.isBusy()
-	r.logBytes = e.db.Metrics().WAL.BytesIn
+	r.logBytes = dbOf(e).Metrics().WAL.BytesIn
 	if busy || e.space.isCritical() {
 		return nil
 	}
@@ -76,7 +76,7 @@ func (r *reclaimer) runOnce(ctx context.Context) error {
 		return err
 	}
 	for {
-		levels, err := e.db.SSTables()
+		levels, err := dbOf(e).SSTables()
 		if err != nil {
 			return err
 		}
@@ -85,7 +85,7 @@ func (r *reclaimer) runOnce(ctx context.Context) error {
 			return nil
 		}
 		for i := range len(bounds) - 1 {
-			if err := e.db.Compact(ctx, bounds[i], bounds[i+1], false); err != nil {
+			if err := dbOf(e).Compact(ctx, bounds[i], bounds[i+1], false); err != nil {
 				return err
 			}
 			if r.isBusy() {
@@ -111,7 +111,7 @@ func (r *reclaimer) flushDeletions() error {
 	}
 	e.deletedBytes.Add(-deleted)
 	r.waited = 0
-	_, err := e.db.AsyncFlush()
+	_, err := dbOf(e).AsyncFlush()
 	return err
 }
 

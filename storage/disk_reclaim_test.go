@@ -29,11 +29,11 @@ func (s *testStore) fillCompacted(t *testing.T, bucket uint64, n, size int, fall
 			merges = nil
 		}
 	}
-	must(t, s.engine.db.Compact(t.Context(), []byte{0}, []byte{255}, false))
+	must(t, dbOf(s.engine).Compact(t.Context(), []byte{0}, []byte{255}, false))
 }
 
 func (s *testStore) dataFileBytes() uint64 {
-	m := s.engine.db.Metrics()
+	m := dbOf(s.engine).Metrics()
 	return uint64(m.Total().TablesSize) + m.BlobFiles.LiveSize
 }
 
@@ -90,7 +90,7 @@ func TestReclaimAcrossLevels(t *testing.T) {
 		s.fillCompacted(t, 7, 250_000, 400, NodeID{})
 		s.fillCompacted(t, 8, 100, 400, NodeID{})
 		s.fillCompacted(t, 9, 600, 100_000, NodeID{})
-		written := func() uint64 { return s.engine.db.Metrics().Total().TableBytesCompacted }
+		written := func() uint64 { return dbOf(s.engine).Metrics().Total().TableBytesCompacted }
 		before := written()
 		s.dropAllLeaves(t, 8)
 		s.reclaimFor(t, 2*maxDeletionDelay)
@@ -100,7 +100,7 @@ func TestReclaimAcrossLevels(t *testing.T) {
 
 		size := s.dataFileBytes()
 		s.dropAllLeaves(t, 9)
-		must(t, s.engine.db.Flush())
+		must(t, dbOf(s.engine).Flush())
 		time.Sleep(time.Minute)
 		if s.dataFileBytes() < size-1<<20 {
 			t.Fatal("Pebble reclaimed the space by itself, so this test is obsolete")
@@ -120,7 +120,7 @@ func TestReclaimerSumsWritesAcrossSteps(t *testing.T) {
 	for range 2 {
 		must(t, r.runOnce(t.Context()))
 		for step := range 3 {
-			must(t, s.engine.db.Set([]byte{255}, make([]byte, s.engine.opts.MemTableBytes*2/5), nil))
+			must(t, dbOf(s.engine).Set([]byte{255}, make([]byte, s.engine.opts.MemTableBytes*2/5), nil))
 			if busy := r.isBusy(); busy != (step == 2) {
 				t.Errorf("step %d: busy is %t", step, busy)
 			}
@@ -139,9 +139,9 @@ func TestRangeDeletionsShareOneFlush(t *testing.T) {
 		if strings.Contains(stacks.String(), "DelayedFlush") {
 			t.Error("range deletions started goroutines")
 		}
-		before := s.engine.db.Metrics().Flush.Count
+		before := dbOf(s.engine).Metrics().Flush.Count
 		s.reclaimFor(t, maxDeletionDelay+2*reclaimInterval)
-		if flushes := s.engine.db.Metrics().Flush.Count - before; flushes != 1 {
+		if flushes := dbOf(s.engine).Metrics().Flush.Count - before; flushes != 1 {
 			t.Errorf("got %d flushes, want 1", flushes)
 		}
 	})

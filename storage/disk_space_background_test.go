@@ -32,7 +32,7 @@ func TestBackgroundWorkStopsBeforeClientWrites(t *testing.T) {
 	k := testKey("a", "")
 	ix := addNumberIndex(t, s, IndexID{7, 1})
 	s.overwrite(t, k, "1")
-	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
+	must(t, dbOf(s.engine).Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
 	file, err := s.Store.Disk().ScratchFS().Create("/data/node/scratch", vfs.WriteCategoryUnspecified)
 	must(t, err)
 	defer file.Close()

@@ -274,11 +274,11 @@ func (e *engine) checkDiskSpace() {
 	// Pebble looks for blob files to rewrite only after certain events, so an idle database would
 	// never reclaim their space. Closing a snapshot is such an event. Close can fail only if it is
 	// called twice.
-	_ = e.db.NewSnapshot().Close()
+	_ = dbOf(e).NewSnapshot().Close()
 	if !e.space.tick() {
 		return
 	}
-	if _, err := e.db.AsyncFlush(); err != nil {
+	if _, err := dbOf(e).AsyncFlush(); err != nil {
 		e.logger.Warn("failed to flush the memtable while the disk is full", "error", err)
 	}
 }

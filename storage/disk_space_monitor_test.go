@@ -418,13 +418,13 @@ func TestCompactionsWaitForSpace(t *testing.T) {
 		s := openWithDiskReserve(t, mem)
 		s.engine.space.tick()
 		s.put(t, testKey("a", ""), s.newWrite("x"))
-		must(t, s.engine.db.Flush())
+		must(t, dbOf(s.engine).Flush())
 		s.overwrite(t, testKey("a", ""), "y")
 		setFreeDiskBytes(mem, 0)
 		s.engine.space.tick()
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error, 1)
-		go func() { done <- s.engine.db.Compact(ctx, []byte{0}, []byte{0xFF}, false) }()
+		go func() { done <- dbOf(s.engine).Compact(ctx, []byte{0}, []byte{0xFF}, false) }()
 		select {
 		case err := <-done:
 			t.Fatalf("compacted: %v", err)
@@ -452,7 +452,7 @@ func TestRewritesWaitForSpace(t *testing.T) {
 	writeAndOverwriteHalf(t, mem, items)
 	setFreeDiskBytes(mem, testDiskReserve/4-1)
 	s := openTestStore(t, mem, withEagerBlobRewrites, withDiskReserve)
-	garbage := func() bool { m := s.engine.db.Metrics().BlobFiles; return m.ReferencedValueSize < m.ValueSize }
+	garbage := func() bool { m := dbOf(s.engine).Metrics().BlobFiles; return m.ReferencedValueSize < m.ValueSize }
 	for range 3 {
 		s.engine.checkDiskSpace()
 		time.Sleep(compactionCheckInterval / 2)
@@ -483,13 +483,13 @@ func TestFullDiskReclaimsGarbage(t *testing.T) {
 		s.engine.checkDiskSpace()
 		time.Sleep(compactionCheckInterval / 2)
 	}
-	if n := s.engine.db.Metrics().Compact.BlobFileRewriteCount; n != 0 {
+	if n := dbOf(s.engine).Metrics().Compact.BlobFileRewriteCount; n != 0 {
 		t.Fatalf("%d rewrites while there is room", n)
 	}
 	setFreeDiskBytes(mem, testDiskReserve/2)
 	eventually(t, "blob files are rewritten", func() bool {
 		s.engine.checkDiskSpace()
-		return s.engine.db.Metrics().Compact.BlobFileRewriteCount > 0
+		return dbOf(s.engine).Metrics().Compact.BlobFileRewriteCount > 0
 	})
 	s.wantHalfOverwritten(t, items)
 }

@@ -26,7 +26,7 @@ func TestStallIsDetectedInEveryFile(t *testing.T) {
 		},
 		"MANIFEST": func(t *testing.T, s *testStore) {
 			must(t, s.SetMeta("a", nil))
-			_, err := s.engine.db.AsyncFlush()
+			_, err := dbOf(s.engine).AsyncFlush()
 			must(t, err)
 			time.Sleep(time.Second)
 			s.Metrics()

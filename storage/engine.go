@@ -24,7 +24,7 @@ type engine struct {
 	*health
 	opts            Options
 	dir             *directory
-	db              *pebble.DB
+	db              handle // see dbOf
 	ingestWriter    ingestWriter
 	diskHealth      io.Closer        // stops the slow-disk monitor; may be nil
 	syncLog         *syncLog         // synced file lengths, to detect damaged write-ahead logs
@@ -110,7 +110,7 @@ func (e *engine) shutdown() error {
 	<-e.syncLoopDone
 	close(e.closed)
 	<-e.watchSpaceDone
-	err := errors.Join(segmentErr, e.db.Close(), e.syncLog.close())
+	err := errors.Join(segmentErr, dbOf(e).Close(), e.syncLog.close())
 	if e.diskHealth != nil {
 		err = errors.Join(err, e.diskHealth.Close())
 	}
@@ -170,10 +170,10 @@ func (e *engine) openDatabase() error {
 		return err
 	}
 	sep.blobsVerified.Store(true)
-	e.db, e.diskHealth, e.syncLog, e.valueSeparation = db, diskHealth, syncs, sep
+	e.db, e.diskHealth, e.syncLog, e.valueSeparation = handle{db}, diskHealth, syncs, sep
 	e.throttle.start = time.Now()
 	po.EnsureDefaults() // pebble.Open applied the defaults to a copy
-	e.ingestWriter.fs, e.ingestWriter.options = po.FS, po.MakeWriterOptions(0, db.TableFormat())
+	e.ingestWriter.fs, e.ingestWriter.options = po.FS, handle{new(po.MakeWriterOptions(0, db.TableFormat()))}
 	go e.syncLoop()
 	return nil
 }

@@ -1,14 +1,12 @@
 package storage
 
 import (
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/starling-db/starling/causal"
 )
 
 // batch is a Pebble batch together with its effects on the store's in-memory state.
 type batch struct {
-	*pebble.Batch
+	pebbleBatch
 	recordChanges []recordChange // item records written or removed
 	// hintChanges updates the stored hint totals.
 	hintChanges []hintUsageDelta
@@ -53,7 +51,7 @@ type recordChange struct {
 	dead deadChange // the effect on cached dead spans
 }
 
-func (e *engine) newBatch() *batch { return &batch{Batch: e.db.NewBatch()} }
+func (e *engine) newBatch() *batch { return &batch{pebbleBatch: pebbleBatch{dbOf(e).NewBatch()}} }
 
 // itemOverheadBytes is the approximate size of an item's key, record header and Merkle leaf.
 const itemOverheadBytes = 160
@@ -65,7 +63,7 @@ func (e *engine) newSizedBatch(n, stateBytes int) *batch {
 		return e.newBatch()
 	}
 	return &batch{
-		Batch:         e.db.NewBatchWithSize(stateBytes + n*itemOverheadBytes),
+		pebbleBatch:   pebbleBatch{dbOf(e).NewBatchWithSize(stateBytes + n*itemOverheadBytes)},
 		recordChanges: make([]recordChange, 0, n), leafChanges: make([]leafChange, 0, n),
 	}
 }
@@ -77,9 +75,9 @@ func (b *batch) reserve(size int) error {
 		return nil
 	}
 	const slack = 64 << 10 // for the record's header, summary and Merkle leaf
-	data := b.Repr()
+	data := batchOf(b).Repr()
 	if cap(data)-len(data) >= size {
 		return nil
 	}
-	return b.SetRepr(append(make([]byte, 0, len(data)+size+slack), data...))
+	return batchOf(b).SetRepr(append(make([]byte, 0, len(data)+size+slack), data...))
 }

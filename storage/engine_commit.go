@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-
-	"github.com/cockroachdb/pebble/v2"
 )
 
 // commitQueueSize is the number of commits that can wait for an fsync. When the queue is full,
@@ -24,7 +22,7 @@ type inFlightCommit struct {
 	endSeqNum uint64
 	// seqNumBatch is set only for a batch so large that Pebble does not report its sequence number.
 	// It is an empty batch, applied right afterward, whose sequence number serves as endSeqNum.
-	seqNumBatch *pebble.Batch
+	seqNumBatch *batch
 
 	mu        sync.Mutex
 	finished  bool          // the result is known, so OnDone runs new callbacks immediately

@@ -80,7 +80,7 @@ func (e *engine) syncBeforeIngest() error {
 // ingestWriter holds the configuration and the file counter for creating SSTables to ingest.
 type ingestWriter struct {
 	fs              vfs.FS // the database's file system
-	options         sstable.WriterOptions
+	options         handle // see writerOptionsOf
 	numFilesCreated atomic.Uint64
 }
 
@@ -88,7 +88,7 @@ type ingestWriter struct {
 // key). A single SSTable would span the key ranges of unrelated kinds, and so overlap many existing
 // SSTables.
 func (e *engine) writeTables(b *batch) (paths []string, err error) {
-	r := b.Reader()
+	r := batchOf(b).Reader()
 	op, key, value, more, err := r.Next()
 	for more && err == nil {
 		path := e.opts.FS.PathJoin(e.opts.Dir, databaseDir,
@@ -98,7 +98,7 @@ func (e *engine) writeTables(b *batch) (paths []string, err error) {
 			return nil, err
 		}
 		paths = append(paths, path)
-		w := sstable.NewWriter(objstorageprovider.NewFileWritable(file), e.ingestWriter.options)
+		w := sstable.NewWriter(objstorageprovider.NewFileWritable(file), writerOptionsOf(e))
 		for kind := key[0]; more && err == nil && key[0] == kind; {
 			if op == pebble.InternalKeyKindDelete {
 				err = w.Delete(key)

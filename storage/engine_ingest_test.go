@@ -166,7 +166,7 @@ func TestIngestedTablesDoNotOverlap(t *testing.T) {
 			t.Fatal("the bulk merge did not use ingestion")
 		}
 	}
-	if m := s.engine.db.Metrics(); m.Levels[6].TablesCount != 12 || m.Total().TablesCount != 12 {
+	if m := dbOf(s.engine).Metrics(); m.Levels[6].TablesCount != 12 || m.Total().TablesCount != 12 {
 		t.Errorf("%d of %d tables are in the last level, want all 12", m.Levels[6].TablesCount, m.Total().TablesCount)
 	}
 	s.checkMerkleLeaves(t)

@@ -13,15 +13,15 @@ type visitor func(key, value []byte) (more bool, err error)
 
 // forEachRecord visits the keys in [lower, upper).
 func (e *engine) forEachRecord(lower, upper []byte, visit visitor) error {
-	return e.forEachRecordIn(context.Background(), e.db, lower, upper, false, visit)
+	return forEachRecordIn(context.Background(), e, dbOf(e), lower, upper, false, visit)
 }
 
 // forEachRecordIn is like forEachRecord, but reads from src, which is the database or a snapshot.
 // It can also scan in reverse.
-func (e *engine) forEachRecordIn(
-	ctx context.Context, src pebble.Reader, lower, upper []byte, reverse bool, visit visitor,
+func forEachRecordIn(
+	ctx context.Context, e *engine, src pebble.Reader, lower, upper []byte, reverse bool, visit visitor,
 ) error {
-	return e.walk(ctx, src, lower, upper, reverse, func(it *pebble.Iterator) (bool, error) {
+	return walk(ctx, e, src, lower, upper, reverse, func(it *pebble.Iterator) (bool, error) {
 		value, err := it.ValueAndErr()
 		if err != nil {
 			return false, e.readError(it.Key(), err)
@@ -31,8 +31,8 @@ func (e *engine) forEachRecordIn(
 }
 
 // walk positions an iterator at each key in [lower, upper) until visit returns false or an error.
-func (e *engine) walk(
-	ctx context.Context, src pebble.Reader, lower, upper []byte, reverse bool,
+func walk(
+	ctx context.Context, e *engine, src pebble.Reader, lower, upper []byte, reverse bool,
 	visit func(*pebble.Iterator) (more bool, err error),
 ) (err error) {
 	it, err := src.NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: lower, UpperBound: upper})
@@ -40,7 +40,7 @@ func (e *engine) walk(
 		return e.readError(lower, err)
 	}
 	defer func() {
-		if cerr := e.closeIterator(it); err == nil && cerr != nil {
+		if cerr := closeIterator(e, it); err == nil && cerr != nil {
 			err = e.readError(lower, cerr)
 		}
 	}()
@@ -65,7 +65,7 @@ func (e *engine) walk(
 func (e *engine) forEachValueSize(
 	lower, upper []byte, visit func(key []byte, size int) (more bool, err error),
 ) (err error) {
-	return e.walk(context.Background(), e.db, lower, upper, false, func(it *pebble.Iterator) (bool, error) {
+	return walk(context.Background(), e, dbOf(e), lower, upper, false, func(it *pebble.Iterator) (bool, error) {
 		value := it.LazyValue()
 		return visit(it.Key(), value.Len())
 	})
@@ -87,12 +87,13 @@ const throttleIntervalBytes = 256 << 10
 // forEachItemInLeaves visits the items in the range r of Merkle leaves. It periodically calls
 // throttle with the number of bytes read since the previous call. throttle may block, and its error
 // aborts the scan.
-func (e *engine) forEachItemInLeaves(
-	ctx context.Context, src pebble.Reader, r LeafRange, throttle func(bytes int) error, visit func(key, value []byte),
+func forEachItemInLeaves(
+	ctx context.Context, e *engine, src pebble.Reader, r LeafRange,
+	throttle func(bytes int) error, visit func(key, value []byte),
 ) error {
 	lower, upper := r.bounds(itemPrefix)
 	read := 0
-	err := e.forEachRecordIn(ctx, src, lower, upper, false, func(key, value []byte) (bool, error) {
+	err := forEachRecordIn(ctx, e, src, lower, upper, false, func(key, value []byte) (bool, error) {
 		if read += len(key) + len(value); read >= throttleIntervalBytes {
 			if err := errors.Join(ctx.Err(), throttle(read)); err != nil {
 				return false, err

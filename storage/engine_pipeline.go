@@ -60,9 +60,9 @@ func (e *engine) writeToLog(b *batch, sync bool) error {
 	return e.segments.applyInSegment(b, func() error {
 		return e.hintTotals.applyWithTotals(b, func() error {
 			if sync {
-				return e.db.ApplyNoSyncWait(b.Batch, pebble.Sync)
+				return dbOf(e).ApplyNoSyncWait(batchOf(b), pebble.Sync)
 			}
-			return e.db.Apply(b.Batch, pebble.NoSync)
+			return dbOf(e).Apply(batchOf(b), pebble.NoSync)
 		})
 	})
 }
@@ -73,7 +73,7 @@ func (e *engine) writeAsTables(b *batch) error {
 	if err != nil {
 		return err
 	}
-	return e.segments.applyInSegment(b, func() error { return e.db.Ingest(context.Background(), paths) })
+	return e.segments.applyInSegment(b, func() error { return dbOf(e).Ingest(context.Background(), paths) })
 }
 
 // afterVisible ends what beforeVisible began. Unless the write failed with err, it then updates the

@@ -51,8 +51,8 @@ func (p *LogPosition) load() error {
 	if err := p.engine.loadMonotonic(&p.offset, positionOffsetKey); err != nil {
 		return err
 	}
-	probe := p.engine.db.NewBatch()
-	if err := errors.Join(probe.LogData(nil, nil), p.engine.db.Apply(probe, pebble.NoSync)); err != nil {
+	probe := dbOf(p.engine).NewBatch()
+	if err := errors.Join(probe.LogData(nil, nil), dbOf(p.engine).Apply(probe, pebble.NoSync)); err != nil {
 		return p.engine.fail(err)
 	}
 	p.seqNumAtOpen = uint64(probe.SeqNum())
@@ -70,8 +70,8 @@ func (e *engine) setEndSeqNum(c *inFlightCommit) error {
 	case seqNum > 0:
 		c.endSeqNum = seqNum + uint64(c.batch.Count())
 	default:
-		c.seqNumBatch = e.db.NewBatch()
-		if err := errors.Join(c.seqNumBatch.LogData(nil, nil), e.db.ApplyNoSyncWait(c.seqNumBatch,
+		c.seqNumBatch = e.newBatch()
+		if err := errors.Join(c.seqNumBatch.LogData(nil, nil), dbOf(e).ApplyNoSyncWait(batchOf(c.seqNumBatch),
 			pebble.Sync)); err != nil {
 			return err
 		}

@@ -39,7 +39,7 @@ func TestPositionDetectsRollback(t *testing.T) {
 			}
 			acked = s.LogPosition().Acknowledged()
 			if rng.IntN(10) == 0 {
-				must(t, s.engine.db.Flush())
+				must(t, dbOf(s.engine).Flush())
 			}
 		}
 		old := openTestStore(t, copied)

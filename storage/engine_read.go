@@ -42,7 +42,7 @@ func (e *engine) viewValueUpTo(key []byte, maxBytes int, visit func([]byte) erro
 	if e.opts.LargeReadMemoryBytes > 0 {
 		return e.viewWithinBudget(key, maxBytes, visit)
 	}
-	value, closer, err := e.db.Get(key)
+	value, closer, err := dbOf(e).Get(key)
 	e.reads.countLookup(key, value)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil

@@ -20,7 +20,7 @@ func (c *readCounters) countLookup(key, value []byte) {
 }
 
 // closeIterator counts the work of an iterator and closes it.
-func (e *engine) closeIterator(it *pebble.Iterator) error {
+func closeIterator(e *engine, it *pebble.Iterator) error {
 	stats := it.Stats().InternalStats
 	// Seeks that find nothing are work too.
 	e.reads.records.Add(max(1, stats.PointCount))

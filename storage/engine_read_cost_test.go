@@ -11,7 +11,7 @@ import (
 func TestReadCountersIncludeSkippedKeys(t *testing.T) {
 	const keys, valueBytes = 100, 50
 	s := openTestStore(t, vfs.NewMem())
-	db := s.engine.db
+	db := dbOf(s.engine)
 	for i := range byte(keys) {
 		key := []byte{0xfe, i}
 		err := errors.Join(db.Set(key, make([]byte, valueBytes), pebble.NoSync), db.Delete(key, pebble.NoSync))

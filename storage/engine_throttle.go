@@ -114,7 +114,7 @@ func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 // reclaim them. A delay does not help if blob file rewrites are already running, for example after
 // a bucket was dropped. Nor does it help for files that are too recent to be rewritten.
 func (e *engine) sampleBacklog(elapsed time.Duration) compactionBacklog {
-	m, t := e.db.Metrics(), &e.throttle
+	m, t := dbOf(e).Metrics(), &e.throttle
 	decay := math.Exp(-elapsed.Seconds() / e.opts.valueSeparation.RewriteMinimumAge.Seconds())
 	flushed := m.Levels[0].BlobBytesFlushed
 	t.recentBlobBytes, t.flushedBytes = uint64(float64(t.recentBlobBytes)*decay)+flushed-t.flushedBytes, flushed

@@ -81,7 +81,7 @@ func openThrottled(t *testing.T) *testStore {
 			t.Fatalf("a write was delayed by %v with %+v", d, s.engine.sampleBacklog(0))
 		}
 		s.overwrite(t, testKey("overlap", ""), "v")
-		must(t, s.engine.db.Flush())
+		must(t, dbOf(s.engine).Flush())
 	}
 	for previous := time.Duration(0); previous < maxDelayPerKiB; {
 		d := s.putDelay(t.Context(), t, 1<<10)

@@ -134,8 +134,8 @@ func BenchmarkUpdatesApart(b *testing.B) {
 					peakBytes = max(peakBytes, m.DiskBytes-m.WALBytes)
 				}
 			}
-			must(b, s.engine.db.Flush())
-			eventually(b, "compactions end", func() bool { return s.engine.db.Metrics().Compact.NumInProgress == 0 })
+			must(b, dbOf(s.engine).Flush())
+			eventually(b, "compactions end", func() bool { return dbOf(s.engine).Metrics().Compact.NumInProgress == 0 })
 			b.ReportMetric(float64(wrote()-before)/float64(b.N), "written-B/op")
 			b.ReportMetric(float64((processCPUTime(b)-begun).Microseconds())/float64(b.N), "cpu-µs/op")
 			b.ReportMetric(float64(peakBytes)/float64(*separationBenchItems*(1<<10+100)), "space")

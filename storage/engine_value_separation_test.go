@@ -36,8 +36,8 @@ func withoutBlobRewrites(o *Options) {
 // compact flushes the memtables and compacts all data into one level.
 func (s *testStore) compact(t testing.TB) {
 	t.Helper()
-	must(t, s.engine.db.Flush())
-	must(t, s.engine.db.Compact(t.Context(), []byte{0}, []byte{255}, false))
+	must(t, dbOf(s.engine).Flush())
+	must(t, dbOf(s.engine).Compact(t.Context(), []byte{0}, []byte{255}, false))
 }
 
 // writeAndOverwriteHalf writes items whose values share one blob file, and overwrites every second
@@ -53,7 +53,7 @@ func writeAndOverwriteHalf(t *testing.T, fs vfs.FS, items int) {
 		s.overwrite(t, testKey(fmt.Sprint(i), ""), largeValue(i+items))
 	}
 	s.compact(t)
-	if m := s.engine.db.Metrics().BlobFiles; m.LiveCount != 2 || m.ReferencedValueSize >= m.ValueSize {
+	if m := dbOf(s.engine).Metrics().BlobFiles; m.LiveCount != 2 || m.ReferencedValueSize >= m.ValueSize {
 		t.Fatalf("%+v: half of the first file must be garbage", m)
 	}
 	mustClose(t, s)
@@ -85,7 +85,7 @@ func (s *testStore) awaitBlobRewrites(t testing.TB) {
 	t.Helper()
 	eventually(t, "blob files are rewritten", func() bool {
 		must(t, s.Err())
-		m := s.engine.db.Metrics()
+		m := dbOf(s.engine).Metrics()
 		return m.Compact.BlobFileRewriteCount > 0 && m.BlobFiles.ReferencedValueSize == m.BlobFiles.ValueSize
 	})
 }
@@ -138,13 +138,13 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 	})
 	must(t, err)
 	s.put(t, testKey("0", ""), s.newWrite("small"))
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		<-s.Failed()
 		cancel() // Compact would wait for a retry, which a failed store never schedules
 	}()
-	if err := s.engine.db.Compact(ctx, []byte{0}, []byte{255}, false); err == nil {
+	if err := dbOf(s.engine).Compact(ctx, []byte{0}, []byte{255}, false); err == nil {
 		t.Error("the corruption was not detected")
 	}
 	if _, ok := errors.AsType[*CorruptFileError](s.Close()); !ok {
@@ -238,7 +238,7 @@ func TestValueSeparationOracle(t *testing.T) {
 			case n < 5:
 				s.compact(t)
 			case n < 15:
-				must(t, s.engine.db.Flush())
+				must(t, dbOf(s.engine).Flush())
 			case n < 60:
 				must(t, s.FaultInjector().InjectLoss(t.Context(), k, false))
 				delete(want, string(AppendKey(nil, k)))
@@ -255,7 +255,7 @@ func TestValueSeparationOracle(t *testing.T) {
 			}
 		}
 		s.checkMerkleLeaves(t)
-		rewrites += s.engine.db.Metrics().Compact.BlobFileRewriteCount
+		rewrites += dbOf(s.engine).Metrics().Compact.BlobFileRewriteCount
 		mustClose(t, s)
 	}
 	if rewrites == 0 {
@@ -271,7 +271,7 @@ func TestBlobWritesAreCounted(t *testing.T) {
 	for i := range 100 {
 		s.merge(t, MergeRequest{Key: testKey(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
 	}
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	if m := s.Metrics(); m.BytesFlushed != diskUsage(t, mem) || m.BytesCompacted != 0 {
 		t.Errorf("%d bytes flushed and %d compacted; there are %d", m.BytesFlushed, m.BytesCompacted, diskUsage(t, mem))
 	}
@@ -312,7 +312,7 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 							State: s.remoteState(t, largeValue(i))})
 					}
 				})
-				must(t, s.engine.db.Flush())
+				must(t, dbOf(s.engine).Flush())
 			}
 		}},
 		"deleted": {left: items / 10, do: func(t *testing.T, s *testStore) {

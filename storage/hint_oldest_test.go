@@ -13,7 +13,7 @@ func TestHintStatsSkipDeliveredHintsOnce(t *testing.T) {
 	hs := s.HintStore()
 	s.addFallbackCopies(t, 7, testNodeID(2), delivered)
 	s.addFallbackCopies(t, 8, testNodeID(2), maxScannedHints+1)
-	snapshot := s.engine.db.NewSnapshot() // keeps compactions from removing the deleted records
+	snapshot := dbOf(s.engine).NewSnapshot() // keeps compactions from removing the deleted records
 	defer func() { must(t, snapshot.Close()) }()
 	hints, err := hs.List(testNodeID(2), nil, delivered+1)
 	must(t, err)

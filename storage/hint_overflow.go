@@ -75,7 +75,7 @@ func (t *overflowTable) write(target NodeID, value []byte) error {
 	if err := b.setMeta(slices.Concat(overflowPrefix, target[:]), value); err != nil {
 		return errors.Join(err, b.Close())
 	}
-	if err := b.Commit(pebble.NoSync); err != nil {
+	if err := batchOf(b).Commit(pebble.NoSync); err != nil {
 		return t.engine.fail(err)
 	}
 	return b.Close()

@@ -55,7 +55,7 @@ func TestHintBacklogIsNotScanned(t *testing.T) {
 		s.addFallbackCopies(t, 8, testNodeID(2), 5)
 		s.addFallbackCopies(t, 7, testNodeID(1), 1)
 		s.addFallbackCopies(t, 7, testNodeID(3), 1)
-		must(t, s.engine.db.Compact(t.Context(), []byte{0}, []byte{255}, false))
+		must(t, dbOf(s.engine).Compact(t.Context(), []byte{0}, []byte{255}, false))
 
 		s = openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 		found := 0
@@ -66,7 +66,7 @@ func TestHintBacklogIsNotScanned(t *testing.T) {
 			t.Errorf("found %d hints and the backlogs %+v", found, backlogs)
 		}
 		must(t, s.HintStore().dropBucket(t.Context(), 8))
-		cache := s.engine.db.Metrics().BlockCache
+		cache := dbOf(s.engine).Metrics().BlockCache
 		must(t, s.DropBucket(t.Context(), 8))
 		if stats := s.HintStore().Stats(); stats[1].Items != int64(n+5) {
 			t.Errorf("got %+v, want a backlog of %d", stats, n+5)
@@ -156,7 +156,7 @@ func TestHintBacklogIsRecounted(t *testing.T) {
 			if cause == "downgrade" {
 				e, err := openEngine(s.engine.opts)
 				must(t, err)
-				must(t, e.db.Delete(key, pebble.Sync))
+				must(t, dbOf(e).Delete(key, pebble.Sync))
 				must(t, e.shutdown())
 			}
 			openTestStore(t, fs).checkHintUsage(t)

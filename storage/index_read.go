@@ -51,10 +51,10 @@ func (r *indexReader) expiredBy() causal.HLC {
 func (r *indexReader) read(ctx context.Context, bounds keyRange) (exhausted bool, err error) {
 	e, cache := r.store.engine, &r.ix.gaps
 	watch := cache.beginRead(bounds, r.asOf != 0)
-	r.it, err = e.db.NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: bounds.lower, UpperBound: bounds.upper})
+	r.it, err = dbOf(e).NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: bounds.lower, UpperBound: bounds.upper})
 	if err == nil {
 		exhausted = r.readParts(bounds, cache.partsToRead(watch, r.asOf))
-		err = e.closeIterator(r.it)
+		err = closeIterator(e, r.it)
 	}
 	if err != nil {
 		cache.endRead(watch, nil)

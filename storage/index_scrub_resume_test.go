@@ -26,7 +26,7 @@ func TestIndexScrubResumesAfterRestart(t *testing.T) {
 		k := testKey(fmt.Sprint(i), "")
 		s.overwrite(t, k, "1")
 		for _, ix := range indexes {
-			must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
+			must(t, dbOf(s.engine).Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
 		}
 	}
 	// The first pass restores the deleted index entries, and the second finds nothing to repair.
@@ -60,7 +60,7 @@ func TestIndexScrubCountsOnlyAppliedRepairs(t *testing.T) {
 	s := openWithDiskReserve(t, fs)
 	ix := addNumberIndex(t, s, IndexID{7, 1})
 	s.overwrite(t, k, "1")
-	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
+	must(t, dbOf(s.engine).Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
 	s.setRaw(t, ix.entryKeysFor(AppendKey(nil, k), s.remoteState(t, "2"))[0], []byte("stale"))
 	setFreeDiskBytes(fs, testDiskReserve-1)
 	s.engine.space.tick()

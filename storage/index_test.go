@@ -50,7 +50,7 @@ func TestIndexEqualsRecordsAfterCrashAndScrub(t *testing.T) {
 	checkAfterCrash(t, fs, check)
 	check(t, s)
 	ix, k := s.Indexes().find(id), testKey("0", "")
-	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
+	must(t, dbOf(s.engine).Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
 	s.setRaw(t, ix.entryKeysFor(AppendKey(nil, k), s.remoteState(t, "[-1]"))[0], []byte("stale"))
 	must(t, s.Indexes().Scrub(t.Context(), noThrottle))
 	check(t, s)

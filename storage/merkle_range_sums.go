@@ -133,10 +133,10 @@ func (mt *MerkleTrees) rangeDrift(ctx context.Context, r KeyRange) (Leaf, error)
 		return Leaf{}, nil
 	}
 	drift := d.sum(r)
-	snapshot := e.db.NewSnapshot()
+	snapshot := dbOf(e).NewSnapshot()
 	e.stripes.unlock(k.stripe())
 	lower, upper := r.dbBounds()
-	err := e.forEachRecordIn(ctx, snapshot, lower, upper, false, func(key, value []byte) (bool, error) {
+	err := forEachRecordIn(ctx, e, snapshot, lower, upper, false, func(key, value []byte) (bool, error) {
 		if rec, err := decodeRecord(key, value); err == nil && !rec.quarantined {
 			drift = drift.minus(leafDeltaForItem(key, rec.state.Digest()))
 		}
@@ -220,7 +220,7 @@ func (v *leafDivider) split(ctx context.Context, d *dividedLeaf, i int, r KeyRan
 	read := len(r.Through) // nonzero for an empty chunk too, because it signals progress
 	corrupt := false
 	lower, upper := r.dbBounds()
-	err = e.forEachRecordIn(ctx, e.db, lower, upper, false, func(key, value []byte) (bool, error) {
+	err = forEachRecordIn(ctx, e, dbOf(e), lower, upper, false, func(key, value []byte) (bool, error) {
 		read += len(key) + len(value)
 		rec, err := decodeRecord(key, value)
 		if err != nil {

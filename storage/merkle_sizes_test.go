@@ -104,7 +104,7 @@ func TestRangeUsage(t *testing.T) {
 	for i := range 100 {
 		s.put(t, bucketKey(8, fmt.Sprint(i), ""), s.newWrite(strings.Repeat("v", 100_000)))
 	}
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	if ratio := s.DiskRatio(); ratio > 0.5 {
 		t.Errorf("mostly compressible values have a disk ratio of %v", ratio)
 	}

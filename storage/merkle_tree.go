@@ -131,7 +131,7 @@ func putLeaf(b *batch, k leafID, l sizedLeaf, modifiedAt causal.HLC) error {
 		size += leafTrailerSize
 	}
 	// Encode directly into the batch to avoid a copy, because every write updates a leaf.
-	op := b.SetDeferred(leafKeySize, size)
+	op := batchOf(b).SetDeferred(leafKeySize, size)
 	k.appendTo(op.Key[:0])
 	value := appendHeader(op.Value[:0], leafFormat)
 	value = merkle.AppendHashes(value, l.Hash)
@@ -316,7 +316,7 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 	if err := mt.engine.lockStripes(ctx, stripes...); err != nil {
 		return RecountStats{}, err
 	}
-	snapshot := mt.engine.db.NewSnapshot()
+	snapshot := dbOf(mt.engine).NewSnapshot()
 	drift := make(map[leafID]sizedLeaf) // stored value minus recomputed value
 	for leaf := r.First; leaf <= r.Last; leaf++ {
 		k := leafID{r.Bucket, uint16(leaf)}
@@ -325,7 +325,7 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 		}
 	}
 	mt.engine.stripes.unlock(stripes...)
-	found, err := mt.computeLeafDrift(ctx, snapshot, r, drift, throttle)
+	found, err := computeLeafDrift(ctx, mt, snapshot, r, drift, throttle)
 	if cerr := snapshot.Close(); err == nil && cerr != nil {
 		err = mt.engine.readError(nil, cerr)
 	}
@@ -350,11 +350,12 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 // computeLeafDrift reads the items of r from a snapshot, and subtracts each item's contribution from
 // its Merkle leaf's entry in drift. The map initially holds the stored leaves, so a nonzero
 // remainder is the amount by which a leaf is wrong.
-func (mt *MerkleTrees) computeLeafDrift(
-	ctx context.Context, from *pebble.Snapshot, r LeafRange, drift map[leafID]sizedLeaf, throttle func(int) error,
+func computeLeafDrift(
+	ctx context.Context, mt *MerkleTrees, from *pebble.Snapshot, r LeafRange,
+	drift map[leafID]sizedLeaf, throttle func(int) error,
 ) (found RecountStats, err error) {
 	sweep := garbageSweep{purger: mt.purger}
-	err = mt.engine.forEachItemInLeaves(ctx, from, r, sweep.flushBefore(ctx, throttle), func(key, value []byte) {
+	err = forEachItemInLeaves(ctx, mt.engine, from, r, sweep.flushBefore(ctx, throttle), func(key, value []byte) {
 		found.Items++
 		rec, err := decodeRecord(key, value)
 		switch {

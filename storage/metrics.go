@@ -72,7 +72,7 @@ func (e *engine) readMetrics() Metrics {
 		return Metrics{}
 	}
 	defer e.ops.exit()
-	m := e.db.Metrics()
+	m := dbOf(e).Metrics()
 	var flushed, compacted uint64
 	live := m.WAL.Size + m.BlobFiles.LiveSize
 	for _, l := range m.Levels {

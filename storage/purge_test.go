@@ -306,7 +306,7 @@ func TestPurgeMigrationOnFullDisk(t *testing.T) {
 		s.putWithTTL(t, testKey(fmt.Sprint(i), "expired"), "v", time.Minute)
 		s.putWithTTL(t, testKey(fmt.Sprint(i), "live"), "v", 24*time.Hour)
 	}
-	must(t, s.engine.db.Delete(lastRunKey, nil))
+	must(t, dbOf(s.engine).Delete(lastRunKey, nil))
 	mustClose(t, s)
 	s = openWithDiskReserve(t, mem)
 	s.advanceThreshold(t, time.Hour)
@@ -394,14 +394,14 @@ func TestPurgeAndRestartCostIgnoreOtherItems(t *testing.T) {
 		for i := range 100 {
 			s.delete(t, merges[i*others/100].Key)
 		}
-		must(t, s.engine.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
+		must(t, dbOf(s.engine).Compact(t.Context(), []byte{0}, []byte{0xff}, false))
 		if crash {
 			fs = fs.CrashClone(vfs.CrashCloneCfg{})
 		}
 		mustClose(t, s)
 		s = openTestStore(t, fs)
 		blocks := func() int64 {
-			m := s.engine.db.Metrics().BlockCache
+			m := dbOf(s.engine).Metrics().BlockCache
 			return m.Hits + m.Misses
 		}
 		s.advanceThreshold(t, time.Second)

@@ -268,11 +268,11 @@ func TestPurgedTombstoneIsNotReimported(t *testing.T) {
 	}
 	s.put(t, k, s.newWrite("sync"))
 	must(t, s.FaultInjector().InjectLoss(context.Background(), k, false))
-	written := s.engine.db.Metrics().WAL.BytesIn
+	written := dbOf(s.engine).Metrics().WAL.BytesIn
 	s.merge(t, MergeRequest{
 		Key: k, State: theirs.WithWatermarksFrom(causal.State{Floor: gcThreshold}), Group: 3, Sync: true,
 	})
-	if len(s.get(t, k).Versions) != 0 || s.engine.db.Metrics().WAL.BytesIn != written {
+	if len(s.get(t, k).Versions) != 0 || dbOf(s.engine).Metrics().WAL.BytesIn != written {
 		t.Fatal("the purged tombstone was written again")
 	}
 }

@@ -80,7 +80,7 @@ func openWithQuarantinedItem(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) 
 	s.put(t, keyInSameLeaf("p", 1), s.newWrite("sound"))
 	s.put(t, testKey("elsewhere", ""), s.newWrite("sound"))
 	must(t, s.FaultInjector().InjectCorruption(context.Background(), k))
-	must(t, s.engine.db.Flush()) // move the corrupt value into a blob file
+	must(t, dbOf(s.engine).Flush()) // move the corrupt value into a blob file
 	bad, err := s.engine.read(AppendKey(nil, k))
 	must(t, err)
 	if _, err := s.Get(context.Background(), k); err == nil {
@@ -386,7 +386,7 @@ func TestScrub(t *testing.T) {
 	}
 	must(t, s.FaultInjector().InjectCorruption(ctx, bucketKey(7, "20", "")))
 	must(t, s.FaultInjector().InjectCorruption(ctx, bucketKey(37, "21", "")))
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	miscounted := leafIDForItem(AppendKey(nil, bucketKey(7, "40", "")))
 	wrongLeaf := s.engine.merkleLeaves.get(miscounted).plus(Leaf{Items: 1})
 	var all RecountStats
@@ -444,7 +444,7 @@ func TestScrubOfACorruptBlock(t *testing.T) {
 	mem := vfs.NewMem()
 	s := openTestStore(t, mem)
 	s.put(t, testKey("a", ""), s.newWrite(strings.Repeat("x", 1000)))
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	mustClose(t, s)
 	corruptTables(t, mem)
 	s, err := tryOpenTestStore(mem)

@@ -122,7 +122,7 @@ func (mt *MerkleTrees) recomputeLeaf(ctx context.Context, k leafID) error {
 // caller must hold the leaf's latch.
 func (mt *MerkleTrees) sumLeafExcluding(ctx context.Context, k leafID, excludeKey []byte) (sum sizedLeaf, err error) {
 	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
-	err = mt.engine.forEachItemInLeaves(ctx, mt.engine.db, r, noThrottle, func(key, value []byte) {
+	err = forEachItemInLeaves(ctx, mt.engine, dbOf(mt.engine), r, noThrottle, func(key, value []byte) {
 		if r, err := decodeRecord(key, value); err == nil && !r.quarantined && !bytes.Equal(key, excludeKey) {
 			sum = sum.plus(r.leafShare(key, r.state.Digest()))
 		}

@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/internal/invariants"
 )
 
-// assertMatchesRecords checks the small chunks that a read of r would use. Checking the large ones too
+// assertShardMatchesRecords checks the small chunks that a read of r would use. Checking the large ones too
 // would make every query as slow as an uncached one.
-func (s *deadShard) assertMatchesRecords(db *pebble.DB, r keyRange, opts deadspan.Options) {
+func assertShardMatchesRecords(s *deadShard, db *pebble.DB, r keyRange, opts deadspan.Options) {
 	// A write invalidates its chunk first, so the chunks hold for an iterator that is opened under mu.
 	s.mu.Lock()
 	i, j := s.chunks.overlapping(r)
@@ -24,12 +24,12 @@ func (s *deadShard) assertMatchesRecords(db *pebble.DB, r keyRange, opts deadspa
 	defer func() { _ = it.Close() }() // a disk error violates no invariant
 	for _, c := range chunks {
 		if usable := c.forRead(r, opts); usable != nil && c.cost < defaultMinCachedDeadItems {
-			usable.assertMatchesRecords(it, opts)
+			assertChunkMatchesRecords(usable, it, opts)
 		}
 	}
 }
 
-func (c *deadChunk) assertMatchesRecords(it *pebble.Iterator, opts deadspan.Options) {
+func assertChunkMatchesRecords(c *deadChunk, it *pebble.Iterator, opts deadspan.Options) {
 	var sum deadspan.Summary
 	it.SetBounds(c.lower, c.upper)
 	for ok := it.First(); ok; ok = it.Next() {

@@ -27,7 +27,7 @@ func (s *Store) RecordSize(k Key) int {
 	if e.keyFilter.Load().isAbsent(key) {
 		return 0
 	}
-	it, err := e.db.NewIter(&pebble.IterOptions{
+	it, err := dbOf(e).NewIter(&pebble.IterOptions{
 		UseL6Filters: bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes),
 	})
 	if err != nil {
@@ -46,7 +46,7 @@ func (s *Store) RecordSize(k Key) int {
 // does not allow, so it uses an iterator. A large value is in a blob file or a memtable, so the
 // seek does not load it. If maxBytes is positive, a larger value yields *TooLargeError.
 func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) error) error {
-	it, err := e.db.NewIter(&pebble.IterOptions{})
+	it, err := dbOf(e).NewIter(&pebble.IterOptions{})
 	if err != nil {
 		return e.readError(key, err)
 	}

@@ -18,7 +18,7 @@ func openWithLargeItem(t *testing.T) (*testStore, Key) {
 	s := openTestStore(t, vfs.NewMem(), func(o *Options) { o.LargeReadMemoryBytes, o.CacheBytes = 2<<20, 1<<20 })
 	k := testKey("large", "")
 	s.put(t, k, s.newWrite(strings.Repeat("v", largeValueBytes)))
-	if err := s.engine.db.Flush(); err != nil {
+	if err := dbOf(s.engine).Flush(); err != nil {
 		t.Fatal(err)
 	}
 	return s, k
@@ -88,7 +88,7 @@ func TestLargeBatchDoesNotOverallocate(t *testing.T) {
 	b := openTestStore(t, vfs.NewMem()).engine.newBatch()
 	err := errors.Join(b.Set([]byte("a"), nil, nil), b.reserve(largeValueBytes),
 		b.Set([]byte("b"), make([]byte, largeValueBytes), nil))
-	if got := cap(b.Repr()); err != nil || b.Count() != 2 || got > largeValueBytes*11/10 {
+	if got := cap(batchOf(b).Repr()); err != nil || b.Count() != 2 || got > largeValueBytes*11/10 {
 		t.Errorf("the batch has %d records and a capacity of %d bytes: %v", b.Count(), got, err)
 	}
 	_ = b.Close()

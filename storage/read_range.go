@@ -117,7 +117,7 @@ type pageReader struct {
 func (p *pageReader) readAll(ctx context.Context, bounds keyRange) error {
 	e := p.engine
 	p.iteratorSteps = 0
-	return e.walk(ctx, e.db, bounds.lower, bounds.upper, p.req.Reverse, func(it *pebble.Iterator) (bool, error) {
+	return walk(ctx, e, dbOf(e), bounds.lower, bounds.upper, p.req.Reverse, func(it *pebble.Iterator) (bool, error) {
 		p.countSteps(it)
 		item, size, err := p.load(it)
 		if p.req.SkipCorrupt && errors.As(err, new(*CorruptRecordError)) {

@@ -92,7 +92,7 @@ func (r *skipReader) readCached(ctx context.Context, bounds keyRange) error {
 		r.opts.Cutoff = max(r.opts.Cutoff, c.cutoff)
 	}
 	if invariants.Enabled && len(cached) > 0 {
-		watch.shard.assertMatchesRecords(r.engine.db, bounds, r.opts)
+		assertShardMatchesRecords(watch.shard, dbOf(r.engine), bounds, r.opts)
 	}
 	if r.dir.Reverse {
 		slices.Reverse(cached)
@@ -114,13 +114,14 @@ func (r *skipReader) readCached(ctx context.Context, bounds keyRange) error {
 
 // read scans the keys in bounds that no usable chunk covers.
 func (r *skipReader) read(ctx context.Context, bounds keyRange, cached []*deadChunk) (err error) {
-	it, err := r.engine.db.NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: bounds.lower, UpperBound: bounds.upper})
+	it, err := dbOf(r.engine).NewIterWithContext(ctx,
+		&pebble.IterOptions{LowerBound: bounds.lower, UpperBound: bounds.upper})
 	if err != nil {
 		return r.engine.readError(bounds.lower, err)
 	}
 	defer func() {
 		r.endRun()
-		if closeErr := r.engine.closeIterator(it); err == nil && closeErr != nil {
+		if closeErr := closeIterator(r.engine, it); err == nil && closeErr != nil {
 			err = r.engine.readError(bounds.lower, closeErr)
 		}
 	}()

@@ -52,7 +52,7 @@ func (is *IndexStore) nextOccupiedPartition(
 	lower := binary.BigEndian.AppendUint64(bucketPrefix(itemPrefix, bucket), from)
 	upper := prefixEnd(bucketPrefix(itemPrefix, bucket))
 	var items, size int
-	err = is.engine.walk(ctx, is.engine.db, lower, upper, false, func(it *pebble.Iterator) (bool, error) {
+	err = walk(ctx, is.engine, dbOf(is.engine), lower, upper, false, func(it *pebble.Iterator) (bool, error) {
 		var padded [8]byte // a corrupt key can be shorter than a token
 		copy(padded[:], it.Key()[bucketPrefixSize:])
 		token := binary.BigEndian.Uint64(padded[:])

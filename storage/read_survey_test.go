@@ -29,7 +29,7 @@ func TestSurveyCostIsIndependentOfPartitionSize(t *testing.T) {
 			}
 		}
 		check("with the old values in the memtable", 2*sampled)
-		must(t, s.engine.db.Flush())
+		must(t, dbOf(s.engine).Flush())
 		check("after a flush", sampled+1)
 	}
 }

@@ -50,7 +50,7 @@ func (e *engine) usage(bucket uint64, first, last int) (Usage, error) {
 	}
 	span := LeafRange{Bucket: bucket, First: sum.firstUncounted, Last: sum.lastUncounted}
 	lower, upper := span.bounds(itemPrefix)
-	onDisk, err := e.db.EstimateDiskUsage(lower, upper)
+	onDisk, err := dbOf(e).EstimateDiskUsage(lower, upper)
 	if err != nil {
 		return Usage{}, e.readError(lower, err)
 	}

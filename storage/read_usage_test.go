@@ -16,7 +16,7 @@ func TestDropBucketReclaimsSpace(t *testing.T) {
 	for i := range 2000 {
 		s.put(t, testKey(fmt.Sprint(i), ""), s.newWrite(largeValue(i)))
 	}
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	before := diskUsage(t, mem)
 	must(t, s.DropBucket(context.Background(), testKey("", "").Bucket))
 	var after uint64

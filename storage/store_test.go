@@ -223,7 +223,7 @@ func TestMetrics(t *testing.T) {
 		len(m.Fsync.Buckets) == 0 {
 		t.Fatalf("got %+v", m)
 	}
-	if err := s.engine.db.Flush(); err != nil {
+	if err := dbOf(s.engine).Flush(); err != nil {
 		t.Fatal(err)
 	}
 	if m := s.Metrics(); m.BytesFlushed == 0 || m.BytesCompacted != 0 {

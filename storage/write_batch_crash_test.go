@@ -123,7 +123,7 @@ func testCrashDuringBatches(t *testing.T, setUp, check func(*testStore, testing.
 					r.record(1)
 					r.setRNG(nil)
 					if i == 0 {
-						must(t, s.engine.db.Flush())
+						must(t, dbOf(s.engine).Flush())
 					}
 				}
 				for i, image := range r.images {

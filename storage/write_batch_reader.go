@@ -30,14 +30,14 @@ func (e *engine) newBatchReader(n int, key func(int) *Key) (read readFunc, done 
 	tokenPrefix := func(k *Key) []byte {
 		return binary.BigEndian.AppendUint64(bucketPrefix(itemPrefix, k.Bucket), k.Token)
 	}
-	it, err := e.db.NewIter(&pebble.IterOptions{
+	it, err := dbOf(e).NewIter(&pebble.IterOptions{
 		LowerBound: tokenPrefix(key(0)), UpperBound: prefixEnd(tokenPrefix(key(n - 1))),
 	})
 	if err != nil {
 		return e.readForWrite, func() {} // fall back to point lookups, which report their own errors
 	}
 	r := &iteratorReader{engine: e, it: it}
-	return r.read, func() { _ = e.closeIterator(it) } // read has already reported any iterator error
+	return r.read, func() { _ = closeIterator(e, it) } // read has already reported any iterator error
 }
 
 // iteratorReader looks up keys with a single iterator. It is fastest for ascending keys.

@@ -41,9 +41,9 @@ func TestMergeIsIdempotent(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	k, state := testKey("a", ""), s.remoteState(t, "x")
 	s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
-	written := s.engine.db.Metrics().WAL.BytesIn
+	written := dbOf(s.engine).Metrics().WAL.BytesIn
 	s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
-	if more := s.engine.db.Metrics().WAL.BytesIn - written; more != 0 {
+	if more := dbOf(s.engine).Metrics().WAL.BytesIn - written; more != 0 {
 		t.Errorf("%d bytes written for nothing new", more)
 	}
 	wantValues(t, s.get(t, k), "x")

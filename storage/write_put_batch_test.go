@@ -205,7 +205,7 @@ func TestPutBatchMatchesSinglePuts(t *testing.T) {
 			for i := range 30 {
 				m.checkRandomBatch(t)
 				if i%10 == 5 {
-					must(t, m.store.engine.db.Flush())
+					must(t, dbOf(m.store.engine).Flush())
 				}
 			}
 			m.store.checkCache(t)

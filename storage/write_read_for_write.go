@@ -50,7 +50,7 @@ func (r *pointReader) lookup(key []byte) (value []byte, err error) {
 		if !useFilters && !allowSummary {
 			return e.read(key)
 		}
-		if r.it, err = e.db.NewIter(&pebble.IterOptions{UseL6Filters: useFilters}); err != nil {
+		if r.it, err = dbOf(e).NewIter(&pebble.IterOptions{UseL6Filters: useFilters}); err != nil {
 			return nil, e.readError(key, err)
 		}
 	}
@@ -93,7 +93,7 @@ func (r *pointReader) value(key []byte, found bool) (value []byte, err error) {
 
 func (r *pointReader) close() {
 	if r.it != nil {
-		_ = r.engine.closeIterator(r.it) // read has already reported any iterator error
+		_ = closeIterator(r.engine, r.it) // read has already reported any iterator error
 	}
 }
 

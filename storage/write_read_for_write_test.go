@@ -30,18 +30,18 @@ func TestNewKeyWritesUseBloomFilters(t *testing.T) {
 	const items = 300
 	s := openTestStore(t, vfs.NewMem())
 	s.putMany(t, items, 100)
-	must(t, s.engine.db.Flush())
-	must(t, s.engine.db.Compact(t.Context(), []byte{0}, []byte{255}, false))
+	must(t, dbOf(s.engine).Flush())
+	must(t, dbOf(s.engine).Compact(t.Context(), []byte{0}, []byte{255}, false))
 	if n := s.engine.merkleLeaves.numItems.Load(); n != items {
 		t.Fatalf("%d items are counted", n)
 	}
-	before := s.engine.db.Metrics().Filter.Hits
+	before := dbOf(s.engine).Metrics().Filter.Hits
 	for i := range items {
 		k := testKey(strconv.Itoa(i), "new")
 		s.put(t, k, s.newWrite("v"))
 		s.merge(t, MergeRequest{Key: testKey(strconv.Itoa(i), "merged"), State: s.remoteState(t, "w")})
 	}
-	if n := s.engine.db.Metrics().Filter.Hits - before; n < 2*items*9/10 {
+	if n := dbOf(s.engine).Metrics().Filter.Hits - before; n < 2*items*9/10 {
 		t.Errorf("Bloom filters avoided only %d of %d reads", n, 2*items)
 	}
 	s.overwrite(t, testKey("7", ""), "again")
@@ -61,7 +61,7 @@ func TestUnreadableTableFailsWrites(t *testing.T) {
 	s := openTestStore(t, errorfs.Wrap(vfs.NewMem(), f), func(o *Options) { o.ItemCacheBytes = -1 })
 	k := testKey("a", "")
 	s.put(t, k, s.newWrite(strings.Repeat("v", 1000)))
-	must(t, s.engine.db.Flush())
+	must(t, dbOf(s.engine).Flush())
 	f.enabled.Store(true)
 	if err := s.tryPut(k, "w"); !errors.Is(err, ErrFailed) || !errors.Is(err, errorfs.ErrInjected) {
 		t.Errorf("got %v", err)

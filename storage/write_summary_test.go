@@ -240,7 +240,7 @@ func TestIngestedItemsHaveSummaries(t *testing.T) {
 	slices.SortFunc(merges, func(a, b MergeRequest) int { return bytes.Compare(AppendKey(nil, a.Key), AppendKey(nil, b.Key)) })
 	errs, c := s.StartBulkMerge(t.Context(), merges)
 	must(t, errors.Join(append(errs, c.Wait(t.Context()))...))
-	if s.engine.db.Metrics().Ingest.Count != 1 {
+	if dbOf(s.engine).Metrics().Ingest.Count != 1 {
 		t.Fatal("the batch was not ingested")
 	}
 	s.wantSummaries(t, len(merges))
