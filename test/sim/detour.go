@@ -118,3 +118,20 @@ func beginStall(count *atomic.Int32) (heal func()) {
 	count.Add(1)
 	return func() { count.Add(-1) }
 }
+
+// insertIdlePeriod pauses the clients at clientPauseStart, and postpones later faults and topology changes.
+func insertIdlePeriod(p *Plan) {
+	postpone := func(at *time.Duration) {
+		if *at > clientPauseStart {
+			*at += clientPauseDuration
+		}
+	}
+	p.ClientPause = clientPauseDuration
+	postpone(&p.Duration)
+	for i := range p.Faults {
+		postpone(&p.Faults[i].At)
+	}
+	for i := range p.TopologyChanges {
+		postpone(&p.TopologyChanges[i].At)
+	}
+}

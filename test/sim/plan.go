@@ -63,6 +63,8 @@ type Plan struct {
 	// Transactions adds a workload of transactions, and crashes their coordinators. If the run ends
 	// by restoring a backup and verifying it, only this workload's buckets are restored.
 	Transactions bool
+	// Expiry adds a workload of values with short TTLs. See maybeAddLongOutage.
+	Expiry bool
 	// Scarcity, if set, makes disks or a link too small for a load, and enables the liveness checker.
 	Scarcity *Scarcity
 }

@@ -71,7 +71,8 @@ type run struct {
 	result      *Result
 	// dataTypes is nil unless Plan.DataTypes is set.
 	dataTypes *datatypes.Workload
-	indexes   *indexWorkload // nil unless the plan has an index workload
+	indexes   *indexWorkload  // nil unless the plan has an index workload
+	expiry    *expiryWorkload // nil unless Plan.Expiry is set
 	// transactions is nil unless Plan.Transactions is set.
 	transactions *transactions.Workload
 	// load is nil unless Plan.Scarcity is set. linkBeforeBacklog is read when the load has been written.
@@ -139,6 +140,12 @@ func (r *run) execute() {
 			return
 		}
 	}
+	if r.plan.Expiry {
+		if err := r.openExpiry(); err != nil {
+			r.addViolation("create the bucket for expiring values: %v", err)
+			return
+		}
+	}
 	if r.plan.Scarcity != nil {
 		if err := r.openLoad(); err != nil {
 			r.addViolation("create the buckets for large values: %v", err)
@@ -187,6 +194,7 @@ func (r *run) execute() {
 	}
 	r.readFinals(owners)
 	r.checkDataTypes()
+	r.checkExpiry()
 	if r.plan.Transactions {
 		r.checkTransactions()
 	} else if r.plan.hasBackups() {
@@ -278,6 +286,7 @@ func (r *run) runWorkload() error {
 	working.Go(func() { r.sampleLoop(ctx) })
 	working.Go(func() { r.operator.run(ctx) })
 	working.Go(func() { r.runIndexes(ctx) })
+	working.Go(func() { r.runExpiry(ctx) })
 	if r.transactions != nil {
 		working.Go(func() { r.runTransactions(ctx) })
 	}

@@ -112,6 +112,9 @@ func checkCoverage(t *testing.T, s Stats) {
 	if s.Touches < 1000 {
 		t.Errorf("%d touches succeeded, want at least 1000", s.Touches)
 	}
+	if s.DiscardedBytes == 0 {
+		t.Error("no node discarded an expired value")
+	}
 	if s.BatchRuns == 0 {
 		t.Error("no run had batch sessions")
 	}

@@ -44,6 +44,8 @@ type Stats struct {
 	TokenOps, TokenOpsDone int
 	// Touches counts the acknowledged touches.
 	Touches int
+	// DiscardedBytes is the size of the expired values that nodes discarded during long outages.
+	DiscardedBytes int
 	// BatchRuns counts the runs with batch sessions. WriteBatches and DigestBatches count their
 	// WriteBatch and ReadDigests peer requests.
 	BatchRuns, WriteBatches, DigestBatches int
@@ -74,6 +76,7 @@ func (s *Stats) Add(o Stats) {
 	s.ClientCoordinatedReads += o.ClientCoordinatedReads
 	s.TokenOps += o.TokenOps
 	s.Touches += o.Touches
+	s.DiscardedBytes += o.DiscardedBytes
 	s.TokenOpsDone += o.TokenOpsDone
 	s.BatchRuns += o.BatchRuns
 	s.WriteBatches += o.WriteBatches
@@ -104,7 +107,7 @@ func (s Stats) String() string {
 		fmt.Fprintf(&b, ", %d %s", s.Outcomes[o], o)
 	}
 	fmt.Fprintf(&b, ", %d reads compared by clients", s.ClientCoordinatedReads)
-	fmt.Fprintf(&b, ", %d touches", s.Touches)
+	fmt.Fprintf(&b, ", %d touches, %d expired bytes discarded", s.Touches, s.DiscardedBytes)
 	fmt.Fprintf(&b, "\nsession tokens: %d operations, %d done", s.TokenOps, s.TokenOpsDone)
 	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
 		s.BatchRuns, s.WriteBatches, s.DigestBatches)

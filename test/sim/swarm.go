@@ -48,6 +48,8 @@ func newSwarmPlan(seed uint64, scarce bool) *Plan {
 	}
 	if scarce {
 		p.addScarcity(p.rng("scarcity"))
+	} else if shape.scenario == fixedRing {
+		p.maybeAddLongOutage(p.rng("long outage"))
 	}
 	return p
 }

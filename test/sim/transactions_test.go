@@ -3,7 +3,6 @@ package sim
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/starling-db/starling/test/check/transactions"
 	"github.com/starling-db/starling/test/long"
@@ -22,23 +21,6 @@ func useTransactions(p *Plan) {
 	if p.Seed%purgeSeedOneIn == 0 && p.ClientPause == 0 &&
 		p.RepairInterval > 0 && !slices.ContainsFunc(p.Faults, blocksPurge) {
 		insertIdlePeriod(p)
-	}
-}
-
-// insertIdlePeriod pauses the clients at clientPauseStart, and postpones later faults and topology changes.
-func insertIdlePeriod(p *Plan) {
-	postpone := func(at *time.Duration) {
-		if *at > clientPauseStart {
-			*at += clientPauseDuration
-		}
-	}
-	p.ClientPause = clientPauseDuration
-	postpone(&p.Duration)
-	for i := range p.Faults {
-		postpone(&p.Faults[i].At)
-	}
-	for i := range p.TopologyChanges {
-		postpone(&p.TopologyChanges[i].At)
 	}
 }
 

@@ -48,7 +48,15 @@ const (
 )
 
 // Bugs lists all planted bugs.
-var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs)
+var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs,
+	expiryBugs)
+
+var expiryBugs = []Bug{
+	{
+		Name: "touch-without-value", DetectingTest: "TestLongOutages",
+		Description: "a touch revives a copy that discarded its value, without bringing the value",
+	},
+}
 
 var cloneBugs = []Bug{
 	{
