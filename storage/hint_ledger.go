@@ -22,6 +22,7 @@ type hintUsage struct {
 type hintUsageDelta struct {
 	target       NodeID
 	bucket       uint64
+	token        uint64
 	epoch        uint64 // Hint.Epoch
 	numHints     int64  // change in the number of hints; negative for a deletion
 	bytes        int64  // change in the bytes charged to the hint quota
@@ -31,7 +32,8 @@ type hintUsageDelta struct {
 // usage returns the change that adding h makes if sign is 1, or deleting h if sign is -1.
 func (h *Hint) usage(sign int64) hintUsageDelta {
 	return hintUsageDelta{
-		target: h.Target, bucket: h.Key.Bucket, epoch: h.Epoch, numHints: sign, bytes: sign * h.QuotaUsedBytes,
+		target: h.Target, bucket: h.Key.Bucket, token: h.Key.Token, epoch: h.Epoch,
+		numHints: sign, bytes: sign * h.QuotaUsedBytes,
 	}
 }
 

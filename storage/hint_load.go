@@ -23,10 +23,10 @@ func (hs *HintStore) loadUsage() error {
 	for _, d := range stored {
 		hs.count(d)
 	}
-	if len(stored) == 0 {
-		if err := hs.recount(); err != nil {
-			return err
-		}
+	if len(stored) > 0 {
+		hs.engine.hintTotals.resetShards() // the totals have no tokens
+	} else if err := hs.recount(); err != nil {
+		return err
 	}
 	totals := hs.engine.hintTotals.snapshot()
 	return hs.engine.commitMeta(context.Background(), len(totals) > 0, func(b *batch) (err error) {

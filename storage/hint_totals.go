@@ -76,6 +76,7 @@ type hintTotals struct {
 
 	mu     sync.Mutex
 	totals map[hintTotalID]hintTotal
+	shards hintShards
 }
 
 func newHintTotals() *hintTotals {
@@ -106,6 +107,7 @@ func (ht *hintTotals) add(deltas ...hintUsageDelta) map[hintTotalID]hintTotal {
 	changed := make(map[hintTotalID]hintTotal)
 	for _, d := range deltas {
 		id := hintTotalID{d.target, d.bucket}
+		ht.shards.add(id, hintShardOf(d.token), d.numHints)
 		total := ht.totals[id].plus(d)
 		if total == ht.totals[id] {
 			continue
@@ -136,6 +138,8 @@ type HintBacklog struct {
 	Bucket uint64
 	// OldestEpoch is at most the Epoch of each hint.
 	OldestEpoch uint64
+
+	shards []uint16 // see hintTotals.shardsWithHints
 }
 
 // forEachOutsideBacklogs visits the hints of the targets that have few, or only hints that were
@@ -156,7 +160,10 @@ func (hs *HintStore) forEachOutsideBacklogs(since causal.HLC, visit visitor) (ba
 				return nil, err
 			}
 			if hasItems { // the hints that DropBucket leaves hold no writes
-				backlogs = append(backlogs, HintBacklog{id.target, id.bucket, total.oldestEpoch})
+				backlogs = append(backlogs, HintBacklog{
+					Target: id.target, Bucket: id.bucket, OldestEpoch: total.oldestEpoch,
+					shards: hs.engine.hintTotals.shardsWithHints(id),
+				})
 			}
 		}
 		start, end := hintBounds(s.Target)

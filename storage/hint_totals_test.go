@@ -206,3 +206,31 @@ func TestOverflowHint(t *testing.T) {
 		t.Errorf("after a repair: %+v", got)
 	}
 }
+
+func TestBacklogCoversOnlyItsTokens(t *testing.T) {
+	fs := vfs.NewMem()
+	s := openTestStore(t, fs)
+	s.addFallbackCopies(t, 7, testNodeID(1), maxScannedHints+1)
+	crowded, single := bucketKey(7, "p", ""), bucketKey(7, "q", "")
+	wantCovered := func(k Key, want bool) {
+		t.Helper()
+		backlogs, err := s.HintStore().ForEachUndeliveredUpTo(t.Context(), causal.MaxHLC, nil, nil)
+		if err != nil || len(backlogs) != 1 || backlogs[0].MayCover(k.Token, k.Token) != want {
+			t.Fatalf("got %+v (%v); want that covering %s is %t", backlogs, err, k.Partition, want)
+		}
+	}
+	wantCovered(crowded, true)
+	wantCovered(single, false)
+	s.put(t, single, s.newWrite("x"), testNodeID(1))
+	wantCovered(single, true)
+
+	mustClose(t, s)
+	s = openTestStore(t, fs)
+	wantCovered(crowded, true)
+	must(t, s.HintStore().LocateBacklogs(t.Context()))
+	wantCovered(single, true)
+	hints := s.hints(t, testNodeID(1))
+	s.mustAckHint(t, hints[len(hints)-1], s.get(t, single).Digest(), true)
+	wantCovered(single, false)
+	wantCovered(crowded, true)
+}

@@ -193,7 +193,7 @@ func (it *itemUpdate) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
 	before, after := it.old.state.Size(), it.new.state.Size()
 	for _, t := range it.new.hintTargets {
 		e := hintUsageDelta{
-			target: t.node, bucket: it.key.Bucket, epoch: t.epoch,
+			target: t.node, bucket: it.key.Bucket, token: it.key.Token, epoch: t.epoch,
 			numHints: 1, bytes: hintQuotaBytes(t.kind, it.dbKey, after),
 			enforceQuota: t.kind == kindFallbackCopy && slices.Contains(quotaTargets, t.node),
 		}
@@ -206,7 +206,7 @@ func (it *itemUpdate) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
 	for _, t := range it.old.hintTargets {
 		if _, found := it.new.findTarget(t.node); !found {
 			entries = append(entries, hintUsageDelta{
-				target: t.node, bucket: it.key.Bucket, epoch: t.epoch,
+				target: t.node, bucket: it.key.Bucket, token: it.key.Token, epoch: t.epoch,
 				numHints: -1, bytes: -hintQuotaBytes(t.kind, it.dbKey, before),
 			})
 		}

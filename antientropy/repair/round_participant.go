@@ -150,6 +150,9 @@ func (r *Rounds) partitionsWithHints(
 // backlogMayCover reports whether a backlog may have hints in a partition of its bucket. A hint's
 // target owned the item at the hint's epoch, so either it still does or the owners have changed.
 func backlogMayCover(e *ring.Epoch, b storage.HintBacklog, p antientropy.GroupPartition) bool {
+	if first, last := e.PartitionRange(p.Partition); !b.MayCover(uint64(first), uint64(last)) {
+		return false
+	}
 	return e.IsOwner(p.Partition, p.Group, ring.NodeID(b.Target)) || e.Changed(p.Partition, p.Group) > b.OldestEpoch
 }
 
