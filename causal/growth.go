@@ -27,6 +27,9 @@ func (s State) Shrinks(before State) bool {
 	return before.Grows(s) || !s.Grows(before) && s.lastExpiration() < before.lastExpiration()
 }
 
+// HasOnlyDeletes reports whether s holds no value.
+func (s State) HasOnlyDeletes() bool { return s.numValues() == 0 }
+
 func (s State) numValues() (n int) {
 	for i := range s.Versions {
 		if !s.Versions[i].isDelete() {

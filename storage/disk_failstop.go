@@ -109,11 +109,32 @@ func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 		return nil, errFilesReadOnly
 	}
 	if input := f.valueSeparation.blobBeingRewritten.Load(); c == blobRewriteCategory && input != nil {
-		if err := verifyBlob(f.FS, f.PathJoin(f.PathDir(name), *input), f.health); err != nil {
+		if err := f.prepareBlobRewrite(f.PathJoin(f.PathDir(name), *input)); err != nil {
 			return nil, err
 		}
 	}
-	return f.open("create", name, func() (vfs.File, error) { return f.FS.Create(name, c) })
+	isCompactionOutput := c == compactionWriteCategory && !isBlob(name)
+	if isCompactionOutput {
+		if err := f.space.admitCompactionOutput(0); err != nil {
+			return nil, err
+		}
+	}
+	file, err := f.open("create", name, func() (vfs.File, error) { return f.FS.Create(name, c) })
+	if err == nil {
+		file.(*failStopFile).isCompactionOutput = isCompactionOutput
+	}
+	return file, err
+}
+
+// prepareBlobRewrite checks that a blob file is intact and that a copy fits on the disk. Pebble cannot
+// handle an error once the rewrite has begun.
+func (f *failStopFS) prepareBlobRewrite(input string) error {
+	if info, err := f.FS.Stat(input); err == nil { // verifyBlob reports a missing file
+		if err := f.space.admitCompactionOutput(uint64(info.Size())); err != nil {
+			return err
+		}
+	}
+	return verifyBlob(f.FS, input, f.health)
 }
 
 // Open opens a file for reading.
@@ -208,6 +229,8 @@ type failStopFile struct {
 	appendState appendOnlyFile
 	// appendOnly is set if the file is a write-ahead log or a MANIFEST.
 	appendOnly bool
+	// isCompactionOutput is set for an SSTable of a compaction, which is canceled if the disk fills up.
+	isCompactionOutput bool
 }
 
 // mutate calls fn to modify the file, unless the store has failed. It also hides blob file errors
@@ -225,6 +248,11 @@ func (f *failStopFile) mutate(op string, fn func() error) error {
 // Write charges SSTable and blob file bytes to the space monitor. It does not charge write-ahead
 // log bytes, which spaceMonitor.admit has already counted.
 func (f *failStopFile) Write(p []byte) (int, error) {
+	if f.isCompactionOutput {
+		if err := f.fs.space.admitCompactionOutput(uint64(len(p))); err != nil {
+			return 0, err
+		}
+	}
 	if isSSTableOrBlob(f.name) {
 		f.fs.space.addWritten(len(p))
 	}

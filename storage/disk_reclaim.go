@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -17,10 +18,13 @@ import (
 
 const (
 	reclaimInterval = 30 * time.Second
+	// fullReclaimInterval replaces reclaimInterval while the disk is full.
+	fullReclaimInterval = 2 * time.Second
 	// maxDeletionDelay is how long deletions that free little space may stay in the memtable.
 	maxDeletionDelay = 10 * time.Minute
 	// maxRewrittenPerFreed is the number of bytes that reclaiming one byte may rewrite.
-	maxRewrittenPerFreed = 10
+	maxRewrittenPerFreed         = 10
+	maxRewrittenPerFreedWhenFull = 1000
 	// minReclaimBytes is the smallest gain that justifies a compaction.
 	minReclaimBytes = 64 << 10
 )
@@ -29,6 +33,8 @@ const (
 func (e *engine) countDeleted(it *itemUpdate, remove bool) {
 	if remove {
 		e.deletedBytes.Add(int64(len(it.dbKey) + recordSize(&it.old)))
+	} else {
+		e.countOverwritten(it)
 	}
 	if len(it.new.hintTargets) < len(it.old.hintTargets) {
 		e.deletedBytes.Add(hintQuotaBytes(kindHintOnly, it.dbKey, 0))
@@ -40,25 +46,43 @@ func (e *engine) countDeleted(it *itemUpdate, remove bool) {
 const rangeDeletionBytes = 1
 
 // RunReclaimer returns the space of deleted records to the file system while the store receives few
-// writes. It runs until ctx is done, which must happen before the store is closed.
+// writes or the disk is nearly full. It runs until ctx is done, which must happen before the store is
+// closed.
 func (d Disk) RunReclaimer(ctx context.Context) {
-	r := reclaimer{engine: d.store.engine}
-	for workers.Sleep(ctx, reclaimInterval) {
-		if err := r.runOnce(ctx); err != nil && ctx.Err() == nil {
+	r := reclaimer{engine: d.store.engine, sweepFrom: sweepStart}
+	for lastRun := time.Now(); workers.Sleep(ctx, fullReclaimInterval); {
+		if !r.engine.space.isFull() && time.Since(lastRun) < reclaimInterval {
+			continue
+		}
+		err := r.runOnce(ctx)
+		if err != nil && ctx.Err() == nil && !errors.Is(err, errReclaimInterrupted) {
 			r.engine.logger.Warn("failed to reclaim the disk space of deleted data; will retry", "error", err)
 		}
+		lastRun = time.Now()
 	}
 }
 
+// errReclaimInterrupted ends a run whose work is left to a later run.
+var errReclaimInterrupted = errors.New("storage: the store is busy")
+
+// sweepStart and sweepEnd enclose all keys.
+var sweepStart, sweepEnd = []byte{0}, []byte{0xff}
+
 type reclaimer struct {
-	engine   *engine
-	logBytes uint64        // bytes written to the write-ahead log before the latest run
-	waited   time.Duration // how long deletions have waited for a flush
+	engine       *engine
+	logBytes     uint64    // bytes written to the write-ahead log before the latest run
+	waitingSince time.Time // when a run first found unflushed deletions, or zero
+	// sweepFrom is the position of the sweep, or nil once it has finished. The sweep compacts the whole
+	// database when the disk is full, because engine.overwrites omits the overwrites from before the disk
+	// was nearly full, and those of earlier processes.
+	sweepFrom []byte
 }
 
-// isBusy reports whether a memtable's worth of data was written since the latest run began.
+// isBusy reports whether a memtable's worth of data was written since the latest run began. A nearly
+// full disk takes precedence over the load.
 func (r *reclaimer) isBusy() bool {
-	return dbOf(r.engine).Metrics().WAL.BytesIn-r.logBytes >= uint64(r.engine.opts.MemTableBytes)
+	return !r.engine.space.isNearlyFull() &&
+		dbOf(r.engine).Metrics().WAL.BytesIn-r.logBytes >= uint64(r.engine.opts.MemTableBytes)
 }
 
 func (r *reclaimer) runOnce(ctx context.Context) error {
@@ -67,35 +91,25 @@ func (r *reclaimer) runOnce(ctx context.Context) error {
 		return err
 	}
 	defer e.ops.exit()
-	busy := r.isBusy()
-	r.logBytes = dbOf(e).Metrics().WAL.BytesIn
-	if busy || e.space.isCritical() {
-		return nil
+	busy, metrics := r.isBusy(), dbOf(e).Metrics()
+	r.logBytes = metrics.WAL.BytesIn
+	if !e.space.isNearlyFull() {
+		r.sweepFrom = sweepStart
 	}
-	if err := r.flushDeletions(); err != nil {
-		return err
-	}
-	for {
-		levels, err := dbOf(e).SSTables()
-		if err != nil {
+	blobGarbage := saturatingSub(metrics.BlobFiles.ValueSize, metrics.BlobFiles.ReferencedValueSize)
+	e.space.compactions.hasGarbage.Store(blobGarbage >= minReclaimBytes)
+	for !busy && e.space.canFlush(dbOf(e).Metrics().WAL.Size) { // a compaction may flush too
+		if err := r.flushDeletions(); err != nil {
 			return err
 		}
-		bounds := pickReclaimRange(levels)
-		if len(bounds) == 0 {
-			return nil
-		}
-		for i := range len(bounds) - 1 {
-			if err := dbOf(e).Compact(ctx, bounds[i], bounds[i+1], false); err != nil {
-				return err
-			}
-			if r.isBusy() {
-				return nil
-			}
+		if compacted, err := r.compactBestRange(ctx); err != nil || !compacted {
+			return err
 		}
 		if !workers.Sleep(ctx, time.Second) { // Pebble computes the statistics of new tables
 			return ctx.Err()
 		}
 	}
+	return nil
 }
 
 // flushDeletions starts a flush if the deletions free enough space or have waited long enough.
@@ -105,34 +119,97 @@ func (r *reclaimer) flushDeletions() error {
 	if deleted == 0 {
 		return nil
 	}
-	r.waited += reclaimInterval
-	if deleted*maxRewrittenPerFreed < e.opts.MemTableBytes && r.waited < maxDeletionDelay {
+	if r.waitingSince.IsZero() {
+		r.waitingSince = time.Now()
+	}
+	enough, maxDelay := e.opts.MemTableBytes/maxRewrittenPerFreed, maxDeletionDelay
+	if e.space.isFull() {
+		enough, maxDelay = minReclaimBytes, fullReclaimInterval
+	}
+	if deleted < enough && time.Since(r.waitingSince) < maxDelay {
 		return nil
 	}
 	e.deletedBytes.Add(-deleted)
-	r.waited = 0
+	r.waitingSince = time.Time{}
 	_, err := dbOf(e).AsyncFlush()
 	return err
 }
 
-// pickReclaimRange finds a table whose deletions justify compacting it into the last level, or
-// returns nil. The result divides the table's key range at the tables of the last level, so that
-// each step needs about as much temporary space as an ordinary compaction.
-func pickReclaimRange(levels [][]pebble.SSTableInfo) (bounds [][]byte) {
-	last := len(levels) - 1
-	for level, tables := range levels[:last] {
+// compactBestRange compacts one key range that is worth the cost, and reports whether there was one.
+func (r *reclaimer) compactBestRange(ctx context.Context) (bool, error) {
+	e := r.engine
+	levels, err := dbOf(e).SSTables()
+	if err != nil {
+		return false, err
+	}
+	isFull, maxCost := e.space.isFull(), uint64(maxRewrittenPerFreed)
+	if isFull {
+		maxCost = maxRewrittenPerFreedWhenFull
+	}
+	if bucket, found := pickOverwrittenBucket(e.overwrites.snapshot(), levels, maxCost); found {
+		e.space.compactions.hasGarbage.Store(true)
+		overwritten := e.overwrites.take(bucket)
+		lower, upper := overwritten.bounds(bucket)
+		err := r.compact(ctx, divideRange(levels, lower, upper))
+		if err != nil {
+			e.overwrites.add(bucket, overwritten) // repeating the finished steps costs little
+		}
+		return true, err
+	}
+	if bounds := pickReclaimRange(levels, maxCost); bounds != nil {
+		e.space.compactions.hasGarbage.Store(true)
+		return true, r.compact(ctx, bounds)
+	}
+	if !isFull || r.sweepFrom == nil {
+		return false, nil
+	}
+	step := divideRange(levels, r.sweepFrom, sweepEnd)[:2]
+	if err := r.compact(ctx, step); err != nil {
+		return true, err
+	}
+	if r.sweepFrom = step[1]; bytes.Equal(step[1], sweepEnd) {
+		r.sweepFrom = nil
+	}
+	return true, nil
+}
+
+// compact compacts the range between each two consecutive bounds into the last level.
+func (r *reclaimer) compact(ctx context.Context, bounds [][]byte) error {
+	for i := range len(bounds) - 1 {
+		// A step that lacks space must not keep further deletions from being flushed.
+		stepCtx, cancel := context.WithTimeout(ctx, reclaimInterval)
+		err := dbOf(r.engine).Compact(stepCtx, bounds[i], bounds[i+1], false)
+		cancel()
+		switch {
+		case errors.Is(err, context.DeadlineExceeded), err == nil && r.isBusy():
+			return errReclaimInterrupted
+		case err != nil:
+			return err
+		}
+	}
+	return nil
+}
+
+// divideRange divides [lower, upper) at the tables of the last level, so that compacting each part needs
+// about as much temporary space as an ordinary compaction.
+func divideRange(levels [][]pebble.SSTableInfo, lower, upper []byte) (bounds [][]byte) {
+	bounds = append(bounds, lower)
+	for _, t := range levels[len(levels)-1] {
+		if start := t.Smallest.UserKey; bytes.Compare(start, lower) > 0 && bytes.Compare(start, upper) < 0 {
+			bounds = append(bounds, start)
+		}
+	}
+	return append(bounds, upper)
+}
+
+// pickReclaimRange finds a table whose deletions justify compacting it into the last level, and returns
+// its key range as divideRange does. It returns nil if there is none.
+func pickReclaimRange(levels [][]pebble.SSTableInfo, maxCost uint64) (bounds [][]byte) {
+	for level, tables := range levels[:len(levels)-1] {
 		for i := range tables {
-			t := &tables[i]
-			if !isWorthCompacting(t, levels[level+1:]) {
-				continue
+			if t := &tables[i]; isWorthCompacting(t, levels[level+1:], maxCost) {
+				return divideRange(levels, t.Smallest.UserKey, append(slices.Clone(t.Largest.UserKey), 0))
 			}
-			bounds = append(bounds, t.Smallest.UserKey)
-			for _, below := range overlappingTables(levels[last], t) {
-				if bytes.Compare(below.Smallest.UserKey, bounds[len(bounds)-1]) > 0 {
-					bounds = append(bounds, below.Smallest.UserKey)
-				}
-			}
-			return append(bounds, append(slices.Clone(t.Largest.UserKey), 0))
 		}
 	}
 	return nil
@@ -140,7 +217,7 @@ func pickReclaimRange(levels [][]pebble.SSTableInfo) (bounds [][]byte) {
 
 // isWorthCompacting weighs Pebble's estimate of the space that t's deletions free, which includes
 // blob values, against the size of the tables to rewrite, which does not.
-func isWorthCompacting(t *pebble.SSTableInfo, lowerLevels [][]pebble.SSTableInfo) bool {
+func isWorthCompacting(t *pebble.SSTableInfo, lowerLevels [][]pebble.SSTableInfo, maxCost uint64) bool {
 	freed := t.TableStats.PointDeletionsBytesEstimate + t.TableStats.RangeDeletionsBytesEstimate
 	if freed < minReclaimBytes {
 		return false
@@ -151,7 +228,7 @@ func isWorthCompacting(t *pebble.SSTableInfo, lowerLevels [][]pebble.SSTableInfo
 			rewritten += below.Size
 		}
 	}
-	return rewritten <= freed*maxRewrittenPerFreed
+	return rewritten <= freed*maxCost
 }
 
 // overlappingTables returns the tables of a sorted level that overlap t.

@@ -15,7 +15,7 @@ func (w *spaceMonitor) spareBytes() int64 {
 		return math.MaxInt64
 	}
 	unavailable := int64(w.floors[ClassDeferrable].Load()+w.bytesSincePoll.Load()) + w.heldBytes.Load()
-	return int64(w.freeBytes.Load()) - unavailable
+	return int64(w.usableBytes.Load()) - unavailable
 }
 
 // withSpareSpace implements Disk.WithSpareSpace.
@@ -43,6 +43,9 @@ func (d Disk) WithSpareSpace(n int, write func() error) error {
 
 // SpareBytes estimates the largest size that WithSpareSpace would accept. It does no I/O.
 func (d Disk) SpareBytes() int64 { return max(d.store.engine.space.spareBytes(), 0) }
+
+// FullnessChanged receives a value after SpaceStats.Full has changed. It supports only one receiver.
+func (d Disk) FullnessChanged() <-chan struct{} { return d.store.engine.space.fullnessChanged }
 
 // MeasureSpace is like Store.SpaceStats, but polls the disk first.
 func (d Disk) MeasureSpace() SpaceStats {

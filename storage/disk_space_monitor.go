@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/internal/workers"
 )
 
 // spacePollInterval is how often the store polls free disk space. Between polls, the store counts
@@ -25,29 +27,40 @@ type spaceMonitor struct {
 	logger            *slog.Logger
 	configuredReserve uint64 // bytes to keep free; 0 selects defaultDiskReserve
 	memTableBytes     uint64
+	countInodes       func(dir string) inodeUsage
 
 	ballast *ballast // placeholder file that is deleted to free space on a full disk
 	// level holds the current spaceLevel.
 	level            atomic.Int32
 	freeBytes        atomic.Uint64 // free bytes at the last poll
+	usableBytes      atomic.Uint64 // freeBytes, or less if lacksInodes is set (see inodeUsage.asBytes)
+	lacksInodes      atomic.Bool   // inodes are scarcer than bytes
+	freeInodes       atomic.Uint64
 	effectiveReserve atomic.Uint64 // bytes to keep free, as of the last poll
 	bytesSincePoll   atomic.Uint64 // bytes written since the last poll
 	heldBytes        atomic.Int64  // size of the background writes in progress
 	rejectedWrites   atomic.Uint64
-	becameFull       atomic.Bool // the disk became full and tick has not yet reported it
+	becameFull       atomic.Bool   // the disk became full and tick has not yet reported it
+	fullnessChanged  chan struct{} // see Disk.FullnessChanged
 	// floors holds the free space that each WriteClass must leave, or zeros while free space is unknown.
-	floors [numWriteClasses]atomic.Uint64
+	floors      [numWriteClasses]atomic.Uint64
+	compactions compactionSpace
 
 	mu         sync.Mutex // serializes polls
 	pollFailed bool       // the last poll failed
 }
 
 func newSpaceMonitor(o Options) *spaceMonitor {
-	return &spaceMonitor{
-		fs: o.FS, dir: o.Dir, logger: o.Logger, configuredReserve: uint64(o.DiskReserve),
+	w := &spaceMonitor{
+		countInodes: countInodes,
+		fs:          o.FS, dir: o.Dir, logger: o.Logger, configuredReserve: uint64(o.DiskReserve),
 		memTableBytes: uint64(o.MemTableBytes),
-		ballast:       newBallast(o.FS, o.Dir),
+		ballast:       newBallast(o.FS, o.Dir), fullnessChanged: make(chan struct{}, 1),
 	}
+	if vfs.Root(o.FS) != vfs.Default {
+		w.countInodes = func(string) inodeUsage { return inodeUsage{} }
+	}
+	return w
 }
 
 // start detects an existing ballast and performs the first poll. It returns false if the file
@@ -91,11 +104,16 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 	}
 	w.pollFailed = false
 	rule := spaceThresholds{reserve: w.reserveFor(u), ballast: w.ballast.size}
+	inodes := w.countInodes(w.dir)
+	usable := min(u.AvailBytes, inodes.asBytes(rule.reserve))
 	w.freeBytes.Store(u.AvailBytes)
+	w.usableBytes.Store(usable)
+	w.lacksInodes.Store(usable < u.AvailBytes)
+	w.freeInodes.Store(inodes.free)
 	w.effectiveReserve.Store(rule.reserve)
 	ballastMissing := w.ballast.missing()
 	w.setFloors(rule, ballastMissing)
-	w.setLevel(rule.nextLevel(spaceLevel(w.level.Load()), saturatingSub(u.AvailBytes, extraBytes), ballastMissing))
+	w.setLevel(rule.nextLevel(spaceLevel(w.level.Load()), saturatingSub(usable, extraBytes), ballastMissing))
 }
 
 func (w *spaceMonitor) setFloors(rule spaceThresholds, ballastMissing bool) {
@@ -114,9 +132,12 @@ func (w *spaceMonitor) setLevel(level spaceLevel) {
 	switch {
 	case before == spaceOK && level != spaceOK:
 		w.becameFull.Store(true)
+		workers.Notify(w.fullnessChanged)
 		w.logger.Warn("disk is nearly full; rejecting writes until space is freed (reads are unaffected)",
-			"dir", w.dir, "free_bytes", w.freeBytes.Load(), "reserve_bytes", w.effectiveReserve.Load())
+			"dir", w.dir, "free_bytes", w.freeBytes.Load(), "reserve_bytes", w.effectiveReserve.Load(),
+			"out_of_inodes", w.lacksInodes.Load())
 	case before != spaceOK && level == spaceOK:
+		workers.Notify(w.fullnessChanged)
 		w.logger.Info("disk space is available again; resuming writes", "dir", w.dir, "free_bytes", w.freeBytes.Load())
 	}
 }
@@ -125,6 +146,7 @@ func (w *spaceMonitor) setLevel(level spaceLevel) {
 // returns true once each time the disk becomes full.
 func (w *spaceMonitor) tick() (filled bool) {
 	w.poll(0)
+	w.lendBallast()
 	switch spaceLevel(w.level.Load()) {
 	case spaceOK:
 		w.becameFull.Store(false)
@@ -135,13 +157,16 @@ func (w *spaceMonitor) tick() (filled bool) {
 	return false
 }
 
-// releaseBallast deletes the ballast after a write fails with ENOSPC. Deleting it earlier would
-// give the space to whichever program is filling the disk. The next write triggers a poll.
-func (w *spaceMonitor) releaseBallast() {
-	if w.ballast.release() {
-		w.freeBytes.Store(0)
-		w.logger.Warn("disk is full; deleting the ballast file to free space", "dir", w.dir)
+// releaseBallast deletes the ballast, if it exists, when a write or a compaction has run out of space.
+// Deleting it earlier would give the space to whichever program is filling the disk. The next write
+// triggers a poll.
+func (w *spaceMonitor) releaseBallast() bool {
+	if !w.ballast.release() {
+		return false
 	}
+	w.usableBytes.Store(0)
+	w.logger.Warn("disk is full; deleting the ballast file to free space", "dir", w.dir)
+	return true
 }
 
 // ensureBallast creates the ballast file if necessary. Call it only when the level is spaceOK,
@@ -177,13 +202,16 @@ func (w *spaceMonitor) admit(class WriteClass, n, stagedBytes int) error {
 		size += uint64(w.heldBytes.Load())
 		fits = w.leaves(floor + size)
 	default:
-		fits = w.leaves(floor + size)
+		fits = w.leaves(w.floorDuringCompaction(floor) + size)
 	}
 	if fits {
 		w.addWritten(n)
 		return nil
 	}
 	err := &DiskFullError{Dir: w.dir, FreeBytes: w.freeBytes.Load(), ReserveBytes: w.effectiveReserve.Load()}
+	if w.lacksInodes.Load() {
+		err.OutOfInodes, err.FreeInodes = true, w.freeInodes.Load()
+	}
 	if class == ClassDeferrable {
 		err.NeededBytes = floor + size
 	}
@@ -193,20 +221,17 @@ func (w *spaceMonitor) admit(class WriteClass, n, stagedBytes int) error {
 // surelyLeaves reports whether n bytes are free even if all writes since the last poll took new
 // space. It is true while free space is unknown.
 func (w *spaceMonitor) surelyLeaves(n uint64) bool {
-	return w.freeBytes.Load() >= w.bytesSincePoll.Load()+n || !w.isMeasured()
+	return w.usableBytes.Load() >= w.bytesSincePoll.Load()+n || !w.isMeasured()
 }
 
 // leaves reports whether n bytes are free. The estimate counts some bytes several times, so only a
-// measurement may deny it. On a full disk, the last poll suffices for that.
+// measurement may deny it.
 func (w *spaceMonitor) leaves(n uint64) bool {
 	if w.surelyLeaves(n) {
 		return true
 	}
-	if w.isFull() && w.freeBytes.Load() < n {
-		return false
-	}
 	w.poll(0)
-	return w.freeBytes.Load() >= n || !w.isMeasured()
+	return w.usableBytes.Load() >= n || !w.isMeasured()
 }
 
 // countRejection returns err, and counts a *DiskFullError in SpaceStats.RejectedWrites. Deferrable work
@@ -221,11 +246,10 @@ func (w *spaceMonitor) countRejection(class WriteClass, err error) error {
 // isFull reports whether writes of ClassGrowing are rejected.
 func (w *spaceMonitor) isFull() bool { return spaceLevel(w.level.Load()) != spaceOK }
 
-// isCritical reports whether free space has fallen below a quarter of the disk reserve.
-func (w *spaceMonitor) isCritical() bool { return spaceLevel(w.level.Load()) == spaceCritical }
-
-// isNearlyFull reports whether free space is below twice the reserve.
-func (w *spaceMonitor) isNearlyFull() bool { return w.freeBytes.Load() < 2*w.effectiveReserve.Load() }
+// isNearlyFull reports whether the disk is full or free space is below twice the reserve.
+func (w *spaceMonitor) isNearlyFull() bool {
+	return w.usableBytes.Load() < 2*w.effectiveReserve.Load() || w.isFull()
+}
 
 // SpaceStats describes the free space on the store's disk.
 type SpaceStats struct {
@@ -233,6 +257,8 @@ type SpaceStats struct {
 	FreeBytes, ReserveBytes uint64
 	// Full is set while writes of ClassGrowing are rejected.
 	Full bool
+	// OutOfInodes is set if the disk is full for lack of inodes rather than bytes.
+	OutOfInodes bool
 	// RejectedWrites counts the writes rejected for lack of space.
 	RejectedWrites uint64
 }
@@ -243,6 +269,7 @@ func (s *Store) SpaceStats() SpaceStats {
 	return SpaceStats{
 		FreeBytes: w.freeBytes.Load(), ReserveBytes: w.effectiveReserve.Load(),
 		Full:           w.isFull(),
+		OutOfInodes:    w.isFull() && w.lacksInodes.Load(),
 		RejectedWrites: w.rejectedWrites.Load(),
 	}
 }

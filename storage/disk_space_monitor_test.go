@@ -411,7 +411,7 @@ func TestNoBallastWithoutPreallocation(t *testing.T) {
 	must(t, s.tryPut(testKey("a", ""), "x"))
 }
 
-// Compactions wait while disk space is critical, but do not block Close.
+// Compactions wait while no space is free, but do not block Close.
 func TestCompactionsWaitForSpace(t *testing.T) {
 	for _, spaceFreed := range []bool{true, false} {
 		mem := vfs.NewMem()
@@ -444,13 +444,13 @@ func TestCompactionsWaitForSpace(t *testing.T) {
 	}
 }
 
-// While disk space is critical, no blob file is rewritten and nothing fails. Once space is
+// Below the floor for compactions, no blob file is rewritten and nothing fails. Once space is
 // available, garbage is reclaimed even without writes.
 func TestRewritesWaitForSpace(t *testing.T) {
 	const items = 40
 	mem := vfs.NewMem()
 	writeAndOverwriteHalf(t, mem, items)
-	setFreeDiskBytes(mem, testDiskReserve/4-1)
+	setFreeDiskBytes(mem, testDiskReserve/8)
 	s := openTestStore(t, mem, withEagerBlobRewrites, withDiskReserve)
 	garbage := func() bool { m := dbOf(s.engine).Metrics().BlobFiles; return m.ReferencedValueSize < m.ValueSize }
 	for range 3 {

@@ -118,6 +118,6 @@
 // (quarantine_item.go, quarantine_damage.go).
 //
 // A full disk does not fail the store. When free space falls below a reserve, the store rejects new
-// data before writing anything, keeps serving reads, and resumes automatically when space is
-// available (disk_space.go, disk_space_monitor.go).
+// data before writing anything, keeps serving reads and deletes, and resumes automatically when space
+// is available (see WriteClass).
 package storage

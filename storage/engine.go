@@ -58,6 +58,7 @@ type engine struct {
 
 	reads        readCounters
 	deletedBytes atomic.Int64            // size of the records deleted since the reclaimer's last flush
+	overwrites   overwriteLedger         // the overwritten records whose space the reclaimer may free
 	lastMetrics  atomic.Pointer[Metrics] // the latest result of Store.Metrics
 
 	ops opTracker // in-flight operations, which Store.Close waits for
@@ -141,7 +142,7 @@ func (e *engine) openDatabase() error {
 	}
 	fs, diskHealth := withSlowDiskLogging(e.opts.FS, e.health)
 	// On ENOSPC, delete the ballast and retry the write once. A failed fsync is never retried.
-	fs = vfs.OnDiskFull(fs, e.space.releaseBallast)
+	fs = vfs.OnDiskFull(fs, func() { e.space.releaseBallast() })
 	sep := &valueSeparation{policy: e.opts.valueSeparation, space: e.space}
 	failStop := newFailStopFS(fs, e.health, e.space, syncs, sep)
 	po := pebbleOptions(e.opts, failStop, e.health, cache)

@@ -14,7 +14,7 @@ import (
 const compactionCheckInterval = 100 * time.Millisecond
 
 // compactionScheduler is a pebble.CompactionScheduler that applies Pebble's own concurrency limit,
-// but starts no compactions while disk space is critical or after the store has failed. Pebble
+// but starts no compactions while they lack disk space or after the store has failed. Pebble
 // would retry a failed compaction immediately. Blocking a running compaction is not an option,
 // because calls such as pebble.Open wait for all compactions to finish.
 type compactionScheduler struct {
@@ -67,8 +67,14 @@ func (s *compactionScheduler) TrySchedule() (bool, pebble.CompactionGrantHandle)
 func (s *compactionScheduler) tryAcquire() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || !s.valueSeparation.blobsVerified.Load() || s.health.hasFailed() || s.space.isCritical() ||
+	if s.closed || !s.valueSeparation.blobsVerified.Load() || s.health.hasFailed() ||
 		s.numRunning >= s.db.GetAllowedWithoutPermission() {
+		return false
+	}
+	if s.numRunning == 0 {
+		s.space.compactions.outputBytes.Store(0)
+	}
+	if s.space.areCompactionsStarved() || s.numRunning > 0 && s.space.isFull() {
 		return false
 	}
 	s.numRunning++

@@ -43,8 +43,11 @@ type valueSeparation struct {
 	blobsVerified atomic.Bool
 }
 
-// lowSpaceGarbageRatio is the garbage ratio that triggers a rewrite when the disk is nearly full.
-const lowSpaceGarbageRatio = .02
+// These garbage ratios trigger a rewrite when the disk is nearly full, and when it is full.
+const (
+	lowSpaceGarbageRatio = .02
+	fullDiskGarbageRatio = 1. / maxRewrittenPerFreedWhenFull
+)
 
 // blobRewriteBackoff is the backoff after a failed rewrite. Pebble would retry in a tight loop.
 const blobRewriteBackoff = time.Minute
@@ -56,6 +59,9 @@ func (s *valueSeparation) currentPolicy() pebble.ValueSeparationPolicy {
 	p := s.policy
 	if s.space != nil && s.space.isNearlyFull() {
 		p.TargetGarbageRatio = min(p.TargetGarbageRatio, lowSpaceGarbageRatio)
+	}
+	if s.space != nil && s.space.isFull() {
+		p.TargetGarbageRatio = min(p.TargetGarbageRatio, fullDiskGarbageRatio)
 	}
 	if s.isPaused() {
 		p.TargetGarbageRatio = 1

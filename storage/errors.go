@@ -254,9 +254,16 @@ type DiskFullError struct {
 	// NeededBytes is set if background work was rejected (see Disk.WithSpareSpace), which happens
 	// before the reserve is reached. It is the free space that the rejected step needs.
 	NeededBytes uint64
+	// OutOfInodes is set if the file system lacks inodes rather than bytes. FreeInodes are left.
+	OutOfInodes bool
+	FreeInodes  uint64
 }
 
 func (e *DiskFullError) Error() string {
+	if e.OutOfInodes {
+		return fmt.Sprintf("storage: the disk holding %s is running out of inodes (%d are free); "+
+			"writes will resume automatically after you remove unrelated files", e.Dir, e.FreeInodes)
+	}
 	if e.NeededBytes > 0 {
 		return fmt.Sprintf("storage: the disk holding %s is down to %d MiB free, and background work needs more "+
 			"than %d MiB to stay clear of the reserve of %d MiB; free up space",

@@ -29,6 +29,7 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 		return c, err
 	}, all...)
 	s.conflicts.dropBucket(bucket)
+	s.engine.overwrites.take(bucket)
 	s.engine.stripes.unlock(leafMaintenanceStripe)
 	if err != nil {
 		return err

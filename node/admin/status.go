@@ -153,6 +153,9 @@ func (s *statusHandler) unavailableReason() string {
 	if !space.Full {
 		return ""
 	}
+	if space.OutOfInodes {
+		return "rejecting writes: the disk is running out of inodes"
+	}
 	return fmt.Sprintf("rejecting writes: the disk has %d MiB free, and %d MiB are kept in reserve",
 		space.FreeBytes>>20, space.ReserveBytes>>20)
 }
