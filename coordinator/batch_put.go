@@ -183,8 +183,9 @@ func (k *putChunk) fill(pending []placedWrite) []placedWrite {
 		if k.tallies[w.placementIndex] == nil {
 			k.tallies[w.placementIndex] = k.newTally(k.placer.placements[w.placementIndex])
 		}
-		if k.tallies[w.placementIndex] != nil {
-			write := &k.req.Writes[w.index]
+		write := &k.req.Writes[w.index]
+		lacksSpace := !write.Write.Tombstone && k.placer.placements[w.placementIndex].lacksSpace(k.req.W, true)
+		if k.tallies[w.placementIndex] != nil && !lacksSpace {
 			size += len(write.Item.Partition) + len(write.Item.Sort) + len(write.Write.Value)
 			k.items = append(k.items, chunkItem{placedWrite: w})
 		}

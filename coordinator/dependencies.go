@@ -39,6 +39,8 @@ type LocalReplica interface {
 	// IsDiskFailure reports whether err means that the disk failed during a write, which may or may
 	// not survive a restart.
 	IsDiskFailure(err error) bool
+	// IsDiskFullError reports whether err means that a replica on any node had no space for a write.
+	IsDiskFullError(err error) bool
 	// StoreHint durably records that an owner lacks the item's current state.
 	StoreHint(ctx context.Context, item causal.ItemKey, owner ring.NodeID, epoch uint64) error
 	// CheckSize returns an error if a change makes a linearizable item too large.
@@ -70,6 +72,8 @@ type Cluster interface {
 	Self() ring.NodeID
 	Epoch() *ring.Epoch
 	Health(ring.NodeID) Health
+	// IsDiskFull reports whether a node, which may be this one, is known to reject writes that add data.
+	IsDiskFull(ring.NodeID) bool
 	// Latency returns the recent round-trip time to a node, or zero if it is unknown. Reads prefer
 	// nodes with low latency.
 	Latency(ring.NodeID) time.Duration

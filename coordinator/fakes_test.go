@@ -58,6 +58,7 @@ func (v *fakeClusterView) Self() ring.NodeID                    { return v.self 
 func (v *fakeClusterView) Epoch() *ring.Epoch                   { return v.epoch() }
 func (v *fakeClusterView) Health(id ring.NodeID) Health         { return v.health(id) }
 func (v *fakeClusterView) Latency(id ring.NodeID) time.Duration { return v.latency(id) }
+func (v *fakeClusterView) IsDiskFull(ring.NodeID) bool          { return false }
 func (v *fakeClusterView) HedgeDelay(ring.NodeID) time.Duration { return 25 * time.Millisecond }
 
 func (v *fakeClusterView) ReportSlow(id ring.NodeID) {
@@ -89,6 +90,7 @@ type fakeReplicas struct {
 
 var errDiskFailed = errors.New("the disk failed")
 
+func (r *fakeReplicas) IsDiskFullError(error) bool   { return false }
 func (r *fakeReplicas) IsDiskFailure(err error) bool { return errors.Is(err, errDiskFailed) }
 
 func (r *fakeReplicas) CreateVersion(ctx context.Context, req CreateVersionRequest) (CreatedVersion, error) {

@@ -126,6 +126,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 	}
 	l.votes = make(chan vote, 4*l.pl.numOwners) // two broadcasts, each with up to two deliveries per owner
 	var read register.Read[causal.State]
+	var withoutSpace quorum.ReplicaSet // owners whose full disks have rejected the write-back
 	step := read.Begin(l.pl.isMajority)
 	numPending, deadline, attemptDeadline := 0, time.Now().Add(l.expectedLatency()), time.Now().Add(timeout)
 	for {
@@ -133,6 +134,9 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 		case step.Done:
 			return step.Value, foundChosenState, nil
 		case step.Retry:
+			if chosen, agreed := read.AgreedAmong(withoutSpace.Has); agreed {
+				return chosen, foundChosenState, nil
+			}
 			return step.Value, noAgreement, nil
 		case step.Send.Kind != register.NoMessage:
 			numPending += l.pl.numOwners
@@ -161,6 +165,9 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 				step = read.OnReply(v.replica, v.answer)
 			} else {
 				l.nodeFailures = append(l.nodeFailures, NodeFailure{l.pl.nodes[v.replica].String(), v.err})
+			}
+			if _, isFull := errors.AsType[*CannotAcceptProposalError](v.err); isFull {
+				withoutSpace = withoutSpace.With(v.replica)
 			}
 		}
 		if !step.Done && (!ok || numPending == 0) {

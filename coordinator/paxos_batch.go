@@ -33,7 +33,7 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 		}
 		w.evaluation = w.req.evaluate(state, w.dot, w.req.IsRetry || w.numProposals > 0)
 		if w.decision == register.Apply {
-			if w.err = r.c.localReplica.CheckSize(state, w.state); w.err != nil {
+			if w.err = r.checkFits(w, state); w.err != nil {
 				w.evaluation = evaluation{decision: register.AlreadyApplied, state: state}
 				continue
 			}
@@ -47,6 +47,17 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 		}
 	}
 	return batchDecision, state
+}
+
+// checkFits returns an error if the result of applying w to base exceeds the size limit or the disks.
+func (r *paxosRound) checkFits(w *changeWaiter, base causal.State) error {
+	if err := r.c.localReplica.CheckSize(base, w.state); err != nil {
+		return err
+	}
+	if r.pl.needsFullOwners() && !r.c.mayUseReserve(w, base.ValueBytes()) {
+		return ErrReplicasFull
+	}
+	return nil
 }
 
 // decisionRank orders decisions by the work that they require. Apply and RecordRefusal need the

@@ -30,6 +30,10 @@ type placement struct {
 	// health[i] is the health of nodes[i].
 	health    []Health
 	selfIndex int // index of this node in nodes, or -1
+	// full holds the reachable nodes whose disks are known to be full.
+	full quorum.ReplicaSet
+	// askFirst lists the owners that a read must prefer; see rereadFromFullNodes.
+	askFirst []ring.NodeID
 	// linearizable is set for a range or index read that must use the same quorums as Paxos.
 	linearizable bool
 }
@@ -53,6 +57,9 @@ func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int,
 			pl.health[i] = Down
 		default:
 			pl.health[i] = c.cluster.Health(id)
+		}
+		if pl.health[i] != Down && c.cluster.IsDiskFull(id) {
+			pl.full = pl.full.With(i)
 		}
 	}
 	return pl

@@ -52,7 +52,7 @@ func (c *Coordinator) readCandidates(pl *placement, strict bool) (candidates []r
 			slow = append(slow, id)
 		}
 	}
-	for _, id := range c.sortByLatency(pl, fast) {
+	for _, id := range pl.sortForRead(c.sortByLatency(pl, fast)) {
 		candidates = append(candidates, pl.ownerCandidate(id))
 	}
 	usable := pl.usableReplicas(strict)

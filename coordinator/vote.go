@@ -66,6 +66,11 @@ func (c *Coordinator) broadcast(
 	}
 	msgCtx := c.messageContext(ctx)
 	send := func(replica int) {
+		req := req
+		if m.Kind == register.Accept && pl.full.Has(replica) && pl.needsFullOwners() {
+			req = new(*req)
+			req.UsesReserve = true // the proposal has passed mayUseReserve, or completes an earlier one
+		}
 		c.replicas.Vote(msgCtx, pl.nodes[replica], req, func(a register.Reply[causal.State], err error) {
 			if err != nil {
 				a = register.Reply[causal.State]{}

@@ -4,6 +4,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/tableitem"
 )
 
@@ -18,6 +19,10 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 				return b.Stream
 			}
 			return tableitem.Stream{}
+		},
+		IsBookkeeping: func(bucket uint64) bool {
+			b, ok := n.view.Snapshot().BucketByID(bucket)
+			return ok && (b.Name == metadata.TransactionBucket || b.IsStreamLog())
 		},
 	})
 	undo.add(func() error { n.coordinator.Close(); return nil })

@@ -29,6 +29,13 @@ func (r *Read[V]) OnReply(replica int, a Reply[V]) Step[V] {
 	return Step[V]{Done: true, Value: best.Value}
 }
 
+// AgreedAmong returns the result that the read would have if only the selected owners had answered. It
+// lets a read finish if a quorum of owners is unable to accept a newer value.
+func (r *Read[V]) AgreedAmong(selected func(replica int) bool) (value V, agreed bool) {
+	best, agreed := highestAccepted(r.replies, selected, r.isQuorum)
+	return best.Value, agreed
+}
+
 func (r *Read[V]) highestAccepted() (Reply[V], bool) {
 	return highestAccepted(r.replies, func(int) bool { return true }, r.isQuorum)
 }

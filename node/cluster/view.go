@@ -44,6 +44,7 @@ type View struct {
 	peerReadiness   peerReadiness
 	stalledPeers    sync.Map // the set of peers (ring.NodeID) that last reported a stalled disk
 	storageFailures storageFailures
+	fullDisks       fullDisks
 	// connectedJoiners is the set of joining nodes that have answered a ping from ProbeJoinersLoop,
 	// so that a connection for requests has been opened to them.
 	connectedJoiners sync.Map      // ring.NodeID -> nil

@@ -111,6 +111,7 @@ func (p *Prober) SetPiggybackSources(archive BackupProgress, access AccessList, 
 func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	if ping.GetProcess() != 0 { // a ping without a process ID only tests the connection
 		p.access.RecordFingerprint(from, ping.GetAccess())
+		p.view.RecordDiskFull(from, ping.GetDiskFull())
 	}
 	p.backupProgress.OnPeerReport(from, ping.GetProcess(), ping.GetArchive())
 	return &pb.PingReply{
@@ -119,6 +120,7 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 		Remembered: uint64(p.rollback.RecordClockBound(from, ping.GetProcess(), ping.GetHlcBound())),
 		Archive:    p.backupProgress.Report(), Access: p.access.Fingerprint(),
 		DiskStalled:  p.store.Stalls().Duration() > 0,
+		DiskFull:     p.store.SpaceStats().Full,
 		ClockSuspect: p.skew.Suspect(),
 	}
 }
@@ -136,7 +138,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	peer := transport.Peer{ID: transport.NodeID(id), Addr: addr}
 	reply, err := p.pool.Call(ctx, peer, &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), Archive: p.backupProgress.Report(),
-		Access: p.access.Fingerprint(),
+		Access: p.access.Fingerprint(), DiskFull: p.store.SpaceStats().Full,
 	}}})
 	took := p.now().Sub(start)
 	if err == nil {
@@ -144,6 +146,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 		p.view.UpdateRemoteAllowance()
 		p.view.RecordReadiness(id, reply.GetPing().GetReady(), sentAt)
 		p.view.RecordDiskStall(id, reply.GetPing().GetDiskStalled())
+		p.view.RecordDiskFull(id, reply.GetPing().GetDiskFull())
 		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took, reply.GetPing().GetClockSuspect())
 		p.rollback.RecordClockBound(id, reply.GetPing().GetProcess(), reply.GetPing().GetHlcBound())
 		p.access.RecordFingerprint(id, reply.GetPing().GetAccess())
@@ -210,6 +213,20 @@ const maxBroadcastClusterSize = 32
 func (p *Prober) BroadcastBackupProgress(ctx context.Context) {
 	if len(p.view.Snapshot().Members()) <= maxBroadcastClusterSize {
 		p.ProbeLivePeers(ctx)
+	}
+}
+
+// AnnounceDiskSpace pings the live peers whenever the local disk becomes full or has space again, so
+// that coordinators need not wait for the periodic pings. It runs until ctx is done.
+func (p *Prober) AnnounceDiskSpace(ctx context.Context) {
+	for {
+		select {
+		case <-p.store.Disk().FullnessChanged():
+			p.view.RecordDiskFull(p.view.Self(), p.store.SpaceStats().Full)
+			p.ProbeLivePeers(ctx)
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

@@ -49,6 +49,7 @@ func (n *ringChangeNode) Name(id ring.NodeID) string                            
 func (n *ringChangeNode) Zone(ring.NodeID) string                                   { return "default" }
 func (n *ringChangeNode) Health(ring.NodeID) coordinator.Health                     { return coordinator.Up }
 func (n *ringChangeNode) Latency(ring.NodeID) time.Duration                         { return 0 }
+func (n *ringChangeNode) IsDiskFull(ring.NodeID) bool                               { return false }
 func (n *ringChangeNode) HedgeDelay(ring.NodeID) time.Duration                      { return 25 * time.Millisecond }
 func (n *ringChangeNode) ReportSlow(ring.NodeID)                                    {}
 func (n *ringChangeNode) FetchEpoch(context.Context, ring.NodeID, uint64) error     { return nil }

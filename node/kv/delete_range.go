@@ -87,6 +87,7 @@ func (s *Service) newRangeDelete(ctx context.Context, req *pb.DeleteRangeRequest
 		d.read.R = levels[0]
 	}
 	d.read.KeysOnly = true
+	d.read.MaySkipRepair = true // the items are about to be deleted
 	d.read.LimitItems = maxBatchItems
 	if b.Policy == causal.Linear || b.Policy == causal.Counter {
 		d.read.LimitItems = unbatchedDeletePageItems

@@ -37,6 +37,15 @@ func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, err
 	return b, nil
 }
 
+// CheckSpace implements transaction.Registers.
+func (r registers) CheckSpace(ctx context.Context, item causal.ItemKey) error {
+	b, err := r.bucket(ctx, item.Bucket)
+	if err != nil {
+		return err
+	}
+	return r.s.coordinator.CheckSpace(item, b.ReplicationGroup)
+}
+
 // TxnRecordBucketID returns the ID of the bucket that stores transaction records.
 func (r registers) TxnRecordBucketID(ctx context.Context) (uint64, error) {
 	if err := r.s.buckets.RefreshUnless(ctx, hasTxnRecordBucket); err != nil {

@@ -64,6 +64,7 @@ func (r *replica) CreateVersion(
 		Group: req.Group, TimestampAbove: req.ReuseVersionAbove, Epoch: req.Epoch,
 	}
 	put.TTLUpdate, put.BaseState = req.TTLUpdate, req.SessionVersions
+	put.MustShrink = req.MustShrink
 	if put.DependsOnItem() {
 		partition := epoch.PartitionOf(ring.Token(put.Key.Token))
 		put.ReplicaMayBeStale = r.streamingTracker.MayBeStale(epoch, partition, req.Group)
@@ -92,6 +93,9 @@ func (r *replica) CreateVersion(
 	}
 	if errors.Is(err, storage.ErrNothingToTouch) {
 		err = NothingToTouchError()
+	}
+	if errors.Is(err, storage.ErrMustShrink) {
+		err = coordinator.ErrReplicasFull
 	}
 	if err != nil {
 		return coordinator.CreatedVersion{}, err
@@ -139,6 +143,20 @@ func NothingToTouchError() error {
 
 // IsDiskFailure implements coordinator.LocalReplica.
 func (r *replica) IsDiskFailure(err error) bool { return errors.Is(err, storage.ErrFailed) }
+
+// IsDiskFullError implements coordinator.LocalReplica.
+func (r *replica) IsDiskFullError(err error) bool {
+	return rpcerr.From(err).Reason == pb.Reason_REASON_DISK_FULL
+}
+
+// writeClass lets a state use the disk reserve unless it is a new write or a hint. Other states come from
+// read repair and handovers.
+func writeClass(req *coordinator.WriteRequest) storage.WriteClass {
+	if req.NewVersionHLC != 0 || req.FromHint {
+		return storage.ClassGrowing
+	}
+	return storage.ClassRecovery
+}
 
 // checkWrite rejects a write if its epoch is invalid, if this node is neither an owner nor a valid
 // fallback, or if its timestamps are too far in the future.
@@ -232,6 +250,7 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 			Key: StorageKey(req.Item), Policy: req.Policy, State: req.State, FallbackFor: storage.NodeID(req.HintFor),
 			Group: req.Group, NewWriteTimestamp: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch,
 			SenderProcessID: from, PredecessorHashes: req.PredecessorHashes, FromHint: req.FromHint,
+			Class: writeClass(&req),
 		})
 		reqIndex = append(reqIndex, i)
 		if req.Policy == causal.Counter && hasManyCounterWriters(req.State) {

@@ -51,7 +51,7 @@ func (p *Replicas) Vote(
 		return
 	}
 	message := &pb.VoteItem{
-		Item: ItemAddress(req.Item), N: uint32(req.Group),
+		Item: ItemAddress(req.Item), N: uint32(req.Group), UsesReserve: req.UsesReserve,
 		Ballot: &pb.Ballot{Number: req.Ballot.Number, Actor: req.Ballot.Actor},
 	}
 	switch req.Kind {
@@ -106,9 +106,11 @@ func (r *replica) runPaxosRequest(
 	ctx context.Context, from uint64, req *coordinator.VoteRequest, done func(paxosReply, error),
 ) {
 	epoch, key := r.cluster.Epoch(), StorageKey(req.Item)
-	answer, commit, err := r.startPaxosRequest(ctx, epoch, storage.VoteRequest{
-		Key: key, Group: req.Group, Message: req.Message, SenderProcessID: from,
-	}, req.Epoch)
+	vote := storage.VoteRequest{Key: key, Group: req.Group, Message: req.Message, SenderProcessID: from}
+	if req.UsesReserve {
+		vote.Class = storage.ClassRecovery
+	}
+	answer, commit, err := r.startPaxosRequest(ctx, epoch, vote, req.Epoch)
 	if from == 0 && req.Kind == register.Accept && !answer.Granted {
 		r.store.BackupChangeLog().RecordState(key, req.Value)
 	}
@@ -150,7 +152,7 @@ func (r *replica) startPaxosRequest(
 // ServeVote serves a Paxos request from another node.
 func (s *Service) ServeVote(from transport.Peer, req *transport.Request) {
 	m := req.Message.GetVote()
-	vote := &coordinator.VoteRequest{Group: int(m.GetN()), Epoch: req.Message.GetEpoch()}
+	vote := &coordinator.VoteRequest{Group: int(m.GetN()), Epoch: req.Message.GetEpoch(), UsesReserve: m.GetUsesReserve()}
 	vote.Ballot = decodeBallot(m.GetBallot())
 	var err error
 	vote.Item, err = s.decodeItemKey(m.GetItem())

@@ -183,10 +183,8 @@ func (m *Manager) incrementResults(locks []lockOutcome) map[uint32]int64 {
 // committed or rejected, it returns that result as earlier instead.
 func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Result, err error) {
 	for old := (record{key: req.RecordKey}); ; {
-		// A request older than the retry window may look up its outcome, but must not start an
-		// attempt. It may have committed long ago, under a record that has since expired.
-		tooOld := m.opts.Clock.Peek().Millis()-req.ID.Millis() > causal.RetryWindow.Milliseconds()
-		if !tooOld {
+		startErr := m.checkMayStart(ctx, req) // if set, the request may still look up its outcome
+		if startErr == nil {
 			if r, created, err := m.createRecord(ctx, req, old); created || err != nil {
 				return r, earlier, err
 			}
@@ -203,10 +201,29 @@ func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Re
 		}
 		if old.hasCommitted() {
 			return r, Result{IsDuplicate: true, Numbers: old.GetNumbers()}, checkFingerprint(old, req.Fingerprint)
-		} else if tooOld {
-			return r, earlier, coordinator.ErrRequestIDExpired
+		} else if startErr != nil {
+			return r, earlier, startErr
 		}
 	}
+}
+
+// checkMayStart returns an error if req must not start an attempt.
+func (m *Manager) checkMayStart(ctx context.Context, req *Request) error {
+	// An old request may have committed long ago, under a record that has since expired.
+	if m.opts.Clock.Peek().Millis()-req.ID.Millis() > causal.RetryWindow.Milliseconds() {
+		return coordinator.ErrRequestIDExpired
+	}
+	// Records may use the disk reserve, so attempts that cannot succeed must not create any.
+	for i := range req.Actions {
+		a := &req.Actions[i]
+		if a.Change.TxnStep.Kind != coordinator.LockForWrite || a.Change.IsDelete() || a.Change.IsTouch {
+			continue
+		}
+		if err := m.opts.Registers.CheckSpace(ctx, a.Item); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // createRecord tries to store a pending transaction record for a new attempt, by compare-and-set.

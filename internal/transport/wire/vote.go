@@ -32,6 +32,7 @@ func decodeVote(r *reader) *pb.PeerRequest {
 	readVarintField(&in, 3, &v.Kind)
 	v.Ballot = decodeBallot(&in, 4, &alloc.ballot)
 	in.bytesField(5, &v.State)
+	in.boolField(6, &v.UsesReserve)
 	r.endNested(&in)
 	alloc.m.Body, alloc.body.Vote = &alloc.body, v
 	return &alloc.m
@@ -69,6 +70,7 @@ func decodeBallot(r *reader, num byte, m *pb.Ballot) *pb.Ballot {
 func (w *writer) encodeVote(m *pb.VoteItem) {
 	end := w.pos
 	w.prependRaw(m.Unknown())
+	w.boolField(6, m.UsesReserve)
 	w.bytesField(5, m.State)
 	w.encodeBallot(4, m.Ballot)
 	w.varintField(3, uint64(m.Kind))

@@ -80,9 +80,9 @@ const (
 	Reason_REASON_HINT_BUDGET Reason = 18
 	// An unexpected error occurred. The message has the details. Code: INTERNAL.
 	Reason_REASON_INTERNAL Reason = 19
-	// Every node that could accept the write has only its reserved disk space left. Nothing was
-	// written. The metadata keys "free" and "reserve" give the free and reserved bytes on the last
-	// node that was tried. Code: UNAVAILABLE.
+	// Too few replicas have more than their reserved disk space left. Nothing was written. If the last
+	// node that was tried rejected the write for its own disk, the metadata keys "free" and "reserve"
+	// give its free and reserved bytes. Code: UNAVAILABLE.
 	Reason_REASON_DISK_FULL Reason = 20
 	// No node has a task with this ID. The task may have finished long ago, or its node may have
 	// restarted. Code: NOT_FOUND.

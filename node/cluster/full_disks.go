@@ -1,0 +1,42 @@
+package cluster
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/starling-db/starling/ring"
+)
+
+// fullDisks lists the nodes that last reported a full disk. Every request reads it.
+type fullDisks struct {
+	mu    sync.Mutex                    // serializes changes
+	nodes atomic.Pointer[[]ring.NodeID] // immutable and sorted
+}
+
+// IsDiskFull reports whether a node's latest report said that its disk is full. Releases up to 0.4 send
+// no such reports.
+func (v *View) IsDiskFull(id ring.NodeID) bool {
+	nodes := v.fullDisks.nodes.Load()
+	if nodes == nil {
+		return false
+	}
+	_, found := slices.BinarySearchFunc(*nodes, id, ring.NodeID.Compare)
+	return found
+}
+
+// RecordDiskFull records the report of a peer or of the local node.
+func (v *View) RecordDiskFull(id ring.NodeID, isFull bool) {
+	v.fullDisks.mu.Lock()
+	defer v.fullDisks.mu.Unlock()
+	var nodes []ring.NodeID
+	if current := v.fullDisks.nodes.Load(); current != nil {
+		nodes = *current
+	}
+	switch i, wasFull := slices.BinarySearchFunc(nodes, id, ring.NodeID.Compare); {
+	case isFull && !wasFull:
+		v.fullDisks.nodes.Store(new(slices.Insert(slices.Clone(nodes), i, id)))
+	case !isFull && wasFull:
+		v.fullDisks.nodes.Store(new(slices.Delete(slices.Clone(nodes), i, i+1)))
+	}
+}
