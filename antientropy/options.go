@@ -110,6 +110,8 @@ type Members interface {
 	Name(ring.NodeID) string
 	// FullyHealthy reports whether a node is reachable.
 	FullyHealthy(ring.NodeID) bool
+	// IsDiskFull reports whether a node is known to reject writes that add data.
+	IsDiskFull(ring.NodeID) bool
 	// IsDistant reports whether the round trip to a node is long enough to limit throughput.
 	IsDistant(ring.NodeID) bool
 }

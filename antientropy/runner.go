@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -37,6 +38,7 @@ type peerSchedule struct {
 	lastSuccess time.Time
 	// nextDue is when the next session is due.
 	nextDue time.Time
+	wasFull bool  // the peer's disk was full at the last check
 	lastErr error // nil if the last session succeeded
 	// handoff is set from when either node comes up until the next scheduled session may start.
 	handoff *handoffWait
@@ -163,11 +165,12 @@ func (r *Runner) markSynced(id ring.NodeID, plan SyncPlan, scope Scope, start ti
 func (r *Runner) duePeers() []ring.NodeID {
 	now := r.opts.Now()
 	peers := r.opts.Planner.ScheduledPeers()
-	up := make(map[ring.NodeID]bool, len(peers))
+	up, full := make(map[ring.NodeID]bool, len(peers)), make(map[ring.NodeID]bool, len(peers))
 	// Call FullyHealthy without holding mu, to avoid a deadlock: the Members implementation may be
 	// calling ScheduleNow, which takes mu, at the same time.
 	for _, id := range peers {
 		up[id] = r.opts.Members.FullyHealthy(id)
+		full[id] = r.opts.Members.IsDiskFull(id)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -178,6 +181,11 @@ func (r *Runner) duePeers() []ring.NodeID {
 				handoff: new(handoffWait),
 			}
 		}
+		p := r.peers[id]
+		if p.wasFull && !full[id] { // send what the sessions have withheld, unless hints deliver it first
+			p.nextDue, p.handoff = now, cmp.Or(p.handoff, new(handoffWait))
+		}
+		p.wasFull = full[id]
 	}
 	var due []ring.NodeID
 	for id, p := range r.peers {

@@ -333,6 +333,17 @@ type remoteItem struct {
 	state causal.State
 }
 
+// stateOf returns the state of the item with the given key, or an empty state. items must be sorted.
+func stateOf(items []remoteItem, key []byte) causal.State {
+	i, found := slices.BinarySearchFunc(items, key, func(item remoteItem, key []byte) int {
+		return bytes.Compare(item.key, key)
+	})
+	if !found {
+		return causal.State{}
+	}
+	return items[i].state
+}
+
 // fetchItems sends a page of item hashes to the peer and returns the peer's differing items. It
 // rejects the reply if an item lies outside the page, or if the paging cursor did not advance. It
 // skips an item whose bucket is not in sess.plan, for example because the bucket was created after
@@ -479,6 +490,11 @@ func (sess *session) reconcile(
 		}
 		if d, sent := remote[string(key)]; sent && d == state.Digest() || !sent && len(state.Versions) == 0 {
 			continue // the item is gone or now equals the peer's state
+		}
+		if sess.opts.Members.IsDiskFull(sess.peer) && state.Grows(stateOf(items, key)) {
+			sess.Refused++ // sending the item would end the session before the deletes that follow it
+			sess.markPartitionUnresolved()
+			continue
 		}
 		if len(push) == sess.pushBatchItems() || size > 0 && size+state.Size() > maxBatchBytes {
 			if err := sess.push(ctx, push, size); err != nil {

@@ -37,6 +37,7 @@ type replicaPair struct {
 	opts             Options
 	plan             SyncPlan
 	responderDown    atomic.Bool
+	responderFull    atomic.Bool
 	futureTimestamps []causal.HLC // timestamps that ObserveTimestamp rejects
 	hlc              causal.HLC
 	messageCount     int   // messages sent by the initiator
@@ -84,6 +85,7 @@ func newReplicaPair(t *testing.T, change ...func(*Options)) *replicaPair {
 func (p *replicaPair) Plan(ring.NodeID) SyncPlan                 { return p.plan }
 func (p *replicaPair) ScheduledPeers() []ring.NodeID             { return []ring.NodeID{responderID} }
 func (p *replicaPair) Name(id ring.NodeID) string                { return id.String() }
+func (p *replicaPair) IsDiskFull(ring.NodeID) bool               { return p.responderFull.Load() }
 func (p *replicaPair) FullyHealthy(ring.NodeID) bool             { return !p.responderDown.Load() }
 func (p *replicaPair) IsDistant(ring.NodeID) bool                { return false }
 func (p *replicaPair) OnStaleReplica(GroupPartition, causal.HLC) {}
@@ -501,4 +503,24 @@ type emptyReplyPeer struct{ Peer }
 
 func (emptyReplyPeer) Call(context.Context, ring.NodeID, uint64, *pb.PeerRequest) (*pb.PeerReply, error) {
 	return new(pb.PeerReply), nil
+}
+
+func TestFullPeerReceivesOnlyDeletes(t *testing.T) {
+	p := newReplicaPair(t)
+	deleted, old := itemKey(bucketA, "p", "z"), p.newState("old")
+	p.put(deleted, old, 0, 1)
+	p.put(itemKey(bucketA, "p", "a"), p.newState("new"), 0)
+	p.hlc++
+	tombstone, _ := causal.Mint(causal.Siblings, old, 1, p.hlc, causal.Write{Tombstone: true, Context: old.Context()})
+	p.put(deleted, tombstone, 0)
+	p.responderFull.Store(true)
+	if report := p.sync(); report.Pushed != 1 || report.Refused != 1 || len(report.Doubtful) != 1 {
+		t.Errorf("got %v", report)
+	}
+	if state, err := p.stores[1].Get(t.Context(), deleted); err != nil || state.Live() {
+		t.Errorf("the delete did not arrive: %v", err)
+	}
+	p.responderFull.Store(false)
+	p.sync()
+	p.requireEqual()
 }

@@ -78,6 +78,9 @@ type Options struct {
 	// BatchItems, if not nil, raises the number of hints per batch for a target. Results below the
 	// default have no effect.
 	BatchItems func(target ring.NodeID) int
+	// IsDiskFull, if not nil, reports whether a target rejects writes that add data. Such a target
+	// receives only deletes, and its other hints wait until it has space.
+	IsDiskFull func(target ring.NodeID) bool
 	// Budget limits the combined send rate to all targets.
 	Budget *budget.Budget
 	Now    func() time.Time
@@ -97,6 +100,9 @@ const (
 	maxConcurrentTargets = 4
 	// pollInterval is how often the store is checked for hints to replay.
 	pollInterval = time.Second
+	// A pass for a full target reads all of its hints to find the deletes. The next one starts after
+	// fullTargetPauseFactor times its duration, and no sooner than after minFullTargetPause.
+	fullTargetPauseFactor, minFullTargetPause = 10, 5 * time.Second
 	// The backoff for a failing target doubles from backoffMin to backoffMax. Jitter shortens it by
 	// up to half, and [Replayer.Wake] cancels it.
 	backoffMin, backoffMax = 100 * time.Millisecond, 10 * time.Second

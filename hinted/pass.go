@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -24,6 +25,8 @@ type passResult struct {
 	// those that were acknowledged but kept, because their item had changed. numFailed counts those
 	// that could not be delivered.
 	numDelivered, numAckedButChanged, numFailed int
+	// numWithheld counts the hints that were skipped because the target has no space for them.
+	numWithheld int
 	// numCorrupt counts the hints that were skipped because they could not be read.
 	numCorrupt      int64
 	scannedAllHints bool  // the pass ran from the oldest hint to the end
@@ -50,6 +53,9 @@ type replayPass struct {
 	// changedOwnersOnly is set if the target is down. The pass then sends only the hints whose
 	// items have new owners, and the Sender delivers them to those owners.
 	changedOwnersOnly bool
+	// deletesOnly is set if the target's disk is full.
+	deletesOnly bool
+	startedAt   time.Time
 	replayCursor
 	passResult
 }
@@ -94,6 +100,9 @@ func (p *replayPass) deliver(ctx context.Context, batch []Handoff, last *storage
 		return err
 	}
 	acked, err := p.send(ctx, batch)
+	if len(acked) == 0 && p.deletesOnly && batch[0].State.HasOnlyDeletes() {
+		return nil // a full target may reject the deletes of items that it lacks, and accept later ones
+	}
 	if len(acked) == 0 {
 		p.recordFailure(batch[0].Hint, last)
 		return err
@@ -160,6 +169,8 @@ func (p *replayPass) loadBatch(
 			}
 		case !pending:
 			obsolete = append(obsolete, storage.HintAck{Hint: hints[i]})
+		case p.deletesOnly && !state.HasOnlyDeletes() && !p.opts.Sender.OwnersChanged(hints[i]):
+			p.numWithheld++
 		case len(batch) > 0 && bytes+size > maxBatchBytes:
 			return batch, last, p.deleteObsolete(ctx, obsolete)
 		default:

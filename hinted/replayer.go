@@ -34,6 +34,7 @@ type targetState struct {
 	passRunning     bool
 	numFailedPasses int       // consecutive passes without progress
 	retryAt         time.Time // earliest start of the next pass
+	awaitsSpace     bool      // the last pass sent only deletes
 	numCorruptHints int64     // unreadable hints found by the last complete pass
 	// cursor is copied into each pass when it starts, and copied back when it ends.
 	cursor replayCursor
@@ -108,6 +109,10 @@ func (r *Replayer) startDuePasses(
 			targets[id] = t
 		}
 		up := r.opts.Members.FullyHealthy(id)
+		isFull := up && r.opts.IsDiskFull != nil && r.opts.IsDiskFull(id)
+		if t.awaitsSpace && !isFull {
+			t.awaitsSpace, t.retryAt = false, time.Time{}
+		}
 		switch wait := t.retryAt.Sub(now); {
 		case t.passRunning || s.Items == 0 || !up && t.scannedRingGen == ringGen:
 		case !up && !r.opts.Sender.RingChangedSince(s.OldestEpoch):
@@ -117,6 +122,7 @@ func (r *Replayer) startDuePasses(
 			t.passRunning = true
 			r.counters.activeTargets.Add(1)
 			p := &replayPass{Replayer: r, target: id, replayCursor: t.cursor, ringGen: ringGen, changedOwnersOnly: !up}
+			p.deletesOnly, p.startedAt = isFull, now
 			passes.Go(func() {
 				p.runAndReport(ctx)
 				r.counters.activeTargets.Add(-1)
@@ -156,6 +162,12 @@ func (r *Replayer) finishPass(t *targetState, done *replayPass) {
 	if done.scannedAllHints && done.numFailed+done.numAckedButChanged == 0 && done.err == nil {
 		t.scannedRingGen = done.ringGen
 	}
+	if done.deletesOnly {
+		now := r.opts.Now()
+		t.awaitsSpace = true
+		t.retryAt = now.Add(max(minFullTargetPause, fullTargetPauseFactor*now.Sub(done.startedAt)))
+		return
+	}
 	if done.err == nil {
 		t.numFailedPasses, t.retryAt = 0, time.Time{}
 		if done.numDelivered+done.numAckedButChanged == 0 {
@@ -194,7 +206,7 @@ func (p *replayPass) runAndReport(ctx context.Context) {
 	}
 	deliveredAll := p.opts.BeginPass(p.target)
 	p.run(ctx)
-	if p.scannedAllHints && p.err == nil && p.numCorrupt == 0 {
+	if p.scannedAllHints && p.err == nil && p.numCorrupt == 0 && p.numWithheld == 0 {
 		deliveredAll()
 	}
 }

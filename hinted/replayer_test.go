@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -486,6 +487,34 @@ func TestConcurrentTargetsAreLimited(t *testing.T) {
 		}
 		if s := g.replayer.Stats(); s.Delivered != 6 {
 			t.Errorf("stats are %+v", s)
+		}
+	})
+}
+
+func TestFullTargetReceivesOnlyDeletes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var isFull, deliveredAll atomic.Bool
+		isFull.Store(true)
+		g := newReplayFixture(t, func(o *Options) {
+			o.IsDiskFull = func(ring.NodeID) bool { return isFull.Load() }
+			o.BeginPass = func(ring.NodeID) func() { return func() { deliveredAll.Store(true) } }
+		})
+		values := g.addHints(peer, 2*maxBatchItems, 10)
+		_, _, err := g.store.Put(t.Context(), storage.PutRequest{
+			Key: key("deleted"), Write: causal.Write{Tombstone: true}, FallbackFor: []storage.NodeID{storage.NodeID(peer)},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.startReplayer()
+		advanceTime(time.Minute)
+		if got := g.deliveredTo(peer); !slices.Equal(got, []string{"deleted"}) || deliveredAll.Load() {
+			t.Fatalf("the full target received %v; reported as complete: %t", got, deliveredAll.Load())
+		}
+		isFull.Store(false)
+		advanceTime(pollInterval)
+		if got := g.deliveredTo(peer)[1:]; !slices.Equal(got, values) {
+			t.Errorf("with space, the target received %v", got)
 		}
 	})
 }

@@ -50,6 +50,8 @@ func (n *Node) jobs() []job {
 		n.backgroundBudget.RunThrottle,
 		n.tombstonePurger.Run,
 		n.store.Disk().RunReclaimer,
+		n.prober.AnnounceDiskSpace,
+		n.locateHintBacklogs,
 		n.indexes.Run,
 		func(ctx context.Context) { n.bucketReaper.RunDataDeletion(ctx, n.metadataManager) },
 		func(ctx context.Context) { n.bucketReaper.RunMetadataPurge(ctx, n.metadataManager, n.view) },

@@ -68,9 +68,9 @@ func TestLinearizableBucketLimits(t *testing.T) {
 			wantReason(t, "a change with most disks full, by "+c.Name(i), err, pb.Reason_REASON_DISK_FULL)
 			c.checkLinearizableRead(i, "line", "k", "2")
 		}
-		// n3 coordinated the last write and holds a prepared ballot. It skips the prepare phase and
-		// accepts the value locally, so the outcome is unknown.
-		_, err = c.tryChange(2, linearizablePut("line", "k", "accepted by n3"))
-		wantReason(t, "a change that one owner has accepted", err, pb.Reason_REASON_OUTCOME_UNKNOWN)
+		// n3 coordinated the last write and holds a prepared ballot, so it would accept the value at once.
+		_, err = c.tryChange(2, linearizablePut("line", "k", "not accepted by n3"))
+		wantReason(t, "a change that skips the prepare phase", err, pb.Reason_REASON_DISK_FULL)
+		c.checkLinearizableRead(2, "line", "k", "2")
 	})
 }

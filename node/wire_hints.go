@@ -1,6 +1,8 @@
 package node
 
 import (
+	"context"
+
 	"github.com/starling-db/starling/hinted"
 	"github.com/starling-db/starling/node/handoff"
 	"github.com/starling-db/starling/node/replag"
@@ -12,10 +14,17 @@ func (n *Node) openHints() {
 	n.hintReplayer = hinted.New(hinted.Options{
 		Store: n.store.HintStore(), Members: n.view, Sender: sender, BatchItems: sender.BatchItems,
 		Budget: n.backgroundBudget, Now: n.opts.Now, Rand: n.jitterRand, Logger: n.log,
-		BeginPass: n.replicationLag.BeginPass,
+		BeginPass: n.replicationLag.BeginPass, IsDiskFull: n.view.IsDiskFull,
 	})
 	n.rangeStreamer.SetOwnerWriter(sender)
 	n.replicas.SetHintReplayer(n.hintReplayer)
+}
+
+// locateHintBacklogs lets garbage collection proceed in the partitions that an old backlog does not cover.
+func (n *Node) locateHintBacklogs(ctx context.Context) {
+	if err := n.store.HintStore().LocateBacklogs(ctx); err != nil && ctx.Err() == nil {
+		n.log.Warn("failed to scan the hints; garbage collection waits until they are delivered", "error", err)
+	}
 }
 
 // openReplicationLag creates the monitor of the replication lag between datacenters.

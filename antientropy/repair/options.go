@@ -34,6 +34,8 @@ type Members interface {
 	Health(ring.NodeID) coordinator.Health
 	// FullyHealthy reports whether the node's health is coordinator.Up.
 	FullyHealthy(ring.NodeID) bool
+	// IsDiskFull reports whether a node is known to reject writes that add data.
+	IsDiskFull(ring.NodeID) bool
 	// IsDistant reports whether the round trip to a node is long enough to limit throughput.
 	IsDistant(ring.NodeID) bool
 }
