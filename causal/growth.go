@@ -53,5 +53,8 @@ func (s State) lastExpiration() (last HLC) {
 	return last
 }
 
-// isDelete reports whether v is a tombstone, or a deleted counter, which keeps its tallies.
-func (v *Version) isDelete() bool { return v.Tombstone || v.ExpiresAt == deletedCounterExpiry }
+// isDelete reports whether v only hides other versions. A deleted counter does so too, although it keeps
+// its tallies.
+func (v *Version) isDelete() bool {
+	return v.Tombstone || v.ValueDiscarded || v.ExpiresAt == deletedCounterExpiry
+}
