@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -23,10 +24,12 @@ func (c *cluster) meterLink(a, b []int) func() int {
 }
 
 // putDocuments writes documents through the first node, one at a time, and returns their total size.
-func (c *cluster) putDocuments(g *documents.Generator, count int, w *pb.Consistency) (size int) {
+// It adds the size of each to sizes, by key.
+func (c *cluster) putDocuments(g *documents.Generator, count int, w *pb.Consistency, sizes map[string]int) (size int) {
 	for range count {
-		doc := g.Next()
-		c.put(0, &pb.PutRequest{Bucket: "default", Key: key(g.UUID(), ""), Value: doc, Options: &pb.WriteOptions{W: w}})
+		id, doc := g.UUID(), g.Next()
+		c.put(0, &pb.PutRequest{Bucket: "default", Key: key(id, ""), Value: doc, Options: &pb.WriteOptions{W: w}})
+		sizes[id] = len(doc)
 		size += len(doc)
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -46,7 +49,7 @@ func TestDocumentsAreCompressedBetweenDatacenters(t *testing.T) {
 			c.RepairInterval = 0 // so that only hints deliver the missed writes
 		}})
 		const count = 400
-		g := documents.New(1)
+		g, sizes := documents.New(1), map[string]int{}
 		check := func(what string, sent, payload int) {
 			t.Helper()
 			t.Logf("%s: %d bytes for %d bytes of documents (%d%%)", what, sent, payload, 100*sent/payload)
@@ -56,14 +59,14 @@ func TestDocumentsAreCompressedBetweenDatacenters(t *testing.T) {
 		}
 
 		crossed := c.meterLink([]int{0}, []int{1})
-		written := c.putDocuments(g, count, consistencyReplicas(2))
+		written := c.putDocuments(g, count, consistencyReplicas(2), sizes)
 		check("single puts", crossed(), written)
 		if saved := c.bytesSavedByCompression(); saved < float64(written)*0.4 {
 			t.Errorf("the metric reports %.0f bytes saved", saved)
 		}
 
 		c.Stop(1)
-		hinted := c.putDocuments(g, count, consistencyReplicas(1))
+		hinted := c.putDocuments(g, count, consistencyReplicas(1), sizes)
 		c.Eventually("all hints are stored", func() bool { return c.pendingHints(0) == count })
 		crossed()
 		c.Start(1)
@@ -73,7 +76,13 @@ func TestDocumentsAreCompressedBetweenDatacenters(t *testing.T) {
 		c.startSpareNodes(2)
 		crossed = c.meterLink([]int{0, 1}, []int{2})
 		c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_ADD, 2))
-		check("streaming", crossed(), written+hinted)
+		sent, streamed := crossed(), 0
+		for id, size := range sizes {
+			if owners, _ := c.Owners("default", []byte(id)); slices.Contains(owners, 2) {
+				streamed += size
+			}
+		}
+		check("streaming", sent, streamed)
 	})
 }
 
@@ -88,7 +97,7 @@ func TestTrafficThatStaysUncompressed(t *testing.T) {
 			testcluster.Test(t, func(t *testing.T) {
 				c := newCluster(t, testcluster.Options{Nodes: 2, Configure: configure})
 				crossed := c.meterLink([]int{0}, []int{1})
-				written := c.putDocuments(documents.New(1), 20, consistencyReplicas(2))
+				written := c.putDocuments(documents.New(1), 20, consistencyReplicas(2), map[string]int{})
 				if sent, saved := crossed(), c.bytesSavedByCompression(); sent < written || saved > 0 {
 					t.Errorf("sent %d bytes for %d bytes of documents, and saved %.0f", sent, written, saved)
 				}
