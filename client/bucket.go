@@ -52,9 +52,10 @@ type Bucket struct {
 	// Created and Altered are the times at which the bucket was created and last changed, by the
 	// cluster's clock.
 	Created, Altered time.Time
-	// Items and Bytes estimate the number of items and the total size of their keys and values.
-	// Each item is counted once, not once per replica. Deleted and expired items are included until
-	// they are purged. Both fields are set only with [WithUsage].
+	// Items and Bytes are the number of items and the uncompressed size of their keys and values.
+	// Each item is counted once, not once per replica. Both include expired items until they are
+	// removed, and Items includes deleted items until they are purged. They are approximate while
+	// replicas differ, and are set only with [WithUsage].
 	Items, Bytes int64
 	// DeletedItems estimates the part of Items that is deleted. It is set only for DynamoDB tables.
 	DeletedItems int64 `json:",omitempty"`

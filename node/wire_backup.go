@@ -5,6 +5,7 @@ import (
 
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/storage"
 )
 
 // openBackup creates the backup service and starts recording changes.
@@ -15,6 +16,9 @@ func (n *Node) openBackup(ctx context.Context) error {
 		OpenStore: n.opts.OpenArchive, Access: n.accessControl.Manager(), Budget: n.backgroundBudget,
 		Members: n.view, Status: n.status, Peers: n.peers, Prober: n.prober, Replicas: n.replicas,
 		Rounds: n.watermarkRounds, Sessions: n.repairSessions, Purger: n.tombstonePurger, Restored: n.restoredBuckets,
+		BucketUsage: func(ctx context.Context, ids []uint64) map[uint64]storage.Usage {
+			return n.admin.BucketUsage(ctx, ids) // n.admin is created later
+		},
 	})
 	return n.backup.Archiver.Start(ctx)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage"
 )
 
 // Each bucket's recovery point objective (RPO) is compared with the current data loss window, and
@@ -23,6 +24,8 @@ const (
 	// them. drillRefreshTimeout is how long the request waits for that reload.
 	drillCacheTTL       = 10 * time.Second
 	drillRefreshTimeout = time.Second
+	// usageTimeout is how long an estimate waits for the other nodes to report their bucket sizes.
+	usageTimeout = time.Second
 )
 
 // drillCache caches the latest drill reports.
@@ -45,7 +48,7 @@ func (ds *Drills) run(ctx context.Context) {
 		ds.refresh(refreshCtx, drillRefreshInterval)
 		cancel()
 		missed := 0
-		for _, w := range ds.objectives(snap) {
+		for _, w := range ds.objectives(ctx, snap) {
 			if w.GetRtoMs() > 0 && w.GetRestoreMs() > w.GetRtoMs() {
 				missed++
 			}
@@ -86,10 +89,10 @@ func (ds *Drills) RecoveryObjectives(ctx context.Context) ([]*pb.RecoveryWish, *
 	if !snap.Archiving.Enabled {
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, drillRefreshTimeout)
+	refreshCtx, cancel := context.WithTimeout(ctx, drillRefreshTimeout)
 	defer cancel()
-	ds.refresh(ctx, drillCacheTTL)
-	objectives, last := ds.objectives(snap), ds.cachedRestoreDrills()
+	ds.refresh(refreshCtx, drillCacheTTL)
+	objectives, last := ds.objectives(ctx, snap), ds.cachedRestoreDrills()
 	if len(last) == 0 {
 		return objectives, nil
 	}
@@ -104,17 +107,28 @@ func (ds *Drills) cachedRestoreDrills() []namedDrill {
 }
 
 // objectives returns the RPO, RTO and estimated restore time of each bucket that has an objective.
-func (ds *Drills) objectives(snap *metadata.Snapshot) (out []*pb.RecoveryWish) {
+func (ds *Drills) objectives(ctx context.Context, snap *metadata.Snapshot) (out []*pb.RecoveryWish) {
 	last := ds.cachedRestoreDrills()
+	var buckets []*metadata.Bucket
+	var ids []uint64
 	for _, b := range snap.Buckets() {
-		if b.RPO == 0 && b.RTO == 0 {
-			continue
+		if b.RPO != 0 || b.RTO != 0 {
+			buckets, ids = append(buckets, b), append(ids, b.ID)
 		}
+	}
+	var usage map[uint64]storage.Usage
+	if len(last) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, usageTimeout)
+		defer cancel()
+		usage = ds.opts.BucketUsage(ctx, ids)
+	}
+	for _, b := range buckets {
 		w := &pb.RecoveryWish{Bucket: b.Name, RpoMs: b.RPO.Milliseconds(), RtoMs: b.RTO.Milliseconds()}
 		if r := drillForRestoreEstimate(last, b.Name); r != nil {
 			took := time.Duration(r.GetTookMs()) * time.Millisecond
-			size := ds.estimateBucketBytes(snap, b)
-			w.RestoreMs = archive.EstimateRestoreTime(took, r.GetBytes(), size).Milliseconds()
+			measured := archive.RestoreSize(int64(r.GetItems()), int64(r.GetBytes()))
+			size := archive.RestoreSize(usage[b.ID].Items, usage[b.ID].Bytes)
+			w.RestoreMs = archive.EstimateRestoreTime(took, measured, size).Milliseconds()
 		}
 		out = append(out, w)
 	}
@@ -135,17 +149,6 @@ func drillForRestoreEstimate(last []namedDrill, bucket string) (found *pb.Restor
 		}
 	}
 	return found
-}
-
-// estimateBucketBytes extrapolates a bucket's size from this node's share. It returns 0 if the
-// local size is unavailable, which is acceptable because other nodes report their own estimates.
-func (ds *Drills) estimateBucketBytes(snap *metadata.Snapshot, b *metadata.Bucket) uint64 {
-	owned, _ := snap.Epoch.Base.Share(ds.opts.Self, b.N)
-	usage, err := ds.opts.Store.Usage(b.ID)
-	if err != nil || owned == 0 {
-		return 0
-	}
-	return uint64(float64(usage.Bytes) * float64(snap.Epoch.Base.Partitions()) / float64(owned))
 }
 
 // stats returns the age and outcome of the latest restore drill, and the number of buckets

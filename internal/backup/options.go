@@ -33,6 +33,9 @@ type Options struct {
 	// OpenStore opens the store at an archive address.
 	OpenStore func(address string, o store.Options) (*store.Store, error)
 
+	// BucketUsage returns the cluster-wide sizes of buckets by ID, and omits those that are unknown.
+	BucketUsage func(ctx context.Context, ids []uint64) map[uint64]storage.Usage
+
 	Access   *auth.Manager  // users and permissions
 	Budget   *budget.Budget // throttles background work under client load
 	Members  Members

@@ -46,12 +46,22 @@ func (p *Plan) estimateSize(ctx context.Context, h *history.History) error {
 
 // NodeBytes returns the estimated size of the restored data on the node that gets the most, if the
 // bucket is placed like b. The size is rounded up to the next MiB. It is 0 if there is no estimate.
-func (p *Plan) NodeBytes(layout *ring.Layout, b *pb.Bucket) uint64 {
+//
+// largestShare is the fraction of the data that is in its largest partition, or 0 if unknown. Some
+// node gets all of that partition, however many nodes there are.
+func (p *Plan) NodeBytes(layout *ring.Layout, b *pb.Bucket, largestShare float64) uint64 {
 	if p.dataBytes == nil {
 		return 0
 	}
 	most := uint64(layout.MostPartitions(int(b.GetN()), b.GetDatacenters()))
 	const mib = 1 << 20
 	size := *p.dataBytes / uint64(layout.Partitions()) * most
+	if largestShare > 0 && layout.Partitions() > 1 {
+		others := (1 - largestShare) * float64(most-min(most, 1)) / float64(layout.Partitions()-1)
+		size = max(size, uint64(float64(*p.dataBytes)*(largestShare+others)))
+	}
 	return (size/mib + 1) * mib
 }
+
+// HasSize reports whether NodeBytes has an estimate.
+func (p *Plan) HasSize() bool { return p.dataBytes != nil }

@@ -96,7 +96,7 @@ func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequ
 		}
 	}
 	if req.GetUsage() {
-		s.fillUsageEstimates(ctx, resp.GetBuckets())
+		s.fillUsage(ctx, resp.GetBuckets())
 	}
 	return resp, nil
 }

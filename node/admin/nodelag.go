@@ -158,7 +158,7 @@ func (s *statusHandler) LocalNodeReport(m *pb.ListHints) *pb.ListHintsReply {
 		out.Lag, out.Setbacks = s.nodeLag(), groupFailureReasons(s.localRepairFailures())
 	}
 	if m.GetUsage() {
-		out.Usage = s.bucketHandler.localUsage(m.GetUsageBucketId())
+		out.Usage = s.bucketHandler.localUsage(m)
 	}
 	return out
 }

@@ -54,7 +54,7 @@ func (s *backupHandler) RestoreBucket(
 	if err != nil {
 		return nil, archiveRPCError(err)
 	}
-	out, err := s.previewRestore(p, req.GetTo(), target)
+	out, err := s.previewRestore(ctx, p, req.GetTo(), target)
 	if err == nil && exists {
 		err = checkTableDestination(target, p.Bucket)
 	}
@@ -72,7 +72,7 @@ func (s *backupHandler) RestoreBucket(
 // previewRestore describes a planned restore into the bucket with the given name. target is that
 // bucket, or nil if it does not exist. The error is a *backup.DestinationOccupiedError.
 func (s *backupHandler) previewRestore(
-	p *backup.Plan, name string, target *metadata.Bucket,
+	ctx context.Context, p *backup.Plan, name string, target *metadata.Bucket,
 ) (*pb.RestoreBucketResponse, error) {
 	var existing *pb.Bucket
 	if target != nil {
@@ -89,11 +89,22 @@ func (s *backupHandler) previewRestore(
 		AtMs: p.At.Next().Millis(), Bucket: settings, Cluster: p.Cluster, Adjustments: adjustments, Losses: p.Losses,
 	}
 	out.Missing, out.Warnings, out.AllowPartial = p.MissingParts, p.Warnings, p.Restore.GetAllowPartial()
-	out.NodeBytes = p.NodeBytes(snap.Epoch.Base, settings)
+	out.NodeBytes = p.NodeBytes(snap.Epoch.Base, settings, s.largestPartitionShare(ctx, p))
 	if p.NextExactTime > 0 {
 		out.ExactMs = p.NextExactTime.Next().Millis()
 	}
 	return out, nil
+}
+
+// largestPartitionShare returns the fraction of a planned restore's data that is in one partition,
+// judging by the source bucket as it is now. It returns 0 if that bucket is gone, or the plan has no size.
+func (s *backupHandler) largestPartitionShare(ctx context.Context, p *backup.Plan) float64 {
+	id := p.Restore.GetBucketId()
+	if _, exists := s.metadataManager.Snapshot().BucketByID(id); !exists || !p.HasSize() {
+		return 0
+	}
+	size := s.bucketHandler.bucketSizes(ctx, id)[id]
+	return float64(size.largestPartitionBytes) / float64(max(size.bytes, 1))
 }
 
 // checkTableDestination returns a *backup.DestinationOccupiedError if a restore into target would bypass

@@ -87,7 +87,7 @@ func (s *backupHandler) previewBucketRestores(
 	for _, b := range p.Buckets {
 		name := b.Bucket.GetName()
 		target, exists := s.metadataManager.Snapshot().Bucket(name)
-		preview, err := s.previewRestore(b.Plan, name, target)
+		preview, err := s.previewRestore(ctx, b.Plan, name, target)
 		switch {
 		case err != nil, !exists:
 		case b.AlreadyStarted:

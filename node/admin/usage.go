@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -10,81 +9,106 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 )
 
 // allBuckets takes the place of a bucket ID to request the usage of every bucket.
 const allBuckets uint64 = 0
 
+// maxUsageEntries bounds the product of buckets and partitions for which nodes report sizes by
+// partition. Above it, they report only their totals.
+const maxUsageEntries = 1 << 20
+
 // localUsage returns the usage of one bucket, or of allBuckets, on this node. It skips buckets that
-// cannot be read, since the other replicas give a similar estimate.
-func (s *bucketHandler) localUsage(bucketID uint64) []*pb.BucketUsage {
+// cannot be read, since the other replicas report them.
+func (s *bucketHandler) localUsage(req *pb.ListHints) []*pb.BucketUsage {
 	snap := s.metadataManager.Snapshot()
 	var buckets []*metadata.Bucket
-	if bucketID == allBuckets {
+	if req.GetUsageBucketId() == allBuckets {
 		buckets = snap.Buckets()
-	} else if b, ok := snap.BucketByID(bucketID); ok {
+	} else if b, ok := snap.BucketByID(req.GetUsageBucketId()); ok {
 		buckets = append(buckets, b)
 	}
 	var out []*pb.BucketUsage
 	for _, b := range buckets {
-		u, err := s.store.Usage(b.ID)
-		var deleted int64
-		if err == nil && b.IsTable {
-			deleted, err = s.store.DeletedItems(b.ID)
-		}
+		u, err := s.localBucketUsage(b, int(req.GetUsagePartitions()))
 		if err != nil {
 			s.log.Warn("failed to determine the disk usage of a bucket", "bucket", b.Name, "error", err)
 			continue
 		}
-		out = append(out, &pb.BucketUsage{
-			Id: b.ID, Items: uint64(u.Items), Bytes: uint64(u.Bytes), DeletedItems: uint64(min(deleted, u.Items)),
-		})
+		out = append(out, u)
 	}
 	return out
 }
 
-// bucketUsage is the usage of a bucket, summed over the nodes that reported it.
-type bucketUsage struct {
-	items, bytes   uint64
-	deletedItems   uint64
-	reportingNodes []ring.NodeID
-}
-
-// collectUsage asks all nodes for the usage of one bucket, or of allBuckets, and returns the sums by
-// bucket ID. Release 0.1 reports nothing. Releases 0.2 and 0.3 always report every bucket, so only
-// the requested sums are complete.
-func (s *bucketHandler) collectUsage(ctx context.Context, bucketID uint64) map[uint64]bucketUsage {
-	totals := map[uint64]bucketUsage{}
-	add := func(id ring.NodeID, usage []*pb.BucketUsage) {
-		for _, u := range usage {
-			sum := totals[u.GetId()]
-			totals[u.GetId()] = bucketUsage{
-				sum.items + u.GetItems(), sum.bytes + u.GetBytes(), sum.deletedItems + u.GetDeletedItems(),
-				append(sum.reportingNodes, id),
-			}
+// localBucketUsage includes the sizes by partition if partitions is a valid partition count.
+func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*pb.BucketUsage, error) {
+	total, err := s.store.Usage(b.ID)
+	if err != nil {
+		return nil, err
+	}
+	out := &pb.BucketUsage{Id: b.ID, Items: uint64(total.Items), Bytes: uint64(total.Bytes)}
+	if b.IsTable {
+		deleted, err := s.store.DeletedItems(b.ID)
+		if err != nil {
+			return nil, err
+		}
+		out.DeletedItems = uint64(min(deleted, total.Items))
+	}
+	if partitions <= 0 || storage.LeafCount%partitions != 0 {
+		return out, nil
+	}
+	list := &pb.PartitionUsage{}
+	out.ByPartition = list
+	leaves := storage.LeafCount / partitions
+	for p := 0; p < partitions && total.Items > 0; p++ {
+		u, err := s.store.RangeUsage(storage.LeafRange{Bucket: b.ID, First: p * leaves, Last: (p+1)*leaves - 1})
+		if err != nil {
+			return nil, err
+		}
+		if u.Items > 0 {
+			list.Partitions = append(list.Partitions, uint32(p))
+			list.Items = append(list.Items, uint64(u.Items))
+			list.Bytes = append(list.Bytes, uint64(u.Bytes))
 		}
 	}
-	add(s.self, s.localUsage(bucketID))
-	list := &pb.ListHints{Usage: true, UsageBucketId: bucketID}
+	return out, nil
+}
+
+// collectUsage asks all nodes for the usage of one bucket, or of allBuckets, and returns their reports
+// by bucket ID. partitions is 0 if totals suffice. Release 0.1 reports nothing. Releases 0.2 and 0.3
+// always report every bucket, so only the requested reports are complete.
+func (s *bucketHandler) collectUsage(ctx context.Context, bucketID uint64, partitions int) map[uint64]usageReports {
+	reports := map[uint64]usageReports{}
+	add := func(id ring.NodeID, usage []*pb.BucketUsage) {
+		for _, u := range usage {
+			if reports[u.GetId()] == nil {
+				reports[u.GetId()] = usageReports{}
+			}
+			reports[u.GetId()][id] = u
+		}
+	}
+	list := &pb.ListHints{Usage: true, UsageBucketId: bucketID, UsagePartitions: uint32(partitions)}
+	add(s.self, s.localUsage(list))
 	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: list}}
 	s.peers.Broadcast(ctx, s.view, req, func(id ring.NodeID, reply *pb.PeerReply) {
 		add(id, reply.GetListHints().GetUsage())
 	})
-	return totals
+	return reports
 }
 
 // checkEmpty returns a *backup.DestinationOccupiedError unless a bucket is known to have no items.
 // At least half of each partition's owners must respond, so that no quorum write is overlooked.
 func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) error {
-	usage := s.collectUsage(ctx, b.ID)[b.ID]
-	if usage.items > 0 {
+	reports := s.collectUsage(ctx, b.ID, 0)[b.ID]
+	if reports.sum().items > 0 {
 		return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "is not empty"}
 	}
 	epoch := s.metadataManager.Snapshot().Epoch
 	for p := range epoch.Partitions() {
 		owners, numAnswered := epoch.Owners(p, epoch.Column(b.ID, b.ReplicationGroup)), 0
 		for _, id := range owners {
-			if slices.Contains(usage.reportingNodes, id) {
+			if reports[id] != nil {
 				numAnswered++
 			}
 		}
@@ -95,51 +119,57 @@ func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) erro
 	return nil
 }
 
-// fillUsageEstimates estimates the size of each bucket from the usage that all nodes report.
-// Replicas on nodes that do not respond are assumed to be of average size.
-func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bucket) {
-	if len(buckets) == 0 {
-		return
-	}
-	bucketID := allBuckets
-	if len(buckets) == 1 {
-		bucketID = buckets[0].GetId()
-	}
-	totals := s.collectUsage(ctx, bucketID)
+// bucketSizes returns the sizes of buckets by ID. It omits a bucket if too few nodes respond.
+func (s *bucketHandler) bucketSizes(ctx context.Context, ids ...uint64) map[uint64]bucketSize {
 	snap := s.metadataManager.Snapshot()
-	for _, b := range buckets {
-		bucket, ok := snap.BucketByID(b.GetId())
+	if len(ids) == 0 || !snap.Bootstrapped() {
+		return nil
+	}
+	requested, partitions := ids[0], snap.Epoch.Partitions()
+	if len(ids) > 1 {
+		requested = allBuckets
+		if partitions*len(snap.Buckets()) > maxUsageEntries {
+			partitions = 0
+		}
+	}
+	reports := s.collectUsage(ctx, requested, partitions)
+	sizes := map[uint64]bucketSize{}
+	for _, id := range ids {
+		b, ok := snap.BucketByID(id)
 		if !ok {
 			continue
 		}
-		u := totals[b.GetId()]
-		copies, coversAll := reportedCopies(snap.Epoch, bucket.ReplicationGroup, u.reportingNodes)
-		// Some partitions can stand for the others, but cannot show that the bucket is empty.
-		if copies > 0 && (coversAll || u.items > 0) {
-			b.DeletedItems = uint64(float64(u.deletedItems)/copies + 0.5)
-			b.Items, b.Bytes = proto.Uint64(uint64(float64(u.items)/copies+0.5)),
-				proto.Uint64(uint64(float64(u.bytes)/copies+0.5))
+		owners := make([][]ring.NodeID, snap.Epoch.Partitions())
+		for p := range owners {
+			owners[p] = snap.Epoch.Owners(p, b.ReplicationGroup)
+		}
+		if size, known := reports[id].size(owners); known {
+			sizes[id] = size
 		}
 	}
+	return sizes
 }
 
-// reportedCopies returns the number of full copies of a replication group's buckets that the nodes own,
-// and whether they own every partition.
-func reportedCopies(epoch *ring.Epoch, group int, nodes []ring.NodeID) (copies float64, coversAll bool) {
-	reported := make(map[ring.NodeID]bool, len(nodes))
-	for _, id := range nodes {
-		reported[id] = true
+// BucketUsage returns the sizes of one replica of each of the buckets, by ID. It omits a bucket if too
+// few nodes respond.
+func (s *bucketHandler) BucketUsage(ctx context.Context, ids []uint64) map[uint64]storage.Usage {
+	usage := map[uint64]storage.Usage{}
+	for id, size := range s.bucketSizes(ctx, ids...) {
+		usage[id] = storage.Usage{Items: int64(size.items), Bytes: int64(size.bytes)}
 	}
-	replicas := 0
-	coversAll = true
-	for p := range epoch.Partitions() {
-		before := replicas
-		for _, id := range epoch.Owners(p, group) {
-			if reported[id] {
-				replicas++
-			}
+	return usage
+}
+
+// fillUsage sets the item count and size of each bucket for which they are known.
+func (s *bucketHandler) fillUsage(ctx context.Context, buckets []*pb.Bucket) {
+	var ids []uint64
+	for _, b := range buckets {
+		ids = append(ids, b.GetId())
+	}
+	sizes := s.bucketSizes(ctx, ids...)
+	for _, b := range buckets {
+		if size, known := sizes[b.GetId()]; known {
+			b.Items, b.Bytes, b.DeletedItems = proto.Uint64(size.items), proto.Uint64(size.bytes), size.deletedItems
 		}
-		coversAll = coversAll && replicas > before
 	}
-	return float64(replicas) / float64(epoch.Partitions()), coversAll
 }

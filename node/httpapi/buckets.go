@@ -55,6 +55,29 @@ func newBucketJSON(b client.Bucket) bucketJSON {
 	return out
 }
 
+// bucketUsageJSON is a bucket in a response. Items and Bytes are set if they were requested and are known.
+type bucketUsageJSON struct {
+	bucketJSON
+	Items *int64 `json:"items,omitempty"`
+	Bytes *int64 `json:"bytes,omitempty"`
+}
+
+func newBucketUsageJSON(b client.Bucket) bucketUsageJSON {
+	out := bucketUsageJSON{bucketJSON: newBucketJSON(b)}
+	if b.Counted {
+		out.Items, out.Bytes = &b.Items, &b.Bytes
+	}
+	return out
+}
+
+// fetchBuckets lists buckets, with their sizes if the usage parameter is set.
+func (r *request) fetchBuckets(ctx context.Context, opts ...client.CallOption) ([]client.Bucket, error) {
+	if r.withUsage {
+		opts = append(opts, client.WithUsage())
+	}
+	return r.client.ListBuckets(ctx, opts...)
+}
+
 // parseField parses an optional JSON field into dst.
 func parseField[T any](dst *T, name, text string, parse func(string) (T, error)) (err error) {
 	if text == "" {
@@ -80,21 +103,21 @@ func (s bucketSettingsJSON) parse() (c client.BucketChange, err error) {
 
 func (r *request) listBuckets(ctx context.Context) error {
 	complete := r.node.RefreshMetadata(ctx)
-	buckets, err := r.client.ListBuckets(ctx)
+	buckets, err := r.fetchBuckets(ctx)
 	if err != nil {
 		return err
 	}
-	return r.sendJSON(http.StatusOK, jsonObject{"buckets": mapSlice(buckets, newBucketJSON), "complete": complete})
+	return r.sendJSON(http.StatusOK, jsonObject{"buckets": mapSlice(buckets, newBucketUsageJSON), "complete": complete})
 }
 
 func (r *request) getBucket(ctx context.Context) error {
-	buckets, err := r.client.ListBuckets(ctx, client.OnlyBucket(r.bucket))
+	buckets, err := r.fetchBuckets(ctx, client.OnlyBucket(r.bucket))
 	if err != nil {
 		return err
 	}
 	for _, b := range buckets {
 		if b.Name == r.bucket {
-			return r.sendJSON(http.StatusOK, newBucketJSON(b))
+			return r.sendJSON(http.StatusOK, newBucketUsageJSON(b))
 		}
 	}
 	return newProblem(http.StatusNotFound, reasonUnknownBucket, "bucket %.255q does not exist", r.bucket)

@@ -169,6 +169,11 @@ components:
       in: query
       schema: {type: boolean}
       description: Whether to omit values and contexts.
+    usage: &usage
+      name: usage
+      in: query
+      schema: {type: boolean}
+      description: Whether to include the item count and size of each bucket.
     since: &since
       name: since
       in: query
@@ -333,6 +338,8 @@ components:
         datacenters: {type: object, additionalProperties: {type: integer}, description: The replicas per datacenter.}
         conflict: {type: string, enum: [siblings, lww, linearizable, merge, counter]}
         kind: {type: string, enum: [table], readOnly: true, description: Present for a DynamoDB table.}
+        items: {type: integer, readOnly: true, description: "With usage, the number of items, including unpurged deletes."}
+        bytes: {type: integer, readOnly: true, description: "With usage, the size of the keys and values of one replica."}
     Lease:
       type: object
       required: [token, ttl, since]
@@ -947,7 +954,7 @@ paths:
       operationId: listBuckets
       summary: List the buckets.
       x-permissions: []
-      parameters: [*timeout]
+      parameters: [*timeout, *usage]
       responses:
         "200":
           description: All buckets.
@@ -969,6 +976,7 @@ paths:
       operationId: getBucket
       summary: Read the settings of a bucket.
       x-permissions: []
+      parameters: [*usage]
       responses: {"200": &settings {$ref: "#/components/responses/Bucket"}, default: *problem}
     put:
       operationId: createBucket

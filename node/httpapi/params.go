@@ -58,6 +58,7 @@ type params struct {
 	keepSiblings  bool             // a put adds a version instead of replacing the existing ones
 	page          client.Range     // bounds, limit and resume token of a query or scan
 	keysOnly      bool
+	withUsage     bool
 	all           bool   // a range delete covers the whole partition key
 	wait          bool   // a read waits for the item to change
 	delta         int64  // the amount to add to a counter or number
@@ -178,6 +179,8 @@ func (p *params) parseParam(name, text string) (err error) {
 		p.page.Reverse, err = parseBool(text)
 	case "keys_only":
 		p.keysOnly, err = parseBool(text)
+	case "usage":
+		p.withUsage, err = parseBool(text)
 	case "all":
 		p.all, err = parseBool(text)
 	case "wait":

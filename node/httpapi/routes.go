@@ -118,8 +118,8 @@ var routes = []*route{
 	newRoute("POST", "/v1/transactions/get", readRoute, (*request).getSnapshot, "timeout body"),
 	newRoute("GET", "/v1/transactions/tokens/{token}", readRoute, (*request).getTransactionStatus, "timeout encoding"),
 
-	newRoute("GET", "/v1/buckets", readRoute, (*request).listBuckets, "timeout"),
-	newRoute("GET", bucketPath, readRoute, (*request).getBucket, "timeout"),
+	newRoute("GET", "/v1/buckets", readRoute, (*request).listBuckets, "timeout usage"),
+	newRoute("GET", bucketPath, readRoute, (*request).getBucket, "timeout usage"),
 	newRoute("PUT", bucketPath, writeRoute, (*request).createBucket, "timeout body"),
 	newRoute("PATCH", bucketPath, writeRoute, (*request).alterBucket, "timeout body"),
 	newRoute("DELETE", bucketPath, writeRoute, (*request).dropBucket, "timeout confirm"),

@@ -46,6 +46,13 @@ func IsDrillMarker(partitionKey []byte) bool {
 // between nodes, and so does not depend on the size.
 const smallRestoreBytes = 16 << 20
 
+// RestoreSize returns the bytes that a restore processes for items of the given total logical size. It
+// adds each item's metadata, which outweighs small values.
+func RestoreSize(items, bytes int64) uint64 {
+	const metadataBytesPerItem = 80
+	return uint64(bytes + items*metadataBytesPerItem)
+}
+
 // EstimateRestoreTime extrapolates from an earlier restore, which processed measuredBytes in the
 // duration elapsed, to a restore of the given size. It tends to overestimate, because it also
 // scales the earlier restore's fixed overhead.

@@ -4583,8 +4583,8 @@ type Bucket struct {
 	// replicas. Deleted and expired items count until they are purged. Set only if
 	// `ListBucketsRequest.usage` is true.
 	Items *uint64 `protobuf:"varint,14,opt,name=items,proto3,oneof" json:"items,omitempty"`
-	// Output only. The approximate size of the keys and values in bytes, counted in the same way as
-	// `items`.
+	// Output only. The uncompressed size of the keys and values in bytes, for one replica. Deleted items
+	// do not count, and expired values count until they are removed. Set together with `items`.
 	Bytes *uint64 `protobuf:"varint,15,opt,name=bytes,proto3,oneof" json:"bytes,omitempty"`
 	// Output only. The approximate part of `items` that is deleted. Set only for DynamoDB tables.
 	DeletedItems uint64 `protobuf:"varint,26,opt,name=deleted_items,json=deletedItems,proto3" json:"deleted_items,omitempty"`

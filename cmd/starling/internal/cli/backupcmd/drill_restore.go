@@ -315,15 +315,17 @@ func (d *restoreDrill) measureSizes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var clusterItems int64
 	for _, b := range buckets {
 		if b.Name == d.tempBucket {
 			d.report.Items, d.report.Bytes = b.Items, b.Bytes
 		} else {
 			d.report.ClusterBytes += b.Bytes
+			clusterItems += b.Items
 		}
 	}
-	d.report.ClusterTook = archive.EstimateRestoreTime(d.report.Took, uint64(d.report.Bytes),
-		uint64(d.report.ClusterBytes))
+	d.report.ClusterTook = archive.EstimateRestoreTime(d.report.Took,
+		archive.RestoreSize(d.report.Items, d.report.Bytes), archive.RestoreSize(clusterItems, d.report.ClusterBytes))
 	return nil
 }
 

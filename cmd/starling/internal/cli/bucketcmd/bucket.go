@@ -179,8 +179,9 @@ func bucketListCommand(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List all buckets",
-		Long: `List all buckets with their settings, approximate item count and approximate size. The count and
-size include each item once, regardless of the replication factor. -o raw prints only the names.
+		Long: `List all buckets with their settings, item count and size. The size is that of the keys and values,
+without compression. The count includes deleted items until they are purged. Both include each item
+once, regardless of the replication factor. -o raw prints only the names.
 If there are DynamoDB tables, the KIND column marks them.`,
 		Example: `  starling bucket list
   starling bucket list -o raw`,
