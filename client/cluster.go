@@ -173,6 +173,8 @@ type NodeTroubles struct {
 	// which was refused DuplicateAgo ago, and DuplicateOriginalAddr is that of the older one.
 	DuplicateNode, DuplicateAddr, DuplicateOriginalAddr string        `json:",omitempty"`
 	DuplicateAgo                                        time.Duration `json:",omitempty"`
+	// DiskForecast is nil unless the node's disk is filling up. It is also nil once the disk is full.
+	DiskForecast *DiskForecast `json:",omitempty"`
 }
 
 // Ring is one node's view of the consistent hashing ring.
@@ -322,7 +324,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
 		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
-		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs),
+		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs), DiskForecast: diskForecastFromProto(t.DiskForecast),
 	}
 }
 

@@ -52,6 +52,7 @@ func (n *Node) jobs() []job {
 		n.store.Disk().RunReclaimer,
 		n.prober.AnnounceDiskSpace,
 		n.locateHintBacklogs,
+		n.diskGrowth.Run,
 		n.indexes.Run,
 		func(ctx context.Context) { n.bucketReaper.RunDataDeletion(ctx, n.metadataManager) },
 		func(ctx context.Context) { n.bucketReaper.RunMetadataPurge(ctx, n.metadataManager, n.view) },

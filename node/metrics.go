@@ -48,6 +48,11 @@ func (m metricSource) Sample() telemetry.Sample {
 	for _, b := range n.admin.LocalConflictCounts() {
 		s.Conflicts = append(s.Conflicts, telemetry.Conflicts{Bucket: b.GetBucket(), Count: b.GetCount()})
 	}
+	for _, size := range n.diskGrowth.LargestBuckets() {
+		if b, exists := n.metadataManager.Snapshot().BucketByID(size.ID); exists {
+			s.BucketSizes = append(s.BucketSizes, telemetry.BucketSize{Bucket: b.Name, Bytes: size.Bytes})
+		}
+	}
 	if n.traceExporter != nil {
 		s.Traces.Sent, s.Traces.Dropped = n.traceExporter.Counts()
 	}
@@ -106,7 +111,8 @@ func (m metricSource) storageStats() telemetry.Storage {
 		ReadAmplification: s.ReadAmplification, L0Files: s.LevelZeroTables, CompactionDebtBytes: s.CompactionDebtBytes,
 		WriteDelay:     s.WriteDelay,
 		ItemCacheBytes: s.ItemCacheBytes, ItemCacheHits: s.ItemCacheHits, ItemCacheMisses: s.ItemCacheMisses,
-		DiskFree: space.FreeBytes, DiskFull: space.Full, DiskFullRejections: space.RejectedWrites,
+		DiskFree: space.FreeBytes, DiskReserve: space.ReserveBytes,
+		DiskFull: space.Full, DiskFullRejections: space.RejectedWrites,
 		Failed: m.n.store.Err() != nil, DiskStall: m.n.store.Stalls().Duration(),
 	}
 }

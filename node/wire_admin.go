@@ -6,6 +6,7 @@ import (
 	"github.com/starling-db/starling/internal/task"
 	"github.com/starling-db/starling/node/activity"
 	"github.com/starling-db/starling/node/admin"
+	"github.com/starling-db/starling/node/diskgrowth"
 )
 
 // openAdmin creates the admin service and the registry of long-running tasks. Gossip must be running.
@@ -18,12 +19,15 @@ func (n *Node) openAdmin() {
 		Metadata: n.metadataManager, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
 	})
 	n.activity = activity.NewRecorder(n.cfg.Name, Version, n.opts.Now)
+	n.diskGrowth = diskgrowth.New(diskgrowth.Options{
+		Store: n.store, Metadata: n.metadataManager, Now: n.opts.Now, Logger: n.log,
+	})
 	n.admin = admin.New(admin.Options{
 		Config: n.cfg, Version: Version, Log: n.log, Stopping: n.stoppingCtx,
 		Store: n.store, Clock: n.clock, Status: n.status, Admission: n.admission, Tasks: n.tasks,
 		SlowLog: n.slowLog, Faults: n.faults, Activity: n.activity, Transactions: n.transactions,
-		StreamLag: n.largestStreamLag,
-		Metadata:  n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership,
+		StreamLag: n.largestStreamLag, DiskGrowth: n.diskGrowth,
+		Metadata: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership,
 		Detector: n.failureDetector, Processes: n.processes,
 		Peers: n.peers, EpochConsensus: n.epochConsensus, Topology: n.topology, RangeStreamer: n.rangeStreamer,
 		RepairSessions: n.repairSessions, WatermarkRounds: n.watermarkRounds, Watermarks: n.watermarks,

@@ -102,20 +102,25 @@ groups:
           summary: 'Node {{ $labels.instance }} is rejecting writes because its disk is full'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskfull
       - alert: StarlingDiskFullSoon
-        # The disk fills within an hour, or within a day if growth has lasted for two hours or has
-        # stopped and resumed. A finished import meets neither condition.
+        # Free space reaches the reserve within an hour, or within a day if growth has lasted for two
+        # hours or has stopped and resumed. A finished import meets neither condition. Releases up to
+        # 0.4 do not report their reserve, so it counts as zero.
         expr: |
           (
-            predict_linear(starling_disk_free_bytes[30m], 3600) < 0
-              or predict_linear(starling_disk_free_bytes[6h], 86400) < 0 and (
-                count_over_time((predict_linear(starling_disk_free_bytes[1h], 86400) < 0)[2h:10m]) >= 12
-                  or changes((predict_linear(starling_disk_free_bytes[1h], 86400) < bool 0)[12h:10m]) >= 3
+            predict_linear(starling_disk_free_bytes[30m], 3600) < (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes)
+              or predict_linear(starling_disk_free_bytes[6h], 86400) < (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes) and (
+                count_over_time((predict_linear(starling_disk_free_bytes[1h], 86400) < (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes))[2h:10m]) >= 12
+                  or changes((predict_linear(starling_disk_free_bytes[1h], 86400) < bool (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes))[12h:10m]) >= 3
               )
-          ) and starling_disk_free_bytes > 0
+          ) and starling_disk_free_bytes > (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes)
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: 'The disk of node {{ $labels.instance }} is projected to fill within a day'
+          description: >-
+            Buckets that grew the most in six hours:
+            {{- range printf "topk(3, starling_bucket_bytes{job=%q,instance=%q} - min_over_time(starling_bucket_bytes[6h]) > 0)"
+            $labels.job $labels.instance | query }} {{ .Labels.bucket }} ({{ .Value | humanize1024 }}B){{ else }} none{{ end }}
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskfullsoon
       - alert: StarlingStorageFailed
         # The node usually exits before it is scraped. Its peers report the failure, and so does the

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -147,6 +149,10 @@ var lifeCycles = []lifeCycle{
 	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{
 		"starling_disk_free_bytes", patternOf(1000), concat(constant(1000, 108), ramp(1000, -50, 12)), patternOf(2000),
 	}}},
+	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{ // the reserve is reached long before the disk is empty
+		{"starling_disk_free_bytes", patternOf(1000), ramp(1000, -1, 120), patternOf(2000)},
+		{"starling_disk_reserve_bytes", patternOf(800), patternOf(800), nil},
+	}},
 	{"StarlingStorageFailed", minute, 20, []signal{ // the node is never scraped while its storage has failed
 		{"starling_storage_failed", withRestarts(0), concat(constant(0, 15), constant(absent, 5)), nil},
 		{
@@ -359,5 +365,40 @@ func TestLifeCyclesAreComplete(t *testing.T) {
 				t.Errorf("no life cycle of %s includes %s", r.Alert, name)
 			}
 		}
+	}
+}
+
+// TestDiskAlertNamesBuckets checks the alert's description, which queries the sizes of the node's buckets.
+func TestDiskAlertNamesBuckets(t *testing.T) {
+	long.Test(t)
+	rules, err := filepath.Abs(alertsFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(t.TempDir(), "test.yaml")
+	err = os.WriteFile(path, fmt.Appendf(nil, `rule_files: [%q]
+tests:
+- interval: 1m
+  input_series:
+  - {series: 'starling_disk_free_bytes{job="j",instance="a"}', values: 1000-20x20}
+  - {series: 'starling_bucket_bytes{job="j",instance="a",bucket="events"}', values: 0+1024x20}
+  - {series: 'starling_bucket_bytes{job="j",instance="a",bucket="constant"}', values: 900000+0x20}
+  - {series: 'starling_bucket_bytes{job="j",instance="b",bucket="elsewhere"}', values: 0+9000x20}
+  alert_rule_test:
+  - eval_time: 20m
+    alertname: StarlingDiskFullSoon
+    exp_alerts:
+    - exp_labels: {job: j, instance: a, severity: ticket}
+      exp_annotations:
+        summary: The disk of node a is projected to fill within a day
+        description: 'Buckets that grew the most in six hours: events (20kiB)'
+        runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskfullsoon
+`, rules), 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := exec.CommandContext(t.Context(), prometheusTools(t).promtool, "test", "rules", path).CombinedOutput()
+	if err != nil {
+		t.Errorf("promtool: %v:\n%s", err, out)
 	}
 }

@@ -59,6 +59,8 @@ var panels = []panel{
 
 	{"Disks", "Disk space used", "bytes", perNode(forSelectedNodes("starling_storage_disk_bytes"))},
 	{"", "Disk space free", "bytes", perNode(forSelectedNodes("starling_disk_free_bytes"))},
+	{"", "Largest buckets, all replicas", "bytes",
+		singleQuery("topk(10, sum by (bucket) ("+forSelectedNodes("starling_bucket_bytes")+"))", "{{bucket}}")},
 	{"", "Disk write throughput", "Bps", []panelQuery{
 		{sum(rate("starling_storage_wal_written_bytes_total")), "write-ahead log"}, {sum(rate("starling_storage_flush_written_bytes_total")), "flushes"},
 		{sum(rate("starling_storage_compaction_written_bytes_total")), "compactions"},

@@ -95,6 +95,9 @@ func TestDiagnose(t *testing.T) {
 			func(s *clusterState) { s.status.Nodes[0].Troubles = &client.NodeTroubles{Stalls: 2} },
 			"load", StateWarn, "a has had 2 stalls swapping",
 		},
+		{func(s *clusterState) {
+			s.status.Nodes[0].Troubles.DiskForecast = &client.DiskForecast{FullIn: time.Hour, BytesPerHour: 2 << 30}
+		}, "disks", StateWarn, "disk of a will be full 1h 2.0 GiB no bucket other programs"},
 		{
 			func(s *clusterState) { s.status.Nodes[0].Troubles = &client.NodeTroubles{ForeignGossip: 2} },
 			"gossip", StateWarn, "another cluster a --cluster",

@@ -87,7 +87,8 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		})
 	}
 	want := []string{
-		"backup --help", "backup now", "backup status", "backup verify", "cert init", "cert node X", "cert show",
+		"backup --help", "backup now", "backup status", "backup verify", "bucket list",
+		"cert init", "cert node X", "cert show",
 		"cluster abort", "cluster apply", "cluster evacuate DC", "cluster join NAME", "cluster join X", "cluster plan",
 		"cluster replace NAME", "cluster replace X", "cluster replicas --help", "cluster replicas X",
 		"cluster skip X", "cluster status",

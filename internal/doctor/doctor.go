@@ -93,6 +93,7 @@ var checks = []struct {
 	{"certs", checkCertificates, "no certificate or CA of a live node is about to expire"},
 	{"nodes", checkNodes, "all nodes are alive and ready"},
 	{"load", checkLoad, "no responding node is shedding load"},
+	{"disks", checkDiskGrowth, "no responding node predicts that its disk will fill up"},
 	{"gossip", checkGossip, "no responding node has received gossip from another cluster"},
 	{"versions", checkVersions, "all nodes run the same Starling version"},
 	{"replicas", checkReplicas, "replicas are on separate nodes, and in separate zones if zones are configured"},

@@ -29,6 +29,7 @@ import (
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/diskgrowth"
 	"github.com/starling-db/starling/node/fault"
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/replag"
@@ -81,6 +82,8 @@ type Options struct {
 	Transactions *transaction.Manager
 	// StreamLag returns the largest publication lag of a DynamoDB stream on this node.
 	StreamLag func() (table string, lag time.Duration)
+	// DiskGrowth predicts when this node's disk will be full.
+	DiskGrowth *diskgrowth.Monitor
 
 	// Membership and topology.
 	Metadata       *metadata.Manager
@@ -125,7 +128,7 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, metadataManager: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
-		processes:    o.Processes,
+		processes: o.Processes, diskGrowth: o.DiskGrowth,
 		transactions: o.Transactions, streamLag: o.StreamLag, replicationLag: o.ReplicationLag,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,

@@ -21,6 +21,7 @@ import (
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/diskgrowth"
 	"github.com/starling-db/starling/node/kv"
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/replag"
@@ -51,6 +52,7 @@ type statusHandler struct {
 	processes       *transport.Processes
 	transactions    *transaction.Manager
 	streamLag       func() (table string, lag time.Duration)
+	diskGrowth      *diskgrowth.Monitor
 	peers           *peers.Peers
 	repairSessions  *repair.Sessions
 	watermarkRounds *repair.Rounds
@@ -288,6 +290,7 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 		Stalls:      s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic,
 		RejectedNodes: gossip.RefusedNodes,
 		StuckLocks:    uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
+		DiskForecast: s.diskForecast(),
 	}
 	if d, found := s.processes.LastDuplicate(); found {
 		out.DuplicateNode, out.DuplicateAddr, out.DuplicateOriginalAddr = d.Name, d.Addr, d.OriginalAddr
@@ -296,6 +299,21 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	var last time.Time
 	if out.Shed, last = s.admission.ShedStats(); out.Shed > 0 {
 		out.ShedAgoMs = max(time.Since(last), 0).Milliseconds()
+	}
+	return out
+}
+
+// diskForecast returns nil unless this node's disk is filling up.
+func (s *statusHandler) diskForecast() *pb.DiskForecast {
+	f, ok := s.diskGrowth.Forecast()
+	if !ok {
+		return nil
+	}
+	out := &pb.DiskForecast{FullInMs: f.FullIn.Milliseconds(), BytesPerHour: f.BytesPerHour}
+	for _, growth := range f.Buckets {
+		if b, exists := s.metadataManager.Snapshot().BucketByID(growth.ID); exists {
+			out.Buckets = append(out.Buckets, &pb.BucketGrowth{Bucket: b.Name, BytesPerHour: growth.BytesPerHour})
+		}
 	}
 	return out
 }

@@ -33,6 +33,7 @@ type Sample struct {
 	Scrubs              Scrubs
 	Gossip              Gossip
 	Storage             Storage
+	BucketSizes         []BucketSize // the largest buckets
 	StorageFailures     []StorageFailure
 	Transport           Transport
 	Streams             []StreamTraffic // one entry per kind of node-to-node stream
@@ -239,10 +240,17 @@ type Storage struct {
 	Fsyncs              uint64        `metric:"storage_fsyncs_total" help:"Number of fsync calls on the write-ahead log."`
 	FsyncTime           time.Duration `metric:"storage_fsync_seconds_total" help:"Time spent in fsync calls on the write-ahead log."`
 	DiskFree            uint64        `metric:"disk_free_bytes" help:"Free space on the disk that holds the data directory, or 0 if unknown."`
+	DiskReserve         uint64        `metric:"disk_reserve_bytes" help:"Free space below which the node rejects writes, or 0 if unknown."`
 	DiskFull            bool          `metric:"disk_full" help:"1 if the node is rejecting writes because free disk space is below the reserved minimum."`
 	DiskFullRejections  uint64        `metric:"disk_full_refusals_total" help:"Writes that this node rejected because its disk was full. Includes writes from both clients and other nodes."`
 	DiskStall           time.Duration `metric:"disk_stall_seconds" help:"How long the disk has been stalled, or 0. A stall begins when writes make no progress for a second, and ends when an fsync takes less than that."`
 	Failed              bool          `metric:"storage_failed" help:"1 if the storage engine has stopped after a fatal disk error."`
+}
+
+// BucketSize is the size of one bucket on this node.
+type BucketSize struct {
+	Bucket string `label:"bucket"`
+	Bytes  int64  `metric:"bucket_bytes" help:"Uncompressed size of the keys and values that this node stores for a bucket. Only the node's 32 largest buckets are reported."`
 }
 
 // StorageFailure describes a recent storage failure of this node or a peer.

@@ -220,7 +220,7 @@ var nodePackages = []string{
 	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
 	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing", "node/replag",
-	"node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
+	"node/diskgrowth", "node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
 	"node/dynamodb/attr", "node/dynamodb/expr", "node/dynamodb/sigv4", "node/dynamodb/table", "node/dynamodb/stream",
 	"node/dynamodb",
 }

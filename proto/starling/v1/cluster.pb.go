@@ -258,7 +258,7 @@ func (x LagFinding_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LagFinding_Kind.Descriptor instead.
 func (LagFinding_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40, 0}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42, 0}
 }
 
 // The request message for `Cluster.SetArchiving`.
@@ -3293,8 +3293,10 @@ type NodeTroubles struct {
 	DuplicateOriginalAddr string `protobuf:"bytes,13,opt,name=duplicate_original_addr,json=duplicateOriginalAddr,proto3" json:"duplicate_original_addr,omitempty"`
 	// The time since the newer process was last refused, in milliseconds.
 	DuplicateAgoMs int64 `protobuf:"varint,14,opt,name=duplicate_ago_ms,json=duplicateAgoMs,proto3" json:"duplicate_ago_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Set if the node's disk is filling up, but is not full yet.
+	DiskForecast  *DiskForecast `protobuf:"bytes,20,opt,name=disk_forecast,json=diskForecast,proto3" json:"disk_forecast,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeTroubles) Reset() {
@@ -3425,6 +3427,132 @@ func (x *NodeTroubles) GetDuplicateAgoMs() int64 {
 	return 0
 }
 
+func (x *NodeTroubles) GetDiskForecast() *DiskForecast {
+	if x != nil {
+		return x.DiskForecast
+	}
+	return nil
+}
+
+// DiskForecast predicts when a node's disk will be full, from the recent growth.
+type DiskForecast struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The time until the free space reaches the disk reserve, in milliseconds.
+	FullInMs int64 `protobuf:"varint,1,opt,name=full_in_ms,json=fullInMs,proto3" json:"full_in_ms,omitempty"`
+	// The rate at which the free space falls.
+	BytesPerHour int64 `protobuf:"varint,2,opt,name=bytes_per_hour,json=bytesPerHour,proto3" json:"bytes_per_hour,omitempty"`
+	// Up to three buckets that grow the most on the node, fastest first.
+	Buckets       []*BucketGrowth `protobuf:"bytes,3,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskForecast) Reset() {
+	*x = DiskForecast{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskForecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskForecast) ProtoMessage() {}
+
+func (x *DiskForecast) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskForecast.ProtoReflect.Descriptor instead.
+func (*DiskForecast) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *DiskForecast) GetFullInMs() int64 {
+	if x != nil {
+		return x.FullInMs
+	}
+	return 0
+}
+
+func (x *DiskForecast) GetBytesPerHour() int64 {
+	if x != nil {
+		return x.BytesPerHour
+	}
+	return 0
+}
+
+func (x *DiskForecast) GetBuckets() []*BucketGrowth {
+	if x != nil {
+		return x.Buckets
+	}
+	return nil
+}
+
+// BucketGrowth is the growth of a bucket on one node.
+type BucketGrowth struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the bucket.
+	Bucket string `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	// The rate at which the uncompressed size of its keys and values grows.
+	BytesPerHour  int64 `protobuf:"varint,2,opt,name=bytes_per_hour,json=bytesPerHour,proto3" json:"bytes_per_hour,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketGrowth) Reset() {
+	*x = BucketGrowth{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketGrowth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketGrowth) ProtoMessage() {}
+
+func (x *BucketGrowth) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketGrowth.ProtoReflect.Descriptor instead.
+func (*BucketGrowth) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *BucketGrowth) GetBucket() string {
+	if x != nil {
+		return x.Bucket
+	}
+	return ""
+}
+
+func (x *BucketGrowth) GetBytesPerHour() int64 {
+	if x != nil {
+		return x.BytesPerHour
+	}
+	return 0
+}
+
 // NodeLag describes a node's repair lag and its known causes.
 type NodeLag struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3461,7 +3589,7 @@ type NodeLag struct {
 
 func (x *NodeLag) Reset() {
 	*x = NodeLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3473,7 +3601,7 @@ func (x *NodeLag) String() string {
 func (*NodeLag) ProtoMessage() {}
 
 func (x *NodeLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3486,7 +3614,7 @@ func (x *NodeLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLag.ProtoReflect.Descriptor instead.
 func (*NodeLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *NodeLag) GetSeverity() Severity {
@@ -3584,7 +3712,7 @@ type GarbageCollection struct {
 
 func (x *GarbageCollection) Reset() {
 	*x = GarbageCollection{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3596,7 +3724,7 @@ func (x *GarbageCollection) String() string {
 func (*GarbageCollection) ProtoMessage() {}
 
 func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3609,7 +3737,7 @@ func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollection.ProtoReflect.Descriptor instead.
 func (*GarbageCollection) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GarbageCollection) GetQueuedItems() uint64 {
@@ -3653,7 +3781,7 @@ type GarbageCollectionWait struct {
 
 func (x *GarbageCollectionWait) Reset() {
 	*x = GarbageCollectionWait{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3665,7 +3793,7 @@ func (x *GarbageCollectionWait) String() string {
 func (*GarbageCollectionWait) ProtoMessage() {}
 
 func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3678,7 +3806,7 @@ func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollectionWait.ProtoReflect.Descriptor instead.
 func (*GarbageCollectionWait) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GarbageCollectionWait) GetCause() string {
@@ -3712,7 +3840,7 @@ type LagFinding struct {
 
 func (x *LagFinding) Reset() {
 	*x = LagFinding{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +3852,7 @@ func (x *LagFinding) String() string {
 func (*LagFinding) ProtoMessage() {}
 
 func (x *LagFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +3865,7 @@ func (x *LagFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagFinding.ProtoReflect.Descriptor instead.
 func (*LagFinding) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LagFinding) GetSeverity() Severity {
@@ -3797,7 +3925,7 @@ type PartitionLag struct {
 
 func (x *PartitionLag) Reset() {
 	*x = PartitionLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3809,7 +3937,7 @@ func (x *PartitionLag) String() string {
 func (*PartitionLag) ProtoMessage() {}
 
 func (x *PartitionLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3822,7 +3950,7 @@ func (x *PartitionLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionLag.ProtoReflect.Descriptor instead.
 func (*PartitionLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PartitionLag) GetN() uint32 {
@@ -3885,7 +4013,7 @@ type RingRequest struct {
 
 func (x *RingRequest) Reset() {
 	*x = RingRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3897,7 +4025,7 @@ func (x *RingRequest) String() string {
 func (*RingRequest) ProtoMessage() {}
 
 func (x *RingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3910,7 +4038,7 @@ func (x *RingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingRequest.ProtoReflect.Descriptor instead.
 func (*RingRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RingRequest) GetKnownEpoch() uint64 {
@@ -3946,7 +4074,7 @@ type RingResponse struct {
 
 func (x *RingResponse) Reset() {
 	*x = RingResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3958,7 +4086,7 @@ func (x *RingResponse) String() string {
 func (*RingResponse) ProtoMessage() {}
 
 func (x *RingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3971,7 +4099,7 @@ func (x *RingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingResponse.ProtoReflect.Descriptor instead.
 func (*RingResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RingResponse) GetNumber() uint64 {
@@ -4044,7 +4172,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4056,7 +4184,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4069,7 +4197,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NodeAddress) GetId() []byte {
@@ -4127,7 +4255,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4139,7 +4267,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4152,7 +4280,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LocateRequest) GetBucket() string {
@@ -4188,7 +4316,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4328,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4341,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LocateResponse) GetToken() uint64 {
@@ -4273,7 +4401,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4285,7 +4413,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4298,7 +4426,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Placement) GetId() []byte {
@@ -4354,7 +4482,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4366,7 +4494,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4379,7 +4507,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *HintsRequest) GetLocal() bool {
@@ -4402,7 +4530,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4414,7 +4542,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4427,7 +4555,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *HintsResponse) GetHints() []*HintStatus {
@@ -4467,7 +4595,7 @@ type HintStatus struct {
 
 func (x *HintStatus) Reset() {
 	*x = HintStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4479,7 +4607,7 @@ func (x *HintStatus) String() string {
 func (*HintStatus) ProtoMessage() {}
 
 func (x *HintStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4492,7 +4620,7 @@ func (x *HintStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintStatus.ProtoReflect.Descriptor instead.
 func (*HintStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *HintStatus) GetHolderId() []byte {
@@ -4622,7 +4750,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4634,7 +4762,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4647,7 +4775,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Bucket) GetName() string {
@@ -4852,7 +4980,7 @@ type BucketDefaults struct {
 
 func (x *BucketDefaults) Reset() {
 	*x = BucketDefaults{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4864,7 +4992,7 @@ func (x *BucketDefaults) String() string {
 func (*BucketDefaults) ProtoMessage() {}
 
 func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4877,7 +5005,7 @@ func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketDefaults.ProtoReflect.Descriptor instead.
 func (*BucketDefaults) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *BucketDefaults) GetN() uint32 {
@@ -4926,7 +5054,7 @@ type SetBucketDefaultsRequest struct {
 
 func (x *SetBucketDefaultsRequest) Reset() {
 	*x = SetBucketDefaultsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4938,7 +5066,7 @@ func (x *SetBucketDefaultsRequest) String() string {
 func (*SetBucketDefaultsRequest) ProtoMessage() {}
 
 func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4951,7 +5079,7 @@ func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsRequest.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetBucketDefaultsRequest) GetDefaults() *BucketDefaults {
@@ -4970,7 +5098,7 @@ type SetBucketDefaultsResponse struct {
 
 func (x *SetBucketDefaultsResponse) Reset() {
 	*x = SetBucketDefaultsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4982,7 +5110,7 @@ func (x *SetBucketDefaultsResponse) String() string {
 func (*SetBucketDefaultsResponse) ProtoMessage() {}
 
 func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4995,7 +5123,7 @@ func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsResponse.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 // The request message for `Cluster.CreateBucket`.
@@ -5009,7 +5137,7 @@ type CreateBucketRequest struct {
 
 func (x *CreateBucketRequest) Reset() {
 	*x = CreateBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5021,7 +5149,7 @@ func (x *CreateBucketRequest) String() string {
 func (*CreateBucketRequest) ProtoMessage() {}
 
 func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5034,7 +5162,7 @@ func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketRequest.ProtoReflect.Descriptor instead.
 func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CreateBucketRequest) GetBucket() *Bucket {
@@ -5057,7 +5185,7 @@ type CreateBucketResponse struct {
 
 func (x *CreateBucketResponse) Reset() {
 	*x = CreateBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5069,7 +5197,7 @@ func (x *CreateBucketResponse) String() string {
 func (*CreateBucketResponse) ProtoMessage() {}
 
 func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5082,7 +5210,7 @@ func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketResponse.ProtoReflect.Descriptor instead.
 func (*CreateBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CreateBucketResponse) GetBucket() *Bucket {
@@ -5127,7 +5255,7 @@ type AlterBucketRequest struct {
 
 func (x *AlterBucketRequest) Reset() {
 	*x = AlterBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5267,7 @@ func (x *AlterBucketRequest) String() string {
 func (*AlterBucketRequest) ProtoMessage() {}
 
 func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5152,7 +5280,7 @@ func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketRequest.ProtoReflect.Descriptor instead.
 func (*AlterBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AlterBucketRequest) GetName() string {
@@ -5229,7 +5357,7 @@ type AlterBucketResponse struct {
 
 func (x *AlterBucketResponse) Reset() {
 	*x = AlterBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5241,7 +5369,7 @@ func (x *AlterBucketResponse) String() string {
 func (*AlterBucketResponse) ProtoMessage() {}
 
 func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5254,7 +5382,7 @@ func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketResponse.ProtoReflect.Descriptor instead.
 func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AlterBucketResponse) GetBucket() *Bucket {
@@ -5279,7 +5407,7 @@ type ListBucketsRequest struct {
 
 func (x *ListBucketsRequest) Reset() {
 	*x = ListBucketsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5291,7 +5419,7 @@ func (x *ListBucketsRequest) String() string {
 func (*ListBucketsRequest) ProtoMessage() {}
 
 func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5304,7 +5432,7 @@ func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsRequest.ProtoReflect.Descriptor instead.
 func (*ListBucketsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListBucketsRequest) GetUsage() bool {
@@ -5332,7 +5460,7 @@ type ListBucketsResponse struct {
 
 func (x *ListBucketsResponse) Reset() {
 	*x = ListBucketsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5344,7 +5472,7 @@ func (x *ListBucketsResponse) String() string {
 func (*ListBucketsResponse) ProtoMessage() {}
 
 func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5357,7 +5485,7 @@ func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsResponse.ProtoReflect.Descriptor instead.
 func (*ListBucketsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListBucketsResponse) GetBuckets() []*Bucket {
@@ -5378,7 +5506,7 @@ type DropBucketRequest struct {
 
 func (x *DropBucketRequest) Reset() {
 	*x = DropBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5390,7 +5518,7 @@ func (x *DropBucketRequest) String() string {
 func (*DropBucketRequest) ProtoMessage() {}
 
 func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5403,7 +5531,7 @@ func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketRequest.ProtoReflect.Descriptor instead.
 func (*DropBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DropBucketRequest) GetName() string {
@@ -5422,7 +5550,7 @@ type DropBucketResponse struct {
 
 func (x *DropBucketResponse) Reset() {
 	*x = DropBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5434,7 +5562,7 @@ func (x *DropBucketResponse) String() string {
 func (*DropBucketResponse) ProtoMessage() {}
 
 func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5447,7 +5575,7 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{64}
 }
 
 var File_starling_v1_cluster_proto protoreflect.FileDescriptor
@@ -5712,7 +5840,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\x8f\x04\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xcf\x04\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
@@ -5729,7 +5857,16 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0eduplicate_node\x18\v \x01(\tR\rduplicateNode\x12%\n" +
 	"\x0eduplicate_addr\x18\f \x01(\tR\rduplicateAddr\x126\n" +
 	"\x17duplicate_original_addr\x18\r \x01(\tR\x15duplicateOriginalAddr\x12(\n" +
-	"\x10duplicate_ago_ms\x18\x0e \x01(\x03R\x0eduplicateAgoMs\"\xc5\x03\n" +
+	"\x10duplicate_ago_ms\x18\x0e \x01(\x03R\x0eduplicateAgoMs\x12>\n" +
+	"\rdisk_forecast\x18\x14 \x01(\v2\x19.starling.v1.DiskForecastR\fdiskForecast\"\x87\x01\n" +
+	"\fDiskForecast\x12\x1c\n" +
+	"\n" +
+	"full_in_ms\x18\x01 \x01(\x03R\bfullInMs\x12$\n" +
+	"\x0ebytes_per_hour\x18\x02 \x01(\x03R\fbytesPerHour\x123\n" +
+	"\abuckets\x18\x03 \x03(\v2\x19.starling.v1.BucketGrowthR\abuckets\"L\n" +
+	"\fBucketGrowth\x12\x16\n" +
+	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12$\n" +
+	"\x0ebytes_per_hour\x18\x02 \x01(\x03R\fbytesPerHour\"\xc5\x03\n" +
 	"\aNodeLag\x121\n" +
 	"\bseverity\x18\x01 \x01(\x0e2\x15.starling.v1.SeverityR\bseverity\x123\n" +
 	"\bfindings\x18\x02 \x03(\v2\x17.starling.v1.LagFindingR\bfindings\x12/\n" +
@@ -5991,7 +6128,7 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
 var file_starling_v1_cluster_proto_goTypes = []any{
 	(TaskState)(0),                    // 0: starling.v1.TaskState
 	(Liveness)(0),                     // 1: starling.v1.Liveness
@@ -6034,101 +6171,103 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*NodeStatus)(nil),                // 38: starling.v1.NodeStatus
 	(*NodeSecurity)(nil),              // 39: starling.v1.NodeSecurity
 	(*NodeTroubles)(nil),              // 40: starling.v1.NodeTroubles
-	(*NodeLag)(nil),                   // 41: starling.v1.NodeLag
-	(*GarbageCollection)(nil),         // 42: starling.v1.GarbageCollection
-	(*GarbageCollectionWait)(nil),     // 43: starling.v1.GarbageCollectionWait
-	(*LagFinding)(nil),                // 44: starling.v1.LagFinding
-	(*PartitionLag)(nil),              // 45: starling.v1.PartitionLag
-	(*RingRequest)(nil),               // 46: starling.v1.RingRequest
-	(*RingResponse)(nil),              // 47: starling.v1.RingResponse
-	(*NodeAddress)(nil),               // 48: starling.v1.NodeAddress
-	(*LocateRequest)(nil),             // 49: starling.v1.LocateRequest
-	(*LocateResponse)(nil),            // 50: starling.v1.LocateResponse
-	(*Placement)(nil),                 // 51: starling.v1.Placement
-	(*HintsRequest)(nil),              // 52: starling.v1.HintsRequest
-	(*HintsResponse)(nil),             // 53: starling.v1.HintsResponse
-	(*HintStatus)(nil),                // 54: starling.v1.HintStatus
-	(*Bucket)(nil),                    // 55: starling.v1.Bucket
-	(*BucketDefaults)(nil),            // 56: starling.v1.BucketDefaults
-	(*SetBucketDefaultsRequest)(nil),  // 57: starling.v1.SetBucketDefaultsRequest
-	(*SetBucketDefaultsResponse)(nil), // 58: starling.v1.SetBucketDefaultsResponse
-	(*CreateBucketRequest)(nil),       // 59: starling.v1.CreateBucketRequest
-	(*CreateBucketResponse)(nil),      // 60: starling.v1.CreateBucketResponse
-	(*AlterBucketRequest)(nil),        // 61: starling.v1.AlterBucketRequest
-	(*AlterBucketResponse)(nil),       // 62: starling.v1.AlterBucketResponse
-	(*ListBucketsRequest)(nil),        // 63: starling.v1.ListBucketsRequest
-	(*ListBucketsResponse)(nil),       // 64: starling.v1.ListBucketsResponse
-	(*DropBucketRequest)(nil),         // 65: starling.v1.DropBucketRequest
-	(*DropBucketResponse)(nil),        // 66: starling.v1.DropBucketResponse
-	nil,                               // 67: starling.v1.Bucket.DatacentersEntry
-	nil,                               // 68: starling.v1.Bucket.NextDatacentersEntry
-	nil,                               // 69: starling.v1.BucketDefaults.DatacentersEntry
-	(*Drill)(nil),                     // 70: starling.v1.Drill
-	(*CrossedLoss)(nil),               // 71: starling.v1.CrossedLoss
-	(*ItemAddress)(nil),               // 72: starling.v1.ItemAddress
-	(*Consistency)(nil),               // 73: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 74: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 75: starling.v1.Durability
-	(*Index)(nil),                     // 76: starling.v1.Index
-	(*TimeToLive)(nil),                // 77: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 78: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 79: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 80: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 81: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 82: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 83: starling.v1.RecoverRequest
-	(*StartUndoRequest)(nil),          // 84: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 85: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 86: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 87: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 88: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 89: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 90: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 91: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 92: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 93: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 94: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 95: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 96: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 97: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 98: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 99: starling.v1.GetActivityRequest
-	(*StageChangesResponse)(nil),      // 100: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 101: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 102: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 103: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 104: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 105: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),     // 106: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 107: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 108: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 109: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 110: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 111: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 112: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 113: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 114: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 115: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 116: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 117: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 118: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 119: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 120: starling.v1.GetActivityResponse
+	(*DiskForecast)(nil),              // 41: starling.v1.DiskForecast
+	(*BucketGrowth)(nil),              // 42: starling.v1.BucketGrowth
+	(*NodeLag)(nil),                   // 43: starling.v1.NodeLag
+	(*GarbageCollection)(nil),         // 44: starling.v1.GarbageCollection
+	(*GarbageCollectionWait)(nil),     // 45: starling.v1.GarbageCollectionWait
+	(*LagFinding)(nil),                // 46: starling.v1.LagFinding
+	(*PartitionLag)(nil),              // 47: starling.v1.PartitionLag
+	(*RingRequest)(nil),               // 48: starling.v1.RingRequest
+	(*RingResponse)(nil),              // 49: starling.v1.RingResponse
+	(*NodeAddress)(nil),               // 50: starling.v1.NodeAddress
+	(*LocateRequest)(nil),             // 51: starling.v1.LocateRequest
+	(*LocateResponse)(nil),            // 52: starling.v1.LocateResponse
+	(*Placement)(nil),                 // 53: starling.v1.Placement
+	(*HintsRequest)(nil),              // 54: starling.v1.HintsRequest
+	(*HintsResponse)(nil),             // 55: starling.v1.HintsResponse
+	(*HintStatus)(nil),                // 56: starling.v1.HintStatus
+	(*Bucket)(nil),                    // 57: starling.v1.Bucket
+	(*BucketDefaults)(nil),            // 58: starling.v1.BucketDefaults
+	(*SetBucketDefaultsRequest)(nil),  // 59: starling.v1.SetBucketDefaultsRequest
+	(*SetBucketDefaultsResponse)(nil), // 60: starling.v1.SetBucketDefaultsResponse
+	(*CreateBucketRequest)(nil),       // 61: starling.v1.CreateBucketRequest
+	(*CreateBucketResponse)(nil),      // 62: starling.v1.CreateBucketResponse
+	(*AlterBucketRequest)(nil),        // 63: starling.v1.AlterBucketRequest
+	(*AlterBucketResponse)(nil),       // 64: starling.v1.AlterBucketResponse
+	(*ListBucketsRequest)(nil),        // 65: starling.v1.ListBucketsRequest
+	(*ListBucketsResponse)(nil),       // 66: starling.v1.ListBucketsResponse
+	(*DropBucketRequest)(nil),         // 67: starling.v1.DropBucketRequest
+	(*DropBucketResponse)(nil),        // 68: starling.v1.DropBucketResponse
+	nil,                               // 69: starling.v1.Bucket.DatacentersEntry
+	nil,                               // 70: starling.v1.Bucket.NextDatacentersEntry
+	nil,                               // 71: starling.v1.BucketDefaults.DatacentersEntry
+	(*Drill)(nil),                     // 72: starling.v1.Drill
+	(*CrossedLoss)(nil),               // 73: starling.v1.CrossedLoss
+	(*ItemAddress)(nil),               // 74: starling.v1.ItemAddress
+	(*Consistency)(nil),               // 75: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 76: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 77: starling.v1.Durability
+	(*Index)(nil),                     // 78: starling.v1.Index
+	(*TimeToLive)(nil),                // 79: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 80: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 81: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 82: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 83: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 84: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 85: starling.v1.RecoverRequest
+	(*StartUndoRequest)(nil),          // 86: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 87: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 88: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 89: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 90: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 91: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 92: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 93: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 94: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 95: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 96: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 97: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 98: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 99: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 100: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 101: starling.v1.GetActivityRequest
+	(*StageChangesResponse)(nil),      // 102: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 103: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 104: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 105: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 106: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 107: starling.v1.RecoverResponse
+	(*ListUndoItemsResponse)(nil),     // 108: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 109: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 110: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 111: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 112: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 113: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 114: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 115: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 116: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 117: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 118: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 119: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 120: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 121: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 122: starling.v1.GetActivityResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
 	14,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
 	13,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	70,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	72,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
 	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
-	55,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
-	71,  // 8: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
+	57,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
+	73,  // 8: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
 	17,  // 9: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
 	29,  // 10: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
 	29,  // 11: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
-	71,  // 12: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
+	73,  // 12: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
 	29,  // 13: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
 	29,  // 14: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
 	29,  // 15: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
@@ -6137,134 +6276,136 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	31,  // 18: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
 	32,  // 19: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
 	31,  // 20: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	72,  // 21: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	74,  // 21: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
 	38,  // 22: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
-	45,  // 23: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
+	47,  // 23: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
 	37,  // 24: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
 	1,   // 25: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	41,  // 26: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	43,  // 26: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
 	40,  // 27: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
 	39,  // 28: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	2,   // 29: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	44,  // 30: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	45,  // 31: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	42,  // 32: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	43,  // 33: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 34: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 35: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	48,  // 36: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	55,  // 37: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	56,  // 38: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	1,   // 39: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	51,  // 40: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 41: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	54,  // 42: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	73,  // 43: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	73,  // 44: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	74,  // 45: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	75,  // 46: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	67,  // 47: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	68,  // 48: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	76,  // 49: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	69,  // 50: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	73,  // 51: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	73,  // 52: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	56,  // 53: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	55,  // 54: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	55,  // 55: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	73,  // 56: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	73,  // 57: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	75,  // 58: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	77,  // 59: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	55,  // 60: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	55,  // 61: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 62: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	46,  // 63: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	49,  // 64: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	52,  // 65: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	59,  // 66: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	61,  // 67: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	57,  // 68: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	63,  // 69: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	65,  // 70: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 71: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 72: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 73: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 74: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 75: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	78,  // 76: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	79,  // 77: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	80,  // 78: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	81,  // 79: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	82,  // 80: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	83,  // 81: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	4,   // 82: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 83: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 84: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 85: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 86: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	84,  // 87: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	85,  // 88: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	86,  // 89: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	87,  // 90: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	88,  // 91: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	89,  // 92: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	90,  // 93: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	91,  // 94: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	92,  // 95: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	93,  // 96: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	94,  // 97: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	95,  // 98: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	96,  // 99: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	97,  // 100: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	98,  // 101: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	99,  // 102: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	36,  // 103: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	47,  // 104: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	50,  // 105: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	53,  // 106: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	60,  // 107: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	62,  // 108: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	58,  // 109: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	64,  // 110: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	66,  // 111: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 112: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 113: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 114: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 115: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 116: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	100, // 117: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	101, // 118: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	102, // 119: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	103, // 120: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	104, // 121: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	105, // 122: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 123: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 124: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 125: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 126: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 127: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 128: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	106, // 129: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	107, // 130: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	108, // 131: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	109, // 132: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	110, // 133: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	111, // 134: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	112, // 135: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	113, // 136: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	114, // 137: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	115, // 138: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	116, // 139: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	117, // 140: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	118, // 141: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	119, // 142: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	120, // 143: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	103, // [103:144] is the sub-list for method output_type
-	62,  // [62:103] is the sub-list for method input_type
-	62,  // [62:62] is the sub-list for extension type_name
-	62,  // [62:62] is the sub-list for extension extendee
-	0,   // [0:62] is the sub-list for field type_name
+	41,  // 29: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
+	42,  // 30: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
+	2,   // 31: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	46,  // 32: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	47,  // 33: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	44,  // 34: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	45,  // 35: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 36: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 37: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	50,  // 38: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	57,  // 39: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	58,  // 40: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	1,   // 41: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	53,  // 42: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 43: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	56,  // 44: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	75,  // 45: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	75,  // 46: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	76,  // 47: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	77,  // 48: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	69,  // 49: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	70,  // 50: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	78,  // 51: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	71,  // 52: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	75,  // 53: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	75,  // 54: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	58,  // 55: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	57,  // 56: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	57,  // 57: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	75,  // 58: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	75,  // 59: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	77,  // 60: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	79,  // 61: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	57,  // 62: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	57,  // 63: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 64: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	48,  // 65: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	51,  // 66: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	54,  // 67: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	61,  // 68: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	63,  // 69: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	59,  // 70: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	65,  // 71: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	67,  // 72: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 73: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 74: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 75: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 76: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 77: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	80,  // 78: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	81,  // 79: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	82,  // 80: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	83,  // 81: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	84,  // 82: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	85,  // 83: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	4,   // 84: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 85: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 86: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 87: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 88: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	86,  // 89: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	87,  // 90: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	88,  // 91: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	89,  // 92: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	90,  // 93: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	91,  // 94: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	92,  // 95: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	93,  // 96: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	94,  // 97: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	95,  // 98: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	96,  // 99: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	97,  // 100: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	98,  // 101: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	99,  // 102: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	100, // 103: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	101, // 104: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	36,  // 105: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	49,  // 106: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	52,  // 107: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	55,  // 108: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	62,  // 109: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	64,  // 110: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	60,  // 111: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	66,  // 112: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	68,  // 113: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 114: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 115: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 116: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 117: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 118: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	102, // 119: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	103, // 120: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	104, // 121: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	105, // 122: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	106, // 123: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	107, // 124: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	5,   // 125: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 126: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 127: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 128: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 129: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 130: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	108, // 131: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	109, // 132: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	110, // 133: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	111, // 134: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	112, // 135: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	113, // 136: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	114, // 137: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	115, // 138: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	116, // 139: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	117, // 140: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	118, // 141: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	119, // 142: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	120, // 143: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	121, // 144: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	122, // 145: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	105, // [105:146] is the sub-list for method output_type
+	64,  // [64:105] is the sub-list for method input_type
+	64,  // [64:64] is the sub-list for extension type_name
+	64,  // [64:64] is the sub-list for extension extendee
+	0,   // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -6283,17 +6424,17 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_sign_proto_init()
 	file_starling_v1_slow_proto_init()
 	file_starling_v1_undo_proto_init()
-	file_starling_v1_cluster_proto_msgTypes[37].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[42].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[51].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[57].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[39].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[44].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[53].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[59].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   66,
+			NumMessages:   68,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

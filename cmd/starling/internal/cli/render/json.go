@@ -44,7 +44,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"certificate_expires? certificate_renews? ca_expires?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
 		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? " +
-		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms?",
+		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms? disk_forecast?",
+	reflect.TypeFor[client.DiskForecast](): "full_in_ms bytes_per_hour buckets",
+	reflect.TypeFor[client.BucketGrowth](): "bucket bytes_per_hour",
 	reflect.TypeFor[client.Lag](): "severity findings worst? rebuilding hints oldest_hint_ms " +
 		"exchange_ms?HasExchange mended setback? setback_partitions gc?",
 	reflect.TypeFor[client.GCStatus]():     "queued_items oldest_ms overdue waits",
