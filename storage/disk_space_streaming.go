@@ -19,13 +19,13 @@ type GainedPartitions interface {
 	IsGaining(group int, token uint64) bool
 }
 
-// DeferRepairsOf gives ClassDeferrable to all merges into those partitions, except for clients' writes and
-// their hints. When streaming pauses for lack of space, repairs would otherwise copy the same data.
+// DeferRepairsOf gives ClassDeferrable to all merges into those partitions, except for clients' writes.
+// When streaming pauses for lack of space, repairs and hints would otherwise copy the same data.
 func (d Disk) DeferRepairsOf(partitions GainedPartitions) { d.store.gained.Store(&partitions) }
 
 // classOfMerge returns the class with which m is admitted.
 func (s *Store) classOfMerge(m *MergeRequest) WriteClass {
-	if m.NewWriteTimestamp != 0 || m.FromHint {
+	if m.NewWriteTimestamp != 0 {
 		return m.Class
 	}
 	if gained := s.gained.Load(); gained != nil && (*gained).IsGaining(m.Group, m.Key.Token) {

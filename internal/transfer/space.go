@@ -62,6 +62,7 @@ func (sr *sourceReader) storePending(ctx context.Context, idle bool, pageBytes i
 		sr.pendingMerges[i].Class = class
 	}
 	if s.isLowOnSpace(sr.task) {
+		idle = false // ingested values take their space a second time when they are first compacted
 		select {
 		case s.lowSpaceLock <- struct{}{}:
 			defer func() { <-s.lowSpaceLock }()
@@ -78,11 +79,12 @@ func (sr *sourceReader) storePending(ctx context.Context, idle bool, pageBytes i
 
 // waitForSpace suspends a job whose page the store rejected. Streaming then continues with one range at
 // a time, so that scarce space completes some ranges instead of starting all of them.
-func (r *streamRun) waitForSpace(j *job, cause *noSpaceError) {
+func (r *streamRun) waitForSpace(ctx context.Context, j *job, cause *noSpaceError) {
 	opts := r.streamer.opts
 	now := opts.Clock.WallTime()
 	if r.streamer.stats.missingSpace() == 0 {
-		opts.Logger.Warn("range streaming is paused until disk space is available", "error", cause.err)
+		opts.Logger.Log(ctx, r.failureLogLevel(ring.NodeID{}), "range streaming is paused until disk space is available",
+			"error", cause.err)
 	}
 	j.awaitedBytes, j.rejectedAt = cause.pageBytes, now
 	j.numFailures++

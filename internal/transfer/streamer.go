@@ -232,7 +232,7 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	case errors.Is(result.err, storage.ErrFailed), errors.Is(result.err, storage.ErrClosed):
 		return result.err
 	case noSpace != nil:
-		r.waitForSpace(j, noSpace)
+		r.waitForSpace(ctx, j, noSpace)
 		return nil
 	}
 	r.streamer.stats.recordError(result.err)
