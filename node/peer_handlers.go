@@ -66,8 +66,9 @@ func (h peerHandlers) proposeEpoch(ctx context.Context, _ ring.NodeID, m *pb.Pee
 	return &pb.PeerReply{Body: &pb.PeerReply_ProposeEpoch{ProposeEpoch: reply}}, consensus.RPCError(err)
 }
 
-func (h peerHandlers) reportRebalanceProgress(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
-	return &pb.PeerReply{Body: &pb.PeerReply_TellMove{TellMove: h.n.topology.LocalProgress()}}, nil
+func (h peerHandlers) reportRebalanceProgress(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	reply, err := h.n.topology.LocalProgress(m.GetTellMove())
+	return &pb.PeerReply{Body: &pb.PeerReply_TellMove{TellMove: reply}}, err
 }
 
 func (h peerHandlers) readWatermarks(_ context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {

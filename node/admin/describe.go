@@ -45,7 +45,9 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 	tolerance, regressions := plannedSurvival(snap, joint)
 	out.FaultTolerance = tolerance
 	out.Warnings = append(out.Warnings, regressions...)
-	replicaBytes := s.estimateReplicaBytes(ctx, snap.Epoch)
+	space := s.topology.PlanSpace(ctx, joint)
+	out.Space = plannedSpaceProto(space)
+	out.Warnings = append(out.Warnings, space.Warnings()...)
 	for _, group := range v.ByN {
 		planned := &pb.PlannedN{N: uint32(group.N), Moves: uint32(len(group.Moves)), NBefore: uint32(group.Bucket.N),
 			Datacenters: group.Bucket.NextCenters, DatacentersBefore: group.Bucket.Centers}
@@ -57,7 +59,7 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 			planned.Nodes = append(planned.Nodes, &pb.PlannedNode{
 				Id: c.ID[:], Name: s.view.Name(c.ID), Zone: zone, Before: uint32(c.Before), After: uint32(c.After),
 				ShareBefore: c.ShareBefore, ShareAfter: c.ShareAfter, New: uint32(c.New),
-				Bytes: uint64(replicaBytes * float64(c.New)),
+				Bytes: space.Node(c.ID).IncomingByGroup[group.Group],
 			})
 		}
 		slices.SortFunc(planned.Nodes, func(a, b *pb.PlannedNode) int { return cmp.Compare(a.Name, b.Name) })
@@ -78,22 +80,6 @@ func (s *topologyHandler) memberZone(e *ring.Epoch, id ring.NodeID) string {
 	return ""
 }
 
-// estimateReplicaBytes estimates the size of one replica of a partition, summed over all buckets:
-// the members' total data size divided by the number of replicas that they own.
-func (s *topologyHandler) estimateReplicaBytes(ctx context.Context, e *ring.Epoch) float64 {
-	progress, _ := s.topology.CollectProgress(ctx)
-	maxReplicas := 0
-	for _, c := range s.metadataManager.Snapshot().Groups() {
-		maxReplicas = max(maxReplicas, e.Replicas(c))
-	}
-	bytes, owned := uint64(0), 0
-	for id, p := range progress {
-		partitions, _ := e.Base.Share(id, maxReplicas)
-		bytes, owned = bytes+p.GetDataBytes(), owned+partitions
-	}
-	return float64(bytes) / float64(max(owned, 1))
-}
-
 // DescribeRing returns the current ring, any staged or running changes, and the ring's history.
 func (s *topologyHandler) DescribeRing(
 	ctx context.Context, _ *pb.DescribeRingRequest,
@@ -106,10 +92,12 @@ func (s *topologyHandler) DescribeRing(
 	}
 	progress, missing := s.topology.CollectProgress(ctx)
 	out.Missing = missing
+	tracker := transfer.NewCompletionTracker(e, snap.DistinctQuorums())
 	if e.Joint() {
 		out.NextLayout = e.Next.Version()
-		out.Waiting = s.describeBlockers(ctx, snap)
+		out.Waiting = s.describeBlockers(ctx, snap, tracker)
 	}
+	out.Waiting = append(s.describeSpaceWaits(ctx, e, tracker, progress), out.Waiting...)
 	for _, m := range snap.Members() {
 		out.Members = append(out.Members, s.ringMemberProto(e, m, progress[m.ID]))
 	}
@@ -179,9 +167,11 @@ func (s *topologyHandler) ringEventProto(snap *metadata.Snapshot, c metadata.Epo
 
 // describeBlockers lists the conditions that keep a rebalance from finishing. Lines that tell the
 // operator what to do come first.
-func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.Snapshot) (out []string) {
+func (s *topologyHandler) describeBlockers(
+	ctx context.Context, snap *metadata.Snapshot, tracker *transfer.CompletionTracker,
+) (out []string) {
 	quorums := snap.DistinctQuorums()
-	blocked := s.rangeStreamer.PollCommitBlockers(ctx, transfer.NewCompletionTracker(snap.Epoch, quorums))
+	blocked := s.rangeStreamer.PollCommitBlockers(ctx, tracker)
 	out = s.adviceForBlockers(snap, snap.Epoch, quorums, blocked)
 	for _, b := range blocked[:min(len(blocked), maxBlockerLines)] {
 		names := make([]string, len(b.Missing))

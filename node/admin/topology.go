@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -204,6 +205,11 @@ func (s *topologyHandler) ApplyChanges(
 			"plan %s is out of date because the ring or the staged topology changes were modified; "+
 				"create a new plan (starling cluster plan)", rpcerr.QuoteTruncated(req.GetPlan()))})
 	}
+	if !req.GetForce() {
+		if err := s.topology.CheckFits(ctx, joint); err != nil {
+			return nil, topologyRPCError(err)
+		}
+	}
 	if _, err := s.epochConsensus.Propose(ctx, joint); err != nil {
 		return nil, topologyRPCError(err)
 	}
@@ -232,7 +238,11 @@ func (s *topologyHandler) AbortMove(ctx context.Context, _ *pb.AbortMoveRequest)
 func topologyRPCError(err error) *rpcerr.Fault {
 	f := &rpcerr.Fault{Message: err.Error()}
 	majority, _ := errors.AsType[*consensus.NoMajorityError](err)
+	space, _ := errors.AsType[*planner.SpaceError](err)
 	switch {
+	case space != nil:
+		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE
+		f.Metadata = map[string]string{"short_of_space": strings.Join(space.NodeNames(), ",")}
 	case errors.Is(err, planner.ErrUnknownNode):
 		f.Code, f.Reason = codes.NotFound, pb.Reason_REASON_UNKNOWN_NODE
 	case errors.Is(err, planner.ErrUnknownBucket):

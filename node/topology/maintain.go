@@ -31,6 +31,9 @@ const (
 	// An automatic join starts once no new node has appeared for joinQuietPeriod, so that nodes
 	// started together join in one rebalance. It is delayed by at most maxJoinDelay.
 	joinQuietPeriod, maxJoinDelay = 5 * time.Second, 30 * time.Second
+	// Measuring the disks involves every node. It is repeated after spaceCheckInterval while a
+	// rebalance waits for space, and after refusedJoinDelay if an automatic join does not fit.
+	spaceCheckInterval, refusedJoinDelay = 4 * time.Second, 30 * time.Second
 )
 
 // maintainRing runs for the duration of one epoch. It commits a rebalance once that is safe, adds
@@ -60,9 +63,14 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 }
 
 // tryCommitRebalance proposes the epoch that completes the rebalance begun by epoch e. It does
-// nothing while the rebalance is blocked, for example by unfinished range streaming.
+// nothing while the rebalance is blocked, for example by unfinished range streaming or by a node
+// that lacks the space for its new partitions.
 func (m *Manager) tryCommitRebalance(ctx context.Context, e *ring.Epoch, tracker *transfer.CompletionTracker) {
 	if len(m.opts.RangeStreamer.PollCommitBlockers(ctx, tracker)) > 0 {
+		return
+	}
+	if m.awaitsSpace(ctx, e, tracker.Facts()) {
+		workers.Sleep(ctx, spaceCheckInterval)
 		return
 	}
 	committed, err := e.Commit()
@@ -114,6 +122,14 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 	if err != nil {
 		m.opts.Logger.Warn("failed to plan the automatic join of new nodes", "error", err)
 		return
+	}
+	if err := m.CheckFits(ctx, joint); err != nil {
+		m.opts.Logger.Warn("new nodes cannot join automatically; will retry", "error", err)
+		workers.Sleep(ctx, refusedJoinDelay)
+		return
+	}
+	if len(m.opts.Metadata.Snapshot().StagedChanges) > 0 {
+		return // an operator staged a change while the disks were measured
 	}
 	m.proposeEpoch(ctx, "automatic rebalance that adds new nodes", joint)
 }

@@ -56,6 +56,8 @@ type Options struct {
 type Manager struct {
 	opts Options
 	wake chan struct{} // signaled when the cluster metadata changes; capacity 1
+
+	shortages shortageCache
 }
 
 // New returns a Manager that is idle until Run is called.

@@ -15,8 +15,9 @@ func progressRequest() *pb.PeerRequest {
 	return &pb.PeerRequest{Body: &pb.PeerRequest_TellMove{TellMove: &pb.TellMove{}}}
 }
 
-// LocalProgress returns this node's rebalance progress and the nodes that it can reach.
-func (m *Manager) LocalProgress() *pb.TellMoveReply {
+// LocalProgress returns this node's rebalance progress and the nodes that it can reach. It also
+// reports the node's disk if req asks for it.
+func (m *Manager) LocalProgress(req *pb.TellMove) (*pb.TellMoveReply, error) {
 	m.opts.View.WakeJoinerProbes()
 	out := &pb.TellMoveReply{Progress: m.opts.RangeStreamer.RebalanceProgress()}
 	for _, peer := range m.opts.View.Nodes() {
@@ -24,7 +25,12 @@ func (m *Manager) LocalProgress() *pb.TellMoveReply {
 			out.Alive = append(out.Alive, peer.ID[:])
 		}
 	}
-	return out
+	if req.GetDisk() == nil {
+		return out, nil
+	}
+	var err error
+	out.Disk, err = m.reportDisk(req.GetDisk())
+	return out, err
 }
 
 // CollectProgress collects the rebalance progress of all nodes, including this one. missing names the
