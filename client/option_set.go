@@ -31,6 +31,7 @@ const (
 	optAccessKey
 	optOnlyBucket
 	optEvacuating
+	optIgnoreDiskSpace
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -92,6 +93,7 @@ var optionKinds = []struct {
 	{optAccessKey, "AsAccessKey", func(o *callOptions) bool { return o.asAccessKey }},
 	{optOnlyBucket, "OnlyBucket", func(o *callOptions) bool { return o.onlyBucket != "" }},
 	{optEvacuating, "Evacuating", func(o *callOptions) bool { return o.evacuatedDatacenter != "" }},
+	{optIgnoreDiskSpace, "IgnoreDiskSpace", func(o *callOptions) bool { return o.ignoreDiskSpace }},
 }
 
 // parse applies opts for a call that supports only the options in s. If opts includes an

@@ -148,6 +148,7 @@ type callOptions struct {
 	includeUsage         bool
 	onlyBucket           string
 	evacuatedDatacenter  string
+	ignoreDiskSpace      bool
 	includePartitionLags bool
 	asAccessKey          bool // set by AsAccessKey
 	// requestIDSet is true if the call uses WithRequestID, even with the zero ID.

@@ -124,6 +124,31 @@ type RingPlan struct {
 	// FaultTolerance describes the losses of nodes and datacenters that each placement survives after
 	// the rebalance, one line each. Nodes before release 0.4 do not report it.
 	FaultTolerance []string `json:",omitempty"`
+	// Space describes the disk of each node that gains partitions, sorted by name. Nodes before
+	// release 0.5 do not report it.
+	Space []PlannedSpace `json:",omitempty"`
+}
+
+// PlannedSpace describes the disk of a node that gains partitions. All sizes are estimates of bytes
+// on disk.
+type PlannedSpace struct {
+	// Name is the node's name.
+	Name string
+	// FreeUnknown is true if the node did not report its free space. SizeUnknown is true if no owner
+	// reported the size of some partitions, which then count as empty.
+	FreeUnknown, SizeUnknown bool
+	// FreeBytes is the free space now. AvailableBytes is the part of it that streaming may use; the
+	// rest is kept for clients' writes and the disk reserve.
+	FreeBytes, AvailableBytes uint64
+	// IncomingBytes is the data that the node receives. OutgoingBytes is the data that it drops after
+	// the rebalance has committed.
+	IncomingBytes, OutgoingBytes uint64
+	// FreeAfterBytes is the free space after the node has received its data, and before it drops any.
+	// It is negative if the data exceeds the free space.
+	FreeAfterBytes int64
+	// MissingBytes is the additional free space that the change needs. If it is not zero,
+	// [Client.ApplyChanges] rejects the plan unless it has the option [IgnoreDiskSpace].
+	MissingBytes uint64
 }
 
 // PlannedN describes how a rebalance affects the buckets with a given replication factor.
@@ -174,8 +199,16 @@ func (c *Client) PlanChanges(ctx context.Context, opts ...CallOption) (*RingPlan
 		ID: reply.Plan, Changes: mapSlice(reply.Changes, ringChangeFromProto),
 		PartitionsBefore: int(reply.PartitionsBefore),
 		Partitions:       int(reply.Partitions), Warnings: reply.Warnings, ByN: mapSlice(reply.ByN, replicationPlanFromProto),
-		FaultTolerance: reply.FaultTolerance,
+		FaultTolerance: reply.FaultTolerance, Space: mapSlice(reply.Space, plannedSpaceFromProto),
 	}, nil
+}
+
+func plannedSpaceFromProto(s *pb.PlannedSpace) PlannedSpace {
+	return PlannedSpace{
+		Name: s.Name, FreeUnknown: s.FreeUnknown, SizeUnknown: s.SizeUnknown, FreeBytes: s.FreeBytes,
+		AvailableBytes: s.AvailableBytes, IncomingBytes: s.IncomingBytes, OutgoingBytes: s.OutgoingBytes,
+		FreeAfterBytes: s.FreeAfterBytes, MissingBytes: s.MissingBytes,
+	}
 }
 
 func replicationPlanFromProto(by *pb.PlannedN) PlannedN {
@@ -192,6 +225,12 @@ func replicationPlanFromProto(by *pb.PlannedN) PlannedN {
 	}
 }
 
+// IgnoreDiskSpace makes [Client.ApplyChanges] start a rebalance whose data does not fit on the nodes
+// that receive it. Streaming still pauses before it takes the space that clients need.
+func IgnoreDiskSpace() CallOption {
+	return func(o *callOptions) { o.ignoreDiskSpace = true }
+}
+
 // ApplyChanges applies all staged topology changes and starts the rebalance. It returns the new
 // epoch and the ID of a task that tracks the rebalance. Use [Client.WaitTask] to wait for
 // completion, or [Client.CancelTask] to abort.
@@ -201,13 +240,16 @@ func replicationPlanFromProto(by *pb.PlannedN) PlannedN {
 //
 // ApplyChanges is not retried. After [ErrOutcomeUnknown], use [Client.DescribeRing] to check
 // whether the rebalance has started. Other possible errors include [ErrRingChange] and [ErrQuorum].
+// If the data does not fit (see [RingPlan.Space]), the error is ErrRingChange, and its
+// [Error.Metadata] lists the affected nodes under the key "short_of_space".
 //
-// Supported options: [Timeout].
+// Supported options: [Timeout], [IgnoreDiskSpace].
 func (c *Client) ApplyChanges(
 	ctx context.Context, plan string, opts ...CallOption,
 ) (epoch uint64, task string, err error) {
-	op := newAdminCall("apply changes", kindNonIdempotent, opts)
-	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.ApplyChanges, &pb.ApplyChangesRequest{Plan: plan})
+	op := newAdminCall("apply changes", kindNonIdempotent, opts, optIgnoreDiskSpace)
+	req := &pb.ApplyChangesRequest{Plan: plan, Force: (optTimeout | optIgnoreDiskSpace).parse(opts).ignoreDiskSpace}
+	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.ApplyChanges, req)
 	return reply.GetEpoch(), reply.GetTask(), err
 }
 

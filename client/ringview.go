@@ -66,6 +66,9 @@ type MoveProgress struct {
 	Leftovers int
 	// Hints is the number of hints that the node stores for other nodes.
 	Hints uint64
+	// MissingSpaceBytes is the additional free disk space that the node needs to finish streaming. It
+	// is 0 unless the node or the rebalance waits for that space.
+	MissingSpaceBytes uint64 `json:",omitempty"`
 }
 
 // RingEventKind is the type of a [RingEvent].
@@ -152,6 +155,7 @@ func ringMemberFromProto(m *pb.RingMember) RingMember {
 		out.Progress = &MoveProgress{
 			Ranges: int(p.Ranges), RangesDone: int(p.RangesDone), Bytes: p.Bytes, BytesLeft: p.BytesLeft,
 			TimeLeft: durationFromMillis(p.TimeLeftMs), Error: p.Error, Leftovers: int(p.Leftovers), Hints: p.Hints,
+			MissingSpaceBytes: p.MissingSpaceBytes,
 		}
 	}
 	return out

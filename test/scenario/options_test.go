@@ -111,8 +111,9 @@ var adminMethodOptions = map[string]string{
 	"CreateToken":  "AsAccessKey",
 	"AcceptLoss":   "Evacuating",
 	"Recover":      "Evacuating",
+	"ApplyChanges": "IgnoreDiskSpace",
 
-	"AbortMove": "", "AlterBucket": "", "ApplyChanges": "", "CancelTask": "", "ChangeKeys": "",
+	"AbortMove": "", "AlterBucket": "", "CancelTask": "", "ChangeKeys": "",
 	"ChangePassword": "", "Compare": "", "CreateBucket": "", "DescribeArchive": "",
 	"DescribeRing": "", "Disturb": "", "DropBucket": "", "GrantRights": "", "ListDrills": "",
 	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "",
@@ -175,6 +176,8 @@ func (m *matrix) samples() map[string]optionSample {
 		"PartitionLags":  {client.PartitionLags(), `"partitions":true`},
 		"WithResolver":   {option: client.WithResolver(resolver)}, // observed through m.resolverCalled
 		"Timeout":        {option: client.Timeout(sampleTimeout)}, // observed through the clock
+
+		"IgnoreDiskSpace": {client.IgnoreDiskSpace(), `"force":true`},
 	}
 }
 
