@@ -227,7 +227,27 @@ func checkReplicas(s *clusterState) (findings []Finding) {
 	return append(findings, txnRecordReplicationFindings(s.buckets)...)
 }
 
+// streamingSpaceFindings reports the nodes that lack the disk space to finish streaming.
+func streamingSpaceFindings(r *client.RingDescription) (findings []Finding) {
+	help := "free up space on the node, enlarge its disk or add nodes; streaming resumes automatically"
+	if r.Moving {
+		help = "free up space on the node or enlarge its disk, and the rebalance resumes automatically; " +
+			"or abort it with starling cluster abort"
+	}
+	for _, m := range r.Members {
+		if m.Progress != nil && m.Progress.MissingSpaceBytes > 0 {
+			findings = append(findings, Finding{
+				State: StateWarn, Help: help, Nodes: []string{m.Name},
+				Message: fmt.Sprintf("%s needs %s more disk space to finish streaming",
+					m.Name, humanize.Bytes(m.Progress.MissingSpaceBytes)),
+			})
+		}
+	}
+	return findings
+}
+
 func checkRing(s *clusterState) (findings []Finding) {
+	findings = streamingSpaceFindings(s.ring)
 	if s.ring.Moving {
 		summary := "a rebalance is in progress"
 		if len(s.ring.Waiting) > 0 {

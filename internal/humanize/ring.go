@@ -56,7 +56,9 @@ func RebalanceProgress(m client.RingMember) (fetched, left string) {
 		fetched = fmt.Sprintf("%d of %d ranges, %s", p.RangesDone, p.Ranges, Bytes(p.Bytes))
 	}
 	var todo []string
-	if p.RangesDone < p.Ranges {
+	if p.MissingSpaceBytes > 0 {
+		todo = append(todo, "waits for "+Bytes(p.MissingSpaceBytes)+" of disk space")
+	} else if p.RangesDone < p.Ranges {
 		text := "about " + Bytes(p.BytesLeft)
 		if p.BytesLeft == 0 { // there is no estimate until the first items have arrived
 			text = Plural(p.Ranges-p.RangesDone, "range", "ranges")

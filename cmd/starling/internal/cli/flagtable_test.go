@@ -32,6 +32,8 @@ const (
 	noVisibleEffect = "accepted"
 )
 
+var forceProbes = testedIn("cluster_space_test.go", "--force")
+
 // flagCase describes one command.
 type flagCase struct {
 	// args are the arguments and flags that make the command run.
@@ -240,7 +242,7 @@ var flagCases = map[string]flagCase{
 	"cluster zone":        {args: "n1 z"},
 	"cluster partitions":  {args: "512"},
 	"cluster replicas":    {args: "default 1", flags: positionalBucketProbes},
-	"cluster apply":       {flags: testedIn("cluster_test.go", "--detach")},
+	"cluster apply":       {flags: mergeProbes(testedIn("cluster_test.go", "--detach"), forceProbes)},
 	"cluster join":        {args: "n2", flags: flagProbes{"--zone z": `"zone":"z"`, "--weight 7": `"weight":7`}},
 	"cluster remove":      {args: "n1", flags: flagProbes{"--force": `"force":true`}},
 	"cluster skip": {
@@ -248,12 +250,12 @@ var flagCases = map[string]flagCase{
 	},
 	"cluster recover": {args: "n1 --unsafe", flags: flagProbes{"--unsafe=false": "add --unsafe"}},
 	"cluster evacuate": {args: "eu", rejectedFlags: "raw",
-		flags: testedIn("evacuate_test.go", "--apply", "--accept-loss", "--unsafe", "--to")},
+		flags: mergeProbes(testedIn("evacuate_test.go", "--apply", "--accept-loss", "--unsafe", "--to"), forceProbes)},
 	"cluster scale": {args: "s=1 --wait 0s", flags: mergeProbes(flagProbes{
 		"--leave-only":    noVisibleEffect,
 		"--timeout 300ms": noVisibleEffect, // the command retries calls that time out
 	},
-		testedIn("cluster_scale_test.go", "--dry-run", "--wait"))},
+		testedIn("cluster_scale_test.go", "--dry-run", "--wait"), forceProbes)},
 
 	"user list":     {},
 	"user grant":    {args: "app read --bucket default", flags: permissionProbes},

@@ -27,7 +27,7 @@ const (
 
 func clusterEvacuateCommand(env *cmdenv.Env) *cobra.Command {
 	var request evacuationRequest
-	var apply bool
+	var apply, force bool
 	cmd := &cobra.Command{
 		Use:   "evacuate DATACENTER",
 		Short: "Restore full service after the loss of a datacenter",
@@ -40,14 +40,15 @@ First make sure that the lost nodes are stopped, or that no client can reach the
 only with empty data directories. Other topology changes are aborted and discarded.
 
 If the command is interrupted, run it again. The exit code is 2 if a required flag is missing, 5 if
-the datacenter is unknown, and 7 if one of its nodes is still reachable.`,
+the datacenter is unknown, and 7 if one of its nodes is still reachable or the data does not fit on
+the survivors.`,
 		Example: `  starling cluster evacuate us
   starling cluster evacuate us --apply --accept-loss --unsafe
   starling cluster evacuate us --apply --accept-loss --to eu -o json`,
 		Args: cobra.ExactArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			request.datacenter = args[0]
-			e := evacuator{env: env, c: c, request: request}
+			e := evacuator{env: env, c: c, request: request, force: force}
 			return e.run(ctx, apply)
 		}),
 	}
@@ -57,6 +58,7 @@ the datacenter is unknown, and 7 if one of its nodes is still reachable.`,
 	cmd.Flags().BoolVar(&request.unsafe, "unsafe", false,
 		"continue without a majority of the members, as starling cluster recover does")
 	cmd.Flags().StringVar(&request.destination, "to", "", "new `DATACENTER` of the buckets that are placed only in the lost one")
+	addForceFlag(cmd, &force)
 	return cmd
 }
 
@@ -66,6 +68,7 @@ type evacuator struct {
 	env     *cmdenv.Env
 	c       *client.Client
 	request evacuationRequest
+	force   bool // rebalance even if the data does not fit on the survivors
 	// responding holds the nodes that answered a direct request when the command started.
 	responding map[client.NodeID]bool
 	recovered  bool
@@ -257,6 +260,9 @@ var errNotYetDead = cmdenv.WithExitCode(errors.New("the survivors do not yet con
 	cmdenv.ExitPrecondition)
 
 func isRetryableStep(err error) bool {
+	if isShortOfSpace(err) {
+		return false
+	}
 	retryable := []error{
 		errNotYetDead, client.ErrRingChange, client.ErrQuorum, client.ErrUnknownNode, client.ErrUnknownBucket,
 	}
@@ -337,7 +343,7 @@ func (e *evacuator) startRebalance(ctx context.Context, p *evacuation) error {
 	if len(plan.Changes) != len(changes) {
 		return fmt.Errorf("%w: another client is staging changes", client.ErrRingChange)
 	}
-	_, _, err = e.c.ApplyChanges(ctx, plan.ID)
+	_, _, err = e.c.ApplyChanges(ctx, plan.ID, applyOptions(e.force)...)
 	return err
 }
 

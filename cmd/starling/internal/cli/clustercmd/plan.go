@@ -19,9 +19,9 @@ func clusterPlanCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "plan",
 		Short: "Preview the staged topology change",
 		Long: `Preview the staged topology change without applying it. The plan shows each node's share of the ring
-before and after the rebalance, how much data the node would receive, which failures each placement
-would survive, and any warnings. -o raw prints only the plan ID, which you can pass to starling
-cluster apply.`,
+before and after the rebalance, how much data the node would receive and how much disk space it would
+have left, which failures each placement would survive, and any warnings. -o raw prints only the
+plan ID, which you can pass to starling cluster apply.`,
 		Example: `  starling cluster plan
   starling cluster apply "$(starling cluster plan -o raw)"`,
 		Args: cobra.NoArgs,
@@ -30,7 +30,7 @@ cluster apply.`,
 }
 
 func clusterApplyCommand(env *cmdenv.Env) *cobra.Command {
-	var detach bool
+	var detach, force bool
 	cmd := &cobra.Command{
 		Use:   "apply [PLAN]",
 		Short: "Apply the staged topology change and rebalance",
@@ -38,7 +38,7 @@ func clusterApplyCommand(env *cmdenv.Env) *cobra.Command {
 starling cluster plan. When you specify PLAN, the command fails if the plan no longer has that ID.
 
 If you interrupt the command, the rebalance continues. The exit code is 1 if the rebalance is
-aborted.`,
+aborted, and 7 if the change is refused, for example because the data does not fit on the disks.`,
 		Example: `  starling cluster apply
   starling cluster apply 6f0c3f2a9d3b7e11 --detach`,
 		Args: cobra.MaximumNArgs(1),
@@ -48,7 +48,7 @@ aborted.`,
 				return err
 			}
 			printPlanWarnings(env, plan)
-			epoch, task, err := c.ApplyChanges(ctx, strings.Join(args, ""))
+			epoch, task, err := c.ApplyChanges(ctx, strings.Join(args, ""), applyOptions(force)...)
 			if err != nil {
 				return err
 			}
@@ -59,6 +59,7 @@ aborted.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the rebalance to finish")
+	addForceFlag(cmd, &force)
 	return cmd
 }
 
@@ -142,6 +143,7 @@ func printPartitionMoves(env *cmdenv.Env, p *client.RingPlan) {
 		}
 		t.Write(env.Stdout, nil)
 	}
+	printPlannedSpace(env, p.Space)
 	if len(p.FaultTolerance) > 0 {
 		fmt.Fprintln(env.Stdout, "\nFault tolerance after the change:")
 	}

@@ -26,7 +26,7 @@ const (
 )
 
 func clusterScaleCommand(env *cmdenv.Env) *cobra.Command {
-	var dryRun, leaveOnly bool
+	var dryRun, leaveOnly, force bool
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "scale NAME=COUNT...",
@@ -50,7 +50,7 @@ the command, the rebalance continues; run the same command again to resume.`,
 			if wait < 0 {
 				return cmdenv.Usagef("invalid --wait %v: must not be negative", wait)
 			}
-			s := scaler{env: env, c: c, target: scaleTarget{sets, leaveOnly}, joinDeadline: time.Now().Add(wait)}
+			s := scaler{env: env, c: c, target: scaleTarget{sets, leaveOnly}, joinDeadline: time.Now().Add(wait), force: force}
 			if dryRun {
 				return s.dryRun(ctx)
 			}
@@ -60,6 +60,7 @@ the command, the rebalance continues; run the same command again to resume.`,
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the plan without applying it")
 	cmd.Flags().BoolVar(&leaveOnly, "leave-only", false, "only remove nodes; do not add any")
 	cmd.Flags().DurationVar(&wait, "wait", 10*time.Minute, "how long to wait for joining nodes to start")
+	addForceFlag(cmd, &force)
 	return cmd
 }
 
@@ -80,6 +81,7 @@ type scaler struct {
 	env    *cmdenv.Env
 	c      *client.Client
 	target scaleTarget
+	force  bool // apply a change whose data does not fit
 	// joinDeadline is when the scaler stops waiting for joining nodes to start.
 	joinDeadline time.Time
 	// rebalanceEpoch is the epoch of the rebalance that the scaler is waiting for, or 0 if there is
@@ -199,6 +201,9 @@ func wasAborted(r *client.RingDescription, epoch uint64) bool {
 // case, so that the scaler tries again after its next poll.
 func (s *scaler) startRebalance(ctx context.Context, next scaleStep) error {
 	err := s.stageAndApply(ctx, next)
+	if isShortOfSpace(err) { // the staged changes would block automatic joins
+		return errors.Join(err, s.unstage(ctx, next))
+	}
 	joins := slices.ContainsFunc(next.changes, func(c client.RingChange) bool { return c.Kind == client.AddNode })
 	if joins && (errors.Is(err, client.ErrRingChange) || errors.Is(err, client.ErrUnknownNode)) &&
 		time.Now().Before(s.joinDeadline) {
@@ -232,7 +237,7 @@ func (s *scaler) stageAndApply(ctx context.Context, next scaleStep) error {
 	for _, w := range plan.Warnings {
 		s.printProgress("Warning: " + w)
 	}
-	epoch, _, err := s.c.ApplyChanges(ctx, plan.ID)
+	epoch, _, err := s.c.ApplyChanges(ctx, plan.ID, applyOptions(s.force)...)
 	if err == nil {
 		s.rebalanceEpoch = epoch
 		s.printProgress(fmt.Sprintf("The rebalance started at ring epoch %d.", epoch))
@@ -248,6 +253,15 @@ func (s *scaler) stage(ctx context.Context, next scaleStep) error {
 	}
 	_, err := s.c.StageChanges(ctx, client.Staging{Changes: next.toStage, Withdraw: next.nodesToUnstage})
 	return err
+}
+
+// unstage discards the changes in next.toStage, even if ctx is done.
+func (s *scaler) unstage(ctx context.Context, next scaleStep) error {
+	var rollback scaleStep
+	for _, c := range next.toStage {
+		rollback.nodesToUnstage = append(rollback.nodesToUnstage, c.Node)
+	}
+	return s.stage(context.WithoutCancel(ctx), rollback)
 }
 
 // plan returns the rebalance plan for the staged topology changes. It returns nil if another client
@@ -284,11 +298,7 @@ func (s *scaler) dryRun(ctx context.Context) error {
 		return err
 	}
 	plan, err := s.plan(ctx, next)
-	var rollback scaleStep
-	for _, c := range next.toStage {
-		rollback.nodesToUnstage = append(rollback.nodesToUnstage, c.Node)
-	}
-	if err = errors.Join(err, s.stage(context.WithoutCancel(ctx), rollback)); err != nil {
+	if err = errors.Join(err, s.unstage(ctx, next)); err != nil {
 		return err
 	}
 	switch {

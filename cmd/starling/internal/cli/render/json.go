@@ -58,7 +58,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"staged waiting missing",
 	reflect.TypeFor[client.RingMember](): "id name zone weight partitions next_partitions? departing? progress?",
 	reflect.TypeFor[client.MoveProgress](): "ranges ranges_done bytes bytes_left time_left_ms " +
-		"error? leftovers hints",
+		"error? leftovers hints missing_space_bytes?",
 	reflect.TypeFor[client.RingEvent](): "epoch kind from_layout to_layout time added? removed? changed? " +
 		"partitions? buckets=Resized? removed_datacenters?",
 	reflect.TypeFor[client.ResizedBucket](): "id name? n_before=From n=To datacenters_before=FromDatacenters? " +
@@ -67,7 +67,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.AffectedBucket](): "id name? loss=Extent safe_before?",
 	reflect.TypeFor[client.CrossedLoss]():    "time loss=Extent omits_lost_writes includes_lost_writes restore_at?",
 	reflect.TypeFor[client.RingChange]():     "kind node? with? zone? weight? partitions? bucket? n? datacenters?",
-	reflect.TypeFor[client.RingPlan]():       "plan=ID changes partitions_before partitions by_n warnings fault_tolerance?",
+	reflect.TypeFor[client.RingPlan]():       "plan=ID changes partitions_before partitions by_n warnings fault_tolerance? space?",
+	reflect.TypeFor[client.PlannedSpace](): "name free_unknown? size_unknown? free_bytes available_bytes " +
+		"incoming_bytes outgoing_bytes free_after_bytes missing_bytes",
 	reflect.TypeFor[client.PlannedN](): "n bucket? n_before? datacenters? datacenters_before? " +
 		"partitions_moved=Moves nodes",
 	reflect.TypeFor[client.PlannedNode](): "name zone partitions_before=Before partitions_after=After " +
