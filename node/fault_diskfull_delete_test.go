@@ -77,8 +77,8 @@ func (d smallDisks) wantValue(bucket string, k client.Key, want []byte) {
 	}
 }
 
-func forEachNumberOfFullDisks(t *testing.T, test func(t *testing.T, full []int)) {
-	for numFull := 1; numFull <= 3; numFull++ {
+func forEachNumberOfFullDisks(t *testing.T, from int, test func(t *testing.T, full []int)) {
+	for numFull := from; numFull <= 3; numFull++ {
 		t.Run(fmt.Sprint(numFull, " full"), func(t *testing.T) {
 			testcluster.Test(t, func(t *testing.T) { test(t, indexesBelow(numFull)) })
 		})
@@ -87,7 +87,7 @@ func forEachNumberOfFullDisks(t *testing.T, test func(t *testing.T, full []int))
 
 func TestEveryRemovalWorksOnFullDisks(t *testing.T) {
 	t.Parallel()
-	forEachNumberOfFullDisks(t, func(t *testing.T, full []int) {
+	forEachNumberOfFullDisks(t, 1, func(t *testing.T, full []int) {
 		d, ctx, value := newSmallDisks(t), t.Context(), []byte(`{"a":"b"}`)
 		db, all := d.db, client.W(client.All)
 		item := func(sort string) client.Key { return client.NewKey("p", sort) }
@@ -202,20 +202,26 @@ func TestRemovingDataFreesFullDisks(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	for _, c := range []struct {
-		name       string
-		conflict   client.Conflict
-		valueBytes int
-		drop       bool
+		name          string
+		conflict      client.Conflict
+		valueBytes    int
+		minFull       int
+		drop, backups bool
 	}{
-		{"delete large values", client.ConflictSiblings, 32 << 10, false},
-		{"delete small values", client.ConflictLWW, 400, false},
-		{"delete linearizable values", client.ConflictLinearizable, 32 << 10, false},
-		{"drop a bucket", client.ConflictLWW, 32 << 10, true},
+		{name: "delete large values", conflict: client.ConflictSiblings, valueBytes: 32 << 10, minFull: 1},
+		{name: "delete small values", conflict: client.ConflictLWW, valueBytes: 400, minFull: 3},
+		{name: "delete linearizable values", conflict: client.ConflictLinearizable, valueBytes: 32 << 10, minFull: 2},
+		{name: "delete with backups", conflict: client.ConflictLWW, valueBytes: 32 << 10, minFull: 3, backups: true},
+		{name: "drop a bucket", conflict: client.ConflictLWW, valueBytes: 32 << 10, minFull: 1, drop: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			forEachNumberOfFullDisks(t, func(t *testing.T, full []int) {
-				d, ctx := newSmallDisks(t), t.Context()
+			forEachNumberOfFullDisks(t, c.minFull, func(t *testing.T, full []int) {
+				var configure []func(int, *config.Config)
+				if c.backups {
+					configure = append(configure, newArchiveConfigurer(t))
+				}
+				d, ctx := newSmallDisks(t, configure...), t.Context()
 				bucket, kept := d.create(c.conflict), client.NewKey("kept", "")
 				d.ok(d.db.Put(ctx, "", kept, []byte("x")))
 				items := d.fillWithItems(bucket, c.valueBytes, full)

@@ -148,23 +148,18 @@ func (r *reclaimer) compactBestRange(ctx context.Context) (bool, error) {
 	}
 	if bucket, found := pickOverwrittenBucket(e.overwrites.snapshot(), levels, maxCost); found {
 		e.space.compactions.hasGarbage.Store(true)
-		overwritten := e.overwrites.take(bucket)
-		lower, upper := overwritten.bounds(bucket)
-		err := r.compact(ctx, divideRange(levels, lower, upper))
-		if err != nil {
-			e.overwrites.add(bucket, overwritten) // repeating the finished steps costs little
-		}
-		return true, err
+		return true, r.compactOverwritten(ctx, bucket, levels)
 	}
 	if bounds := pickReclaimRange(levels, maxCost); bounds != nil {
 		e.space.compactions.hasGarbage.Store(true)
-		return true, r.compact(ctx, bounds)
+		_, err := r.compact(ctx, bounds)
+		return true, err
 	}
 	if !isFull || r.sweepFrom == nil {
 		return false, nil
 	}
 	step := divideRange(levels, r.sweepFrom, sweepEnd)[:2]
-	if err := r.compact(ctx, step); err != nil {
+	if _, err := r.compact(ctx, step); err != nil {
 		return true, err
 	}
 	if r.sweepFrom = step[1]; bytes.Equal(step[1], sweepEnd) {
@@ -173,18 +168,65 @@ func (r *reclaimer) compactBestRange(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// compact compacts the range between each two consecutive bounds into the last level.
-func (r *reclaimer) compact(ctx context.Context, bounds [][]byte) error {
+// compactOverwritten compacts a bucket's entry in engine.overwrites, and puts back what it could not finish.
+func (r *reclaimer) compactOverwritten(ctx context.Context, bucket uint64, levels [][]pebble.SSTableInfo) error {
+	overwritten := r.engine.overwrites.take(bucket)
+	lower, upper := overwritten.bounds(bucket)
+	reached, err := r.compact(ctx, divideRange(levels, lower, upper))
+	if err != nil && !bytes.Equal(reached, upper) {
+		if len(reached) >= minItemKeySize {
+			overwritten.first = int(leafIDForItem(reached).leaf)
+		}
+		r.engine.overwrites.add(bucket, overwritten)
+	}
+	return err
+}
+
+// compact compacts the range between each two consecutive bounds into the last level. It returns the
+// bound that it has reached.
+func (r *reclaimer) compact(ctx context.Context, bounds [][]byte) (reached []byte, err error) {
+	if err := r.awaitBackupSnapshots(ctx); err != nil {
+		return bounds[0], err
+	}
 	for i := range len(bounds) - 1 {
-		// A step that lacks space must not keep further deletions from being flushed.
-		stepCtx, cancel := context.WithTimeout(ctx, reclaimInterval)
-		err := dbOf(r.engine).Compact(stepCtx, bounds[i], bounds[i+1], false)
-		cancel()
-		switch {
-		case errors.Is(err, context.DeadlineExceeded), err == nil && r.isBusy():
+		if err := r.compactStep(ctx, bounds[i], bounds[i+1]); err != nil {
+			return bounds[i], err
+		}
+		if r.isBusy() {
+			return bounds[i+1], errReclaimInterrupted
+		}
+	}
+	return bounds[len(bounds)-1], nil
+}
+
+func (r *reclaimer) compactStep(ctx context.Context, lower, upper []byte) error {
+	e := r.engine
+	// Under a backup's snapshots, earlier compactions may have moved both a record and its replacement to
+	// the last level. Pebble rewrites a table there only if a newer key falls within it, so delete one. No
+	// item's key is another's followed by a zero byte.
+	if e.segments.lastBoundary.Load() != 0 && lower[0] == itemPrefix {
+		if err := dbOf(e).Delete(append(slices.Clone(lower), 0), pebble.NoSync); err != nil {
+			return e.fail(err)
+		}
+	}
+	// A step that lacks space must not keep further deletions from being flushed.
+	ctx, cancel := context.WithTimeout(ctx, reclaimInterval)
+	defer cancel()
+	err := dbOf(e).Compact(ctx, lower, upper, false)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errReclaimInterrupted
+	}
+	return err
+}
+
+// awaitBackupSnapshots waits until the log segments that exist now are closed. Their snapshots would keep
+// the deleted records.
+func (r *reclaimer) awaitBackupSnapshots(ctx context.Context) error {
+	existing := r.engine.segments.FinishedSegments()
+	isOld := func(s *Segment) bool { return slices.Contains(existing, s) }
+	for start := time.Now(); slices.ContainsFunc(r.engine.segments.FinishedSegments(), isOld); {
+		if time.Since(start) > reclaimInterval || !workers.Sleep(ctx, time.Second) {
 			return errReclaimInterrupted
-		case err != nil:
-			return err
 		}
 	}
 	return nil
