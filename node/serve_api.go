@@ -111,6 +111,9 @@ func (b *APIBackend) NotReady() string { return b.node.NotReady() }
 // confirmed.
 func (b *APIBackend) MayRunJobs() bool { return b.NotReady() == "" && b.node.status.ClockConfirmed() }
 
+// HasFullDisks reports whether any member is known to have a full disk.
+func (b *APIBackend) HasFullDisks() bool { return b.node.view.HasFullDisks() }
+
 // ReachesMajority reports whether a majority of the members answer this node's requests. It does not
 // block.
 func (b *APIBackend) ReachesMajority() bool { return b.node.view.ReachesMajority() }

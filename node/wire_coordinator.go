@@ -22,7 +22,7 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 		},
 		IsBookkeeping: func(bucket uint64) bool {
 			b, ok := n.view.Snapshot().BucketByID(bucket)
-			return ok && (b.Name == metadata.TransactionBucket || b.IsStreamLog())
+			return ok && (b.Name == metadata.TransactionBucket || b.Name == metadata.TableLeaseBucket || b.IsStreamLog())
 		},
 	})
 	undo.add(func() error { n.coordinator.Close(); return nil })

@@ -81,3 +81,18 @@ func TestReadKeepsWatermarks(t *testing.T) {
 		t.Errorf("the read returns %q", step.Value)
 	}
 }
+
+func TestReadAgreedAmong(t *testing.T) {
+	for older, want := range map[uint64]bool{10: true, 5: false} {
+		var read Read[string]
+		read.Begin(bothOwnersQuorum)
+		read.OnReply(2, answerWith("unfinished", 20, 0, 0))
+		read.OnReply(0, answerWith("chosen", 10, 0, 0))
+		if read.OnReply(1, answerWith("chosen", older, 0, 0)).Done {
+			t.Fatal("the read ignored the newest value")
+		}
+		if got, agreed := read.AgreedAmong(func(replica int) bool { return replica < 2 }); agreed != want || got != "chosen" {
+			t.Errorf("with the ballots 10 and %d: got %q, %t", older, got, agreed)
+		}
+	}
+}

@@ -25,6 +25,12 @@ func (v *View) IsDiskFull(id ring.NodeID) bool {
 	return found
 }
 
+// HasFullDisks reports whether IsDiskFull is true for any member.
+func (v *View) HasFullDisks() bool {
+	nodes := v.fullDisks.nodes.Load()
+	return nodes != nil && slices.ContainsFunc(*nodes, v.meta.Snapshot().IsMember)
+}
+
 // RecordDiskFull records the report of a peer or of the local node.
 func (v *View) RecordDiskFull(id ring.NodeID, isFull bool) {
 	v.fullDisks.mu.Lock()

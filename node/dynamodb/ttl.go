@@ -27,7 +27,7 @@ const (
 	// overdueAfter is how long the lease holder leaves an expired item to its first owner.
 	overdueAfter = 10 * time.Second
 	// maxIndexWait is how long the lease holder waits for builds of the expiry index before it scans. A
-	// build cannot finish on a full disk, where deletes matter most.
+	// build cannot finish on a nearly full disk. Once a disk is full, the lease holder does not wait.
 	maxIndexWait = 10 * time.Minute
 	// sweepRetryDelay is the pause after a failure to acquire the lease or to sweep a table.
 	sweepRetryDelay = 10 * time.Second
@@ -230,7 +230,7 @@ func (a *api) sweepOverdueBatch(ctx context.Context, t *tableInfo, p *sweepProgr
 	}
 	for native, err := range a.client.Indexes(t.Name).Query(ctx, metadata.ExpiryIndexName, p.overdue) {
 		p.overdue.Resume = native.Resume
-		if errors.Is(err, client.ErrIndexBuilding) && time.Now().Before(p.indexDeadline) {
+		if errors.Is(err, client.ErrIndexBuilding) && time.Now().Before(p.indexDeadline) && !a.node.HasFullDisks() {
 			return false, nil
 		}
 		if err != nil {
