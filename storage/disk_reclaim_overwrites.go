@@ -24,13 +24,14 @@ type overwriteLedger struct {
 }
 
 // countOverwritten notes the record that an update replaces. Unless the disk is nearly full, only the
-// removal of all values counts, so that ordinary puts take no lock.
+// removal of all values or of an expired one counts, so that ordinary puts take no lock.
 func (e *engine) countOverwritten(it *itemUpdate) {
 	if !it.exists {
 		return
 	}
 	removesValues := it.new.state.HasOnlyDeletes() && (it.oldRecordInferred || !it.old.state.HasOnlyDeletes())
-	if !removesValues && !e.space.isNearlyFull() {
+	discardsValues := it.new.state.HasDiscardedValue() && it.new.state.ValueBytes() < it.old.state.ValueBytes()
+	if !removesValues && !discardsValues && !e.space.isNearlyFull() {
 		return
 	}
 	leaf := LeafOf(it.key.Token)

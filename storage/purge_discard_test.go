@@ -192,3 +192,15 @@ func TestMergeIntoDiscardedValue(t *testing.T) {
 	}
 	s.checkPurgeQueue(t)
 }
+
+func TestDiscardBesideLiveSiblingIsReclaimed(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
+	s.putWithTTL(t, k, strings.Repeat("v", 1000), time.Minute)
+	s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "live")})
+	s.discardAfter(t, time.Hour)
+	wantValues(t, s.get(t, k), ",live")
+	if got := s.engine.overwrites.take(k.Bucket).bytes; got < 1000 {
+		t.Errorf("the reclaimer knows of %d bytes", got)
+	}
+}
