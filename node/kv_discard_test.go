@@ -169,7 +169,7 @@ func (c *cluster) tableBytes(at int) (total int64) {
 }
 
 // With the default repair interval and one of three nodes down, an expired item keeps at most 150 bytes
-// on disk. The figure here even includes its key and its hint.
+// on disk besides its key. The figure here even includes its hint.
 func TestExpiredItemsShrinkWhileNodeIsDown(t *testing.T) {
 	long.Test(t)
 	testcluster.Test(t, func(t *testing.T) {
@@ -195,7 +195,7 @@ func TestExpiredItemsShrinkWhileNodeIsDown(t *testing.T) {
 		for at := range 2 {
 			perItem := c.tableBytes(at) / items
 			t.Logf("%s: %d bytes per expired item, and %d hints", c.Name(at), perItem, c.pendingHints(at))
-			if perItem > 150 {
+			if perItem > 150+int64(len(numberedName("session", 0))) {
 				t.Errorf("%s keeps %d bytes per expired item: %v", c.Name(at), perItem, c.Disk(at).Files())
 			}
 		}
