@@ -32,7 +32,10 @@ func (p *Purger) load() error {
 			return err
 		}
 	}
-	return errors.Join(p.loadCounts(), p.loadDiscardPosition())
+	if err := p.loadDiscardPosition(); err != nil {
+		return err
+	}
+	return p.loadCounts()
 }
 
 // purgeCountSize is the size of one element under purgeCountsKey: a bucket and its number of entries.
