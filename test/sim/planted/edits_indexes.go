@@ -12,7 +12,7 @@ var indexEdits = []edit{
 		`if indexChanges != nil && planted.Is("index-second-batch") {
 			second := t.engine.newBatch()
 			indexChanges.stage(second)
-			second.Commit(nil)
+			unwrap(second.pebbleBatch).Commit(nil)
 			indexChanges = nil
 		}
 		if it.skipIndexes { indexChanges = nil }`),
