@@ -319,6 +319,7 @@ func (a *Archiver) tick(ctx context.Context) error {
 		return nil
 	}
 	a.handleBackupRequest(snap.Archiving)
+	a.yieldDiskSpace()
 	if a.opts.Status.CheckClock(ctx) != nil {
 		// Ending a segment advances the HLC, so a fast wall clock would spread a future timestamp
 		// to all nodes. The node reports the clock problem elsewhere.

@@ -159,6 +159,22 @@ func bytesAboveSpoolFloor(space storage.SpaceStats) int64 {
 	return int64(space.FreeBytes) - int64(space.ReserveBytes-space.ReserveBytes/8)
 }
 
+// yieldDiskSpace deletes uploaded spool files while less than twice the reserve is free. Without them, change
+// feeds read the archive and some packs are skipped, which is better than rejecting writes.
+func (a *Archiver) yieldDiskSpace() {
+	space := a.opts.Store.SpaceStats()
+	shortfall := 2*int64(space.ReserveBytes) - int64(space.FreeBytes)
+	if space.Full {
+		shortfall = math.MaxInt64
+	}
+	if shortfall <= 0 {
+		return
+	}
+	if err := a.spool.FreeSpace(shortfall, a.opts.Now()); err != nil {
+		a.opts.Log.Warn("failed to delete uploaded files from the backup spool", "error", err)
+	}
+}
+
 // takenOverProcesses returns the ended processes whose writes this node archives.
 func (a *Archiver) takenOverProcesses() (out []uint64) {
 	a.mu.Lock()

@@ -255,9 +255,22 @@ func (s *Spool) MarkArchived(files []File, now time.Time) error {
 			errs = append(errs, s.FS.Rename(oldPath, s.path(*f)))
 		}
 	}
+	return errors.Join(append(errs, s.trim(now, s.MaxRetainedBytes))...)
+}
+
+// FreeSpace deletes the oldest uploaded files, until it has freed the given number of bytes or none is left.
+func (s *Spool) FreeSpace(bytes int64, now time.Time) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.trim(now, s.retainedBytes-bytes)
+}
+
+// trim deletes the uploaded files that exceed the retention time or maxBytes. The caller must hold s.mu.
+func (s *Spool) trim(now time.Time, maxBytes int64) error {
+	var errs []error
 	remaining := s.files[:0]
 	for _, f := range s.files {
-		if f.archived && (now.Sub(f.End.Time()) > s.Retention || s.retainedBytes > s.MaxRetainedBytes) {
+		if f.archived && (now.Sub(f.End.Time()) > s.Retention || s.retainedBytes > maxBytes) {
 			s.addUsage(f, -1)
 			errs = append(errs, s.FS.Remove(s.path(f)))
 			s.removed.record(f)

@@ -187,6 +187,24 @@ func TestRetentionIsBounded(t *testing.T) {
 	}
 }
 
+func TestFreeSpaceDeletesOnlyUploadedFiles(t *testing.T) {
+	s := mustOpen(t, vfs.NewMem())
+	for n := range 5 {
+		_, err := s.writeSecond(n + 1)
+		must(t, err)
+	}
+	now := boundaryAt(5).Time()
+	must(t, s.MarkArchived(s.PendingFiles()[:3], now))
+	must(t, s.FreeSpace(1, now))
+	if got, complete := s.FilesFromNumber(1); len(got) != 4 || got[0].End != boundaryAt(2) || complete {
+		t.Errorf("after freeing one byte, %+v are kept; complete: %t", got, complete)
+	}
+	must(t, s.FreeSpace(math.MaxInt64, now))
+	if got := s.verifyPendingFiles(t); !slices.Equal(got, []int{4, 5}) || len(s.FilesSince(0)) != 2 {
+		t.Errorf("%+v are kept, want only the pending seconds 4 and 5", s.FilesSince(0))
+	}
+}
+
 // TestCrashRecovery injects an error at each file system operation, one per run, and then simulates
 // a power loss.
 func TestCrashRecovery(t *testing.T) {
