@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -58,7 +60,7 @@ func (r *run) await(what string, limit time.Duration, conditions ...func(context
 			}
 		}
 		if len(problems) == 0 {
-			if waited := time.Since(start); waited > time.Second {
+			if waited := time.Since(start); waited >= 2*time.Second {
 				r.trace.add(clientHost, "waited %v for %s", waited, what)
 			}
 			return nil
@@ -87,13 +89,8 @@ func (r *run) checkSmallDisks() error {
 			return err
 		}
 	}
-	for _, step := range r.load.removalSteps() {
-		if err := r.await(string(r.load.Removal)+" to be accepted", requestPatience, step); err != nil {
-			return err
-		}
-	}
-	if r.load.Removal == Expiry {
-		time.Sleep(time.Until(r.workloadEnd.Add(loadTTL + time.Second)))
+	if err := r.removeLoad(); err != nil {
+		return err
 	}
 	err := r.await("the cluster to recover", livenessTimeout,
 		r.spaceIsFree, r.hintsAreDelivered, r.ringIsStable, r.writesAreAccepted)
@@ -101,6 +98,28 @@ func (r *run) checkSmallDisks() error {
 		err = r.finishTopologyChange()
 	}
 	return err
+}
+
+// removeLoad removes the load's items, or waits for them to expire.
+func (r *run) removeLoad() error {
+	if r.load.Removal == Expiry {
+		time.Sleep(time.Until(r.workloadEnd.Add(loadTTL + time.Second)))
+	}
+	for steps := range slices.Chunk(r.load.removalSteps(), numLoadPartitionKeys/2) {
+		err := r.await(string(r.load.Removal)+" to be accepted", requestPatience, func(ctx context.Context) error {
+			errs := make([]error, len(steps))
+			var running sync.WaitGroup
+			for i, step := range steps {
+				running.Go(func() { errs[i] = step(ctx) })
+			}
+			running.Wait()
+			return cmp.Or(errs...)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // fullDiskPattern matches the errors that blame a full disk.
@@ -177,7 +196,7 @@ func (r *run) spaceIsFree(context.Context) error {
 		space := r.c.members[i].disk.space
 		var dataBytes int64
 		for name, size := range space.Files() {
-			if path.Ext(name) != ".log" && path.Base(name) != "ballast" {
+			if !isSpareFile(name) {
 				dataBytes += size
 			}
 		}
@@ -191,6 +210,12 @@ func (r *run) spaceIsFree(context.Context) error {
 			limit>>10, strings.Join(problems, ", "))
 	}
 	return nil
+}
+
+// isSpareFile reports whether a file's size is independent of the stored items: the ballast, a
+// write-ahead log, or an uploaded spool file. writesAreAccepted fails if they keep a disk full.
+func isSpareFile(name string) bool {
+	return path.Base(name) == "ballast" || path.Ext(name) == ".log" || path.Ext(name) == ".done"
 }
 
 // writesAreAccepted checks that no node is full, and that all owners of some keys store a put.

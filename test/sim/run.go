@@ -179,6 +179,7 @@ func (r *run) execute() {
 	}
 	if r.load != nil {
 		r.checkLoad()
+		_ = r.load.db.Close() // its goroutines would count as leaked
 	}
 	if r.in.disksLost == 0 && strings.Contains(r.trace.String(), rollbackLogMessage) {
 		r.addViolation("a node detected a disk rollback, but none was injected")

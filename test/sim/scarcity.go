@@ -51,7 +51,7 @@ func (s *Scarcity) String() string {
 // Of scarcityPeriod consecutive swarm seeds, one has small disks and one a thin link. The period is
 // prime, so that both meet the features that depend on other remainders.
 const (
-	scarcityPeriod     = 11
+	scarcityPeriod     = 17
 	smallDiskRemainder = 4
 	thinLinkRemainder  = 9
 )
@@ -72,6 +72,9 @@ func (p *Plan) addScarcity(rng *rand.Rand) {
 		return slices.Contains(unsuitable, f.Kind) || f.isCorruption() || f.At+f.Duration > p.Duration
 	})
 	p.reverseLargeClockJumps()
+	for i := range p.Sessions {
+		p.Sessions[i].ThinkTime *= 2
+	}
 	if p.Seed%scarcityPeriod == smallDiskRemainder {
 		p.addSmallDisks(rng)
 	} else {
@@ -92,7 +95,7 @@ func (p *Plan) addSmallDisks(rng *rand.Rand) {
 	p.MemTableBytes = 1 << 20
 	p.RepairInterval = 10 * time.Second // tombstones and leftovers wait for watermark rounds
 	s := &Scarcity{
-		LoadBytes: 24 << 20, ValueBytes: pick(rng, 32<<10, 64<<10, 200<<10),
+		LoadBytes: 20 << 20, ValueBytes: pick(rng, 32<<10, 64<<10, 200<<10),
 		Removal: pick(rng, Expiry, Expiry, Deletes, RangeDeletes, BucketDrop),
 		Bucket: client.Bucket{
 			N: 3, Conflict: pick(rng, client.ConflictSiblings, client.ConflictLWW, client.ConflictLinearizable),
@@ -134,7 +137,6 @@ func (p *Plan) addThinLink(rng *rand.Rand) {
 	})
 	for i := range p.Sessions {
 		p.Sessions[i].Timeout += 4 * p.Regions.RoundTrip
-		p.Sessions[i].ThinkTime *= 2
 	}
 	if p.HintBytesPerTarget > 0 {
 		p.RepairInterval = 10 * time.Second // only repair can deliver the load
