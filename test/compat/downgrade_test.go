@@ -16,7 +16,7 @@ import (
 
 // TestDowngradeAndUpgrade downgrades a node to the latest release and upgrades it again. That
 // release must accept writes and read all values, including those in blob files (value separation),
-// although it never creates such files itself.
+// although it never creates such files itself. Its writes must not leave a stale bucket size behind.
 func TestDowngradeAndUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -37,7 +37,7 @@ func downgradeAndUpgrade(t *testing.T, r release.Release) {
 	want, contexts := make([]string, items), make([]client.Context, items)
 	write := func(cl *client.Client, round int) {
 		for i := round * part; i < items; i++ {
-			want[i] = fmt.Sprint(round, strings.Repeat(fmt.Sprint(" ", i), 300))
+			want[i] = fmt.Sprint(round, strings.Repeat(fmt.Sprint(" ", i), 300+round))
 			if _, err := cl.Put(t.Context(), "default", client.NewKey(fmt.Sprint(i), ""),
 				[]byte(want[i]), client.WithContext(contexts[i])); err != nil {
 				t.Fatal(err)
@@ -62,6 +62,16 @@ func downgradeAndUpgrade(t *testing.T, r release.Release) {
 		}
 		if blobs, err := filepath.Glob(filepath.Join(node.Dir, "db", "*.blob")); round == 0 && len(blobs) == 0 {
 			t.Fatalf("no blob file exists, so value separation is not tested: %v", err)
+		}
+		if binary == currentBinary {
+			var size int64
+			for i, value := range want {
+				size += int64(len(fmt.Sprint(i)) + len(value))
+			}
+			c.Within(proctest.WaitTimeout, "the bucket's size is exact", func() bool {
+				got, err := cl.ListBuckets(t.Context(), client.OnlyBucket("default"), client.WithUsage())
+				return err == nil && got[0].Bytes == size
+			})
 		}
 		write(cl, round+1)
 	}
