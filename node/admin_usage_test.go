@@ -2,13 +2,11 @@ package node_test
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -72,9 +70,9 @@ func TestSizeOfUnevenBucket(t *testing.T) {
 	})
 }
 
-// While a disk fills, doctor predicts when it will be full and names the growing bucket. The history
+// While a disk fills, its node predicts when it will be full and names the growing bucket. The history
 // survives restarts.
-func TestDoctorPredictsFullDisk(t *testing.T) {
+func TestNodePredictsFullDisk(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		const reserve, step = 1 << 20, 100_000
 		c := newCluster(t, testcluster.Options{Nodes: 1, Configure: func(_ int, cfg *config.Config) {
@@ -92,12 +90,12 @@ func TestDoctorPredictsFullDisk(t *testing.T) {
 			time.Sleep(6 * time.Second) // for the first sample
 		}
 		restartAfter(0)
-		diskFinding := func() doctor.Finding {
-			findings, err := doctor.RunChecks(t.Context(), c.ClientAt(0))
+		forecast := func() *client.DiskForecast {
+			status, err := c.ClientAt(0).Status(t.Context())
 			must(t, err)
-			return findings[slices.IndexFunc(findings, func(f doctor.Finding) bool { return f.Check == "disks" })]
+			return status.Nodes[0].Troubles.DiskForecast
 		}
-		if f := diskFinding(); f.State != doctor.StateOK {
+		if f := forecast(); f != nil {
 			t.Errorf("before any growth: %+v", f)
 		}
 		for i := range 5 {
@@ -107,15 +105,14 @@ func TestDoctorPredictsFullDisk(t *testing.T) {
 			restartAfter(30 * time.Minute)
 		}
 		restartAfter(0)
-		f := diskFinding()
-		if f.State != doctor.StateWarn || !strings.Contains(f.Message, "the disk of n1 will be full in about 18h") ||
-			!strings.Contains(f.Message, "growing buckets: events (") || strings.Contains(f.Message, "default") {
+		f := forecast()
+		if f == nil || f.FullIn.Truncate(time.Hour) != 17*time.Hour || len(f.Buckets) != 1 || f.Buckets[0].Bucket != "events" {
 			t.Errorf("got %+v", f)
 		}
 		if want := `starling_bucket_bytes{bucket="events"} 500005`; !strings.Contains(c.fetchMetrics(0), want) {
 			t.Errorf("the metrics lack %s", want)
 		}
 		c.SetDiskFree(0, 4<<30)
-		c.Eventually("the warning ends", func() bool { return diskFinding().State == doctor.StateOK })
+		c.Eventually("the warning ends", func() bool { return forecast() == nil })
 	})
 }

@@ -98,6 +98,12 @@ func TestDiagnose(t *testing.T) {
 		{func(s *clusterState) {
 			s.status.Nodes[0].Troubles.DiskForecast = &client.DiskForecast{FullIn: time.Hour, BytesPerHour: 2 << 30}
 		}, "disks", StateWarn, "disk of a will be full 1h 2.0 GiB no bucket other programs"},
+		{func(s *clusterState) {
+			s.status.Nodes[0].Troubles.DiskForecast = &client.DiskForecast{
+				FullIn: 1053 * time.Minute, BytesPerHour: 2 << 30,
+				Buckets: []client.BucketGrowth{{Bucket: "events", BytesPerHour: 1 << 30}},
+			}
+		}, "disks", StateWarn, "about 18h0m0s, growing buckets: events (1.0 GiB per hour) bucket list"},
 		{
 			func(s *clusterState) { s.status.Nodes[0].Troubles = &client.NodeTroubles{ForeignGossip: 2} },
 			"gossip", StateWarn, "another cluster a --cluster",
