@@ -63,9 +63,13 @@ func echoValues(t *testing.T, from, to string, bulk bool, values [][]byte) echoT
 			return countingConn{conn, &read, &written}, err
 		}
 	})
+	call := p.Call
+	if bulk {
+		call = p.CallBulk
+	}
 	payload := 0
 	for _, v := range values {
-		reply, err := p.call(timeoutContext(t, time.Minute), peerTwo, readRequest(string(v)), bulk)
+		reply, err := call(timeoutContext(t, time.Minute), peerTwo, readRequest(string(v)))
 		if err != nil || !bytes.Equal(reply.GetRead().GetState(), v) {
 			t.Fatalf("a value of %d bytes returned as %d: %v", len(v), len(reply.GetRead().GetState()), err)
 		}

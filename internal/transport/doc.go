@@ -2,8 +2,9 @@
 // long-lived gRPC streams, replies are matched by ID, deadlines propagate with each request, and
 // every queue is bounded.
 //
-// Pool is the client side. It keeps up to two links per peer, each with its own TCP connection: one
-// for latency-sensitive requests and one for bulk traffic, to avoid head-of-line blocking. A link
+// Pool is the client side. It keeps up to three links per peer, each with its own TCP connection to
+// avoid head-of-line blocking: one for latency-sensitive requests, one for large messages, and one
+// for background work, which is paced and has no deadline (see Pool.CallBackground). A link
 // connects on first use and reconnects on the next call after a failure, subject to backoff. During
 // backoff, calls fail immediately with the last error.
 //

@@ -65,6 +65,9 @@ type ExpiredError struct {
 	Peer Peer
 	// Sent is false when the request certainly never left this node.
 	Sent bool
+	// Bulk is true if the call used the connection for large messages. The timeout may then be due to the
+	// link's bandwidth, and says nothing about the peer.
+	Bulk bool
 	Err  error
 }
 

@@ -19,11 +19,11 @@ const (
 	maxBackoff = 2 * time.Second
 )
 
-// link is a Pool's connection to one peer for one traffic class (latency-sensitive or bulk). It
+// link is a Pool's connection to one peer for one traffic class. It
 // holds the current stream and the reconnect backoff. Pool.mu guards all fields except counters.
 type link struct {
-	pool *Pool
-	bulk bool
+	pool  *Pool
+	class trafficClass
 
 	currentStream *stream   // nil when no stream is open or connecting
 	addr          string    // address used by the last attempt
@@ -72,7 +72,7 @@ func (l *link) onStreamEnd(s *stream, err error, gotReply bool) {
 			level = slog.LevelInfo // a graceful shutdown is expected
 		}
 		l.pool.opts.Logger.Log(context.Background(), level, "peer connection failed",
-			"peer", s.peer, "bulk", l.bulk, "error", err)
+			"peer", s.peer, "class", l.class, "error", err)
 	}
 }
 

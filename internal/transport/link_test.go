@@ -63,7 +63,7 @@ func TestFramesAreBounded(t *testing.T) {
 		t.Errorf("frame sizes %v with %d calls in flight, want %v with 10", frames, len(s.inFlightCalls), want)
 	}
 	for id := range s.inFlightCalls {
-		s.abandon(s.inFlightCalls[id])
+		_ = s.abandon(s.inFlightCalls[id], nil)
 	}
 	if batch := s.takeBatch(); len(batch) != 2 {
 		t.Errorf("batch of %d calls after capacity was freed", len(batch))
@@ -95,8 +95,8 @@ func TestQueueIsBoundedInBytes(t *testing.T) {
 	if err := s.submit(newCallWithSize(1, later)); !errors.As(err, &oe) {
 		t.Errorf("beyond the budget: %v", err)
 	}
-	if sent, open := s.abandon(oversized); !sent || !open {
-		t.Errorf("abandoned: sent %v, open %v", sent, open)
+	if expired := s.abandon(oversized, nil); expired == nil || !expired.Sent {
+		t.Errorf("abandoned: %v", expired)
 	}
 	if err := s.submit(newCallWithSize(1, later)); err != nil || s.outstandingBytes != 1 {
 		t.Errorf("after capacity was freed: %v, %d bytes", err, s.outstandingBytes)

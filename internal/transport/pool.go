@@ -22,9 +22,21 @@ type Pool struct {
 }
 
 type linkKey struct {
-	id   NodeID
-	bulk bool // true for the bulk connection, false for the latency-sensitive one
+	id    NodeID
+	class trafficClass
 }
+
+// trafficClass selects one of the connections to a peer.
+type trafficClass int
+
+const (
+	requestClass    trafficClass = iota // small, latency-sensitive calls
+	bulkClass                           // large calls that have a deadline
+	backgroundClass                     // see Pool.CallBackground
+	numClasses
+)
+
+func (c trafficClass) String() string { return [numClasses]string{"requests", "bulk", "background"}[c] }
 
 // NewPool returns a pool without connections.
 func NewPool(o Options) *Pool {
@@ -41,38 +53,46 @@ func NewPool(o Options) *Pool {
 // The body of a successful reply matches the request type. The error is an *UnreachableError,
 // *ExpiredError, *OverloadError, *HelloRefusedError, *RequestTooLargeError, *ClockError or *PeerError.
 func (p *Pool) Call(ctx context.Context, peer Peer, req *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := p.call(ctx, peer, req, false)
+	reply, err := p.call(ctx, peer, req, requestClass)
 	if needsBulkRetry(err) && isReadOnly(req) {
-		return p.call(ctx, peer, req, true)
+		return p.call(ctx, peer, req, bulkClass)
 	}
 	return reply, err
 }
 
-// CallBulk is like Call but uses the bulk stream. It is meant for hints, repair, range streaming
-// and other traffic that may be large and is not latency-sensitive.
+// CallBulk is like Call but uses the bulk stream. It is meant for requests that may be large or have
+// large replies, and that need a deadline. For bulk work, use CallBackground.
 func (p *Pool) CallBulk(ctx context.Context, peer Peer, req *pb.PeerRequest) (*pb.PeerReply, error) {
-	return p.call(ctx, peer, req, true)
+	return p.call(ctx, peer, req, bulkClass)
 }
 
-func (p *Pool) call(ctx context.Context, peer Peer, req *pb.PeerRequest, bulk bool) (*pb.PeerReply, error) {
-	if err := ctx.Err(); err != nil {
-		return nil, &ExpiredError{Peer: peer, Err: err}
-	}
+func (p *Pool) call(ctx context.Context, peer Peer, req *pb.PeerRequest, class trafficClass) (*pb.PeerReply, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = time.Now().Add(defaultTimeout)
 	}
+	return p.submitAndWait(ctx, peer, class, newCall(req, deadline, nil))
+}
+
+// submitAndWait sets c.done, and blocks until c has completed or ctx is done.
+func (p *Pool) submitAndWait(ctx context.Context, peer Peer, class trafficClass, c *call) (*pb.PeerReply, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, &ExpiredError{Peer: peer, Err: err}
+	}
 	done := make(chan struct{})
-	c := newCall(req, deadline, func(*pb.PeerReply, error) { close(done) })
-	s, err := p.submit(peer, bulk, c)
+	c.done = func(*pb.PeerReply, error) { close(done) }
+	s, err := p.submit(peer, class, c)
 	if err != nil {
 		return nil, err
 	}
 	select {
 	case <-done:
 	case <-ctx.Done():
-		if sent, removed := s.abandon(c); removed {
-			return nil, &ExpiredError{Peer: peer, Sent: sent, Err: ctx.Err()}
+		if expired := s.abandon(c, ctx.Err()); expired != nil {
+			if class == backgroundClass {
+				s.closeIfAbandoned()
+			}
+			return nil, expired
 		}
 		<-done
 	}
@@ -80,12 +100,15 @@ func (p *Pool) call(ctx context.Context, peer Peer, req *pb.PeerRequest, bulk bo
 }
 
 // submit queues c on the peer's stream. If it returns an error, c.done is never called.
-func (p *Pool) submit(peer Peer, bulk bool, c *call) (*stream, error) {
+func (p *Pool) submit(peer Peer, class trafficClass, c *call) (*stream, error) {
 	if c.size > maxRequestOrReplyBytes {
 		return nil, &RequestTooLargeError{Size: c.size, Limit: maxRequestOrReplyBytes}
 	}
+	if class == requestClass && c.size >= bulkThresholdBytes {
+		class = bulkClass
+	}
 	for mayRetry := true; ; mayRetry = false {
-		s, err := p.getOrStartStream(peer, bulk || c.size >= bulkThresholdBytes)
+		s, err := p.getOrStartStream(peer, class)
 		if err == nil {
 			err = s.submit(c)
 		}
@@ -103,28 +126,28 @@ func (p *Pool) CallAsync(deadline time.Time, peer Peer, req *pb.PeerRequest, don
 	if isReadOnly(req) {
 		callback = func(reply *pb.PeerReply, err error) {
 			if needsBulkRetry(err) {
-				p.callAsync(deadline, peer, req, true, done)
+				p.callAsync(deadline, peer, req, bulkClass, done)
 				return
 			}
 			done(reply, err)
 		}
 	}
-	p.callAsync(deadline, peer, req, false, callback)
+	p.callAsync(deadline, peer, req, requestClass, callback)
 }
 
 func (p *Pool) callAsync(
-	deadline time.Time, peer Peer, req *pb.PeerRequest, bulk bool, done func(*pb.PeerReply, error),
+	deadline time.Time, peer Peer, req *pb.PeerRequest, class trafficClass, done func(*pb.PeerReply, error),
 ) {
 	if !time.Now().Before(deadline) {
 		done(nil, &ExpiredError{Peer: peer, Err: context.DeadlineExceeded})
-	} else if _, err := p.submit(peer, bulk, newCall(req, deadline, done)); err != nil {
+	} else if _, err := p.submit(peer, class, newCall(req, deadline, done)); err != nil {
 		done(nil, err)
 	}
 }
 
 // getOrStartStream returns the current stream to a peer, or starts one if the link's backoff allows
 // it.
-func (p *Pool) getOrStartStream(peer Peer, bulk bool) (*stream, error) {
+func (p *Pool) getOrStartStream(peer Peer, class trafficClass) (*stream, error) {
 	if peer.ID == (NodeID{}) || peer.Addr == "" {
 		return nil, &UnreachableError{Peer: peer, Err: errors.New("a peer must have a node id and an address")}
 	}
@@ -134,10 +157,10 @@ func (p *Pool) getOrStartStream(peer Peer, bulk bool) (*stream, error) {
 	if p.closed {
 		return nil, &UnreachableError{Peer: peer, Err: ErrClosed}
 	}
-	key := linkKey{id: peer.ID, bulk: bulk}
+	key := linkKey{id: peer.ID, class: class}
 	l := p.links[key]
 	if l == nil {
-		l = &link{pool: p, bulk: bulk}
+		l = &link{pool: p, class: class}
 		p.links[key] = l
 	}
 	return l.getOrStartStream(peer, self)
@@ -148,8 +171,8 @@ func (p *Pool) getOrStartStream(peer Peer, bulk bool) (*stream, error) {
 func (p *Pool) ResetBackoff(id NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, bulk := range []bool{false, true} {
-		if l := p.links[linkKey{id, bulk}]; l != nil {
+	for class := range numClasses {
+		if l := p.links[linkKey{id, class}]; l != nil {
 			l.numFailures, l.retryAt = 0, time.Time{}
 		}
 	}

@@ -22,6 +22,44 @@ func (s *stream) scheduleExpiry(t time.Time) {
 	}
 }
 
+// expire accounts for a call that was removed from the stream without a reply, and returns its error.
+// The caller must hold s.mu.
+func (s *stream) expire(c *call, cause error) *ExpiredError {
+	s.outstandingBytes -= c.size
+	bulk := s.link.class == bulkClass
+	if bulk && c.sent && c.size >= bulkThresholdBytes {
+		s.lastExpiredID = max(s.lastExpiredID, c.req.Id)
+	}
+	return &ExpiredError{Peer: s.peer, Sent: c.sent, Bulk: bulk, Err: cause}
+}
+
+// AwaitExpiredWrites waits until the large requests that expired on their way to a peer have arrived.
+// The peer still applies them, so a caller that is about to send the same data again may not have to.
+// The result is false if there were none, or if the connection broke or ctx was done first.
+func (p *Pool) AwaitExpiredWrites(ctx context.Context, peer Peer) bool {
+	s := p.currentStream(peer.ID, bulkClass)
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	id := s.lastExpiredID
+	s.mu.Unlock()
+	if id == 0 {
+		return false
+	}
+	// The stream is FIFO, so a ping arrives after them.
+	ping := newCall(newPing(), time.Now().Add(unpacedStallTimeout), nil)
+	if _, err := p.submitAndWait(ctx, peer, bulkClass, ping); err != nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.lastExpiredID == id {
+		s.lastExpiredID = 0
+	}
+	return true
+}
+
 // failExpiredCalls fails the calls whose deadline has passed.
 func (s *stream) failExpiredCalls() {
 	var completed completedCalls
@@ -37,8 +75,7 @@ func (s *stream) failExpiredCalls() {
 			}
 			return false
 		}
-		s.outstandingBytes -= c.size
-		completed.add(c, nil, &ExpiredError{Peer: s.peer, Sent: c.sent, Err: context.DeadlineExceeded})
+		completed.add(c, nil, s.expire(c, context.DeadlineExceeded))
 		return true
 	}
 	s.queue = slices.DeleteFunc(s.queue, expired)

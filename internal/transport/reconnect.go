@@ -61,7 +61,7 @@ func (l *link) reconnect(ctx context.Context) {
 		}
 		if err != nil && ctx.Err() == nil {
 			l.pool.opts.Logger.Warn("failed to reconnect to a peer; keeping the existing connection",
-				"peer", next.peer, "bulk", l.bulk, "error", err)
+				"peer", next.peer, "class", l.class, "error", err)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func (l *link) replace(old, next *stream) bool {
 }
 
 // drain closes a replaced stream once its outstanding calls have completed. It terminates because
-// every call has a deadline.
+// every call has a deadline or makes progress.
 func (s *stream) drain() {
 	for workers.Sleep(s.ctx, drainPollInterval) {
 		s.mu.Lock()

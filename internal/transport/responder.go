@@ -25,7 +25,8 @@ type responder struct {
 	server          *Server
 	opts            *Options
 	stream          serverStream
-	bulk            bool // true if the stream carries bulk traffic
+	bulk            bool                  // true if the stream carries bulk traffic
+	pacer           atomic.Pointer[pacer] // set after the handshake of a background stream
 	from            Peer
 	hello           *pb.Hello          // the peer's handshake message
 	peerLogPosition logPositionTracker // the peer's WAL position; used only by the reader goroutine
@@ -112,6 +113,12 @@ func (rs *responder) handshakeAndServe(timer *time.Timer, ended chan<- error) er
 	}
 	defer release()
 	rs.peerLogPosition = rs.opts.recordHello(h, rs.opts.Now())
+	if h.Paced && rs.bulk {
+		pacer := newPacer(rs.ctx, rs.stream)
+		rs.pacer.Store(pacer)
+		rs.stream = pacedServerStream{rs.stream, pacer}
+		rs.server.wg.Go(pacer.sendAcks)
+	}
 	rs.stream = rs.opts.Compression.wrapServer(rs.stream, h, rs.bulk)
 	timer.Stop()
 	rs.server.wg.Go(func() { ended <- rs.writeLoop() })
@@ -135,6 +142,9 @@ func (rs *responder) readLoop() error {
 		}
 		if err := rs.processFrame(&in); err != nil {
 			return err
+		}
+		if rs.pacer.Load() != nil && rs.numQueuedReplies() > 2*rs.opts.StreamInFlight {
+			return status.Error(codes.ResourceExhausted, "the peer sends requests faster than it receives the replies")
 		}
 	}
 	return errStopping
@@ -179,11 +189,16 @@ func (rs *responder) refuseHello(refused *HelloRefusedError) error {
 	return refused.toStatus()
 }
 
-// replyQueueFull reports whether the reader must pause until queued replies have been sent.
+// replyQueueFull reports whether the reader must pause until queued replies have been sent. The reader of a
+// paced stream never pauses, because the writer needs the acknowledgments that it receives.
 func (rs *responder) replyQueueFull() bool {
+	return rs.pacer.Load() == nil && rs.numQueuedReplies() > rs.opts.StreamInFlight
+}
+
+func (rs *responder) numQueuedReplies() int {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	return len(rs.replyQueue) > rs.opts.StreamInFlight
+	return len(rs.replyQueue)
 }
 
 // discardReplies discards the unsent replies and releases their in-flight slots.

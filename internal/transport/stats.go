@@ -27,13 +27,13 @@ type Stats struct {
 	BytesSent, BytesReceived, BytesSaved uint64
 }
 
-// Stats returns the statistics of the bulk links if bulk is true, and otherwise of the
-// latency-sensitive links.
+// Stats returns the statistics of the bulk and background links if bulk is true, and otherwise of
+// the latency-sensitive links.
 func (p *Pool) Stats(bulk bool) (st Stats) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for key, l := range p.links {
-		if key.bulk != bulk {
+		if (key.class != requestClass) != bulk {
 			continue
 		}
 		c := &l.counters

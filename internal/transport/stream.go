@@ -18,7 +18,8 @@ import (
 
 // stream is the client side of one connection to a peer, together with its outstanding calls. It
 // accepts calls while it is still connecting. It uses two goroutines besides gRPC's: stream.run
-// owns the connection and writes requests, and a second one reads replies.
+// owns the connection and writes requests, and a second one reads replies. A background stream has two
+// more, which send acknowledgments and watch its progress.
 type stream struct {
 	link     *link
 	opts     *Options
@@ -31,6 +32,7 @@ type stream struct {
 	peerLogPosition logPositionTracker           // the peer's WAL position; used only by readLoop
 	gotReply        bool                         // true once a reply has arrived; owned by readLoop until it exits
 	tlsConn         atomic.Pointer[tlsconn.Conn] // set after the handshake
+	pacer           atomic.Pointer[pacer]        // set after the handshake of a background stream, if the peer supports it
 	releaseProcess  func()                       // ends the admission of the peer's process; owned by run
 	sentLogPos      uint64                       // local WAL position last sent; accessed only by the writer
 
@@ -40,6 +42,8 @@ type stream struct {
 	inFlightCalls    map[uint64]*call // in-flight calls by ID
 	outstandingBytes int              // size of all queued and in-flight calls
 	lastCallID       uint64
+	lastExpiredID    uint64 // the last large request that expired in flight and may still be on its way, or 0
+	marker           *call  // see sendMarker; nil if none is queued or in flight
 	expiryTimer      *time.Timer
 	nextExpiry       time.Time // call deadline that expiryTimer is set for; zero if none
 
@@ -56,6 +60,7 @@ func newStream(l *link, peer Peer, self Identity) *stream {
 	}
 	s.ctx, s.cancel = context.WithCancelCause(l.pool.ctx)
 	s.expiryTimer = time.AfterFunc(time.Hour, s.failExpiredCalls)
+	s.expiryTimer.Stop() // until scheduleExpiry
 	return s
 }
 
@@ -75,13 +80,15 @@ func (s *stream) submit(c *call) error {
 	c.req.Id = s.lastCallID
 	s.queue = append(s.queue, c)
 	s.outstandingBytes += c.size
-	s.scheduleExpiry(c.deadline)
+	if c.workTimeout == 0 {
+		s.scheduleExpiry(c.deadline)
+	}
 	workers.Notify(s.wakeWriterCh)
 	return nil
 }
 
-// abandon removes c from the stream. removed is false if c has already completed.
-func (s *stream) abandon(c *call) (sent, removed bool) {
+// abandon removes c from the stream and returns its error, or nil if c has already completed.
+func (s *stream) abandon(c *call, cause error) *ExpiredError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.inFlightCalls[c.req.Id] == c {
@@ -90,10 +97,9 @@ func (s *stream) abandon(c *call) (sent, removed bool) {
 	} else if i := slices.Index(s.queue, c); i >= 0 {
 		s.queue = slices.Delete(s.queue, i, i+1)
 	} else {
-		return false, false
+		return nil
 	}
-	s.outstandingBytes -= c.size
-	return c.sent, true
+	return s.expire(c, cause)
 }
 
 // run connects, serves calls until the stream breaks, and then fails the remaining calls. Before
@@ -139,7 +145,7 @@ func (s *stream) connectAndServe() error {
 		return err
 	}
 	s.counters.connects.Add(1)
-	s.opts.Logger.Info("connected to a peer", "peer", s.peer, "bulk", s.link.bulk)
+	s.opts.Logger.Info("connected to a peer", "peer", s.peer, "class", s.link.class)
 	return s.runReadWriteLoops(st)
 }
 
@@ -172,7 +178,7 @@ func (s *stream) open(conn *grpc.ClientConn) (clientStream, error) {
 
 func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 	openStream := pb.NewReplicaClient(conn).Requests
-	if s.link.bulk {
+	if s.link.class != requestClass {
 		openStream = pb.NewReplicaClient(conn).Bulk
 	}
 	st, err := openStream(s.ctx)
@@ -181,6 +187,7 @@ func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 	}
 	sentAt := s.opts.Now()
 	hello := s.opts.Compression.offer(s.opts.newHello(s.self, s.peer.ID, sentAt))
+	hello.Paced = s.link.class == backgroundClass
 	h, err := s.opts.exchangeHellos(st, s.self, s.peer, hello)
 	if err != nil {
 		return nil, err
@@ -196,12 +203,25 @@ func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 	// To estimate the clock offset, assume that the peer read its clock halfway through the round
 	// trip.
 	s.peerLogPosition = s.opts.recordHello(h, sentAt.Add(receivedAt.Sub(sentAt)/2))
-	return s.opts.Compression.wrapClient(st, h, s.link.bulk, &s.counters.bytesSaved), nil
+	if hello.Paced && h.Paced {
+		pacer := newPacer(s.ctx, st)
+		s.pacer.Store(pacer)
+		st = pacedClientStream{st, pacer}
+	}
+	return s.opts.Compression.wrapClient(st, h, s.link.class != requestClass, &s.counters.bytesSaved), nil
 }
 
 // runReadWriteLoops runs the reader and the writer until either fails. It returns the reader's
 // error if gRPC ended the stream, or the cancellation cause if this node did.
 func (s *stream) runReadWriteLoops(st clientStream) error {
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	if s.link.class == backgroundClass {
+		helpers.Go(s.watchProgress)
+	}
+	if pacer := s.pacer.Load(); pacer != nil {
+		helpers.Go(pacer.sendAcks)
+	}
 	read := make(chan struct{})
 	go func() {
 		defer close(read)

@@ -10,7 +10,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxTimeout caps the timeout propagated to a peer.
+// maxTimeout caps the timeout propagated to a peer, except on a paced stream.
 const maxTimeout = time.Hour
 
 // writeLoop sends queued requests in frames until the stream ends.
@@ -57,9 +57,11 @@ func (s *stream) reportLogPosition() {
 	if s.opts.LogPositions.LocalPosition() == s.sentLogPos {
 		return
 	}
-	ping := &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{}}}
-	// If the queue is full, the next frame reports the position.
-	_ = s.submit(newCall(ping, time.Now().Add(defaultTimeout), func(*pb.PeerReply, error) {}))
+	ping := newCall(newPing(), time.Now().Add(defaultTimeout), func(*pb.PeerReply, error) {})
+	if s.link.class == backgroundClass {
+		ping.deadline, ping.workTimeout = time.Time{}, defaultTimeout
+	}
+	_ = s.submit(ping) // if the queue is full, the next frame reports the position
 }
 
 // nextBatch blocks until calls can be sent and returns the requests for the next frame. It returns
@@ -80,6 +82,17 @@ func (s *stream) nextBatch(idle <-chan time.Time) []*pb.PeerRequest {
 	return nil
 }
 
+// peerTimeout returns how long the peer may work on c if c is sent now.
+func (s *stream) peerTimeout(c *call, now time.Time) time.Duration {
+	if c.workTimeout == 0 {
+		return min(c.deadline.Sub(now), maxTimeout)
+	}
+	if s.pacer.Load() == nil {
+		c.workTimeout = min(c.workTimeout, maxTimeout) // the peer allows no more
+	}
+	return c.workTimeout
+}
+
 // takeBatch moves up to one frame of calls from s.queue to s.inFlightCalls and marks them as sent.
 // It fails calls that have already expired.
 func (s *stream) takeBatch() []*pb.PeerRequest {
@@ -92,21 +105,21 @@ func (s *stream) takeBatch() []*pb.PeerRequest {
 	}
 	now := time.Now()
 	bytes, consumed := 0, 0
+	maxBytes := s.pacer.Load().frameBytes(s.opts.FrameBytes)
 	batch := make([]*pb.PeerRequest, 0, min(len(s.queue), s.opts.FrameRequests))
 	for _, c := range s.queue {
-		full := len(batch) == s.opts.FrameRequests || len(batch) > 0 && bytes+c.size > s.opts.FrameBytes
-		if full || len(s.inFlightCalls) >= s.opts.StreamInFlight {
+		full := len(batch) == s.opts.FrameRequests || len(batch) > 0 && bytes+c.size > maxBytes
+		if full || len(s.inFlightCalls) >= s.opts.StreamInFlight && c != s.marker {
 			break
 		}
 		consumed++
-		remaining := c.deadline.Sub(now)
+		remaining := s.peerTimeout(c, now)
 		if remaining <= 0 {
-			s.outstandingBytes -= c.size
-			completed.add(c, nil, &ExpiredError{Peer: s.peer, Err: context.DeadlineExceeded})
+			completed.add(c, nil, s.expire(c, context.DeadlineExceeded))
 			continue
 		}
 		c.sent = true
-		c.req.TimeoutUs = uint64(max(1, min(remaining, maxTimeout).Microseconds()))
+		c.req.TimeoutUs = uint64(max(1, remaining.Microseconds()))
 		s.inFlightCalls[c.req.Id] = c
 		bytes += c.size
 		batch = append(batch, &c.req)

@@ -73,6 +73,7 @@ type tapDecoder struct {
 	streams      map[uint32][]byte // incomplete gRPC message per stream
 	// decompressor serves the whole connection, which carries only one stream.
 	decompressor *compression.Decompressor
+	fragments    []byte // incomplete frame of a paced stream
 	// sent tracks requests in this direction, and received those in the opposite one.
 	sent, received *pendingRequests
 }
@@ -213,7 +214,7 @@ func (t *tapDecoder) decodeStream(id uint32) (out []decodedFrame) {
 		if len(b) < end {
 			return out
 		}
-		d := decodedFrame{encoded: bytes.Clone(b[grpcHeaderSize:end]), frame: new(pb.Frame)}
+		d := decodedFrame{encoded: bytes.Clone(t.reassemble(b[grpcHeaderSize:end])), frame: new(pb.Frame)}
 		if t.decompressor.Decompress(d.encoded, transport.MaxMessageBytes, &d) == nil {
 			d.messages = t.frameMessages(id, d.frame)
 			for i := range d.messages {
@@ -223,6 +224,23 @@ func (t *tapDecoder) decodeStream(id uint32) (out []decodedFrame) {
 		}
 		t.streams[id] = b[end:]
 	}
+}
+
+// reassemble returns the frame that a message completes, or nil. That is the message itself, unless it is
+// a fragment.
+func (t *tapDecoder) reassemble(message []byte) []byte {
+	var f pb.Frame
+	if compression.IsCompressed(message) || proto.Unmarshal(message, &f) != nil ||
+		f.Fragment == nil && f.LastFragment == nil {
+		return message
+	}
+	t.fragments = append(append(t.fragments, f.Fragment...), f.LastFragment...)
+	if f.LastFragment == nil {
+		return nil
+	}
+	whole := t.fragments
+	t.fragments = nil
+	return whole
 }
 
 func (t *tapDecoder) frameMessages(stream uint32, f *pb.Frame) (out []message) {
