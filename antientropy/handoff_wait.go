@@ -12,7 +12,8 @@ import (
 // The first scheduled session after either node comes up therefore waits for it.
 
 const (
-	// maxIgnoredHints is the number of hints up to which a session does not wait.
+	// maxIgnoredHints is the number of hints up to which a session does not wait. With a distant
+	// peer it waits for all, because a few large items would otherwise cross the link twice.
 	maxIgnoredHints = 1024
 	// A waiting session counts the hints once per handoffCheckInterval. It starts after
 	// maxStalledChecks consecutive checks without progress, or after maxHandoffChecks in total.
@@ -25,6 +26,9 @@ const (
 type HintCounter interface {
 	// CountHints returns the number of hints per target, and whether every live node has answered.
 	CountHints(context.Context) (byTarget map[ring.NodeID]uint64, complete bool)
+	// IsReceiving reports whether an item is on its way to this node. On a thin link, that is progress
+	// even if the count stays the same for minutes.
+	IsReceiving() bool
 }
 
 // handoffWait decides how long one scheduled session waits for hinted handoff.
@@ -33,18 +37,28 @@ type handoffWait struct {
 	hints                 uint64 // the previous count
 }
 
-// observe records a count of the hints for the session's two nodes, and reports whether to wait.
-func (w *handoffWait) observe(hints uint64, complete bool) bool {
-	if !complete {
+// handoffCheck is the state of hinted handoff to the two nodes of a session.
+type handoffCheck struct {
+	hints     uint64
+	complete  bool // every live node has reported its hints
+	receiving bool // see HintCounter.IsReceiving
+	distant   bool // the peer is distant
+}
+
+// observe records a check, and reports whether to wait.
+func (w *handoffWait) observe(check handoffCheck) bool {
+	hints := check.hints
+	if !check.complete {
 		hints = max(hints, w.hints) // a missing answer is not progress
 	}
 	w.checks++
 	w.stalledChecks++
-	if hints < w.hints {
+	if hints < w.hints || check.receiving {
 		w.stalledChecks = 0
 	}
 	w.hints = hints
-	return hints > maxIgnoredHints && w.stalledChecks <= maxStalledChecks && w.checks <= maxHandoffChecks
+	worthWaiting := hints > maxIgnoredHints || hints > 0 && (check.distant || check.receiving)
+	return worthWaiting && w.stalledChecks <= maxStalledChecks && w.checks <= maxHandoffChecks
 }
 
 // postponeForHandoff postpones the due sessions that should wait for hinted handoff, and returns the
@@ -54,12 +68,20 @@ func (r *Runner) postponeForHandoff(ctx context.Context, due []ring.NodeID) (rea
 		return due
 	}
 	hints, complete := r.opts.Hints.CountHints(ctx)
+	checks := make([]handoffCheck, len(due))
+	receiving := r.opts.Hints.IsReceiving()
+	for i, id := range due {
+		checks[i] = handoffCheck{
+			hints: hints[id] + hints[r.opts.Self], complete: complete, receiving: receiving,
+			distant: r.opts.Members.IsDistant(id),
+		}
+	}
 	nextCheck := r.opts.Now().Add(handoffCheckInterval)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, id := range due {
+	for i, id := range due {
 		p := r.peers[id]
-		if p.handoff != nil && p.handoff.observe(hints[id]+hints[r.opts.Self], complete) {
+		if p.handoff != nil && p.handoff.observe(checks[i]) {
 			p.nextDue = nextCheck
 			continue
 		}

@@ -23,6 +23,28 @@ func (s *scriptedHints) CountHints(context.Context) (map[ring.NodeID]uint64, boo
 	return map[ring.NodeID]uint64{s.target: hints}, complete
 }
 
+func (s *scriptedHints) IsReceiving() bool { return false }
+
+func TestHandoffWaitForFewLargeItems(t *testing.T) {
+	for name, test := range map[string]struct {
+		check     handoffCheck
+		wantWaits int
+	}{
+		"no hints":  {handoffCheck{distant: true, receiving: true}, 0},
+		"near":      {handoffCheck{hints: 1}, 0},
+		"distant":   {handoffCheck{hints: 1, distant: true}, maxStalledChecks},
+		"receiving": {handoffCheck{hints: 1, receiving: true}, maxHandoffChecks},
+	} {
+		waits := 0
+		for w := new(handoffWait); w.observe(test.check); {
+			waits++
+		}
+		if waits != test.wantWaits {
+			t.Errorf("%s: waited %d times, want %d", name, waits, test.wantWaits)
+		}
+	}
+}
+
 func TestScheduledSessionWaitsForHandoff(t *testing.T) {
 	self := ring.NodeID{1}
 	draining := func(n uint64) (uint64, bool) { return 2000 * (20 - n), true }

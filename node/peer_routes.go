@@ -13,6 +13,7 @@ func peerRoutes(n *Node, replicas *replica.Service) []peerRoute {
 		// Reads and writes of items.
 		batchedRoute[pb.PeerRequest_Write](serveWhenReady, replicas.ServeWrites),
 		batchedRoute[pb.PeerRequest_Handoff](serveWhenReady, replicas.ServeWrites),
+		unaryRoute[pb.PeerRequest_Offer](serveWhenReady, replicas.ServeOffer),
 		asyncRoute[pb.PeerRequest_Read](serveAlways, replicas.ServeRead), // checks readiness after validating the key
 		asyncRoute[pb.PeerRequest_WriteBatch](serveWhenReady, replicas.ServeWriteBatch),
 		unaryRoute[pb.PeerRequest_ReadDigests](serveWhenReady, replicas.ServeReadDigests),

@@ -75,7 +75,8 @@ func (n *Node) openAntiEntropy() {
 		FailureDetector: n.failureDetector, ClockConfirmed: n.status.ClockConfirmed,
 		Members: n.view, Peers: n.peers, Watermarks: n.watermarks, RollbackDetector: n.rollbackDetector,
 		Purger: n.tombstonePurger, Handovers: n.rangeStreamer,
-		Hints:  handoff.NewHintCounter(n.view, n.peers, n.store.HintStore()),
+		Hints: handoff.NewHintCounter(n.view, n.peers, n.store.HintStore(),
+			func() bool { return n.replicas.IsReceiving() }), // n.replicas is created later
 		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,
 		Stopping: n.stoppingCtx, Rand: n.jitterRand, Metrics: n.metrics, Logger: n.log,
 	})

@@ -42,8 +42,13 @@ type Members interface {
 
 // Peers sends requests to other nodes and keeps the ring epochs of both sides consistent.
 type Peers interface {
-	// CallBulk sends a request on the peer stream for bulk transfers and returns the reply.
-	CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
+	// CallBackground sends a request of bulk work and returns the reply. workTimeout limits the peer's
+	// work on the request, but not the time on the network.
+	CallBackground(
+		ctx context.Context, id ring.NodeID, req *pb.PeerRequest, workTimeout time.Duration,
+	) (*pb.PeerReply, error)
+	// SendState sends req, a Handoff of the given state, as bulk work.
+	SendState(ctx context.Context, id ring.NodeID, state causal.State, req *pb.PeerRequest) error
 	// EpochNumber returns this node's epoch, or 0 before bootstrap.
 	EpochNumber() uint64
 	// RequireSameEpoch returns an error if a request's epoch, reqEpoch, is not the current epoch.

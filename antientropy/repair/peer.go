@@ -17,7 +17,7 @@ import (
 )
 
 // sessionPeer implements antientropy.Peer: it sends the requests of anti-entropy sessions to other
-// nodes. It uses the stream for bulk transfers, so that anti-entropy does not delay client
+// nodes. It uses the stream for background work, so that anti-entropy does not delay client
 // requests.
 type sessionPeer struct{ opts *Options }
 
@@ -25,9 +25,7 @@ func (p sessionPeer) Call(
 	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PeerRequest,
 ) (*pb.PeerReply, error) {
 	req.Epoch = epoch
-	ctx, cancel := context.WithTimeout(ctx, p.opts.RequestTimeout)
-	defer cancel()
-	return p.opts.Peers.CallBulk(ctx, id, req)
+	return p.opts.Peers.CallBackground(ctx, id, req, p.opts.RequestTimeout)
 }
 
 // Push sends the items to node id, which merges them into its replicas. It returns one error per
@@ -38,11 +36,11 @@ func (p sessionPeer) Push(ctx context.Context, id ring.NodeID, items []storage.M
 	for i, m := range items { // the session limits the size of a batch
 		pushes.Go(func() {
 			address := &pb.ItemAddress{BucketId: m.Key.Bucket, PartitionKey: m.Key.Partition, SortKey: m.Key.Sort}
-			_, err := p.Call(ctx, id, m.Epoch, &pb.PeerRequest{Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
+			req := &pb.PeerRequest{Epoch: m.Epoch, Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
 				Item: address, State: causal.AppendState(nil, m.State),
 				Conflict: metadata.PolicyToProto(m.Policy), N: uint32(m.Group),
-			}}})
-			errs[i] = wrapItemRejection(err)
+			}}}
+			errs[i] = wrapItemRejection(p.opts.Peers.SendState(ctx, id, m.State, req))
 		})
 	}
 	pushes.Wait()

@@ -2,7 +2,6 @@ package repair
 
 import (
 	"context"
-	"time"
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
@@ -10,10 +9,6 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
-
-// pairSyncTimeout is the timeout for an anti-entropy session that the round leader asks another
-// owner to run. It is long because an owner may have lost a lot of data.
-const pairSyncTimeout = time.Hour
 
 // roundPeer implements antientropy.RoundPeer: it sends the requests of a watermark round's leader
 // to the owners. A request to another node is an RPC; a request to this node is a local call.
@@ -66,15 +61,13 @@ func (p roundPeer) SyncPair(ctx context.Context, pair antientropy.OwnerPair) ([]
 			antientropy.Scope{Group: pair.Group, Partitions: pair.Partitions})
 		return report.GetDoubtful(), err
 	}
-	ctx, cancel := context.WithTimeout(ctx, pairSyncTimeout)
-	defer cancel()
-	reply, err := r.opts.Peers.CallBulk(ctx, pair.A,
+	reply, err := r.opts.Peers.CallBackground(ctx, pair.A,
 		&pb.PeerRequest{Epoch: r.opts.Metadata.Epoch().Number, Body: &pb.PeerRequest_Compare{
 			Compare: &pb.CompareRequest{
 				NodeId: pair.A[:], WithId: pair.B[:],
 				Partitions: antientropy.ToUint32s(pair.Partitions), N: uint32(pair.Group),
 			},
-		}})
+		}}, sessionTimeout)
 	if err == nil && reply.GetCompare() == nil {
 		err = rpcerr.MalformedReply(r.opts.Members.Name(pair.A), "an empty reply to an anti-entropy request")
 	}

@@ -95,6 +95,10 @@ func (s *Sessions) RepairBucket(ctx context.Context, id ring.NodeID, bucket uint
 	return err
 }
 
+// sessionTimeout limits a session that another node runs for this one. A session fails by itself when
+// its bytes stop moving, so the limit is only a backstop.
+const sessionTimeout = transport.MaxWorkTimeout
+
 // CompareOnNode runs an anti-entropy session on the given initiator, which may be this node.
 func (s *Sessions) CompareOnNode(
 	ctx context.Context, initiator ring.NodeID, req *pb.CompareRequest,
@@ -106,7 +110,8 @@ func (s *Sessions) CompareOnNode(
 	if s.opts.FailureDetector.State(initiator) == membership.Dead {
 		return nil, rpcerr.NotReady("node %s is dead", s.opts.Members.Name(initiator))
 	}
-	reply, err := s.opts.Peers.CallBulk(ctx, initiator, &pb.PeerRequest{Body: &pb.PeerRequest_Compare{Compare: req}})
+	reply, err := s.opts.Peers.CallBackground(ctx, initiator,
+		&pb.PeerRequest{Body: &pb.PeerRequest_Compare{Compare: req}}, sessionTimeout)
 	return reply.GetCompare(), toCompareError(s.opts.Members.Name(initiator), err)
 }
 
@@ -159,7 +164,7 @@ func (s *Sessions) Compare(ctx context.Context, req *pb.CompareRequest) (*pb.Com
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// Cancel the anti-entropy session when the node shuts down, because it can run for an hour.
+	// Cancel the anti-entropy session when the node shuts down, because it can run for hours.
 	defer context.AfterFunc(s.opts.Stopping, cancel)()
 	result, err := s.runner.Sync(ctx, peer, scope)
 	if errors.Is(err, antientropy.ErrNothingShared) && scope.Group == 0 {

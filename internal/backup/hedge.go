@@ -22,6 +22,8 @@ type requestHedger struct {
 	// hedgeDelay, if not zero, is the delay after which a second attempt starts even if the first
 	// has not stalled.
 	hedgeDelay time.Duration
+	// giveUpTimeout, if not zero, is how long all attempts may make no progress before they are canceled.
+	giveUpTimeout time.Duration
 }
 
 // hedgedUpload is an upload that requestHedger can attempt on several routes at once.
@@ -54,8 +56,8 @@ type hedgeResult struct {
 func (h requestHedger) run(ctx context.Context, upload hedgedUpload) (result hedgeResult) {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	var running []ring.NodeID
 	queue := upload.routes()
 	finished, progressed, returned := make(chan hedgeResult), make(chan struct{}, 1), make(chan struct{})
@@ -69,6 +71,9 @@ func (h requestHedger) run(ctx context.Context, upload hedgedUpload) (result hed
 		attempts.Go(func() {
 			start := time.Now()
 			err := upload.attempt(ctx, via, progressed)
+			if errors.Is(err, context.Canceled) && errors.Is(context.Cause(ctx), errStalled) {
+				err = errStalled
+			}
 			select {
 			case finished <- hedgeResult{winningRoute: via, err: err, duration: time.Since(start)}:
 			case <-returned:
@@ -81,9 +86,16 @@ func (h requestHedger) run(ctx context.Context, upload hedgedUpload) (result hed
 	if h.hedgeDelay > 0 {
 		overdue = time.After(h.hedgeDelay)
 	}
+	onProgress := func() {}
+	if h.giveUpTimeout > 0 {
+		giveUp := time.AfterFunc(h.giveUpTimeout, func() { cancel(errStalled) })
+		defer giveUp.Stop()
+		onProgress = func() { giveUp.Reset(h.giveUpTimeout) }
+	}
 	for startNext(); len(running) > 0; timer.Reset(h.stallTimeout) {
 		select {
 		case <-progressed:
+			onProgress()
 		case <-overdue:
 			if len(running) == 1 {
 				startNext()

@@ -25,9 +25,11 @@ const (
 	// maxObjectFiles limits how many files from the spool (the on-disk upload queue) go into one
 	// log object, so that the object's header stays below the maximum size.
 	maxObjectFiles = 10_000
-	// An upload's timeout is baseRequestTimeout plus one second per minBytesPerSecond bytes.
-	baseRequestTimeout = time.Minute
-	minBytesPerSecond  = 256 << 10
+	// An upload fails after baseRequestTimeout without visible progress. Up to maxBufferedUploadBytes may
+	// still be moving in the buffers of a store or a proxy, and extend that time at minBytesPerSecond.
+	baseRequestTimeout     = time.Minute
+	maxBufferedUploadBytes = 4 << 20
+	minBytesPerSecond      = 16 << 10
 	// archiveAccessCheckInterval is how often a node checks its access to the archive while backups
 	// are disabled.
 	archiveAccessCheckInterval = 5 * time.Second

@@ -75,6 +75,11 @@ type Status interface {
 
 // Peers sends requests to other nodes.
 type Peers interface {
+	// CallBackground sends a request of bulk work and returns the reply. workTimeout limits the peer's
+	// work on the request, but not the time on the network.
+	CallBackground(
+		ctx context.Context, id ring.NodeID, req *pb.PeerRequest, workTimeout time.Duration,
+	) (*pb.PeerReply, error)
 	// CallBulk sends a request without delaying client traffic.
 	CallBulk(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error)
 }

@@ -11,14 +11,18 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
+// maxEstimateTime limits the size estimates of one plan.
+const maxEstimateTime = 5 * time.Minute
+
 // estimateSizes estimates the sizes of the planned buckets for a dry run. A plan is useful without
 // its size, so estimateSizes only logs failures, and uses at most half of the time until the deadline.
 func (pl *Planner) estimateSizes(ctx context.Context, h *history.History, plans ...*Plan) {
+	timeout := maxEstimateTime
 	if deadline, ok := ctx.Deadline(); ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
-		defer cancel()
+		timeout = min(timeout, time.Until(deadline)/2)
 	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	for _, p := range plans {
 		if err := p.estimateSize(ctx, h); err != nil {
 			pl.opts.Log.Warn("failed to estimate the size of a restore", "bucket", p.Bucket.GetName(), "error", err)

@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/transport"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -28,7 +29,7 @@ const (
 	maxProxyChunkBytes = 4 << 20
 	// maxProxiedUploads is how many objects a node uploads for other nodes at once.
 	maxProxiedUploads = 4
-	// proxyChunkTimeout is the deadline of a ReadObject request.
+	// proxyChunkTimeout is how long a sender may take to read a chunk.
 	proxyChunkTimeout = 30 * time.Second
 )
 
@@ -80,9 +81,9 @@ func (u *Uploader) putViaProxy(ctx context.Context, proxy ring.NodeID, o plainte
 	for _, n := range o.blockSizes {
 		req.BlockSizes = append(req.BlockSizes, uint32(n))
 	}
-	reply, err := u.opts.Peers.CallBulk(ctx, proxy, &pb.PeerRequest{
+	reply, err := u.opts.Peers.CallBackground(ctx, proxy, &pb.PeerRequest{
 		Body: &pb.PeerRequest_UploadObject{UploadObject: req},
-	})
+	}, transport.MaxWorkTimeout)
 	if f, ok := errors.AsType[*rpcerr.Fault](err); ok && f.Code == codes.AlreadyExists {
 		return fmt.Errorf("node %s failed to write %s: %w", u.opts.Members.Name(proxy), o.name, history.ErrNameTaken)
 	}
@@ -190,9 +191,8 @@ func (r *remoteBlockReader) ReadAt(p []byte, offset int64) (n int, err error) {
 
 // fetch requests the chunk that starts at offset.
 func (r *remoteBlockReader) fetch(offset int64) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(r.ctx, proxyChunkTimeout)
-	defer cancel()
 	read := &pb.ReadObject{Transfer: r.transferNumber, Offset: uint64(offset)}
-	reply, err := r.peers.CallBulk(ctx, r.sender, &pb.PeerRequest{Body: &pb.PeerRequest_ReadObject{ReadObject: read}})
+	reply, err := r.peers.CallBackground(r.ctx, r.sender,
+		&pb.PeerRequest{Body: &pb.PeerRequest_ReadObject{ReadObject: read}}, proxyChunkTimeout)
 	return reply.GetReadObject().GetData(), err
 }

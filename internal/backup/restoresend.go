@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,7 +23,8 @@ const (
 	restoreWindowBytes = 32 << 20
 	// maxBatchesInFlight is the number of unacknowledged batches from one reader to one owner.
 	maxBatchesInFlight = 2
-	// restoreSendTimeout is the time for all attempts to deliver one batch.
+	// restoreSendTimeout is how long an owner may take to store one batch, and how long a batch is
+	// retried after its first failure. The time on the network is not limited.
 	restoreSendTimeout = time.Minute
 )
 
@@ -119,18 +121,21 @@ func (s *shareStream) send(ctx context.Context, m *pb.RestoreItems) *pb.RestoreI
 // callWithRetries returns the owner's reply, or nil if the owner fails or the restore is aborted.
 func (s *shareStream) callWithRetries(ctx context.Context, m *pb.RestoreItems) *pb.RestoreItemsReply {
 	rs := s.restorer
-	sendCtx, cancel := context.WithTimeout(ctx, restoreSendTimeout)
-	defer cancel()
+	var firstFailure time.Time
 	for pause := activeRestorePollInterval; ; pause = min(2*pause, 2*restorePollInterval) {
 		if !rs.mayBeAlive(s.owner) || rs.checkRunning(s.snap, s.bucket) != nil {
 			return nil
 		}
 		req := &pb.PeerRequest{Body: &pb.PeerRequest_RestoreItems{RestoreItems: m}}
-		reply, err := rs.opts.Peers.CallBulk(sendCtx, s.owner, req)
+		reply, err := rs.opts.Peers.CallBackground(ctx, s.owner, req, restoreSendTimeout)
 		if err == nil {
 			return reply.GetRestoreItems()
 		}
-		if workers.Sleep(sendCtx, pause) {
+		if firstFailure.IsZero() {
+			firstFailure = time.Now()
+		}
+		timedOut := errors.Is(err, context.DeadlineExceeded) || time.Since(firstFailure) >= restoreSendTimeout
+		if !timedOut && workers.Sleep(ctx, pause) {
 			continue
 		}
 		if ctx.Err() == nil {

@@ -161,9 +161,8 @@ func (u *Uploader) put(ctx context.Context, o plaintextObject, stall time.Durati
 // putHedged uploads an object directly or through a peer, and reports which node succeeded and how
 // long it took. h supplies the delays after which parallel attempts start.
 func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h requestHedger) hedgeResult {
-	ctx, cancel := context.WithTimeout(ctx,
-		baseRequestTimeout+time.Duration(upload.object.blockBytes()/minBytesPerSecond)*time.Second)
-	defer cancel()
+	buffered := min(int64(upload.object.blockBytes()), maxBufferedUploadBytes)
+	h.giveUpTimeout = baseRequestTimeout + time.Duration(buffered/minBytesPerSecond)*time.Second
 	// Log objects and cluster metadata have short stall timeouts, because delaying them widens the
 	// data loss window. Make their store requests fail quickly too.
 	if h.stallTimeout < bulkStallTimeout {

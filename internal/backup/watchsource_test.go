@@ -34,6 +34,12 @@ func (f peersFunc) CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerReq
 	return f(ctx, id, req)
 }
 
+func (f peersFunc) CallBackground(
+	ctx context.Context, id ring.NodeID, req *pb.PeerRequest, _ time.Duration,
+) (*pb.PeerReply, error) {
+	return f(ctx, id, req)
+}
+
 // serviceWithoutArchive returns the service of node 1, whose clock is *now and whose peers are alive.
 func serviceWithoutArchive(t *testing.T, now *time.Time) *Service {
 	t.Helper()

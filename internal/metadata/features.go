@@ -78,6 +78,9 @@ const (
 	// FeatureDiscardedValues means that nodes can read expired versions whose values were discarded.
 	FeatureDiscardedValues = FeatureLossRecords
 
+	// FeatureOffers means that a node answers offers of states; see pb.OfferState.
+	FeatureOffers = FeatureLossRecords
+
 	// CurrentFeatureLevel is the feature level of this release.
 	CurrentFeatureLevel = FeatureLossRecords
 )

@@ -39,13 +39,13 @@ func toStreamError(err error) error {
 }
 
 // FetchPage requests a page of items from node id, a current owner of the range. It uses the peer
-// stream for bulk traffic, so that it does not delay client requests.
+// stream for background work, so that it does not delay client requests.
 func (mv *Mover) FetchPage(
 	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
 ) (*pb.PullRangeReply, error) {
-	reply, err := mv.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{
+	reply, err := mv.opts.Peers.CallBackground(ctx, id, &pb.PeerRequest{
 		Epoch: epoch, Body: &pb.PeerRequest_PullRange{PullRange: req},
-	})
+	}, pageTimeout)
 	if f, ok := errors.AsType[*rpcerr.Fault](err); ok {
 		err = mv.opts.Peers.ConvertStaleEpochError(id, err)
 		if sentinel := refusalReasons[f.Metadata[refusalMetadataKey]]; sentinel != nil {

@@ -21,7 +21,12 @@ const streamRetryDelay = 5 * time.Second
 
 // Peers sends requests to other nodes and reports epoch mismatches.
 type Peers interface {
-	// CallBulk sends a request on the peer stream for background traffic and waits for the reply.
+	// CallBackground sends a request of bulk work and returns the reply. workTimeout limits the peer's
+	// work on the request, but not the time on the network.
+	CallBackground(
+		ctx context.Context, id ring.NodeID, req *pb.PeerRequest, workTimeout time.Duration,
+	) (*pb.PeerReply, error)
+	// CallBulk sends a request on the peer stream for large messages and waits for the reply.
 	CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
 	// ConvertStaleEpochError handles an error from peer id. If the peer rejected the request
 	// because its ring epoch was outdated, it converts the error to its local form. Other errors

@@ -53,7 +53,7 @@ type WatermarkUpdate struct {
 // Fetcher requests items from sources: the current owners from which a range is streamed.
 type Fetcher interface {
 	// FetchPage requests one page from a source, for a task planned at the given epoch. It returns
-	// promptly once ctx is done.
+	// promptly once ctx is done, and fails if the source stops making progress.
 	FetchPage(ctx context.Context, source ring.NodeID, epoch uint64, m *pb.PullRange) (*pb.PullRangeReply, error)
 }
 
@@ -112,7 +112,7 @@ type Options struct {
 const (
 	// maxConcurrentReads is the number of ranges read in parallel, each from one source.
 	maxConcurrentReads = 9
-	// pageTimeout bounds the wait for one page.
+	// pageTimeout is how long a source may take to read one page. Sending the page may take any time.
 	pageTimeout = 15 * time.Second
 	// The backoff after a failure starts at minBackoff and doubles up to maxBackoff.
 	minBackoff, maxBackoff = time.Second, time.Minute

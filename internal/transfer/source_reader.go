@@ -240,8 +240,6 @@ func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, h
 func (sr *sourceReader) fetch(
 	ctx context.Context, req *pb.PullRange,
 ) (page *pb.PullRangeReply, watermarks causal.State, err error) {
-	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
-	defer cancel()
 	req.N, req.FirstToken, req.LastToken = uint32(sr.task.Group), sr.subrange.FirstToken, sr.subrange.LastToken
 	if page, err = sr.streamer.opts.Fetcher.FetchPage(ctx, sr.source, sr.epoch, req); err != nil {
 		return nil, watermarks, err

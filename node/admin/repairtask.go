@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -23,10 +22,8 @@ const (
 	// maxConcurrentPairs is the number of node pairs that are repaired concurrently.
 	maxConcurrentPairs = 4
 	// partitionsPerBatch is the number of partitions that a pair of nodes repairs between progress
-	// updates. Canceling the task does not notify the pair, so its current batch still finishes.
+	// updates. After the task is canceled, the pair may still finish its current batch.
 	partitionsPerBatch = 16
-	// repairBatchTimeout bounds one batch. It is long because a node may have lost a lot of data.
-	repairBatchTimeout = time.Hour
 	// maxPartitionListBytes limits the displayed length of the partition list.
 	maxPartitionListBytes = 1000
 )
@@ -194,8 +191,6 @@ func (r *repairTask) repairPair(ctx context.Context, pair nodePair) error {
 
 // repairBatch asks the first node of pair to run anti-entropy on partitions with the second.
 func (r *repairTask) repairBatch(ctx context.Context, pair nodePair, partitions []int) (*pb.CompareResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, repairBatchTimeout)
-	defer cancel()
 	return r.handler.repairSessions.CompareOnNode(ctx, pair[0], &pb.CompareRequest{
 		NodeId: pair[0][:], WithId: pair[1][:], Partitions: antientropy.ToUint32s(partitions), BucketId: r.bucketFilter,
 	})

@@ -12,15 +12,19 @@ import (
 
 // HintCounter counts the hints that this node and all others hold.
 type HintCounter struct {
-	view  *cluster.View
-	peers *peers.Peers
-	local *storage.HintStore
+	view        *cluster.View
+	peers       *peers.Peers
+	local       *storage.HintStore
+	isReceiving func() bool
 }
 
-// NewHintCounter returns a HintCounter.
-func NewHintCounter(view *cluster.View, p *peers.Peers, local *storage.HintStore) *HintCounter {
-	return &HintCounter{view: view, peers: p, local: local}
+// NewHintCounter returns a HintCounter. isReceiving implements IsReceiving.
+func NewHintCounter(view *cluster.View, p *peers.Peers, local *storage.HintStore, isReceiving func() bool) *HintCounter {
+	return &HintCounter{view: view, peers: p, local: local, isReceiving: isReceiving}
 }
+
+// IsReceiving reports whether an item is on its way to this node.
+func (c *HintCounter) IsReceiving() bool { return c.isReceiving() }
 
 // CountHints returns the number of hints per target, and whether every live node has answered.
 func (c *HintCounter) CountHints(ctx context.Context) (byTarget map[ring.NodeID]uint64, complete bool) {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
@@ -27,12 +26,11 @@ type Sender struct {
 	view        *cluster.View
 	peers       *peers.Peers
 	coordinator *coordinator.Coordinator
-	timeout     time.Duration
 }
 
-// NewSender returns a Sender. timeout limits the delivery of each hint.
-func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator, timeout time.Duration) *Sender {
-	return &Sender{view: view, peers: p, coordinator: c, timeout: timeout}
+// NewSender returns a Sender.
+func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator) *Sender {
+	return &Sender{view: view, peers: p, coordinator: c}
 }
 
 // IsLocalOwner reports whether this node is an owner of k. During a rebalance, owners in both the
@@ -99,16 +97,13 @@ func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff)
 	if b == nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-	_, err = s.peers.CallBulk(ctx, target, &pb.PeerRequest{
+	return s.peers.SendState(ctx, target, h.State, &pb.PeerRequest{
 		Epoch: snap.Epoch.Number,
 		Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
 			Item: replica.ItemAddress(itemKey(h.Hint.Key)), State: causal.AppendState(nil, h.State),
 			Conflict: metadata.PolicyToProto(b.Policy), N: uint32(b.ReplicationGroup),
 		}},
 	})
-	return err
 }
 
 // WriteToOwners writes an item's state to a write quorum of its current owners. If this node is
@@ -120,8 +115,6 @@ func (s *Sender) WriteToOwners(ctx context.Context, k storage.Key, state causal.
 	if b == nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
 	w := b.W
 	if !snap.IsNonLeavingMember(s.view.Self()) {
 		w = ring.All
@@ -129,7 +122,7 @@ func (s *Sender) WriteToOwners(ctx context.Context, k storage.Key, state causal.
 	return s.coordinator.WriteToOwners(ctx, coordinator.WriteToOwnersRequest{
 		W: w,
 		WriteRequest: coordinator.WriteRequest{
-			Item: itemKey(k), Group: b.ReplicationGroup, Policy: b.Policy, State: state,
+			Item: itemKey(k), Group: b.ReplicationGroup, Policy: b.Policy, State: state, Background: true,
 		},
 	})
 }

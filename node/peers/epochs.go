@@ -64,8 +64,8 @@ func (p *Peers) PullMetadata(ctx context.Context, from ring.NodeID) error {
 	return p.pullMetadata(ctx, p.pool.Call, from)
 }
 
-// PullMetadataBulk is like PullMetadata but uses the bulk stream, which carries background traffic
-// separately from client requests.
+// PullMetadataBulk is like PullMetadata but uses the bulk stream, which carries large messages
+// separately from small requests.
 func (p *Peers) PullMetadataBulk(ctx context.Context, from ring.NodeID) error {
 	return p.pullMetadata(ctx, p.pool.CallBulk, from)
 }

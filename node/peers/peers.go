@@ -68,10 +68,33 @@ func (p *Peers) Call(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (
 	return p.callVia(ctx, p.pool.Call, id, req)
 }
 
-// CallBulk is like Call but uses the separate stream for bulk background traffic, so that it does
-// not delay client traffic.
+// CallBulk is like Call but uses the separate stream for large messages, so that it does not delay
+// small requests.
 func (p *Peers) CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	return p.callVia(ctx, p.pool.CallBulk, id, req)
+}
+
+// CallBackground sends a request of bulk work, which may take any time to cross a thin link.
+// workTimeout limits only the peer's work on it. See transport.Pool.CallBackground.
+func (p *Peers) CallBackground(
+	ctx context.Context, id ring.NodeID, req *pb.PeerRequest, workTimeout time.Duration,
+) (*pb.PeerReply, error) {
+	to, err := p.resolvePeer(id)
+	if err != nil {
+		return nil, err
+	}
+	reply, err := p.pool.CallBackground(ctx, to, req, workTimeout)
+	// The call's duration depends on the backlog, so the failure detector is not told of a reply. It is
+	// told if the peer has exceeded the usual time for a request.
+	switch outcome := p.ClassifyOutcome(err, req, workTimeout); {
+	case outcome == membership.OK:
+		p.RecordReply(id)
+	case outcome == membership.Unreachable:
+		p.detector.Report(id, outcome, 0)
+	case outcome == membership.Timeout && ctx.Err() == nil && workTimeout < transport.MaxWorkTimeout:
+		p.detector.Report(id, outcome, 0)
+	}
+	return p.convertError(id, reply, err)
 }
 
 type callFunc func(context.Context, transport.Peer, *pb.PeerRequest) (*pb.PeerReply, error)
@@ -108,15 +131,20 @@ func (p *Peers) recordOutcome(
 	}
 	// The latency of these requests depends on how much work they involve, not on the peer's
 	// health, so the failure detector is told only if the peer is unreachable.
-	longRunning := req.GetRelay() != nil || req.GetCompare() != nil || req.GetGetTask() != nil ||
+	longRunning := req.GetRelay() != nil || req.GetGetTask() != nil ||
 		req.GetDecide() != nil || req.GetProposeEpoch() != nil || req.GetTurn() != nil ||
-		req.GetReadChanges() != nil || req.GetUploadObject() != nil || req.GetReadObject() != nil
+		req.GetReadChanges() != nil
 	// The latency of a batch depends on its size, so a reply to a batch is not reported to the
 	// failure detector. A batch that times out is still reported.
 	batchReplied := outcome == membership.OK && (req.GetWriteBatch() != nil || req.GetReadDigests() != nil)
 	if !longRunning && !batchReplied || outcome == membership.Unreachable {
 		p.detector.Report(id, outcome, end.Sub(start))
 	}
+	return p.convertError(id, reply, err)
+}
+
+// convertError converts an error reply from node id, and returns other results unchanged.
+func (p *Peers) convertError(id ring.NodeID, reply *pb.PeerReply, err error) (*pb.PeerReply, error) {
 	if refused, ok := errors.AsType[*transport.PeerError](err); ok {
 		fault := rpcerr.NameOldPeer(rpcerr.FromPeer(refused.Err), p.view.Name(id))
 		return nil, p.ConvertStaleEpochError(id, fault)
@@ -147,8 +175,8 @@ var ErrNoAddress = errors.New("the node's address is not known yet")
 
 // ClassifyOutcome maps the result of a request to a failure detector outcome. Any reply, even an
 // error, shows that the peer is alive. A timeout is ignored if the client's deadline was too short
-// to be meaningful, or if the request was a forwarded write, whose coordinator waits for other
-// nodes.
+// to be meaningful, if the request was a forwarded write, whose coordinator waits for other nodes,
+// or if it shared a connection with large messages.
 func (p *Peers) ClassifyOutcome(err error, req *pb.PeerRequest, elapsed time.Duration) membership.Outcome {
 	if err == nil {
 		return membership.OK
@@ -165,7 +193,7 @@ func (p *Peers) ClassifyOutcome(err error, req *pb.PeerRequest, elapsed time.Dur
 		return membership.Unreachable
 	}
 	expired, ok := errors.AsType[*transport.ExpiredError](err)
-	if ok && expired.Sent && errors.Is(err, context.DeadlineExceeded) && req.GetForward() == nil &&
+	if ok && expired.Sent && !expired.Bulk && errors.Is(err, context.DeadlineExceeded) && req.GetForward() == nil &&
 		elapsed >= unresponsiveAfter {
 		return membership.Timeout
 	}

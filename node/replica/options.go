@@ -34,6 +34,7 @@ type Cluster interface {
 	Epoch() *ring.Epoch
 	Snapshot() *metadata.Snapshot // returns the current cluster metadata
 	Name(ring.NodeID) string
+	FullyHealthy(ring.NodeID) bool
 }
 
 // StreamingTracker tracks the partitions that this node is still streaming after a ring change.

@@ -30,6 +30,7 @@ type Replicas struct {
 	*replica
 	gate           *admission.Gate // admission control; reserves memory for large reads
 	relays         *relayBuffer    // writes to pass on to other owners in this datacenter
+	arrivals       arrivals        // offered items that other nodes are sending
 	lastWriteNanos atomic.Int64    // time of the last client write from a remote coordinator, in Unix nanoseconds
 }
 
@@ -64,6 +65,10 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 		p.replica.write(ctx, req, done)
 		return
 	}
+	if req.Background {
+		p.writeInBackground(ctx, id, req, done)
+		return
+	}
 	if !req.RelayVia.IsZero() {
 		digest := req.State.Digest()
 		p.peers.StartCall(ctx, req.RelayVia, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Relay{
@@ -80,6 +85,16 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 	}
 	p.peers.StartCall(ctx, id, newPeerWriteRequest(&req), func(_ *pb.PeerReply, err error) {
 		done(rpcerr.ConvertLateWriteError(err))
+	})
+}
+
+// writeInBackground sends a write as bulk work.
+func (p *Replicas) writeInBackground(
+	ctx context.Context, id ring.NodeID, req coordinator.WriteRequest, done func(error),
+) {
+	p.workers.Go(func() {
+		req.EncodedState = causal.AppendState(nil, req.State)
+		done(p.peers.SendState(ctx, id, req.State, newPeerWriteRequest(&req)))
 	})
 }
 

@@ -48,6 +48,9 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 	}
 	s.replica.writeAll(ctx, from.ProcessID, writes, func(errs []error) {
 		for i, err := range errs {
+			if writes[i].NewVersionHLC == 0 {
+				s.arrivals.end(writes[i].Item)
+			}
 			switch {
 			case err != nil:
 				pending[i].Fail(rpcerr.ToPeer(err))

@@ -20,8 +20,9 @@ const (
 	// restoreAtLatest is the --at value that selects the most recent restorable second.
 	restoreAtLatest = "latest"
 	// restorePlanTimeout is how long a node may take to read the archive and plan a restore.
-	// --timeout overrides it.
-	restorePlanTimeout = 10 * time.Minute
+	// The node fails by itself if the archive stops sending, so this is only a backstop. --timeout
+	// overrides it.
+	restorePlanTimeout = 24 * time.Hour
 	// restorePollInterval is the polling interval for a restore in progress.
 	restorePollInterval = 500 * time.Millisecond
 )

@@ -17,9 +17,9 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// compareTimeout is the default time limit for comparing one pair of nodes. It is long because a
-// node may be missing a lot of data. --timeout overrides it.
-const compareTimeout = time.Hour
+// compareTimeout is the default time limit for comparing one pair of nodes. A comparison fails by
+// itself when its bytes stop moving, so this is only a backstop. --timeout overrides it.
+const compareTimeout = 24 * time.Hour
 
 // recheckDelay is how long "starling verify" waits before it compares differing replicas again, so
 // that writes that were in flight during the first comparison can reach all replicas.
