@@ -2,6 +2,7 @@ package antientropy
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"github.com/starling-db/starling/internal/workers"
@@ -27,6 +28,23 @@ func (sess *session) pushBatchItems() int {
 		return maxBatchItems
 	}
 	return min(maxDistantBatchItems, maxPushesInFlight/sess.parallel.numWorkers)
+}
+
+// skipStreamedPartitions returns the differing partitions that the session should sync now. A background
+// session leaves those unresolved that either node is streaming from another datacenter, because their
+// items would cross the link twice. A rebuild never waits, because streaming waits for it.
+func (sess *session) skipStreamedPartitions(group int, differ, streamedByPeer []int) []int {
+	if sess.scope.Group == 0 || sess.scope.DryRun || sess.opts.Streams == nil || len(differ) == 0 {
+		return differ
+	}
+	streamed := slices.Concat(streamedByPeer, sess.opts.Streams.StreamingFromAfar(group, differ))
+	return slices.DeleteFunc(differ, func(p int) bool {
+		if !slices.Contains(streamed, p) || sess.opts.Store.WatermarksFor(group, firstToken(sess.plan, p)).Rebuilding {
+			return false
+		}
+		sess.Doubtful = append(sess.Doubtful, uint32(p))
+		return true
+	})
 }
 
 // syncInParallel syncs several partitions at once. After a failure it starts no more, and returns

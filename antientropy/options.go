@@ -125,6 +125,12 @@ type StaleReplicaHandler interface {
 	OnStaleReplica(part GroupPartition, gcThreshold causal.HLC)
 }
 
+// Streams reports the progress of range streaming to this node.
+type Streams interface {
+	// StreamingFromAfar returns those of the partitions that are arriving from another datacenter.
+	StreamingFromAfar(group int, partitions []int) []int
+}
+
 // Options configures a Runner.
 type Options struct {
 	Store        Store
@@ -134,7 +140,9 @@ type Options struct {
 	StaleHandler StaleReplicaHandler
 	// Hints, if not nil, lets scheduled sessions wait for hinted handoff to the peer or to Self.
 	Hints HintCounter
-	Self  ring.NodeID
+	// Streams, if not nil, lets background sessions skip the partitions that this node is streaming.
+	Streams Streams
+	Self    ring.NodeID
 	// Interval is the time between scheduled anti-entropy sessions with a peer, with 5% jitter.
 	// Zero disables scheduled sessions.
 	Interval time.Duration

@@ -259,7 +259,7 @@ func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 		case err != nil:
 			p.failf("anti-entropy between two owners of the partition failed: %v", err)
 		case isUnresolved[p.Partition]:
-			p.failf("a partition owner rejected an item during anti-entropy")
+			p.failf("a partition owner rejected an item during anti-entropy, or is still streaming the partition")
 		default:
 			delete(p.pendingPairs, sortedPair(pair.A, pair.B))
 		}

@@ -142,6 +142,7 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedReplicatio
 		}
 		delete(requested, p)
 	}
+	differ = sess.skipStreamedPartitions(shared.Group, differ, ToInts(reply.GetCompareRoots().GetStreaming()))
 	if len(differ) == 0 {
 		return nil
 	}

@@ -99,6 +99,12 @@ func (h peerHandlers) pullRange(ctx context.Context, from ring.NodeID, m *pb.Pee
 	return &pb.PeerReply{Body: &pb.PeerReply_PullRange{PullRange: reply}}, err
 }
 
+// readRangeHashes returns a partition's Merkle hashes to its former owner.
+func (h peerHandlers) readRangeHashes(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	reply, err := h.n.rangeStreamer.HandleReadRangeHashes(ctx, m.GetEpoch(), m.GetReadRangeHashes())
+	return &pb.PeerReply{Body: &pb.PeerReply_ReadRangeHashes{ReadRangeHashes: reply}}, err
+}
+
 // readStreamedRanges reports which of the requested ranges this node has finished streaming in a
 // rebalance.
 func (h peerHandlers) readStreamedRanges(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {

@@ -34,6 +34,7 @@ func peerRoutes(n *Node, replicas *replica.Service) []peerRoute {
 		unaryRoute[pb.PeerRequest_Attest](serveWhenReady, h.closeTimestamp),
 		unaryRoute[pb.PeerRequest_RaiseFloors](serveWhenReady, h.advanceWatermarks),
 		unaryRoute[pb.PeerRequest_PullRange](serveWhenReady, h.pullRange),
+		unaryRoute[pb.PeerRequest_ReadRangeHashes](serveWhenReady, h.readRangeHashes),
 		unaryRoute[pb.PeerRequest_ReadMoves](serveWhenReady, h.readStreamedRanges),
 
 		// Cluster metadata, backup and administration. Nodes need these in order to become ready,

@@ -74,7 +74,7 @@ func (n *Node) openAntiEntropy() {
 		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, Metadata: n.metadataManager,
 		FailureDetector: n.failureDetector, ClockConfirmed: n.status.ClockConfirmed,
 		Members: n.view, Peers: n.peers, Watermarks: n.watermarks, RollbackDetector: n.rollbackDetector,
-		Purger: n.tombstonePurger, Handovers: n.rangeStreamer,
+		Purger: n.tombstonePurger, Handovers: n.rangeStreamer, Streams: n.rangeStreamer,
 		Hints: handoff.NewHintCounter(n.view, n.peers, n.store.HintStore(),
 			func() bool { return n.replicas.IsReceiving() }), // n.replicas is created later
 		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,

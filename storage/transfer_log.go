@@ -110,6 +110,15 @@ func (tl *TransferLog) MarkComplete(ctx context.Context, completed ...CompletedT
 	})
 }
 
+// Sync waits until all writes that the Merkle trees reflect are durable.
+func (tl *TransferLog) Sync(ctx context.Context) error {
+	if err := tl.engine.enterOp(); err != nil {
+		return err
+	}
+	defer tl.engine.ops.exit()
+	return tl.engine.syncAll(ctx)
+}
+
 // SetProgress stores a checkpoint without an fsync; after a crash, streaming resumes from an
 // earlier checkpoint. The checkpoint is durable no later than any subsequent record, such as the
 // transfer's completion record.

@@ -88,6 +88,7 @@ type Options struct {
 	Members          Members
 	Peers            Peers
 	Handovers        Handovers
+	Streams          antientropy.Streams
 	Hints            antientropy.HintCounter
 	Watermarks       *watermark.Table
 	RollbackDetector *rollback.Detector // detects a rollback of this node's disk

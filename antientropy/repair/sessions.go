@@ -32,7 +32,8 @@ func NewSessions(o Options) *Sessions {
 	s := &Sessions{opts: &o, peer: sessionPeer{&o}}
 	s.runner = antientropy.New(antientropy.Options{
 		Store: o.Store, Peer: s.peer, Planner: s, Members: o.Members, StaleHandler: o.Watermarks, Interval: o.Interval,
-		Hints: o.Hints, Self: o.Self, Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
+		Hints: o.Hints, Streams: o.Streams, Self: o.Self,
+		Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
 	})
 	return s
 }
@@ -196,6 +197,10 @@ func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequ
 	switch body := m.GetBody().(type) {
 	case *pb.PeerRequest_CompareRoots:
 		reply, err := responder.CompareRoots(body.CompareRoots)
+		if err == nil {
+			group, differ := int(body.CompareRoots.GetN()), antientropy.ToInts(reply.Differ)
+			reply.Streaming = antientropy.ToUint32s(s.opts.Streams.StreamingFromAfar(group, differ))
+		}
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareRoots{CompareRoots: reply}}, err
 	case *pb.PeerRequest_CompareNodes:
 		reply, err := responder.DescendantHashes(body.CompareNodes)

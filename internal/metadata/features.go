@@ -78,7 +78,7 @@ const (
 	// FeatureDiscardedValues means that nodes can read expired versions whose values were discarded.
 	FeatureDiscardedValues = FeatureLossRecords
 
-	// FeatureOffers means that a node answers offers of states; see pb.OfferState.
+	// FeatureOffers means that a node answers pb.OfferState and pb.ReadRangeHashes.
 	FeatureOffers = FeatureLossRecords
 
 	// CurrentFeatureLevel is the feature level of this release.

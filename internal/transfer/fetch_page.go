@@ -42,7 +42,11 @@ func toStreamError(err error) error {
 // stream for background work, so that it does not delay client requests.
 func (mv *Mover) FetchPage(
 	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
-) (*pb.PullRangeReply, error) {
+) (_ *pb.PullRangeReply, err error) {
+	if mv.opts.Members.IsDistant(id) {
+		mv.distantFetches.begin()
+		defer func() { mv.distantFetches.end(err) }()
+	}
 	reply, err := mv.opts.Peers.CallBackground(ctx, id, &pb.PeerRequest{
 		Epoch: epoch, Body: &pb.PeerRequest_PullRange{PullRange: req},
 	}, pageTimeout)

@@ -3,6 +3,8 @@ package transfer
 import (
 	"cmp"
 	"context"
+	"errors"
+	"slices"
 	"sync"
 
 	"github.com/starling-db/starling/causal"
@@ -58,7 +60,9 @@ func (mv *Mover) handOverRanges(
 			cursor := cursors[r]
 			if err := mv.handOver(ctx, e, r, &cursor); err != nil {
 				cursors[r] = cursor
-				lastErr = err
+				if !errors.Is(err, errOwnerStreaming) {
+					lastErr = err
+				}
 				continue
 			}
 			delete(cursors, r)
@@ -76,6 +80,10 @@ func (mv *Mover) handOverRanges(
 // scan is enough: since this node installed e, it has acknowledged only writes that have hints.
 func (mv *Mover) handOver(ctx context.Context, e *ring.Epoch, r Range, cursor *handoverCursor) error {
 	since := mv.opts.Store.WatermarksFor(r.Group, r.FirstToken).LowWatermark
+	subranges, err := mv.subrangesToHandOver(ctx, e, r)
+	if err != nil {
+		return err
+	}
 	first, last := r.MerkleLeaves()
 	for _, bucket := range mv.catalog.BucketsInGroup(r.Group) {
 		if bucket < cursor.bucket {
@@ -86,7 +94,7 @@ func (mv *Mover) handOver(ctx context.Context, e *ring.Epoch, r Range, cursor *h
 		}
 		leaves := storage.LeafRange{Bucket: bucket, First: first, Last: last}
 		for more := true; more; more = cursor.start != nil {
-			next, err := mv.handOverPage(ctx, leaves, since, cursor.start)
+			next, err := mv.handOverPage(ctx, leaves, subranges, since, cursor.start)
 			if err != nil {
 				return err
 			}
@@ -96,21 +104,31 @@ func (mv *Mover) handOver(ctx context.Context, e *ring.Epoch, r Range, cursor *h
 	return mv.opts.Store.TransferLog().MarkHandedOver(handoverID(e, r))
 }
 
-// handOverPage sends one page of items concurrently, within the rate limit for hints. The states
-// carry no watermarks, so an owner discards the versions whose tombstones it has purged.
+// handOverPage sends the items of one page that lie in the subranges. It sends them concurrently,
+// within the rate limit for hints. The states carry no watermarks, so an owner discards the versions
+// whose tombstones it has purged.
 func (mv *Mover) handOverPage(
-	ctx context.Context, leaves storage.LeafRange, since causal.HLC, start []byte,
+	ctx context.Context, leaves storage.LeafRange, subranges []storage.Transfer, since causal.HLC, start []byte,
 ) (next []byte, err error) {
 	throttle := mv.cleanupThrottle(ctx)
 	items, next, err := mv.opts.Store.MerkleTrees().UnhintedChanges(ctx, leaves, since, start)
 	if err != nil {
 		return nil, err
 	}
+	scanned := 0
+	for _, item := range items {
+		scanned += item.State.Size()
+	}
+	items = slices.DeleteFunc(items, func(item storage.ChangedItem) bool {
+		return !slices.ContainsFunc(subranges, func(r storage.Transfer) bool {
+			return r.FirstToken <= item.Key.Token && item.Key.Token <= r.LastToken
+		})
+	})
 	size := 0
 	for _, item := range items {
 		size += len(item.Key.Partition) + len(item.Key.Sort) + item.State.Size()
 	}
-	if err := throttle(size); err != nil {
+	if err := throttle(max(size, scanned)); err != nil {
 		return nil, err
 	}
 	if err := mv.opts.Budget.Hints.WaitBytes(ctx, size); err != nil {
