@@ -21,8 +21,9 @@ const (
 	// sampleEvery is the interval between resource usage samples.
 	sampleEvery = 10 * time.Second
 	// goroutinesPerNode and goroutinesPerLink bound the goroutines of an idle cluster after any
-	// faults, including the test's own. Each node has a link to every other node.
-	goroutinesPerNode, goroutinesPerLink = 84, 30
+	// faults, including the test's own. Each node has a link to every other node, which has up to
+	// three connections.
+	goroutinesPerNode, goroutinesPerLink = 84, 50
 	// maxMetricsBytes limits the size of a metrics response in bytes.
 	maxMetricsBytes = 1 << 20
 )
