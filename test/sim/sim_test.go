@@ -115,6 +115,12 @@ func checkCoverage(t *testing.T, s Stats) {
 	if s.DiscardedBytes == 0 {
 		t.Error("no node discarded an expired value")
 	}
+	if s.FilledDiskRuns <= s.SmallDiskRuns/2 {
+		t.Errorf("a disk filled in %d of %d runs with small disks, want most", s.FilledDiskRuns, s.SmallDiskRuns)
+	}
+	if s.BulkBytesDelivered <= int64(s.ThinLinkRuns)<<20 {
+		t.Errorf("%d thin links delivered %d bytes, want over 1 MiB each", s.ThinLinkRuns, s.BulkBytesDelivered)
+	}
 	if s.BatchRuns == 0 {
 		t.Error("no run had batch sessions")
 	}

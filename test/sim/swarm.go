@@ -16,9 +16,7 @@ const chartMemoryLimit config.Bytes = 1 << 30
 // NewSwarmPlan generates a plan in which the seed also chooses the features, the consistency levels
 // and the faults that surround topology changes. Any two features therefore meet in some seeds,
 // and no seed pays for all of them.
-func NewSwarmPlan(seed uint64) *Plan { return newSwarmPlan(seed, false) }
-
-func newSwarmPlan(seed uint64, scarce bool) *Plan {
+func NewSwarmPlan(seed uint64) *Plan {
 	rng := (&Plan{Seed: seed}).rng("swarm")
 	shape := planShape{
 		scenario: pick(rng, fixedRing, fixedRing, fixedRing, repeatedPartition,
@@ -26,7 +24,7 @@ func newSwarmPlan(seed uint64, scarce bool) *Plan {
 		linearizable: oneIn(rng, 2),
 		batches:      oneIn(rng, 4),
 	}
-	if scarce {
+	if hasScarcity(seed) {
 		shape.scenario = fixedRing
 	}
 	p := newPlan(seed, shape)
@@ -46,7 +44,7 @@ func newSwarmPlan(seed uint64, scarce bool) *Plan {
 	if p.hasBucket(linearBucket) && oneIn(rng, 4) {
 		p.addClone(p.rng("clone"))
 	}
-	if scarce {
+	if hasScarcity(seed) {
 		p.addScarcity(p.rng("scarcity"))
 	} else if shape.scenario == fixedRing {
 		p.maybeAddLongOutage(p.rng("long outage"))
