@@ -49,7 +49,7 @@ const (
 
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs,
-	expiryBugs)
+	expiryBugs, scarcityBugs)
 
 var expiryBugs = []Bug{
 	{
