@@ -58,6 +58,17 @@ var expiryBugs = []Bug{
 	},
 }
 
+var scarcityBugs = []Bug{
+	{
+		Name: "expiry-waits-for-round", SwarmSeed: 4, Checker: "liveness",
+		Description: "expired values wait for a watermark round, which the hints for a full node prevent",
+	},
+	{
+		Name: "deadline-includes-queue", SwarmSeed: 9, Checker: "liveness",
+		Description: "a hint's fixed deadline includes its time in the queue, so a thin link resends it forever",
+	},
+}
+
 var cloneBugs = []Bug{
 	{
 		Name: "clone-is-admitted", SwarmSeed: 2, Checker: "linear",
