@@ -13,7 +13,6 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/transport"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -29,6 +28,8 @@ const (
 	maxProxyChunkBytes = 4 << 20
 	// maxProxiedUploads is how many objects a node uploads for other nodes at once.
 	maxProxiedUploads = 4
+	// proxyUploadTimeout is only a backstop. The sender cancels an upload that makes no progress.
+	proxyUploadTimeout = 24 * time.Hour
 	// proxyChunkTimeout is how long a sender may take to read a chunk.
 	proxyChunkTimeout = 30 * time.Second
 )
@@ -83,7 +84,7 @@ func (u *Uploader) putViaProxy(ctx context.Context, proxy ring.NodeID, o plainte
 	}
 	reply, err := u.opts.Peers.CallBackground(ctx, proxy, &pb.PeerRequest{
 		Body: &pb.PeerRequest_UploadObject{UploadObject: req},
-	}, transport.MaxWorkTimeout)
+	}, proxyUploadTimeout)
 	if f, ok := errors.AsType[*rpcerr.Fault](err); ok && f.Code == codes.AlreadyExists {
 		return fmt.Errorf("node %s failed to write %s: %w", u.opts.Members.Name(proxy), o.name, history.ErrNameTaken)
 	}
