@@ -7,7 +7,7 @@ import (
 )
 
 func TestBatchItems(t *testing.T) {
-	for _, c := range []struct{ limit, size, wantBatches int }{{0, 10, 10}, {1024, 10, 1}, {1024, 4096, 3}} {
+	for _, c := range []struct{ limit, size, wantBatches int }{{0, 10, 10}, {1024, 10, 1}, {1024, 16 << 10, 3}} {
 		g := newReplayFixture(t, func(o *Options) { o.BatchItems = func(ring.NodeID) int { return c.limit } })
 		g.addHints(peer, 600, c.size)
 		pass := &replayPass{Replayer: New(g.opts), target: peer}

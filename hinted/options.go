@@ -94,6 +94,9 @@ const (
 	// batch of its own. See also Options.BatchItems.
 	maxBatchItems = 64
 	maxBatchBytes = 1 << 20
+	// maxDistantBatchBytes replaces maxBatchBytes if Options.BatchItems raises the number of hints. The
+	// link is idle for one or two round trips after each batch.
+	maxDistantBatchBytes = 4 << 20
 	// maxAckItems limits the items that are locked together to delete their hints.
 	maxAckItems = 512
 	// maxConcurrentTargets limits the number of targets that receive hints concurrently.

@@ -124,6 +124,14 @@ func (p *replayPass) batchItems() int {
 	return max(maxBatchItems, p.opts.BatchItems(p.target))
 }
 
+// batchBytes returns the maximum size of the next batch.
+func (p *replayPass) batchBytes() int64 {
+	if p.batchItems() > maxBatchItems {
+		return maxDistantBatchBytes
+	}
+	return maxBatchBytes
+}
+
 // skipCorrupt counts and ignores corruption errors, and returns any other error.
 func (p *replayPass) skipCorrupt(err error) error {
 	if err == nil {
@@ -146,7 +154,7 @@ func (p *replayPass) skipCorrupt(err error) error {
 }
 
 // loadBatch reads the current item state for each hint in order, until the batch reaches
-// maxBatchBytes. It processes at least one hint and returns the last hint processed. It deletes
+// its maximum size. It processes at least one hint and returns the last hint processed. It deletes
 // obsolete hints and skips unreadable ones.
 //
 // If the target is down, loadBatch loads only the items whose owners have changed since the hinted
@@ -155,6 +163,7 @@ func (p *replayPass) loadBatch(
 	ctx context.Context, hints []storage.Hint,
 ) (batch []Handoff, last *storage.Hint, err error) {
 	var bytes int64
+	maxBytes := p.batchBytes()
 	var obsolete []storage.HintAck
 	for i := range hints {
 		if p.changedOwnersOnly && !p.opts.Sender.OwnersChanged(hints[i]) {
@@ -171,7 +180,7 @@ func (p *replayPass) loadBatch(
 			obsolete = append(obsolete, storage.HintAck{Hint: hints[i]})
 		case p.deletesOnly && !state.HasOnlyDeletes() && !p.opts.Sender.OwnersChanged(hints[i]):
 			p.numWithheld++
-		case len(batch) > 0 && bytes+size > maxBatchBytes:
+		case len(batch) > 0 && bytes+size > maxBytes:
 			return batch, last, p.deleteObsolete(ctx, obsolete)
 		default:
 			bytes += size

@@ -62,7 +62,7 @@ func (p *Replicas) IsReceiving() bool { return p.arrivals.anyExpected(time.Now()
 const (
 	// An item is expected for minArrivalWait, plus the time for its size at minArrivalBytesPerSecond.
 	// After that, another node may send it too.
-	minArrivalWait           = 30 * time.Second
+	minArrivalWait           = time.Minute
 	minArrivalBytesPerSecond = 32 << 10
 	// maxArrivals bounds the expected items. Further items may be sent by several nodes at once.
 	maxArrivals = 4096
