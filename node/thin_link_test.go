@@ -211,11 +211,9 @@ func (c *thinCluster) countSuspicions() (n int) {
 
 func (c *thinCluster) check(r thinResult) {
 	c.t.Helper()
-	// If nodes in us copy items from each other, the link is idle for a good reason.
-	use := r.use / min(r.overhead, 1)
-	if r.overhead > 1.3 || use < 0.7 {
+	if r.overhead > 1.3 || r.use < 0.7 {
 		c.t.Errorf("sent %.2f times the payload and used %.0f%% of the link, want at most 1.3 and at least 70%%",
-			r.overhead, 100*use)
+			r.overhead, 100*r.use)
 	}
 	if r.failedReads > 0 || r.suspected > 0 || r.p99 > 5*thinRoundTrip/2 {
 		c.t.Errorf("clients or the failure detector were disturbed: %+v", r)
@@ -259,7 +257,7 @@ func thinSharedHints(t *testing.T, load thinLoad) {
 }
 
 func thinRepair(t *testing.T, load thinLoad) {
-	c := newThinCluster(t, 3, 0)
+	c := newThinCluster(t, 1, 0)
 	c.plant(load)
 	var id string
 	c.check(c.measure(func() { id = c.startRepair(0, &pb.StartRepairRequest{Bucket: thinBucket}).GetId() }, func() bool {
@@ -295,7 +293,7 @@ func TestThinLink(t *testing.T) {
 	runThinLinkCases(t, map[string]thinLinkCase{
 		"shared hints of 10 KB": {thinSharedHints, thinLoad{10_000, 300}},
 		"hints of 16 MiB":       {thinHints, thinLoad{16 << 20, 1}},
-		"repair of 16 MiB":      {thinRepair, thinLoad{16 << 20, 1}},
+		"repair of 16 MiB":      {thinRepair, hugeValues},
 		"join of 16 MiB":        {thinJoin, hugeValues},
 	})
 }
@@ -307,8 +305,8 @@ func TestThinLinkWithOtherSizes(t *testing.T) {
 		"hints of 100 bytes":     {thinHints, smallValues},
 		"hints of 10 KB":         {thinHints, mediumValues},
 		"shared hints of 16 MiB": {thinSharedHints, thinLoad{16 << 20, 1}},
-		"repair of 100 bytes":    {thinRepair, smallValues},
-		"repair of 10 KB":        {thinRepair, mediumValues},
+		"repair of 100 bytes":    {thinRepair, thinLoad{100, 60_000}},
+		"repair of 10 KB":        {thinRepair, thinLoad{10_000, 1800}},
 		"join of 100 bytes":      {thinJoin, thinLoad{100, 60_000}},
 		"join of 10 KB":          {thinJoin, thinLoad{10_000, 1800}},
 	})

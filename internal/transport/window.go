@@ -148,16 +148,20 @@ func (w *window) resize(r windowRound) {
 	w.starting = w.starting && hasSpareCapacity
 }
 
-// baseRoundTrip estimates the round trip of an idle link: the minimum of the last two drain periods
-// that had traffic. Older samples are forgotten, because routes change.
+// baseRoundTrip estimates the round trip of an idle link: the minimum of the current and the previous
+// drain period. Older samples are forgotten, because routes change.
 type baseRoundTrip struct {
 	period            time.Time
-	current, previous time.Duration // zero before the first sample
+	current, previous time.Duration // zero if the period has no sample
 }
 
 func (b *baseRoundTrip) observe(roundTrip time.Duration, now time.Time) {
 	if period := now.Truncate(drainPeriod); !period.Equal(b.period) {
-		*b = baseRoundTrip{period: period, current: roundTrip, previous: b.current}
+		previous := b.current
+		if period.Sub(b.period) > drainPeriod {
+			previous = 0
+		}
+		*b = baseRoundTrip{period: period, current: roundTrip, previous: previous}
 	}
 	b.current = min(b.current, roundTrip)
 }

@@ -86,3 +86,15 @@ func TestWindowsShareALink(t *testing.T) {
 		}
 	}
 }
+
+func TestBaseRoundTripForgetsOldRoutes(t *testing.T) {
+	for pause, want := range map[time.Duration]time.Duration{drainPeriod: time.Millisecond, 2 * drainPeriod: time.Second} {
+		var b baseRoundTrip
+		start := time.Unix(0, 0)
+		b.observe(time.Millisecond, start)
+		b.observe(time.Second, start.Add(pause))
+		if b.get() != want {
+			t.Errorf("after %v: %v, want %v", pause, b.get(), want)
+		}
+	}
+}
