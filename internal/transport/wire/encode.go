@@ -119,7 +119,7 @@ func (w *writer) encodeItemKey(m *pb.ItemKey) {
 }
 
 func (w *writer) encodeFrame(m *pb.Frame) {
-	if m == nil || m.Hello != nil {
+	if m == nil || m.Hello != nil || len(m.Fragment) > 0 || len(m.LastFragment) > 0 || m.Received != 0 {
 		w.encodeSlowPath(m)
 		return
 	}
