@@ -31,11 +31,10 @@ func New(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "server",
 		Short: "Run a node",
-		Long: `Run a node until it receives SIGINT or SIGTERM. Each setting can be a flag (--client-addr), an
-environment variable (STARLING_CLIENT_ADDR) or a key in the --config file (client-addr), in that
-order of precedence. To bootstrap a cluster, start each initial node with --bootstrap-expect set to
-the number of initial nodes. The first --join address must be the same on all of them. To add a node
-later, start it with --join set to the gossip address of a member, then run starling cluster join.`,
+		Long: `Run a node until SIGINT or SIGTERM. A setting is a flag (--client-addr), an environment variable
+(STARLING_CLIENT_ADDR) or a key in the --config file (client-addr), in that order of precedence. To
+bootstrap a cluster, give each initial node their number in --bootstrap-expect, and the same first
+--join address. To add a node later, start it with --join, then run starling cluster join.`,
 		Example: `  starling server --name a --dir /var/lib/starling --bootstrap-expect 1
   starling server --name b --dir /var/lib/starling --gossip-addr 10.0.0.2:7402 \
     --join 10.0.0.1:7402 --bootstrap-expect 3`,
