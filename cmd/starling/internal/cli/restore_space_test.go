@@ -98,6 +98,8 @@ func withSmallDisk(t *testing.T, free int64, test func(*testing.T, cli, *client.
 		}
 		time.Sleep(20 * time.Second)
 		disk.setFree(free)
+		time.Sleep(20 * time.Second) // the spool deletes its uploaded files to make room
+		disk.setFree(free)
 		time.Sleep(2 * time.Second)
 		test(t, c, db, disk)
 	})
@@ -152,7 +154,7 @@ func TestRestoreWaitsForDiskSpace(t *testing.T) {
 
 func TestUndoLeavesDiskReserve(t *testing.T) {
 	withSmallDisk(t, backgroundFloor+1<<20, func(t *testing.T, c cli, _ *client.Client, disk *smallDisk) {
-		if r := c.run(t, "undo", "carts", "--from", "30s", "--to", "20s"); r.code == 0 || !strings.Contains(r.stderr, "MiB free") {
+		if r := c.run(t, "undo", "carts", "--from", "50s", "--to", "40s"); r.code == 0 || !strings.Contains(r.stderr, "MiB free") {
 			t.Errorf("exit %d: %s", r.code, r.stderr)
 		}
 		disk.wantReserveIntact(t, 0)
