@@ -86,7 +86,7 @@ func (mv *Mover) HandleReadRangeHashes(
 var errOwnerStreaming = errors.New("an owner is still streaming the token range")
 
 // subrangesToHandOver returns the parts of r in which an owner may lack some of this node's items. That is
-// all of r if no owner is distant or one does not answer.
+// all of r if no owner is distant, if one does not answer, or if this node has no usable hashes.
 func (mv *Mover) subrangesToHandOver(ctx context.Context, e *ring.Epoch, r Range) ([]storage.Transfer, error) {
 	whole := partitionRange(e, r.Partition, r.Group, 0)
 	owners := e.Owners(r.Partition, r.Group)
@@ -94,7 +94,7 @@ func (mv *Mover) subrangesToHandOver(ctx context.Context, e *ring.Epoch, r Range
 		!mv.opts.Metadata.Snapshot().MembersSupport(metadata.FeatureOffers) {
 		return []storage.Transfer{whole}, nil
 	}
-	local, _ := rangeHashes(mv.opts.Store, mv.catalog.BucketsInGroup(r.Group), whole)
+	local := handoverHashes(mv.opts.Store, mv.catalog.BucketsInGroup(r.Group), whole)
 	// combined differs from local wherever any owner does.
 	combined := slices.Clone(local)
 	for _, id := range owners {
@@ -120,4 +120,15 @@ func (mv *Mover) subrangesToHandOver(ctx context.Context, e *ring.Epoch, r Range
 		}
 	}
 	return differingSubranges(whole, local, combined), nil
+}
+
+// handoverHashes returns a former owner's hashes of a range, or nil if they may omit a write. A
+// quarantined item holds the writes that followed its corruption, but is missing from its Merkle leaf.
+func handoverHashes(s Store, buckets []uint64, rng storage.Transfer) []merkle.Hash {
+	first, last := storage.LeafOf(rng.FirstToken), storage.LeafOf(rng.LastToken)
+	if found, err := s.MerkleTrees().HasQuarantinedItems(buckets, first, last); found || err != nil {
+		return nil
+	}
+	hashes, _ := rangeHashes(s, buckets, rng)
+	return hashes
 }
