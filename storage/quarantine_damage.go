@@ -182,6 +182,20 @@ type RepairRequest struct {
 	DropIfHandedOff bool
 }
 
+// State returns the durable state of an item, which may be quarantined. A quarantined item holds only
+// the writes that followed its corruption.
+func (q *Quarantine) State(ctx context.Context, k Key) (causal.State, error) {
+	if err := q.engine.enterOp(); err != nil {
+		return causal.State{}, err
+	}
+	defer q.engine.ops.exit()
+	it, err := q.items.loadAllowQuarantined(k, q.engine.read)
+	if err != nil {
+		return causal.State{}, err
+	}
+	return it.old.state.WithoutWatermarks(), q.engine.pendingCommit(k).Wait(ctx)
+}
+
 // Repair durably merges a state into a quarantined item, which then counts toward quorums again. It
 // returns false and does nothing if the item is not quarantined. Its errors are those of Merge.
 //

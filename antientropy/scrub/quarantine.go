@@ -161,25 +161,30 @@ func (s *Scrubber) repairItem(ctx context.Context, key storage.Key) (bool, error
 	ctx, cancel := context.WithTimeout(ctx, s.opts.RequestTimeout)
 	defer cancel()
 	var err error
-	if m.State, err = s.convergeOwners(ctx, item, b, snap.Epoch.Number, others); err != nil {
+	if m.DropIfHandedOff { // the record may hold the only copy of a write, which the owners must get first
+		if m.State, err = s.opts.Store.Quarantine().State(ctx, key); err != nil {
+			return false, err
+		}
+	}
+	if m.State, err = s.convergeOwners(ctx, item, b, snap.Epoch.Number, others, m.State); err != nil {
 		return false, err
 	}
 	return s.opts.Store.Quarantine().Repair(ctx, m)
 }
 
-// convergeOwners reads an item from all the given owners and returns the merged state. It also
-// writes that state to each owner whose copy differs. These writes take the place of hinted
-// handoff: this node may have had hints for those owners, but cannot deliver them because its own
-// record is corrupt.
+// convergeOwners reads an item from all the given owners and returns the merge of their states and
+// local. It also writes that state to each owner whose copy differs. These writes take the place of
+// hinted handoff: this node may have had hints for those owners, but cannot deliver them because its
+// own record is corrupt.
 func (s *Scrubber) convergeOwners(
-	ctx context.Context, item causal.ItemKey, b *metadata.Bucket, epoch uint64, owners []ring.NodeID,
+	ctx context.Context, item causal.ItemKey, b *metadata.Bucket, epoch uint64, owners []ring.NodeID, local causal.State,
 ) (causal.State, error) {
 	for _, id := range owners {
 		if !s.opts.Members.FullyHealthy(id) {
 			return causal.State{}, fmt.Errorf("node %s is not up", s.opts.Members.Name(id))
 		}
 	}
-	var merged causal.State
+	merged := local
 	replies := make([]coordinator.ReadReply, len(owners))
 	err := s.callOwners(owners, "read from", func(i int, done func(error)) {
 		// Read even from an owner that is rebuilding, because it may hold the only other copy of a

@@ -21,7 +21,7 @@ func TestHandover(t *testing.T) {
 	for name, scenario := range map[string]func(*handoverScenario){
 		"OwnerIsDown": ownerIsDown, "OwnerLeaves": ownerLeaves, "FewerReplicas": fewerReplicas,
 		"AbortedJoin": abortedJoin, "OwnershipRegained": ownershipRegained, "OnlyRecentWrites": onlyRecentWrites,
-		"SlowLeave": slowLeave, "InterruptedPages": interruptedPages,
+		"SlowLeave": slowLeave, "InterruptedPages": interruptedPages, "QuarantinedItem": quarantinedItem,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -197,4 +197,29 @@ func interruptedPages(h *handoverScenario) {
 	if got := writes.Load() / 3; got > numItems-pageSize {
 		h.Errorf("the resumed handover sent %d items, want at most %d", got, numItems-pageSize)
 	}
+}
+
+// quarantinedItem stores a write in a quarantined record, and lets the scrub's repair precede the handover.
+func quarantinedItem(h *handoverScenario) {
+	ctx, store, k := context.Background(), h.store(h.oldOwner), h.items[0]
+	unsent := []func(message) bool{matchRequests(h.oldOwner, -1, "Write"), matchRequests(-1, h.oldOwner, "PullRange")}
+	h.dropRequests(append(unsent, matchRequests(h.oldOwner, -1, "Read"))...)
+	time.Sleep(time.Second) // running repairs end
+	before := h.state(h.oldOwner, k)
+	h.must(store.FaultInjector().InjectCorruption(ctx, k))
+	if done, err := store.Quarantine().AddCorruptRecord(ctx, storage.AppendKey(nil, k)); !done {
+		h.Fatalf("the item was not quarantined: %v", err)
+	}
+	now := causal.NewHLC(time.Now().UnixMilli(), 0)
+	write := causal.Write{Value: []byte("only copy"), Context: before.Context()}
+	state, _ := causal.Mint(causal.Siblings, before, causal.Actor(now), now, write)
+	h.must(store.Merge(ctx, []storage.MergeRequest{{Key: k, State: state, Group: 3, NewWriteTimestamp: now, Sync: true}})[0])
+	h.want = append(h.want, state.Digest())
+
+	h.scriptedCluster.c.crash(h.oldOwner, 0)
+	h.commitChange(&pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(h.heavy), Weight: 3})
+	h.must(h.scriptedCluster.c.start(h.oldOwner))
+	time.Sleep(5 * time.Second) // the node learns the new epoch
+	h.dropRequests(unsent...)
+	time.Sleep(time.Minute)
 }
