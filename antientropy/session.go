@@ -551,6 +551,9 @@ func (sess *session) recordMerge(err error, counter *uint64, side string) error 
 	switch {
 	case err == nil:
 		*counter++
+	case errors.Is(err, storage.ErrDiskFull): // a later item may be a delete, which the store accepts
+		sess.Refused++
+		sess.markPartitionUnresolved()
 	case errors.Is(err, ErrItemRejected), errors.As(err, &limit), errors.As(err, &corrupt):
 		sess.Refused++
 		sess.markPartitionUnresolved()

@@ -18,6 +18,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/testcluster/memdisk"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -53,9 +54,14 @@ var responderID = ring.NodeID{2}
 
 func newReplicaPair(t *testing.T, change ...func(*Options)) *replicaPair {
 	t.Helper()
+	return newReplicaPairOn(t, [2]vfs.FS{vfs.NewMem(), vfs.NewMem()}, change...)
+}
+
+func newReplicaPairOn(t *testing.T, disks [2]vfs.FS, change ...func(*Options)) *replicaPair {
+	t.Helper()
 	p := &replicaPair{t: t, hlc: causal.NewHLC(1_700_000_000_000, 0)}
 	for i := range p.stores {
-		s, err := storage.Open(storage.Options{Dir: fmt.Sprint("/node", i), FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+		s, err := storage.Open(storage.Options{Dir: fmt.Sprint("/node", i), FS: disks[i], CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -521,6 +527,38 @@ func TestFullPeerReceivesOnlyDeletes(t *testing.T) {
 		t.Errorf("the delete did not arrive: %v", err)
 	}
 	p.responderFull.Store(false)
+	p.sync()
+	p.requireEqual()
+}
+
+// Every partition has a new item and a delete, so the deletes of all but one lie behind a rejected page.
+func TestFullInitiatorFetchesAllDeletes(t *testing.T) {
+	disk := memdisk.New(64 << 20)
+	p := newReplicaPairOn(t, [2]vfs.FS{disk.Mount(vfs.NewMem()), vfs.NewMem()})
+	const n = 100
+	for i := range n {
+		deleted, old := itemKey(bucketA, fmt.Sprint(i), "z"), p.newState("old")
+		p.put(deleted, old, 0, 1)
+		p.put(itemKey(bucketA, fmt.Sprint(i), "a"), p.newState("new"), 1)
+		p.hlc++
+		tombstone, _ := causal.Mint(causal.Siblings, old, 1, p.hlc, causal.Write{Tombstone: true, Context: old.Context()})
+		p.put(deleted, tombstone, 1)
+	}
+	disk.LeaveFree(int64(p.stores[0].SpaceStats().ReserveBytes) * 7 / 8)
+	if !p.stores[0].Disk().MeasureSpace().Full {
+		t.Fatal("the disk is not full")
+	}
+	report := p.sync()
+	if report.Fetched != n || report.Refused != n || len(report.Doubtful) != int(report.PartitionsDiffered) {
+		t.Errorf("got %v", report)
+	}
+	for i := range n {
+		if state, err := p.stores[0].Get(t.Context(), itemKey(bucketA, fmt.Sprint(i), "z")); err != nil || state.Live() {
+			t.Fatalf("delete %d did not arrive: %v", i, err)
+		}
+	}
+	disk.SetFiller(0)
+	p.stores[0].Disk().MeasureSpace()
 	p.sync()
 	p.requireEqual()
 }
