@@ -30,6 +30,8 @@ type failStopFS struct {
 	health *health
 	// space counts the bytes written to SSTables and blob files against the free disk space.
 	space *spaceMonitor
+	// scheduler delays the retry of a compaction that lacked space.
+	scheduler *compactionScheduler
 	// syncLog records syncs of the write-ahead logs and the MANIFEST, and verifies those files
 	// before Pebble reads them.
 	syncLog *syncLog
@@ -43,7 +45,10 @@ type failStopFS struct {
 }
 
 func newFailStopFS(fs vfs.FS, h *health, space *spaceMonitor, r *syncLog, sep *valueSeparation) *failStopFS {
-	return &failStopFS{FS: fs, health: h, space: space, syncLog: r, valueSeparation: sep, inMemoryTables: vfs.NewMem()}
+	return &failStopFS{
+		FS: fs, health: h, space: space, scheduler: newCompactionScheduler(space, h, sep), syncLog: r,
+		valueSeparation: sep, inMemoryTables: vfs.NewMem(),
+	}
 }
 
 // flushWriteCategory is Pebble's disk write category for the output of a flush.
@@ -102,6 +107,10 @@ func (f *failStopFS) open(op, name string, fn func() (vfs.File, error)) (vfs.Fil
 }
 
 func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	isCompactionOutput := c == compactionWriteCategory && !isBlob(name)
+	if isCompactionOutput || c == blobRewriteCategory {
+		f.scheduler.parkIfCanceled()
+	}
 	if isSSTableOrBlob(name) && f.health.hasFailed() {
 		if c == flushWriteCategory {
 			return f.inMemoryTables.Create(f.PathBase(name), c)
@@ -113,7 +122,6 @@ func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 			return nil, err
 		}
 	}
-	isCompactionOutput := c == compactionWriteCategory && !isBlob(name)
 	if isCompactionOutput {
 		if err := f.space.admitCompactionOutput(0); err != nil {
 			return nil, err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -65,6 +66,9 @@ func (d Disk) RunReclaimer(ctx context.Context) {
 // errReclaimInterrupted ends a run whose work is left to a later run.
 var errReclaimInterrupted = errors.New("storage: the store is busy")
 
+// errRangeTooLarge means that compacting some part of a range needs more space than is free.
+var errRangeTooLarge = errors.New("storage: too little disk space to compact the range")
+
 // sweepStart and sweepEnd enclose all keys.
 var sweepStart, sweepEnd = []byte{0}, []byte{0xff}
 
@@ -76,6 +80,15 @@ type reclaimer struct {
 	// database when the disk is full, because engine.overwrites omits the overwrites from before the disk
 	// was nearly full, and those of earlier processes.
 	sweepFrom []byte
+	// sweepLater holds the bounds of the sweep's steps that were too large.
+	sweepLater [][][]byte
+}
+
+// oversizedWork lists the work that lacked space during one run, which then proceeds to the next best.
+type oversizedWork struct {
+	buckets    []uint64
+	tables     []pebble.TableNum
+	sweepSteps int // at the end of reclaimer.sweepLater
 }
 
 // isBusy reports whether a memtable's worth of data was written since the latest run began. A nearly
@@ -83,6 +96,10 @@ type reclaimer struct {
 func (r *reclaimer) isBusy() bool {
 	return !r.engine.space.isNearlyFull() &&
 		dbOf(r.engine).Metrics().WAL.BytesIn-r.logBytes >= uint64(r.engine.opts.MemTableBytes)
+}
+
+func (r *reclaimer) canFlush() bool {
+	return r.engine.space.canFlush(dbOf(r.engine).Metrics().WAL.Size)
 }
 
 func (r *reclaimer) runOnce(ctx context.Context) error {
@@ -94,15 +111,17 @@ func (r *reclaimer) runOnce(ctx context.Context) error {
 	busy, metrics := r.isBusy(), dbOf(e).Metrics()
 	r.logBytes = metrics.WAL.BytesIn
 	if !e.space.isNearlyFull() {
-		r.sweepFrom = sweepStart
+		r.sweepFrom, r.sweepLater = sweepStart, nil
 	}
 	blobGarbage := saturatingSub(metrics.BlobFiles.ValueSize, metrics.BlobFiles.ReferencedValueSize)
 	e.space.compactions.hasGarbage.Store(blobGarbage >= minReclaimBytes)
-	for !busy && e.space.canFlush(dbOf(e).Metrics().WAL.Size) { // a compaction may flush too
+	var oversized oversizedWork
+	for !busy && r.canFlush() { // a compaction may flush too
 		if err := r.flushDeletions(); err != nil {
 			return err
 		}
-		if compacted, err := r.compactBestRange(ctx); err != nil || !compacted {
+		found, err := r.compactBestRange(ctx, &oversized)
+		if !found || err != nil && !errors.Is(err, errRangeTooLarge) {
 			return err
 		}
 		if !workers.Sleep(ctx, time.Second) { // Pebble computes the statistics of new tables
@@ -136,7 +155,7 @@ func (r *reclaimer) flushDeletions() error {
 }
 
 // compactBestRange compacts one key range that is worth the cost, and reports whether there was one.
-func (r *reclaimer) compactBestRange(ctx context.Context) (bool, error) {
+func (r *reclaimer) compactBestRange(ctx context.Context, oversized *oversizedWork) (bool, error) {
 	e := r.engine
 	levels, err := dbOf(e).SSTables()
 	if err != nil {
@@ -146,26 +165,59 @@ func (r *reclaimer) compactBestRange(ctx context.Context) (bool, error) {
 	if isFull {
 		maxCost = maxRewrittenPerFreedWhenFull
 	}
-	if bucket, found := pickOverwrittenBucket(e.overwrites.snapshot(), levels, maxCost); found {
+	overwrites := e.overwrites.snapshot()
+	maps.DeleteFunc(overwrites, func(b uint64, _ overwrittenRange) bool { return slices.Contains(oversized.buckets, b) })
+	if bucket, found := pickOverwrittenBucket(overwrites, levels, maxCost); found {
 		e.space.compactions.hasGarbage.Store(true)
-		return true, r.compactOverwritten(ctx, bucket, levels)
-	}
-	if bounds := pickReclaimRange(levels, maxCost); bounds != nil {
-		e.space.compactions.hasGarbage.Store(true)
-		_, err := r.compact(ctx, bounds)
+		err := r.compactOverwritten(ctx, bucket, levels)
+		if errors.Is(err, errRangeTooLarge) {
+			oversized.buckets = append(oversized.buckets, bucket)
+		}
 		return true, err
 	}
-	if !isFull || r.sweepFrom == nil {
+	if t := pickReclaimTable(levels, maxCost, oversized.tables); t != nil {
+		e.space.compactions.hasGarbage.Store(true)
+		_, err := r.compact(ctx, divideRange(levels, t.Smallest.UserKey, append(slices.Clone(t.Largest.UserKey), 0)))
+		if errors.Is(err, errRangeTooLarge) {
+			oversized.tables = append(oversized.tables, t.FileNum)
+		}
+		return true, err
+	}
+	if !isFull {
 		return false, nil
 	}
-	step := divideRange(levels, r.sweepFrom, sweepEnd)[:2]
-	if _, err := r.compact(ctx, step); err != nil {
+	return r.sweepOnce(ctx, levels, oversized)
+}
+
+// sweepOnce compacts the sweep's next step, and reports whether there was one.
+func (r *reclaimer) sweepOnce(
+	ctx context.Context, levels [][]pebble.SSTableInfo, oversized *oversizedWork,
+) (bool, error) {
+	var step [][]byte
+	switch {
+	case r.sweepFrom != nil:
+		step = divideRange(levels, r.sweepFrom, sweepEnd)[:2]
+	case len(r.sweepLater) > oversized.sweepSteps:
+		step = r.sweepLater[0]
+	default:
+		return false, nil
+	}
+	_, err := r.compact(ctx, step)
+	if errors.Is(err, errRangeTooLarge) {
+		r.sweepLater = append(r.sweepLater, step)
+		oversized.sweepSteps++
+	} else if err != nil {
 		return true, err
 	}
-	if r.sweepFrom = step[1]; bytes.Equal(step[1], sweepEnd) {
+	switch {
+	case r.sweepFrom == nil:
+		r.sweepLater = r.sweepLater[1:]
+	case bytes.Equal(step[1], sweepEnd):
 		r.sweepFrom = nil
+	default:
+		r.sweepFrom = step[1]
 	}
-	return true, nil
+	return true, err
 }
 
 // compactOverwritten compacts a bucket's entry in engine.overwrites, and puts back what it could not finish.
@@ -183,20 +235,33 @@ func (r *reclaimer) compactOverwritten(ctx context.Context, bucket uint64, level
 }
 
 // compact compacts the range between each two consecutive bounds into the last level. It returns the
-// bound that it has reached.
+// bound up to which it has compacted everything. It continues after a step that is too large.
 func (r *reclaimer) compact(ctx context.Context, bounds [][]byte) (reached []byte, err error) {
 	if err := r.awaitBackupSnapshots(ctx); err != nil {
 		return bounds[0], err
 	}
+	reached = bounds[0]
+	var skipped error
 	for i := range len(bounds) - 1 {
-		if err := r.compactStep(ctx, bounds[i], bounds[i+1]); err != nil {
-			return bounds[i], err
+		switch err := r.compactStep(ctx, bounds[i], bounds[i+1]); {
+		case errors.Is(err, errRangeTooLarge):
+			skipped = err
+		case err != nil:
+			return reached, err
+		case skipped == nil:
+			reached = bounds[i+1]
 		}
-		if r.isBusy() {
-			return bounds[i+1], errReclaimInterrupted
+		if r.isBusy() || skipped != nil && !r.canFlush() {
+			return reached, errReclaimInterrupted
+		}
+		if skipped == nil {
+			continue
+		}
+		if err := r.flushDeletions(); err != nil {
+			return reached, err
 		}
 	}
-	return bounds[len(bounds)-1], nil
+	return reached, skipped
 }
 
 func (r *reclaimer) compactStep(ctx context.Context, lower, upper []byte) error {
@@ -210,13 +275,17 @@ func (r *reclaimer) compactStep(ctx context.Context, lower, upper []byte) error 
 		}
 	}
 	// A step that lacks space must not keep further deletions from being flushed.
-	ctx, cancel := context.WithTimeout(ctx, reclaimInterval)
+	stepCtx, cancel := context.WithTimeout(ctx, reclaimInterval)
 	defer cancel()
-	err := dbOf(e).Compact(ctx, lower, upper, false)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return errReclaimInterrupted
+	canceledBefore := e.space.compactions.starvedAt.Load()
+	err := dbOf(e).Compact(stepCtx, lower, upper, false)
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return err
 	}
-	return err
+	if ctx.Err() == nil && e.space.compactions.starvedAt.Load() != canceledBefore {
+		return errRangeTooLarge
+	}
+	return errReclaimInterrupted
 }
 
 // awaitBackupSnapshots waits until the log segments that exist now are closed. Their snapshots would keep
@@ -244,13 +313,13 @@ func divideRange(levels [][]pebble.SSTableInfo, lower, upper []byte) (bounds [][
 	return append(bounds, upper)
 }
 
-// pickReclaimRange finds a table whose deletions justify compacting it into the last level, and returns
-// its key range as divideRange does. It returns nil if there is none.
-func pickReclaimRange(levels [][]pebble.SSTableInfo, maxCost uint64) (bounds [][]byte) {
+// pickReclaimTable returns a table whose deletions justify compacting it into the last level, or nil.
+func pickReclaimTable(levels [][]pebble.SSTableInfo, maxCost uint64, except []pebble.TableNum) *pebble.SSTableInfo {
 	for level, tables := range levels[:len(levels)-1] {
 		for i := range tables {
-			if t := &tables[i]; isWorthCompacting(t, levels[level+1:], maxCost) {
-				return divideRange(levels, t.Smallest.UserKey, append(slices.Clone(t.Largest.UserKey), 0))
+			t := &tables[i]
+			if !slices.Contains(except, t.FileNum) && isWorthCompacting(t, levels[level+1:], maxCost) {
+				return t
 			}
 		}
 	}

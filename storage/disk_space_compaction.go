@@ -1,7 +1,9 @@
 package storage
 
 import (
+	"bytes"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -14,7 +16,8 @@ import (
 const (
 	// compactionWriteCategory is Pebble's disk write category for the output of a compaction.
 	compactionWriteCategory = "pebble-compaction"
-	// starvedCompactionPause is the pause after a cancellation. Pebble would retry in a tight loop.
+	// starvedCompactionPause is the pause before a canceled compaction is retried. Pebble would
+	// retry in a tight loop.
 	starvedCompactionPause = 10 * time.Second
 )
 
@@ -29,6 +32,34 @@ type compactionSpace struct {
 	starvedAt   atomic.Pointer[time.Time] // the time of the latest cancellation, or nil
 	// hasGarbage is set while the reclaimer knows that compactions would free space.
 	hasGarbage atomic.Bool
+	// splitKeys holds the sorted keys at which new tables must end, or nil (see updateSplitKeys).
+	splitKeys atomic.Pointer[[][]byte]
+}
+
+// updateSplitKeys aligns new tables with those of the level below L0 while the disk is nearly full. A flush
+// would otherwise write a table that overlaps that whole level, and none of its deletions could free space
+// without rewriting all of it.
+func (e *engine) updateSplitKeys() {
+	var keys [][]byte
+	if e.space.isNearlyFull() {
+		levels, _ := dbOf(e).SSTables() // it fails only when asked for properties
+		for level := 1; level < len(levels) && keys == nil; level++ {
+			for _, t := range levels[level] {
+				keys = append(keys, t.Smallest.UserKey)
+			}
+		}
+	}
+	e.space.compactions.splitKeys.Store(&keys)
+}
+
+// spanPolicy is a pebble.SpanPolicyFunc that ends a table at the next of splitKeys.
+func (w *spaceMonitor) spanPolicy(start []byte) (_ pebble.SpanPolicy, end []byte, _ error) {
+	if keys := w.compactions.splitKeys.Load(); keys != nil {
+		if i := slices.IndexFunc(*keys, func(key []byte) bool { return bytes.Compare(key, start) > 0 }); i >= 0 {
+			end = (*keys)[i]
+		}
+	}
+	return pebble.SpanPolicy{}, end, nil
 }
 
 // compactionFloor returns the free space that compactions must leave for the write-ahead log.
@@ -50,11 +81,21 @@ func (w *spaceMonitor) floorDuringCompaction(floor uint64) uint64 {
 	return max(saturatingSub(floor, w.compactions.outputBytes.Load()), w.compactionFloor()/2)
 }
 
-// areCompactionsStarved reports whether compactions must wait for space.
-func (w *spaceMonitor) areCompactionsStarved() bool {
+// recentCancellation returns compactionSpace.starvedAt if it is within starvedCompactionPause, or nil.
+func (w *spaceMonitor) recentCancellation() *time.Time {
 	if at := w.compactions.starvedAt.Load(); at != nil && time.Since(*at) < starvedCompactionPause {
-		return true
+		return at
 	}
+	return nil
+}
+
+// areCompactionsStarved reports whether some compaction must wait for space.
+func (w *spaceMonitor) areCompactionsStarved() bool {
+	return w.recentCancellation() != nil || w.isBelowCompactionFloor()
+}
+
+// isBelowCompactionFloor reports whether all compactions must wait for space.
+func (w *spaceMonitor) isBelowCompactionFloor() bool {
 	return w.isMeasured() && w.usableBytes.Load() <= w.compactionFloor()
 }
 

@@ -72,6 +72,56 @@ func TestOversizedCompactionIsCanceled(t *testing.T) {
 	})
 }
 
+// Bucket 7 has the most to free, but its table cannot be rewritten in the free space plus the ballast. With
+// one sublevel in L0 only the reclaimer attempts that, and with more Pebble does too.
+func TestOversizedCompactionDoesNotBlockOthers(t *testing.T) {
+	for _, sublevels := range []int{1, 3} {
+		t.Run(fmt.Sprint(sublevels, " sublevels"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testOversizedCompaction(t, sublevels) })
+		})
+	}
+}
+
+func testOversizedCompaction(t *testing.T, sublevels int) {
+	const reserve, size, large, small = 2 << 20, 400, 20_000, 1500
+	disk := memdisk.New(64 << 20)
+	s := openTestStore(t, disk.Mount(vfs.NewMem()), withDefaultSeparation,
+		func(o *Options) { o.DiskReserve, o.MemTableBytes = reserve, 1<<20 })
+	s.fillCompacted(t, 7, large, size, NodeID{})
+	s.fillCompacted(t, 9, small, size, NodeID{})
+	tableFileBytes := func() (total int64) {
+		for name, n := range disk.Files() {
+			if isSSTableOrBlob(name) {
+				total += n
+			}
+		}
+		return total
+	}
+	fill := func() {
+		time.Sleep(2 * spacePollInterval)
+		disk.LeaveFree(reserve - 1)
+		time.Sleep(2 * spacePollInterval)
+	}
+	fill()
+	for i := range sublevels {
+		s.deleteFilled(t, 7, large, 10+100*i)
+		must(t, dbOf(s.engine).Flush())
+	}
+	fill()
+	s.reclaimFor(t, 2*reclaimInterval)
+	if s.engine.space.compactions.starvedAt.Load() == nil {
+		t.Fatal("no compaction was canceled")
+	}
+
+	before := tableFileBytes()
+	s.deleteFilled(t, 9, small, 1)
+	s.reclaimFor(t, 5*reclaimInterval)
+	must(t, s.Err())
+	if after := tableFileBytes(); after > before-small*size/2 {
+		t.Errorf("%d of %d bytes remain", after, before)
+	}
+}
+
 func TestLackOfInodesFillsTheDisk(t *testing.T) {
 	s := openWithDiskReserve(t, vfs.NewMem())
 	for _, c := range []struct {

@@ -302,7 +302,9 @@ func (e *engine) checkDiskSpace() {
 	// never reclaim their space. Closing a snapshot is such an event. Close can fail only if it is
 	// called twice.
 	_ = dbOf(e).NewSnapshot().Close()
-	if !e.space.tick() {
+	filled := e.space.tick()
+	e.updateSplitKeys()
+	if !filled {
 		return
 	}
 	if _, err := dbOf(e).AsyncFlush(); err != nil {

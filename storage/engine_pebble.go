@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"runtime"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -36,7 +35,7 @@ func pebbleOptions(o Options, fs *failStopFS, h *health, cache *pebble.Cache) *p
 		MaxOpenFiles:                o.MaxOpenFiles,
 		BytesPerSync:                512 << 10,
 		WALBytesPerSync:             512 << 10,
-		CompactionConcurrencyRange:  func() (int, int) { return 1, max(2, runtime.GOMAXPROCS(0)/2) },
+		CompactionConcurrencyRange:  fs.scheduler.concurrencyRange,
 		Logger:                      pebbleLogger{h},
 		EventListener:               pebbleEvents(h, fs.valueSeparation),
 	}
@@ -47,7 +46,8 @@ func pebbleOptions(o Options, fs *failStopFS, h *health, cache *pebble.Cache) *p
 	// Start a second compaction before L0 is deep enough to throttle writes. Otherwise L0 would wait
 	// for compactions of the lower levels.
 	po.Experimental.L0CompactionConcurrency = maxHealthySublevels
-	po.Experimental.CompactionScheduler = newCompactionScheduler(fs.space, h, fs.valueSeparation)
+	po.Experimental.CompactionScheduler = fs.scheduler
+	po.Experimental.SpanPolicyFunc = fs.space.spanPolicy
 	po.Experimental.ValueSeparationPolicy = fs.valueSeparation.currentPolicy
 	// Use small blocks. Reads are point lookups of scattered hot items, so most of a large block
 	// would be read and cached needlessly.

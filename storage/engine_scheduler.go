@@ -1,7 +1,9 @@
 package storage
 
 import (
+	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -13,10 +15,13 @@ import (
 // limit depends on the compaction backlog and on free disk space.
 const compactionCheckInterval = 100 * time.Millisecond
 
+// maxParkedCompactions limits the compactions that wait in parkIfCanceled.
+const maxParkedCompactions = 16
+
 // compactionScheduler is a pebble.CompactionScheduler that applies Pebble's own concurrency limit,
 // but starts no compactions while they lack disk space or after the store has failed. Pebble
-// would retry a failed compaction immediately. Blocking a running compaction is not an option,
-// because calls such as pebble.Open wait for all compactions to finish.
+// would retry a failed compaction immediately. A running compaction may block only for a limited
+// time, because it keeps obsolete files from being deleted, and closing the database waits for it.
 type compactionScheduler struct {
 	space           *spaceMonitor
 	health          *health
@@ -24,8 +29,13 @@ type compactionScheduler struct {
 	db              pebble.DBForCompaction // set by Register, which Pebble calls first
 
 	mu         sync.Mutex // never held across a db call that takes locks
-	numRunning int        // compactions that were granted and have not finished
+	numRunning int        // compactions that were granted and have not finished, except parked ones
 	closed     bool
+
+	numParked  atomic.Int32 // changes only under mu
+	numDue     int          // parked compactions whose pause is over; they precede new ones
+	parkedFor  *time.Time   // the latest compactionSpace.starvedAt that has parked a compaction
+	lastResume time.Time    // when the pause of the last parked compaction ends
 
 	wake chan struct{} // makes run check for waiting compactions; capacity 1
 	stop chan struct{}
@@ -74,11 +84,69 @@ func (s *compactionScheduler) tryAcquire() bool {
 	if s.numRunning == 0 {
 		s.space.compactions.outputBytes.Store(0)
 	}
-	if s.space.areCompactionsStarved() || s.numRunning > 0 && s.space.isFull() {
+	if s.space.isBelowCompactionFloor() || s.numRunning > 0 && s.space.isFull() {
+		return false
+	}
+	if s.numDue > 0 || s.numParked.Load() >= maxParkedCompactions {
 		return false
 	}
 	s.numRunning++
 	return true
+}
+
+// parkIfCanceled delays the first compaction that creates a file after a cancellation, and lets others use
+// its slot. That is normally the canceled compaction, because Pebble picks it again before any other,
+// including a manual one, unless it is in progress. The caller must not hold the DB mutex.
+func (s *compactionScheduler) parkIfCanceled() {
+	pause, parked := s.tryPark()
+	if !parked {
+		return
+	}
+	workers.Notify(s.wake)
+	s.sleep(pause)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.numDue++
+	for s.numRunning > 0 && !s.closed {
+		s.mu.Unlock()
+		s.sleep(compactionCheckInterval)
+		s.mu.Lock()
+	}
+	s.numDue--
+	s.numParked.Add(-1)
+	s.numRunning++
+	s.space.compactions.outputBytes.Store(0)
+}
+
+// tryPark releases the caller's slot if a recent cancellation has not parked a compaction yet. The pauses
+// end starvedCompactionPause apart, which limits the futile writes.
+func (s *compactionScheduler) tryPark() (pause time.Duration, parked bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	canceledAt := s.space.recentCancellation()
+	if canceledAt == nil || canceledAt == s.parkedFor {
+		return 0, false
+	}
+	s.parkedFor = canceledAt
+	s.numRunning--
+	s.numParked.Add(1)
+	pause = max(time.Until(s.lastResume), 0) + starvedCompactionPause
+	s.lastResume = time.Now().Add(pause)
+	return pause, true
+}
+
+// sleep returns after d, or when the scheduler stops.
+func (s *compactionScheduler) sleep(d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-s.stop:
+	}
+}
+
+// concurrencyRange returns Pebble's limits on concurrent compactions. Pebble counts parked compactions,
+// which must not keep it from deleting the tables of a dropped bucket.
+func (s *compactionScheduler) concurrencyRange() (lower, upper int) {
+	return 1, max(2, runtime.GOMAXPROCS(0)/2) + int(s.numParked.Load())
 }
 
 func (s *compactionScheduler) release() {
