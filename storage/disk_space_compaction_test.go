@@ -54,9 +54,13 @@ func TestOversizedCompactionIsCanceled(t *testing.T) {
 		disk := memdisk.New(64 << 20)
 		s := openTestStore(t, disk.Mount(vfs.NewMem()), withDefaultSeparation, func(o *Options) { o.DiskReserve = reserve })
 		s.fillCompacted(t, 7, n, 400, NodeID{})
+		s.engine.valueSeparation.blobsVerified.Store(false) // no compaction may start before the disk is full
 		s.deleteFilled(t, 7, n, 10)
 		must(t, dbOf(s.engine).Flush())
+		synctest.Wait()
 		disk.LeaveFree(reserve - 1)
+		s.Store.Disk().MeasureSpace()
+		s.engine.valueSeparation.blobsVerified.Store(true)
 		before := s.dataFileBytes()
 		s.reclaimFor(t, 2*reclaimInterval+time.Second)
 		must(t, s.Err())
