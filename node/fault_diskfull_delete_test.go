@@ -272,8 +272,11 @@ func (d smallDisks) fillWithItems(bucket string, valueBytes int, full []int) (it
 		if n*valueBytes >= dataBytes && (n-len(batch))*valueBytes < dataBytes {
 			d.fill(9, full...)
 		}
-		if n*valueBytes >= dataBytes && len(full) == 3 && d.isFull(0) && d.isFull(1) {
-			d.fill(7, 2) // the last disk gets no more writes
+		if n*valueBytes < dataBytes || len(full) < 3 {
+			continue
+		}
+		if notFull := slices.DeleteFunc(slices.Clone(full), d.isFull); len(notFull) == 1 {
+			d.fill(7, notFull...) // the last disk gets no more writes
 		}
 	}
 	return items
