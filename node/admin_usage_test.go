@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"crypto/rand"
 	"fmt"
 	"strings"
 	"testing"
@@ -25,7 +26,10 @@ func TestSizeOfUnevenBucket(t *testing.T) {
 		c.createBucket(&pb.Bucket{Name: "uneven", RtoMs: 1000})
 		var want client.Bucket
 		put := func(at int, partition, sort string, size int) {
-			c.put(at, &pb.PutRequest{Bucket: "uneven", Key: key(partition, sort), Value: make([]byte, size)})
+			// A restore's estimate samples by compressed size, so the large values must stay the larger ones.
+			value := make([]byte, size)
+			_, _ = rand.Read(value[:size/4])
+			c.put(at, &pb.PutRequest{Bucket: "uneven", Key: key(partition, sort), Value: value})
 			want.Items++
 			want.Bytes += int64(len(partition) + len(sort) + size)
 		}
