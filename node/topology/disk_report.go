@@ -100,13 +100,14 @@ func movesAnyPartition(e *ring.Epoch, group int) bool {
 	return false
 }
 
-// queryDisk sends the query to a node, which may be this one.
+// queryDisk sends the query to a node, which may be this one. The reply has a size for each partition, so
+// it uses the connection for large messages.
 func (m *Manager) queryDisk(ctx context.Context, id ring.NodeID, query *pb.DiskQuery) (*pb.TellMoveReply, error) {
 	req := &pb.TellMove{Disk: query}
 	if id == m.opts.Self {
 		return m.LocalProgress(req)
 	}
-	reply, err := m.opts.Peers.Call(ctx, id, &pb.PeerRequest{Body: &pb.PeerRequest_TellMove{TellMove: req}})
+	reply, err := m.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{Body: &pb.PeerRequest_TellMove{TellMove: req}})
 	return reply.GetTellMove(), err
 }
 
