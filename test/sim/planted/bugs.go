@@ -361,7 +361,7 @@ var singleItemBugs = []Bug{
 		Description: "a former owner deletes writes that it has not sent to the current owners",
 	},
 	{
-		Name: "derive-from-stale-replica", SwarmSeed: 19,
+		Name: "derive-from-stale-replica", SwarmSeed: 49,
 		Description: "a former owner increments its copy of a counter that was deleted and purged",
 	},
 	{
