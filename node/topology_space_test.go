@@ -215,6 +215,7 @@ func testFullClusterGrows(t *testing.T, full int) {
 }
 
 func TestChangesThatDoNotFit(t *testing.T) {
+	long.Test(t)
 	testcluster.Test(t, func(t *testing.T) {
 		c := newBlobCluster(t, 4)
 		c.mustPutBlobs(600)
@@ -262,6 +263,7 @@ func TestChangesThatDoNotFit(t *testing.T) {
 			if !c.describeRing().GetMoving() {
 				t.Fatal("the rebalance committed")
 			}
+			c.SetDiskFree(short, rebalanceReserve+1<<20) // the restart frees write-ahead logs
 			c.startAndWaitReady(short)
 		})
 		c.step("an abort returns the space", func() {

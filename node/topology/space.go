@@ -52,7 +52,7 @@ func (m *Manager) awaitsSpace(ctx context.Context, e *ring.Epoch, progress ring.
 	}
 	space, silent := m.measureSpace(ctx, e, progress)
 	return slices.ContainsFunc(space, func(n planner.NodeSpace) bool {
-		return n.MissingBytes > 0 || n.Gains && slices.Contains(silent, n.ID)
+		return n.MissingBytes > 0 || n.Gains && (slices.Contains(silent, n.ID) || n.SizeUnknown && len(silent) > 0)
 	})
 }
 
