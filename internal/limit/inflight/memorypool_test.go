@@ -160,13 +160,15 @@ func TestGrowingRequestSkipsQueue(t *testing.T) {
 			go func() { mustGrow(t, r, pool, 100); admitted <- r }()
 			synctest.Wait()
 		}
-		var growing Reservation
+		var growing, other Reservation
 		mustGrow(t, &growing, pool, 50)
+		mustGrow(t, &other, pool, 1) // holds the queue still until the growing request has joined it
 		queue := make([]Reservation, 3)
 		for i := range queue {
 			wait(&queue[i])
 		}
 		wait(&growing)
+		other.Release()
 		for i, want := range []*Reservation{&queue[0], &growing, &queue[1], &queue[2]} {
 			got := <-admitted
 			if got != want {
