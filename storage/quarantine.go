@@ -84,8 +84,13 @@ func (q *quarantineLog) drop(bucket uint64) {
 
 // load reads the list of saved corrupt records during Open.
 func (q *Quarantine) load() error {
+	found, err := q.engine.hasKeys([]byte{quarantineIndexPrefix}, []byte{quarantineIndexPrefix + 1})
+	if err != nil {
+		return err
+	}
+	q.engine.corruptKeys.mayHaveQuarantined.Store(found)
 	lower, upper := []byte{quarantinePrefix}, []byte{quarantinePrefix + 1}
-	err := q.engine.forEachValueSize(lower, upper, func(key []byte, size int) (bool, error) {
+	err = q.engine.forEachValueSize(lower, upper, func(key []byte, size int) (bool, error) {
 		if len(key) != quarantineKeySize {
 			q.engine.logger.Warn("corrupt quarantine entry", "key", slices.Clone(key))
 			return true, nil

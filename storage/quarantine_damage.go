@@ -28,6 +28,8 @@ type corruptKeySet struct {
 	wake chan struct{} // signaled by add; capacity 1
 	// sawCorruption is set once this process has found a corrupt record.
 	sawCorruption atomic.Bool
+	// mayHaveQuarantined is false if no item has been in quarantine since Open, which saves searches.
+	mayHaveQuarantined atomic.Bool
 }
 
 func newCorruptKeySet() *corruptKeySet {
@@ -248,6 +250,9 @@ func (q *Quarantine) applyRepair(m *RepairRequest) (*inFlightCommit, error) {
 // HasQuarantinedItems reports whether the given buckets have a quarantined item in the Merkle
 // leaves first through last.
 func (mt *MerkleTrees) HasQuarantinedItems(buckets []uint64, first, last int) (found bool, err error) {
+	if !mt.engine.corruptKeys.mayHaveQuarantined.Load() {
+		return false, nil
+	}
 	if err := mt.engine.enterOp(); err != nil {
 		return false, err
 	}

@@ -76,6 +76,7 @@ func (q *Quarantine) applyQuarantine(ctx context.Context, key []byte, stripe int
 		actual = actual.plus(cached.oldLeafShare())
 		err = q.items.stage(b, cached, nil, false)
 	default:
+		q.engine.corruptKeys.mayHaveQuarantined.Store(true)
 		err = q.items.stage(b, &itemUpdate{key: itemKey, dbKey: key, new: record{quarantined: true}}, nil, false)
 	}
 	if err != nil {

@@ -20,10 +20,16 @@ const (
 	minCleanupInterval, maxCleanupInterval, departedCleanupInterval = time.Second, 30 * time.Second, 4 * time.Second
 )
 
-// HasData reports whether this node stores any item in the range.
-func (mv *Mover) HasData(r Range) bool {
+// HasData reports whether this node has an item in the range to hand over or to drop. Quarantined items
+// count only until the handover, because the scrub's repair deletes them.
+func (mv *Mover) HasData(e *ring.Epoch, r Range) bool {
 	first, last := r.MerkleLeaves()
-	return mv.opts.Store.MerkleTrees().HasItems(mv.catalog.BucketsInGroup(r.Group), first, last)
+	trees, buckets := mv.opts.Store.MerkleTrees(), mv.catalog.BucketsInGroup(r.Group)
+	if trees.HasItems(buckets, first, last) {
+		return true
+	}
+	quarantined, err := trees.HasQuarantinedItems(buckets, first, last)
+	return (quarantined || err != nil) && !mv.isHandedOver(e, r)
 }
 
 // CleanUpRanges hands over the ranges that epoch e assigns to other nodes, and drops them once the

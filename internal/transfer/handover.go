@@ -35,7 +35,11 @@ func (mv *Mover) HandoverPending(e *ring.Epoch, partition, group int) bool {
 		return false
 	}
 	r := rangeOf(e, partition, group)
-	return mv.HasData(r) && !mv.opts.Store.TransferLog().IsHandedOver(handoverID(e, r))
+	return mv.HasData(e, r) && !mv.isHandedOver(e, r)
+}
+
+func (mv *Mover) isHandedOver(e *ring.Epoch, r Range) bool {
+	return mv.opts.Store.TransferLog().IsHandedOver(handoverID(e, r))
 }
 
 // handoverID identifies the handover that follows the last change of a range's owners.

@@ -268,11 +268,13 @@ func DroppableRanges(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts r
 // LeftoverRanges returns the ranges in which self still stores data although it is neither a
 // current nor a future owner. It skips partitions whose owners never changed, because a non-owner's
 // data there consists only of pending hints.
-func LeftoverRanges(e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, hasData func(Range) bool) []Range {
+func LeftoverRanges(
+	e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, hasData func(*ring.Epoch, Range) bool,
+) []Range {
 	var out []Range
 	for _, group := range distinctGroups(quorums) {
 		for p := range e.Partitions() {
-			if r := rangeOf(e, p, group); mayBeFormerOwner(e, self, p, group) && hasData(r) {
+			if r := rangeOf(e, p, group); mayBeFormerOwner(e, self, p, group) && hasData(e, r) {
 				out = append(out, r)
 			}
 		}

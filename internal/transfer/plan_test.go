@@ -166,7 +166,7 @@ func TestDroppableRangesAndTracker(t *testing.T) {
 	v := planLayout(t, 1, 4, nil, 1, 2, 3)
 	joint := must[*ring.Epoch](t)(ring.Genesis(v).Begin(planLayout(t, 2, 4, v, 2, 3, 4)))
 	after := must[*ring.Epoch](t)(joint.Commit())
-	has := func(r Range) bool { return r.Partition != 3 }
+	has := func(_ *ring.Epoch, r Range) bool { return r.Partition != 3 }
 	if left := LeftoverRanges(joint, nodeID(1), majorityQuorums, has); len(left) != 0 {
 		t.Errorf("%v are leftover while the rebalance can still be aborted", left)
 	}

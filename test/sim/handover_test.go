@@ -22,6 +22,7 @@ func TestHandover(t *testing.T) {
 		"OwnerIsDown": ownerIsDown, "OwnerLeaves": ownerLeaves, "FewerReplicas": fewerReplicas,
 		"AbortedJoin": abortedJoin, "OwnershipRegained": ownershipRegained, "OnlyRecentWrites": onlyRecentWrites,
 		"SlowLeave": slowLeave, "InterruptedPages": interruptedPages, "QuarantinedItem": quarantinedItem,
+		"OnlyQuarantinedItems": onlyQuarantinedItems,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -201,14 +202,37 @@ func interruptedPages(h *handoverScenario) {
 
 // quarantinedItem stores a write in a quarantined record, and lets the scrub's repair precede the handover.
 func quarantinedItem(h *handoverScenario) {
-	ctx, store, k := context.Background(), h.store(h.oldOwner), h.items[0]
-	unsent := []func(message) bool{matchRequests(h.oldOwner, -1, "Write"), matchRequests(-1, h.oldOwner, "PullRange")}
-	h.dropRequests(append(unsent, matchRequests(h.oldOwner, -1, "Read"))...)
+	h.moveQuarantinedWrite(h.items[:1])
+	h.dropRequests(h.unsent()...)
+	time.Sleep(time.Minute)
+}
+
+// onlyQuarantinedItems leaves the former owner with empty Merkle leaves. Its write must still hold back
+// the watermarks.
+func onlyQuarantinedItems(h *handoverScenario) {
+	h.moveQuarantinedWrite(append(h.items, h.k))
+	h.blockRequests(h.unsent()...)
+	h.advanceClocks(purgeableAge)
+	time.Sleep(2 * twoRoundsTimeout)
+}
+
+// unsent matches the requests that would carry the former owner's writes.
+func (h *handoverScenario) unsent() []func(message) bool {
+	return []func(message) bool{matchRequests(h.oldOwner, -1, "Write"), matchRequests(-1, h.oldOwner, "PullRange")}
+}
+
+// moveQuarantinedWrite quarantines items on one owner, stores a write to the first of them there, and
+// moves the partition while that node is down.
+func (h *handoverScenario) moveQuarantinedWrite(items []storage.Key) {
+	ctx, store, k := context.Background(), h.store(h.oldOwner), items[0]
+	h.dropRequests(append(h.unsent(), matchRequests(h.oldOwner, -1, "Read"))...)
 	time.Sleep(time.Second) // running repairs end
 	before := h.state(h.oldOwner, k)
-	h.must(store.FaultInjector().InjectCorruption(ctx, k))
-	if done, err := store.Quarantine().AddCorruptRecord(ctx, storage.AppendKey(nil, k)); !done {
-		h.Fatalf("the item was not quarantined: %v", err)
+	for _, k := range items {
+		h.must(store.FaultInjector().InjectCorruption(ctx, k))
+		if done, err := store.Quarantine().AddCorruptRecord(ctx, storage.AppendKey(nil, k)); !done {
+			h.Fatalf("the item was not quarantined: %v", err)
+		}
 	}
 	now := causal.NewHLC(time.Now().UnixMilli(), 0)
 	write := causal.Write{Value: []byte("only copy"), Context: before.Context()}
@@ -220,6 +244,4 @@ func quarantinedItem(h *handoverScenario) {
 	h.commitChange(&pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(h.heavy), Weight: 3})
 	h.must(h.scriptedCluster.c.start(h.oldOwner))
 	time.Sleep(5 * time.Second) // the node learns the new epoch
-	h.dropRequests(unsent...)
-	time.Sleep(time.Minute)
 }
