@@ -138,14 +138,18 @@ func TestValuesAreDiscardedOnlyWhenSafeAndNeeded(t *testing.T) {
 				}
 			}
 		}
-		c.putWithTTL(0, time.Second, &pb.PutRequest{Key: key("purged", ""), Value: []byte("v")})
-		time.Sleep(2 * time.Minute)
+		for i := range 12 { // one of them expires at the worst moment between two rounds
+			c.putWithTTL(0, time.Second, &pb.PutRequest{Key: key("purged", fmt.Sprint(i)), Value: []byte("v")})
+			time.Sleep(time.Second)
+		}
+		const longerThanDiscardDelay = 140 * time.Second
+		time.Sleep(longerThanDiscardDelay)
 		wantNoDiscards("in a healthy cluster", 0, 1, 2)
 
 		c.putWithTTL(0, time.Second, &pb.PutRequest{Key: key("discarded", ""), Value: []byte("v")})
 		must(t, c.Node(1).AdvertiseFeatureLevel(t.Context(), metadata.FeatureDiscardedValues-1))
 		c.SetClockOffset(2, time.Hour) // this also stops the rounds
-		time.Sleep(2 * time.Minute)
+		time.Sleep(longerThanDiscardDelay)
 		wantNoDiscards("with an old member", 0, 1, 2)
 
 		must(t, c.Node(1).AdvertiseFeatureLevel(t.Context(), metadata.CurrentFeatureLevel))

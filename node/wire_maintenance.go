@@ -68,7 +68,8 @@ func (n *Node) openAntiEntropy() {
 	n.tombstonePurger = gc.NewPurger(gc.PurgerOptions{
 		Store: n.store, Metadata: n.metadataManager, Clock: n.clock, ClockGuard: n.clockGuard,
 		ClockCorroborated: n.status.ClockCorroborated, Alive: n.view.Alive, RepairInterval: n.cfg.RepairInterval,
-		Logger: n.log,
+		RequestTimeout: n.cfg.RequestTimeout,
+		Logger:         n.log,
 	})
 	n.repairSessions = repair.NewSessions(repair.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, Metadata: n.metadataManager,

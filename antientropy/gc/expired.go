@@ -16,9 +16,9 @@ import (
 const (
 	// discardInterval is the time between two searches for expired values to discard.
 	discardInterval = 5 * time.Second
-	// overdueRounds is the number of repair intervals after which a purge is overdue. A healthy cluster
-	// needs two rounds to purge a value.
-	overdueRounds = 3
+	// overdueRounds is the number of repair intervals after which a purge is overdue. The extra interval
+	// covers the rounds' jitter and duration.
+	overdueRounds = roundsPerPurge + 1
 	// intervalWithoutRepair stands in for the repair interval if automatic repair is off.
 	intervalWithoutRepair = 10 * time.Minute
 	// longOutage is how long a member must be down before the others stop waiting for a round. It
@@ -39,13 +39,13 @@ type scarcity struct {
 }
 
 // discardDelay returns how long an expired value may wait for its purge before it is discarded, not
-// counting the margin of causal.DiscardBefore.
-func (s scarcity) discardDelay(repairInterval time.Duration) time.Duration {
+// counting the margin of causal.DiscardBefore. A round trails the clock by more than the request timeout.
+func (s scarcity) discardDelay(repairInterval, requestTimeout time.Duration) time.Duration {
 	shortOfSpace := s.space.Full || s.space.FreeBytes < 2*s.space.ReserveBytes
 	if shortOfSpace || s.outage >= longOutage {
 		return 0
 	}
-	return overdueRounds * cmp.Or(repairInterval, intervalWithoutRepair)
+	return overdueRounds*cmp.Or(repairInterval, intervalWithoutRepair) + 2*requestTimeout
 }
 
 // discardExpired discards the expired values whose purge is overdue, or all of them if the purge is
@@ -58,7 +58,8 @@ func (p *Purger) discardExpired(ctx context.Context) error {
 	if snap.Archiving.Enabled && p.opts.Store.BackupChangeLog().ArchivedUpTo() == storage.NoArchive {
 		return nil // the archiver has not yet told the store what the archive lacks
 	}
-	delay := scarcity{space: p.opts.Store.SpaceStats(), outage: p.measureOutage(snap)}.discardDelay(p.opts.RepairInterval)
+	state := scarcity{space: p.opts.Store.SpaceStats(), outage: p.measureOutage(snap)}
+	delay := state.discardDelay(p.opts.RepairInterval, p.opts.RequestTimeout)
 	now := p.opts.Clock.PeekVerified()
 	if !p.opts.ClockCorroborated() {
 		return nil

@@ -30,6 +30,7 @@ type PurgerOptions struct {
 	Alive func(ring.NodeID) bool
 	// RepairInterval is the time between watermark rounds, or zero if they are off.
 	RepairInterval time.Duration
+	RequestTimeout time.Duration
 	Logger         *slog.Logger
 }
 
