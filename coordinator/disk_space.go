@@ -50,7 +50,7 @@ func (pl *placement) needsFullOwners() bool {
 		return false
 	}
 	isReachable := func(replica int) bool { return pl.health[replica] != Down }
-	hasSpace := func(replica int) bool { return isReachable(replica) && !pl.full.Has(replica) }
+	hasSpace := func(replica int) bool { return isReachable(replica) && !(pl.full | pl.silent).Has(replica) }
 	return pl.isMajority(isReachable) && !pl.isMajority(hasSpace)
 }
 

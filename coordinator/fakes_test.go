@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -44,12 +45,13 @@ func newTestCoordinator(o testOptions) *Coordinator {
 	})
 }
 
-// fakeClusterView implements Cluster and Peers. reportSlow and fetchEpoch may be nil.
+// fakeClusterView implements Cluster and Peers. The last three fields may be nil.
 type fakeClusterView struct {
 	self       ring.NodeID
 	epoch      func() *ring.Epoch
 	health     func(ring.NodeID) Health
 	latency    func(ring.NodeID) time.Duration
+	fullDisks  []ring.NodeID
 	reportSlow func(ring.NodeID)
 	fetchEpoch func(context.Context, ring.NodeID, uint64) error
 }
@@ -58,7 +60,7 @@ func (v *fakeClusterView) Self() ring.NodeID                    { return v.self 
 func (v *fakeClusterView) Epoch() *ring.Epoch                   { return v.epoch() }
 func (v *fakeClusterView) Health(id ring.NodeID) Health         { return v.health(id) }
 func (v *fakeClusterView) Latency(id ring.NodeID) time.Duration { return v.latency(id) }
-func (v *fakeClusterView) IsDiskFull(ring.NodeID) bool          { return false }
+func (v *fakeClusterView) IsDiskFull(id ring.NodeID) bool       { return slices.Contains(v.fullDisks, id) }
 func (v *fakeClusterView) HedgeDelay(ring.NodeID) time.Duration { return 25 * time.Millisecond }
 
 func (v *fakeClusterView) ReportSlow(id ring.NodeID) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/register"
@@ -45,6 +46,43 @@ func TestProposalsAreResolved(t *testing.T) {
 		}
 		if want := []bool{true, false}; !slices.Equal(outcomes, want) {
 			t.Errorf("outcomes %v, want %v", outcomes, want)
+		}
+	})
+}
+
+// A full owner has missed a write, and another owner is silent but not yet known to be down.
+func TestLinearizableReadWritesBackToFullOwner(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, nodes := c.itemAndNodes("k", 3)
+		view, replicas := nodes[0].clusterView(), nodes[0].replicas()
+		view.fullDisks = []ring.NodeID{nodes[1].id}
+		vote, isSilent := replicas.vote, false
+		replicas.vote = func(
+			ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
+		) {
+			switch {
+			case to == nodes[2].id && isSilent:
+				context.AfterFunc(ctx, func() { done(register.Reply[causal.State]{}, ctx.Err()) })
+			case to == nodes[1].id && req.Message.Kind == register.Accept && !req.UsesReserve:
+				done(register.Reply[causal.State]{}, &CannotAcceptProposalError{Err: errDiskFull})
+			default:
+				vote(ctx, to, req, done)
+			}
+		}
+		coord := newTestCoordinator(testOptions{Cluster: view, Replicas: replicas})
+		defer coord.Close()
+		written, err := coord.Change(t.Context(), changeRequest(item, 0, conditionalPut("v", Condition{})))
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		isSilent = true
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		got, err := coord.GetChosenState(ctx, GetRequest{Item: item, Group: 3})
+		if err != nil || got.State.Ballot() != written.State.Ballot() {
+			t.Errorf("read %v, %v; want the write", got.State, err)
 		}
 	})
 }

@@ -172,6 +172,9 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 		}
 		if !step.Done && (!ok || numPending == 0) {
 			step, deadline = read.WriteBack(), time.Now().Add(timeout)
+			if step.Send.Kind == register.Accept {
+				l.pl.silent = ^l.answeredOwners
+			}
 		}
 	}
 }

@@ -32,6 +32,8 @@ type placement struct {
 	selfIndex int // index of this node in nodes, or -1
 	// full holds the reachable nodes whose disks are known to be full.
 	full quorum.ReplicaSet
+	// silent holds the owners that are not known to be down, but did not answer a linearizable read.
+	silent quorum.ReplicaSet
 	// askFirst lists the owners that a read must prefer; see rereadFromFullNodes.
 	askFirst []ring.NodeID
 	// linearizable is set for a range or index read that must use the same quorums as Paxos.
