@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -183,6 +184,11 @@ func (r *reclaimer) compactBestRange(ctx context.Context, oversized *oversizedWo
 		}
 		return true, err
 	}
+	if t := pickDroppedTable(levels, r.earliestSnapshot(), oversized.tables); t != nil {
+		e.space.compactions.hasGarbage.Store(true)
+		oversized.tables = append(oversized.tables, t.FileNum)
+		return true, r.rewriteItemTable(ctx, t)
+	}
 	if !isFull {
 		return false, nil
 	}
@@ -267,11 +273,10 @@ func (r *reclaimer) compact(ctx context.Context, bounds [][]byte) (reached []byt
 func (r *reclaimer) compactStep(ctx context.Context, lower, upper []byte) error {
 	e := r.engine
 	// Under a backup's snapshots, earlier compactions may have moved both a record and its replacement to
-	// the last level. Pebble rewrites a table there only if a newer key falls within it, so delete one. No
-	// item's key is another's followed by a zero byte.
+	// the last level.
 	if e.segments.lastBoundary.Load() != 0 && lower[0] == itemPrefix {
-		if err := dbOf(e).Delete(append(slices.Clone(lower), 0), pebble.NoSync); err != nil {
-			return e.fail(err)
+		if err := r.forceRewrite(lower); err != nil {
+			return err
 		}
 	}
 	// A step that lacks space must not keep further deletions from being flushed.
@@ -286,6 +291,51 @@ func (r *reclaimer) compactStep(ctx context.Context, lower, upper []byte) error 
 		return errRangeTooLarge
 	}
 	return errReclaimInterrupted
+}
+
+// forceRewrite makes the next compaction from key onward rewrite the table of the last level that contains
+// key, which must have the prefix of items. Pebble rewrites such a table only if a newer key falls within
+// it, so forceRewrite deletes one. No item's key is another's followed by a zero byte.
+func (r *reclaimer) forceRewrite(key []byte) error {
+	if err := dbOf(r.engine).Delete(append(slices.Clone(key), 0), pebble.NoSync); err != nil {
+		return r.engine.fail(err)
+	}
+	return nil
+}
+
+// rewriteItemTable rewrites a table of the last level whose bounds overlap the keys of items.
+func (r *reclaimer) rewriteItemTable(ctx context.Context, t *pebble.SSTableInfo) error {
+	lower := slices.MaxFunc([][]byte{t.Smallest.UserKey, {itemPrefix}}, bytes.Compare)
+	if err := r.forceRewrite(lower); err != nil {
+		return err
+	}
+	return r.compactStep(ctx, lower, append(slices.Clone(t.Largest.UserKey), 0))
+}
+
+// earliestSnapshot returns the sequence number of the oldest snapshot, or the maximum if there is none.
+func (r *reclaimer) earliestSnapshot() pebble.SeqNum {
+	if snapshots := dbOf(r.engine).Metrics().Snapshots; snapshots.Count > 0 {
+		return snapshots.EarliestSeqNum
+	}
+	return math.MaxUint64
+}
+
+// pickDroppedTable returns a table of the last level in which a snapshot, now closed, has kept both a range
+// deletion and the items below it, or nil. Pebble's estimate for such a table omits the blob values, so
+// Pebble may never rewrite it.
+func pickDroppedTable(
+	levels [][]pebble.SSTableInfo, earliestSnapshot pebble.SeqNum, except []pebble.TableNum,
+) *pebble.SSTableInfo {
+	tables := levels[len(levels)-1]
+	for i := range tables {
+		t := &tables[i]
+		hasItems := t.Smallest.UserKey[0] <= itemPrefix && itemPrefix <= t.Largest.UserKey[0]
+		hasDroppedValues := t.TableStats.RangeDeletionsBytesEstimate > 0 && len(t.GetBlobReferenceFiles()) > 0
+		if hasItems && hasDroppedValues && t.LargestSeqNum < earliestSnapshot && !slices.Contains(except, t.FileNum) {
+			return t
+		}
+	}
+	return nil
 }
 
 // awaitBackupSnapshots waits until the log segments that exist now are closed. Their snapshots would keep

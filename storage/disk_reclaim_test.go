@@ -82,6 +82,30 @@ func TestIdleStoreReclaimsSpace(t *testing.T) {
 	}
 }
 
+// A backup's snapshot lets a compaction move both a dropped bucket and its range deletion to the last level.
+func TestReclaimAfterDropUnderSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openTestStore(t, vfs.NewMem(), withDefaultSeparation)
+		s.fillCompacted(t, 7, 20, 100_000, NodeID{})
+		s.fillCompacted(t, 8, 500, 100, NodeID{})
+		before := s.dataFileBytes()
+		snapshot := dbOf(s.engine).NewSnapshot()
+		must(t, s.DropBucket(t.Context(), 7))
+		s.fillCompacted(t, 6, 500, 100, NodeID{})
+		s.reclaimFor(t, 2*reclaimInterval)
+		written := dbOf(s.engine).Metrics().Total().TableBytesCompacted
+		s.reclaimFor(t, 2*reclaimInterval)
+		if n := dbOf(s.engine).Metrics().Total().TableBytesCompacted - written; n > 0 {
+			t.Errorf("rewrote %d bytes while the snapshot kept the values", n)
+		}
+		must(t, snapshot.Close())
+		s.reclaimFor(t, 4*reclaimInterval)
+		if after := s.dataFileBytes(); after > before/5 {
+			t.Errorf("%d of %d bytes remain", after, before)
+		}
+	})
+}
+
 // In a store with several levels, a flush alone leaves the deletions above the records.
 func TestReclaimAcrossLevels(t *testing.T) {
 	long.Test(t)
