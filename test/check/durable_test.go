@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/test/check/durable"
 	"github.com/starling-db/starling/test/check/historytest"
 	"github.com/starling-db/starling/test/history"
@@ -11,6 +12,17 @@ import (
 
 // setGCThreshold sets a tombstone GC threshold above the timestamps that the builder assigns.
 func setGCThreshold(run *history.Run) { run.PurgedBefore = 1 << 30 }
+
+// resentDelete builds a history in which a superseded delete is resent after a put, and gets the given dot.
+func resentDelete(dot causal.Dot) func(*historytest.Builder) {
+	return func(s *historytest.Builder) {
+		first := s.Delete("d")
+		s.Delete("e")
+		first.End = s.Put("a").End + historytest.OpDuration
+		first.Resends = []history.ResendResult{{Dot: dot}}
+		s.SetFinalState("e")
+	}
+}
 
 func TestDurableCheck(t *testing.T) {
 	historytest.RunCases(t, durable.Check, []historytest.Case{
@@ -24,6 +36,8 @@ func TestDurableCheck(t *testing.T) {
 			s.Delete("d")
 			s.SetFinalState("d")
 		}},
+		{Name: "deleted by the retry of a superseded delete", Build: resentDelete(causal.Dot{Actor: 2, HLC: 1})},
+		{Name: "lost although the retry of a delete was recognized", Build: resentDelete(causal.Dot{}), Want: "put a"},
 		{Name: "replaced by a write with unknown outcome", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a").Outcome = history.Unknown

@@ -63,7 +63,10 @@ type Item struct {
 	quorumWrites []int
 	// maxCoverLimit[p] is the highest coverLimit among the writes up to index p that certainly took
 	// effect.
-	maxCoverLimit       []time.Duration
+	maxCoverLimit []time.Duration
+	// repeatedDeletes holds the deletes without a context that were acknowledged with two dots, in
+	// start order.
+	repeatedDeletes     []*history.Op
 	walkID              int               // identifies the current graph traversal
 	visited             []int             // for each write, the last traversal that visited it
 	notCertainlyCovered map[coverKey]bool // caches negative results of certainlyCovers
@@ -167,6 +170,12 @@ func (it *Item) resolveSeenWrites(p int) {
 }
 
 func (it *Item) indexDeletes() {
+	for _, w := range it.Writes {
+		hasOtherDot := func(r history.ResendResult) bool { return r.Dot != (causal.Dot{}) && r.Dot != w.Op.Dot }
+		if w.Op.DeletesAllVersions && slices.ContainsFunc(w.Op.Resends, hasOtherDot) {
+			it.repeatedDeletes = append(it.repeatedDeletes, w.Op)
+		}
+	}
 	it.maxCoverLimit = make([]time.Duration, len(it.Writes))
 	latest := time.Duration(-1)
 	for p := range it.Writes {
@@ -189,14 +198,20 @@ func (it *Item) indexDeletes() {
 // returned time. For all other writes, the result is negative.
 func (it *Item) coverLimit(p int) time.Duration {
 	op := it.Writes[p].Op
-	switch {
-	case !op.DeletesAllVersions:
+	if !op.DeletesAllVersions {
 		return -1
-	case op.Outcome == history.Done:
-		return op.End
-	default:
-		return op.Start + maxWriteDelay
 	}
+	limit := op.End
+	if op.Outcome != history.Done {
+		limit = op.Start + maxWriteDelay
+	}
+	// Superseding the first attempt of a delete supersedes its retry, which has read the item again.
+	for _, repeated := range it.repeatedDeletes {
+		if repeated.Start <= limit {
+			limit = max(limit, repeated.End)
+		}
+	}
+	return limit
 }
 
 // WriteIndex returns the index of the write with the given ID.
