@@ -201,8 +201,8 @@ func (r *run) spaceIsFree(context.Context) error {
 			}
 		}
 		if dataBytes > limit {
-			problems = append(problems,
-				fmt.Sprintf("%s has %d KiB of data and %d KiB free", nodeName(i), dataBytes>>10, space.FreeBytes()>>10))
+			problems = append(problems, fmt.Sprintf("%s has %d KiB of data and %d KiB free, in %v",
+				nodeName(i), dataBytes>>10, space.FreeBytes()>>10, space.Files()))
 		}
 	}
 	if len(problems) > 0 {

@@ -36,6 +36,9 @@ type loadItem struct {
 	// putEnd is zero if the put was never sent.
 	putEnd       time.Time
 	acknowledged bool
+	// sloppyContext is the put's context if a fallback acknowledged it. A read can miss such a put while
+	// its owners are full, and so can a delete without a context.
+	sloppyContext client.Context
 }
 
 func (it loadItem) String() string {
@@ -106,8 +109,11 @@ func (l *largeLoad) put(it *loadItem) {
 	if l.Removal == Expiry && it.bucket == loadBucket {
 		options = append(options, client.TTL(loadTTL))
 	}
-	_, err := l.db.Put(context.Background(), it.bucket, it.key, l.value(*it), options...)
+	written, err := l.db.Put(context.Background(), it.bucket, it.key, l.value(*it), options...)
 	it.putEnd, it.acknowledged = time.Now(), err == nil
+	if err == nil && written.Fallbacks > 0 {
+		it.sloppyContext = written.Context
+	}
 }
 
 // removalSteps returns the calls that remove the items of loadBucket. Each can be repeated.
@@ -131,6 +137,14 @@ func (l *largeLoad) removalSteps() (steps []func(context.Context) error) {
 		}
 	case BucketDrop:
 		steps = append(steps, func(ctx context.Context) error { return l.db.DropBucket(ctx, loadBucket) })
+	}
+	for _, it := range l.items {
+		if (l.Removal == Deletes || l.Removal == RangeDeletes) && it.bucket == loadBucket && !it.sloppyContext.IsZero() {
+			steps = append(steps, func(ctx context.Context) error {
+				_, err := l.db.Delete(ctx, loadBucket, it.key, client.WithContext(it.sloppyContext))
+				return err
+			})
+		}
 	}
 	return steps
 }
@@ -160,7 +174,8 @@ func (l *largeLoad) verify(ctx context.Context, it loadItem) error {
 		return err
 	}
 	if removed == got.Found() {
-		return fmt.Errorf("the item exists: %t, want %t", got.Found(), !removed)
+		return fmt.Errorf("the item exists: %t, want %t (fallbacks acknowledged its put: %t)",
+			got.Found(), !removed, !it.sloppyContext.IsZero())
 	}
 	for _, v := range got.Versions {
 		if !removed && !bytes.Equal(v.Value, l.value(it)) {
