@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -42,12 +44,17 @@ type thinCluster struct {
 }
 
 // newThinCluster starts three nodes in eu and the given number in us. One more node in us is a spare.
-func newThinCluster(t *testing.T, numInUS int, repairInterval time.Duration) *thinCluster {
+func newThinCluster(
+	t *testing.T, numInUS int, repairInterval time.Duration, also ...func(int, *config.Config),
+) *thinCluster {
 	c := &thinCluster{eu: []int{0, 1, 2}, us: indexesBelow(4 + numInUS)[3:]}
 	c.cluster = newCluster(t, testcluster.Options{
 		Nodes: 3 + numInUS, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
 			cfg.Zone = fmt.Sprintf("%s/%d", []string{"eu", "us"}[min(i/3, 1)], i)
 			cfg.Partitions, cfg.RepairInterval = 16, repairInterval
+			for _, configure := range also {
+				configure(i, cfg)
+			}
 		},
 	})
 	c.SetDistance(c.eu, c.us, thinRoundTrip)
@@ -132,7 +139,8 @@ func (c *thinCluster) payload() (bytes int64) {
 
 // thinResult describes bulk work on the thin link.
 type thinResult struct {
-	overhead float64 // bytes sent in both directions per byte of payload
+	sent     int64   // bytes sent in both directions
+	overhead float64 // sent per byte of payload
 	// use is the share of the bandwidth from eu to us that was used while the first 95% of the bytes crossed.
 	use                    float64
 	p50, p99               time.Duration // latency of clients' reads that cross the link
@@ -184,7 +192,8 @@ func (c *thinCluster) measure(start func(), done func() bool) (r thinResult) {
 	first, _ := slices.BinarySearch(sent, total/100)
 	last, _ := slices.BinarySearch(sent, total*95/100)
 	r.use = 0.94 * float64(total) / thinBytesPerSecond / (time.Duration(last-first) * interval).Seconds()
-	r.overhead = float64(total+back.BytesSent()) / float64(c.payload())
+	r.sent = total + back.BytesSent()
+	r.overhead = float64(r.sent) / float64(c.payload())
 	slices.Sort(latencies)
 	r.p50, r.p99 = latencies[len(latencies)/2], latencies[len(latencies)*99/100]
 	r.suspected = c.countSuspicions() - suspicions
@@ -215,6 +224,11 @@ func (c *thinCluster) check(r thinResult) {
 		c.t.Errorf("sent %.2f times the payload and used %.0f%% of the link, want at most 1.3 and at least 70%%",
 			r.overhead, 100*r.use)
 	}
+	c.checkUndisturbed(r)
+}
+
+func (c *thinCluster) checkUndisturbed(r thinResult) {
+	c.t.Helper()
 	if r.failedReads > 0 || r.suspected > 0 || r.p99 > 5*thinRoundTrip/2 {
 		c.t.Errorf("clients or the failure detector were disturbed: %+v", r)
 	}
@@ -286,6 +300,80 @@ func thinJoin(t *testing.T, load thinLoad) {
 		}))
 }
 
+// thinRebuild rolls back the disk of the node in us, which then fetches every item again.
+func thinRebuild(t *testing.T, load thinLoad) {
+	c := newThinCluster(t, 1, time.Hour)
+	c.Stop(3)
+	rollBack := c.SnapshotDisk(3)
+	c.Start(3)
+	c.WaitReady()
+	c.write(3, load)
+	c.Eventually("every owner has the items", func() bool { return c.countCopies() == 4*load.items })
+	time.Sleep(time.Minute) // the peers save the node's log position
+	c.Stop(3)
+	rollBack()
+	r := c.measure(func() { c.Start(3) }, func() bool {
+		isRebuilding := func(k storage.Key) bool { return c.Node(3).Store().WatermarksFor(4, k.Token).Rebuilding }
+		return c.countCopies() == 4*load.items && !slices.ContainsFunc(c.keys, isRebuilding)
+	})
+	if r.overhead > 2 || r.suspected > 0 {
+		t.Errorf("want at most twice the payload, and no suspected node: %+v", r)
+	}
+}
+
+// thinVerify compares a node in eu with one in us that lacks every item.
+func thinVerify(t *testing.T, load thinLoad) {
+	c := newThinCluster(t, 1, 0)
+	c.plant(load)
+	out, _ := c.LimitBandwidth(c.eu, c.us, thinBytesPerSecond/20)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	defer cancel()
+	eu, us := c.ID(0), c.ID(3)
+	began := time.Now()
+	result, err := c.Admin(1).Compare(ctx, &pb.CompareRequest{NodeId: eu[:], WithId: us[:], Look: true})
+	t.Logf("%v for %d bytes", time.Since(began), out.BytesSent())
+	if err != nil || result.GetUnlike() != uint64(load.items) {
+		t.Errorf("found %d of %d differences: %v", result.GetUnlike(), load.items, err)
+	}
+	if limit := int64(100*load.items + 1<<20); out.BytesSent() > limit {
+		t.Errorf("sent %d bytes, want at most %d", out.BytesSent(), limit)
+	}
+}
+
+// thinRestore restores a bucket whose readers and owners are on both sides of the link.
+func thinRestore(t *testing.T, load thinLoad) {
+	c := newThinCluster(t, 1, time.Hour, withLongRequestTimeout(newArchiveConfigurer(t)))
+	c.setArchiving(true)
+	c.createBucket(&pb.Bucket{Name: "source", N: 2})
+	want := make(map[string][]byte)
+	for i := range load.items {
+		k, value := numberedName("item-", i), incompressibleValue(load.valueBytes)
+		c.put(0, &pb.PutRequest{Bucket: "source", Key: key(k, ""), Value: value})
+		want[k] = value
+	}
+	time.Sleep(time.Second)
+	restore := &pb.RestoreBucketRequest{Bucket: "source", To: "copy", AtMs: c.waitArchived(0).UnixMilli(), Apply: true}
+	r := c.measure(func() {
+		_, err := c.Admin(0).RestoreBucket(t.Context(), restore)
+		must(t, err)
+	}, func() bool {
+		b := c.lookUpBucket(0, "copy")
+		return b != nil && !b.GetRestoring()
+	})
+	c.checkUndisturbed(r)
+	if payload := int64(2 * load.items * load.valueBytes); r.sent == 0 || r.sent > payload {
+		t.Errorf("sent %d bytes for replicas of %d", r.sent, payload)
+	}
+	c.LimitBandwidth(c.eu, c.us, 1<<30)
+	db := c.Client()
+	for k, value := range want {
+		item, err := db.Get(t.Context(), "copy", client.NewKey(k, ""))
+		if err != nil || len(item.Versions) != 1 || !bytes.Equal(item.Versions[0].Value, value) {
+			t.Fatalf("%s was not restored: %v", k, err)
+		}
+	}
+}
+
 // Bulk work across 10 Mbit/s and 150 ms uses the link well, sends each item once, and leaves room for
 // clients and the failure detector.
 func TestThinLink(t *testing.T) {
@@ -309,6 +397,18 @@ func TestThinLinkWithOtherSizes(t *testing.T) {
 		"repair of 10 KB":        {thinRepair, thinLoad{10_000, 1800}},
 		"join of 100 bytes":      {thinJoin, thinLoad{100, 60_000}},
 		"join of 10 KB":          {thinJoin, thinLoad{10_000, 1800}},
+	})
+}
+
+// TestThinLinkRecovery covers the bulk work that TestThinLink omits.
+func TestThinLinkRecovery(t *testing.T) {
+	long.Test(t)
+	runThinLinkCases(t, map[string]thinLinkCase{
+		"rebuild of 10 KB":    {thinRebuild, thinLoad{10_000, 1800}},
+		"rebuild of 16 MiB":   {thinRebuild, hugeValues},
+		"verify of 100 bytes": {thinVerify, thinLoad{100, 60_000}},
+		"restore of 10 KB":    {thinRestore, thinLoad{10_000, 900}},
+		"restore of 16 MiB":   {thinRestore, thinLoad{16 << 20, 4}},
 	})
 }
 
