@@ -184,7 +184,7 @@ func (r *reclaimer) compactBestRange(ctx context.Context, oversized *oversizedWo
 		}
 		return true, err
 	}
-	if t := pickDroppedTable(levels, r.earliestSnapshot(), oversized.tables); t != nil {
+	if t := pickUnpinnedTable(levels, r.earliestSnapshot(), maxCost, oversized.tables); t != nil {
 		e.space.compactions.hasGarbage.Store(true)
 		oversized.tables = append(oversized.tables, t.FileNum)
 		return true, r.rewriteItemTable(ctx, t)
@@ -320,18 +320,22 @@ func (r *reclaimer) earliestSnapshot() pebble.SeqNum {
 	return math.MaxUint64
 }
 
-// pickDroppedTable returns a table of the last level in which a snapshot, now closed, has kept both a range
-// deletion and the items below it, or nil. Pebble's estimate for such a table omits the blob values, so
-// Pebble may never rewrite it.
-func pickDroppedTable(
-	levels [][]pebble.SSTableInfo, earliestSnapshot pebble.SeqNum, except []pebble.TableNum,
+// pickUnpinnedTable returns a table of the last level in which a snapshot, now closed, has kept both
+// deletions and the values that they delete, or nil. Pebble may never rewrite such a table, because its
+// rule disregards blob values.
+func pickUnpinnedTable(
+	levels [][]pebble.SSTableInfo, earliestSnapshot pebble.SeqNum, maxCost uint64, except []pebble.TableNum,
 ) *pebble.SSTableInfo {
 	tables := levels[len(levels)-1]
 	for i := range tables {
 		t := &tables[i]
 		hasItems := t.Smallest.UserKey[0] <= itemPrefix && itemPrefix <= t.Largest.UserKey[0]
+		if !hasItems || t.LargestSeqNum >= earliestSnapshot || slices.Contains(except, t.FileNum) {
+			continue
+		}
 		hasDroppedValues := t.TableStats.RangeDeletionsBytesEstimate > 0 && len(t.GetBlobReferenceFiles()) > 0
-		if hasItems && hasDroppedValues && t.LargestSeqNum < earliestSnapshot && !slices.Contains(except, t.FileNum) {
+		// A single deletion may be that of forceRewrite.
+		if hasDroppedValues || t.TableStats.NumDeletions > 1 && isWorthCompacting(t, nil, maxCost) {
 			return t
 		}
 	}

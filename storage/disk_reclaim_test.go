@@ -82,28 +82,46 @@ func TestIdleStoreReclaimsSpace(t *testing.T) {
 	}
 }
 
-// A backup's snapshot lets a compaction move both a dropped bucket and its range deletion to the last level.
-func TestReclaimAfterDropUnderSnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := openTestStore(t, vfs.NewMem(), withDefaultSeparation)
-		s.fillCompacted(t, 7, 20, 100_000, NodeID{})
-		s.fillCompacted(t, 8, 500, 100, NodeID{})
-		before := s.dataFileBytes()
-		snapshot := dbOf(s.engine).NewSnapshot()
-		must(t, s.DropBucket(t.Context(), 7))
-		s.fillCompacted(t, 6, 500, 100, NodeID{})
-		s.reclaimFor(t, 2*reclaimInterval)
-		written := dbOf(s.engine).Metrics().Total().TableBytesCompacted
-		s.reclaimFor(t, 2*reclaimInterval)
-		if n := dbOf(s.engine).Metrics().Total().TableBytesCompacted - written; n > 0 {
-			t.Errorf("rewrote %d bytes while the snapshot kept the values", n)
-		}
-		must(t, snapshot.Close())
-		s.reclaimFor(t, 4*reclaimInterval)
-		if after := s.dataFileBytes(); after > before/5 {
-			t.Errorf("%d of %d bytes remain", after, before)
-		}
-	})
+// A backup's snapshot lets a compaction move both items and their deletions to the last level.
+func TestReclaimAfterDeletionUnderSnapshot(t *testing.T) {
+	for name, remove := range map[string]func(*testing.T, *testStore){
+		"bucket": func(t *testing.T, s *testStore) { must(t, s.DropBucket(t.Context(), 7)) },
+		"range":  func(t *testing.T, s *testStore) { s.dropAllLeaves(t, 7) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := openTestStore(t, vfs.NewMem(), withDefaultSeparation)
+				s.fillCompacted(t, 7, 20, 200_000, NodeID{})
+				s.fillCompacted(t, 8, 500, 100, NodeID{})
+				before := s.dataFileBytes()
+				snapshot := dbOf(s.engine).NewSnapshot()
+				defer func() { must(t, snapshot.Close()) }()
+				reclaim := func(withNewSnapshot bool) (rewritten uint64) {
+					if withNewSnapshot {
+						old := snapshot
+						snapshot = dbOf(s.engine).NewSnapshot()
+						must(t, old.Close())
+					}
+					start := dbOf(s.engine).Metrics().Total().TableBytesCompacted
+					s.reclaimFor(t, 4*reclaimInterval)
+					return dbOf(s.engine).Metrics().Total().TableBytesCompacted - start
+				}
+				remove(t, s)
+				s.fillCompacted(t, 6, 500, 100, NodeID{})
+				reclaim(false)
+				if n := reclaim(false); n > 0 {
+					t.Errorf("rewrote %d bytes while the snapshot kept the values", n)
+				}
+				reclaim(true)
+				if after := s.dataFileBytes(); after > before/5 {
+					t.Errorf("%d of %d bytes remain", after, before)
+				}
+				if n := reclaim(true); n > 0 {
+					t.Errorf("rewrote %d bytes after the values were gone", n)
+				}
+			})
+		})
+	}
 }
 
 // In a store with several levels, a flush alone leaves the deletions above the records.
