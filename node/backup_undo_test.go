@@ -53,6 +53,15 @@ func newUndoCluster(t *testing.T, policy pb.ConflictPolicy, more ...func(int, *c
 	return c
 }
 
+// secondAfterWrites sleeps until a whole second that follows every node's timestamps, which can lead the
+// wall clock.
+func (c *undoCluster) secondAfterWrites() time.Time {
+	for i := range c.Size() {
+		time.Sleep(time.Until(c.Node(i).LatestHLC().Time()))
+	}
+	return sleepUntilNextSecond()
+}
+
 func (c *undoCluster) set(k, value string, opts ...client.CallOption) {
 	c.t.Helper()
 	_, err := c.db.Set(c.t.Context(), "b", client.NewKey(k, ""), []byte(value), opts...)
@@ -160,9 +169,9 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 		return written, maps.Clone(oracle)
 	}
 	_, before := write("a", 300)
-	r := client.UndoRequest{From: sleepUntilNextSecond()}
+	r := client.UndoRequest{From: c.secondAfterWrites()}
 	bad, after := write("b", 250)
-	r.To = sleepUntilNextSecond()
+	r.To = c.secondAfterWrites()
 	since, live := write("c", 40)
 
 	plan := make(map[string]string)
