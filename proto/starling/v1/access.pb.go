@@ -449,6 +449,337 @@ func (x *ListRightsResponse) GetGrants() []*Grant {
 	return nil
 }
 
+// UserQuota holds a user's maximum rates in the whole cluster. Zero means no limit.
+type UserQuota struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user name.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// Requests per second. Each item of a batch or transaction counts as one.
+	RequestsPerSecond uint64 `protobuf:"varint,2,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
+	// Bytes of keys and values per second, read and written.
+	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	// Output only. When the quota was last changed. In a merge, the later change wins.
+	ChangedHlc    uint64 `protobuf:"fixed64,4,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserQuota) Reset() {
+	*x = UserQuota{}
+	mi := &file_starling_v1_access_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserQuota) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserQuota) ProtoMessage() {}
+
+func (x *UserQuota) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_access_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserQuota.ProtoReflect.Descriptor instead.
+func (*UserQuota) Descriptor() ([]byte, []int) {
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *UserQuota) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *UserQuota) GetRequestsPerSecond() uint64 {
+	if x != nil {
+		return x.RequestsPerSecond
+	}
+	return 0
+}
+
+func (x *UserQuota) GetBytesPerSecond() uint64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *UserQuota) GetChangedHlc() uint64 {
+	if x != nil {
+		return x.ChangedHlc
+	}
+	return 0
+}
+
+// The request message for `Cluster.SetUserQuota`.
+type SetUserQuotaRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user name.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// The new limit on requests. See `UserQuota`. If unset, the limit does not change.
+	RequestsPerSecond *uint64 `protobuf:"varint,2,opt,name=requests_per_second,json=requestsPerSecond,proto3,oneof" json:"requests_per_second,omitempty"`
+	// The new limit on bytes. If unset, the limit does not change.
+	BytesPerSecond *uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3,oneof" json:"bytes_per_second,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *SetUserQuotaRequest) Reset() {
+	*x = SetUserQuotaRequest{}
+	mi := &file_starling_v1_access_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetUserQuotaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetUserQuotaRequest) ProtoMessage() {}
+
+func (x *SetUserQuotaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_access_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetUserQuotaRequest.ProtoReflect.Descriptor instead.
+func (*SetUserQuotaRequest) Descriptor() ([]byte, []int) {
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SetUserQuotaRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *SetUserQuotaRequest) GetRequestsPerSecond() uint64 {
+	if x != nil && x.RequestsPerSecond != nil {
+		return *x.RequestsPerSecond
+	}
+	return 0
+}
+
+func (x *SetUserQuotaRequest) GetBytesPerSecond() uint64 {
+	if x != nil && x.BytesPerSecond != nil {
+		return *x.BytesPerSecond
+	}
+	return 0
+}
+
+// The response message for `Cluster.SetUserQuota`.
+type SetUserQuotaResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user's quota after the change.
+	Quota         *UserQuota `protobuf:"bytes,1,opt,name=quota,proto3" json:"quota,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetUserQuotaResponse) Reset() {
+	*x = SetUserQuotaResponse{}
+	mi := &file_starling_v1_access_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetUserQuotaResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetUserQuotaResponse) ProtoMessage() {}
+
+func (x *SetUserQuotaResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_access_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetUserQuotaResponse.ProtoReflect.Descriptor instead.
+func (*SetUserQuotaResponse) Descriptor() ([]byte, []int) {
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SetUserQuotaResponse) GetQuota() *UserQuota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+// The request message for `Cluster.ListUserQuotas`.
+type ListUserQuotasRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUserQuotasRequest) Reset() {
+	*x = ListUserQuotasRequest{}
+	mi := &file_starling_v1_access_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUserQuotasRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUserQuotasRequest) ProtoMessage() {}
+
+func (x *ListUserQuotasRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_access_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUserQuotasRequest.ProtoReflect.Descriptor instead.
+func (*ListUserQuotasRequest) Descriptor() ([]byte, []int) {
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{10}
+}
+
+// The response message for `Cluster.ListUserQuotas`.
+type ListUserQuotasResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The quotas, sorted by user.
+	Quotas        []*UserQuota `protobuf:"bytes,1,rep,name=quotas,proto3" json:"quotas,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUserQuotasResponse) Reset() {
+	*x = ListUserQuotasResponse{}
+	mi := &file_starling_v1_access_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUserQuotasResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUserQuotasResponse) ProtoMessage() {}
+
+func (x *ListUserQuotasResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_access_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUserQuotasResponse.ProtoReflect.Descriptor instead.
+func (*ListUserQuotasResponse) Descriptor() ([]byte, []int) {
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ListUserQuotasResponse) GetQuotas() []*UserQuota {
+	if x != nil {
+		return x.Quotas
+	}
+	return nil
+}
+
+// UserDemand is the load that a user with a quota offers to one node. Nodes divide the quota in
+// proportion to it.
+type UserDemand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user name.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// Requests per second, including the rejected ones.
+	RequestRate float64 `protobuf:"fixed64,2,opt,name=request_rate,json=requestRate,proto3" json:"request_rate,omitempty"`
+	// Bytes per second, including an estimate for the rejected requests.
+	ByteRate      float64 `protobuf:"fixed64,3,opt,name=byte_rate,json=byteRate,proto3" json:"byte_rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserDemand) Reset() {
+	*x = UserDemand{}
+	mi := &file_starling_v1_access_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserDemand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserDemand) ProtoMessage() {}
+
+func (x *UserDemand) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_access_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserDemand.ProtoReflect.Descriptor instead.
+func (*UserDemand) Descriptor() ([]byte, []int) {
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *UserDemand) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *UserDemand) GetRequestRate() float64 {
+	if x != nil {
+		return x.RequestRate
+	}
+	return 0
+}
+
+func (x *UserDemand) GetByteRate() float64 {
+	if x != nil {
+		return x.ByteRate
+	}
+	return 0
+}
+
 // AccessDocument is the replicated access control state. Each node stores a copy and merges the
 // copies of other nodes into it. Nodes that are not yet members receive only the keys, over gossip
 // streams.
@@ -462,13 +793,15 @@ type AccessDocument struct {
 	Passwords []*UserPassword `protobuf:"bytes,3,rep,name=passwords,proto3" json:"passwords,omitempty"`
 	// The sorted IDs of the revoked tokens. An ID is removed an hour after its token expires.
 	RevokedTokens []string `protobuf:"bytes,45,rep,name=revoked_tokens,json=revokedTokens,proto3" json:"revoked_tokens,omitempty"`
+	// The users' quotas, sorted by user. A removed quota remains with both limits at zero.
+	Quotas        []*UserQuota `protobuf:"bytes,46,rep,name=quotas,proto3" json:"quotas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AccessDocument) Reset() {
 	*x = AccessDocument{}
-	mi := &file_starling_v1_access_proto_msgTypes[7]
+	mi := &file_starling_v1_access_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -480,7 +813,7 @@ func (x *AccessDocument) String() string {
 func (*AccessDocument) ProtoMessage() {}
 
 func (x *AccessDocument) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_access_proto_msgTypes[7]
+	mi := &file_starling_v1_access_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -493,7 +826,7 @@ func (x *AccessDocument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessDocument.ProtoReflect.Descriptor instead.
 func (*AccessDocument) Descriptor() ([]byte, []int) {
-	return file_starling_v1_access_proto_rawDescGZIP(), []int{7}
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AccessDocument) GetEntries() []*AccessEntry {
@@ -524,6 +857,13 @@ func (x *AccessDocument) GetRevokedTokens() []string {
 	return nil
 }
 
+func (x *AccessDocument) GetQuotas() []*UserQuota {
+	if x != nil {
+		return x.Quotas
+	}
+	return nil
+}
+
 // SharedKey is a secret that protects gossip and the tokens issued to clients.
 type SharedKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -537,7 +877,7 @@ type SharedKey struct {
 
 func (x *SharedKey) Reset() {
 	*x = SharedKey{}
-	mi := &file_starling_v1_access_proto_msgTypes[8]
+	mi := &file_starling_v1_access_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -549,7 +889,7 @@ func (x *SharedKey) String() string {
 func (*SharedKey) ProtoMessage() {}
 
 func (x *SharedKey) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_access_proto_msgTypes[8]
+	mi := &file_starling_v1_access_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -562,7 +902,7 @@ func (x *SharedKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedKey.ProtoReflect.Descriptor instead.
 func (*SharedKey) Descriptor() ([]byte, []int) {
-	return file_starling_v1_access_proto_rawDescGZIP(), []int{8}
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SharedKey) GetMadeMs() int64 {
@@ -599,7 +939,7 @@ type AccessEntry struct {
 
 func (x *AccessEntry) Reset() {
 	*x = AccessEntry{}
-	mi := &file_starling_v1_access_proto_msgTypes[9]
+	mi := &file_starling_v1_access_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +951,7 @@ func (x *AccessEntry) String() string {
 func (*AccessEntry) ProtoMessage() {}
 
 func (x *AccessEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_access_proto_msgTypes[9]
+	mi := &file_starling_v1_access_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +964,7 @@ func (x *AccessEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessEntry.ProtoReflect.Descriptor instead.
 func (*AccessEntry) Descriptor() ([]byte, []int) {
-	return file_starling_v1_access_proto_rawDescGZIP(), []int{9}
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AccessEntry) GetGrant() *Grant {
@@ -682,7 +1022,7 @@ type UserPassword struct {
 
 func (x *UserPassword) Reset() {
 	*x = UserPassword{}
-	mi := &file_starling_v1_access_proto_msgTypes[10]
+	mi := &file_starling_v1_access_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -694,7 +1034,7 @@ func (x *UserPassword) String() string {
 func (*UserPassword) ProtoMessage() {}
 
 func (x *UserPassword) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_access_proto_msgTypes[10]
+	mi := &file_starling_v1_access_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -707,7 +1047,7 @@ func (x *UserPassword) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserPassword.ProtoReflect.Descriptor instead.
 func (*UserPassword) Descriptor() ([]byte, []int) {
-	return file_starling_v1_access_proto_rawDescGZIP(), []int{10}
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UserPassword) GetUser() string {
@@ -759,7 +1099,7 @@ type Revocations struct {
 
 func (x *Revocations) Reset() {
 	*x = Revocations{}
-	mi := &file_starling_v1_access_proto_msgTypes[11]
+	mi := &file_starling_v1_access_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +1111,7 @@ func (x *Revocations) String() string {
 func (*Revocations) ProtoMessage() {}
 
 func (x *Revocations) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_access_proto_msgTypes[11]
+	mi := &file_starling_v1_access_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +1124,7 @@ func (x *Revocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
 func (*Revocations) Descriptor() ([]byte, []int) {
-	return file_starling_v1_access_proto_rawDescGZIP(), []int{11}
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Revocations) GetNodeId() []byte {
@@ -810,7 +1150,7 @@ type PullAccess struct {
 
 func (x *PullAccess) Reset() {
 	*x = PullAccess{}
-	mi := &file_starling_v1_access_proto_msgTypes[12]
+	mi := &file_starling_v1_access_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -822,7 +1162,7 @@ func (x *PullAccess) String() string {
 func (*PullAccess) ProtoMessage() {}
 
 func (x *PullAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_access_proto_msgTypes[12]
+	mi := &file_starling_v1_access_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -835,7 +1175,7 @@ func (x *PullAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullAccess.ProtoReflect.Descriptor instead.
 func (*PullAccess) Descriptor() ([]byte, []int) {
-	return file_starling_v1_access_proto_rawDescGZIP(), []int{12}
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{18}
 }
 
 // PullAccessReply is the reply to a PullAccess request.
@@ -849,7 +1189,7 @@ type PullAccessReply struct {
 
 func (x *PullAccessReply) Reset() {
 	*x = PullAccessReply{}
-	mi := &file_starling_v1_access_proto_msgTypes[13]
+	mi := &file_starling_v1_access_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -861,7 +1201,7 @@ func (x *PullAccessReply) String() string {
 func (*PullAccessReply) ProtoMessage() {}
 
 func (x *PullAccessReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_access_proto_msgTypes[13]
+	mi := &file_starling_v1_access_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -874,7 +1214,7 @@ func (x *PullAccessReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullAccessReply.ProtoReflect.Descriptor instead.
 func (*PullAccessReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_access_proto_rawDescGZIP(), []int{13}
+	return file_starling_v1_access_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PullAccessReply) GetDocument() []byte {
@@ -906,12 +1246,35 @@ const file_starling_v1_access_proto_rawDesc = "" +
 	"\x0frefused_from_ms\x18\x02 \x01(\x03R\rrefusedFromMs\"\x13\n" +
 	"\x11ListRightsRequest\"@\n" +
 	"\x12ListRightsResponse\x12*\n" +
-	"\x06grants\x18\x01 \x03(\v2\x12.starling.v1.GrantR\x06grants\"\xd0\x01\n" +
+	"\x06grants\x18\x01 \x03(\v2\x12.starling.v1.GrantR\x06grants\"\x9a\x01\n" +
+	"\tUserQuota\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12.\n" +
+	"\x13requests_per_second\x18\x02 \x01(\x04R\x11requestsPerSecond\x12(\n" +
+	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\x12\x1f\n" +
+	"\vchanged_hlc\x18\x04 \x01(\x06R\n" +
+	"changedHlc\"\xba\x01\n" +
+	"\x13SetUserQuotaRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x123\n" +
+	"\x13requests_per_second\x18\x02 \x01(\x04H\x00R\x11requestsPerSecond\x88\x01\x01\x12-\n" +
+	"\x10bytes_per_second\x18\x03 \x01(\x04H\x01R\x0ebytesPerSecond\x88\x01\x01B\x16\n" +
+	"\x14_requests_per_secondB\x13\n" +
+	"\x11_bytes_per_second\"D\n" +
+	"\x14SetUserQuotaResponse\x12,\n" +
+	"\x05quota\x18\x01 \x01(\v2\x16.starling.v1.UserQuotaR\x05quota\"\x17\n" +
+	"\x15ListUserQuotasRequest\"H\n" +
+	"\x16ListUserQuotasResponse\x12.\n" +
+	"\x06quotas\x18\x01 \x03(\v2\x16.starling.v1.UserQuotaR\x06quotas\"`\n" +
+	"\n" +
+	"UserDemand\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12!\n" +
+	"\frequest_rate\x18\x02 \x01(\x01R\vrequestRate\x12\x1b\n" +
+	"\tbyte_rate\x18\x03 \x01(\x01R\bbyteRate\"\x80\x02\n" +
 	"\x0eAccessDocument\x122\n" +
 	"\aentries\x18\x01 \x03(\v2\x18.starling.v1.AccessEntryR\aentries\x12*\n" +
 	"\x04keys\x18\x02 \x03(\v2\x16.starling.v1.SharedKeyR\x04keys\x127\n" +
 	"\tpasswords\x18\x03 \x03(\v2\x19.starling.v1.UserPasswordR\tpasswords\x12%\n" +
-	"\x0erevoked_tokens\x18- \x03(\tR\rrevokedTokens\"<\n" +
+	"\x0erevoked_tokens\x18- \x03(\tR\rrevokedTokens\x12.\n" +
+	"\x06quotas\x18. \x03(\v2\x16.starling.v1.UserQuotaR\x06quotas\"<\n" +
 	"\tSharedKey\x12\x17\n" +
 	"\amade_ms\x18\x01 \x01(\x03R\x06madeMs\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\"\xd7\x01\n" +
@@ -962,41 +1325,50 @@ func file_starling_v1_access_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_access_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_starling_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_starling_v1_access_proto_goTypes = []any{
-	(Right)(0),                   // 0: starling.v1.Right
-	(*Grant)(nil),                // 1: starling.v1.Grant
-	(*ChangeRightsRequest)(nil),  // 2: starling.v1.ChangeRightsRequest
-	(*ChangeRightsResponse)(nil), // 3: starling.v1.ChangeRightsResponse
-	(*ChangeKeysRequest)(nil),    // 4: starling.v1.ChangeKeysRequest
-	(*ChangeKeysResponse)(nil),   // 5: starling.v1.ChangeKeysResponse
-	(*ListRightsRequest)(nil),    // 6: starling.v1.ListRightsRequest
-	(*ListRightsResponse)(nil),   // 7: starling.v1.ListRightsResponse
-	(*AccessDocument)(nil),       // 8: starling.v1.AccessDocument
-	(*SharedKey)(nil),            // 9: starling.v1.SharedKey
-	(*AccessEntry)(nil),          // 10: starling.v1.AccessEntry
-	(*UserPassword)(nil),         // 11: starling.v1.UserPassword
-	(*Revocations)(nil),          // 12: starling.v1.Revocations
-	(*PullAccess)(nil),           // 13: starling.v1.PullAccess
-	(*PullAccessReply)(nil),      // 14: starling.v1.PullAccessReply
+	(Right)(0),                     // 0: starling.v1.Right
+	(*Grant)(nil),                  // 1: starling.v1.Grant
+	(*ChangeRightsRequest)(nil),    // 2: starling.v1.ChangeRightsRequest
+	(*ChangeRightsResponse)(nil),   // 3: starling.v1.ChangeRightsResponse
+	(*ChangeKeysRequest)(nil),      // 4: starling.v1.ChangeKeysRequest
+	(*ChangeKeysResponse)(nil),     // 5: starling.v1.ChangeKeysResponse
+	(*ListRightsRequest)(nil),      // 6: starling.v1.ListRightsRequest
+	(*ListRightsResponse)(nil),     // 7: starling.v1.ListRightsResponse
+	(*UserQuota)(nil),              // 8: starling.v1.UserQuota
+	(*SetUserQuotaRequest)(nil),    // 9: starling.v1.SetUserQuotaRequest
+	(*SetUserQuotaResponse)(nil),   // 10: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasRequest)(nil),  // 11: starling.v1.ListUserQuotasRequest
+	(*ListUserQuotasResponse)(nil), // 12: starling.v1.ListUserQuotasResponse
+	(*UserDemand)(nil),             // 13: starling.v1.UserDemand
+	(*AccessDocument)(nil),         // 14: starling.v1.AccessDocument
+	(*SharedKey)(nil),              // 15: starling.v1.SharedKey
+	(*AccessEntry)(nil),            // 16: starling.v1.AccessEntry
+	(*UserPassword)(nil),           // 17: starling.v1.UserPassword
+	(*Revocations)(nil),            // 18: starling.v1.Revocations
+	(*PullAccess)(nil),             // 19: starling.v1.PullAccess
+	(*PullAccessReply)(nil),        // 20: starling.v1.PullAccessReply
 }
 var file_starling_v1_access_proto_depIdxs = []int32{
 	0,  // 0: starling.v1.Grant.right:type_name -> starling.v1.Right
 	1,  // 1: starling.v1.ChangeRightsRequest.grants:type_name -> starling.v1.Grant
 	1,  // 2: starling.v1.ListRightsResponse.grants:type_name -> starling.v1.Grant
-	10, // 3: starling.v1.AccessDocument.entries:type_name -> starling.v1.AccessEntry
-	9,  // 4: starling.v1.AccessDocument.keys:type_name -> starling.v1.SharedKey
-	11, // 5: starling.v1.AccessDocument.passwords:type_name -> starling.v1.UserPassword
-	1,  // 6: starling.v1.AccessEntry.grant:type_name -> starling.v1.Grant
-	12, // 7: starling.v1.AccessEntry.revoked:type_name -> starling.v1.Revocations
-	12, // 8: starling.v1.AccessEntry.seen:type_name -> starling.v1.Revocations
-	12, // 9: starling.v1.UserPassword.revoked:type_name -> starling.v1.Revocations
-	12, // 10: starling.v1.UserPassword.seen:type_name -> starling.v1.Revocations
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	8,  // 3: starling.v1.SetUserQuotaResponse.quota:type_name -> starling.v1.UserQuota
+	8,  // 4: starling.v1.ListUserQuotasResponse.quotas:type_name -> starling.v1.UserQuota
+	16, // 5: starling.v1.AccessDocument.entries:type_name -> starling.v1.AccessEntry
+	15, // 6: starling.v1.AccessDocument.keys:type_name -> starling.v1.SharedKey
+	17, // 7: starling.v1.AccessDocument.passwords:type_name -> starling.v1.UserPassword
+	8,  // 8: starling.v1.AccessDocument.quotas:type_name -> starling.v1.UserQuota
+	1,  // 9: starling.v1.AccessEntry.grant:type_name -> starling.v1.Grant
+	18, // 10: starling.v1.AccessEntry.revoked:type_name -> starling.v1.Revocations
+	18, // 11: starling.v1.AccessEntry.seen:type_name -> starling.v1.Revocations
+	18, // 12: starling.v1.UserPassword.revoked:type_name -> starling.v1.Revocations
+	18, // 13: starling.v1.UserPassword.seen:type_name -> starling.v1.Revocations
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_access_proto_init() }
@@ -1004,13 +1376,14 @@ func file_starling_v1_access_proto_init() {
 	if File_starling_v1_access_proto != nil {
 		return
 	}
+	file_starling_v1_access_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_access_proto_rawDesc), len(file_starling_v1_access_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -258,7 +258,7 @@ func (x LagFinding_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LagFinding_Kind.Descriptor instead.
 func (LagFinding_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42, 0}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46, 0}
 }
 
 // The request message for `Cluster.SetArchiving`.
@@ -2683,9 +2683,11 @@ type StatusResponse struct {
 	OpenTo string `protobuf:"bytes,10,opt,name=open_to,json=openTo,proto3" json:"open_to,omitempty"`
 	// The replication lag for each datacenter and bucket, sorted in that order. Empty if the cluster
 	// has one datacenter or the responding node runs a release before 0.4.
-	Replication   []*ReplicationLag `protobuf:"bytes,11,rep,name=replication,proto3" json:"replication,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Replication []*ReplicationLag `protobuf:"bytes,11,rep,name=replication,proto3" json:"replication,omitempty"`
+	// The partitions that lack replicas. Unset if the responding node runs a release before 0.5.
+	PartitionHealth *PartitionHealth `protobuf:"bytes,12,opt,name=partition_health,json=partitionHealth,proto3" json:"partition_health,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -2795,6 +2797,77 @@ func (x *StatusResponse) GetReplication() []*ReplicationLag {
 	return nil
 }
 
+func (x *StatusResponse) GetPartitionHealth() *PartitionHealth {
+	if x != nil {
+		return x.PartitionHealth
+	}
+	return nil
+}
+
+// PartitionHealth counts the partitions that lack replicas for at least one bucket.
+type PartitionHealth struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The partitions with an owner that is down, or has not finished streaming or rebuilding.
+	UnderReplicated uint32 `protobuf:"varint,1,opt,name=under_replicated,json=underReplicated,proto3" json:"under_replicated,omitempty"`
+	// The partitions with too few live owners for a strict quorum at the bucket's R or W.
+	Unavailable uint32 `protobuf:"varint,2,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
+	// The names of the buckets that have unavailable partitions, sorted.
+	UnavailableBuckets []string `protobuf:"bytes,3,rep,name=unavailable_buckets,json=unavailableBuckets,proto3" json:"unavailable_buckets,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *PartitionHealth) Reset() {
+	*x = PartitionHealth{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartitionHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartitionHealth) ProtoMessage() {}
+
+func (x *PartitionHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartitionHealth.ProtoReflect.Descriptor instead.
+func (*PartitionHealth) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *PartitionHealth) GetUnderReplicated() uint32 {
+	if x != nil {
+		return x.UnderReplicated
+	}
+	return 0
+}
+
+func (x *PartitionHealth) GetUnavailable() uint32 {
+	if x != nil {
+		return x.Unavailable
+	}
+	return 0
+}
+
+func (x *PartitionHealth) GetUnavailableBuckets() []string {
+	if x != nil {
+		return x.UnavailableBuckets
+	}
+	return nil
+}
+
 // ReplicationLag bounds the writes that a bucket loses if a datacenter is lost.
 type ReplicationLag struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2817,7 +2890,7 @@ type ReplicationLag struct {
 
 func (x *ReplicationLag) Reset() {
 	*x = ReplicationLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	mi := &file_starling_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2829,7 +2902,7 @@ func (x *ReplicationLag) String() string {
 func (*ReplicationLag) ProtoMessage() {}
 
 func (x *ReplicationLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	mi := &file_starling_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2842,7 +2915,7 @@ func (x *ReplicationLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicationLag.ProtoReflect.Descriptor instead.
 func (*ReplicationLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ReplicationLag) GetDatacenter() string {
@@ -2951,7 +3024,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	mi := &file_starling_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2963,7 +3036,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	mi := &file_starling_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2976,7 +3049,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeStatus) GetId() []byte {
@@ -3170,7 +3243,7 @@ type NodeSecurity struct {
 
 func (x *NodeSecurity) Reset() {
 	*x = NodeSecurity{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[35]
+	mi := &file_starling_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3182,7 +3255,7 @@ func (x *NodeSecurity) String() string {
 func (*NodeSecurity) ProtoMessage() {}
 
 func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[35]
+	mi := &file_starling_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3195,7 +3268,7 @@ func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSecurity.ProtoReflect.Descriptor instead.
 func (*NodeSecurity) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodeSecurity) GetTls() string {
@@ -3294,14 +3367,22 @@ type NodeTroubles struct {
 	// The time since the newer process was last refused, in milliseconds.
 	DuplicateAgoMs int64 `protobuf:"varint,14,opt,name=duplicate_ago_ms,json=duplicateAgoMs,proto3" json:"duplicate_ago_ms,omitempty"`
 	// Set if the node's disk is filling up, but is not full yet.
-	DiskForecast  *DiskForecast `protobuf:"bytes,20,opt,name=disk_forecast,json=diskForecast,proto3" json:"disk_forecast,omitempty"`
+	DiskForecast *DiskForecast `protobuf:"bytes,20,opt,name=disk_forecast,json=diskForecast,proto3" json:"disk_forecast,omitempty"`
+	// The node's links to other members that do not work well.
+	Links []*LinkTrouble `protobuf:"bytes,21,rep,name=links,proto3" json:"links,omitempty"`
+	// The tokens and access keys that the node has recently accepted and that expire soon.
+	ExpiringTokens []*ExpiringToken `protobuf:"bytes,22,rep,name=expiring_tokens,json=expiringTokens,proto3" json:"expiring_tokens,omitempty"`
+	// The users that the node has recently held to their rate quotas.
+	ThrottledUsers []*ThrottledUser `protobuf:"bytes,23,rep,name=throttled_users,json=throttledUsers,proto3" json:"throttled_users,omitempty"`
+	// True if the node has recently received gossip over TCP but none over UDP.
+	UdpBlocked    bool `protobuf:"varint,24,opt,name=udp_blocked,json=udpBlocked,proto3" json:"udp_blocked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeTroubles) Reset() {
 	*x = NodeTroubles{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[36]
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3313,7 +3394,7 @@ func (x *NodeTroubles) String() string {
 func (*NodeTroubles) ProtoMessage() {}
 
 func (x *NodeTroubles) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[36]
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3326,7 +3407,7 @@ func (x *NodeTroubles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTroubles.ProtoReflect.Descriptor instead.
 func (*NodeTroubles) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NodeTroubles) GetIndexBuilds() uint32 {
@@ -3434,6 +3515,271 @@ func (x *NodeTroubles) GetDiskForecast() *DiskForecast {
 	return nil
 }
 
+func (x *NodeTroubles) GetLinks() []*LinkTrouble {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *NodeTroubles) GetExpiringTokens() []*ExpiringToken {
+	if x != nil {
+		return x.ExpiringTokens
+	}
+	return nil
+}
+
+func (x *NodeTroubles) GetThrottledUsers() []*ThrottledUser {
+	if x != nil {
+		return x.ThrottledUsers
+	}
+	return nil
+}
+
+func (x *NodeTroubles) GetUdpBlocked() bool {
+	if x != nil {
+		return x.UdpBlocked
+	}
+	return false
+}
+
+// LinkTrouble is a node's view of another member that it cannot reach, or reaches poorly.
+type LinkTrouble struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the other member (16 bytes).
+	NodeId []byte `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The other member's liveness.
+	Liveness Liveness `protobuf:"varint,2,opt,name=liveness,proto3,enum=starling.v1.Liveness" json:"liveness,omitempty"`
+	// The time since the last answered ping, in milliseconds.
+	SilentMs int64 `protobuf:"varint,3,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
+	// The fraction of the recent pings that failed or were delayed by retransmissions, from 0 to 1.
+	Loss float64 `protobuf:"fixed64,4,opt,name=loss,proto3" json:"loss,omitempty"`
+	// The median round trip of the recent pings, in microseconds.
+	RoundTripUs int64 `protobuf:"varint,5,opt,name=round_trip_us,json=roundTripUs,proto3" json:"round_trip_us,omitempty"`
+	// True if the other member answers gossip over TCP but not over UDP.
+	UdpBlocked bool `protobuf:"varint,6,opt,name=udp_blocked,json=udpBlocked,proto3" json:"udp_blocked,omitempty"`
+	// The shortest recent round trip, in microseconds.
+	MinRoundTripUs int64 `protobuf:"varint,7,opt,name=min_round_trip_us,json=minRoundTripUs,proto3" json:"min_round_trip_us,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *LinkTrouble) Reset() {
+	*x = LinkTrouble{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinkTrouble) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinkTrouble) ProtoMessage() {}
+
+func (x *LinkTrouble) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinkTrouble.ProtoReflect.Descriptor instead.
+func (*LinkTrouble) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *LinkTrouble) GetNodeId() []byte {
+	if x != nil {
+		return x.NodeId
+	}
+	return nil
+}
+
+func (x *LinkTrouble) GetLiveness() Liveness {
+	if x != nil {
+		return x.Liveness
+	}
+	return Liveness_LIVENESS_UNSPECIFIED
+}
+
+func (x *LinkTrouble) GetSilentMs() int64 {
+	if x != nil {
+		return x.SilentMs
+	}
+	return 0
+}
+
+func (x *LinkTrouble) GetLoss() float64 {
+	if x != nil {
+		return x.Loss
+	}
+	return 0
+}
+
+func (x *LinkTrouble) GetRoundTripUs() int64 {
+	if x != nil {
+		return x.RoundTripUs
+	}
+	return 0
+}
+
+func (x *LinkTrouble) GetUdpBlocked() bool {
+	if x != nil {
+		return x.UdpBlocked
+	}
+	return false
+}
+
+func (x *LinkTrouble) GetMinRoundTripUs() int64 {
+	if x != nil {
+		return x.MinRoundTripUs
+	}
+	return 0
+}
+
+// ExpiringToken describes a token or an access key that is in use and expires soon.
+type ExpiringToken struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The token's user.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// The token's ID, as in `Cluster.RevokeToken`.
+	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	// When the token expires, in Unix milliseconds.
+	ExpiresMs int64 `protobuf:"varint,3,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	// True if it is a DynamoDB access key.
+	AccessKey     bool `protobuf:"varint,4,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpiringToken) Reset() {
+	*x = ExpiringToken{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpiringToken) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpiringToken) ProtoMessage() {}
+
+func (x *ExpiringToken) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpiringToken.ProtoReflect.Descriptor instead.
+func (*ExpiringToken) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *ExpiringToken) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ExpiringToken) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ExpiringToken) GetExpiresMs() int64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
+func (x *ExpiringToken) GetAccessKey() bool {
+	if x != nil {
+		return x.AccessKey
+	}
+	return false
+}
+
+// ThrottledUser describes a user that has exceeded a rate quota.
+type ThrottledUser struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user name.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// The number of requests that the node has rejected for this reason since it started.
+	Rejected uint64 `protobuf:"varint,2,opt,name=rejected,proto3" json:"rejected,omitempty"`
+	// The time since the last rejection, in milliseconds.
+	AgoMs         int64 `protobuf:"varint,3,opt,name=ago_ms,json=agoMs,proto3" json:"ago_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ThrottledUser) Reset() {
+	*x = ThrottledUser{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ThrottledUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ThrottledUser) ProtoMessage() {}
+
+func (x *ThrottledUser) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ThrottledUser.ProtoReflect.Descriptor instead.
+func (*ThrottledUser) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *ThrottledUser) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ThrottledUser) GetRejected() uint64 {
+	if x != nil {
+		return x.Rejected
+	}
+	return 0
+}
+
+func (x *ThrottledUser) GetAgoMs() int64 {
+	if x != nil {
+		return x.AgoMs
+	}
+	return 0
+}
+
 // DiskForecast predicts when a node's disk will be full, from the recent growth.
 type DiskForecast struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3449,7 +3795,7 @@ type DiskForecast struct {
 
 func (x *DiskForecast) Reset() {
 	*x = DiskForecast{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3461,7 +3807,7 @@ func (x *DiskForecast) String() string {
 func (*DiskForecast) ProtoMessage() {}
 
 func (x *DiskForecast) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3474,7 +3820,7 @@ func (x *DiskForecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskForecast.ProtoReflect.Descriptor instead.
 func (*DiskForecast) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DiskForecast) GetFullInMs() int64 {
@@ -3511,7 +3857,7 @@ type BucketGrowth struct {
 
 func (x *BucketGrowth) Reset() {
 	*x = BucketGrowth{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3523,7 +3869,7 @@ func (x *BucketGrowth) String() string {
 func (*BucketGrowth) ProtoMessage() {}
 
 func (x *BucketGrowth) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3536,7 +3882,7 @@ func (x *BucketGrowth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketGrowth.ProtoReflect.Descriptor instead.
 func (*BucketGrowth) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *BucketGrowth) GetBucket() string {
@@ -3589,7 +3935,7 @@ type NodeLag struct {
 
 func (x *NodeLag) Reset() {
 	*x = NodeLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3601,7 +3947,7 @@ func (x *NodeLag) String() string {
 func (*NodeLag) ProtoMessage() {}
 
 func (x *NodeLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3614,7 +3960,7 @@ func (x *NodeLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLag.ProtoReflect.Descriptor instead.
 func (*NodeLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NodeLag) GetSeverity() Severity {
@@ -3712,7 +4058,7 @@ type GarbageCollection struct {
 
 func (x *GarbageCollection) Reset() {
 	*x = GarbageCollection{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +4070,7 @@ func (x *GarbageCollection) String() string {
 func (*GarbageCollection) ProtoMessage() {}
 
 func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +4083,7 @@ func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollection.ProtoReflect.Descriptor instead.
 func (*GarbageCollection) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GarbageCollection) GetQueuedItems() uint64 {
@@ -3781,7 +4127,7 @@ type GarbageCollectionWait struct {
 
 func (x *GarbageCollectionWait) Reset() {
 	*x = GarbageCollectionWait{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +4139,7 @@ func (x *GarbageCollectionWait) String() string {
 func (*GarbageCollectionWait) ProtoMessage() {}
 
 func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +4152,7 @@ func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollectionWait.ProtoReflect.Descriptor instead.
 func (*GarbageCollectionWait) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GarbageCollectionWait) GetCause() string {
@@ -3840,7 +4186,7 @@ type LagFinding struct {
 
 func (x *LagFinding) Reset() {
 	*x = LagFinding{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3852,7 +4198,7 @@ func (x *LagFinding) String() string {
 func (*LagFinding) ProtoMessage() {}
 
 func (x *LagFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3865,7 +4211,7 @@ func (x *LagFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagFinding.ProtoReflect.Descriptor instead.
 func (*LagFinding) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LagFinding) GetSeverity() Severity {
@@ -3925,7 +4271,7 @@ type PartitionLag struct {
 
 func (x *PartitionLag) Reset() {
 	*x = PartitionLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4283,7 @@ func (x *PartitionLag) String() string {
 func (*PartitionLag) ProtoMessage() {}
 
 func (x *PartitionLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4296,7 @@ func (x *PartitionLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionLag.ProtoReflect.Descriptor instead.
 func (*PartitionLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PartitionLag) GetN() uint32 {
@@ -4013,7 +4359,7 @@ type RingRequest struct {
 
 func (x *RingRequest) Reset() {
 	*x = RingRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4025,7 +4371,7 @@ func (x *RingRequest) String() string {
 func (*RingRequest) ProtoMessage() {}
 
 func (x *RingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4038,7 +4384,7 @@ func (x *RingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingRequest.ProtoReflect.Descriptor instead.
 func (*RingRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RingRequest) GetKnownEpoch() uint64 {
@@ -4074,7 +4420,7 @@ type RingResponse struct {
 
 func (x *RingResponse) Reset() {
 	*x = RingResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4086,7 +4432,7 @@ func (x *RingResponse) String() string {
 func (*RingResponse) ProtoMessage() {}
 
 func (x *RingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4099,7 +4445,7 @@ func (x *RingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingResponse.ProtoReflect.Descriptor instead.
 func (*RingResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RingResponse) GetNumber() uint64 {
@@ -4172,7 +4518,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4184,7 +4530,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4197,7 +4543,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *NodeAddress) GetId() []byte {
@@ -4255,7 +4601,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4267,7 +4613,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4280,7 +4626,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LocateRequest) GetBucket() string {
@@ -4316,7 +4662,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4328,7 +4674,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4341,7 +4687,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LocateResponse) GetToken() uint64 {
@@ -4401,7 +4747,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4413,7 +4759,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4426,7 +4772,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Placement) GetId() []byte {
@@ -4482,7 +4828,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4494,7 +4840,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4507,7 +4853,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HintsRequest) GetLocal() bool {
@@ -4530,7 +4876,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4542,7 +4888,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4555,7 +4901,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HintsResponse) GetHints() []*HintStatus {
@@ -4595,7 +4941,7 @@ type HintStatus struct {
 
 func (x *HintStatus) Reset() {
 	*x = HintStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4607,7 +4953,7 @@ func (x *HintStatus) String() string {
 func (*HintStatus) ProtoMessage() {}
 
 func (x *HintStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4620,7 +4966,7 @@ func (x *HintStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintStatus.ProtoReflect.Descriptor instead.
 func (*HintStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *HintStatus) GetHolderId() []byte {
@@ -4743,14 +5089,17 @@ type Bucket struct {
 	SchemaChangedHlc uint64 `protobuf:"fixed64,24,opt,name=schema_changed_hlc,json=schemaChangedHlc,proto3" json:"schema_changed_hlc,omitempty"`
 	// Output only. The replication group in which the bucket was created, if it was created with
 	// `datacenters`. Otherwise 0.
-	SharedGroup   uint32 `protobuf:"varint,25,opt,name=shared_group,json=sharedGroup,proto3" json:"shared_group,omitempty"`
+	SharedGroup uint32 `protobuf:"varint,25,opt,name=shared_group,json=sharedGroup,proto3" json:"shared_group,omitempty"`
+	// The size quota: the value of `bytes` at which the bucket rejects writes that add data. Zero means
+	// no quota. It needs feature level 12.
+	MaxBytes      uint64 `protobuf:"varint,27,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4762,7 +5111,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4775,7 +5124,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Bucket) GetName() string {
@@ -4960,6 +5309,13 @@ func (x *Bucket) GetSharedGroup() uint32 {
 	return 0
 }
 
+func (x *Bucket) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
 // BucketDefaults holds the settings that a new bucket gets if its creator omits them. Unset fields
 // select the built-in defaults.
 type BucketDefaults struct {
@@ -4980,7 +5336,7 @@ type BucketDefaults struct {
 
 func (x *BucketDefaults) Reset() {
 	*x = BucketDefaults{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5348,7 @@ func (x *BucketDefaults) String() string {
 func (*BucketDefaults) ProtoMessage() {}
 
 func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5361,7 @@ func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketDefaults.ProtoReflect.Descriptor instead.
 func (*BucketDefaults) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *BucketDefaults) GetN() uint32 {
@@ -5054,7 +5410,7 @@ type SetBucketDefaultsRequest struct {
 
 func (x *SetBucketDefaultsRequest) Reset() {
 	*x = SetBucketDefaultsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5066,7 +5422,7 @@ func (x *SetBucketDefaultsRequest) String() string {
 func (*SetBucketDefaultsRequest) ProtoMessage() {}
 
 func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5079,7 +5435,7 @@ func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsRequest.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetBucketDefaultsRequest) GetDefaults() *BucketDefaults {
@@ -5098,7 +5454,7 @@ type SetBucketDefaultsResponse struct {
 
 func (x *SetBucketDefaultsResponse) Reset() {
 	*x = SetBucketDefaultsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5110,7 +5466,7 @@ func (x *SetBucketDefaultsResponse) String() string {
 func (*SetBucketDefaultsResponse) ProtoMessage() {}
 
 func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5123,7 +5479,7 @@ func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsResponse.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 // The request message for `Cluster.CreateBucket`.
@@ -5137,7 +5493,7 @@ type CreateBucketRequest struct {
 
 func (x *CreateBucketRequest) Reset() {
 	*x = CreateBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5149,7 +5505,7 @@ func (x *CreateBucketRequest) String() string {
 func (*CreateBucketRequest) ProtoMessage() {}
 
 func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5162,7 +5518,7 @@ func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketRequest.ProtoReflect.Descriptor instead.
 func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CreateBucketRequest) GetBucket() *Bucket {
@@ -5185,7 +5541,7 @@ type CreateBucketResponse struct {
 
 func (x *CreateBucketResponse) Reset() {
 	*x = CreateBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5197,7 +5553,7 @@ func (x *CreateBucketResponse) String() string {
 func (*CreateBucketResponse) ProtoMessage() {}
 
 func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5210,7 +5566,7 @@ func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketResponse.ProtoReflect.Descriptor instead.
 func (*CreateBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CreateBucketResponse) GetBucket() *Bucket {
@@ -5248,14 +5604,16 @@ type AlterBucketRequest struct {
 	Schema []byte `protobuf:"bytes,8,opt,name=schema,proto3" json:"schema,omitempty"`
 	// The schema that `schema` replaces, or empty if the bucket has none. If the current schema equals
 	// neither field, the call fails with `PRECONDITION_FAILED`.
-	IfSchema      []byte `protobuf:"bytes,9,opt,name=if_schema,json=ifSchema,proto3" json:"if_schema,omitempty"`
+	IfSchema []byte `protobuf:"bytes,9,opt,name=if_schema,json=ifSchema,proto3" json:"if_schema,omitempty"`
+	// The new size quota. See `Bucket.max_bytes`.
+	MaxBytes      *uint64 `protobuf:"varint,10,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AlterBucketRequest) Reset() {
 	*x = AlterBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5267,7 +5625,7 @@ func (x *AlterBucketRequest) String() string {
 func (*AlterBucketRequest) ProtoMessage() {}
 
 func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5280,7 +5638,7 @@ func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketRequest.ProtoReflect.Descriptor instead.
 func (*AlterBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AlterBucketRequest) GetName() string {
@@ -5346,6 +5704,13 @@ func (x *AlterBucketRequest) GetIfSchema() []byte {
 	return nil
 }
 
+func (x *AlterBucketRequest) GetMaxBytes() uint64 {
+	if x != nil && x.MaxBytes != nil {
+		return *x.MaxBytes
+	}
+	return 0
+}
+
 // The response message for `Cluster.AlterBucket`.
 type AlterBucketResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5357,7 +5722,7 @@ type AlterBucketResponse struct {
 
 func (x *AlterBucketResponse) Reset() {
 	*x = AlterBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5369,7 +5734,7 @@ func (x *AlterBucketResponse) String() string {
 func (*AlterBucketResponse) ProtoMessage() {}
 
 func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5382,7 +5747,7 @@ func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketResponse.ProtoReflect.Descriptor instead.
 func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AlterBucketResponse) GetBucket() *Bucket {
@@ -5407,7 +5772,7 @@ type ListBucketsRequest struct {
 
 func (x *ListBucketsRequest) Reset() {
 	*x = ListBucketsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5419,7 +5784,7 @@ func (x *ListBucketsRequest) String() string {
 func (*ListBucketsRequest) ProtoMessage() {}
 
 func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5432,7 +5797,7 @@ func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsRequest.ProtoReflect.Descriptor instead.
 func (*ListBucketsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListBucketsRequest) GetUsage() bool {
@@ -5460,7 +5825,7 @@ type ListBucketsResponse struct {
 
 func (x *ListBucketsResponse) Reset() {
 	*x = ListBucketsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5472,7 +5837,7 @@ func (x *ListBucketsResponse) String() string {
 func (*ListBucketsResponse) ProtoMessage() {}
 
 func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5485,7 +5850,7 @@ func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsResponse.ProtoReflect.Descriptor instead.
 func (*ListBucketsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListBucketsResponse) GetBuckets() []*Bucket {
@@ -5506,7 +5871,7 @@ type DropBucketRequest struct {
 
 func (x *DropBucketRequest) Reset() {
 	*x = DropBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[63]
+	mi := &file_starling_v1_cluster_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5518,7 +5883,7 @@ func (x *DropBucketRequest) String() string {
 func (*DropBucketRequest) ProtoMessage() {}
 
 func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[63]
+	mi := &file_starling_v1_cluster_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5531,7 +5896,7 @@ func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketRequest.ProtoReflect.Descriptor instead.
 func (*DropBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{63}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DropBucketRequest) GetName() string {
@@ -5550,7 +5915,7 @@ type DropBucketResponse struct {
 
 func (x *DropBucketResponse) Reset() {
 	*x = DropBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[64]
+	mi := &file_starling_v1_cluster_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5562,7 +5927,7 @@ func (x *DropBucketResponse) String() string {
 func (*DropBucketResponse) ProtoMessage() {}
 
 func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[64]
+	mi := &file_starling_v1_cluster_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5575,14 +5940,14 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{64}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{68}
 }
 
 var File_starling_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x19starling/v1/cluster.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x1astarling/v1/activity.proto\x1a\x17starling/v1/drill.proto\x1a\x19starling/v1/indexes.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x17starling/v1/login.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/sign.proto\x1a\x16starling/v1/slow.proto\x1a\x16starling/v1/undo.proto\"%\n" +
+	"\x19starling/v1/cluster.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x1astarling/v1/activity.proto\x1a\x17starling/v1/drill.proto\x1a\x19starling/v1/indexes.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x17starling/v1/login.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/sign.proto\x1a\x16starling/v1/slow.proto\x1a\x15starling/v1/top.proto\x1a\x16starling/v1/undo.proto\"%\n" +
 	"\x13SetArchivingRequest\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\"\x16\n" +
 	"\x14SetArchivingResponse\".\n" +
@@ -5772,7 +6137,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\bR\n" +
-	"partitions\"\x8e\x03\n" +
+	"partitions\"\xd7\x03\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -5788,7 +6153,12 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x04lags\x18\t \x03(\v2\x19.starling.v1.PartitionLagR\x04lags\x12\x17\n" +
 	"\aopen_to\x18\n" +
 	" \x01(\tR\x06openTo\x12=\n" +
-	"\vreplication\x18\v \x03(\v2\x1b.starling.v1.ReplicationLagR\vreplication\"\xc1\x01\n" +
+	"\vreplication\x18\v \x03(\v2\x1b.starling.v1.ReplicationLagR\vreplication\x12G\n" +
+	"\x10partition_health\x18\f \x01(\v2\x1c.starling.v1.PartitionHealthR\x0fpartitionHealth\"\x8f\x01\n" +
+	"\x0fPartitionHealth\x12)\n" +
+	"\x10under_replicated\x18\x01 \x01(\rR\x0funderReplicated\x12 \n" +
+	"\vunavailable\x18\x02 \x01(\rR\vunavailable\x12/\n" +
+	"\x13unavailable_buckets\x18\x03 \x03(\tR\x12unavailableBuckets\"\xc1\x01\n" +
 	"\x0eReplicationLag\x12\x1e\n" +
 	"\n" +
 	"datacenter\x18\x01 \x01(\tR\n" +
@@ -5840,7 +6210,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xcf\x04\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xaa\x06\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
@@ -5858,7 +6228,32 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0eduplicate_addr\x18\f \x01(\tR\rduplicateAddr\x126\n" +
 	"\x17duplicate_original_addr\x18\r \x01(\tR\x15duplicateOriginalAddr\x12(\n" +
 	"\x10duplicate_ago_ms\x18\x0e \x01(\x03R\x0eduplicateAgoMs\x12>\n" +
-	"\rdisk_forecast\x18\x14 \x01(\v2\x19.starling.v1.DiskForecastR\fdiskForecast\"\x87\x01\n" +
+	"\rdisk_forecast\x18\x14 \x01(\v2\x19.starling.v1.DiskForecastR\fdiskForecast\x12.\n" +
+	"\x05links\x18\x15 \x03(\v2\x18.starling.v1.LinkTroubleR\x05links\x12C\n" +
+	"\x0fexpiring_tokens\x18\x16 \x03(\v2\x1a.starling.v1.ExpiringTokenR\x0eexpiringTokens\x12C\n" +
+	"\x0fthrottled_users\x18\x17 \x03(\v2\x1a.starling.v1.ThrottledUserR\x0ethrottledUsers\x12\x1f\n" +
+	"\vudp_blocked\x18\x18 \x01(\bR\n" +
+	"udpBlocked\"\xfa\x01\n" +
+	"\vLinkTrouble\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\fR\x06nodeId\x121\n" +
+	"\bliveness\x18\x02 \x01(\x0e2\x15.starling.v1.LivenessR\bliveness\x12\x1b\n" +
+	"\tsilent_ms\x18\x03 \x01(\x03R\bsilentMs\x12\x12\n" +
+	"\x04loss\x18\x04 \x01(\x01R\x04loss\x12\"\n" +
+	"\rround_trip_us\x18\x05 \x01(\x03R\vroundTripUs\x12\x1f\n" +
+	"\vudp_blocked\x18\x06 \x01(\bR\n" +
+	"udpBlocked\x12)\n" +
+	"\x11min_round_trip_us\x18\a \x01(\x03R\x0eminRoundTripUs\"q\n" +
+	"\rExpiringToken\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\x12\x1d\n" +
+	"\n" +
+	"access_key\x18\x04 \x01(\bR\taccessKey\"V\n" +
+	"\rThrottledUser\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
+	"\brejected\x18\x02 \x01(\x04R\brejected\x12\x15\n" +
+	"\x06ago_ms\x18\x03 \x01(\x03R\x05agoMs\"\x87\x01\n" +
 	"\fDiskForecast\x12\x1c\n" +
 	"\n" +
 	"full_in_ms\x18\x01 \x01(\x03R\bfullInMs\x12$\n" +
@@ -5966,7 +6361,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xd4\b\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xf1\b\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\f\n" +
@@ -5998,7 +6393,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x13indexes_changed_hlc\x18\x16 \x01(\x06R\x11indexesChangedHlc\x12\x16\n" +
 	"\x06schema\x18\x17 \x01(\fR\x06schema\x12,\n" +
 	"\x12schema_changed_hlc\x18\x18 \x01(\x06R\x10schemaChangedHlc\x12!\n" +
-	"\fshared_group\x18\x19 \x01(\rR\vsharedGroup\x1a>\n" +
+	"\fshared_group\x18\x19 \x01(\rR\vsharedGroup\x12\x1b\n" +
+	"\tmax_bytes\x18\x1b \x01(\x04R\bmaxBytes\x1a>\n" +
 	"\x10DatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aB\n" +
@@ -6024,7 +6420,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\"]\n" +
 	"\x14CreateBucketResponse\x12+\n" +
 	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\x12\x18\n" +
-	"\acreated\x18\x02 \x01(\bR\acreated\"\xdf\x02\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\"\x8f\x03\n" +
 	"\x12AlterBucketRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x01r\x18\x02 \x01(\v2\x18.starling.v1.ConsistencyR\x01r\x12&\n" +
@@ -6036,9 +6432,13 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06rpo_ms\x18\x06 \x01(\x03H\x00R\x05rpoMs\x88\x01\x01\x12\x1a\n" +
 	"\x06rto_ms\x18\a \x01(\x03H\x01R\x05rtoMs\x88\x01\x01\x12\x16\n" +
 	"\x06schema\x18\b \x01(\fR\x06schema\x12\x1b\n" +
-	"\tif_schema\x18\t \x01(\fR\bifSchemaB\t\n" +
+	"\tif_schema\x18\t \x01(\fR\bifSchema\x12 \n" +
+	"\tmax_bytes\x18\n" +
+	" \x01(\x04H\x02R\bmaxBytes\x88\x01\x01B\t\n" +
 	"\a_rpo_msB\t\n" +
-	"\a_rto_ms\"B\n" +
+	"\a_rto_msB\f\n" +
+	"\n" +
+	"_max_bytes\"B\n" +
 	"\x13AlterBucketResponse\x12+\n" +
 	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\">\n" +
 	"\x12ListBucketsRequest\x12\x14\n" +
@@ -6065,7 +6465,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSEVERITY_GREEN\x10\x01\x12\x13\n" +
 	"\x0fSEVERITY_YELLOW\x10\x02\x12\x10\n" +
-	"\fSEVERITY_RED\x10\x032\xc8\x19\n" +
+	"\fSEVERITY_RED\x10\x032\xb2\x1b\n" +
 	"\aCluster\x12A\n" +
 	"\x06Status\x12\x1a.starling.v1.StatusRequest\x1a\x1b.starling.v1.StatusResponse\x12;\n" +
 	"\x04Ring\x12\x18.starling.v1.RingRequest\x1a\x19.starling.v1.RingResponse\x12A\n" +
@@ -6112,7 +6512,10 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vSetPassword\x12\x1f.starling.v1.SetPasswordRequest\x1a .starling.v1.SetPasswordResponse\x12;\n" +
 	"\x04Sign\x12\x18.starling.v1.SignRequest\x1a\x19.starling.v1.SignResponse\x12_\n" +
 	"\x10ListSlowRequests\x12$.starling.v1.ListSlowRequestsRequest\x1a%.starling.v1.ListSlowRequestsResponse\x12P\n" +
-	"\vGetActivity\x12\x1f.starling.v1.GetActivityRequest\x1a .starling.v1.GetActivityResponseB\xa2\x01\n" +
+	"\vGetActivity\x12\x1f.starling.v1.GetActivityRequest\x1a .starling.v1.GetActivityResponse\x128\n" +
+	"\x03Top\x12\x17.starling.v1.TopRequest\x1a\x18.starling.v1.TopResponse\x12S\n" +
+	"\fSetUserQuota\x12 .starling.v1.SetUserQuotaRequest\x1a!.starling.v1.SetUserQuotaResponse\x12Y\n" +
+	"\x0eListUserQuotas\x12\".starling.v1.ListUserQuotasRequest\x1a#.starling.v1.ListUserQuotasResponseB\xa2\x01\n" +
 	"!io.github.starling_db.starling.v1B\fClusterProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (
@@ -6128,7 +6531,7 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
 var file_starling_v1_cluster_proto_goTypes = []any{
 	(TaskState)(0),                    // 0: starling.v1.TaskState
 	(Liveness)(0),                     // 1: starling.v1.Liveness
@@ -6167,107 +6570,117 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*CompareResponse)(nil),           // 34: starling.v1.CompareResponse
 	(*StatusRequest)(nil),             // 35: starling.v1.StatusRequest
 	(*StatusResponse)(nil),            // 36: starling.v1.StatusResponse
-	(*ReplicationLag)(nil),            // 37: starling.v1.ReplicationLag
-	(*NodeStatus)(nil),                // 38: starling.v1.NodeStatus
-	(*NodeSecurity)(nil),              // 39: starling.v1.NodeSecurity
-	(*NodeTroubles)(nil),              // 40: starling.v1.NodeTroubles
-	(*DiskForecast)(nil),              // 41: starling.v1.DiskForecast
-	(*BucketGrowth)(nil),              // 42: starling.v1.BucketGrowth
-	(*NodeLag)(nil),                   // 43: starling.v1.NodeLag
-	(*GarbageCollection)(nil),         // 44: starling.v1.GarbageCollection
-	(*GarbageCollectionWait)(nil),     // 45: starling.v1.GarbageCollectionWait
-	(*LagFinding)(nil),                // 46: starling.v1.LagFinding
-	(*PartitionLag)(nil),              // 47: starling.v1.PartitionLag
-	(*RingRequest)(nil),               // 48: starling.v1.RingRequest
-	(*RingResponse)(nil),              // 49: starling.v1.RingResponse
-	(*NodeAddress)(nil),               // 50: starling.v1.NodeAddress
-	(*LocateRequest)(nil),             // 51: starling.v1.LocateRequest
-	(*LocateResponse)(nil),            // 52: starling.v1.LocateResponse
-	(*Placement)(nil),                 // 53: starling.v1.Placement
-	(*HintsRequest)(nil),              // 54: starling.v1.HintsRequest
-	(*HintsResponse)(nil),             // 55: starling.v1.HintsResponse
-	(*HintStatus)(nil),                // 56: starling.v1.HintStatus
-	(*Bucket)(nil),                    // 57: starling.v1.Bucket
-	(*BucketDefaults)(nil),            // 58: starling.v1.BucketDefaults
-	(*SetBucketDefaultsRequest)(nil),  // 59: starling.v1.SetBucketDefaultsRequest
-	(*SetBucketDefaultsResponse)(nil), // 60: starling.v1.SetBucketDefaultsResponse
-	(*CreateBucketRequest)(nil),       // 61: starling.v1.CreateBucketRequest
-	(*CreateBucketResponse)(nil),      // 62: starling.v1.CreateBucketResponse
-	(*AlterBucketRequest)(nil),        // 63: starling.v1.AlterBucketRequest
-	(*AlterBucketResponse)(nil),       // 64: starling.v1.AlterBucketResponse
-	(*ListBucketsRequest)(nil),        // 65: starling.v1.ListBucketsRequest
-	(*ListBucketsResponse)(nil),       // 66: starling.v1.ListBucketsResponse
-	(*DropBucketRequest)(nil),         // 67: starling.v1.DropBucketRequest
-	(*DropBucketResponse)(nil),        // 68: starling.v1.DropBucketResponse
-	nil,                               // 69: starling.v1.Bucket.DatacentersEntry
-	nil,                               // 70: starling.v1.Bucket.NextDatacentersEntry
-	nil,                               // 71: starling.v1.BucketDefaults.DatacentersEntry
-	(*Drill)(nil),                     // 72: starling.v1.Drill
-	(*CrossedLoss)(nil),               // 73: starling.v1.CrossedLoss
-	(*ItemAddress)(nil),               // 74: starling.v1.ItemAddress
-	(*Consistency)(nil),               // 75: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 76: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 77: starling.v1.Durability
-	(*Index)(nil),                     // 78: starling.v1.Index
-	(*TimeToLive)(nil),                // 79: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 80: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 81: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 82: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 83: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 84: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 85: starling.v1.RecoverRequest
-	(*StartUndoRequest)(nil),          // 86: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 87: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 88: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 89: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 90: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 91: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 92: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 93: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 94: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 95: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 96: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 97: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 98: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 99: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 100: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 101: starling.v1.GetActivityRequest
-	(*StageChangesResponse)(nil),      // 102: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 103: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 104: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 105: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 106: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 107: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),     // 108: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 109: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 110: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 111: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 112: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 113: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 114: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 115: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 116: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 117: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 118: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 119: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 120: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 121: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 122: starling.v1.GetActivityResponse
+	(*PartitionHealth)(nil),           // 37: starling.v1.PartitionHealth
+	(*ReplicationLag)(nil),            // 38: starling.v1.ReplicationLag
+	(*NodeStatus)(nil),                // 39: starling.v1.NodeStatus
+	(*NodeSecurity)(nil),              // 40: starling.v1.NodeSecurity
+	(*NodeTroubles)(nil),              // 41: starling.v1.NodeTroubles
+	(*LinkTrouble)(nil),               // 42: starling.v1.LinkTrouble
+	(*ExpiringToken)(nil),             // 43: starling.v1.ExpiringToken
+	(*ThrottledUser)(nil),             // 44: starling.v1.ThrottledUser
+	(*DiskForecast)(nil),              // 45: starling.v1.DiskForecast
+	(*BucketGrowth)(nil),              // 46: starling.v1.BucketGrowth
+	(*NodeLag)(nil),                   // 47: starling.v1.NodeLag
+	(*GarbageCollection)(nil),         // 48: starling.v1.GarbageCollection
+	(*GarbageCollectionWait)(nil),     // 49: starling.v1.GarbageCollectionWait
+	(*LagFinding)(nil),                // 50: starling.v1.LagFinding
+	(*PartitionLag)(nil),              // 51: starling.v1.PartitionLag
+	(*RingRequest)(nil),               // 52: starling.v1.RingRequest
+	(*RingResponse)(nil),              // 53: starling.v1.RingResponse
+	(*NodeAddress)(nil),               // 54: starling.v1.NodeAddress
+	(*LocateRequest)(nil),             // 55: starling.v1.LocateRequest
+	(*LocateResponse)(nil),            // 56: starling.v1.LocateResponse
+	(*Placement)(nil),                 // 57: starling.v1.Placement
+	(*HintsRequest)(nil),              // 58: starling.v1.HintsRequest
+	(*HintsResponse)(nil),             // 59: starling.v1.HintsResponse
+	(*HintStatus)(nil),                // 60: starling.v1.HintStatus
+	(*Bucket)(nil),                    // 61: starling.v1.Bucket
+	(*BucketDefaults)(nil),            // 62: starling.v1.BucketDefaults
+	(*SetBucketDefaultsRequest)(nil),  // 63: starling.v1.SetBucketDefaultsRequest
+	(*SetBucketDefaultsResponse)(nil), // 64: starling.v1.SetBucketDefaultsResponse
+	(*CreateBucketRequest)(nil),       // 65: starling.v1.CreateBucketRequest
+	(*CreateBucketResponse)(nil),      // 66: starling.v1.CreateBucketResponse
+	(*AlterBucketRequest)(nil),        // 67: starling.v1.AlterBucketRequest
+	(*AlterBucketResponse)(nil),       // 68: starling.v1.AlterBucketResponse
+	(*ListBucketsRequest)(nil),        // 69: starling.v1.ListBucketsRequest
+	(*ListBucketsResponse)(nil),       // 70: starling.v1.ListBucketsResponse
+	(*DropBucketRequest)(nil),         // 71: starling.v1.DropBucketRequest
+	(*DropBucketResponse)(nil),        // 72: starling.v1.DropBucketResponse
+	nil,                               // 73: starling.v1.Bucket.DatacentersEntry
+	nil,                               // 74: starling.v1.Bucket.NextDatacentersEntry
+	nil,                               // 75: starling.v1.BucketDefaults.DatacentersEntry
+	(*Drill)(nil),                     // 76: starling.v1.Drill
+	(*CrossedLoss)(nil),               // 77: starling.v1.CrossedLoss
+	(*ItemAddress)(nil),               // 78: starling.v1.ItemAddress
+	(*Consistency)(nil),               // 79: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 80: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 81: starling.v1.Durability
+	(*Index)(nil),                     // 82: starling.v1.Index
+	(*TimeToLive)(nil),                // 83: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 84: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 85: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 86: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 87: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 88: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 89: starling.v1.RecoverRequest
+	(*StartUndoRequest)(nil),          // 90: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 91: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 92: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 93: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 94: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 95: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 96: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 97: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 98: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 99: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 100: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 101: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 102: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 103: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 104: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 105: starling.v1.GetActivityRequest
+	(*TopRequest)(nil),                // 106: starling.v1.TopRequest
+	(*SetUserQuotaRequest)(nil),       // 107: starling.v1.SetUserQuotaRequest
+	(*ListUserQuotasRequest)(nil),     // 108: starling.v1.ListUserQuotasRequest
+	(*StageChangesResponse)(nil),      // 109: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 110: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 111: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 112: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 113: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 114: starling.v1.RecoverResponse
+	(*ListUndoItemsResponse)(nil),     // 115: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 116: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 117: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 118: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 119: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 120: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 121: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 122: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 123: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 124: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 125: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 126: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 127: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 128: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 129: starling.v1.GetActivityResponse
+	(*TopResponse)(nil),               // 130: starling.v1.TopResponse
+	(*SetUserQuotaResponse)(nil),      // 131: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasResponse)(nil),    // 132: starling.v1.ListUserQuotasResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
 	14,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
 	13,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	72,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	76,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
 	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
-	57,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
-	73,  // 8: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
+	61,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
+	77,  // 8: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
 	17,  // 9: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
 	29,  // 10: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
 	29,  // 11: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
-	73,  // 12: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
+	77,  // 12: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
 	29,  // 13: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
 	29,  // 14: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
 	29,  // 15: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
@@ -6276,136 +6689,147 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	31,  // 18: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
 	32,  // 19: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
 	31,  // 20: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	74,  // 21: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
-	38,  // 22: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
-	47,  // 23: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
-	37,  // 24: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
-	1,   // 25: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	43,  // 26: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
-	40,  // 27: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
-	39,  // 28: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	41,  // 29: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
-	42,  // 30: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
-	2,   // 31: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	46,  // 32: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	47,  // 33: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	44,  // 34: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	45,  // 35: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 36: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 37: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	50,  // 38: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	57,  // 39: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	58,  // 40: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	1,   // 41: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	53,  // 42: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 43: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	56,  // 44: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	75,  // 45: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	75,  // 46: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	76,  // 47: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	77,  // 48: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	69,  // 49: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	70,  // 50: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	78,  // 51: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	71,  // 52: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	75,  // 53: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	75,  // 54: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	58,  // 55: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	57,  // 56: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	57,  // 57: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	75,  // 58: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	75,  // 59: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	77,  // 60: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	79,  // 61: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	57,  // 62: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	57,  // 63: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 64: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	48,  // 65: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	51,  // 66: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	54,  // 67: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	61,  // 68: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	63,  // 69: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	59,  // 70: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	65,  // 71: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	67,  // 72: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 73: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 74: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 75: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 76: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 77: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	80,  // 78: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	81,  // 79: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	82,  // 80: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	83,  // 81: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	84,  // 82: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	85,  // 83: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	4,   // 84: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 85: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 86: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 87: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 88: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	86,  // 89: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	87,  // 90: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	88,  // 91: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	89,  // 92: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	90,  // 93: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	91,  // 94: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	92,  // 95: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	93,  // 96: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	94,  // 97: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	95,  // 98: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	96,  // 99: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	97,  // 100: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	98,  // 101: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	99,  // 102: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	100, // 103: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	101, // 104: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	36,  // 105: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	49,  // 106: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	52,  // 107: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	55,  // 108: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	62,  // 109: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	64,  // 110: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	60,  // 111: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	66,  // 112: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	68,  // 113: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 114: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 115: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 116: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 117: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 118: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	102, // 119: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	103, // 120: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	104, // 121: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	105, // 122: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	106, // 123: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	107, // 124: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 125: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 126: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 127: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 128: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 129: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 130: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	108, // 131: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	109, // 132: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	110, // 133: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	111, // 134: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	112, // 135: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	113, // 136: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	114, // 137: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	115, // 138: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	116, // 139: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	117, // 140: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	118, // 141: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	119, // 142: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	120, // 143: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	121, // 144: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	122, // 145: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	105, // [105:146] is the sub-list for method output_type
-	64,  // [64:105] is the sub-list for method input_type
-	64,  // [64:64] is the sub-list for extension type_name
-	64,  // [64:64] is the sub-list for extension extendee
-	0,   // [0:64] is the sub-list for field type_name
+	78,  // 21: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	39,  // 22: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
+	51,  // 23: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
+	38,  // 24: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
+	37,  // 25: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
+	1,   // 26: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
+	47,  // 27: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	41,  // 28: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
+	40,  // 29: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
+	45,  // 30: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
+	42,  // 31: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
+	43,  // 32: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
+	44,  // 33: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
+	1,   // 34: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
+	46,  // 35: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
+	2,   // 36: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	50,  // 37: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	51,  // 38: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	48,  // 39: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	49,  // 40: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 41: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 42: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	54,  // 43: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	61,  // 44: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	62,  // 45: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	1,   // 46: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	57,  // 47: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 48: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	60,  // 49: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	79,  // 50: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	79,  // 51: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	80,  // 52: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	81,  // 53: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	73,  // 54: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	74,  // 55: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	82,  // 56: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	75,  // 57: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	79,  // 58: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	79,  // 59: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	62,  // 60: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	61,  // 61: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	61,  // 62: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	79,  // 63: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	79,  // 64: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	81,  // 65: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	83,  // 66: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	61,  // 67: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	61,  // 68: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 69: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	52,  // 70: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	55,  // 71: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	58,  // 72: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	65,  // 73: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	67,  // 74: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	63,  // 75: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	69,  // 76: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	71,  // 77: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 78: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 79: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 80: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 81: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 82: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	84,  // 83: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	85,  // 84: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	86,  // 85: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	87,  // 86: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	88,  // 87: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	89,  // 88: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	4,   // 89: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 90: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 91: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 92: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 93: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	90,  // 94: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	91,  // 95: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	92,  // 96: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	93,  // 97: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	94,  // 98: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	95,  // 99: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	96,  // 100: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	97,  // 101: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	98,  // 102: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	99,  // 103: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	100, // 104: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	101, // 105: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	102, // 106: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	103, // 107: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	104, // 108: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	105, // 109: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	106, // 110: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	107, // 111: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	108, // 112: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	36,  // 113: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	53,  // 114: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	56,  // 115: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	59,  // 116: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	66,  // 117: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	68,  // 118: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	64,  // 119: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	70,  // 120: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	72,  // 121: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 122: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 123: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 124: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 125: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 126: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	109, // 127: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	110, // 128: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	111, // 129: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	112, // 130: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	113, // 131: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	114, // 132: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	5,   // 133: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 134: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 135: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 136: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 137: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 138: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	115, // 139: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	116, // 140: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	117, // 141: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	118, // 142: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	119, // 143: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	120, // 144: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	121, // 145: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	122, // 146: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	123, // 147: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	124, // 148: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	125, // 149: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	126, // 150: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	127, // 151: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	128, // 152: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	129, // 153: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	130, // 154: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	131, // 155: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	132, // 156: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	113, // [113:157] is the sub-list for method output_type
+	69,  // [69:113] is the sub-list for method input_type
+	69,  // [69:69] is the sub-list for extension type_name
+	69,  // [69:69] is the sub-list for extension extendee
+	0,   // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -6423,18 +6847,19 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_ring_proto_init()
 	file_starling_v1_sign_proto_init()
 	file_starling_v1_slow_proto_init()
+	file_starling_v1_top_proto_init()
 	file_starling_v1_undo_proto_init()
-	file_starling_v1_cluster_proto_msgTypes[39].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[44].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[53].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[59].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[43].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[48].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[57].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[63].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   68,
+			NumMessages:   72,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

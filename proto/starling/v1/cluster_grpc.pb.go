@@ -62,6 +62,9 @@ const (
 	Cluster_Sign_FullMethodName              = "/starling.v1.Cluster/Sign"
 	Cluster_ListSlowRequests_FullMethodName  = "/starling.v1.Cluster/ListSlowRequests"
 	Cluster_GetActivity_FullMethodName       = "/starling.v1.Cluster/GetActivity"
+	Cluster_Top_FullMethodName               = "/starling.v1.Cluster/Top"
+	Cluster_SetUserQuota_FullMethodName      = "/starling.v1.Cluster/SetUserQuota"
+	Cluster_ListUserQuotas_FullMethodName    = "/starling.v1.Cluster/ListUserQuotas"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -186,6 +189,13 @@ type ClusterClient interface {
 	// GetActivity returns the recent load, resource usage and events of all members, or of one node.
 	// It waits for at most one second for other nodes.
 	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
+	// Top returns the busiest buckets, users and keys of the cluster, and its largest partition keys.
+	// Nodes sample keys only while the call is repeated, so the first call may return none.
+	Top(ctx context.Context, in *TopRequest, opts ...grpc.CallOption) (*TopResponse, error)
+	// SetUserQuota sets or removes a user's maximum rates. It needs feature level 12.
+	SetUserQuota(ctx context.Context, in *SetUserQuotaRequest, opts ...grpc.CallOption) (*SetUserQuotaResponse, error)
+	// ListUserQuotas returns the maximum rates of all users that have any.
+	ListUserQuotas(ctx context.Context, in *ListUserQuotasRequest, opts ...grpc.CallOption) (*ListUserQuotasResponse, error)
 }
 
 type clusterClient struct {
@@ -606,6 +616,36 @@ func (c *clusterClient) GetActivity(ctx context.Context, in *GetActivityRequest,
 	return out, nil
 }
 
+func (c *clusterClient) Top(ctx context.Context, in *TopRequest, opts ...grpc.CallOption) (*TopResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TopResponse)
+	err := c.cc.Invoke(ctx, Cluster_Top_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) SetUserQuota(ctx context.Context, in *SetUserQuotaRequest, opts ...grpc.CallOption) (*SetUserQuotaResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetUserQuotaResponse)
+	err := c.cc.Invoke(ctx, Cluster_SetUserQuota_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) ListUserQuotas(ctx context.Context, in *ListUserQuotasRequest, opts ...grpc.CallOption) (*ListUserQuotasResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListUserQuotasResponse)
+	err := c.cc.Invoke(ctx, Cluster_ListUserQuotas_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -728,6 +768,13 @@ type ClusterServer interface {
 	// GetActivity returns the recent load, resource usage and events of all members, or of one node.
 	// It waits for at most one second for other nodes.
 	GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error)
+	// Top returns the busiest buckets, users and keys of the cluster, and its largest partition keys.
+	// Nodes sample keys only while the call is repeated, so the first call may return none.
+	Top(context.Context, *TopRequest) (*TopResponse, error)
+	// SetUserQuota sets or removes a user's maximum rates. It needs feature level 12.
+	SetUserQuota(context.Context, *SetUserQuotaRequest) (*SetUserQuotaResponse, error)
+	// ListUserQuotas returns the maximum rates of all users that have any.
+	ListUserQuotas(context.Context, *ListUserQuotasRequest) (*ListUserQuotasResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -860,6 +907,15 @@ func (UnimplementedClusterServer) ListSlowRequests(context.Context, *ListSlowReq
 }
 func (UnimplementedClusterServer) GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetActivity not implemented")
+}
+func (UnimplementedClusterServer) Top(context.Context, *TopRequest) (*TopResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Top not implemented")
+}
+func (UnimplementedClusterServer) SetUserQuota(context.Context, *SetUserQuotaRequest) (*SetUserQuotaResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetUserQuota not implemented")
+}
+func (UnimplementedClusterServer) ListUserQuotas(context.Context, *ListUserQuotasRequest) (*ListUserQuotasResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListUserQuotas not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -1620,6 +1676,60 @@ func _Cluster_GetActivity_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_Top_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TopRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Top(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Top_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Top(ctx, req.(*TopRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_SetUserQuota_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetUserQuotaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).SetUserQuota(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_SetUserQuota_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).SetUserQuota(ctx, req.(*SetUserQuotaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_ListUserQuotas_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListUserQuotasRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ListUserQuotas(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ListUserQuotas_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ListUserQuotas(ctx, req.(*ListUserQuotasRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1790,6 +1900,18 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetActivity",
 			Handler:    _Cluster_GetActivity_Handler,
+		},
+		{
+			MethodName: "Top",
+			Handler:    _Cluster_Top_Handler,
+		},
+		{
+			MethodName: "SetUserQuota",
+			Handler:    _Cluster_SetUserQuota_Handler,
+		},
+		{
+			MethodName: "ListUserQuotas",
+			Handler:    _Cluster_ListUserQuotas_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

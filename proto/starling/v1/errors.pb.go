@@ -136,6 +136,12 @@ const (
 	Reason_REASON_INDEX_EXISTS Reason = 41
 	// Too few owners have finished building the index. Code: UNAVAILABLE.
 	Reason_REASON_INDEX_BUILDING Reason = 42
+	// The bucket has reached its size quota. Nothing was written. Delete items or raise the quota.
+	// Code: RESOURCE_EXHAUSTED.
+	Reason_REASON_BUCKET_QUOTA Reason = 43
+	// The user has exceeded a rate quota. Nothing was written. The metadata key "retry_after_ms" gives
+	// the time to wait. Code: RESOURCE_EXHAUSTED.
+	Reason_REASON_RATE_QUOTA Reason = 44
 )
 
 // Enum value maps for Reason.
@@ -181,6 +187,8 @@ var (
 		40: "REASON_UNKNOWN_INDEX",
 		41: "REASON_INDEX_EXISTS",
 		42: "REASON_INDEX_BUILDING",
+		43: "REASON_BUCKET_QUOTA",
+		44: "REASON_RATE_QUOTA",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":          0,
@@ -223,6 +231,8 @@ var (
 		"REASON_UNKNOWN_INDEX":        40,
 		"REASON_INDEX_EXISTS":         41,
 		"REASON_INDEX_BUILDING":       42,
+		"REASON_BUCKET_QUOTA":         43,
+		"REASON_RATE_QUOTA":           44,
 	}
 )
 
@@ -331,7 +341,7 @@ const file_starling_v1_errors_proto_rawDesc = "" +
 	"\bmetadata\x18\x03 \x03(\v2$.starling.v1.ErrorInfo.MetadataEntryR\bmetadata\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\xa3\b\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\xd3\b\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17REASON_INVALID_ARGUMENT\x10\x01\x12\x1a\n" +
@@ -373,7 +383,9 @@ const file_starling_v1_errors_proto_rawDesc = "" +
 	"\x1bREASON_IDEMPOTENCY_MISMATCH\x10'\x12\x18\n" +
 	"\x14REASON_UNKNOWN_INDEX\x10(\x12\x17\n" +
 	"\x13REASON_INDEX_EXISTS\x10)\x12\x19\n" +
-	"\x15REASON_INDEX_BUILDING\x10*B\xa1\x01\n" +
+	"\x15REASON_INDEX_BUILDING\x10*\x12\x17\n" +
+	"\x13REASON_BUCKET_QUOTA\x10+\x12\x15\n" +
+	"\x11REASON_RATE_QUOTA\x10,B\xa1\x01\n" +
 	"!io.github.starling_db.starling.v1B\vErrorsProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (

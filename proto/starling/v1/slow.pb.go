@@ -57,6 +57,8 @@ type SlowRequest struct {
 	Explain *Explain `protobuf:"bytes,13,opt,name=explain,proto3" json:"explain,omitempty"`
 	// The time from the start of the request to the start of coordination, in microseconds.
 	CoordinatedUs uint64 `protobuf:"varint,14,opt,name=coordinated_us,json=coordinatedUs,proto3" json:"coordinated_us,omitempty"`
+	// The user that made the request. Empty for an anonymous caller.
+	User          string `protobuf:"bytes,15,opt,name=user,proto3" json:"user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -189,6 +191,13 @@ func (x *SlowRequest) GetCoordinatedUs() uint64 {
 	return 0
 }
 
+func (x *SlowRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
 // The request message for `Cluster.ListSlowRequests`.
 type ListSlowRequestsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -295,7 +304,7 @@ var File_starling_v1_slow_proto protoreflect.FileDescriptor
 
 const file_starling_v1_slow_proto_rawDesc = "" +
 	"\n" +
-	"\x16starling/v1/slow.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"\xa8\x03\n" +
+	"\x16starling/v1/slow.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"\xbc\x03\n" +
 	"\vSlowRequest\x12\x19\n" +
 	"\bended_ms\x18\x01 \x01(\x03R\aendedMs\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x0e\n" +
@@ -313,7 +322,8 @@ const file_starling_v1_slow_proto_rawDesc = "" +
 	"\fforwarded_us\x18\v \x01(\x04R\vforwardedUs\x12\x1c\n" +
 	"\tforwarded\x18\f \x01(\bR\tforwarded\x12.\n" +
 	"\aexplain\x18\r \x01(\v2\x14.starling.v1.ExplainR\aexplain\x12%\n" +
-	"\x0ecoordinated_us\x18\x0e \x01(\x04R\rcoordinatedUs\"/\n" +
+	"\x0ecoordinated_us\x18\x0e \x01(\x04R\rcoordinatedUs\x12\x12\n" +
+	"\x04user\x18\x0f \x01(\tR\x04user\"/\n" +
 	"\x17ListSlowRequestsRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\"j\n" +
 	"\x18ListSlowRequestsResponse\x124\n" +
