@@ -6,13 +6,10 @@ package heartbeat
 import (
 	"context"
 	"errors"
-	"iter"
 	"log/slog"
 	"slices"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/membership"
@@ -26,11 +23,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-const (
-	maxConcurrentProbes = 8
-	// firstRetryPause is the initial pause between the probes of AwaitPeersReady.
-	firstRetryPause = 50 * time.Millisecond
-)
+// firstRetryPause is the initial pause between the probes of AwaitPeersReady.
+const firstRetryPause = 50 * time.Millisecond
 
 // BackupProgress supplies this node's backup progress for pings, and receives the progress of
 // peers.
@@ -169,7 +163,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 // Probe pings a node, connecting if necessary, and passes the outcome to the failure detector. It
 // reports whether the node answered.
 func (p *Prober) Probe(ctx context.Context, id ring.NodeID) bool {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	outcome, took := p.Ping(ctx, id)
 	p.detector.Report(id, outcome, took)
@@ -179,17 +173,6 @@ func (p *Prober) Probe(ctx context.Context, id ring.NodeID) bool {
 	return outcome == membership.OK
 }
 
-// probeAll pings nodes concurrently to learn their clocks and readiness. It also opens the
-// connections before requests need them.
-func (p *Prober) probeAll(ctx context.Context, nodes iter.Seq[ring.NodeID]) {
-	var g errgroup.Group
-	g.SetLimit(maxConcurrentProbes)
-	for id := range nodes {
-		g.Go(func() error { p.Probe(ctx, id); return nil })
-	}
-	_ = g.Wait() // the goroutines never return an error
-}
-
 // AwaitPeersReady waits up to timeout for the live peers to be ready, because client requests need
 // a quorum. This node already serves peers, so nodes that start together do not wait for each
 // other.
@@ -197,7 +180,7 @@ func (p *Prober) AwaitPeersReady(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for pause := firstRetryPause; ; pause *= 2 {
-		p.probeAll(ctx, slices.Values(p.view.UnreadyPeers()))
+		probeAll(ctx, slices.Values(p.view.UnreadyPeers()), p.Probe)
 		if len(p.view.UnreadyPeers()) == 0 || !workers.Sleep(ctx, pause) {
 			return
 		}
@@ -230,8 +213,9 @@ func (p *Prober) AnnounceDiskSpace(ctx context.Context) {
 	}
 }
 
-// ProbeLivePeers probes all live peers concurrently.
-func (p *Prober) ProbeLivePeers(ctx context.Context) { p.probeAll(ctx, p.view.LivePeers()) }
+// ProbeLivePeers probes all live peers concurrently. That also opens the connections before requests
+// need them.
+func (p *Prober) ProbeLivePeers(ctx context.Context) { probeAll(ctx, p.view.LivePeers(), p.Probe) }
 
 // HasMajorityOfClockReadings reports whether a majority of the live peers have reported their
 // clocks. Until then, this node cannot tell whether its own clock is wrong. Timestamps from a wrong
@@ -261,16 +245,12 @@ func (p *Prober) ConfirmClock(ctx context.Context) bool {
 // Gossip publishes the metadata of the local node.
 type Gossip interface{ ScheduleMetaUpdate() }
 
-const pingInterval = 2 * time.Second
-
 // Run pings the live peers periodically. The pings refresh the measured clock offsets, so a node
 // whose clock was wrong becomes ready again once the clock is corrected. Run also publishes and
 // logs changes of this node's readiness.
 func (p *Prober) Run(ctx context.Context, gossip Gossip) {
-	for logged := ""; workers.Sleep(ctx, pingInterval); {
-		for id := range p.view.LivePeers() {
-			p.Probe(ctx, id)
-		}
+	logged := ""
+	runCycles(ctx, p.view.LivePeers(), p.Probe, func() {
 		reason := p.status.NotReadyReason()
 		if p.status.ReadinessGossipStale() {
 			gossip.ScheduleMetaUpdate()
@@ -281,5 +261,5 @@ func (p *Prober) Run(ctx context.Context, gossip Gossip) {
 				p.log.Warn("not ready", "reason", reason)
 			}
 		}
-	}
+	})
 }
