@@ -16,9 +16,19 @@ const backlogAge = 5 * time.Second
 
 // answer is one node's reply to a poll.
 type answer struct {
-	name    string
-	report  *pb.DeliveryReport // nil if the node does not track its writes
-	elapsed time.Duration      // from the start of the poll to the reply
+	id     ring.NodeID
+	name   string
+	report *pb.DeliveryReport // nil if the node does not track its writes
+	// The node made the report between these readings of the local monotonic clock.
+	asked, received time.Time
+	// hasFailedSince is set if a later request failed. The node may have lost its replicas.
+	hasFailedSince bool
+}
+
+// deliveredBefore returns the reading of the local monotonic clock before which all of the node's writes
+// were delivered.
+func (a answer) deliveredBefore() time.Time {
+	return a.asked.Add(-time.Duration(a.report.PendingMs) * time.Millisecond)
 }
 
 // coverage is what a poll proves: the polling node has received every write that was acknowledged
@@ -30,15 +40,14 @@ type coverage struct {
 }
 
 // combine evaluates a poll. It needs a report from every node, because any node may have coordinated
-// a write that only one datacenter holds. It dates the poll by the slowest clock, so the result holds
-// unless all clocks are ahead.
+// a write that only one datacenter holds. The reports need not be simultaneous, because a delivered write
+// stays delivered. It dates the result by the slowest clock, so it holds unless all clocks are ahead.
 func combine(e *ring.Epoch, answers []answer, silent []string) coverage {
 	if len(silent) > 0 {
 		return coverage{reason: "no response from " + strings.Join(silent, ", ")}
 	}
 	var c coverage
-	var slowest answer
-	startMs := int64(math.MaxInt64)
+	slowest := answers[0]
 	for _, a := range answers {
 		switch {
 		case a.report == nil:
@@ -49,12 +58,14 @@ func combine(e *ring.Epoch, answers []answer, silent []string) coverage {
 			return coverage{reason: a.name + " is not ready or is repairing its data"}
 		}
 		c.gap = max(c.gap, causal.HLC(a.report.Gap))
-		startMs = min(startMs, a.report.WallMs-a.elapsed.Milliseconds()-1)
-		if a.report.PendingMs > slowest.report.GetPendingMs() {
+		if a.deliveredBefore().Before(slowest.deliveredBefore()) {
 			slowest = a
 		}
 	}
-	c.beforeMs = startMs - slowest.report.GetPendingMs()
+	c.beforeMs = math.MaxInt64
+	for _, a := range answers {
+		c.beforeMs = min(c.beforeMs, a.report.WallMs-a.received.Sub(slowest.deliveredBefore()).Milliseconds()-1)
+	}
 	if slowest.report.GetPendingMs() > backlogAge.Milliseconds() {
 		c.reason = fmt.Sprintf("%s has undelivered writes", slowest.name)
 	}

@@ -38,8 +38,9 @@ type Options struct {
 // Monitor exchanges delivery reports with the other nodes. It is safe for concurrent use.
 type Monitor struct {
 	*sender
-	opts   Options
-	latest atomic.Pointer[pollResult]
+	opts      Options
+	collector *collector
+	latest    atomic.Pointer[pollResult]
 }
 
 // pollResult is the immutable outcome of a poll.
@@ -52,6 +53,7 @@ type pollResult struct {
 // New returns a Monitor that starts from the stored bounds. The node must not have contacted a peer.
 func New(o Options) *Monitor {
 	m := &Monitor{sender: newSender(o), opts: o}
+	m.collector = newCollector(o.View, m.ask)
 	stored, err := loadCompleteness(o.Store)
 	if err != nil {
 		o.Log.Warn("failed to read the stored replication lag; using the low watermarks instead", "error", err)
@@ -62,6 +64,7 @@ func New(o Options) *Monitor {
 
 // Run polls the other nodes until ctx is done. It is idle while the ring has one datacenter.
 func (m *Monitor) Run(ctx context.Context) {
+	defer m.collector.requests.Wait()
 	for workers.Sleep(ctx, pollInterval) {
 		if snap := m.opts.View.Snapshot(); hasSeveralDatacenters(snap) {
 			m.poll(ctx, snap)
@@ -88,22 +91,30 @@ func (m *Monitor) Report(to ring.NodeID) *pb.DeliveryReport {
 	}
 }
 
+func (m *Monitor) ask(ctx context.Context, id ring.NodeID) (*pb.DeliveryReport, error) {
+	request := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{Delivery: true}}}
+	reply, err := m.opts.Peers.Call(ctx, id, request)
+	return reply.GetListHints().GetDelivery(), err
+}
+
 // poll collects a report from each node and advances the local bounds.
 func (m *Monitor) poll(ctx context.Context, snap *metadata.Snapshot) {
 	view := m.opts.View
 	result := &pollResult{reports: make(map[ring.NodeID]*pb.DeliveryReport)}
-	start := time.Now()
-	own := m.Report(view.Self())
-	answers := []answer{{view.Name(view.Self()), own, time.Since(start)}}
-	request := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{Delivery: true}}}
-	silent := m.opts.Peers.Broadcast(ctx, view, request, func(id ring.NodeID, reply *pb.PeerReply) {
-		report := reply.GetListHints().GetDelivery()
-		result.reports[id] = report
-		answers = append(answers, answer{view.Name(id), report, time.Since(start)})
-	})
+	others := slices.DeleteFunc(slices.Clone(snap.DataHolders()), func(id ring.NodeID) bool { return id == view.Self() })
+	answers, silent := m.collector.collect(ctx, others)
+	for _, a := range answers {
+		if !a.hasFailedSince {
+			result.reports[a.id] = a.report
+		}
+	}
+	// The node's own report comes last, so that it shows any loss of what the peers have delivered.
+	own := answer{name: view.Name(view.Self()), asked: time.Now(), report: m.Report(view.Self())}
+	own.received = time.Now()
+	answers = append(answers, own)
 	result.local, result.reason = m.advance(snap, combine(snap.Epoch, answers, silent))
 	if view.Epoch().Number != snap.Epoch.Number {
-		return // Broadcast may have asked the members of another ring
+		return // the answers may come from the members of another ring
 	}
 	if encoded := result.local.encode(); !slices.Equal(encoded, m.latest.Load().local.encode()) {
 		// This fsync also covers the writes that this node acknowledged without one.

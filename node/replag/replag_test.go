@@ -12,7 +12,8 @@ import (
 )
 
 func TestCombine(t *testing.T) {
-	own := answer{name: "a", report: &pb.DeliveryReport{WallMs: 100_001, PendingMs: 10}}
+	start := time.Unix(0, 0)
+	own := answer{name: "a", report: &pb.DeliveryReport{WallMs: 100_001, PendingMs: 10}, asked: start, received: start}
 	for name, tc := range map[string]struct {
 		peer *pb.DeliveryReport
 		want int64
@@ -24,7 +25,8 @@ func TestCombine(t *testing.T) {
 		"undated gap":     {&pb.DeliveryReport{WallMs: 100_201, Gap: uint64(endOfTime)}, 0},
 		"release 0.3":     {nil, 0},
 	} {
-		got := combine(&ring.Epoch{}, []answer{own, {"b", tc.peer, 200 * time.Millisecond}}, nil)
+		peer := answer{name: "b", report: tc.peer, asked: start, received: start.Add(200 * time.Millisecond)}
+		got := combine(&ring.Epoch{}, []answer{own, peer}, nil)
 		if got.beforeMs != tc.want || (got.reason != "") != (tc.want == 0) {
 			t.Errorf("%s: got %+v, want the bound %d", name, got, tc.want)
 		}
