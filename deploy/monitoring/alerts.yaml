@@ -9,13 +9,25 @@ groups:
     rules:
       # Requests
       - alert: StarlingRequestsFail
+        # Every error counts unless it is the caller's fault. Callers' faults are left out of the total
+        # too, so that a flood of them cannot hide an outage. Digest reads, watches and long polls are
+        # left out because clients routinely cancel them, which nodes count as INTERNAL.
         expr: |
-          sum by (job) (rate(starling_requests_total{verb!="digest",result=~"QUORUM_UNAVAILABLE|QUORUM_NOT_REACHED|OUTCOME_UNKNOWN"}[5m]))
-            / sum by (job) (rate(starling_requests_total{verb!="digest"}[5m])) > 0.01
+          sum by (job) (rate(starling_requests_total{
+            verb!~"digest|watch|wait_change",
+            result!~"ok|INVALID_.+|UNKNOWN_.+|.+_EXISTS|BUCKET_QUOTA|RATE_QUOTA|UNAUTHENTICATED|FORBIDDEN|WRONG_CLUSTER",
+            result!~"VALUE_TOO_LARGE|TOO_MANY_SIBLINGS|REQUEST_TOO_OLD|WATCH_TOO_OLD|WRITER_CLOSED",
+            result!~"PRECONDITION_FAILED|STALE_TOKEN|TRANSACTION_CONFLICT|IDEMPOTENCY_MISMATCH"
+          }[5m])) / sum by (job) (rate(starling_requests_total{
+            verb!~"digest|watch|wait_change",
+            result!~"INVALID_.+|UNKNOWN_.+|.+_EXISTS|BUCKET_QUOTA|RATE_QUOTA|UNAUTHENTICATED|FORBIDDEN|WRONG_CLUSTER",
+            result!~"VALUE_TOO_LARGE|TOO_MANY_SIBLINGS|REQUEST_TOO_OLD|WATCH_TOO_OLD|WRITER_CLOSED",
+            result!~"PRECONDITION_FAILED|STALE_TOKEN|TRANSACTION_CONFLICT|IDEMPOTENCY_MISMATCH"
+          }[5m])) > 0.01
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of requests are failing to reach a quorum'
+          summary: '{{ $value | humanizePercentage }} of requests are failing'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingrequestsfail
       - alert: StarlingRequestsSlow
         expr: |
@@ -41,6 +53,19 @@ groups:
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingcallsrefused
 
       # Nodes
+      - alert: StarlingClusterDown
+        # Service discovery drops targets, whose series then end. The first part finds a job that had
+        # targets in the last six hours. The second keeps firing for as long as there is no job at all.
+        expr: |
+          (
+            group by (job) (last_over_time(up{job=~"starling(/.+)?"}[6h]))
+              unless group by (job) (up{job=~"starling(/.+)?"} == 1)
+          ) or on () absent(up{job=~"starling(/.+)?"})
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: 'Prometheus reaches no node of {{ or $labels.job "any Starling cluster" }}'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingclusterdown
       - alert: StarlingNodesDown
         # Service discovery can drop a node that is down, so the nodes' own view counts too.
         expr: |

@@ -81,7 +81,7 @@ var renewedCertLifetime = ramp(90*days, -days/2, 121)
 var lifeCycles = []lifeCycle{
 	{"StarlingRequestsFail", minute, 20, []signal{
 		{`starling_requests_total{verb="get",result="ok"}`, withRestarts(980), patternOf(980), nil},
-		{`starling_requests_total{verb="get",result="NOT_FOUND"}`, patternOf(200), patternOf(200), nil},
+		{`starling_requests_total{verb="get",result="UNKNOWN_BUCKET"}`, patternOf(200), patternOf(200), nil},
 		{`starling_requests_total{verb="digest",result="ok"}`, patternOf(9000), patternOf(9000), nil},
 		{`starling_requests_total{verb="put",result="QUORUM_NOT_REACHED"}`,
 			patternOf(absent, 5, 0), patternOf(20), patternOf(0)},
@@ -98,6 +98,12 @@ var lifeCycles = []lifeCycle{
 		singleSignal("starling_requests_shed_total", concat(constant(0, 11), patternOf(50)), patternOf(1))},
 	{"StarlingCallsRefused", minute, 30,
 		singleSignal("starling_requests_refused_total", withRestarts(30), patternOf(120))},
+	{"StarlingClusterDown", minute, 20, singleSignal("up", patternOf(1, 1, 0, 0, 1), patternOf(0))},
+	{"StarlingClusterDown", minute, 20, []signal{ // pods get new addresses; later, all targets vanish
+		{`up{instance="a"}`, concat(constant(1, 5), constant(absent, 15)), patternOf(absent), patternOf(absent)},
+		{`up{instance="b"}`, concat(constant(absent, 7), constant(1, 13)), patternOf(absent), patternOf(1)},
+	}},
+	{"StarlingClusterDown", 10 * minute, 60, singleSignal("up", patternOf(1), patternOf(absent))}, // for ten hours
 	{"StarlingNodesDown", minute, 20, []signal{ // a rolling restart
 		{`up{instance="a"}`, patternOf(0, 0, 0, 1, 1, 1, 1), patternOf(0), nil},
 		{`up{instance="b"}`, patternOf(1, 1, 1, 0, 0, 0, 1), patternOf(0), nil},
@@ -316,7 +322,7 @@ func TestStorageFailuresInMixedCluster(t *testing.T) {
 }
 
 // TestNodeDownAlertsSelectJobs checks that the alerts on failed scrapes cover the jobs of the Helm
-// chart, keep clusters apart, and ignore other jobs.
+// chart, keep clusters apart, notice a cluster that vanishes, and ignore other jobs.
 func TestNodeDownAlertsSelectJobs(t *testing.T) {
 	long.Test(t)
 	down := slices.Repeat(patternOf(0), 10)
@@ -327,10 +333,14 @@ func TestNodeDownAlertsSelectJobs(t *testing.T) {
 			`up{job="starling/prod/db",instance="b"}`: down,
 			`up{job="starling/test/db",instance="c"}`: down,
 			`up{job="starling-proxy",instance="d"}`:   down,
+			`up{job="starling/test/db",instance="e"}`: constant(1, 10),
+			`up{job="starling/gone/db",instance="f"}`: patternOf(1, 1, absent),
 		},
 		expectations: []string{`  - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
     eval_time: 9m
     exp_samples:
+    - {labels: '{alertname="StarlingClusterDown",job="starling/prod/db"}', value: 1}
+    - {labels: '{alertname="StarlingClusterDown",job="starling/gone/db"}', value: 1}
     - {labels: '{alertname="StarlingNodesDown",job="starling/prod/db"}', value: 1}
     - {labels: '{alertname="StarlingNodeDown",job="starling/prod/db"}', value: 2}
     - {labels: '{alertname="StarlingNodeDown",job="starling/test/db"}', value: 1}
