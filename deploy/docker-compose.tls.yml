@@ -1,8 +1,11 @@
-# Adds TLS to the five-node cluster. Run these two commands, then pass `--cert-dir certs` to
-# starling commands on the host:
+# Adds TLS to the five-node cluster. Run these commands, then pass `--cert-dir ~/starling-certs` to
+# starling commands on the host. They copy only the admin user's files, to a directory outside the
+# repository. The CA's key stays in the volume.
 #
 #   docker compose -f deploy/docker-compose.yml -f deploy/docker-compose.tls.yml up --build --detach
-#   docker compose -f deploy/docker-compose.yml -f deploy/docker-compose.tls.yml cp n1:/certs .
+#   n1=$(docker compose -f deploy/docker-compose.yml ps -q n1)
+#   mkdir -p -m 700 ~/starling-certs
+#   for file in ca.crt admin.crt admin.key; do docker cp $n1:/certs/$file ~/starling-certs; done
 #
 # For a cluster on several machines, see docs/operate/security.md.
 

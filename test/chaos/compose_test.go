@@ -109,7 +109,9 @@ func TestShippedClusterWithTLS(t *testing.T) {
 	s.containerIDs, err = s.up()
 	s.must(err)
 	certs := t.TempDir()
-	s.docker("cp", s.containerIDs[0]+":/certs/.", certs)
+	for _, file := range []string{"ca.crt", "admin.crt", "admin.key"} {
+		s.docker("cp", s.containerIDs[0]+":/certs/"+file, certs)
+	}
 	security, err := client.LoadTLS(certs)
 	s.must(err)
 	key := client.NewKey("greeting", "")
