@@ -14,7 +14,7 @@
 x-node: &node
   image: ${STARLING_IMAGE:-starling:dev}
   pull_policy: never # the image is not in a registry; service n1 builds it
-  restart: unless-stopped
+  restart: unless-stopped # "on-failure" would leave the nodes stopped after a reboot
   stop_grace_period: 30s # covers --drain-timeout and the rest of a graceful shutdown
   read_only: true
   cap_drop: [ALL]
@@ -32,6 +32,9 @@ x-environment: &environment
   # The five nodes bootstrap the cluster together. The first address is the bootstrap node.
   STARLING_JOIN: n1:7402,n2:7402,n3:7402,n4:7402,n5:7402
   STARLING_BOOTSTRAP_EXPECT: "5"
+  # Docker also restarts a node that exits because it has left the cluster. With this setting, the node
+  # then deletes its data directory's contents and waits to be added again, instead of exiting again.
+  STARLING_WIPE_AND_REJOIN: "on"
   STARLING_API_ADDR: ":7404"
   STARLING_CACHE_BYTES: 64MiB
   STARLING_MEMTABLE_BYTES: 16MiB
