@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
@@ -136,4 +137,14 @@ func list[T any](ctx context.Context, c *Client, api, resource, name string) ([]
 	query := url.Values{"labelSelector": {nameLabel + "=" + name}}
 	err := c.call(ctx, http.MethodGet, api, resource+"?"+query.Encode(), nil, &out)
 	return out.Items, err
+}
+
+// listStatefulSets returns the StatefulSets of a release. It tells them from those of another
+// application with the same name by their headless Service, which all versions of the chart set.
+func listStatefulSets(ctx context.Context, c *Client, release string) ([]statefulSet, error) {
+	sets, err := list[statefulSet](ctx, c, appsAPI, "statefulsets", release)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(sets, func(s statefulSet) bool { return s.Spec.ServiceName != release+"-nodes" }), nil
 }

@@ -94,7 +94,7 @@ func (c *Controller) Run(ctx context.Context) {
 // reconcilePods replaces the outdated pods that can safely be replaced now. It returns a
 // description of the pending work, or "" if the rollout is complete.
 func (c *Controller) reconcilePods(ctx context.Context) (pending string, err error) {
-	sets, err := list[statefulSet](ctx, c.api, appsAPI, "statefulsets", c.opts.HelmRelease)
+	sets, err := listStatefulSets(ctx, c.api, c.opts.HelmRelease)
 	if err != nil {
 		return "", err
 	}

@@ -30,6 +30,7 @@ type fakePod struct {
 // Helm release named "s". It injects faults that tests with a real control plane cannot.
 type fakeHelmRelease struct {
 	pods        []fakePod
+	otherSets   string // JSON of further StatefulSets, each preceded by a comma
 	denySecrets atomic.Bool
 	podRequests []string // the requests that delete or evict pods
 }
@@ -45,7 +46,10 @@ func (f *fakeHelmRelease) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	case resource == "statefulsets":
 		fmt.Fprintf(w, `{"items": [{"metadata": {"name": "s"}, "status": {"updateRevision": "new"},
-			"spec": {"replicas": %d, "updateStrategy": {"type": "OnDelete"}}}]}`, len(f.pods))
+			"spec": {"replicas": %d, "serviceName": "s-nodes", "updateStrategy": {"type": "OnDelete"}}}%s]}`,
+			len(f.pods), f.otherSets)
+	case resource == "jobs":
+		fmt.Fprint(w, `{"items": []}`)
 	case resource == "pods":
 		var items []string
 		for i, p := range f.pods {
@@ -99,6 +103,23 @@ func TestRolloutProbes(t *testing.T) {
 		if err != nil || strings.Join(f.podRequests, ",") != c.change || !strings.Contains(pending, c.pending) {
 			t.Errorf("%s: got %q, %q, error %v; want %q, %q", c.name, f.podRequests, pending, err, c.change, c.pending)
 		}
+	}
+}
+
+// TestOtherApplicationIsIgnored checks that a StatefulSet that only shares the release's name label
+// neither holds up a rollout nor counts as a zone that an upgrade removes.
+func TestOtherApplicationIsIgnored(t *testing.T) {
+	f := &fakeHelmRelease{
+		pods: []fakePod{{"new", "True", 200}},
+		otherSets: `, {"metadata": {"name": "cache"},
+			"spec": {"replicas": 2, "serviceName": "cache", "updateStrategy": {"type": "RollingUpdate"}}}`,
+	}
+	c := f.controller(nil)
+	if pending, err := c.reconcilePods(t.Context()); pending != "" || err != nil {
+		t.Errorf("the rollout is not complete: %q, %v", pending, err)
+	}
+	if sizes, err := PrepareUpgrade(t.Context(), c.api, "s", []string{"s"}, 1); sizes != nil || err != nil {
+		t.Errorf("an upgrade with the same size scales down to %v, %v", sizes, err)
 	}
 }
 

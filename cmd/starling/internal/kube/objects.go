@@ -9,7 +9,8 @@ import (
 // The types in this file declare only the fields of Kubernetes objects that the package uses.
 
 const (
-	// nameLabel is set to the Helm release name on the release's StatefulSets and their pods.
+	// nameLabel is set to the Helm release name on the release's StatefulSets and their pods. Other
+	// applications may use the same value.
 	nameLabel = "app.kubernetes.io/name"
 	// revisionLabel names the StatefulSet revision from which a pod was created.
 	revisionLabel = "controller-revision-hash"
@@ -33,6 +34,7 @@ type statefulSet struct {
 	Metadata objectMeta
 	Spec     struct {
 		Replicas       int
+		ServiceName    string
 		UpdateStrategy struct{ Type string }
 	}
 	Status struct {

@@ -23,7 +23,7 @@ func PrepareUpgrade(
 	if err := stopJoinJobs(ctx, api, release); err != nil {
 		return nil, err
 	}
-	sets, err := list[statefulSet](ctx, api, appsAPI, "statefulsets", release)
+	sets, err := listStatefulSets(ctx, api, release)
 	if err != nil {
 		return nil, err
 	}
