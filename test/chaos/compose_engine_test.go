@@ -113,6 +113,26 @@ func (s *composeFixture) crash(i int) {
 	s.awaitNodesReady()
 }
 
+// leave removes node i from the cluster. It checks that the node, which the engine restarts when it
+// exits, ends up running as a new node that can be added again.
+func (s *composeFixture) leave(i int) {
+	s.Helper()
+	cluster := func(args ...string) error {
+		_, err := s.runCLI(append([]string{"cluster"}, args...)...)
+		return err
+	}
+	s.must(cluster("leave", nodeName(i)))
+	s.must(cluster("plan"))
+	s.must(cluster("apply"))
+	s.eventually(nodeName(i)+" can be added again", func(context.Context) error {
+		count, err := docker("inspect", "-f", "{{.RestartCount}} {{.State.Running}}", s.containerIDs[i])
+		if err != nil || count != "1 true" {
+			return errors.Join(err, fmt.Errorf("restart count and running state: %s", count))
+		}
+		return cluster("join", nodeName(i))
+	})
+}
+
 // stopAll stops all nodes and checks that they exit cleanly within the compose file's grace period.
 func (s *composeFixture) stopAll() {
 	s.Helper()

@@ -89,6 +89,9 @@ func TestShippedCluster(t *testing.T) {
 	s.readAll("after down and up", client.Quorum)
 	s.readFromAllOwners()
 	s.logStep("started again")
+
+	s.leave(0) // the bootstrap node, which must not bootstrap a second cluster
+	s.logStep("left")
 }
 
 // TestShippedClusterWithTLS starts the cluster with deploy/docker-compose.tls.yml, and connects
