@@ -6,11 +6,14 @@
 # First build an image with ./scripts/image, push it to a registry that your cluster can reach, and
 # set it below, in both places. To add nodes, see docs/operate/kubernetes.md. Volumes are retained when the
 # StatefulSet is deleted or scaled down.
+#
+# The Services, the PodDisruptionBudget and the NetworkPolicy select pods by name alone, so that this file
+# can also upgrade pods that lack the role label. See Selectors in docs/operate/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:
   name: starling-nodes # gives each node a DNS name for discovery
-  labels: {app.kubernetes.io/name: starling}
+  labels: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # nodes must discover each other before they can become ready
@@ -22,7 +25,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: starling # for clients: STARLING_ADDR=starling:7400
-  labels: {app.kubernetes.io/name: starling}
+  labels: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
 spec:
   selector: {app.kubernetes.io/name: starling}
   ports:
@@ -74,7 +77,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: starling}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: starling}
+      labels: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -84,13 +87,13 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app.kubernetes.io/name: starling}
+                matchLabels: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway # machines may lack a zone label
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: starling}
+            matchLabels: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

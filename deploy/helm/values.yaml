@@ -13,6 +13,7 @@ image: registry.example/starling:dev
 imagePullSecrets: []
 
 storage:
+  # To change the size of an installed release, see Enlarge the volumes in docs/operate/kubernetes.md.
   size: 100Gi
   # StorageClass for the data volumes; empty selects the default class. Use a class with
   # volumeBindingMode WaitForFirstConsumer, so that each volume is created where its pod runs.
@@ -93,6 +94,18 @@ serviceMonitor:
   # Name of a Secret whose key "token" is the token of a user with the view permission. Scraping
   # requires it if TLS is on.
   tokenSecret: ""
+
+# Create a PrometheusRule with Starling's alerts. The rules cover all Starling clusters that a Prometheus
+# scrapes, so enable this in only one of their releases.
+prometheusRule:
+  enabled: false
+  # Labels that the ruleSelector of your Prometheus requires.
+  labels: {}
+
+# Select the nodes by a label that other applications with the release's name lack. helm install and
+# helm upgrade do this by themselves once it is safe; helm template and Argo CD need this value. Before
+# you set it for an installed release, see Selectors in docs/operate/kubernetes.md.
+strictSelectors: false
 
 # Create a NetworkPolicy that allows only this release's nodes to reach the peer and gossip ports.
 networkPolicy: true

@@ -1,6 +1,7 @@
 package monitoring_test
 
 import (
+	"bytes"
 	"os"
 	"regexp"
 	"slices"
@@ -63,5 +64,25 @@ func TestAlertsHaveRunbooks(t *testing.T) {
 	}
 	if pages > 8 {
 		t.Errorf("%d alerts have severity page, want at most 8", pages)
+	}
+}
+
+// TestChartAlertsAreUpToDate checks the Helm chart's copy of alerts.yaml. A chart cannot read files
+// outside its directory. To regenerate the copy:
+//
+//	go test ./deploy/monitoring -run UpToDate -rewrite
+func TestChartAlertsAreUpToDate(t *testing.T) {
+	const chartCopy = "../helm/files/alerts.yaml"
+	want, err := os.ReadFile(alertsFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if *rewrite {
+		if err := os.WriteFile(chartCopy, want, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := os.ReadFile(chartCopy); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("%s differs from %s; run this test with -rewrite (%v)", chartCopy, alertsFile, err)
 	}
 }

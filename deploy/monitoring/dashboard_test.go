@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "regenerate dashboard.json")
+var rewrite = flag.Bool("rewrite", false, "regenerate dashboard.json and the Helm chart's copy of alerts.yaml")
 
 const dashboardFile = "dashboard.json"
 

@@ -26,6 +26,12 @@ const repoRoot = "../../.."
 // renderFiles renders the templates of a release named starling with the given YAML values.
 func renderFiles(t *testing.T, values string) (map[string]string, error) {
 	t.Helper()
+	return renderFilesIn(t, nil, values)
+}
+
+// renderFilesIn is like renderFiles, but the templates can look up objects in cluster unless it is nil.
+func renderFilesIn(t *testing.T, cluster engine.ClientProvider, values string) (map[string]string, error) {
+	t.Helper()
 	chart, err := loader.LoadDir(repoRoot + "/deploy/helm")
 	if err != nil {
 		t.Fatal(err)
@@ -38,13 +44,22 @@ func renderFiles(t *testing.T, values string) (map[string]string, error) {
 	if err != nil {
 		return nil, err // the values violate the schema
 	}
+	if cluster != nil {
+		return engine.RenderWithClientProvider(chart, all, cluster)
+	}
 	return engine.Render(chart, all)
 }
 
 // renderObjects returns the objects of a release named starling with the given YAML values.
 func renderObjects(t *testing.T, values string) map[string]any {
 	t.Helper()
-	files, err := renderFiles(t, values)
+	return renderObjectsIn(t, nil, values)
+}
+
+// renderObjectsIn is like renderObjects, but the templates can look up objects in cluster unless it is nil.
+func renderObjectsIn(t *testing.T, cluster engine.ClientProvider, values string) map[string]any {
+	t.Helper()
+	files, err := renderFilesIn(t, cluster, values)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	"sigs.k8s.io/yaml"
 
 	"github.com/starling-db/starling/test/compat/release"
 )
@@ -135,6 +136,28 @@ func TestServiceMonitor(t *testing.T) {
 	}
 }
 
+func TestPrometheusRule(t *testing.T) {
+	text, err := os.ReadFile(repoRoot + "/deploy/monitoring/alerts.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var want map[string]any
+	if err := yaml.Unmarshal(text, &want); err != nil {
+		t.Fatal(err)
+	}
+	for _, monitor := range []string{"true", "false"} {
+		objects := renderObjects(t,
+			"{prometheusRule: {enabled: true, labels: {release: prom}}, serviceMonitor: {enabled: "+monitor+"}}")
+		rule := *objects["PrometheusRule starling"].(*map[string]any)
+		if !reflect.DeepEqual(rule["spec"], want) {
+			t.Errorf("the rules differ from deploy/monitoring/alerts.yaml: %v", rule["spec"])
+		}
+		if got := fmt.Sprint(rule["metadata"]); got != "map[labels:map[release:prom] name:starling]" {
+			t.Errorf("the metadata is %s", got)
+		}
+	}
+}
+
 func TestInvalidValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"zoneLabels: 5":         "zoneLabels",
@@ -148,9 +171,11 @@ func TestInvalidValues(t *testing.T) {
 		"{tls: {enabled: true}, controller: {enabled: false}}":                    "tls.enabled requires the controller",
 		"serviceAccount: {annotations: {a: b}}":                                   "requires serviceAccount.create",
 		"{settings: {pprof: on}, extraEnv: [{name: STARLING_PPROF, value: 'x'}]}": "set by both",
-		"api: {hosts: [a]}": "api.hosts requires api.enabled",
-		"{api: {enabled: true}, settings: {api-addr: ':80'}}": "cannot be combined",
-		"settings: {log-level: warn, log_level: info}":        "another spelling",
+		"prometheusRule: {enable: true}":                                          "enable",
+		"strictSelectors: always":                                                 "strictSelectors",
+		"api: {hosts: [a]}":                                                       "api.hosts requires api.enabled",
+		"{api: {enabled: true}, settings: {api-addr: ':80'}}":                     "cannot be combined",
+		"settings: {log-level: warn, log_level: info}":                            "another spelling",
 	} {
 		if _, err := renderFiles(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got error %v, want %q", values, err, want)

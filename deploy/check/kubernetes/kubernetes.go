@@ -42,6 +42,7 @@ func Decode(text []byte) (map[string]any, error) {
 			"rbac.authorization.k8s.io/v1 Role":        &rbacv1.Role{},
 			"rbac.authorization.k8s.io/v1 RoleBinding": &rbacv1.RoleBinding{},
 			"monitoring.coreos.com/v1 ServiceMonitor":  &map[string]any{},
+			"monitoring.coreos.com/v1 PrometheusRule":  &map[string]any{},
 			"networking.k8s.io/v1 NetworkPolicy":       &networkingv1.NetworkPolicy{}, "batch/v1 Job": &batchv1.Job{},
 			"batch/v1 CronJob": &batchv1.CronJob{},
 		}[head.APIVersion+" "+head.Kind]

@@ -9,7 +9,7 @@ metadata:
   {{- end }}
 spec:
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}
+    matchLabels: {{ include "starling.serviceLabels" . }}
   endpoints:
     - port: http # only the Service for clients has this port
       relabelings: # the alert rules select jobs by this prefix, and treat each job as one cluster
@@ -25,4 +25,16 @@ spec:
       authorization:
         credentials: {name: {{ . | quote }}, key: token}
       {{- end }}
+{{- end }}
+{{- $rule := default dict .Values.prometheusRule }}
+{{- if $rule.enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ .Release.Name }}
+  {{- with $rule.labels }}
+  labels: {{ toJson . }}
+  {{- end }}
+spec: {{- .Files.Get "files/alerts.yaml" | nindent 2 }}
 {{- end }}

@@ -1,12 +1,13 @@
+{{- $selector := (include "starling.nodeLabels" . | fromJson).selector | toJson -}}
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}-nodes # gives each node a DNS name for discovery
-  labels: {app.kubernetes.io/name: {{ .Release.Name }}}
+  labels: {{ include "starling.serviceLabels" . }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # nodes must discover each other before they can become ready
-  selector: {app.kubernetes.io/name: {{ .Release.Name }}}
+  selector: {{ $selector }}
   ports:
     - {name: gossip, port: 7402}
 ---
@@ -14,12 +15,12 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }} # for clients
-  labels: {app.kubernetes.io/name: {{ .Release.Name }}}
+  labels: {{ include "starling.serviceLabels" . }}
   {{- with .Values.serviceAnnotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  selector: {app.kubernetes.io/name: {{ .Release.Name }}}
+  selector: {{ $selector }}
   ports:
     - {name: client, port: 7400}
     - {name: http, port: 7403}
@@ -34,7 +35,7 @@ metadata:
 spec:
   maxUnavailable: 1 # evict one node at a time across all zones
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}
+    matchLabels: {{ $selector }}
 {{- if .Values.networkPolicy }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -43,7 +44,7 @@ metadata:
   name: {{ .Release.Name }}
 spec:
   podSelector:
-    matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}
+    matchLabels: {{ $selector }}
   policyTypes: [Ingress]
   ingress:
     - ports: # clients and monitoring
@@ -54,7 +55,7 @@ spec:
         {{- end }}
     - from: # other nodes
         - podSelector:
-            matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}
+            matchLabels: {{ $selector }}
       ports:
         - {port: 7401}
         - {port: 7402}

@@ -2,6 +2,7 @@
 {{- $sets := include "starling.sets" . | fromYaml }}
 {{- $certs := include "starling.nodeSecret" . }}
 {{- $settings := include "starling.settings" . | fromJson }}
+{{- $labels := (include "starling.nodeLabels" . | fromJson).labels }}
 {{- $extraNames := list }}
 {{- range .Values.extraEnv }}
 {{- $extraNames = append $extraNames .name }}
@@ -38,7 +39,7 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: {{ $.Release.Name }}
+        {{- toYaml $labels | nindent 8 }}
         {{- if $zone }}
         app.kubernetes.io/component: {{ $name }}
         {{- end }}
@@ -57,7 +58,8 @@ spec:
       {{- end }}
       affinity:
         podAntiAffinity: # replicas on the same machine would fail together
-          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app.kubernetes.io/name" $.Release.Name)) }}
+          {{- /* Pods without the role label keep this pod away with their own term, which selects by name. */}}
+          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $labels) }}
           {{- if eq (default "required" $.Values.antiAffinity) "required" }}
           requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
           {{- else }}
@@ -68,7 +70,7 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway # machines may lack a zone label
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: {{ $.Release.Name }}}
+            matchLabels: {{ toJson $labels }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
