@@ -24,6 +24,7 @@ type peer struct {
 	detector  *Detector
 	clusterID atomic.Pointer[[]byte]
 	ready     atomic.Bool
+	dropUDP   atomic.Pointer[string] // prefix of the addresses to which packets are dropped
 	stop      context.CancelFunc
 }
 
@@ -63,7 +64,7 @@ func startPeer(t *testing.T, n *memnet.Network, i int, o peerOptions) *peer {
 		ID:        p.id,
 		Local:     p,
 		Cluster:   o.cluster,
-		Transport: transport,
+		Transport: udpFirewall{transport, &p.dropUDP},
 		Seeds:     o.seeds,
 		Roster:    testRoster{p, o.storedAddrs},
 		Detector:  p.detector,

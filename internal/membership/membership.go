@@ -20,6 +20,7 @@ type Membership struct {
 	opts      Options
 	transport *filteringTransport
 	list      *memberlist.Memberlist
+	udp       *udpMonitor
 	addr      string // advertised gossip address, as IP:port
 
 	// meta is this node's encoded gossip metadata, which delegate.NodeMeta passes to memberlist. It
@@ -155,6 +156,7 @@ func (m *Membership) memberlistConfig(ip string, port int) *memberlist.Config {
 	d := (*delegate)(m)
 	c.Delegate, c.Events, c.Alive, c.Merge, c.Conflict = d, d, d, d, d
 	c.Logger = newLogAdapter(m.opts.Logger)
+	m.monitorUDP(c)
 	return c
 }
 
