@@ -80,6 +80,7 @@ type Prober struct {
 	peers    *peers.Peers
 	log      *slog.Logger
 	now      func() time.Time
+	links    linkTable
 
 	// The subsystems whose state travels on pings. SetPiggybackSources sets them.
 	backupProgress BackupProgress
@@ -89,10 +90,12 @@ type Prober struct {
 
 // New returns a Prober. The caller must call SetPiggybackSources before the node contacts a peer.
 func New(o Options) *Prober {
-	return &Prober{
+	p := &Prober{
 		store: o.Store, clock: o.Clock, skew: o.Skew, view: o.View, status: o.Status, detector: o.Detector,
 		pool: o.Pool, peers: o.Peers, log: o.Log, now: o.Now,
 	}
+	o.Detector.Subscribe(p.links.onStateChange)
+	return p
 }
 
 // SetPiggybackSources registers the subsystems whose state is piggybacked on pings. They cannot be
@@ -135,6 +138,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 		Access: p.access.Fingerprint(), DiskFull: p.store.SpaceStats().Full,
 	}}})
 	took := p.now().Sub(start)
+	p.recordLink(id, reply.GetPing(), err, took)
 	if err == nil {
 		p.detector.RecordPing(id, took)
 		p.view.UpdateRemoteAllowance()
