@@ -75,6 +75,7 @@ func (m *Manager) LookUpAccessKey(id string, now time.Time) (AccessKey, error) {
 	if err := p.checkValid(t, now); err != nil {
 		return AccessKey{}, err
 	}
+	m.expiring.record(t, now, true)
 	return t.keys.accessKey(id, t.payload), nil
 }
 

@@ -56,6 +56,7 @@ type Manager struct {
 	// revocationCutoffMs is a time in Unix milliseconds. Tokens that expired before it are invalid
 	// anyway, so their revocations are no longer stored. It is guarded by mu.
 	revocationCutoffMs int64
+	expiring           expiryTracker
 }
 
 // accessListView is an immutable Document together with the lookup data that is derived from it.

@@ -232,6 +232,7 @@ func (m *Manager) VerifyToken(text string, now time.Time) (user string, err erro
 	if err := p.checkValid(t, now); err != nil {
 		return "", err
 	}
+	m.expiring.record(t, now, false)
 	return t.claims.GetUser(), nil
 }
 
