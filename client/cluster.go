@@ -72,6 +72,14 @@ type Status struct {
 	// Replication holds the replication lag for each datacenter and bucket, sorted in that order. It
 	// is empty if the cluster has one datacenter or the node runs a release before 0.4.
 	Replication []ReplicationLag
+	// PartitionHealth counts the partitions that lack replicas. It is nil if the cluster is not
+	// bootstrapped or the node runs a release before 0.5.
+	PartitionHealth *PartitionHealth `json:",omitempty"`
+	// Links holds the responding members' reports about the links that do not work well.
+	Links []LinkTrouble `json:",omitempty"`
+	// ExpiringTokens lists the tokens and access keys that are in use and expire within a week, the
+	// earliest first. Each node contributes at most 16.
+	ExpiringTokens []ExpiringToken `json:",omitempty"`
 }
 
 // NodeStatus describes one node in a [Status].
@@ -162,6 +170,8 @@ type NodeTroubles struct {
 	// transactions left behind. The node periodically tries to clean these up, and the counts
 	// include only the ones that its last attempt failed to resolve.
 	StuckLocks, StuckRecords uint64
+	// UDPBlocked is true if the node's recent gossip probes succeeded only over TCP.
+	UDPBlocked bool `json:",omitempty"`
 	// IndexBuilds is the number of secondary indexes that the node has not finished building.
 	IndexBuilds uint32
 	// StreamLag is the largest publication lag among the DynamoDB stream shards that the node publishes,
@@ -275,7 +285,8 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 		Cluster: reply.Cluster, ClusterID: reply.ClusterId, Epoch: reply.Epoch, Partitions: int(reply.Partitions),
 		Node: nodeIDFromBytes(reply.NodeId), Version: reply.Version, Time: time.UnixMilli(reply.ServerTimeMs),
 		Nodes: mapSlice(reply.Nodes, nodeStatusFromProto), OpenTo: reply.OpenTo,
-		Replication: replicationLagsFromProto(reply),
+		Replication: replicationLagsFromProto(reply), PartitionHealth: partitionHealthFromProto(reply.PartitionHealth),
+		Links: linkTroublesFromProto(reply), ExpiringTokens: expiringTokensFromProto(reply),
 	}
 	if o.includePartitionLags {
 		s.Lags = mapSlice(reply.Lags, partitionLagFromProto)
@@ -321,7 +332,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 	}
 	return &NodeTroubles{
 		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
-		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords,
+		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords, UDPBlocked: t.UdpBlocked,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
 		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
 		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs), DiskForecast: diskForecastFromProto(t.DiskForecast),

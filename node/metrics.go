@@ -65,6 +65,8 @@ func (m metricSource) nodeStats() telemetry.Node {
 		ConcurrencyLimit: m.n.admission.AdaptiveLimit(),
 		RemoteLimit:      m.n.admission.Remote.Limit(),
 	}
+	health := m.n.admin.LocalPartitionHealth()
+	out.UnderReplicated, out.Unavailable = int(health.GetUnderReplicated()), int(health.GetUnavailable())
 	out.AuditDropped = m.n.audit.NumDropped()
 	out.RequestsInFlight, out.RequestBytesInFlight = m.n.admission.InFlight()
 	if certManager := m.n.tls.certs; certManager != nil {

@@ -28,7 +28,7 @@ func (n *Node) openAdmin() {
 		SlowLog: n.slowLog, Faults: n.faults, Activity: n.activity, Transactions: n.transactions,
 		StreamLag: n.largestStreamLag, DiskGrowth: n.diskGrowth,
 		Metadata: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership,
-		Detector: n.failureDetector, Processes: n.processes,
+		Detector: n.failureDetector, Processes: n.processes, Prober: n.prober,
 		Peers: n.peers, EpochConsensus: n.epochConsensus, Topology: n.topology, RangeStreamer: n.rangeStreamer,
 		RepairSessions: n.repairSessions, WatermarkRounds: n.watermarkRounds, Watermarks: n.watermarks,
 		Backup: n.backup, ReplicationLag: n.replicationLag,

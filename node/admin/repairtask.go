@@ -206,7 +206,7 @@ func (r *repairTask) checkReachable(pair nodePair) error {
 		case membership.Dead:
 			return rpcerr.NotReady("node %s is dead", r.handler.view.Name(id))
 		case membership.Left:
-			return rpcerr.NotReady("node %s has left the cluster", r.handler.view.Name(id))
+			return rpcerr.NotReady("node %s has stopped", r.handler.view.Name(id))
 		}
 	}
 	return nil

@@ -31,6 +31,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/diskgrowth"
 	"github.com/starling-db/starling/node/fault"
+	"github.com/starling-db/starling/node/heartbeat"
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/replag"
 	"github.com/starling-db/starling/node/security"
@@ -94,6 +95,7 @@ type Options struct {
 	Detector       *membership.Detector
 	Processes      *transport.Processes
 	Peers          *peers.Peers
+	Prober         *heartbeat.Prober
 	EpochConsensus *consensus.EpochPaxos
 	Topology       *topology.Manager
 	RangeStreamer  *transfer.Mover
@@ -129,7 +131,7 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, metadataManager: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
-		processes: o.Processes, diskGrowth: o.DiskGrowth,
+		processes: o.Processes, diskGrowth: o.DiskGrowth, prober: o.Prober, access: o.Access,
 		transactions: o.Transactions, streamLag: o.StreamLag, replicationLag: o.ReplicationLag,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,

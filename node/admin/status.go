@@ -22,6 +22,7 @@ import (
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/diskgrowth"
+	"github.com/starling-db/starling/node/heartbeat"
 	"github.com/starling-db/starling/node/kv"
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/replag"
@@ -54,6 +55,8 @@ type statusHandler struct {
 	streamLag       func() (table string, lag time.Duration)
 	diskGrowth      *diskgrowth.Monitor
 	peers           *peers.Peers
+	prober          *heartbeat.Prober
+	access          *security.Access
 	repairSessions  *repair.Sessions
 	watermarkRounds *repair.Rounds
 	watermarks      *watermark.Table
@@ -95,6 +98,8 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 		}
 		resp.Nodes = append(resp.Nodes, node)
 	}
+	resp.PartitionHealth = s.partitionHealth(snap, reports.replies)
+	s.hideTokenOwners(ctx, resp.Nodes)
 	if req.GetPartitions() {
 		resp.Lags = s.partitionLags(reports.repairFailures)
 	}
@@ -292,6 +297,8 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 		StuckLocks:    uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
 		DiskForecast: s.diskForecast(),
 	}
+	out.Links, out.UdpBlocked = s.linkTroubles(), s.gossip.UDPBlocked()
+	out.ExpiringTokens = s.access.Manager().ExpiringTokens(s.clock.WallTime())
 	if d, found := s.processes.LastDuplicate(); found {
 		out.DuplicateNode, out.DuplicateAddr, out.DuplicateOriginalAddr = d.Name, d.Addr, d.OriginalAddr
 		out.DuplicateAgoMs = time.Since(d.At).Milliseconds()

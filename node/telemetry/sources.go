@@ -73,6 +73,8 @@ type NodeInfo struct {
 type Node struct {
 	Ready                bool          `metric:"ready" help:"1 if the node is ready to serve requests."`
 	Epoch                uint64        `metric:"epoch" help:"Current ring epoch (the version number of the cluster topology)."`
+	UnderReplicated      int           `metric:"partitions_under_replicated" help:"Partitions with an owner that this node sees as down. While this node is streaming or rebuilding, its own partitions count too."`
+	Unavailable          int           `metric:"partitions_unavailable" help:"Partitions with too few live owners for a strict quorum at some bucket's R or W, as seen by this node."`
 	ClockAhead           time.Duration `metric:"clock_ahead_seconds" help:"Amount by which the hybrid logical clock is ahead of the physical clock."`
 	RequestsInFlight     int64         `metric:"requests_in_flight" help:"Client requests in flight."`
 	RequestBytesInFlight int64         `metric:"request_bytes_in_flight" help:"Total size of the client requests in flight, in bytes."`
