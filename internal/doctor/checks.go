@@ -38,9 +38,13 @@ func bootstrapFindings(s *clusterState) (findings []Finding) {
 }
 
 func checkNodes(s *clusterState) (findings []Finding) {
-	findings = duplicateFindings(s.status)
+	links := newLinkReports(s.status)
+	findings = append(duplicateFindings(s.status), links.cutOffFindings()...)
 	numDown := 0
 	for _, n := range s.status.Nodes {
+		if _, cutOff := links.cutOff[n.Name]; cutOff && n.Member {
+			continue // checkNetwork reports the broken link
+		}
 		if n.Member && n.Liveness != client.Alive {
 			numDown++
 		}
@@ -98,7 +102,7 @@ func checkNodes(s *clusterState) (findings []Finding) {
 			})
 		}
 	}
-	if numDown > 1 {
+	if h := s.status.PartitionHealth; numDown > 1 && (h == nil || h.Unavailable > 0) {
 		findings = append(findings, Finding{
 			State: StateFail,
 			Message: fmt.Sprintf(
@@ -309,6 +313,7 @@ func missingDataFindings(s *client.Status) (findings []Finding) {
 func checkReplicaSync(s *clusterState) (findings []Finding) {
 	findings = append(missingDataFindings(s.status), stuckTransactionFindings(s.status)...)
 	findings = append(findings, streamLagFindings(s.status)...)
+	findings = append(findings, replicationLagFindings(s.status)...)
 	findings = append(findings, indexBuildFindings(s.status)...)
 	for _, n := range humanize.LeastHealthyFirst(s.status.Nodes) {
 		if n.Liveness == client.Alive && n.OldestHint > maxHintAge {

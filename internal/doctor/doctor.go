@@ -34,6 +34,7 @@ type clusterState struct {
 	buckets []client.Bucket
 	ring    *client.RingDescription
 	layout  *ring.Layout
+	epoch   *ring.Epoch
 	archive *client.Archive
 }
 
@@ -56,11 +57,12 @@ func RunChecks(ctx context.Context, c Cluster) ([]Finding, error) {
 }
 
 // StatusWarnings returns warnings to display next to the table of nodes in a status report. They
-// cover nodes that lack their data, certificates that are about to expire, and security settings
-// that differ between nodes. RunChecks reports the same problems. Unlike RunChecks, StatusWarnings
-// leaves Finding.Check empty.
+// cover partitions and nodes that lack data, certificates and tokens that are about to expire, and
+// security settings that differ between nodes. RunChecks reports the same problems. Unlike RunChecks,
+// StatusWarnings leaves Finding.Check empty.
 func StatusWarnings(s *client.Status) []Finding {
-	return slices.Concat(missingDataFindings(s), certificateFindings(s), securitySettingFindings(s))
+	return slices.Concat(partitionFindings(s), missingDataFindings(s), certificateFindings(s),
+		expiringTokenFindings(s), securitySettingFindings(s))
 }
 
 // fetchClusterState fetches the cluster state that diagnose needs.
@@ -74,7 +76,7 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 	}
 	s.buckets = routing.Buckets
 	if routing.Epoch != nil {
-		s.layout = routing.Epoch.Base
+		s.epoch, s.layout = routing.Epoch, routing.Epoch.Base
 	}
 	if s.ring, err = c.DescribeRing(ctx); err != nil {
 		return s, err
@@ -92,6 +94,7 @@ var checks = []struct {
 	{"access", checkAccess, "remote access is disabled, or it is protected by certificates or tokens"},
 	{"certs", checkCertificates, "no certificate or CA of a live node is about to expire"},
 	{"nodes", checkNodes, "all nodes are alive and ready"},
+	{"network", checkNetwork, "no responding node reports a broken, lossy or slow link, or blocked UDP"},
 	{"load", checkLoad, "no responding node is shedding load"},
 	{"disks", checkDiskGrowth, "no responding node predicts that its disk will fill up"},
 	{"gossip", checkGossip, "no responding node has received gossip from another cluster"},

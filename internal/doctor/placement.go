@@ -19,14 +19,22 @@ type placedBuckets struct {
 	buckets   []client.Bucket
 }
 
-// checkPlacements reports the losses that each placement survives.
+// checkPlacements reports the losses that each placement survives in the cluster's current state.
 func checkPlacements(s *clusterState) (findings []Finding) {
 	if s.layout == nil {
 		return nil
 	}
 	groups := groupByPlacement(s.layout, s.buckets)
+	var down, incomplete map[ring.NodeID]bool
+	if s.epoch != nil {
+		down, incomplete = missingReplicas(s)
+	}
 	for _, g := range groups {
-		findings = append(findings, g.finding())
+		f, degraded := g.degradedFinding(s, down, incomplete)
+		if !degraded {
+			f = g.finding()
+		}
+		findings = append(findings, f)
 	}
 	if len(s.layout.Datacenters()) == 1 {
 		return findings
@@ -63,11 +71,15 @@ func groupByPlacement(l *ring.Layout, buckets []client.Bucket) (groups []*placed
 	return groups
 }
 
-func (g *placedBuckets) finding() Finding {
-	var names []string
+func (g *placedBuckets) bucketNames() (names []string) {
 	for _, b := range g.buckets {
 		names = append(names, b.Name)
 	}
+	return names
+}
+
+func (g *placedBuckets) finding() Finding {
+	names := g.bucketNames()
 	f := Finding{State: StateOK, Message: fmt.Sprintf("%v (%s): %v", g.placement, joinBucketNames(names), g.tolerance)}
 	if len(g.tolerance.Datacenters) > 1 && g.isFragile() {
 		f.State = StateWarn

@@ -23,7 +23,7 @@ func checkAccess(s *clusterState) (findings []Finding) {
 			Help: "enable mTLS: run starling cert init, and start every node with --certs",
 		})
 	}
-	return append(findings, securitySettingFindings(s.status)...)
+	return slices.Concat(findings, securitySettingFindings(s.status), expiringTokenFindings(s.status))
 }
 
 const settingMismatchHelp = "restart the nodes with the same setting, one at a time; " +

@@ -9,9 +9,18 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
+// Liveness names a liveness state. A node that shut down is "stopped", because "left" would suggest that
+// it has left the ring.
+func Liveness(l client.Liveness) string {
+	if l == client.Left {
+		return "stopped"
+	}
+	return l.String()
+}
+
 // NodeState summarizes a node's liveness and readiness.
 func NodeState(n client.NodeStatus) string {
-	state := n.Liveness.String()
+	state := Liveness(n.Liveness)
 	switch {
 	case n.Liveness == client.Dead && n.Silent > 0:
 		state += " for " + Duration(n.Silent)

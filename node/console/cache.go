@@ -62,6 +62,9 @@ func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
 	if err != nil {
 		return s, nil //nolint:nilerr // fall back to the local view
 	}
+	if s.PartitionHealth != nil && s.PartitionHealth.Unavailable == 0 {
+		s.PartitionHealth = all.PartitionHealth // it includes the other nodes that are still streaming
+	}
 	byID := make(map[client.NodeID]*client.NodeStatus, len(all.Nodes))
 	for i := range all.Nodes {
 		byID[all.Nodes[i].ID] = &all.Nodes[i]

@@ -137,7 +137,8 @@ func TestOverviewShowsRemedies(t *testing.T) {
 	page := serveRequest(unhealthyConsole(t, 500, 256), "GET", "/").Body.String()
 	for _, want := range []string{
 		// There are 501 findings each for nodes and backups, of which 10 (suspect nodes) are warnings.
-		"992 problems need attention", "has been dead for 1m13s", "starling cluster replace starling-eu-central-004",
+		// One more states that the nodes that are down leave some partition without a quorum.
+		"993 problems need attention", "has been dead for 1m13s", "starling cluster replace starling-eu-central-004",
 		"497 more: <a href=\"/nodes?state=unhealthy\"", "498 more</p>", "480 of 500",
 		"all nodes run the same Starling version", "View all nodes (490 more)",
 	} {

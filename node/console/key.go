@@ -163,7 +163,7 @@ func (p *keyPage) fillOwners(shown *client.Ring, partition []byte) {
 			if n.ID != id {
 				continue
 			}
-			state := badge{classOK, n.Liveness.String()}
+			state := badge{classOK, humanize.Liveness(n.Liveness)}
 			if n.Liveness != client.Alive {
 				state.Class = classCritical
 			}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/humanize"
 )
 
 // chartRange is a selectable time range. Name is its value in the range query parameter.
@@ -88,7 +89,7 @@ func describeMissingNodes(names []string, s *client.Status) string {
 	for i, name := range out {
 		reason := "no response"
 		if n := findNode(s, name); n != nil && n.Liveness != client.Alive {
-			reason = n.Liveness.String()
+			reason = humanize.Liveness(n.Liveness)
 		} else if n != nil && n.Version != s.Version {
 			reason = "no response, or an older release"
 		}

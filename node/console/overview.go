@@ -22,12 +22,14 @@ type overviewPage struct {
 	Passing  []doctor.Finding
 	// Unknown is the error that prevented the health checks from running.
 	Unknown string
-	Tiles   []statTile // the summary statistics
-	Nodes   []nodeRow
-	More    int // the number of nodes that are not listed
-	Zones   []zoneRow
-	Load    chartSection
-	Events  eventList
+	// Partitions counts the unavailable and under-replicated partitions.
+	Partitions []statTile
+	Tiles      []statTile // the summary statistics
+	Nodes      []nodeRow
+	More       int // the number of nodes that are not listed
+	Zones      []zoneRow
+	Load       chartSection
+	Events     eventList
 }
 
 // statTile is a summary tile: a labeled value with an optional note and CSS class.
@@ -53,6 +55,7 @@ func (c *console) loadOverviewPage(r *http.Request) (pageLayout, string, error) 
 		Events: c.clusterEvents(r.Context(), s, a, maxListedEvents),
 	}
 	if len(s.ClusterID) > 0 { // there are no statistics before bootstrap
+		body.Partitions = partitionTiles(s)
 		body.Tiles = append(statTiles(s, a), replicationTiles(s)...)
 	}
 	found, err := c.findings(r.Context(), s)
@@ -75,7 +78,9 @@ func (c *console) loadOverviewPage(r *http.Request) (pageLayout, string, error) 
 // findings returns the cached results of the health checks.
 func (c *console) findings(ctx context.Context, s *client.Status) ([]doctor.Finding, error) {
 	return c.findingsCache.get(ctx, c.Now(), statusFingerprint(s),
-		func(ctx context.Context) ([]doctor.Finding, error) { return doctor.RunChecks(ctx, c.Cluster) })
+		func(ctx context.Context) ([]doctor.Finding, error) {
+			return doctor.RunChecks(ctx, withoutTokenOwners{c.Cluster})
+		})
 }
 
 // overviewNodes selects up to maxListedNodes nodes for the Overview page. It picks the least

@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/internal/humanize"
 )
 
 // completionTimeout limits how long a shell completion waits for the cluster, because the user's
@@ -231,7 +232,7 @@ func (r remoteCompleter) completeNodes(
 			return nil, err
 		}
 		for _, n := range s.Nodes {
-			description := n.Liveness.String()
+			description := humanize.Liveness(n.Liveness)
 			if !n.Member {
 				description += ", not a member"
 			}

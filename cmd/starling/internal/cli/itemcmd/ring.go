@@ -71,7 +71,7 @@ func showLocation(env *cmdenv.Env, bucket string, key client.Key, l *client.Loca
 		case p.Guardian:
 			role = "fallback"
 		}
-		t.Add(i+1, p.Name, p.Zone, role, p.Liveness)
+		t.Add(i+1, p.Name, p.Zone, role, humanize.Liveness(p.Liveness))
 	}
 	t.Write(env.Stdout, nil)
 	return nil
