@@ -216,7 +216,7 @@ var layers = []layer{
 // nodePackages lists the packages of the node layer in dependency order. Each package may import
 // only those that precede it.
 var nodePackages = []string{
-	"node/config", "node/fault", "node/clockguard", "node/cluster",
+	"node/config", "node/fault", "node/clockguard", "node/cluster", "node/top",
 	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
 	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing", "node/replag",
