@@ -40,6 +40,7 @@ func (m metricSource) Sample() telemetry.Sample {
 		RejectedConnections: slices.Concat(n.connRejections.client.Stats(), n.connRejections.http.Stats(),
 			n.connRejections.peer.Stats(), n.connRejections.api.Stats()),
 	}
+	m.addLoadStats(&s)
 	m.addGCStats(&s)
 	m.addReplicationStats(&s)
 	for name, age := range n.view.StorageFailures() {

@@ -157,6 +157,11 @@ func (h peerHandlers) readActivity(_ context.Context, _ ring.NodeID, m *pb.PeerR
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadActivity{ReadActivity: reply}}, err
 }
 
+func (h peerHandlers) reportLoad(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	reply, err := h.n.admin.LocalTop(ctx, m.GetTop())
+	return &pb.PeerReply{Body: &pb.PeerReply_Top{Top: reply}}, err
+}
+
 func (h peerHandlers) getTask(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.admin.GetLocalTask(ctx, m.GetGetTask())
 	return &pb.PeerReply{Body: &pb.PeerReply_GetTask{GetTask: reply}}, err

@@ -56,6 +56,7 @@ func peerRoutes(n *Node, replicas *replica.Service) []peerRoute {
 		unaryRoute[pb.PeerRequest_ListTasks](serveAlways, h.listTasks),
 		unaryRoute[pb.PeerRequest_ListSlowRequests](serveAlways, h.listSlowRequests),
 		unaryRoute[pb.PeerRequest_ReadActivity](serveAlways, h.readActivity),
+		unaryRoute[pb.PeerRequest_Top](serveAlways, h.reportLoad),
 		unaryRoute[pb.PeerRequest_GetTask](serveAlways, h.getTask),
 		unaryRoute[pb.PeerRequest_ListUndoItems](serveAlways, h.listUndoItems),
 		unaryRoute[pb.PeerRequest_CancelTask](serveAlways, h.cancelTask),

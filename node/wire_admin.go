@@ -25,7 +25,7 @@ func (n *Node) openAdmin() {
 	n.admin = admin.New(admin.Options{
 		Config: n.cfg, Version: Version, Log: n.log, Stopping: n.stoppingCtx,
 		Store: n.store, Clock: n.clock, Status: n.status, Admission: n.admission, Tasks: n.tasks,
-		SlowLog: n.slowLog, Faults: n.faults, Activity: n.activity, Transactions: n.transactions,
+		Load: n.load, SlowLog: n.slowLog, Faults: n.faults, Activity: n.activity, Transactions: n.transactions,
 		StreamLag: n.largestStreamLag, DiskGrowth: n.diskGrowth,
 		Metadata: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership,
 		Detector: n.failureDetector, Processes: n.processes, Prober: n.prober,

@@ -4,10 +4,12 @@ import (
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/top"
 )
 
 // openAdmission creates the gate that admits client and peer requests.
 func (n *Node) openAdmission() {
+	n.load = top.NewRecorder(func() top.Buckets { return n.view.Snapshot() })
 	n.admission = admission.New(admission.Options{
 		NodeName: n.cfg.Name, RequestTimeout: n.cfg.RequestTimeout, MaxInFlight: n.cfg.MaxInFlight,
 		MaxInFlightBytes: int64(n.cfg.MaxInFlightBytes), MaxMessageBytes: clientMessageLimit(n.cfg), Memory: n.memory,
@@ -15,6 +17,7 @@ func (n *Node) openAdmission() {
 		Log: n.log, AuditLog: n.audit.Logger,
 		Cluster: n.view, Status: n.status, Access: n.accessControl, ExposurePolicy: n.exposurePolicy,
 		Distances:          n.view,
+		Load:               n.load,
 		Latency:            n.backgroundBudget,
 		RequireAuth:        n.cfg.PortTLS() == config.TLSRequire,
 		EnforcePermissions: n.cfg.Rights(), DryRunPermissions: n.cfg.RightsLater(),

@@ -36,6 +36,7 @@ import (
 	"github.com/starling-db/starling/node/replag"
 	"github.com/starling-db/starling/node/security"
 	"github.com/starling-db/starling/node/telemetry/slowlog"
+	"github.com/starling-db/starling/node/top"
 	"github.com/starling-db/starling/node/topology"
 	"github.com/starling-db/starling/node/topology/consensus"
 	"github.com/starling-db/starling/node/transaction"
@@ -56,6 +57,7 @@ type Service struct {
 	*topologyHandler
 	*backupHandler
 	*taskHandler
+	*topHandler
 	*securityHandler
 	*faultHandler
 	*activityHandler
@@ -76,6 +78,7 @@ type Options struct {
 	Admission *admission.Gate
 	Tasks     *task.Registry
 	SlowLog   *slowlog.Recorder
+	Load      *top.Recorder
 	Faults    *fault.Injector
 	Activity  *activity.Recorder
 
@@ -117,7 +120,7 @@ type Options struct {
 
 // New returns a Service with one handler for each area.
 func New(o Options) *Service {
-	s := &Service{}
+	s := &Service{topHandler: newTopHandler(o)}
 	s.topologyHandler = &topologyHandler{
 		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, metadataManager: o.Metadata, view: o.View,
 		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.EpochConsensus, topology: o.Topology,

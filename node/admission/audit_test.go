@@ -14,6 +14,7 @@ func TestEveryAdministrativeMethodIsAudited(t *testing.T) {
 	readOnly := []string{
 		"Status", "Ring", "Locate", "Hints", "ListBuckets", "ListTasks", "GetTask", "PlanChanges", "DescribeArchive",
 		"ListUndoItems", "ListDrills", "DescribeRing", "ListRights", "ListSlowRequests", "GetActivity",
+		"Top",
 	}
 	for _, m := range pb.Cluster_ServiceDesc.Methods {
 		_, audited := auditTargetByMethod["/"+pb.Cluster_ServiceDesc.ServiceName+"/"+m.MethodName]

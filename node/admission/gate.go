@@ -31,6 +31,7 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/telemetry"
+	"github.com/starling-db/starling/node/top"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -86,6 +87,7 @@ type Options struct {
 	Access         Access          // verifies credentials and permissions
 	ExposurePolicy ExposurePolicy  // decides whether callers at public IP addresses must authenticate
 	Latency        LatencyObserver // receives the latency of small single-item requests
+	Load           *top.Recorder   // counts requests by bucket, user and key; may be nil
 	// RequireAuth requires all callers to connect with TLS and authenticate.
 	RequireAuth bool
 	// EnforcePermissions denies calls that the user has no permission for. DryRunPermissions only
@@ -206,20 +208,27 @@ func (g *Gate) Enter(ctx context.Context, method string, req any) (_ context.Con
 // and sets no deadline. Use it to check permissions before starting work, or before returning a
 // result that is already available, such as a cached item.
 func (g *Gate) CheckAccess(ctx context.Context, method string, req any) error {
+	_, err := g.CheckAccessContext(ctx, method, req)
+	return err
+}
+
+// CheckAccessContext is like CheckAccess, and also returns a context that identifies the caller.
+func (g *Gate) CheckAccessContext(ctx context.Context, method string, req any) (context.Context, error) {
 	ctx, err := g.authorize(ctx, method, req)
 	if err == nil {
 		g.auditDryRunDenial(ctx, method, req)
 	}
-	return err
+	return ctx, err
 }
 
 // RecordCachedRead records the metrics, and any slow-request or trace report, for a successful read
-// that was served from the cache without a call to Enter.
-func (g *Gate) RecordCachedRead(req any, elapsed time.Duration) {
+// that was served from the cache without a call to Enter. ctx is from CheckAccessContext.
+func (g *Gate) RecordCachedRead(ctx context.Context, req, reply any, elapsed time.Duration) {
+	g.recordItems(ctx, req, reply)
 	op, level, _ := classifyRequest(req)
 	traced := g.shouldTrace("")
 	if traced || g.opts.SlowThreshold > 0 && elapsed > g.opts.SlowThreshold {
-		g.reportCall(&Call{traced: traced}, op, req, elapsed, "ok")
+		g.reportCall(&Call{Context: ctx, traced: traced}, op, req, elapsed, "ok")
 	}
 	g.opts.Latency.ObserveLatency(elapsed)
 	g.opts.Metrics.RecordRequest(op, ConsistencyLabel(level), "ok", elapsed)
@@ -303,6 +312,7 @@ func (g *Gate) enterDataRequest(
 	start := now
 	if call != nil {
 		call.admissionDecided = true
+		call.user = CallerName(ctx)
 		call.traced = g.shouldTrace(call.Traceparent)
 	}
 	if call != nil && !call.ReceivedAt.IsZero() {

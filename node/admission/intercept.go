@@ -23,6 +23,7 @@ func (g *Gate) UnaryInterceptor(
 		return nil, err
 	}
 	reply, err := handle(ctx, req)
+	g.RecordLoad(ctx, admitted, reply, err)
 	return reply, done(err)
 }
 
@@ -74,8 +75,13 @@ func (s *gatedStream) Context() context.Context { return s.ctx }
 func (s *gatedStream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
 	if err == nil && s.finishCall == nil {
-		_, s.finishCall, err = s.gate.Enter(s.ctx, s.method, m)
+		var admitted context.Context
+		admitted, s.finishCall, err = s.gate.Enter(s.ctx, s.method, m)
 		s.req = m
+		if err == nil && numRequestItems(m) > 0 {
+			s.ctx = context.WithValue(s.ctx, callerKey{}, CallerName(admitted))
+			s.gate.recordItems(s.ctx, m, nil)
+		}
 	}
 	return err
 }
@@ -86,5 +92,6 @@ func (s *gatedStream) SendMsg(m any) error {
 	if _, err := s.gate.authorize(s.ctx, s.method, s.req); err != nil {
 		return err
 	}
+	s.gate.recordStreamedBytes(s.ctx, s.req, m)
 	return s.ServerStream.SendMsg(m)
 }

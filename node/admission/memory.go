@@ -71,6 +71,7 @@ type Call struct {
 	Forwarded bool
 	// Traceparent is the request's W3C traceparent header, if any.
 	Traceparent           string
+	user                  string        // the authenticated caller, if known
 	traced                bool          // the request was sampled for tracing
 	admissionDecided      bool          // Gate.Enter has admitted or rejected the request
 	memoryWaitBeforeAdmit time.Duration // time spent waiting for memory before admission
@@ -287,10 +288,11 @@ func (g *Gate) dataServiceDesc(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 				return nil, err
 			}
 			// Authenticate first, so that unauthenticated callers cannot reserve memory.
-			if _, err := g.authenticateOrDeny(ctx, method); err != nil {
+			user, err := g.authenticateOrDeny(ctx, method)
+			if err != nil {
 				return nil, err
 			}
-			call := &Call{Context: ctx}
+			call := &Call{Context: ctx, user: user}
 			if g.opts.Tracer != nil {
 				call.Traceparent = incomingTraceparent(ctx)
 			}

@@ -181,6 +181,7 @@ func (g *Gate) reportCall(c *Call, op string, req any, elapsed time.Duration, ou
 			elapsed-now.Sub(c.explainSetAt)-time.Duration(x.GetDurationUs())*time.Microsecond, 0,
 		).Microseconds())
 	}
+	r.User = c.reportedUser()
 	g.setBucketAndRingToken(r, req)
 	if g.opts.SlowThreshold > 0 && elapsed > g.opts.SlowThreshold {
 		g.opts.SlowLog.Add(r)

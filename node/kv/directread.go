@@ -31,13 +31,14 @@ func (s *Service) tryCachedRead(
 	if !ok || result.State.Size() > admission.MaxSmallValueBytes {
 		return nil, false, nil
 	}
-	if err := s.gate.CheckAccess(ctx, auth.DirectReadMethod, req); err != nil {
+	ctx, err = s.gate.CheckAccessContext(ctx, auth.DirectReadMethod, req)
+	if err != nil {
 		return nil, true, err
 	}
 	if reply, err = s.directReadReply(req, b.Policy, read.Item, result); err != nil {
 		return nil, false, nil
 	}
-	s.gate.RecordCachedRead(req, time.Since(receivedAt))
+	s.gate.RecordCachedRead(ctx, req, reply, time.Since(receivedAt))
 	return reply, true, nil
 }
 

@@ -355,7 +355,10 @@ func admitAndStart[Request, Reply any](
 		done(zero, err)
 		return
 	}
-	start(ctx, req, func(reply Reply, err error) { done(reply, leave(err)) })
+	start(ctx, req, func(reply Reply, err error) {
+		s.gate.RecordLoad(ctx, req, reply, err)
+		done(reply, leave(err))
+	})
 }
 
 func errorReply(m *pb.SessionRequest, err error) *pb.SessionReply {

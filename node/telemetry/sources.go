@@ -38,6 +38,8 @@ type Sample struct {
 	Transport           Transport
 	Streams             []StreamTraffic // one entry per kind of node-to-node stream
 	Sessions            Sessions        // clients' KV.Session streams
+	BucketLoads         []BucketLoad
+	UserLoads           []UserLoad
 	Transactions        Transactions
 	DynamoDBStreams     Streams
 	Indexes             Indexes

@@ -320,6 +320,8 @@ var rulesByMethod = map[string]rule{
 	// The view permission suffices because slow request entries contain no item keys.
 	pb.Cluster_ListSlowRequests_FullMethodName: clusterRule(pb.Right_RIGHT_VIEW),
 	pb.Cluster_GetActivity_FullMethodName:      requestRule(activityRule),
+	// The handler hides the keys that the caller may not read.
+	pb.Cluster_Top_FullMethodName: clusterRule(pb.Right_RIGHT_VIEW),
 
 	pb.Cluster_Compare_FullMethodName:         clusterRule(pb.Right_RIGHT_OPERATE),
 	pb.Cluster_StartRepair_FullMethodName:     clusterRule(pb.Right_RIGHT_OPERATE),

@@ -52,6 +52,9 @@ func (s *Recorder) Add(r *pb.SlowRequest) {
 	args := []any{"op", r.GetOp(), "bucket", r.GetBucket(),
 		"took", time.Duration(r.GetDurationUs()) * time.Microsecond,
 		"outcome", r.GetOutcome(), "waited_for", r.GetWaitedFor()}
+	if r.GetUser() != "" {
+		args = append(args, "user", r.GetUser())
+	}
 	if r.GetToken() != 0 {
 		args = append(args, "token", fmt.Sprintf("%016x", r.GetToken()))
 	}
