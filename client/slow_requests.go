@@ -17,6 +17,8 @@ type SlowRequest struct {
 	Op string
 	// Bucket is the name of the bucket.
 	Bucket string
+	// User is the caller. It is empty for an anonymous caller, and if FromNode is true.
+	User string
 	// Token is the item's position on the ring, or 0 if the request covers several partition keys.
 	Token uint64
 	// Took is the duration of the request.
@@ -59,8 +61,8 @@ func (c *Client) SlowRequests(ctx context.Context, opts ...CallOption) (*SlowReq
 		Requests: mapSlice(reply.Requests, func(r *pb.SlowRequest) SlowRequest {
 			return SlowRequest{
 				Time: time.UnixMilli(r.GetEndedMs()), Node: r.GetNode(), Op: r.GetOp(), Bucket: r.GetBucket(),
-				Token: r.GetToken(),
-				Took:  durationFromMicros(r.GetDurationUs()), Outcome: r.GetOutcome(), WaitedFor: r.GetWaitedFor(),
+				User: r.GetUser(), Token: r.GetToken(),
+				Took: durationFromMicros(r.GetDurationUs()), Outcome: r.GetOutcome(), WaitedFor: r.GetWaitedFor(),
 				Room:        durationFromMicros(r.GetRoomUs()),
 				ForwardedTo: r.GetForwardedTo(), Forwarded: durationFromMicros(r.GetForwardedUs()),
 				FromNode: r.GetForwarded(), Explain: explainFromProto(r.GetExplain()),

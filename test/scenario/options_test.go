@@ -121,7 +121,7 @@ var adminMethodOptions = map[string]string{
 	"RevokeToken": "", "SetBucketDefaults": "", "DisturbDatacenter": "",
 	"CheckArchive": "", "StartFullBackup": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
-	"StartUndo": "", "UndoItems": "", "Activity": "",
+	"StartUndo": "", "UndoItems": "", "Activity": "", "Top": "",
 }
 
 // optionSample is an option with the JSON that it must add to a request.

@@ -35,6 +35,9 @@ func adminRequests() []work {
 		{name: "Cluster.GetActivity", run: func(ctx context.Context, f *fixture) error {
 			return errorOf(f.client.Activity(ctx, client.ActivityScope{Range: time.Second}))
 		}},
+		{name: "Cluster.Top", run: func(ctx context.Context, f *fixture) error {
+			return errorOf(f.client.Top(ctx, client.TopScope{}))
+		}},
 		{name: "Indexes.ListIndexes", run: func(ctx context.Context, f *fixture) error {
 			return errorOf(f.client.Indexes("lww").List(ctx))
 		}},
