@@ -22,6 +22,7 @@ import (
 type Cluster interface {
 	Status(context.Context, ...client.CallOption) (*client.Status, error)
 	Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error)
+	Top(context.Context, client.TopScope, ...client.CallOption) (*client.Top, error)
 	Ring(context.Context, ...client.CallOption) (*client.Ring, error)
 	DescribeRing(context.Context, ...client.CallOption) (*client.RingDescription, error)
 	PlanChanges(context.Context, ...client.CallOption) (*client.RingPlan, error)
@@ -117,8 +118,8 @@ func New(o Options) http.Handler {
 		"GET /ring": c.loadRingPage, "GET /events": c.loadEventsPage, "GET /conflicts": c.loadConflictsPage,
 		"GET /buckets": c.loadBucketsPage, "GET /bucket": c.loadBucketPage,
 		"GET /changes": c.loadChangesPage, "GET /tasks": c.loadTasksPage, "GET /tasks/{id}": c.loadTaskPage,
-		"GET /backups": c.loadBackupsPage,
-		"GET /access":  c.loadAccessPage, "GET /": c.notFound,
+		"GET /backups": c.loadBackupsPage, "GET /top": c.loadTopPage,
+		"GET /access": c.loadAccessPage, "GET /": c.notFound,
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { c.servePage(w, r, p) })
 	}

@@ -37,7 +37,7 @@ var pagePaths = []string{
 	"/nodes/starling-eu-central-004", "/ring",
 	"/ring?node=starling-eu-central-001&partition=77", "/buckets", "/key",
 	"/key?bucket=team-001-shopping-carts&key=cart:42", "/changes", "/tasks", "/tasks/n1-1", "/backups",
-	"/access", "/login", "/events", "/?range=24h", "/nodes/starling-eu-central-002?range=6h",
+	"/top", "/access", "/login", "/events", "/?range=24h", "/nodes/starling-eu-central-002?range=6h",
 	"/conflicts", "/conflicts?bucket=sessions",
 	"/bucket?" + fakeBucket, "/items?" + fakeBucket, "/partition?" + fakeBucket, "/partition?key=a&" + fakeBucket,
 	"/index?index=by-price&" + fakeBucket,

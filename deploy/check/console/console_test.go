@@ -26,7 +26,7 @@ import (
 var pages = map[string]string{
 	"overview": "/", "nodes": "/nodes", "node": "/nodes/NODE", "ring": "/ring?node=NODE&partition=7", "buckets": "/buckets", "key": "/key",
 	"item": "/key?key=cart:42", "changes": "/changes", "tasks": "/tasks", "backups": "/backups", "access": "/access?name=team", "nowhere": "/nodes?name=nobody",
-	"events": "/events", "conflicts": "/conflicts?bucket=sessions",
+	"top": "/top", "events": "/events", "conflicts": "/conflicts?bucket=sessions",
 }
 
 // checkPages checks every page in both color schemes, at desktop and phone widths.
