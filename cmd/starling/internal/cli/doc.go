@@ -10,7 +10,7 @@
 //	bulkcmd      import, export
 //	clustercmd   cluster
 //	devcmd       dev, tour
-//	diagcmd      status, health, hints, doctor, debug
+//	diagcmd      status, health, hints, doctor, top, debug
 //	itemcmd      get, set, put, delete, touch, number, counter, element, map, query, scan, watch,
 //	             ring, txn
 //	kubecmd      kubernetes

@@ -214,6 +214,10 @@ var flagCases = map[string]flagCase{
 	"hints":      {rejectedFlags: "raw", flags: localProbes},
 	"doctor":     {},
 	"debug slow": {rejectedFlags: "raw", flags: localProbes},
+	"top": {rejectedFlags: "raw", flags: mergeProbes(
+		flagProbes{"--bucket other": `"bucket":"other"`, "--limit 3": `"limit":3`},
+		testedIn("top_test.go", "--sort", "--once"),
+	)},
 	"debug conflicts": {
 		rejectedFlags: "raw", flags: flagProbes{"--bucket other": `"sampleBucket":"other"`},
 	},

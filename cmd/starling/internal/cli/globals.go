@@ -66,6 +66,7 @@ var unsupportedFormats = map[string][]cmdenv.Format{
 	"task list": {cmdenv.Raw},
 	"task show": {cmdenv.Raw},
 	"task wait": {cmdenv.Raw},
+	"top":       {cmdenv.Raw},
 	"txn get":   {cmdenv.Raw},
 	"verify":    {cmdenv.Raw},
 

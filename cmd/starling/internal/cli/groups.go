@@ -20,7 +20,7 @@ var commandGroups = []commandGroup{
 	{"Coordination", []string{"number", "txn", "lease"}},
 	{"Bucket", []string{"bucket", "index", "import", "export"}},
 	{"Cluster", []string{"server", "cluster", "repair", "task", "kubernetes"}},
-	{"Diagnostic", []string{"status", "health", "doctor", "ring", "hints", "verify", "debug", "bench"}},
+	{"Diagnostic", []string{"status", "health", "doctor", "top", "ring", "hints", "verify", "debug", "bench"}},
 	{"Backup", []string{"backup", "restore", "undo", "drill"}},
 	{"Security", []string{"cert", "user", "login", "logout"}},
 	{"Other", []string{"completion", "man", "version", "help"}},

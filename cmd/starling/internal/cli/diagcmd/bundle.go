@@ -116,6 +116,11 @@ func (b *bundle) collect(
 	tasks, fetchErr := c.Tasks(ctx)
 	add("tasks.json", tasks, fetchErr)
 	slow, fetchErr := c.SlowRequests(ctx)
+	if fetchErr == nil {
+		for _, r := range slow.Requests {
+			b.pseudonyms.addUser(r.User)
+		}
+	}
 	add("slow.json", slow, fetchErr)
 	add("backups.json", backups, backupsErr)
 
@@ -145,6 +150,8 @@ func (b *bundle) fetchNodes(
 	for i := range nodes {
 		b.omissions = append(b.omissions, problems[i]...)
 		b.pseudonyms.addSettings(pages[i]["node.json"])
+		b.pseudonyms.addUsersIn(pages[i]["metrics.txt"])
+		b.pseudonyms.addUsersIn(pages[i]["log.txt"])
 	}
 	for i, n := range nodes {
 		if len(pages[i]) > 0 {

@@ -14,5 +14,6 @@ func Commands(env *cmdenv.Env) []*cobra.Command {
 		debugCommand(env),
 		healthCommand(env),
 		hintsCommand(env),
+		topCommand(env),
 	}
 }

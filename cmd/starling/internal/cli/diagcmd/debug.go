@@ -37,7 +37,7 @@ also contains the settings, the last 2,000 log lines, system limits, metrics and
 goroutine dump is included for nodes that run with --pprof=on.
 
 The bundle contains no item keys, values, passwords, tokens, certificates or audit log entries. It
-does contain node names, bucket names and addresses, unless you use --anonymous. Collecting
+does contain node, bucket and user names and addresses, unless you use --anonymous. Collecting
 settings, logs and profiles requires the operate or admin permission.
 
 For each node, collection is limited to 10 seconds and 2 MiB. Omissions are listed in missing.txt.`,

@@ -15,8 +15,8 @@ import (
 )
 
 // pseudonymizer anonymizes the names and addresses in a debug bundle. Each name maps to one
-// distinct pseudonym, so references can still be correlated. addBuckets and addSettings do nothing
-// on a nil receiver.
+// distinct pseudonym, so references can still be correlated. addBuckets, addSettings, addUser
+// and addUsersIn do nothing on a nil receiver.
 type pseudonymizer struct {
 	pseudonymByName map[string]string // maps each real name to its pseudonym
 	multiWordNames  []string          // names that span several words, such as file paths; longest first
@@ -32,7 +32,9 @@ var (
 	// colons.
 	nameOrAddressPattern = regexp.MustCompile(`[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*[0-9A-Fa-f]|[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
 	wordPattern          = regexp.MustCompile(`[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
-	quotedStringPattern  = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	// userPattern matches a user in a metric's labels, and in a text or JSON log line.
+	userPattern         = regexp.MustCompile(`\buser(?:=|":)"?([\w.-]+)`)
+	quotedStringPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
 
 func newPseudonymizer(s *client.Status) *pseudonymizer {
@@ -57,6 +59,25 @@ func (p *pseudonymizer) addBuckets(buckets []client.Bucket) {
 	}
 	for _, b := range buckets {
 		p.add("bucket", b.Name)
+	}
+}
+
+// addUser assigns a pseudonym to a user. Built-in names, and the "node:" that precedes a node's name,
+// identify no one.
+func (p *pseudonymizer) addUser(name string) {
+	isBuiltIn := slices.Contains([]string{"admin", "anonymous", "other", "node"}, name)
+	if p != nil && !isBuiltIn && !strings.HasPrefix(name, "node:") {
+		p.add("user", name)
+	}
+}
+
+// addUsersIn assigns pseudonyms to the users that a node's metrics or log name.
+func (p *pseudonymizer) addUsersIn(page []byte) {
+	if p == nil {
+		return
+	}
+	for _, match := range userPattern.FindAllSubmatch(page, -1) {
+		p.addUser(string(match[1]))
 	}
 }
 

@@ -28,3 +28,13 @@ func TestPseudonyms(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestUserPseudonyms(t *testing.T) {
+	p := newPseudonymizer(&client.Status{})
+	const page = `x{user="ann"} x{user="other"} op=get user=bob.b {"user":"eve"} user=node:n`
+	p.addUsersIn([]byte(page))
+	const want = `x{user="user-1"} x{user="other"} op=get user=user-2 {"user":"user-3"} user=node:n`
+	if got := p.replaceText(page); got != want {
+		t.Errorf("got %s", got)
+	}
+}

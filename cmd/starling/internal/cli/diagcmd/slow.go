@@ -1,6 +1,7 @@
 package diagcmd
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -19,7 +20,8 @@ func debugSlowCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Show slow requests and where they spent their time",
 		Long: `Show requests that took longer than the node's --slow-request threshold, newest first. Each node
 retains its last 100 slow requests until it restarts. Nodes that do not respond are listed on
-stderr. A forwarded write is reported by both of the nodes that handled it.
+stderr. A forwarded write is reported by both of the nodes that handled it, and only the first
+of them names the user.
 
 Keys are not shown. TOKEN is the position of the partition key on the ring; to look up the token of
 a key, run starling ring KEY.
@@ -48,14 +50,15 @@ func showSlowRequests(env *cmdenv.Env, s *client.SlowRequests) error {
 		fmt.Fprintln(env.Stdout, "no slow requests")
 		return nil
 	}
-	t := render.NewTable("TIME", "NODE", "OP", "BUCKET", "TOKEN", "DURATION", "OUTCOME", "WAITED FOR").AlignRight(5)
+	t := render.NewTable("TIME", "NODE", "OP", "BUCKET", "USER", "TOKEN", "DURATION", "OUTCOME", "WAITED FOR").
+		AlignRight(6)
 	for _, r := range s.Requests {
 		token := "-"
 		if r.Token != 0 {
 			token = humanize.Hex(r.Token)
 		}
-		t.Add(humanize.Time(r.Time), r.Node, r.Op, r.Bucket, token, r.Took.Round(time.Millisecond),
-			r.Outcome, r.WaitedFor)
+		t.Add(humanize.Time(r.Time), r.Node, r.Op, r.Bucket, cmp.Or(r.User, "-"), token,
+			r.Took.Round(time.Millisecond), r.Outcome, r.WaitedFor)
 	}
 	t.Write(env.Stdout, nil)
 	return nil

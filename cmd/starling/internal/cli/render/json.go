@@ -119,8 +119,14 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[ConflictSample](): "partition_key? partition_key_base64? sort_key? sort_key_base64? " +
 		"truncated detected discarded winner",
 
+	reflect.TypeFor[Top](): "window_ms total buckets users keys largest missing",
+	reflect.TypeFor[TopEntry](): "bucket? user? other? partition_key? partition_key_base64? sort_key? " +
+		"sort_key_base64? truncated? hidden? token? request_rate write_rate byte_rate",
+	reflect.TypeFor[LargePartitionKey](): "bucket partition_key? partition_key_base64? truncated? hidden? token " +
+		"items bytes",
+
 	reflect.TypeFor[client.SlowRequests](): "requests missing",
-	reflect.TypeFor[client.SlowRequest](): "time node op bucket? token? took_us outcome waited_for room_us? " +
+	reflect.TypeFor[client.SlowRequest](): "time node op bucket? user? token? took_us outcome waited_for room_us? " +
 		"forwarded_to? forwarded_us? from_node? explain?",
 
 	reflect.TypeFor[WriteResult](): "bucket time actor hlc request_id context acknowledged fallbacks versions " +
