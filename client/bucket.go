@@ -49,6 +49,10 @@ type Bucket struct {
 	// objective (maximum restore time). They are informational: [Client.DescribeArchive] reports
 	// them next to the measured values. Zero means no objective.
 	RPO, RTO time.Duration
+	// MaxBytes is the size quota. Once Bytes reaches it, writes that add data fail with
+	// [ErrBucketQuota]. Zero means no quota. [Client.CreateBucket] then also accepts an existing bucket
+	// that has one.
+	MaxBytes int64 `json:",omitempty"`
 	// Created and Altered are the times at which the bucket was created and last changed, by the
 	// cluster's clock.
 	Created, Altered time.Time
@@ -98,6 +102,10 @@ type BucketChange struct {
 	RPO, RTO time.Duration
 	// NoRPO and NoRTO remove the recovery objectives. They take precedence over RPO and RTO.
 	NoRPO, NoRTO bool
+	// MaxBytes is the new size quota; see [Bucket].
+	MaxBytes int64 `json:",omitempty"`
+	// NoMaxBytes removes the size quota. It takes precedence over MaxBytes.
+	NoMaxBytes bool `json:",omitempty"`
 	// Schema and IfSchema request a compare-and-set of [Bucket.Schema]. Schema is the new schema.
 	// IfSchema is the expected current schema, or empty to expect none. The change fails with
 	// [ErrPrecondition] if the current schema equals neither IfSchema nor Schema. A retry can
@@ -109,7 +117,7 @@ type BucketChange struct {
 // CreateBucket creates a bucket, stores its settings on a majority of the members, and returns
 // them. If a bucket with the same name and settings already exists, CreateBucket succeeds and
 // created is false. If the settings or the schema differ, or the bucket lacks one of b.Indexes, it
-// returns [ErrBucketExists]. An older node creates the bucket without its schema, indexes or
+// returns [ErrBucketExists]. An older node creates the bucket without its schema, indexes, quota or
 // recovery objectives, and CreateBucket then returns [ErrUnsupported].
 //
 // Supported options: [Timeout].
@@ -125,7 +133,7 @@ func (c *Client) CreateBucket(
 		&pb.CreateBucketRequest{Bucket: &pb.Bucket{
 			Name: b.Name, N: saturateUint32(b.N), R: b.R.proto(), W: b.W.proto(),
 			Conflict: b.Conflict.proto(), Durability: b.Durability.proto(), TtlMs: ttlProto(b.TTL).GetMs(),
-			RpoMs: ttlProto(b.RPO).GetMs(), RtoMs: ttlProto(b.RTO).GetMs(),
+			RpoMs: ttlProto(b.RPO).GetMs(), RtoMs: ttlProto(b.RTO).GetMs(), MaxBytes: uint64(b.MaxBytes),
 			Schema: []byte(b.Schema), Indexes: mapSlice(b.Indexes, Index.proto), Datacenters: b.Datacenters.proto(),
 		}}, b.ignoredIn)
 	if reply.GetCreated() {
@@ -148,6 +156,8 @@ func (b Bucket) ignoredIn(reply *pb.CreateBucketResponse) string {
 		return "indexes on array elements, so the bucket exists with an index that skips arrays and must be dropped"
 	case reply.GetCreated() && max(b.RPO, b.RTO) > 0 && max(made.RPO, made.RTO) == 0:
 		return "recovery objectives, so the bucket exists without them"
+	case b.MaxBytes != 0 && made.MaxBytes == 0:
+		return "quotas, so the bucket exists without one"
 	}
 	return ""
 }
@@ -173,6 +183,7 @@ func (c *Client) AlterBucket(
 		RpoMs:  recoveryObjectiveProto(change.RPO, change.NoRPO),
 		RtoMs:  recoveryObjectiveProto(change.RTO, change.NoRTO),
 		Schema: []byte(change.Schema), IfSchema: []byte(change.IfSchema),
+		MaxBytes: limitProto(change.MaxBytes, change.NoMaxBytes),
 	}
 	switch {
 	case change.NoTTL:
@@ -187,6 +198,8 @@ func (c *Client) AlterBucket(
 			return "bucket schemas"
 		case max(request.GetRpoMs(), request.GetRtoMs()) > 0 && max(b.GetRpoMs(), b.GetRtoMs()) == 0:
 			return "recovery objectives"
+		case request.GetMaxBytes() != 0 && b.GetMaxBytes() == 0:
+			return "quotas"
 		}
 		return ""
 	}
@@ -260,8 +273,8 @@ func bucketFromProto(b *pb.Bucket) Bucket {
 		TTL: durationFromMillis(b.GetTtlMs()), RPO: durationFromMillis(b.GetRpoMs()),
 		RTO:     durationFromMillis(b.GetRtoMs()),
 		Created: causal.HLC(b.GetCreatedHlc()).Time(), Altered: causal.HLC(b.GetAlteredHlc()).Time(),
-		DeletedItems: int64(b.GetDeletedItems()),
-		Items:        int64(b.GetItems()), Bytes: int64(b.GetBytes()), Counted: b.Items != nil, Restoring: b.GetRestoring(),
+		DeletedItems: int64(b.GetDeletedItems()), MaxBytes: int64(b.GetMaxBytes()),
+		Items: int64(b.GetItems()), Bytes: int64(b.GetBytes()), Counted: b.Items != nil, Restoring: b.GetRestoring(),
 		RestoreMissing: b.GetRestoreMissing(), Internal: b.GetInternal(),
 		Schema: string(b.GetSchema()), Indexes: indexesFromProto(b.GetIndexes()),
 	}

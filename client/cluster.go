@@ -172,6 +172,8 @@ type NodeTroubles struct {
 	StuckLocks, StuckRecords uint64
 	// UDPBlocked is true if the node's recent gossip probes succeeded only over TCP.
 	UDPBlocked bool `json:",omitempty"`
+	// ThrottledUsers lists the users whose requests the node has recently rejected for their quotas.
+	ThrottledUsers []ThrottledUser `json:",omitempty"`
 	// IndexBuilds is the number of secondary indexes that the node has not finished building.
 	IndexBuilds uint32
 	// StreamLag is the largest publication lag among the DynamoDB stream shards that the node publishes,
@@ -334,7 +336,8 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords, UDPBlocked: t.UdpBlocked,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
-		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
+		ThrottledUsers: throttledUsersFromProto(t.ThrottledUsers),
+		DuplicateNode:  t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
 		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs), DiskForecast: diskForecastFromProto(t.DiskForecast),
 	}
 }

@@ -90,6 +90,13 @@ var (
 	// ErrOverloaded indicates that the node shed the request, or that the Client throttled it
 	// because too many calls were waiting. The call had no effect.
 	ErrOverloaded = errors.New("overloaded")
+	// ErrBucketQuota indicates that the write would add data to a bucket that has reached
+	// [Bucket.MaxBytes]. The Client does not retry it. The call had no effect, unless the error also
+	// matches [ErrOutcomeUnknown].
+	ErrBucketQuota = errors.New("bucket quota reached")
+	// ErrRateQuota indicates that the user has exceeded its [UserQuota], and that the call's deadline
+	// left no time to wait. The call had no effect, unless the error also matches [ErrOutcomeUnknown].
+	ErrRateQuota = errors.New("rate quota exceeded")
 	// ErrClockOffset indicates that the clock offset of a node or of the client is too large. The
 	// call had no effect.
 	ErrClockOffset = errors.New("clock offset too large")
@@ -125,6 +132,7 @@ const (
 	reasonClockOffset        = "CLOCK_OFFSET"
 	reasonInternal           = "INTERNAL"
 	reasonDiskFull           = "DISK_FULL"
+	reasonRateQuota          = "RATE_QUOTA"
 	reasonInvalidContext     = "INVALID_CONTEXT"
 	reasonValueTooLarge      = "VALUE_TOO_LARGE"
 	reasonWriterClosed       = "WRITER_CLOSED" // a counter rejected the writer ID; see counterWriter
@@ -168,6 +176,8 @@ var sentinelsByReason = map[string][]error{
 	"FORBIDDEN":               {ErrPermission},
 	"HINT_BUDGET":             {ErrOverloaded},
 	reasonDiskFull:            {ErrUnavailable},
+	"BUCKET_QUOTA":            {ErrBucketQuota},
+	reasonRateQuota:           {ErrRateQuota},
 	reasonInvalidSession:      {ErrInvalidSession, ErrInvalidArgument},
 	reasonSessionBehind:       {ErrSessionBehind, ErrUnavailable},
 	reasonSessionsUnsupported: {ErrUnsupported},

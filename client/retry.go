@@ -82,7 +82,7 @@ func (a failedAttempt) retryActionFor(k retrySafety) retryAction {
 	case reasonQuorumUnavailable, reasonDiskFull:
 		return retryOnceOnOtherNode
 	case reasonOverloaded, reasonQuorumNotReached, reasonOutcomeUnknown, reasonStaleEpoch, reasonSessionBehind,
-		reasonTransactionConflict:
+		reasonTransactionConflict, reasonRateQuota:
 		return retryAfterBackoff
 	case "":
 		switch a.err.Code {

@@ -184,7 +184,8 @@ func (k *putChunk) fill(pending []placedWrite) []placedWrite {
 			k.tallies[w.placementIndex] = k.newTally(k.placer.placements[w.placementIndex])
 		}
 		write := &k.req.Writes[w.index]
-		lacksSpace := !write.Write.Tombstone && k.placer.placements[w.placementIndex].lacksSpace(k.req.W, true)
+		lacksSpace := !write.Write.Tombstone &&
+			(k.placer.placements[w.placementIndex].lacksSpace(k.req.W, true) || k.c.quotaError(write.Item) != nil)
 		if k.tallies[w.placementIndex] != nil && !lacksSpace {
 			size += len(write.Item.Partition) + len(write.Item.Sort) + len(write.Write.Value)
 			k.items = append(k.items, chunkItem{placedWrite: w})

@@ -77,12 +77,13 @@ func (ch *Change) IsDelete() bool {
 	return pending != nil && item == nil
 }
 
-// CheckSpace returns ErrReplicasFull if a linearizable write that adds data to the item would fail so.
+// CheckSpace returns ErrReplicasFull or the error of Options.CheckQuota if a linearizable write that adds
+// data to the item would fail so.
 func (c *Coordinator) CheckSpace(item causal.ItemKey, group int) error {
 	if c.itemPlacement(item, group, nil).needsFullOwners() {
 		return ErrReplicasFull
 	}
-	return nil
+	return c.quotaError(item)
 }
 
 // sortForRead orders healthy owners for a read. Owners with full disks go last: they miss writes, and

@@ -49,7 +49,8 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 	return batchDecision, state
 }
 
-// checkFits returns an error if the result of applying w to base exceeds the size limit or the disks.
+// checkFits returns an error if the result of applying w to base exceeds the size limit, the disks or
+// the bucket's quota.
 func (r *paxosRound) checkFits(w *changeWaiter, base causal.State) error {
 	if err := r.c.localReplica.CheckSize(base, w.state); err != nil {
 		return err
@@ -57,7 +58,7 @@ func (r *paxosRound) checkFits(w *changeWaiter, base causal.State) error {
 	if r.pl.needsFullOwners() && !r.c.mayUseReserve(w, base.ValueBytes()) {
 		return ErrReplicasFull
 	}
-	return nil
+	return r.c.checkChangeQuota(w, base)
 }
 
 // decisionRank orders decisions by the work that they require. Apply and RecordRefusal need the

@@ -41,14 +41,16 @@ type apiConn struct {
 	aborted context.Context // canceled when the server aborts its requests
 	// unreadBody is set if the last handler returned before the end of the request body.
 	unreadBody atomic.Bool
-	overLimit  bool // the connection limit refuses the current request
-	busy       bool // the connection counts toward apiServer.busyConns
+	overLimit  bool                   // the connection limit refuses the current request
+	busy       bool                   // the connection counts toward apiServer.busyConns
+	rateState  admission.APIRateState // of the current request
 }
 
 type apiConnKey struct{}
 
 func apiConnContext(ctx context.Context, conn net.Conn) context.Context {
 	c := conn.(*apiConn)
+	ctx = admission.WithAPIRateState(ctx, &c.rateState)
 	return context.WithValue(tlsconn.ConnContext(ctx, c.Conn), apiConnKey{}, c)
 }
 
@@ -95,6 +97,7 @@ func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
 	conn := ctx.Value(apiConnKey{}).(*apiConn)
 	conn.overLimit = admission.BeginAPIRequest(ctx)
+	conn.rateState.Reset()
 	// If the node closed an idle connection at shutdown, a proxy could be sending a request on it.
 	if conn.overLimit || s.lameDuck.Load() {
 		w.Header().Set("Connection", "close")

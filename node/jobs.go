@@ -35,6 +35,7 @@ func (n *Node) jobs() []job {
 		fence{n}.probeRivals,
 		n.store.Stalls().Run,
 		n.afterReady(n.monitorReadiness),
+		n.afterReady(func(ctx context.Context) { n.bucketSizes.Run(ctx, n.admin) }),
 		// Sample the load even if this node's web console is disabled, because the consoles of
 		// other nodes chart the samples.
 		func(ctx context.Context) { n.activity.Run(ctx, n.metrics, n.admin) },

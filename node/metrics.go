@@ -43,6 +43,7 @@ func (m metricSource) Sample() telemetry.Sample {
 	m.addLoadStats(&s)
 	m.addGCStats(&s)
 	m.addReplicationStats(&s)
+	m.addQuotaStats(&s)
 	for name, age := range n.view.StorageFailures() {
 		s.StorageFailures = append(s.StorageFailures, telemetry.StorageFailure{Member: name, Age: age})
 	}

@@ -119,7 +119,7 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 	n.openScrubber()
 	n.openTopology()
 	n.openMetadataFetcher()
-	n.prober.SetPiggybackSources(n.backup.Archiver, n.accessControl, n.rollbackDetector)
+	n.prober.SetPiggybackSources(n.backup.Archiver, n.accessControl, n.rollbackDetector, n.userRates)
 	if err := n.openGossip(ctx, listeners, undo); err != nil {
 		return err
 	}
@@ -165,6 +165,7 @@ func (n *Node) openLocalComponents(ctx context.Context, undo *cleanupStack) (*li
 	if err := n.openAccessControl(); err != nil {
 		return nil, err
 	}
+	n.openQuotas()
 	n.openAdmission()
 	n.openReplicas()
 	return listeners, n.openConsensus(undo)

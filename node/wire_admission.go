@@ -18,6 +18,7 @@ func (n *Node) openAdmission() {
 		Cluster: n.view, Status: n.status, Access: n.accessControl, ExposurePolicy: n.exposurePolicy,
 		Distances:          n.view,
 		Load:               n.load,
+		Rates:              n.userRates,
 		Latency:            n.backgroundBudget,
 		RequireAuth:        n.cfg.PortTLS() == config.TLSRequire,
 		EnforcePermissions: n.cfg.Rights(), DryRunPermissions: n.cfg.RightsLater(),

@@ -4,7 +4,6 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/tableitem"
 )
 
@@ -22,7 +21,13 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 		},
 		IsBookkeeping: func(bucket uint64) bool {
 			b, ok := n.view.Snapshot().BucketByID(bucket)
-			return ok && (b.Name == metadata.TransactionBucket || b.Name == metadata.TableLeaseBucket || b.IsStreamLog())
+			return ok && b.IsBookkeeping()
+		},
+		CheckQuota: func(item causal.ItemKey) error {
+			if err := n.bucketSizes.Check(item.Bucket); err != nil && !archive.IsDrillMarker(item.Partition) {
+				return err
+			}
+			return nil
 		},
 	})
 	undo.add(func() error { n.coordinator.Close(); return nil })

@@ -81,6 +81,14 @@ func (t *itemTable) admitPut(it *itemUpdate, p *PutRequest, stagedBytes int) err
 	if p.Write.Tombstone || p.TTLUpdate.IsTouch() {
 		return t.admitItem(it, ClassRecovery, stagedBytes)
 	}
+	if p.MustNotGrow {
+		if err := t.loadForComparison(it); err != nil {
+			return err
+		}
+		if it.new.state.Grows(it.old.state) {
+			return ErrMustNotGrow
+		}
+	}
 	space := t.engine.space
 	err := space.admit(ClassGrowing, it.newSize(), stagedBytes)
 	if err == nil && p.MustShrink {

@@ -23,6 +23,8 @@ var (
 	ErrDiskFull = errors.New("storage: the disk is full")
 	// ErrMustShrink rejects a write that violates PutRequest.MustShrink.
 	ErrMustShrink = errors.New("storage: the write does not shrink the item")
+	// ErrMustNotGrow rejects a write that violates PutRequest.MustNotGrow.
+	ErrMustNotGrow = errors.New("storage: the write adds data to the item")
 	// ErrExcludedFromQuorum matches every *ExcludedFromQuorumError.
 	ErrExcludedFromQuorum = errors.New("storage: the replica is excluded from quorums")
 	// ErrNoClock is returned by a write that needs a clock before UseClock has been called.

@@ -29,6 +29,9 @@ type PutRequest struct {
 	// MustShrink is set if too few replicas have disk space. A new value then fails with ErrMustShrink
 	// unless it is smaller than the values that it replaces.
 	MustShrink bool
+	// MustNotGrow is set if the bucket has reached its quota. A new value then fails with ErrMustNotGrow
+	// if it adds data.
+	MustNotGrow bool
 	// Sync requests an fsync, for which the Commit waits. Without it, a process crash can lose the
 	// write.
 	Sync bool
@@ -83,7 +86,7 @@ type PutResult struct {
 // Put creates no version for a request ID that the item has already seen. Put has no effect if it
 // fails with ErrRequestIDTooOld or *causal.OffsetError (the request ID's time is out of bounds),
 // *causal.BoundError (the clock has reached the limit set by SetHLCBound), *ItemLimitError,
-// *HintQuotaError, ErrMustShrink or *DiskFullError.
+// *HintQuotaError, ErrMustShrink, ErrMustNotGrow or *DiskFullError.
 func (s *Store) Put(ctx context.Context, p PutRequest) (PutResult, Commit, error) {
 	result, c, err := s.put(ctx, p)
 	if err == nil && result.syncBeforeReplicating {
@@ -284,6 +287,7 @@ func (s *Store) CheckLimits(before, after causal.State) error {
 // applyPut adds hints for the owners in p.FallbackFor and p.HintTargets, and writes the item if its
 // state or its hints changed. The argument since is the creation time of new hints.
 func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causal.HLC) (*inFlightCommit, error) {
+	p.MustNotGrow = p.MustNotGrow && changed // the retry of an applied write may still add hints
 	for _, node := range p.FallbackFor {
 		added, err := it.addHintTarget(node, kindFallbackCopy, since, p.Epoch)
 		if err != nil {

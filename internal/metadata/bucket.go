@@ -72,6 +72,8 @@ type Bucket struct {
 	// RPO and RTO are the recovery objectives: the acceptable data loss and restore time after a
 	// disaster. Zero means no objective.
 	RPO, RTO time.Duration
+	// MaxBytes is the size at which the bucket rejects writes that add data. Zero means no quota.
+	MaxBytes uint64
 	// CreatedAt is the bucket's creation time. No data in the bucket is older.
 	CreatedAt causal.HLC
 	// Restore is the restore in progress, or nil if the bucket is open to clients.
@@ -167,7 +169,7 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 		RPO:    durationFromMillis(w.GetRpoMs()),
 		RTO:    durationFromMillis(w.GetRtoMs()),
 		wire:   w, entry: e, Restore: activeRestore(e), CreatedAt: causal.HLC(w.GetCreatedHlc()),
-		Internal: w.GetInternal(), Schema: string(w.GetSchema()),
+		Internal: w.GetInternal(), Schema: string(w.GetSchema()), MaxBytes: w.GetMaxBytes(),
 	}
 	if b.Schema != "" {
 		b.wire = proto.CloneOf(w)
@@ -269,7 +271,7 @@ func normalizeBucket(in *pb.Bucket, members int) (*pb.Bucket, error) {
 		R: levelOrQuorum(in.GetR()), W: levelOrQuorum(in.GetW()),
 		Conflict: in.GetConflict(), Durability: in.GetDurability(), TtlMs: in.GetTtlMs(),
 		RpoMs: in.GetRpoMs(), RtoMs: in.GetRtoMs(), Internal: in.GetInternal(),
-		Schema: bytes.Clone(in.GetSchema()),
+		Schema: bytes.Clone(in.GetSchema()), MaxBytes: in.GetMaxBytes(),
 	}
 	if centers := ring.Centers(in.GetDatacenters()); len(centers) > 0 {
 		out.Datacenters = maps.Clone(centers)
@@ -382,7 +384,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// sameSettings reports whether two normalized buckets have equivalent settings.
+// sameSettings reports whether two normalized buckets have equivalent settings, apart from their quotas.
 func sameSettings(a, b *pb.Bucket) bool {
 	same := func(x, y *pb.Consistency) bool {
 		return canonicalLevel(x, int(a.GetN())) == canonicalLevel(y, int(a.GetN()))

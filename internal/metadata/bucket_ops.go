@@ -144,6 +144,9 @@ func (c *Catalog) prepareNewBucket(ctx context.Context, in *pb.Bucket, restored 
 	if err == nil {
 		err = c.checkAndEnableSchema(ctx, want.GetName(), c.entry(want.GetName()).GetBucket().GetSchema(), want.GetSchema())
 	}
+	if err == nil {
+		err = c.checkAndEnableQuota(ctx, want.GetName(), want.GetMaxBytes())
+	}
 	if err == nil && want.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
 		err = c.meta.enableFeature(ctx, FeatureLinearizable)
 	}
@@ -164,8 +167,8 @@ func backOff(ctx context.Context, attempt int) error {
 	return ctx.Err()
 }
 
-// Alter changes a bucket's default R and W, durability, TTL and recovery objectives. Settings that
-// the request omits are unchanged. Errors include ErrNotBootstrapped, ErrUnknownBucket,
+// Alter changes a bucket's default R and W, durability, TTL, quota and recovery objectives. Settings
+// that the request omits are unchanged. Errors include ErrNotBootstrapped, ErrUnknownBucket,
 // *InvalidSettingError and *MajorityError.
 //
 // A request may instead change only the schema, which can also fail with ErrSchemaMismatch or
@@ -175,6 +178,9 @@ func (c *Catalog) Alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 		return c.alterSchema(ctx, req)
 	}
 	if err := c.enableObjectivesFeature(ctx, req.GetRpoMs(), req.GetRtoMs()); err != nil {
+		return nil, err
+	}
+	if err := c.checkAndEnableQuota(ctx, req.GetName(), req.GetMaxBytes()); err != nil {
 		return nil, err
 	}
 	release, err := c.beginBucketOp(ctx, opAlter, req.GetName())
@@ -224,6 +230,9 @@ func (c *Catalog) tryAlter(ctx context.Context, req *pb.AlterBucketRequest) (*Bu
 	}
 	next.Bucket.TtlMs = ttl.Milliseconds()
 	alterRecoveryObjectives(next.GetBucket(), req)
+	if req.MaxBytes != nil {
+		next.Bucket.MaxBytes = req.GetMaxBytes()
+	}
 	effective, _ := effectiveBucket(existing.GetBucket(), c.meta.Snapshot().Epoch)
 	if err := checkSettings(next.GetBucket(),
 		int(min(effective.GetN(), cmp.Or(effective.GetNextN(), effective.GetN())))); err != nil {
@@ -375,6 +384,8 @@ func (c *Catalog) recommitExisting(
 ) (*Bucket, error) {
 	if effective, _ := effectiveBucket(existing.GetBucket(), c.meta.Snapshot().Epoch); !sameSettings(effective, want) ||
 		!hasPlacementOf(effective, want) ||
+		// A quota that an operator adds must not break an application that creates its bucket at startup.
+		want.GetMaxBytes() != 0 && want.GetMaxBytes() != effective.GetMaxBytes() ||
 		restore == nil && !hasIndexesOf(effective, want) ||
 		restore != nil && !sameRestore(existing.GetRestore(), restore) {
 		return nil, fmt.Errorf("bucket %q: %w", want.GetName(), ErrBucketExists)

@@ -81,6 +81,9 @@ const (
 	// FeatureOffers means that a node answers pb.OfferState and pb.ReadRangeHashes.
 	FeatureOffers = FeatureLossRecords
 
+	// FeatureQuotas allows size quotas for buckets and rate quotas for users.
+	FeatureQuotas = FeatureLossRecords
+
 	// CurrentFeatureLevel is the feature level of this release.
 	CurrentFeatureLevel = FeatureLossRecords
 )

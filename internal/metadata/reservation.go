@@ -56,6 +56,7 @@ func winningEntry(committed, granted, requested *pb.BucketEntry, droppedGen uint
 func matchesReservation(e, requested *pb.BucketEntry) bool {
 	return e.GetGeneration() == requested.GetGeneration() && !e.GetDropped() &&
 		e.GetBucket().GetSharedGroup() == requested.GetBucket().GetSharedGroup() &&
+		e.GetBucket().GetMaxBytes() == requested.GetBucket().GetMaxBytes() &&
 		sameSettings(e.GetBucket(), requested.GetBucket()) &&
 		hasIndexesOf(e.GetBucket(), requested.GetBucket()) && hasIndexesOf(requested.GetBucket(), e.GetBucket()) &&
 		sameRestore(e.GetRestore(), requested.GetRestore())

@@ -101,6 +101,9 @@ func (c *Catalog) BeginRestoreInto(
 	if err := c.meta.enableFeature(ctx, restoreFeatureLevel(restore)); err != nil {
 		return nil, err
 	}
+	if err := c.checkAndEnableQuota(ctx, target.Name, settings.GetMaxBytes()); err != nil {
+		return nil, err
+	}
 	restored := proto.CloneOf(target.entry)
 	if err := errors.Join(c.restoreIndexes(restored, settings), c.checkAndEnableIndexes(ctx, settings)); err != nil {
 		return nil, err
@@ -263,6 +266,7 @@ func SettingsChangedAfter(b *pb.Bucket, at causal.HLC) bool {
 func copyAlterableSettings(to, from *pb.Bucket) {
 	to.R, to.W, to.Durability = levelOrQuorum(from.GetR()), levelOrQuorum(from.GetW()), from.GetDurability()
 	to.TtlMs, to.RpoMs, to.RtoMs = from.GetTtlMs(), from.GetRpoMs(), from.GetRtoMs()
+	to.MaxBytes = from.GetMaxBytes()
 }
 
 // RestoreStartedAt returns the start time of the last restore into the bucket, or 0 if there was

@@ -291,8 +291,9 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	table, lag := s.streamLag()
 	out := &pb.NodeTroubles{
 		StreamLagMs: lag.Milliseconds(), StreamLagTable: table,
-		IndexBuilds: uint32(s.store.Indexes().NumBuilding()),
-		Stalls:      s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic,
+		IndexBuilds:    uint32(s.store.Indexes().NumBuilding()),
+		ThrottledUsers: s.admission.ThrottledUsers(),
+		Stalls:         s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic,
 		RejectedNodes: gossip.RefusedNodes,
 		StuckLocks:    uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
 		DiskForecast: s.diskForecast(),

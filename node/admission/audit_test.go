@@ -13,6 +13,7 @@ import (
 func TestEveryAdministrativeMethodIsAudited(t *testing.T) {
 	readOnly := []string{
 		"Status", "Ring", "Locate", "Hints", "ListBuckets", "ListTasks", "GetTask", "PlanChanges", "DescribeArchive",
+		"ListUserQuotas",
 		"ListUndoItems", "ListDrills", "DescribeRing", "ListRights", "ListSlowRequests", "GetActivity",
 		"Top",
 	}

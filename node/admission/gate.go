@@ -30,6 +30,7 @@ import (
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/quota"
 	"github.com/starling-db/starling/node/telemetry"
 	"github.com/starling-db/starling/node/top"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -88,6 +89,7 @@ type Options struct {
 	ExposurePolicy ExposurePolicy  // decides whether callers at public IP addresses must authenticate
 	Latency        LatencyObserver // receives the latency of small single-item requests
 	Load           *top.Recorder   // counts requests by bucket, user and key; may be nil
+	Rates          *quota.Rates    // enforces the users' rate quotas; may be nil
 	// RequireAuth requires all callers to connect with TLS and authenticate.
 	RequireAuth bool
 	// EnforcePermissions denies calls that the user has no permission for. DryRunPermissions only
@@ -334,6 +336,9 @@ func (g *Gate) enterDataRequest(
 		return f
 	}
 	if err := g.CheckServing(); err != nil {
+		return nil, nil, finish(err)
+	}
+	if err := g.checkRateQuota(ctx, req); err != nil {
 		return nil, nil, finish(err)
 	}
 	allowance := g.Remote.Allowance(req)

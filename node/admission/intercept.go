@@ -24,6 +24,7 @@ func (g *Gate) UnaryInterceptor(
 	}
 	reply, err := handle(ctx, req)
 	g.RecordLoad(ctx, admitted, reply, err)
+	g.ChargeResponse(ctx, reply)
 	return reply, done(err)
 }
 
@@ -89,7 +90,11 @@ func (s *gatedStream) RecvMsg(m any) error {
 // SendMsg reauthorizes the caller before each reply, because a permission can be revoked while the
 // stream is open.
 func (s *gatedStream) SendMsg(m any) error {
-	if _, err := s.gate.authorize(s.ctx, s.method, s.req); err != nil {
+	ctx, err := s.gate.authorize(s.ctx, s.method, s.req)
+	if err != nil {
+		return err
+	}
+	if err := s.gate.paceStream(ctx, m); err != nil {
 		return err
 	}
 	s.gate.recordStreamedBytes(s.ctx, s.req, m)

@@ -32,12 +32,16 @@ func isRetryable(err error) bool {
 }
 
 // batchError returns the error of a whole batch, given the error of each item. As in DynamoDB,
-// retryable errors fail the batch only if no item was processed.
+// retryable errors fail the batch only if no item was processed. So does a full table.
 func batchError(errs []error) error {
-	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil && !isRetryable(err) }); i >= 0 {
+	anyProcessed := slices.Contains(errs, nil)
+	isFatal := func(err error) bool {
+		return err != nil && !isRetryable(err) && !(anyProcessed && toAPIError(err).isBucketQuota)
+	}
+	if i := slices.IndexFunc(errs, isFatal); i >= 0 {
 		return errs[i]
 	}
-	if slices.Contains(errs, nil) {
+	if anyProcessed {
 		return nil
 	}
 	return replaceErrorType(errs[0], transactionConflict, throttled)
@@ -94,6 +98,9 @@ func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (
 	writes, err := r.parseBatchWrites(ctx, in)
 	if err != nil {
 		return nil, err
+	}
+	if !slices.ContainsFunc(writes, func(w batchWrite) bool { return w.kind != kindDelete }) {
+		r.node.ExemptFromRateQuota(ctx)
 	}
 	changes, errs := make([]itemChange, len(writes)), make([]error, len(writes))
 	workers.ParallelFor(len(writes), func(i int) { changes[i], errs[i] = r.blindWrite(ctx, writes[i].itemWrite) })

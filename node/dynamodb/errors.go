@@ -58,7 +58,8 @@ type apiError struct {
 	Item                attr.Item            `json:",omitempty"`
 	CancellationReasons []cancellationReason `json:",omitempty"`
 
-	status int
+	status        int
+	isBucketQuota bool
 }
 
 func (e *apiError) Error() string { return e.Message }
@@ -103,6 +104,7 @@ var errorTypeByReason = map[string]errorType{
 	"IDEMPOTENCY_MISMATCH": idempotencyMismatch,
 	"CLOCK_OFFSET":         serviceUnavailable,
 	"DISK_FULL":            serviceUnavailable,
+	"BUCKET_QUOTA":         validationError, // SDKs would retry LimitExceededException
 	"STALE_EPOCH":          serviceUnavailable,
 }
 
@@ -142,6 +144,10 @@ func toAPIError(err error) *apiError {
 		return internalf("%s", e.Message)
 	case e.Reason == "INDEX_BUILDING":
 		return errorf(t, "%s: %s", attr.IndexBackfilling, e.Message)
+	case e.Is(client.ErrBucketQuota):
+		full := errorf(t, "%s", e.Message)
+		full.isBucketQuota = true
+		return full
 	case t == serviceUnavailable:
 		return unavailablef("%s", e.Message)
 	}

@@ -178,6 +178,9 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 	if ctx, err = r.authorizeStreamedTransaction(ctx, writes); err != nil {
 		return nil, err
 	}
+	if onlyDeletes(writes) {
+		r.node.ExemptFromRateQuota(ctx)
+	}
 	ctx = transaction.WithExtendedLimit(ctx)
 	tx := r.client.Transactions()
 	if in.ClientRequestToken != nil {
@@ -273,4 +276,16 @@ func (r *request) planTransaction(
 		return nil, cancellationError(errs)
 	}
 	return actions, nil
+}
+
+// onlyDeletes reports whether a transaction deletes items, and otherwise only checks conditions.
+func onlyDeletes(writes []*itemWrite) bool {
+	deletes := false
+	for _, w := range writes {
+		if w.kind == kindPut || w.kind == kindUpdate {
+			return false
+		}
+		deletes = deletes || w.kind == kindDelete
+	}
+	return deletes
 }

@@ -199,6 +199,7 @@ type deleteItemInput struct {
 }
 
 func (r *request) deleteItem(ctx context.Context, in *deleteItemInput) (any, error) {
+	r.node.ExemptFromRateQuota(ctx)
 	return r.writeItem(ctx, &in.singleWriteParams, writeSpec{kind: kindDelete, itemOrKey: in.Key}, in.ReturnValues)
 }
 

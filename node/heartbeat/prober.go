@@ -54,6 +54,12 @@ type RollbackDetector interface {
 	OnClockReport(remembered causal.HLC)
 }
 
+// UserDemand supplies this node's load from users with rate quotas for pings, and receives that of peers.
+type UserDemand interface {
+	Demand() []*pb.UserDemand
+	RecordDemand(from ring.NodeID, demand []*pb.UserDemand)
+}
+
 // Options holds the dependencies of a Prober.
 type Options struct {
 	Store    *storage.Store
@@ -86,6 +92,7 @@ type Prober struct {
 	backupProgress BackupProgress
 	access         AccessList
 	rollback       RollbackDetector
+	demand         UserDemand
 }
 
 // New returns a Prober. The caller must call SetPiggybackSources before the node contacts a peer.
@@ -100,8 +107,10 @@ func New(o Options) *Prober {
 
 // SetPiggybackSources registers the subsystems whose state is piggybacked on pings. They cannot be
 // passed to New, because they use the Prober to announce changes.
-func (p *Prober) SetPiggybackSources(archive BackupProgress, access AccessList, rollback RollbackDetector) {
-	p.backupProgress, p.access, p.rollback = archive, access, rollback
+func (p *Prober) SetPiggybackSources(
+	archive BackupProgress, access AccessList, rollback RollbackDetector, demand UserDemand,
+) {
+	p.backupProgress, p.access, p.rollback, p.demand = archive, access, rollback, demand
 }
 
 // HandlePing records the state in a peer's ping and returns the state of this node.
@@ -109,6 +118,7 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	if ping.GetProcess() != 0 { // a ping without a process ID only tests the connection
 		p.access.RecordFingerprint(from, ping.GetAccess())
 		p.view.RecordDiskFull(from, ping.GetDiskFull())
+		p.demand.RecordDemand(from, ping.GetDemand())
 	}
 	p.backupProgress.OnPeerReport(from, ping.GetProcess(), ping.GetArchive())
 	return &pb.PingReply{
@@ -119,6 +129,7 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 		DiskStalled:  p.store.Stalls().Duration() > 0,
 		DiskFull:     p.store.SpaceStats().Full,
 		ClockSuspect: p.skew.Suspect(),
+		Demand:       p.demand.Demand(),
 	}
 }
 
@@ -135,7 +146,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	peer := transport.Peer{ID: transport.NodeID(id), Addr: addr}
 	reply, err := p.pool.Call(ctx, peer, &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), Archive: p.backupProgress.Report(),
-		Access: p.access.Fingerprint(), DiskFull: p.store.SpaceStats().Full,
+		Access: p.access.Fingerprint(), DiskFull: p.store.SpaceStats().Full, Demand: p.demand.Demand(),
 	}}})
 	took := p.now().Sub(start)
 	p.recordLink(id, reply.GetPing(), err, took)
@@ -148,6 +159,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took, reply.GetPing().GetClockSuspect())
 		p.rollback.RecordClockBound(id, reply.GetPing().GetProcess(), reply.GetPing().GetHlcBound())
 		p.access.RecordFingerprint(id, reply.GetPing().GetAccess())
+		p.demand.RecordDemand(id, reply.GetPing().GetDemand())
 		p.backupProgress.OnPeerReport(id, reply.GetPing().GetProcess(), reply.GetPing().GetArchive())
 		p.rollback.OnClockReport(causal.HLC(reply.GetPing().GetRemembered()))
 	}

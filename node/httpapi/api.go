@@ -79,6 +79,9 @@ func (r *request) serve() (err error) {
 	if err := r.parseParams(segments); err != nil {
 		return err
 	}
+	if r.route.method == http.MethodDelete || strings.HasSuffix(r.route.pattern, "/batch/delete") {
+		r.node.ExemptFromRateQuota(ctx)
+	}
 	if r.route.kind == streamRoute {
 		return r.route.handle(r, ctx)
 	}

@@ -18,6 +18,7 @@ type bucketSettingsJSON struct {
 	W          levelJSON `json:"w"`
 	Durability string    `json:"durability"`
 	TTL        string    `json:"ttl"`
+	MaxBytes   *int64    `json:"max_bytes,omitempty"`
 }
 
 // levelJSON is a consistency level. A request may give a number of replicas as a JSON number.
@@ -51,6 +52,9 @@ func newBucketJSON(b client.Bucket) bucketJSON {
 	}
 	if b.TTL != 0 {
 		out.TTL = b.TTL.String()
+	}
+	if b.MaxBytes != 0 {
+		out.MaxBytes = &b.MaxBytes
 	}
 	return out
 }
@@ -98,6 +102,9 @@ func (s bucketSettingsJSON) parse() (c client.BucketChange, err error) {
 	if c.TTL == noTTL {
 		c.TTL, c.NoTTL = 0, true
 	}
+	if s.MaxBytes != nil {
+		c.MaxBytes, c.NoMaxBytes = *s.MaxBytes, *s.MaxBytes == 0
+	}
 	return c, err
 }
 
@@ -139,7 +146,7 @@ func (r *request) createBucket(ctx context.Context) error {
 	}
 	s, err := in.parse()
 	b := client.Bucket{Name: r.bucket, N: in.N, R: s.R, W: s.W, Durability: s.Durability, TTL: s.TTL}
-	b.Datacenters = in.Datacenters
+	b.Datacenters, b.MaxBytes = in.Datacenters, s.MaxBytes
 	if err := cmp.Or(err, parseField(&b.Conflict, "conflict", in.Conflict, client.ParseConflict)); err != nil {
 		return err
 	}

@@ -329,6 +329,9 @@ components:
         w: *level
         durability: *string
         ttl: *string
+        max_bytes:
+          type: integer
+          description: The size quota. A full bucket rejects writes that add data with 507. 0 removes the quota.
     Bucket:
       type: object
       properties:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -88,6 +89,7 @@ var statusByReason = map[string]int{
 	"STALE_TOKEN":        http.StatusPreconditionFailed,
 	"WATCH_TOO_OLD":      http.StatusGone,
 	"RESTORING":          http.StatusServiceUnavailable,
+	"BUCKET_QUOTA":       http.StatusInsufficientStorage,
 	reasonOutcomeUnknown: http.StatusGatewayTimeout,
 
 	"TRANSACTION_CONFLICT": http.StatusConflict,
@@ -145,7 +147,8 @@ func (r *request) sendProblem(err error) {
 	case http.StatusUnauthorized:
 		h.Set("WWW-Authenticate", `Bearer realm="starling"`)
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		h.Set("Retry-After", "1")
+		ms, _ := strconv.Atoi(p.Metadata["retry_after_ms"]) // 0 if the key is missing
+		h.Set("Retry-After", strconv.Itoa(max((ms+999)/1000, 1)))
 	}
 	if p.Current != nil {
 		h.Set("Etag", `"`+p.Current.Version+`"`)

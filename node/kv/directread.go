@@ -38,6 +38,9 @@ func (s *Service) tryCachedRead(
 	if reply, err = s.directReadReply(req, b.Policy, read.Item, result); err != nil {
 		return nil, false, nil
 	}
+	if err := s.gate.ChargeCachedRead(ctx, req, reply); err != nil {
+		return nil, true, err
+	}
 	s.gate.RecordCachedRead(ctx, req, reply, time.Since(receivedAt))
 	return reply, true, nil
 }

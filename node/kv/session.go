@@ -357,6 +357,7 @@ func admitAndStart[Request, Reply any](
 	}
 	start(ctx, req, func(reply Reply, err error) {
 		s.gate.RecordLoad(ctx, req, reply, err)
+		s.gate.ChargeResponse(ctx, reply)
 		done(reply, leave(err))
 	})
 }

@@ -64,7 +64,7 @@ func (r *replica) CreateVersion(
 		Group: req.Group, TimestampAbove: req.ReuseVersionAbove, Epoch: req.Epoch,
 	}
 	put.TTLUpdate, put.BaseState = req.TTLUpdate, req.SessionVersions
-	put.MustShrink = req.MustShrink
+	put.MustShrink, put.MustNotGrow = req.MustShrink, req.QuotaErr != nil
 	if put.DependsOnItem() {
 		partition := epoch.PartitionOf(ring.Token(put.Key.Token))
 		put.ReplicaMayBeStale = r.streamingTracker.MayBeStale(epoch, partition, req.Group)
@@ -93,6 +93,9 @@ func (r *replica) CreateVersion(
 	}
 	if errors.Is(err, storage.ErrNothingToTouch) {
 		err = NothingToTouchError()
+	}
+	if errors.Is(err, storage.ErrMustNotGrow) {
+		err = req.QuotaErr
 	}
 	if errors.Is(err, storage.ErrMustShrink) {
 		err = coordinator.ErrReplicasFull

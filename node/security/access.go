@@ -209,6 +209,14 @@ func errRequiresPeerTLS(feature string) error {
 		Message: feature + " require TLS between all nodes; start all nodes with --certs and without --tls accept"}
 }
 
+// CheckQuotasAvailable returns an error if the nodes do not share an access list, which holds user quotas.
+func (a *Access) CheckQuotasAvailable() error {
+	if !a.opts.PeersAuthenticated {
+		return errRequiresPeerTLS("user quotas")
+	}
+	return nil
+}
+
 // ChangePermissions grants or revokes permissions.
 func (a *Access) ChangePermissions(ctx context.Context, grants []*pb.Grant, revoke bool) error {
 	if !a.opts.PeersAuthenticated {

@@ -34,6 +34,8 @@ type Sample struct {
 	Gossip              Gossip
 	Storage             Storage
 	BucketSizes         []BucketSize // the largest buckets
+	BucketQuotas        []BucketQuota
+	UserQuotas          []UserQuota
 	StorageFailures     []StorageFailure
 	Transport           Transport
 	Streams             []StreamTraffic // one entry per kind of node-to-node stream
@@ -312,6 +314,20 @@ type Transactions struct {
 // Streams describes the DynamoDB streams that a node publishes.
 type Streams struct {
 	Lag time.Duration `metric:"dynamodb_stream_lag_seconds" help:"Time since the start of the last complete publication pass, for the slowest DynamoDB stream shard that this node publishes."`
+}
+
+// BucketQuota describes a bucket that has a size quota.
+type BucketQuota struct {
+	Bucket    string  `label:"bucket"`
+	MaxBytes  uint64  `metric:"bucket_quota_bytes" help:"The size quota of a bucket that has one."`
+	UsedRatio float64 `metric:"bucket_quota_used_ratio" help:"The bucket's size in the whole cluster, divided by its quota. From 1, the bucket rejects writes that add data."`
+}
+
+// UserQuota describes one limit of a user's rate quota.
+type UserQuota struct {
+	User      string  `label:"user"`
+	Limit     string  `label:"limit"`
+	UsedRatio float64 `metric:"user_quota_used_ratio" help:"The load that the user offers to the whole cluster, including rejected requests, divided by its limit on requests or on bytes."`
 }
 
 // Replication holds the replication lag for the loss of one datacenter.

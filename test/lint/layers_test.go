@@ -218,7 +218,7 @@ var layers = []layer{
 var nodePackages = []string{
 	"node/config", "node/fault", "node/clockguard", "node/cluster", "node/top",
 	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
-	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
+	"node/telemetry/diagnostics", "node/topology/consensus", "node/quota", "node/admission", "node/peers", "node/replica",
 	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing", "node/replag",
 	"node/diskgrowth", "node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
 	"node/dynamodb/attr", "node/dynamodb/expr", "node/dynamodb/sigv4", "node/dynamodb/table", "node/dynamodb/stream",

@@ -118,7 +118,7 @@ var adminMethodOptions = map[string]string{
 	"DescribeRing": "", "Disturb": "", "DropBucket": "", "GrantRights": "", "ListDrills": "",
 	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "",
 	"RestoreBucket": "", "RestoreCluster": "", "RevokeRights": "", "Ring": "", "SetArchiving": "", "SetPassword": "",
-	"RevokeToken": "", "SetBucketDefaults": "", "DisturbDatacenter": "",
+	"RevokeToken": "", "SetBucketDefaults": "", "DisturbDatacenter": "", "SetUserQuota": "", "ListUserQuotas": "",
 	"CheckArchive": "", "StartFullBackup": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
 	"StartUndo": "", "UndoItems": "", "Activity": "", "Top": "",

@@ -27,12 +27,14 @@ var ErrDocumentTooLarge = fmt.Errorf("too many permissions: the permission list 
 	maxDocumentBytes>>20)
 
 // Document is a node's copy of the access list: the grants, the password hashes, the revoked bearer
-// tokens and the cluster's shared keys. It is immutable: operations return a new Document.
+// tokens, the users' quotas and the cluster's shared keys. It is immutable: operations return a new
+// Document.
 type Document struct {
 	entries       map[grant]grantState // all grants, including revoked ones
 	keys          keyring.Ring
 	passwords     map[string]passwordState // keyed by user name
 	revokedTokens []string                 // sorted token IDs
+	quotas        map[string]quotaState    // keyed by user name; includes removed quotas
 	bytes         []byte                   // protobuf encoding of the fields above
 	fingerprint   uint64                   // hash of the encoding
 }
@@ -115,7 +117,7 @@ func vectorGreater(a, b map[ring.NodeID]uint64) bool {
 // stored on disk and sent to other nodes.
 func (d Document) withEncoding() (*Document, error) {
 	wire := &pb.AccessDocument{Keys: d.keys.Proto(), Passwords: passwordsToProto(d.passwords),
-		RevokedTokens: d.revokedTokens}
+		RevokedTokens: d.revokedTokens, Quotas: quotasToProto(d.quotas)}
 	for _, g := range d.sortedGrants() {
 		e := d.entries[g]
 		wire.Entries = append(wire.Entries, &pb.AccessEntry{
@@ -159,7 +161,7 @@ func decodeDocument(raw []byte) (*Document, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Document{entries: entries, keys: keys, passwords: passwords,
+	return Document{entries: entries, keys: keys, passwords: passwords, quotas: quotasFromProto(wire.GetQuotas()),
 		revokedTokens: sortedUnion(wire.GetRevokedTokens(), nil)}.withEncoding()
 }
 
@@ -212,6 +214,7 @@ func (d *Document) merge(o *Document) (*Document, error) {
 	}
 	next, err := Document{entries: entries, keys: d.keys.Union(o.keys...),
 		passwords:     mergePasswords(d.passwords, o.passwords),
+		quotas:        mergeQuotas(d.quotas, o.quotas),
 		revokedTokens: sortedUnion(d.revokedTokens, o.revokedTokens)}.withEncoding()
 	if err != nil || next.fingerprint == d.fingerprint {
 		return d, err
@@ -230,7 +233,8 @@ func (d *Document) withGrant(g grant, at causal.HLC) (*Document, error) {
 // withEntries returns a copy of d with its grants replaced by entries. The caller must call
 // withEncoding on the result to fill in the encoding and fingerprint.
 func (d *Document) withEntries(entries map[grant]grantState) Document {
-	return Document{entries: entries, keys: d.keys, passwords: d.passwords, revokedTokens: d.revokedTokens}
+	return Document{entries: entries, keys: d.keys, passwords: d.passwords, revokedTokens: d.revokedTokens,
+		quotas: d.quotas}
 }
 
 // withEncodingWithinLimit is like withEncoding, but returns ErrDocumentTooLarge if the result

@@ -65,6 +65,7 @@ type accessListView struct {
 	permissions   *Permissions
 	tokenKeys     []*macKeys // keys that sign bearer tokens; entry i is derived from doc.keys[i]
 	revokedTokens map[tokenIDHash]bool
+	quotas        map[string]Quota // only the users that have a limit
 }
 
 func newAccessListView(d *Document) *accessListView {
@@ -72,7 +73,7 @@ func newAccessListView(d *Document) *accessListView {
 	for _, id := range d.revokedTokens {
 		revoked[hashTokenID(id)] = true
 	}
-	return &accessListView{d, d.permissions(), deriveTokenKeys(d.keys), revoked}
+	return &accessListView{d, d.permissions(), deriveTokenKeys(d.keys), revoked, d.activeQuotas()}
 }
 
 // Open returns a Manager for the access list stored on disk.

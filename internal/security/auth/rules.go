@@ -343,6 +343,8 @@ var rulesByMethod = map[string]rule{
 	pb.Cluster_Recover_FullMethodName:           clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ChangeRights_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ListRights_FullMethodName:        clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_SetUserQuota_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_ListUserQuotas_FullMethodName:    clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ChangeKeys_FullMethodName:        clusterRule(pb.Right_RIGHT_ADMIN),
 
 	// An undo reverts items to their state in a backup. It requires admin because it reveals item
