@@ -32,6 +32,7 @@ const (
 type clusterState struct {
 	status  *client.Status
 	buckets []client.Bucket
+	sized   []client.Bucket // the buckets with their sizes, if any has a quota
 	ring    *client.RingDescription
 	layout  *ring.Layout
 	epoch   *ring.Epoch
@@ -42,6 +43,7 @@ type clusterState struct {
 type Cluster interface {
 	Status(context.Context, ...client.CallOption) (*client.Status, error)
 	Ring(context.Context, ...client.CallOption) (*client.Ring, error)
+	ListBuckets(context.Context, ...client.CallOption) ([]client.Bucket, error)
 	DescribeRing(context.Context, ...client.CallOption) (*client.RingDescription, error)
 	CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error)
 }
@@ -75,6 +77,9 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 		return s, err
 	}
 	s.buckets = routing.Buckets
+	if s.sized, err = fetchSizesForQuotas(ctx, c, s.buckets); err != nil {
+		return s, err
+	}
 	if routing.Epoch != nil {
 		s.epoch, s.layout = routing.Epoch, routing.Epoch.Base
 	}
@@ -104,6 +109,7 @@ var checks = []struct {
 	{"ring", checkRing, "no topology change is staged or in progress"},
 	{"data", checkReplicaSync, "no responding node reports missing data or overdue repair"},
 	{"gc", checkGC, "no responding node reports deleted or expired data to purge"},
+	{"quotas", checkQuotas, ""},
 	{"backups", checkBackups, "backups are up to date, and the last drill passed"},
 }
 
@@ -114,7 +120,7 @@ func diagnose(s clusterState) (all []Finding) {
 	}
 	for _, c := range checks {
 		found := c.run(&s)
-		if len(found) == 0 {
+		if len(found) == 0 && c.okMessage != "" {
 			found = []Finding{{State: StateOK, Message: c.okMessage}}
 		}
 		for _, f := range found {

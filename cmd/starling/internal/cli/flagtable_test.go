@@ -95,6 +95,7 @@ var (
 		"--read all": `"r":` + levelAllJSON, "--write all": `"w":` + levelAllJSON,
 		"--durability memory": "DURABILITY_MEMORY",
 		"--ttl 7h":            `"25200000"`, "--rpo 7s": `"rpoMs":"7000"`, "--rto 7s": `"rtoMs":"7000"`,
+		"--max-bytes 7GB": `"maxBytes":"7000000000"`,
 	}
 	permissionProbes  = flagProbes{"--bucket other": otherBucketJSON, "--prefix p": `"prefix":"cA=="`}
 	leaseHolderProbes = mergeProbes(bucketProbes, flagProbes{"--token 1": "token must be 16 hex digits"})
@@ -261,7 +262,10 @@ var flagCases = map[string]flagCase{
 	},
 		testedIn("cluster_scale_test.go", "--dry-run", "--wait"), forceProbes)},
 
-	"user list":     {},
+	"user list": {},
+	"user quota": {args: "app", flags: flagProbes{
+		"--requests 7": `"requestsPerSecond":"7"`, "--bytes 7kB": `"bytesPerSecond":"7000"`,
+	}},
 	"user grant":    {args: "app read --bucket default", flags: permissionProbes},
 	"user revoke":   {args: "app read --bucket default", flags: permissionProbes},
 	"user key":      {args: "app", flags: testedIn("accesskey_test.go", "--ttl")},

@@ -44,6 +44,7 @@ type bucketFlags struct {
 	// ttl is the default time to live. rpo and rto are the recovery point and recovery time
 	// objectives, which have the same syntax as a TTL.
 	ttl, rpo, rto cmdflag.TTL
+	maxBytes      cmdflag.Limit
 }
 
 func (f *bucketFlags) addLevelFlags(cmd *cobra.Command) {
@@ -58,6 +59,8 @@ func (f *bucketFlags) addAlterableFlags(cmd *cobra.Command) {
 	flags.StringVar(&f.durability, "durability", "",
 		"acknowledge writes after fsync (sync) or before fsync (memory) (default sync)")
 	flags.Var(&f.ttl, "ttl", "default time to live for values, such as 90s or 24h, or none (default none)")
+	f.maxBytes.IsSize = true
+	flags.Var(&f.maxBytes, "max-bytes", "size quota, such as 50GiB, or none (default none)")
 	flags.Var(&f.rpo, "rpo",
 		"recovery point objective: acceptable data loss window, such as 5s, or none (default none)")
 	flags.Var(&f.rto, "rto", "recovery time objective: acceptable restore time, such as 15m, or none (default none)")
@@ -65,6 +68,7 @@ func (f *bucketFlags) addAlterableFlags(cmd *cobra.Command) {
 
 func (f *bucketFlags) parse() (change client.BucketChange, conflict client.Conflict, err error) {
 	change.TTL, change.NoTTL = f.ttl.Duration, f.ttl.None
+	change.MaxBytes, change.NoMaxBytes = f.maxBytes.Value, f.maxBytes.None
 	change.RPO, change.NoRPO, change.RTO, change.NoRTO = f.rpo.Duration, f.rpo.None, f.rto.Duration, f.rto.None
 	err = cmp.Or(
 		cmdflag.ParseIfSet(&change.R, "-r", f.r, client.ParseLevel),
@@ -112,7 +116,7 @@ restore drills, by the metrics and by starling backup status.`,
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
 				bucket, created, err := c.CreateBucket(cmd.Context(), client.Bucket{
 					Name: args[0], N: n, R: change.R, W: change.W, Durability: change.Durability, Conflict: conflict,
-					TTL: change.TTL, RPO: change.RPO, RTO: change.RTO, Datacenters: datacenters,
+					TTL: change.TTL, RPO: change.RPO, RTO: change.RTO, Datacenters: datacenters, MaxBytes: change.MaxBytes,
 				})
 				if errors.Is(err, client.ErrBucketExists) {
 					return fmt.Errorf("%w; to see its settings, run: starling bucket show %s",
@@ -141,15 +145,16 @@ func bucketAlterCommand(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "alter BUCKET",
 		Short: "Change the default settings of a bucket",
-		Long: `Change a bucket's recovery objectives or its default request settings. Individual requests can
-override these defaults. Settings that you omit keep their current values. A new TTL applies only to
-values written after the change.
+		Long: `Change a bucket's size quota, recovery objectives or default request settings. Individual requests
+can override these defaults. Settings that you omit keep their current values. A new TTL applies only
+to values written after the change.
 
 The conflict policy cannot be changed. To change the replication factor, use starling cluster
 replicas.`,
 		Example: `  starling bucket alter readings -r one -w quorum
   starling bucket alter readings --durability sync
   starling bucket alter sessions --ttl none
+  starling bucket alter readings --max-bytes 50GiB
   starling bucket alter carts --rpo 5s --rto 15m`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -159,7 +164,7 @@ replicas.`,
 			}
 			if change == (client.BucketChange{}) {
 				return cmdenv.Usagef("bucket alter: nothing to change; specify -r, -w, --durability, --ttl, " +
-					"--rpo or --rto")
+					"--max-bytes, --rpo or --rto")
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
 				b, err := c.AlterBucket(cmd.Context(), args[0], change)
@@ -275,6 +280,10 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 	if !single {
 		header = append(header, "ITEMS", "BYTES")
 	}
+	hasQuotas := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return b.MaxBytes != 0 })
+	if hasQuotas {
+		header = append(header, "QUOTA")
+	}
 	hasObjectives := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return b.RPO != 0 || b.RTO != 0 })
 	if hasObjectives {
 		header = append(header, "RPO", "RTO")
@@ -300,6 +309,9 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 		default:
 			row = append(row, "-", "-")
 		}
+		if hasQuotas {
+			row = append(row, formatQuota(b))
+		}
 		if hasObjectives {
 			row = append(row, render.FormatRecoveryObjective(b.RPO), render.FormatRecoveryObjective(b.RTO))
 		}
@@ -316,6 +328,17 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 		}
 	}
 	return nil
+}
+
+// formatQuota formats a bucket's size quota, and the used part if the size is known.
+func formatQuota(b client.Bucket) string {
+	switch {
+	case b.MaxBytes == 0:
+		return "none"
+	case !b.Counted:
+		return humanize.Bytes(uint64(b.MaxBytes))
+	}
+	return humanize.QuotaUse(b.Bytes, b.MaxBytes)
 }
 
 // formatTTL formats a bucket's default TTL for display.

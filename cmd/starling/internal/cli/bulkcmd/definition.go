@@ -9,13 +9,14 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
-// bucketDefinition holds the schema and indexes of an exported bucket. It is a field of the items'
+// bucketDefinition holds the schema, indexes and quota of an exported bucket. It is a field of the items'
 // lines, because readers of an export expect every line to be an item.
 type bucketDefinition struct {
 	// Table is the portableTableSchema of a DynamoDB table, and Schema is the schema of any other bucket.
-	Table   json.RawMessage   `json:"table,omitempty"`
-	Schema  []byte            `json:"schema_base64,omitempty"`
-	Indexes []indexDefinition `json:"indexes,omitempty"`
+	Table    json.RawMessage   `json:"table,omitempty"`
+	Schema   []byte            `json:"schema_base64,omitempty"`
+	Indexes  []indexDefinition `json:"indexes,omitempty"`
+	MaxBytes int64             `json:"max_bytes,omitempty"`
 	// Omitted means that only the first line of the export has the other fields.
 	Omitted bool `json:"omitted,omitempty"`
 }
@@ -40,12 +41,12 @@ func isTable(b *client.Bucket) bool {
 	return b.Conflict == client.ConflictLinear && !errors.Is(err, table.ErrNotTable)
 }
 
-// encodeDefinition returns nil if b has neither a schema nor indexes.
+// encodeDefinition returns nil if b has no schema, indexes or quota.
 func encodeDefinition(b *client.Bucket) []byte {
-	if b.Schema == "" && len(b.Indexes) == 0 {
+	if b.Schema == "" && len(b.Indexes) == 0 && b.MaxBytes == 0 {
 		return nil
 	}
-	var d bucketDefinition
+	d := bucketDefinition{MaxBytes: b.MaxBytes}
 	if isTable(b) {
 		d.Table = portableTableSchema([]byte(b.Schema))
 	} else {

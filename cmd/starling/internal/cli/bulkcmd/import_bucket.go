@@ -85,7 +85,7 @@ func (i *importer) adoptDefinition(text []byte) (err error) {
 func (i *importer) createBucket(ctx context.Context, policy client.Conflict) error {
 	bucket := client.Bucket{Name: i.flags.bucket, Conflict: policy}
 	if i.definition != nil {
-		bucket.Schema = string(i.definition.Schema)
+		bucket.Schema, bucket.MaxBytes = string(i.definition.Schema), i.definition.MaxBytes
 		for _, ix := range i.definition.Indexes {
 			bucket.Indexes = append(bucket.Indexes, client.Index{Name: ix.Name, Fields: ix.Fields})
 		}
@@ -117,6 +117,9 @@ func (i *importer) noteDifferences(bucket *client.Bucket) {
 	}
 	if i.definition.Schema != nil && string(i.definition.Schema) != bucket.Schema {
 		i.env.Notef("The schema was not copied, because bucket %s already exists.", bucket.Name)
+	}
+	if i.definition.MaxBytes != 0 && i.definition.MaxBytes != bucket.MaxBytes {
+		i.env.Notef("The quota was not copied, because bucket %s already exists.", bucket.Name)
 	}
 	for _, want := range i.definition.Indexes {
 		matches := func(ix client.Index) bool { return ix.Name == want.Name && slices.Equal(ix.Fields, want.Fields) }

@@ -21,8 +21,8 @@ const (
 )
 
 // storeBatch writes a batch of rows and records the outcome of each. It returns an error only if
-// ctx is canceled, if a table refuses writes, or if no row was stored and a temporary error outlasted
-// the retries.
+// ctx is canceled, if a table or a full bucket refuses writes, or if no row was stored and a temporary
+// error outlasted the retries.
 func (i *importer) storeBatch(ctx context.Context, batch []row) error {
 	items := make([]client.PutItem, len(batch))
 	for n := range batch {
@@ -47,7 +47,7 @@ func (i *importer) storeBatch(ctx context.Context, batch []row) error {
 				collapsed++
 			}
 			i.finishRow(batch[n], nil, false)
-		case i.isRefusedByTable(items[n], o.Err):
+		case i.isRefusedByTable(items[n], o.Err), errors.Is(o.Err, client.ErrBucketQuota):
 			refusal = o.Err
 			i.finishRow(batch[n], nil, true)
 		case isPermanent(o.Err):
@@ -178,8 +178,10 @@ func (i *importer) retry(ctx context.Context, n int, attempt func(indexes []int)
 		indexes = slices.DeleteFunc(indexes, func(n int) bool {
 			// Stop retrying the items that succeeded, failed permanently or were denied permission.
 			// A permission error does not count as permanent, because the row itself is valid and a
-			// resumed import must try it again.
-			return failure(n) == nil || isPermanent(failure(n)) || errors.Is(failure(n), client.ErrPermission)
+			// resumed import must try it again. The same holds for a full bucket.
+			err := failure(n)
+			return err == nil || isPermanent(err) || errors.Is(err, client.ErrPermission) ||
+				errors.Is(err, client.ErrBucketQuota)
 		})
 		if len(indexes) > 0 && (time.Now().Add(delay).After(deadline) || !workers.Sleep(ctx, delay)) {
 			return

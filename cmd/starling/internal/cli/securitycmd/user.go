@@ -31,7 +31,8 @@ A name that starts with '@' is a role. Grant permissions to the role, then grant
   starling user revoke app`,
 	}
 	cmd.AddCommand(userListCommand(env), userGrantCommand(env), userRevokeCommand(env),
-		userPasswordCommand(env), userTokenCommand(env), userKeyCommand(env), userRevokeTokenCommand(env))
+		userPasswordCommand(env), userTokenCommand(env), userKeyCommand(env), userRevokeTokenCommand(env),
+		userQuotaCommand(env))
 	return cmd
 }
 

@@ -1,0 +1,60 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/test/memcluster"
+)
+
+func TestBucketQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cli{cluster: memcluster.Start(t, 1)}
+		for _, wrong := range []string{"0", "-1", "much"} {
+			if r := c.run(t, "bucket", "create", "team", "--max-bytes", wrong); r.code != cmdenv.ExitUsage {
+				t.Errorf("--max-bytes %s: exit %d", wrong, r.code)
+			}
+		}
+		c.mustRun(t, "bucket", "create", "team", "--max-bytes", "1KiB")
+		c.mustRun(t, "set", "-b", "team", "k", strings.Repeat("x", 511))
+		if list := c.mustRun(t, "bucket", "list"); !strings.Contains(list, "% of 1.0 KiB") {
+			t.Errorf("bucket list does not show the quota:\n%s", list)
+		}
+		file := filepath.Join(t.TempDir(), "team.jsonl")
+		if err := os.WriteFile(file, []byte(c.mustRun(t, "export", "team", "-o", "json")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c.mustRun(t, "import", "copy", file)
+		if shown := c.mustRun(t, "bucket", "show", "copy"); !strings.Contains(shown, "% of 1.0 KiB") {
+			t.Errorf("the copy lacks the quota:\n%s", shown)
+		}
+
+		c.mustRun(t, "bucket", "create", "full", "--max-bytes", "1")
+		c.mustRun(t, "set", "-b", "full", "other", "value")
+		time.Sleep(3 * time.Second)
+		start := time.Now()
+		if r := c.run(t, "import", "full", file); r.code == 0 || !strings.Contains(r.stderr, "import stopped") ||
+			!strings.Contains(r.stderr, "BUCKET_QUOTA") || time.Since(start) > 5*time.Second {
+			t.Errorf("an import into a full bucket: exit %d after %v\n%s", r.code, time.Since(start), r.stderr)
+		}
+		c.mustRun(t, "bucket", "alter", "full", "--max-bytes", "none")
+		c.mustRun(t, "set", "-b", "full", "new", "value")
+	})
+}
+
+func TestRestoreCarriesQuota(t *testing.T) {
+	withDrillCluster(t, func(t *testing.T, c cli) {
+		c.mustRun(t, "bucket", "alter", "carts", "--max-bytes", "1KiB")
+		time.Sleep(30 * time.Second)
+		c.mustRun(t, "drill", "restore", "carts") // compares the restored items with the full bucket's
+		c.mustRun(t, "restore", "carts", "--at", "10s", "--to", "restored", "--apply")
+		if shown := c.mustRun(t, "bucket", "show", "restored"); !strings.Contains(shown, "% of 1.0 KiB") {
+			t.Errorf("the restored bucket lacks the quota:\n%s", shown)
+		}
+	})
+}
