@@ -87,13 +87,13 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		})
 	}
 	want := []string{
-		"backup --help", "backup now", "backup status", "backup verify", "bucket list",
+		"backup --help", "backup now", "backup status", "backup verify", "bucket alter --max-bytes SIZE X", "bucket list",
 		"cert init", "cert node X", "cert show",
 		"cluster abort", "cluster apply", "cluster evacuate DC", "cluster join NAME", "cluster join X", "cluster plan",
 		"cluster replace NAME", "cluster replace X", "cluster replicas --help", "cluster replicas X",
 		"cluster skip X", "cluster status",
 		"doctor node", "drill list", "drill restore", "health", "health --http-addr HOST:7403", "hints", "ring KEY",
-		"status --partitions", "status --partitions --addr X", "task list",
+		"status --partitions", "status --partitions --addr X", "task list", "user quota X",
 	}
 	if got := slices.Sorted(maps.Keys(found)); !slices.Equal(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)

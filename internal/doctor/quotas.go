@@ -9,7 +9,6 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/shellquote"
 )
 
 // nearQuota is the fraction of a size quota at which a bucket gets a warning.
@@ -45,7 +44,7 @@ func bucketQuotaFindings(buckets []client.Bucket) (findings []Finding) {
 		name, use := humanize.Printable([]byte(b.Name)), humanize.QuotaUse(b.Bytes, b.MaxBytes)
 		f := Finding{
 			State: StateWarn, Message: "bucket " + name + " is near its quota: " + use,
-			Help: "delete items, or raise the quota: starling bucket alter --max-bytes SIZE " + shellquote.Positional(b.Name),
+			Help: "delete items, or raise the quota: starling bucket alter --max-bytes SIZE " + quoteArgs(b.Name),
 		}
 		if b.Bytes >= b.MaxBytes {
 			f.State, f.Message = StateFail, "bucket "+name+" has reached its quota and rejects writes that add data: "+use
@@ -73,8 +72,7 @@ func throttledUserFindings(s *client.Status) (findings []Finding) {
 			State: StateWarn, Nodes: nodesByUser[user],
 			Message: fmt.Sprintf("user %s has recently exceeded its rate quota on %s", humanize.Printable([]byte(user)),
 				humanize.Plural(len(nodesByUser[user]), "node", "nodes")),
-			Help: "reduce the user's load, or raise its quota; to see the quota, run starling user quota " +
-				shellquote.Positional(user),
+			Help: "reduce the user's load, or raise its quota; to see the quota, run starling user quota " + quoteArgs(user),
 		})
 	}
 	return findings

@@ -15,13 +15,3 @@ type pendingMethods struct{}
 func (pendingMethods) Top(ctx context.Context, r *pb.TopRequest) (*pb.TopResponse, error) {
 	return pb.UnimplementedClusterServer{}.Top(ctx, r)
 }
-
-func (pendingMethods) SetUserQuota(ctx context.Context, r *pb.SetUserQuotaRequest) (*pb.SetUserQuotaResponse, error) {
-	return pb.UnimplementedClusterServer{}.SetUserQuota(ctx, r)
-}
-
-func (pendingMethods) ListUserQuotas(
-	ctx context.Context, r *pb.ListUserQuotasRequest,
-) (*pb.ListUserQuotasResponse, error) {
-	return pb.UnimplementedClusterServer{}.ListUserQuotas(ctx, r)
-}

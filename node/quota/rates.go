@@ -11,10 +11,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/starling-db/starling/internal/humanize"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -226,7 +226,7 @@ func (u *User) Admit(items, bytes int) error {
 	if requestWait >= byteWait {
 		return u.rejection(requestLimit, maxRequests, fmt.Sprint(maxRequests, " requests"), requestWait)
 	}
-	return u.rejection(byteLimit, maxBytes, humanize.Bytes(maxBytes), byteWait)
+	return u.rejection(byteLimit, maxBytes, config.Bytes(maxBytes).String(), byteWait)
 }
 
 func (u *User) rejection(limit string, quota uint64, amount string, wait time.Duration) error {

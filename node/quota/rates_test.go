@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
@@ -107,7 +106,11 @@ func TestTenTimesTheRate(t *testing.T) {
 			}
 			wantNear(t, fmt.Sprint("requests per second through ", nodes), float64(admitted)/seconds, rate)
 		}
-		wantFinding(t, c.admin, doctor.StateWarn, "user app has recently exceeded its rate quota on 3 nodes")
+		for _, n := range must(c.admin.Status(t.Context())).Nodes {
+			if users := n.Troubles.ThrottledUsers; len(users) != 1 || users[0].User != "app" || users[0].Rejected == 0 {
+				t.Errorf("%s reports the throttled users %v", n.Name, users)
+			}
+		}
 	})
 }
 

@@ -12,10 +12,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/starling-db/starling/internal/humanize"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -102,8 +102,8 @@ func (s *Sizes) Check(bucketID uint64) error {
 	}
 	return &rpcerr.Fault{
 		Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_BUCKET_QUOTA,
-		Message: fmt.Sprintf("bucket %s holds %s and has reached its quota of %s; delete items or raise the quota",
-			rpcerr.QuoteTruncated(b.Name), humanize.Bytes(size), humanize.Bytes(b.MaxBytes)),
+		Message: fmt.Sprintf("bucket %s holds %d bytes and has reached its quota of %s; delete items or raise the quota",
+			rpcerr.QuoteTruncated(b.Name), size, config.Bytes(b.MaxBytes)),
 		Metadata: map[string]string{
 			"bucket": b.Name, "size": strconv.FormatUint(size, 10), "quota": strconv.FormatUint(b.MaxBytes, 10),
 		},

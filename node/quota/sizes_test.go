@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 )
@@ -57,17 +56,6 @@ func wantOK(t *testing.T, what string, err error) {
 	}
 }
 
-func wantFinding(t *testing.T, db *client.Client, state, text string) {
-	t.Helper()
-	findings := must(doctor.RunChecks(t.Context(), db))
-	for _, f := range findings {
-		if f.Check == "quotas" && f.State == state && strings.Contains(f.Message, text) {
-			return
-		}
-	}
-	t.Errorf("doctor does not report %q: %+v", text, findings)
-}
-
 func wantMetric(t *testing.T, c *testcluster.Cluster, node int, prefix string) {
 	t.Helper()
 	web := c.HTTPClient()
@@ -86,7 +74,6 @@ func TestBucketStopsNearQuotaAndResumes(t *testing.T) {
 		c, db := startCluster(t)
 		ctx, value := t.Context(), make([]byte, 1000)
 		create(t, db, client.Bucket{Name: "team", MaxBytes: quota})
-		wantFinding(t, db, doctor.StateOK, "no bucket is near")
 		// One partition key holds everything, and the load fills the bucket in ten seconds.
 		var written []client.Key
 		for i := range 320 {
@@ -102,7 +89,6 @@ func TestBucketStopsNearQuotaAndResumes(t *testing.T) {
 		if size < quota || size > quota*5/4 {
 			t.Errorf("the bucket stopped at %d bytes, with a quota of %d", size, quota)
 		}
-		wantFinding(t, db, doctor.StateFail, "bucket team has reached its quota")
 		wantMetric(t, c, 2, `starling_bucket_quota_bytes{bucket="team"} 200000`)
 		wantMetric(t, c, 2, `starling_bucket_quota_used_ratio{bucket="team"} 1.`)
 		wantOK(t, "another bucket", errOf(db.Put(ctx, "default", key("k"), value)))

@@ -37,6 +37,9 @@ func TestBucketQuota(t *testing.T) {
 		c.mustRun(t, "bucket", "create", "full", "--max-bytes", "1")
 		c.mustRun(t, "set", "-b", "full", "other", "value")
 		time.Sleep(3 * time.Second)
+		if report := c.run(t, "doctor").out; !strings.Contains(report, "bucket full has reached its quota") {
+			t.Errorf("doctor does not report the full bucket:\n%s", report)
+		}
 		start := time.Now()
 		if r := c.run(t, "import", "full", file); r.code == 0 || !strings.Contains(r.stderr, "import stopped") ||
 			!strings.Contains(r.stderr, "BUCKET_QUOTA") || time.Since(start) > 5*time.Second {

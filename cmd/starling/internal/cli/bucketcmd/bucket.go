@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/humanize"
 	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/node/config"
 )
 
 // New returns the bucket command.
@@ -59,7 +60,7 @@ func (f *bucketFlags) addAlterableFlags(cmd *cobra.Command) {
 	flags.StringVar(&f.durability, "durability", "",
 		"acknowledge writes after fsync (sync) or before fsync (memory) (default sync)")
 	flags.Var(&f.ttl, "ttl", "default time to live for values, such as 90s or 24h, or none (default none)")
-	f.maxBytes.IsSize = true
+	f.maxBytes = cmdflag.SizeLimit(config.ParseBytes)
 	flags.Var(&f.maxBytes, "max-bytes", "size quota, such as 50GiB, or none (default none)")
 	flags.Var(&f.rpo, "rpo",
 		"recovery point objective: acceptable data loss window, such as 5s, or none (default none)")

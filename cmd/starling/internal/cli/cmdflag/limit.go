@@ -3,15 +3,22 @@ package cmdflag
 import (
 	"errors"
 	"strconv"
-
-	"github.com/starling-db/starling/node/config"
 )
 
 // Limit is the value of a flag that sets a quota: a positive number, or "none" to remove the quota.
 type Limit struct {
-	IsSize bool // the number may have a unit, such as GiB
-	Value  int64
-	None   bool
+	Value int64
+	None  bool
+
+	parseSize func(string) (int64, error) // nil for a plain number
+}
+
+// SizeLimit returns a Limit for a size with a unit.
+func SizeLimit[Size ~int64](parse func(string) (Size, error)) Limit {
+	return Limit{parseSize: func(text string) (int64, error) {
+		size, err := parse(text)
+		return int64(size), err
+	}}
 }
 
 // Set implements pflag.Value.
@@ -20,12 +27,12 @@ func (l *Limit) Set(text string) error {
 	if l.None {
 		return nil
 	}
-	if l.IsSize {
-		size, err := config.ParseBytes(text)
+	if l.parseSize != nil {
+		size, err := l.parseSize(text)
 		if err != nil {
 			return err
 		}
-		l.Value = int64(size)
+		l.Value = size
 	} else if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		l.Value = n
 	}
@@ -48,7 +55,7 @@ func (l *Limit) String() string {
 
 // Type implements pflag.Value.
 func (l *Limit) Type() string {
-	if l.IsSize {
+	if l.parseSize != nil {
 		return "size"
 	}
 	return "int"

@@ -13,10 +13,11 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/node/config"
 )
 
 func userQuotaCommand(env *cmdenv.Env) *cobra.Command {
-	requests, bytes := cmdflag.Limit{}, cmdflag.Limit{IsSize: true}
+	requests, bytes := cmdflag.Limit{}, cmdflag.SizeLimit(config.ParseBytes)
 	cmd := &cobra.Command{
 		Use:   "quota [USER]",
 		Short: "Set or list the maximum rates of users",
