@@ -91,11 +91,10 @@ var (
 	// because too many calls were waiting. The call had no effect.
 	ErrOverloaded = errors.New("overloaded")
 	// ErrBucketQuota indicates that the write would add data to a bucket that has reached
-	// [Bucket.MaxBytes]. The Client does not retry it. The call had no effect, unless the error also
-	// matches [ErrOutcomeUnknown].
+	// [Bucket.MaxBytes]. The Client does not retry it. The call had no effect.
 	ErrBucketQuota = errors.New("bucket quota reached")
 	// ErrRateQuota indicates that the user has exceeded its [UserQuota], and that the call's deadline
-	// left no time to wait. The call had no effect, unless the error also matches [ErrOutcomeUnknown].
+	// left no time to wait. The call had no effect.
 	ErrRateQuota = errors.New("rate quota exceeded")
 	// ErrClockOffset indicates that the clock offset of a node or of the client is too large. The
 	// call had no effect.

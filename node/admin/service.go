@@ -50,7 +50,6 @@ type Service struct {
 	// Embedding UnsafeClusterServer instead of UnimplementedClusterServer makes an RPC without a
 	// handler a compile error.
 	pb.UnsafeClusterServer
-	pendingRPCs
 
 	*statusHandler
 	*bucketHandler

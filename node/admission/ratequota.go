@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -97,16 +96,9 @@ func (g *Gate) ChargeResponse(ctx context.Context, reply any) {
 }
 
 // ChargeCachedRead applies the caller's rate quota to a read that was served without a call to Enter.
-// After an error, the caller must discard the reply.
+// ctx must come from CheckAccessContext. After an error, the caller must discard the reply.
 func (g *Gate) ChargeCachedRead(ctx context.Context, req *pb.OwnRequest, reply *pb.OwnReply) error {
-	if !g.opts.Rates.InUse() || req.GetDigestOnly() {
-		return nil
-	}
-	ctx, err := g.authorize(ctx, auth.DirectReadMethod, req) // identifies the user of a bearer token
-	if err != nil {
-		return err
-	}
-	if user, _ := g.rateLimiter(ctx); user != nil {
+	if user, _ := g.rateLimiter(ctx); user != nil && !req.GetDigestOnly() {
 		return user.Admit(1, costOfRequest(req).bytes+responseBytes(reply))
 	}
 	return nil
