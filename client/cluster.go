@@ -80,6 +80,8 @@ type Status struct {
 	// ExpiringTokens lists the tokens and access keys that are in use and expire within a week, the
 	// earliest first. Each node contributes at most 16.
 	ExpiringTokens []ExpiringToken `json:",omitempty"`
+	// ThrottledUsers lists, for each node, the users whose requests it has recently rejected for their quotas.
+	ThrottledUsers []ThrottledUser `json:",omitempty"`
 }
 
 // NodeStatus describes one node in a [Status].
@@ -172,8 +174,6 @@ type NodeTroubles struct {
 	StuckLocks, StuckRecords uint64
 	// UDPBlocked is true if the node's recent gossip probes succeeded only over TCP.
 	UDPBlocked bool `json:",omitempty"`
-	// ThrottledUsers lists the users whose requests the node has recently rejected for their quotas.
-	ThrottledUsers []ThrottledUser `json:",omitempty"`
 	// IndexBuilds is the number of secondary indexes that the node has not finished building.
 	IndexBuilds uint32
 	// StreamLag is the largest publication lag among the DynamoDB stream shards that the node publishes,
@@ -289,6 +289,7 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 		Nodes: mapSlice(reply.Nodes, nodeStatusFromProto), OpenTo: reply.OpenTo,
 		Replication: replicationLagsFromProto(reply), PartitionHealth: partitionHealthFromProto(reply.PartitionHealth),
 		Links: linkTroublesFromProto(reply), ExpiringTokens: expiringTokensFromProto(reply),
+		ThrottledUsers: throttledUsersFromProto(reply),
 	}
 	if o.includePartitionLags {
 		s.Lags = mapSlice(reply.Lags, partitionLagFromProto)
@@ -336,8 +337,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords, UDPBlocked: t.UdpBlocked,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
-		ThrottledUsers: throttledUsersFromProto(t.ThrottledUsers),
-		DuplicateNode:  t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
+		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
 		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs), DiskForecast: diskForecastFromProto(t.DiskForecast),
 	}
 }

@@ -32,6 +32,8 @@ type UserQuotaChange struct {
 type ThrottledUser struct {
 	// User is the user's name.
 	User string
+	// Node is the node's name.
+	Node string
 	// Rejected is the number of requests that the node has rejected for this reason.
 	Rejected uint64
 	// Ago is the time since the last rejection.
@@ -71,9 +73,11 @@ func userQuotaFromProto(q *pb.UserQuota) UserQuota {
 	return UserQuota{q.GetUser(), int64(q.GetRequestsPerSecond()), int64(q.GetBytesPerSecond())}
 }
 
-func throttledUsersFromProto(users []*pb.ThrottledUser) (out []ThrottledUser) {
-	for _, u := range users {
-		out = append(out, ThrottledUser{u.GetUser(), u.GetRejected(), durationFromMillis(u.GetAgoMs())})
+func throttledUsersFromProto(status *pb.StatusResponse) (out []ThrottledUser) {
+	for _, n := range status.Nodes {
+		for _, u := range n.GetTroubles().GetThrottledUsers() {
+			out = append(out, ThrottledUser{u.GetUser(), n.Name, u.GetRejected(), durationFromMillis(u.GetAgoMs())})
+		}
 	}
 	return out
 }

@@ -59,13 +59,8 @@ func bucketQuotaFindings(buckets []client.Bucket) (findings []Finding) {
 
 func throttledUserFindings(s *client.Status) (findings []Finding) {
 	nodesByUser := map[string][]string{}
-	for _, n := range s.Nodes {
-		if n.Troubles == nil {
-			continue
-		}
-		for _, u := range n.Troubles.ThrottledUsers {
-			nodesByUser[u.User] = append(nodesByUser[u.User], n.Name)
-		}
+	for _, u := range s.ThrottledUsers {
+		nodesByUser[u.User] = append(nodesByUser[u.User], u.Node)
 	}
 	for _, user := range slices.Sorted(maps.Keys(nodesByUser)) {
 		findings = append(findings, Finding{

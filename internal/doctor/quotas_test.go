@@ -19,9 +19,8 @@ func TestQuotaFindings(t *testing.T) {
 	if got := bucketQuotaFindings([]client.Bucket{{Name: "unmeasured", MaxBytes: 1000}}); len(got) != 0 {
 		t.Errorf("a bucket of unknown size: %+v", got)
 	}
-	throttled := &client.NodeTroubles{ThrottledUsers: []client.ThrottledUser{{User: "app", Rejected: 1}}}
-	got := throttledUserFindings(&client.Status{Nodes: []client.NodeStatus{
-		{Name: "n1", Troubles: throttled}, {Name: "n2"}, {Name: "n3", Troubles: throttled},
+	got := throttledUserFindings(&client.Status{ThrottledUsers: []client.ThrottledUser{
+		{User: "app", Node: "n1", Rejected: 1}, {User: "app", Node: "n3", Rejected: 1},
 	}})
 	if len(got) != 1 || got[0].State != StateWarn || !slices.Equal(got[0].Nodes, []string{"n1", "n3"}) {
 		t.Errorf("a user that two nodes throttle: %+v", got)

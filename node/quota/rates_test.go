@@ -106,9 +106,13 @@ func TestTenTimesTheRate(t *testing.T) {
 			}
 			wantNear(t, fmt.Sprint("requests per second through ", nodes), float64(admitted)/seconds, rate)
 		}
-		for _, n := range must(c.admin.Status(t.Context())).Nodes {
-			if users := n.Troubles.ThrottledUsers; len(users) != 1 || users[0].User != "app" || users[0].Rejected == 0 {
-				t.Errorf("%s reports the throttled users %v", n.Name, users)
+		status := must(c.admin.Status(t.Context()))
+		if len(status.ThrottledUsers) != len(status.Nodes) {
+			t.Fatalf("the throttled users are %v", status.ThrottledUsers)
+		}
+		for i, u := range status.ThrottledUsers {
+			if u.User != "app" || u.Node != status.Nodes[i].Name || u.Rejected == 0 {
+				t.Errorf("%s reports the throttled user %v", status.Nodes[i].Name, u)
 			}
 		}
 	})

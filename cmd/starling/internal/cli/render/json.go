@@ -34,7 +34,7 @@ import (
 // panics at run time, so when a Go field is renamed, keep its JSON name with the name=Field syntax.
 var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Status](): "cluster cluster_id epoch partitions answered_by=Node version time nodes " +
-		"partition_lags=Lags? open_to? replication? partition_health? links? expiring_tokens?",
+		"partition_lags=Lags? open_to? replication? partition_health? links? expiring_tokens? throttled_users?",
 	reflect.TypeFor[client.PartitionHealth](): "under_replicated unavailable unavailable_buckets?",
 	reflect.TypeFor[client.LinkTrouble](): "from to liveness silent_ms? loss? round_trip_us? min_round_trip_us? " +
 		"udp_blocked?",
@@ -47,7 +47,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.NodeSecurity](): "tls client_tls auth insecure open_to? trusted_cas? " +
 		"certificate_expires? certificate_renews? ca_expires?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
-		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? udp_blocked? throttled_users? " +
+		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? udp_blocked? " +
 		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms? disk_forecast?",
 	reflect.TypeFor[client.DiskForecast](): "full_in_ms bytes_per_hour buckets",
 	reflect.TypeFor[client.BucketGrowth](): "bucket bytes_per_hour",
@@ -87,7 +87,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"ttl_ms rpo_ms? rto_ms? created? altered? items?Counted bytes?Counted restoring? restore_missing? internal? " +
 		"schema? shared_group? deleted_items? max_bytes?",
 	reflect.TypeFor[client.UserQuota]():      "user requests_per_second bytes_per_second",
-	reflect.TypeFor[client.ThrottledUser]():  "user rejected ago_ms",
+	reflect.TypeFor[client.ThrottledUser]():  "user node rejected ago_ms",
 	reflect.TypeFor[client.BucketDefaults](): "n datacenters? r w",
 	reflect.TypeFor[client.Hints]():          "hints missing",
 	reflect.TypeFor[client.HintStatus]():     "holder holder_id target target_id items bytes oldest_ms",
