@@ -50,6 +50,12 @@ func newPseudonymizer(s *client.Status) *pseudonymizer {
 			p.addHost(addr)
 		}
 	}
+	for _, t := range s.ExpiringTokens {
+		p.addUser(t.User)
+	}
+	for _, u := range s.ThrottledUsers {
+		p.addUser(u.User)
+	}
 	return p
 }
 

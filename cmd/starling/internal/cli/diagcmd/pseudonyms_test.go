@@ -38,3 +38,15 @@ func TestUserPseudonyms(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+// The status names users even if no node's metrics or log could be fetched.
+func TestUsersInStatusGetPseudonyms(t *testing.T) {
+	p := newPseudonymizer(&client.Status{
+		ExpiringTokens: []client.ExpiringToken{{User: "ann", ID: "01ab@ann"}, {}},
+		ThrottledUsers: []client.ThrottledUser{{User: "bob"}},
+	})
+	const text, want = "a token of user ann, 01ab@ann; bob", "a token of user user-1, 01ab@user-1; user-2"
+	if got := p.replaceText(text); got != want {
+		t.Errorf("got %s", got)
+	}
+}
