@@ -188,7 +188,7 @@ func (g *Gate) Enter(ctx context.Context, method string, req any) (_ context.Con
 	}
 	g.auditDryRunDenial(ctx, method, req)
 	if method == pb.KV_WaitChange_FullMethodName {
-		return g.enterWaitChange(ctx)
+		return g.enterWaitChange(ctx, req)
 	}
 	if op, level, size := classifyRequest(req); op != "" {
 		return g.enterDataRequest(ctx, req, op, level, size)

@@ -13,7 +13,7 @@ const MaxWaitChangeCalls = 10_000
 // enterWaitChange implements Enter for WaitChange, a long poll for a change to one item. These
 // calls are mostly idle, so they count against MaxWaitChangeCalls instead of the in-flight request
 // limit.
-func (g *Gate) enterWaitChange(ctx context.Context) (_ context.Context, done func(error) error, _ error) {
+func (g *Gate) enterWaitChange(ctx context.Context, req any) (_ context.Context, done func(error) error, _ error) {
 	const op = "wait_change"
 	if call := ClientCallFromContext(ctx); call != nil {
 		call.admissionDecided = true
@@ -29,6 +29,9 @@ func (g *Gate) enterWaitChange(ctx context.Context) (_ context.Context, done fun
 		return err
 	}
 	if err := g.CheckServing(); err != nil {
+		return nil, nil, finish(err)
+	}
+	if err := g.checkRateQuota(ctx, req); err != nil {
 		return nil, nil, finish(err)
 	}
 	userSlot, err := g.acquireUserSlot(ctx, requestKind(op, 0), start)

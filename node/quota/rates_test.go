@@ -193,6 +193,29 @@ func TestClientWaitsForItsQuota(t *testing.T) {
 	})
 }
 
+// A wait for an outdated version returns the value at once, like a read.
+func TestWaitChangeIsLimited(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, ctx := startSecureCluster(t), t.Context()
+		_, _, err := c.admin.CreateBucket(ctx, client.Bucket{Name: "linear", Conflict: client.ConflictLinear})
+		wantOK(t, "create", err)
+		must(c.admin.Put(ctx, "linear", key("k"), []byte("value")))
+		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 1})
+		app, admitted := c.kv("app", 0), 0
+		wait := &pb.WaitChangeRequest{Bucket: "linear", Key: &pb.ItemKey{PartitionKey: key("k").Partition}}
+		for range 20 {
+			if _, err := app.WaitChange(ctx, wait); err == nil {
+				admitted++
+			} else if !strings.Contains(err.Error(), "has exceeded its quota") {
+				t.Fatal(err)
+			}
+		}
+		if admitted == 0 || admitted > 5 {
+			t.Errorf("%d of 20 waits passed a quota of 1 request per second", admitted)
+		}
+	})
+}
+
 func TestSilentPeerLosesItsShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quotas := map[string]auth.Quota{"app": {RequestsPerSecond: 100}}
