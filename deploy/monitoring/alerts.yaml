@@ -195,6 +195,22 @@ groups:
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdamagestays
 
       # Replicas
+      - alert: StarlingPartitionsUnavailable
+        # The minimum ignores an isolated node, which sees all others as down. Sloppy quorums may still
+        # succeed; StarlingRequestsFail pages if requests do not.
+        expr: min by (job) (starling_partitions_unavailable) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $value }} partitions have too few live owners for a strict quorum'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingpartitionsunavailable
+      - alert: StarlingPartitionsUnderReplicated
+        expr: max by (job) (starling_partitions_under_replicated) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $value }} partitions are missing a replica'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingpartitionsunderreplicated
       - alert: StarlingHintsOld
         expr: max by (job, target) (starling_hint_oldest_seconds) > 3600
         labels: {severity: ticket}

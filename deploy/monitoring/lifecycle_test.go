@@ -186,6 +186,14 @@ var lifeCycles = []lifeCycle{
 	}},
 	{"StarlingDamageStays", 5 * minute, 40,
 		singleSignal("starling_scrub_waiting", concat(constant(1, 6), constant(0, 14)), patternOf(1))},
+	{"StarlingPartitionsUnavailable", minute, 20, []signal{ // b is isolated throughout
+		{`starling_partitions_unavailable{instance="a"}`, patternOf(0, 0, 9, 9), patternOf(9), patternOf(0)},
+		{`starling_partitions_unavailable{instance="b"}`, patternOf(256), patternOf(256), nil},
+	}},
+	{"StarlingPartitionsUnderReplicated", minute, 70, []signal{ // a rolling restart; later, only b knows that it rebuilds
+		{`starling_partitions_under_replicated{instance="a"}`, concat(constant(150, 40), constant(0, 30)), patternOf(0), patternOf(0)},
+		{`starling_partitions_under_replicated{instance="b"}`, patternOf(0), patternOf(150), nil},
+	}},
 	{"StarlingHintsOld", minute, 70, []signal{{ // the target is down for ten minutes at a time
 		`starling_hint_oldest_seconds{target="b"}`, concat(ramp(0, 60, 10), constant(absent, 4)), ramp(0, 60, 70), nil,
 	}}},

@@ -52,6 +52,10 @@ var panels = []panel{
 	}},
 
 	{"Ring", "Ready nodes", "short", singleQuery(sum(forSelectedNodes("starling_ready")), "ready")},
+	{"", "Partitions that lack replicas", "short", []panelQuery{
+		{"max(" + forSelectedNodes("starling_partitions_under_replicated") + ")", "under-replicated"},
+		{"max(" + forSelectedNodes("starling_partitions_unavailable") + ")", "unavailable"},
+	}},
 	{"", "Peers by state", "short",
 		singleQuery("max by (state) ("+forSelectedNodes("starling_peers")+")", "{{state}}")},
 	{"", "Rebalance data remaining", "bytes", perNode(forSelectedNodes("starling_transfer_bytes_left"))},
