@@ -23,6 +23,14 @@ func perNode(query string) []panelQuery { return []panelQuery{{query, "{{name}}"
 
 func singleQuery(query, legend string) []panelQuery { return []panelQuery{{query, legend}} }
 
+// orZero draws a zero line if query has no series, so that an unused feature does not look like a broken panel.
+func orZero(query string) string { return query + " or on () vector(0)" }
+
+// busiest charts the ten values of label for which a counter grows fastest.
+func busiest(label, counter string) []panelQuery {
+	return singleQuery(orZero("topk(10, sum by ("+label+") ("+rate(counter)+"))"), "{{"+label+"}}")
+}
+
 func latencyQuantile(q string) string {
 	return `histogram_quantile(` + q + `, sum by (le, verb) (` + rate(`starling_request_duration_seconds_bucket{verb=~"get|put|delete"}`) + `))`
 }
@@ -38,6 +46,11 @@ var panels = []panel{
 	{"", "Rejected requests", "reqps", []panelQuery{
 		{sum(rate("starling_requests_shed_total")), "load shedding"}, {sum(rate("starling_requests_refused_total")), "unauthorized"},
 	}},
+
+	{"Buckets and users", "Busiest buckets by requests", "reqps", busiest("bucket", "starling_bucket_requests_total")},
+	{"", "Busiest buckets by bytes", "Bps", busiest("bucket", "starling_bucket_request_bytes_total")},
+	{"", "Busiest users by requests", "reqps", busiest("user", "starling_user_requests_total")},
+	{"", "Busiest users by bytes", "Bps", busiest("user", "starling_user_request_bytes_total")},
 
 	{"Replicas", "Pending hints", "short", singleQuery(sum(forSelectedNodes("starling_hints"))+" or vector(0)", "all")},
 	{"", "Age of oldest hint", "s",
