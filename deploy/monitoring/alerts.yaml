@@ -282,6 +282,22 @@ groups:
           summary: 'Node {{ $labels.instance }} cannot write its audit log and is dropping events'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingauditdropped
 
+      # Quotas
+      - alert: StarlingBucketNearQuota
+        expr: max by (job, bucket) (starling_bucket_quota_used_ratio) > 0.9
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Bucket {{ $labels.bucket }} uses {{ $value | humanizePercentage }} of its size quota'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingbucketnearquota
+      - alert: StarlingUserAtQuota
+        expr: max by (job, user, limit) (avg_over_time(starling_user_quota_used_ratio[5m])) > 0.9
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'User {{ $labels.user }} is held to the rate quota for {{ $labels.limit }}'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlinguseratquota
+
       # Datacenters
       - alert: StarlingReplicationLagHigh
         expr: max by (job, source, bucket) (starling_bucket_replication_lag_seconds > starling_bucket_replication_rpo_seconds)

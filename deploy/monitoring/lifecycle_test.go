@@ -223,6 +223,10 @@ var lifeCycles = []lifeCycle{
 	certificateCycle("StarlingCertificateExpiresSoon"), caCycle("StarlingCertificateExpiresSoon"),
 	certificateCycle("StarlingCertificateExpires"), caCycle("StarlingCertificateExpires"),
 	{"StarlingAuditDropped", minute, 20, singleSignal("starling_audit_dropped_total", withRestarts(0), patternOf(1))},
+	{"StarlingBucketNearQuota", minute, 20,
+		singleSignal(`starling_bucket_quota_used_ratio{bucket="b"}`, patternOf(absent, 0.8, 0.95, 0.8), ramp(0.8, 0.02, 20))},
+	{"StarlingUserAtQuota", minute, 40, singleSignal(`starling_user_quota_used_ratio{user="u",limit="requests"}`,
+		concat(constant(1, 10), constant(0.3, 10)), patternOf(1, 1, 0.85))}, // bursts; later, constant load
 	{"StarlingReplicationLagHigh", minute, 20, []signal{ // a restart raises the lag briefly
 		{`starling_bucket_replication_lag_seconds{source="eu",bucket="b"}`, patternOf(2, 62, 122, 2), ramp(2, 60, 20), nil},
 		{`starling_bucket_replication_rpo_seconds{source="eu",bucket="b"}`, patternOf(30), patternOf(30), nil},

@@ -88,6 +88,13 @@ var panels = []panel{
 		sum(rate("starling_storage_item_cache_hits_total"))+" / ("+
 			sum(rate("starling_storage_item_cache_hits_total"))+" + "+sum(rate("starling_storage_item_cache_misses_total"))+")", "all")},
 
+	{"Quotas", "Size quota used", "percentunit",
+		singleQuery(orZero("topk(10, max by (bucket) ("+forSelectedNodes("starling_bucket_quota_used_ratio")+"))"), "{{bucket}}")},
+	{"", "Size quotas", "bytes",
+		singleQuery(orZero("topk(10, max by (bucket) ("+forSelectedNodes("starling_bucket_quota_bytes")+"))"), "{{bucket}}")},
+	{"", "Rate quota used", "percentunit", singleQuery(
+		orZero("topk(10, max by (user, limit) ("+forSelectedNodes("starling_user_quota_used_ratio")+"))"), "{{user}} {{limit}}")},
+
 	{"Backups", "Archive lag (potential data loss)", "s", perNode(forSelectedNodes("starling_archive_loss_seconds"))},
 	{"", "Archive spool size", "bytes", perNode(forSelectedNodes("starling_archive_spool_bytes"))},
 	{"", "Time since last drill", "s", singleQuery("max("+forSelectedNodes("starling_drill_age_seconds")+")", "age")},

@@ -158,10 +158,10 @@ var groupingClauseRE = regexp.MustCompile(`\b(?:by|on) \(([a-z_, ]+)\)`)
 func (w *prometheusServer) checkLabelsExist() {
 	// A healthy cluster has no hints (label target) and no storage failures (label member).
 	// One datacenter has no replication lag, whose labels (source, bucket) the simulation checks.
-	// A cluster without TLS has no users (label user).
+	// A cluster without TLS has no users (label user), and so no rate quotas (label limit).
 	known := map[string]bool{
 		"job": true, "instance": true, "name": true, "target": true, "member": true, "source": true, "bucket": true,
-		"user": true,
+		"user": true, "limit": true,
 	}
 	for _, label := range []string{"le", "verb", "state", "version"} {
 		values, err := w.instantQuery(fmt.Sprintf(`count({job="starling",%s!=""})`, label))
