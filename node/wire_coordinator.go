@@ -23,12 +23,7 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 			b, ok := n.view.Snapshot().BucketByID(bucket)
 			return ok && b.IsBookkeeping()
 		},
-		CheckQuota: func(item causal.ItemKey) error {
-			if err := n.bucketSizes.Check(item.Bucket); err != nil && !archive.IsDrillMarker(item.Partition) {
-				return err
-			}
-			return nil
-		},
+		CheckQuota: func(item causal.ItemKey) error { return n.bucketSizes.Check(item.Bucket) },
 	})
 	undo.add(func() error { n.coordinator.Close(); return nil })
 }

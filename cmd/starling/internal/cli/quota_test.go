@@ -54,7 +54,12 @@ func TestRestoreCarriesQuota(t *testing.T) {
 	withDrillCluster(t, func(t *testing.T, c cli) {
 		c.mustRun(t, "bucket", "alter", "carts", "--max-bytes", "1KiB")
 		time.Sleep(30 * time.Second)
-		c.mustRun(t, "drill", "restore", "carts") // compares the restored items with the full bucket's
+		// Any writer can use the keys of a drill's markers, so they are not exempt.
+		for _, args := range [][]string{{"set", "-b", "carts", "starling-drill/x", "v"}, {"drill", "restore", "carts"}} {
+			if r := c.run(t, args...); r.code == 0 || !strings.Contains(r.out+r.stderr, "has reached its quota") {
+				t.Errorf("%v: exit %d: %s%s", args, r.code, r.out, r.stderr)
+			}
+		}
 		c.mustRun(t, "restore", "carts", "--at", "10s", "--to", "restored", "--apply")
 		if shown := c.mustRun(t, "bucket", "show", "restored"); !strings.Contains(shown, "% of 1.0 KiB") {
 			t.Errorf("the restored bucket lacks the quota:\n%s", shown)
