@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -42,6 +43,9 @@ func TestClusterTopologyCommands(t *testing.T) {
 		return r
 	}
 	c.mustRun(t, "put", "greeting", "hello", "-w", "all")
+	for i := range 40 { // each new node must receive some data
+		c.mustRun(t, "put", "item"+strconv.Itoa(i), "value", "-w", "all")
+	}
 	if out := c.mustRun(t, "cluster", "history"); !strings.Contains(out, "has not changed since") {
 		t.Errorf("history at first: %s", out)
 	}
