@@ -92,8 +92,9 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		"cluster abort", "cluster apply", "cluster evacuate DC", "cluster join NAME", "cluster join X", "cluster plan",
 		"cluster replace NAME", "cluster replace X", "cluster replicas --help", "cluster replicas X",
 		"cluster skip X", "cluster status",
-		"doctor node", "drill list", "drill restore", "health", "health --http-addr HOST:7403", "hints", "ring KEY",
-		"status --partitions", "status --partitions --addr X", "task list", "user quota X",
+		"doctor", "doctor node", "drill list", "drill restore", "health", "health --http-addr HOST:7403", "hints", "ring KEY",
+		"status --partitions", "status --partitions --addr X", "status -o json", "task list",
+		"user key", "user quota X", "user token",
 	}
 	if got := slices.Sorted(maps.Keys(found)); !slices.Equal(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)
