@@ -60,7 +60,7 @@ func TestRestoreCarriesQuota(t *testing.T) {
 				t.Errorf("%v: exit %d: %s%s", args, r.code, r.out, r.stderr)
 			}
 		}
-		c.mustRun(t, "restore", "carts", "--at", "10s", "--to", "restored", "--apply")
+		c.mustRun(t, "restore", "carts", "--at", "latest", "--to", "restored", "--apply")
 		if shown := c.mustRun(t, "bucket", "show", "restored"); !strings.Contains(shown, "% of 1.0 KiB") {
 			t.Errorf("the restored bucket lacks the quota:\n%s", shown)
 		}
