@@ -216,6 +216,7 @@ var exemptCommands = []string{
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",
 	"user revoke", "user revoke-token", "user token", "watch",
+	"top", "user quota", // no published release has them
 }
 
 // scriptCluster is the cluster on which a script runs.
