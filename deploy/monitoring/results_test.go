@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// callerFaults lists the error reasons for which nobody is paged.
-var callerFaults = strings.Fields(`
+// clientErrors lists the error reasons for which nobody is paged.
+var clientErrors = strings.Fields(`
 	INVALID_ARGUMENT INVALID_CONSISTENCY INVALID_CONTEXT INVALID_PAGE_TOKEN INVALID_SESSION VALUE_TOO_LARGE
 	UNKNOWN_BUCKET UNKNOWN_INDEX UNKNOWN_NODE UNKNOWN_TASK BUCKET_EXISTS INDEX_EXISTS
 	UNAUTHENTICATED FORBIDDEN WRONG_CLUSTER BUCKET_QUOTA RATE_QUOTA
@@ -37,7 +37,7 @@ func TestRequestsFailForEachReason(t *testing.T) {
 	for _, reason := range reasons {
 		addRequests(reason, "put", reason, 100)
 		job := reason
-		if slices.Contains(callerFaults, reason) {
+		if slices.Contains(clientErrors, reason) {
 			job = "outage with " + reason
 			addRequests(job, "put", reason, 1e6)
 			addRequests(job, "put", "INTERNAL", 100)
