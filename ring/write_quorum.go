@@ -24,3 +24,13 @@ func countMatching(ids []NodeID, match func(NodeID) bool) (n int) {
 	}
 	return n
 }
+
+// SmallestQuorum returns the fewest nodes that can satisfy a consistency level in a replication group.
+func (e *Epoch) SmallestQuorum(group, level int) int {
+	placed := e.basePlacement(group)
+	smallest := placed.minQuorum(0, level)
+	for p := 1; p < e.Base.Partitions() && IsPerDatacenter(level); p++ {
+		smallest = min(smallest, placed.minQuorum(p, level))
+	}
+	return smallest
+}
