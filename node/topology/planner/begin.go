@@ -71,7 +71,7 @@ func (v *View) toRingChange(c *pb.RingChange) (ring.Change, error) {
 		if err != nil {
 			return out, err
 		}
-		return out, v.checkReadyToJoin(n)
+		return out, v.CheckReadyToJoin(n)
 	case pb.RingChange_KIND_LEAVE, pb.RingChange_KIND_REMOVE:
 		out.Kind = ring.RemoveNode
 	case pb.RingChange_KIND_REPLACE:
@@ -80,7 +80,7 @@ func (v *View) toRingChange(c *pb.RingChange) (ring.Change, error) {
 		if out.With, out.Zone = replacement.ID, replacement.Zone; err != nil {
 			return out, err
 		}
-		return out, v.checkReadyToJoin(replacement)
+		return out, v.CheckReadyToJoin(replacement)
 	case pb.RingChange_KIND_WEIGHT:
 		out.Kind = ring.SetWeight
 	case pb.RingChange_KIND_ZONE:
@@ -94,10 +94,10 @@ func (v *View) toRingChange(c *pb.RingChange) (ring.Change, error) {
 	return out, nil
 }
 
-// checkReadyToJoin returns an error unless node n may join, is ready, and is reachable from all
+// CheckReadyToJoin returns an error unless node n may join, is ready, and is reachable from all
 // members that responded. Once the rebalance starts, requests are routed to n. They would fail if n
 // were not ready, or if some member could not reach it yet.
-func (v *View) checkReadyToJoin(n Node) error {
+func (v *View) CheckReadyToJoin(n Node) error {
 	if err := v.checkCanJoin(n); err != nil {
 		return err
 	}

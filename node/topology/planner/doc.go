@@ -10,6 +10,7 @@ package planner
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -96,6 +97,11 @@ type View struct {
 func (v *View) isMember(id ring.NodeID) bool {
 	_, ok := v.Epoch.Base.Member(id)
 	return ok
+}
+
+// IsMemberName reports whether a member has the name.
+func (v *View) IsMemberName(name string) bool {
+	return slices.ContainsFunc(v.Nodes, func(n Node) bool { return n.Name == name && v.isMember(n.ID) })
 }
 
 // matches reports whether n is the requested node. If id is set, it must equal n's ID. Otherwise,

@@ -32,6 +32,17 @@ func (d Disk) size(p, group int) uint64 {
 	return 0
 }
 
+// StoredBytes returns the size on disk of the reported partitions.
+func (d Disk) StoredBytes() uint64 {
+	logical := uint64(0)
+	for _, sizes := range d.Sizes {
+		for _, size := range sizes {
+			logical += size
+		}
+	}
+	return uint64(float64(logical) * d.Ratio)
+}
+
 // NodeSpace compares the data that a node receives with its free space. All sizes are bytes on disk.
 type NodeSpace struct {
 	ID   ring.NodeID

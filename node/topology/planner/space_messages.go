@@ -41,7 +41,7 @@ func (e *SpaceError) named() Space { return e.Nodes[:min(len(e.Nodes), maxNamedS
 
 func (n NodeSpace) describeShortage() string {
 	return fmt.Sprintf("node %s needs %s and has %s available (%s more must be free)",
-		n.Name, formatSize(n.IncomingBytes), formatSize(uint64(max(n.AvailableBytes, 0))), formatSize(n.MissingBytes))
+		n.Name, FormatSize(n.IncomingBytes), FormatSize(uint64(max(n.AvailableBytes, 0))), FormatSize(n.MissingBytes))
 }
 
 // Short returns the nodes that lack the space for the partitions that they gain.
@@ -86,12 +86,13 @@ func (s Space) Warnings() (warnings []string) {
 func (s Space) CommitBlockers() (lines []string) {
 	for _, n := range s.Short() {
 		lines = append(lines, fmt.Sprintf("%s more disk space on %s; free it up, or run starling cluster abort",
-			formatSize(n.MissingBytes), n.Name))
+			FormatSize(n.MissingBytes), n.Name))
 	}
 	return lines
 }
 
-func formatSize(bytes uint64) string {
+// FormatSize formats a size for operators.
+func FormatSize(bytes uint64) string {
 	switch {
 	case bytes >= 1<<30:
 		return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30))
