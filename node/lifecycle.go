@@ -72,6 +72,7 @@ func (n *Node) closeWithCause(ctx context.Context, cause error) error {
 // connections, and finally closes the storage.
 func (n *Node) stopComponents(ctx context.Context) {
 	n.status.SetNotServing("stopping")
+	n.prepareRejoin()
 	n.clientSrv.health.Shutdown()               // reports NOT_SERVING, and ignores later updates
 	duplicate := errors.Is(n.err, ErrDuplicate) // a duplicate must not speak for the original
 	if !duplicate {
@@ -100,6 +101,9 @@ func (n *Node) stopComponents(ctx context.Context) {
 		// whether other nodes still need any local data, in which case Renew refuses. All writers
 		// have stopped, so the result cannot change.
 		n.wipeState.pendingHandoffReason, n.wipeState.handoffChecked = n.pendingHandoffReason(), true
+		if n.wipeState.rejoinRecords != nil && n.wipeState.pendingHandoffReason == "" {
+			n.audit.Info("audit", "event", "SelfHeal", "target", "hand off the data of "+n.cfg.Name+" to wipe it", "outcome", "done")
+		}
 	}
 	n.metadataManager.Close()
 	n.writeFailureMarker()

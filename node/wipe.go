@@ -6,6 +6,8 @@ import (
 
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/security/auth"
+	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -14,8 +16,11 @@ import (
 // docs/internals/membership.md for why these conditions are sufficient.
 type wipeState struct {
 	// wipeAllowed is true if wiping is enabled and the node had permanently left the cluster before
-	// this process started.
+	// this process started, or if rejoinRecords is set.
 	wipeAllowed bool
+	// rejoinRecords is set during shutdown if self-healing removed the node and may add it again. It
+	// holds the metadata records with which the new node starts.
+	rejoinRecords map[string][]byte
 	// pendingHandoffReason describes the local data that peers may still need, or is "" if there is
 	// none. It is valid only if handoffChecked is set, which happens during shutdown after all
 	// writers have stopped.
@@ -30,6 +35,30 @@ func leftPermanently(snap *metadata.Snapshot, id ring.NodeID) bool {
 	return departed && d.HandedOffOrDead && !d.DataLost && !snap.IsMember(id)
 }
 
+// prepareRejoin lets Renew wipe a node that self-healing removed, unless a live member has taken its
+// name. The new node inherits the cluster metadata, so that it finds the members and cannot bootstrap a
+// cluster of its own, the certificate, because a join token may have expired, and the access list.
+func (n *Node) prepareRejoin() {
+	snap := n.metadataManager.Snapshot()
+	successor, replaced := snap.MemberNamed(n.cfg.Name)
+	if !errors.Is(n.err, ErrDeparted) || !snap.SelfHealing.On || !snap.Departed[n.id].Automatic ||
+		replaced && n.view.Alive(successor) {
+		return
+	}
+	records := make(map[string][]byte)
+	for _, name := range []string{metadata.DocumentMetaKey, certs.TicketMetaKey, auth.DocumentMetaKey} {
+		value, err := n.store.Meta(name)
+		if err != nil {
+			n.log.Warn("the node cannot rejoin automatically", "error", err)
+			return
+		}
+		if value != nil {
+			records[name] = value
+		}
+	}
+	n.wipeState.wipeAllowed, n.wipeState.rejoinRecords = true, records
+}
+
 // pendingHandoffReason describes the local data that other nodes may still need at the current
 // epoch, or returns "" if there is none. If the node has no cluster or its storage has failed, it
 // reports that the handoff could not be verified.
@@ -42,9 +71,9 @@ func (n *Node) pendingHandoffReason() string {
 }
 
 // Renew wipes the data of a node that stopped with ErrDeparted, so that it can rejoin as a new
-// node. Wipe-and-rejoin must be enabled, and the node must already have been a former member when
-// this process started. If Renew returns true, a new node can start in the directory. An error
-// explains what prevented the wipe.
+// node. Either self-healing must have removed the node, or wipe-and-rejoin must be enabled and the
+// node must already have been a former member when this process started. If Renew returns true, a new
+// node can start in the directory. An error explains what prevented the wipe.
 func (n *Node) Renew() (renewed bool, err error) {
 	if !n.wipeState.wipeAllowed || !errors.Is(n.Err(), ErrDeparted) ||
 		!leftPermanently(n.metadataManager.Snapshot(), n.id) {
@@ -63,8 +92,10 @@ func (n *Node) Renew() (renewed bool, err error) {
 	if err := backup.RemoveLocalFiles(n.opts.FS, n.cfg.Dir); err != nil {
 		return false, fmt.Errorf("failed to delete the archive spool in %s: %w", n.cfg.Dir, err)
 	}
-	if err := storage.Wipe(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id)); err != nil {
-		return false, err
+	if records := n.wipeState.rejoinRecords; records != nil {
+		err = storage.WipeKeeping(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id), records)
+	} else {
+		err = storage.Wipe(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id))
 	}
-	return true, nil
+	return err == nil, err
 }

@@ -110,8 +110,8 @@ func (n *Node) openTopology() {
 	n.topology = topology.New(topology.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, View: n.view, Peers: n.peers,
 		EpochConsensus: n.epochConsensus, RangeStreamer: n.rangeStreamer, Archive: n.backup.Archiver,
-		DisableAutomation: n.opts.ManualMoves,
-		RequestTimeout:    n.cfg.RequestTimeout, Stopping: n.stoppingCtx, Logger: n.log,
+		DisableAutomation: n.opts.ManualMoves, Status: n.status, AuditLog: n.audit.Logger,
+		RequestTimeout: n.cfg.RequestTimeout, Stopping: n.stoppingCtx, Logger: n.log,
 	})
 }
 

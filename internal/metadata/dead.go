@@ -2,7 +2,7 @@ package metadata
 
 import "github.com/starling-db/starling/ring"
 
-// DeclaredDead returns the members of e.Base (the ring before any rebalance) that an operator has
+// DeclaredDead returns the members of e.Base (the ring before any rebalance) that were
 // declared permanently dead. A node qualifies if "starling cluster skip" told the cluster to stop
 // waiting for it, or if e removes or replaces it as a lost node. e is either the current epoch or
 // the epoch that would apply the staged topology changes.
@@ -10,6 +10,11 @@ func (s *Snapshot) DeclaredDead(e *ring.Epoch) map[ring.NodeID]bool {
 	dead := make(map[ring.NodeID]bool)
 	for id, d := range s.Departed {
 		if d.HandedOffOrDead && isMember(e.Base, id) {
+			dead[id] = true
+		}
+	}
+	if s.Healing && e.Number == s.Epoch.Number {
+		for _, id := range e.Leaving() {
 			dead[id] = true
 		}
 	}

@@ -42,14 +42,6 @@ func (m *Manager) SetBucketDefaults(ctx context.Context, d *pb.BucketDefaults) e
 	return err
 }
 
-// mergeBucketDefaults returns the defaults that changed last.
-func mergeBucketDefaults(a, b *pb.BucketDefaults) *pb.BucketDefaults {
-	if cmp.Or(cmp.Compare(b.GetChangedHlc(), a.GetChangedHlc()), compareMessages(b, a)) > 0 {
-		return b
-	}
-	return a
-}
-
 // WithDefaults completes a request to create a bucket. The error is an *InvalidSettingError.
 //
 // If the bucket exists, its own settings take the place of the defaults. Programs that create their

@@ -27,10 +27,14 @@ type Departure struct {
 	HandedOffOrDead bool
 	// DataLost is true if an operator has accepted the loss of the node's data.
 	DataLost bool
+	// Automatic is true if self-healing removed the node. Zone and Weight are then its last ones.
+	Automatic bool
+	Zone      string
+	Weight    uint32
 }
 
 // departuresAt returns the nodes that leave the ring when epoch e ends the current rebalance, keyed
-// by hex node ID. If a node was already dead when its removal was staged, its Gone flag is set, so
+// by hex node ID. If a node was already dead when its removal was decided, its Gone flag is set, so
 // the cluster does not wait for its handoff. If e aborts the rebalance, the result lists the nodes
 // that were joining. They may have accepted writes that they must now hand off.
 func (d *Document) departuresAt(e *ring.Epoch) map[string]*pb.Departure {
@@ -39,6 +43,7 @@ func (d *Document) departuresAt(e *ring.Epoch) map[string]*pb.Departure {
 	}
 	out := make(map[string]*pb.Departure)
 	aborted := e.Base.Equal(d.epoch.Base)
+	automatic := !aborted && isAutomatic(d.wire, d.epoch)
 	before := d.epoch.Base
 	if aborted {
 		before = d.epoch.Next
@@ -52,6 +57,9 @@ func (d *Document) departuresAt(e *ring.Epoch) map[string]*pb.Departure {
 		out[key] = &pb.Departure{
 			Name: d.nodeName(key), Epoch: e.Number, Candidate: aborted,
 			Gone: !aborted && !staged.GetWithdrawn() && staged.GetChange().GetGone(),
+		}
+		if automatic {
+			out[key].Gone, out[key].Automatic, out[key].Zone, out[key].Weight = true, true, m.Zone, m.Weight
 		}
 	}
 	return out
@@ -195,7 +203,8 @@ func (d *Document) departuresByNode(abortedJoins bool) map[ring.NodeID]Departure
 			id, _ := hex.DecodeString(key) // validated by checkDepartures
 			out[ring.NodeID(id)] = Departure{
 				Name: departure.GetName(), Epoch: departure.GetEpoch(), HandedOffOrDead: departure.GetGone(),
-				DataLost: departure.GetLost(),
+				DataLost: departure.GetLost(), Automatic: departure.GetAutomatic(),
+				Zone: departure.GetZone(), Weight: departure.GetWeight(),
 			}
 		}
 	}
@@ -209,7 +218,7 @@ func checkDepartures(d *pb.ClusterDocument) error {
 	}
 	for key, departure := range d.GetDeparted() {
 		if id, err := hex.DecodeString(key); err != nil || toNodeID(id).IsZero() || hex.EncodeToString(id) != key ||
-			departure.GetEpoch() == 0 || len(departure.GetName()) > maxNameBytes {
+			departure.GetEpoch() == 0 || max(len(departure.GetName()), len(departure.GetZone())) > maxNameBytes {
 			return malformedErrorf("invalid entry for departed node %q", key)
 		}
 	}

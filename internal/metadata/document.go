@@ -140,7 +140,8 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 	switch len(d.GetClusterId()) {
 	case 0:
 		if len(d.GetEpochs()) > 0 || len(d.GetBuckets()) > 0 || d.GetIncarnation() > 0 ||
-			len(d.GetHistory())+len(d.GetStaged())+len(d.GetDeparted())+len(d.GetLosses()) > 0 {
+			len(d.GetHistory())+len(d.GetStaged())+len(d.GetDeparted())+len(d.GetLosses()) > 0 ||
+			d.GetSelfHealing() != nil {
 			return malformedErrorf("the metadata contains cluster state (such as epochs or buckets) but no cluster id")
 		}
 	case clusterIDLen:
@@ -153,7 +154,7 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 	default:
 		return malformedErrorf("the cluster id is %d bytes long, expected %d", len(d.GetClusterId()), clusterIDLen)
 	}
-	if err := errors.Join(checkHistory(d), checkStagedChanges(d), checkDepartures(d), checkLosses(d)); err != nil {
+	if err := errors.Join(checkHistory(d), checkStagedChanges(d), checkDepartures(d), checkLosses(d), checkHealing(d)); err != nil {
 		return err
 	}
 	if len(d.GetNodes()) > maxNodes {

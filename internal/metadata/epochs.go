@@ -36,6 +36,8 @@ type EpochChange struct {
 	// RemovedDatacenters lists the datacenters that have no members after the rebalance. It is
 	// read-only.
 	RemovedDatacenters []string
+	// Automatic is true if self-healing began or aborted the rebalance.
+	Automatic bool
 }
 
 // InstallEpoch adds a committed epoch to the cluster metadata. It persists the epoch, publishes it
@@ -78,11 +80,13 @@ func (d *Document) withEpoch(e *ring.Epoch, at uint64) (*Document, error) {
 		return d, nil
 	}
 	if change := newEpochChange(d.epoch, e, at); change != nil {
+		change.Automatic = d.isAutomaticStep(e, change.GetKind())
 		out.wire.History = mergeHistory(d.wire.GetHistory(), map[uint64]*pb.EpochChange{e.Number: change})
 	}
 	out.wire.BucketDefaults = d.defaultsAfter(e)
 	out.wire.Departed = mergeDepartures(d.wire.GetDeparted(), d.departuresAt(e))
 	out.wire.Staged = dropObsoleteStaged(d.wire.GetStaged(), e.Base.Version())
+	out.wire.SelfHealing = mergeHealing(d.wire.GetSelfHealing(), nil, e)
 	return out, out.computeEncoding(d)
 }
 
@@ -238,7 +242,7 @@ func (d *Document) history() []EpochChange {
 			ToLayoutVersion: c.GetToVersion(), InstalledAt: c.GetAtHlc(),
 			Added: nodeIDs(c.GetAdded()), Removed: nodeIDs(c.GetRemoved()),
 			Changed: nodeIDs(c.GetChanged()), NewPartitionCount: int(c.GetPartitions()), ResizedBuckets: c.GetBuckets(),
-			RemovedDatacenters: c.GetRemovedDatacenters(),
+			RemovedDatacenters: c.GetRemovedDatacenters(), Automatic: c.GetAutomatic(),
 		})
 	}
 	return out

@@ -81,7 +81,7 @@ func TestOldReleaseCannotJoin(t *testing.T) {
 		t.Errorf("merging newer metadata: %v", err)
 	}
 	d := newFakeDisk()
-	d.meta[documentMetaKey], d.boundClusterID = raw, [16]byte(later.GetClusterId())
+	d.meta[DocumentMetaKey], d.boundClusterID = raw, [16]byte(later.GetClusterId())
 	o := c.node(0).opts
 	o.Store = d
 	if _, err := New(o); err == nil || !strings.Contains(err.Error(), "features of a newer version") {

@@ -16,7 +16,7 @@ import (
 
 // Names of the records that this package keeps in the Store.
 const (
-	documentMetaKey           = "cluster/document"          // the cluster metadata
+	DocumentMetaKey           = "cluster/document"          // the cluster metadata
 	reservationsMetaKey       = "cluster/bucket-claims"     // bucket names reserved for pending creations
 	orphanBucketsMetaKey      = "cluster/forgotten-buckets" // purged buckets that still have local data
 	bootstrapVoteMetaKey      = "founding/vote"             // this node's vote on creating the cluster
@@ -93,7 +93,7 @@ func (m *Manager) load() error {
 	if err := m.bootstrap.load(m.opts.Store); err != nil {
 		return err
 	}
-	raw, err := m.opts.Store.Meta(documentMetaKey)
+	raw, err := m.opts.Store.Meta(DocumentMetaKey)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (m *Manager) withConfiguredName(stored *Document) (*Document, error) {
 		return nil, err
 	}
 	// A vote is saved separately, so the name must be durable before the node casts one.
-	return renamed, m.opts.Store.SetMeta(documentMetaKey, renamed.Bytes())
+	return renamed, m.opts.Store.SetMeta(DocumentMetaKey, renamed.Bytes())
 }
 
 // checkClusterID returns a *ConflictError if doc and the data directory belong to different

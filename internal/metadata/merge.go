@@ -40,7 +40,8 @@ func Merge(a, b *Document) (*Document, error) {
 	mergeBuckets(out.wire, a.wire, b.wire)
 	mergeLosses(out.wire, a.wire, b.wire)
 	out.wire.Archiving = mergeArchiving(a.wire.GetArchiving(), b.wire.GetArchiving())
-	out.wire.BucketDefaults = mergeBucketDefaults(a.wire.GetBucketDefaults(), b.wire.GetBucketDefaults())
+	out.wire.BucketDefaults = changedLater(a.wire.GetBucketDefaults(), b.wire.GetBucketDefaults())
+	out.wire.SelfHealing = mergeHealing(a.wire.GetSelfHealing(), b.wire.GetSelfHealing(), out.epoch)
 	out.wire.AccessCopy = max(a.wire.GetAccessCopy(), b.wire.GetAccessCopy())
 	out.wire.Nodes = mergeMaps(a.wire.GetNodes(), b.wire.GetNodes(), compareNodes)
 	out.wire.Departed = mergeDepartures(a.wire.GetDeparted(), b.wire.GetDeparted())
@@ -105,6 +106,17 @@ func mergeMaps[K comparable, V any](a, b map[K]V, compare func(x, y V) int) map[
 		}
 	}
 	return out
+}
+
+// changedLater merges two versions of a setting. The later change wins.
+func changedLater[M interface {
+	proto.Message
+	GetChangedHlc() uint64
+}](a, b M) M {
+	if cmp.Or(cmp.Compare(b.GetChangedHlc(), a.GetChangedHlc()), compareMessages(b, a)) > 0 {
+		return b
+	}
+	return a
 }
 
 // cloneMap is like maps.Clone but never returns nil.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -309,6 +311,29 @@ func (m *Manager) SyncWith(ctx context.Context, peer ring.NodeID) (changed bool,
 			m.Snapshot().NodeName(peer), err)
 	}
 	return m.MergeRemote(ctx, reply.GetDocument())
+}
+
+// SyncWithMajority calls SyncWith for all live voters, and fails unless a majority has the metadata.
+func (m *Manager) SyncWithMajority(ctx context.Context) error {
+	voters := m.Snapshot().Voters()
+	var stored atomic.Int64
+	var wg sync.WaitGroup // one goroutine per voter
+	for _, id := range voters {
+		if id == m.opts.ID {
+			stored.Add(1)
+		} else if m.opts.Peers.Alive(id) {
+			wg.Go(func() {
+				if _, err := m.SyncWith(ctx, id); err == nil {
+					stored.Add(1)
+				}
+			})
+		}
+	}
+	wg.Wait()
+	if n := int(stored.Load()); 2*n <= len(voters) {
+		return fmt.Errorf("only %d of the %d members stored the cluster metadata", n, len(voters))
+	}
+	return nil
 }
 
 // HandlePushState handles a peer's PushState request, which carries a request to reserve a new

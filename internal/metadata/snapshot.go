@@ -80,6 +80,9 @@ type Snapshot struct {
 	Departed, AbortedJoins map[ring.NodeID]Departure
 	Archiving              ArchivingState     // the continuous backup setting
 	BucketDefaults         *pb.BucketDefaults // read-only; nil if they were never set
+	SelfHealing            SelfHealing
+	// Healing is true if self-healing began the rebalance that is in progress.
+	Healing bool
 
 	bucketsByName        map[string]*Bucket
 	bucketsByID          map[uint64]*Bucket
@@ -92,6 +95,7 @@ type Snapshot struct {
 	minMemberFeatureLevel uint32
 	losses                []*pb.AcceptedLoss // oldest first
 	latestLoss            map[uint64]uint64  // by bucket ID
+	healingIntents        map[string]*pb.HealingIntent
 }
 
 // newSnapshot builds the snapshot of d. It reuses unchanged buckets from prev, which may be nil.
@@ -117,6 +121,9 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		BucketDefaults:       d.wire.GetBucketDefaults(),
 		losses:               sortedLosses(d.wire),
 		latestLoss:           d.wire.GetLatestLoss(),
+		SelfHealing:          healingFromProto(d.wire.GetSelfHealing()),
+		Healing:              d.epoch != nil && isAutomatic(d.wire, d.epoch),
+		healingIntents:       d.wire.GetSelfHealing().GetIntents(),
 	}
 	copy(s.ClusterID[:], d.wire.GetClusterId())
 	s.RequiresTLS = bytes.HasSuffix(s.ClusterID[:], []byte(tlsRequiredClusterIDSuffix))

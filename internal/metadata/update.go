@@ -17,8 +17,8 @@ import (
 // whether the local copy changed.
 //
 // A node that has no cluster yet adopts the document only if the node is listed as a member, is
-// staged to join, must hand off data after an aborted join, or has Options.AutoJoin set. Otherwise
-// MergeRemote returns ErrNotMember. Other errors include ErrMalformed, *ConflictError and store
+// staged or invited to join, must hand off data after an aborted join, or has Options.AutoJoin set.
+// Otherwise MergeRemote returns ErrNotMember. Other errors include ErrMalformed, *ConflictError and store
 // errors.
 func (m *Manager) MergeRemote(ctx context.Context, doc []byte) (changed bool, err error) {
 	if slices.Equal(doc, m.EncodedDocument()) {
@@ -42,7 +42,7 @@ func (m *Manager) mergeDocument(ctx context.Context, d *Document) (changed bool,
 		case !d.Bootstrapped():
 			return cur, nil // before bootstrap, node attributes spread only through gossip
 		case !cur.Bootstrapped() && !d.HasMember(m.opts.ID) && !d.awaitsHandoff(m.opts.ID) && !m.opts.AutoJoin &&
-			!d.hasStagedJoin(m.opts.ID, m.self.Name):
+			!d.hasStagedJoin(m.opts.ID, m.self.Name) && !hasIntent(d.wire, m.opts.ID, d.epoch.Number+1):
 			return nil, ErrNotMember
 		}
 		if err := m.checkRemoval(cur, merged); err != nil {
@@ -108,7 +108,7 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 	if err := m.recordOrphanBuckets(cur, next); err != nil {
 		return false, err
 	}
-	if err := m.opts.Store.SetMeta(documentMetaKey, next.Bytes()); err != nil {
+	if err := m.opts.Store.SetMeta(DocumentMetaKey, next.Bytes()); err != nil {
 		return false, fmt.Errorf("failed to save cluster metadata: %w", err)
 	}
 	// Bind the data directory to the cluster only after the metadata is saved. If the process

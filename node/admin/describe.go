@@ -162,6 +162,7 @@ func (s *topologyHandler) ringEventProto(snap *metadata.Snapshot, c metadata.Epo
 		TimeMs: causal.HLC(c.InstalledAt).Millis(),
 		Added:  names(c.Added), Removed: names(c.Removed), Changed: names(c.Changed),
 		Partitions: uint32(c.NewPartitionCount), Buckets: buckets, RemovedDatacenters: c.RemovedDatacenters,
+		Automatic: c.Automatic,
 	}
 }
 

@@ -57,6 +57,12 @@ func (s *faultHandler) Disturb(ctx context.Context, req *pb.DisturbRequest) (*pb
 	if req.GetDatacenter().GetDryRun() {
 		return resp, nil
 	}
+	// Self-healing never acts on the failure of a datacenter, whose other nodes may be isolated already.
+	if req.GetDatacenter() == nil {
+		if err := s.statusHandler.topologyHandler.suspendHealingForDrill(ctx, min(max(duration, 0), 5*time.Minute)); err != nil {
+			return nil, err
+		}
+	}
 	if err := s.faults.Inject(req.GetHow(), duration); err != nil {
 		return nil, errDrillRefused("%v", err)
 	}

@@ -137,7 +137,7 @@ func New(o Options) *Service {
 		transactions: o.Transactions, streamLag: o.StreamLag, replicationLag: o.ReplicationLag,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
-		bucketHandler: s.bucketHandler,
+		bucketHandler: s.bucketHandler, topologyHandler: s.topologyHandler,
 	}
 	s.topologyHandler.lossContext = s.statusHandler.lossContext
 	s.securityHandler = &securityHandler{

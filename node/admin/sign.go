@@ -14,7 +14,7 @@ import (
 )
 
 // isRemovedNodeName reports whether a node with this name has left the ring and no member reuses
-// the name.
+// the name. It is false for a node that self-healing removed and may add again.
 func (s *securityHandler) isRemovedNodeName(name string) bool {
 	snap := s.metadataManager.Snapshot()
 	for _, m := range snap.Members() {
@@ -22,12 +22,8 @@ func (s *securityHandler) isRemovedNodeName(name string) bool {
 			return false
 		}
 	}
-	for _, departed := range snap.Departed {
-		if departed.Name == name {
-			return true
-		}
-	}
-	return false
+	last, departed := snap.LastDeparture(name)
+	return departed && !(last.Automatic && snap.SelfHealing.On)
 }
 
 // Sign renews the calling node's certificate. It needs no permission, because the caller is

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/starling-db/starling/antientropy/repair"
@@ -65,7 +66,8 @@ type statusHandler struct {
 	rangeStreamer   *transfer.Mover
 	certs           *certs.Manager // nil if the node has no certificates
 
-	bucketHandler *bucketHandler
+	bucketHandler   *bucketHandler
+	topologyHandler *topologyHandler
 }
 
 // assumedReplicationFactor is the replication factor that is assumed when reporting how many
@@ -84,7 +86,10 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 		resp.ClusterId, resp.Epoch, resp.Partitions = snap.ClusterID[:], snap.Epoch.Number,
 			uint32(snap.Epoch.Partitions())
 	}
+	var healing sync.WaitGroup // both queries may wait for the same silent node
+	healing.Go(func() { resp.SelfHealing = s.topologyHandler.topology.HealingStatus(ctx, req.GetLocal()) })
 	reports := s.collectReports(ctx, true, req.GetLocal())
+	healing.Wait()
 	reports.fillFailureReasons()
 	for _, id := range s.view.KnownNodes(snap) {
 		node := s.nodeStatus(snap, id, reports.hints)

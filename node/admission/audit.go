@@ -3,6 +3,7 @@ package admission
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"path"
 	"slices"
@@ -48,8 +49,10 @@ var auditTargetByMethod = map[string]func(req any) string{
 	pb.Cluster_AbortMove_FullMethodName:    noAuditTarget,
 	pb.Cluster_SkipNodes_FullMethodName:    noAuditTarget,
 	pb.Cluster_Recover_FullMethodName:      noAuditTarget,
-	pb.Cluster_ChangeKeys_FullMethodName:   noAuditTarget,
-	pb.Cluster_Login_FullMethodName:        auditTargetFunc(wholeRequest[*pb.LoginRequest], (*pb.LoginRequest).GetUser),
+	pb.Cluster_SetSelfHealing_FullMethodName: auditTargetFunc(wholeRequest[*pb.SetSelfHealingRequest],
+		formatSelfHealing),
+	pb.Cluster_ChangeKeys_FullMethodName: noAuditTarget,
+	pb.Cluster_Login_FullMethodName:      auditTargetFunc(wholeRequest[*pb.LoginRequest], (*pb.LoginRequest).GetUser),
 	pb.Cluster_CreateToken_FullMethodName: auditTargetFunc(wholeRequest[*pb.CreateTokenRequest],
 		formatCreatedToken),
 	pb.Cluster_RevokeToken_FullMethodName:  auditTargetFunc(wholeRequest[*pb.RevokeTokenRequest], formatRevokedToken),
@@ -88,6 +91,21 @@ func auditTargetFunc[R, P any](extract func(R) P, format func(P) string) func(an
 func formatUndo(r *pb.StartUndoRequest) string {
 	formatTime := func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
 	return r.GetBucket() + " from " + formatTime(r.GetFromMs()) + " to " + formatTime(r.GetToMs())
+}
+
+// formatSelfHealing returns the settings that a request changes.
+func formatSelfHealing(r *pb.SetSelfHealingRequest) string {
+	var changes []string
+	add := func(isSet bool, name string, value any) {
+		if isSet {
+			changes = append(changes, fmt.Sprintf("%s=%v", name, value))
+		}
+	}
+	add(r.On != nil, "on", r.GetOn())
+	add(r.DelayMs != nil, "delay", time.Duration(r.GetDelayMs())*time.Millisecond)
+	add(r.MaxPerDay != nil, "max_per_day", r.GetMaxPerDay())
+	add(r.SuspendMs != nil, "suspend", time.Duration(r.GetSuspendMs())*time.Millisecond)
+	return strings.Join(changes, " ")
 }
 
 // formatCreatedToken returns the audit target for a new bearer token or access key. It names the

@@ -3,8 +3,10 @@ package cluster
 import (
 	"fmt"
 
+	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 )
 
 // StoredGossipAddrs returns the gossip addresses in the cluster metadata, which a restarted node
@@ -21,7 +23,7 @@ func (v *View) StoredGossipAddrs() []string {
 }
 
 // ValidatePeer rejects gossip from a node of another cluster. It also rejects a node that has a
-// member's name but a different ID, unless that node is the member's designated replacement. It
+// member's name but a different ID, with the exceptions of mayShareName. It
 // runs under memberlist's lock, so it must only read state.
 func (v *View) ValidatePeer(meta *pb.GossipMeta) error {
 	snap := v.meta.Snapshot()
@@ -32,10 +34,20 @@ func (v *View) ValidatePeer(meta *pb.GossipMeta) error {
 	if snap.IsMember(a.ID) {
 		return nil
 	}
-	if member, ok := snap.MemberNamed(a.Name); ok && !snap.IsStagedReplacement(member, a.ID) {
+	if member, ok := snap.MemberNamed(a.Name); ok && !v.mayShareName(snap, member, a.ID) {
 		return fmt.Errorf("the name %q belongs to the member with id %v, but this node has id %v; "+
 			"if that member lost its disk, replace the member with this node "+
 			"(starling cluster replace %s)", a.Name, member, a.ID, a.Name)
 	}
 	return nil
+}
+
+// mayShareName reports whether a node may have a member's name: it is the staged replacement, it may
+// become the replacement through self-healing, or it is the member's predecessor and must hand off its data.
+func (v *View) mayShareName(snap *metadata.Snapshot, member, id ring.NodeID) bool {
+	if snap.IsStagedReplacement(member, id) || snap.Departed[id].Automatic {
+		return true
+	}
+	peer, known := v.gossip.Node(member)
+	return snap.SelfHealing.On && member != v.self && (!known || peer.State != membership.Alive)
 }

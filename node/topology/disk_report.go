@@ -107,7 +107,7 @@ func (m *Manager) queryDisk(ctx context.Context, id ring.NodeID, query *pb.DiskQ
 	if id == m.opts.Self {
 		return m.LocalProgress(req)
 	}
-	reply, err := m.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{Body: &pb.PeerRequest_TellMove{TellMove: req}})
+	reply, err := m.opts.Peers.CallBulk(ctx, id, progressRequest(req))
 	return reply.GetTellMove(), err
 }
 

@@ -37,8 +37,8 @@ const (
 )
 
 // maintainRing runs for the duration of one epoch. It commits a rebalance once that is safe, adds
-// auto-joining nodes, and finishes abandoned proposals. The first live member does most of this
-// work. The other members also try, less often, in case the first is stuck. That is safe because
+// auto-joining nodes, heals the ring, and finishes abandoned proposals. The first live member does most
+// of this work. The other members also try, less often, in case the first is stuck. That is safe because
 // Paxos resolves competing proposals.
 func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) {
 	tracker := transfer.NewCompletionTracker(e, quorums)
@@ -56,6 +56,9 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 				m.tryCommitRebalance(ctx, e, tracker)
 			} else {
 				m.autoJoin(ctx, e)
+				if rank < maxHealers {
+					m.heal(ctx, e)
+				}
 			}
 		}
 		workers.Sleep(ctx, RingCheckInterval)
@@ -66,7 +69,8 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 // nothing while the rebalance is blocked, for example by unfinished range streaming or by a node
 // that lacks the space for its new partitions.
 func (m *Manager) tryCommitRebalance(ctx context.Context, e *ring.Epoch, tracker *transfer.CompletionTracker) {
-	if len(m.opts.RangeStreamer.PollCommitBlockers(ctx, tracker)) > 0 {
+	if blocked := m.opts.RangeStreamer.PollCommitBlockers(ctx, tracker); len(blocked) > 0 {
+		m.abortIfStuck(ctx, e, blocked)
 		return
 	}
 	if m.awaitsSpace(ctx, e, tracker.Facts()) {

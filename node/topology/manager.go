@@ -1,10 +1,11 @@
 // Package topology drives topology changes to completion. For each ring epoch, Manager runs the
 // node's range streaming and cleanup, commits a rebalance once that is safe, adds auto-joining
-// nodes, and retires the node after it has left the ring. It also collects the cluster-wide state
-// that operators need to plan, follow and abort a change.
+// nodes, replaces dead ones, and retires the node after it has left the ring. It also collects the
+// cluster-wide state that operators need to plan, follow and abort a change.
 //
-// Package planner validates changes and computes the next epoch, package consensus commits epochs
-// through Paxos, and package transfer moves the data. See docs/internals/topology.md.
+// Package planner validates changes and computes the next epoch, package healing decides on automatic
+// ones, package consensus commits epochs through Paxos, and package transfer moves the data. See
+// docs/internals/topology.md.
 package topology
 
 import (
@@ -13,6 +14,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -22,6 +24,7 @@ import (
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/topology/consensus"
+	"github.com/starling-db/starling/node/topology/healing"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -39,17 +42,19 @@ type Options struct {
 	Clock          *causal.Clock
 	Metadata       *metadata.Manager
 	View           *cluster.View // the known nodes and their liveness
+	Status         *cluster.ServingStatus
 	Peers          *peers.Peers
 	EpochConsensus *consensus.EpochPaxos // commits ring epochs through Paxos
 	RangeStreamer  *transfer.Mover       // streams and deletes token ranges
 	Archive        Archive               // checked before a departed node shuts down
 	// DisableAutomation stops this node from committing finished rebalances, adding auto-joining
-	// nodes, and shutting down after it has left the ring.
+	// nodes, healing the ring, and shutting down after it has left the ring.
 	DisableAutomation bool
 	RequestTimeout    time.Duration // time allowed for aborting a rebalance whose task is canceled
 	// Stopping is canceled when the node starts to shut down.
 	Stopping context.Context
 	Logger   *slog.Logger
+	AuditLog *slog.Logger
 }
 
 // Manager drives a node through topology changes and reports their progress.
@@ -58,10 +63,20 @@ type Manager struct {
 	wake chan struct{} // signaled when the cluster metadata changes; capacity 1
 
 	shortages shortageCache
+
+	timers   atomic.Pointer[healing.Timers] // written by WatchMembers; never nil
+	lastPlan atomic.Pointer[healingPlan]
+	// These fields belong to heal. nextHeal is a reading of the monotonic clock.
+	nextHeal     time.Duration
+	lastObstacle string
 }
 
 // New returns a Manager that is idle until Run is called.
-func New(o Options) *Manager { return &Manager{opts: o, wake: make(chan struct{}, 1)} }
+func New(o Options) *Manager {
+	m := &Manager{opts: o, wake: make(chan struct{}, 1)}
+	m.timers.Store(new(healing.Timers))
+	return m
+}
 
 // OnMetadataChange must be called when the cluster metadata changes. It does not block.
 func (m *Manager) OnMetadataChange() { workers.Notify(m.wake) }

@@ -11,12 +11,12 @@ import (
 )
 
 // progressRequest builds a request for a peer's rebalance progress and the nodes that it can reach.
-func progressRequest() *pb.PeerRequest {
-	return &pb.PeerRequest{Body: &pb.PeerRequest_TellMove{TellMove: &pb.TellMove{}}}
+func progressRequest(req *pb.TellMove) *pb.PeerRequest {
+	return &pb.PeerRequest{Body: &pb.PeerRequest_TellMove{TellMove: req}}
 }
 
 // LocalProgress returns this node's rebalance progress and the nodes that it can reach. It also
-// reports the node's disk if req asks for it.
+// adds the reports on its disk and for self-healing if req asks for them.
 func (m *Manager) LocalProgress(req *pb.TellMove) (*pb.TellMoveReply, error) {
 	m.opts.View.WakeJoinerProbes()
 	out := &pb.TellMoveReply{Progress: m.opts.RangeStreamer.RebalanceProgress()}
@@ -24,6 +24,9 @@ func (m *Manager) LocalProgress(req *pb.TellMove) (*pb.TellMoveReply, error) {
 		if m.opts.View.Reachable(peer.ID) {
 			out.Alive = append(out.Alive, peer.ID[:])
 		}
+	}
+	if req.GetHealing() {
+		out.Healing = m.healingReport()
 	}
 	if req.GetDisk() == nil {
 		return out, nil
@@ -37,7 +40,7 @@ func (m *Manager) LocalProgress(req *pb.TellMove) (*pb.TellMoveReply, error) {
 // nodes that did not respond.
 func (m *Manager) CollectProgress(ctx context.Context) (progress map[ring.NodeID]*pb.MoveProgress, missing []string) {
 	progress = make(map[ring.NodeID]*pb.MoveProgress)
-	missing = m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(), func(id ring.NodeID, reply *pb.PeerReply) {
+	missing = m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(&pb.TellMove{}), func(id ring.NodeID, reply *pb.PeerReply) {
 		progress[id] = reply.GetTellMove().GetProgress()
 	})
 	progress[m.opts.Self] = m.opts.RangeStreamer.RebalanceProgress()

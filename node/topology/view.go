@@ -31,11 +31,7 @@ func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) 
 	for id := range snap.PendingHandoffs() {
 		v.HandoffPending[id] = true
 	}
-	for _, b := range snap.Buckets() {
-		v.Buckets = append(v.Buckets, planner.Bucket{
-			ID: b.ID, Name: b.Name, N: b.N, Group: b.ReplicationGroup, R: b.R, W: b.W,
-		})
-	}
+	v.Buckets = plannerBuckets(snap)
 	for _, id := range m.opts.View.KnownNodes(snap) {
 		a := m.opts.View.Attributes(id)
 		v.Nodes = append(v.Nodes, planner.Node{
@@ -48,15 +44,32 @@ func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) 
 	return v
 }
 
+func plannerBuckets(snap *metadata.Snapshot) (buckets []planner.Bucket) {
+	for _, b := range snap.Buckets() {
+		buckets = append(buckets, planner.Bucket{ID: b.ID, Name: b.Name, N: b.N, Group: b.ReplicationGroup, R: b.R, W: b.W})
+	}
+	return buckets
+}
+
 // CollectLiveness asks all members which nodes they can reach.
 func (m *Manager) CollectLiveness(ctx context.Context) LivenessReports {
+	reports, _ := m.queryMembers(ctx, &pb.TellMove{})
+	return reports
+}
+
+// queryMembers sends req to the other members, and returns what they can reach and their replies.
+func (m *Manager) queryMembers(
+	ctx context.Context, req *pb.TellMove,
+) (LivenessReports, map[ring.NodeID]*pb.TellMoveReply) {
+	replies := make(map[ring.NodeID]*pb.TellMoveReply)
 	m.opts.View.WakeJoinerProbes()
 	reports := LivenessReports{SeenAliveBy: make(map[ring.NodeID][]string)}
 	snap := m.opts.Metadata.Snapshot()
-	m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(), func(responder ring.NodeID, reply *pb.PeerReply) {
+	m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(req), func(responder ring.NodeID, reply *pb.PeerReply) {
 		if !snap.IsMember(responder) {
 			return
 		}
+		replies[responder] = reply.GetTellMove()
 		reports.responders = append(reports.responders, m.opts.View.Name(responder))
 		for _, id := range reply.GetTellMove().GetAlive() {
 			if len(id) == len(ring.NodeID{}) {
@@ -65,5 +78,5 @@ func (m *Manager) CollectLiveness(ctx context.Context) LivenessReports {
 			}
 		}
 	})
-	return reports
+	return reports, replies
 }

@@ -217,7 +217,7 @@ var layers = []layer{
 // only those that precede it.
 var nodePackages = []string{
 	"node/config", "node/fault", "node/clockguard", "node/cluster", "node/top",
-	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
+	"node/topology/planner", "node/topology/healing", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/quota", "node/admission", "node/peers", "node/replica",
 	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing", "node/replag",
 	"node/diskgrowth", "node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",

@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// documentMetaKey is the name under which the Store keeps the access list (see [Document]).
-const documentMetaKey = "access/document"
+// DocumentMetaKey is the name under which the Store keeps the access list (see [Document]).
+const DocumentMetaKey = "access/document"
 
 // Store is the node's storage for named records. Writes are durable when they return.
 type Store interface {
@@ -79,7 +79,7 @@ func newAccessListView(d *Document) *accessListView {
 // Open returns a Manager for the access list stored on disk.
 func Open(o Options) (*Manager, error) {
 	m := &Manager{opts: o}
-	raw, err := o.Store.Meta(documentMetaKey)
+	raw, err := o.Store.Meta(DocumentMetaKey)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the permission list: %w", err)
 	}
@@ -158,7 +158,7 @@ func (m *Manager) applyAndPersist(change func(*Document) (*Document, error)) (ch
 	if err != nil || next == old {
 		return false, err
 	}
-	if err := m.opts.Store.SetMeta(documentMetaKey, next.bytes); err != nil {
+	if err := m.opts.Store.SetMeta(DocumentMetaKey, next.bytes); err != nil {
 		return false, fmt.Errorf("failed to save the permission list: %w", err)
 	}
 	m.current.Store(newAccessListView(next))

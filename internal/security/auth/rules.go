@@ -340,6 +340,7 @@ var rulesByMethod = map[string]rule{
 	pb.Cluster_ApplyChanges_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_AbortMove_FullMethodName:         clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_SkipNodes_FullMethodName:         clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_SetSelfHealing_FullMethodName:    clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_Recover_FullMethodName:           clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ChangeRights_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ListRights_FullMethodName:        clusterRule(pb.Right_RIGHT_ADMIN),

@@ -43,10 +43,10 @@ const (
 	signTimeout = 5 * time.Second
 	// signRetryInterval is the delay between attempts of a node that has no certificate yet.
 	signRetryInterval = time.Second
-	// ticketMetaKey is the storage metadata key of the node's issued credentials (an
+	// TicketMetaKey is the storage metadata key of the node's issued credentials (an
 	// identity.Ticket). The ticket is not stored in the certificate directory, which may be
 	// read-only.
-	ticketMetaKey = "certs/ticket"
+	TicketMetaKey = "certs/ticket"
 )
 
 // enrollment holds the credentials that a node obtained with a join token.
@@ -71,7 +71,7 @@ func (e *noIssuerError) Error() string {
 // loadOrEnroll returns the credentials that this node stored when it enrolled, or exchanges the
 // join token for new ones. It returns nil if there are no stored credentials and no token.
 func (k *Manager) loadOrEnroll(ctx context.Context, token []byte) (*enrollment, error) {
-	raw, err := k.opts.Store.Meta(ticketMetaKey)
+	raw, err := k.opts.Store.Meta(TicketMetaKey)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the node certificate: %w", err)
 	}
@@ -159,9 +159,9 @@ func (k *Manager) saveEnrollment(h *enrollment) error {
 	if h != nil {
 		text = []byte(h.Encode() + "\n" + h.tokenHash)
 	}
-	stored, err := k.opts.Store.Meta(ticketMetaKey)
+	stored, err := k.opts.Store.Meta(TicketMetaKey)
 	if err == nil && !bytes.Equal(stored, text) && !k.opts.DryRun {
-		err = k.opts.Store.SetMeta(ticketMetaKey, text)
+		err = k.opts.Store.SetMeta(TicketMetaKey, text)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to save the node certificate: %w", err)

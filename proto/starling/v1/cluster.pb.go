@@ -2686,8 +2686,11 @@ type StatusResponse struct {
 	Replication []*ReplicationLag `protobuf:"bytes,11,rep,name=replication,proto3" json:"replication,omitempty"`
 	// The partitions that lack replicas. Unset if the responding node runs a release before 0.5.
 	PartitionHealth *PartitionHealth `protobuf:"bytes,12,opt,name=partition_health,json=partitionHealth,proto3" json:"partition_health,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The status of self-healing. Unset if the responding node is not in a cluster or runs a release
+	// before 0.5.
+	SelfHealing   *SelfHealingStatus `protobuf:"bytes,13,opt,name=self_healing,json=selfHealing,proto3" json:"self_healing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -2800,6 +2803,13 @@ func (x *StatusResponse) GetReplication() []*ReplicationLag {
 func (x *StatusResponse) GetPartitionHealth() *PartitionHealth {
 	if x != nil {
 		return x.PartitionHealth
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetSelfHealing() *SelfHealingStatus {
+	if x != nil {
+		return x.SelfHealing
 	}
 	return nil
 }
@@ -5947,7 +5957,7 @@ var File_starling_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x19starling/v1/cluster.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x1astarling/v1/activity.proto\x1a\x17starling/v1/drill.proto\x1a\x19starling/v1/indexes.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x17starling/v1/login.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/sign.proto\x1a\x16starling/v1/slow.proto\x1a\x15starling/v1/top.proto\x1a\x16starling/v1/undo.proto\"%\n" +
+	"\x19starling/v1/cluster.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x1astarling/v1/activity.proto\x1a\x17starling/v1/drill.proto\x1a\x19starling/v1/indexes.proto\x1a\x19starling/v1/healing.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x17starling/v1/login.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/sign.proto\x1a\x16starling/v1/slow.proto\x1a\x15starling/v1/top.proto\x1a\x16starling/v1/undo.proto\"%\n" +
 	"\x13SetArchivingRequest\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\"\x16\n" +
 	"\x14SetArchivingResponse\".\n" +
@@ -6137,7 +6147,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\bR\n" +
-	"partitions\"\xd7\x03\n" +
+	"partitions\"\x9a\x04\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -6154,7 +6164,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\aopen_to\x18\n" +
 	" \x01(\tR\x06openTo\x12=\n" +
 	"\vreplication\x18\v \x03(\v2\x1b.starling.v1.ReplicationLagR\vreplication\x12G\n" +
-	"\x10partition_health\x18\f \x01(\v2\x1c.starling.v1.PartitionHealthR\x0fpartitionHealth\"\x8f\x01\n" +
+	"\x10partition_health\x18\f \x01(\v2\x1c.starling.v1.PartitionHealthR\x0fpartitionHealth\x12A\n" +
+	"\fself_healing\x18\r \x01(\v2\x1e.starling.v1.SelfHealingStatusR\vselfHealing\"\x8f\x01\n" +
 	"\x0fPartitionHealth\x12)\n" +
 	"\x10under_replicated\x18\x01 \x01(\rR\x0funderReplicated\x12 \n" +
 	"\vunavailable\x18\x02 \x01(\rR\vunavailable\x12/\n" +
@@ -6465,7 +6476,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSEVERITY_GREEN\x10\x01\x12\x13\n" +
 	"\x0fSEVERITY_YELLOW\x10\x02\x12\x10\n" +
-	"\fSEVERITY_RED\x10\x032\xb2\x1b\n" +
+	"\fSEVERITY_RED\x10\x032\x8d\x1c\n" +
 	"\aCluster\x12A\n" +
 	"\x06Status\x12\x1a.starling.v1.StatusRequest\x1a\x1b.starling.v1.StatusResponse\x12;\n" +
 	"\x04Ring\x12\x18.starling.v1.RingRequest\x1a\x19.starling.v1.RingResponse\x12A\n" +
@@ -6488,7 +6499,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\fApplyChanges\x12 .starling.v1.ApplyChangesRequest\x1a!.starling.v1.ApplyChangesResponse\x12J\n" +
 	"\tAbortMove\x12\x1d.starling.v1.AbortMoveRequest\x1a\x1e.starling.v1.AbortMoveResponse\x12J\n" +
 	"\tSkipNodes\x12\x1d.starling.v1.SkipNodesRequest\x1a\x1e.starling.v1.SkipNodesResponse\x12D\n" +
-	"\aRecover\x12\x1b.starling.v1.RecoverRequest\x1a\x1c.starling.v1.RecoverResponse\x12S\n" +
+	"\aRecover\x12\x1b.starling.v1.RecoverRequest\x1a\x1c.starling.v1.RecoverResponse\x12Y\n" +
+	"\x0eSetSelfHealing\x12\".starling.v1.SetSelfHealingRequest\x1a#.starling.v1.SetSelfHealingResponse\x12S\n" +
 	"\fSetArchiving\x12 .starling.v1.SetArchivingRequest\x1a!.starling.v1.SetArchivingResponse\x12\\\n" +
 	"\x0fDescribeArchive\x12#.starling.v1.DescribeArchiveRequest\x1a$.starling.v1.DescribeArchiveResponse\x12\\\n" +
 	"\x0fStartFullBackup\x12#.starling.v1.StartFullBackupRequest\x1a$.starling.v1.StartFullBackupResponse\x12V\n" +
@@ -6612,60 +6624,63 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*Drill)(nil),                     // 76: starling.v1.Drill
 	(*CrossedLoss)(nil),               // 77: starling.v1.CrossedLoss
 	(*ItemAddress)(nil),               // 78: starling.v1.ItemAddress
-	(*Consistency)(nil),               // 79: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 80: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 81: starling.v1.Durability
-	(*Index)(nil),                     // 82: starling.v1.Index
-	(*TimeToLive)(nil),                // 83: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 84: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 85: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 86: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 87: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 88: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 89: starling.v1.RecoverRequest
-	(*StartUndoRequest)(nil),          // 90: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 91: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 92: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 93: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 94: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 95: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 96: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 97: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 98: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 99: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 100: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 101: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 102: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 103: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 104: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 105: starling.v1.GetActivityRequest
-	(*TopRequest)(nil),                // 106: starling.v1.TopRequest
-	(*SetUserQuotaRequest)(nil),       // 107: starling.v1.SetUserQuotaRequest
-	(*ListUserQuotasRequest)(nil),     // 108: starling.v1.ListUserQuotasRequest
-	(*StageChangesResponse)(nil),      // 109: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 110: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 111: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 112: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 113: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 114: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),     // 115: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 116: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 117: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 118: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 119: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 120: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 121: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 122: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 123: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 124: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 125: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 126: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 127: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 128: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 129: starling.v1.GetActivityResponse
-	(*TopResponse)(nil),               // 130: starling.v1.TopResponse
-	(*SetUserQuotaResponse)(nil),      // 131: starling.v1.SetUserQuotaResponse
-	(*ListUserQuotasResponse)(nil),    // 132: starling.v1.ListUserQuotasResponse
+	(*SelfHealingStatus)(nil),         // 79: starling.v1.SelfHealingStatus
+	(*Consistency)(nil),               // 80: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 81: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 82: starling.v1.Durability
+	(*Index)(nil),                     // 83: starling.v1.Index
+	(*TimeToLive)(nil),                // 84: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 85: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 86: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 87: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 88: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 89: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 90: starling.v1.RecoverRequest
+	(*SetSelfHealingRequest)(nil),     // 91: starling.v1.SetSelfHealingRequest
+	(*StartUndoRequest)(nil),          // 92: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 93: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 94: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 95: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 96: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 97: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 98: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 99: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 100: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 101: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 102: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 103: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 104: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 105: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 106: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 107: starling.v1.GetActivityRequest
+	(*TopRequest)(nil),                // 108: starling.v1.TopRequest
+	(*SetUserQuotaRequest)(nil),       // 109: starling.v1.SetUserQuotaRequest
+	(*ListUserQuotasRequest)(nil),     // 110: starling.v1.ListUserQuotasRequest
+	(*StageChangesResponse)(nil),      // 111: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 112: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 113: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 114: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 115: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 116: starling.v1.RecoverResponse
+	(*SetSelfHealingResponse)(nil),    // 117: starling.v1.SetSelfHealingResponse
+	(*ListUndoItemsResponse)(nil),     // 118: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 119: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 120: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 121: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 122: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 123: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 124: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 125: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 126: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 127: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 128: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 129: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 130: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 131: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 132: starling.v1.GetActivityResponse
+	(*TopResponse)(nil),               // 133: starling.v1.TopResponse
+	(*SetUserQuotaResponse)(nil),      // 134: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasResponse)(nil),    // 135: starling.v1.ListUserQuotasResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
@@ -6694,142 +6709,145 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	51,  // 23: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
 	38,  // 24: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
 	37,  // 25: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
-	1,   // 26: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	47,  // 27: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
-	41,  // 28: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
-	40,  // 29: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	45,  // 30: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
-	42,  // 31: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
-	43,  // 32: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
-	44,  // 33: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
-	1,   // 34: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
-	46,  // 35: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
-	2,   // 36: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	50,  // 37: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	51,  // 38: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	48,  // 39: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	49,  // 40: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 41: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 42: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	54,  // 43: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	61,  // 44: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	62,  // 45: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	1,   // 46: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	57,  // 47: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 48: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	60,  // 49: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	79,  // 50: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	79,  // 51: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	80,  // 52: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	81,  // 53: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	73,  // 54: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	74,  // 55: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	82,  // 56: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	75,  // 57: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	79,  // 58: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	79,  // 59: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	62,  // 60: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	61,  // 61: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	61,  // 62: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	79,  // 63: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	79,  // 64: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	81,  // 65: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	83,  // 66: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	61,  // 67: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	61,  // 68: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 69: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	52,  // 70: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	55,  // 71: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	58,  // 72: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	65,  // 73: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	67,  // 74: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	63,  // 75: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	69,  // 76: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	71,  // 77: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 78: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 79: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 80: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 81: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 82: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	84,  // 83: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	85,  // 84: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	86,  // 85: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	87,  // 86: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	88,  // 87: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	89,  // 88: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	4,   // 89: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 90: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 91: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 92: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 93: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	90,  // 94: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	91,  // 95: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	92,  // 96: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	93,  // 97: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	94,  // 98: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	95,  // 99: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	96,  // 100: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	97,  // 101: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	98,  // 102: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	99,  // 103: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	100, // 104: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	101, // 105: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	102, // 106: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	103, // 107: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	104, // 108: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	105, // 109: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	106, // 110: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
-	107, // 111: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
-	108, // 112: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
-	36,  // 113: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	53,  // 114: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	56,  // 115: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	59,  // 116: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	66,  // 117: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	68,  // 118: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	64,  // 119: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	70,  // 120: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	72,  // 121: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 122: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 123: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 124: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 125: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 126: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	109, // 127: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	110, // 128: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	111, // 129: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	112, // 130: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	113, // 131: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	114, // 132: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 133: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 134: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 135: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 136: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 137: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 138: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	115, // 139: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	116, // 140: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	117, // 141: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	118, // 142: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	119, // 143: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	120, // 144: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	121, // 145: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	122, // 146: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	123, // 147: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	124, // 148: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	125, // 149: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	126, // 150: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	127, // 151: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	128, // 152: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	129, // 153: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	130, // 154: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
-	131, // 155: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
-	132, // 156: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
-	113, // [113:157] is the sub-list for method output_type
-	69,  // [69:113] is the sub-list for method input_type
-	69,  // [69:69] is the sub-list for extension type_name
-	69,  // [69:69] is the sub-list for extension extendee
-	0,   // [0:69] is the sub-list for field type_name
+	79,  // 26: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
+	1,   // 27: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
+	47,  // 28: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	41,  // 29: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
+	40,  // 30: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
+	45,  // 31: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
+	42,  // 32: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
+	43,  // 33: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
+	44,  // 34: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
+	1,   // 35: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
+	46,  // 36: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
+	2,   // 37: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	50,  // 38: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	51,  // 39: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	48,  // 40: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	49,  // 41: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 42: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 43: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	54,  // 44: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	61,  // 45: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	62,  // 46: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	1,   // 47: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	57,  // 48: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 49: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	60,  // 50: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	80,  // 51: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	80,  // 52: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	81,  // 53: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	82,  // 54: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	73,  // 55: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	74,  // 56: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	83,  // 57: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	75,  // 58: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	80,  // 59: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	80,  // 60: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	62,  // 61: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	61,  // 62: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	61,  // 63: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	80,  // 64: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	80,  // 65: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	82,  // 66: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	84,  // 67: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	61,  // 68: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	61,  // 69: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 70: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	52,  // 71: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	55,  // 72: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	58,  // 73: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	65,  // 74: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	67,  // 75: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	63,  // 76: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	69,  // 77: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	71,  // 78: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 79: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 80: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 81: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 82: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 83: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	85,  // 84: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	86,  // 85: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	87,  // 86: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	88,  // 87: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	89,  // 88: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	90,  // 89: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	91,  // 90: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
+	4,   // 91: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 92: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 93: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 94: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 95: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	92,  // 96: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	93,  // 97: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	94,  // 98: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	95,  // 99: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	96,  // 100: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	97,  // 101: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	98,  // 102: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	99,  // 103: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	100, // 104: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	101, // 105: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	102, // 106: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	103, // 107: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	104, // 108: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	105, // 109: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	106, // 110: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	107, // 111: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	108, // 112: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	109, // 113: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	110, // 114: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	36,  // 115: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	53,  // 116: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	56,  // 117: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	59,  // 118: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	66,  // 119: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	68,  // 120: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	64,  // 121: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	70,  // 122: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	72,  // 123: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 124: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 125: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 126: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 127: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 128: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	111, // 129: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	112, // 130: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	113, // 131: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	114, // 132: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	115, // 133: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	116, // 134: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	117, // 135: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
+	5,   // 136: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 137: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 138: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 139: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 140: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 141: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	118, // 142: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	119, // 143: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	120, // 144: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	121, // 145: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	122, // 146: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	123, // 147: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	124, // 148: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	125, // 149: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	126, // 150: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	127, // 151: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	128, // 152: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	129, // 153: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	130, // 154: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	131, // 155: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	132, // 156: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	133, // 157: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	134, // 158: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	135, // 159: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	115, // [115:160] is the sub-list for method output_type
+	70,  // [70:115] is the sub-list for method input_type
+	70,  // [70:70] is the sub-list for extension type_name
+	70,  // [70:70] is the sub-list for extension extendee
+	0,   // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -6841,6 +6859,7 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_activity_proto_init()
 	file_starling_v1_drill_proto_init()
 	file_starling_v1_indexes_proto_init()
+	file_starling_v1_healing_proto_init()
 	file_starling_v1_item_proto_init()
 	file_starling_v1_kv_proto_init()
 	file_starling_v1_login_proto_init()

@@ -41,6 +41,7 @@ const (
 	Cluster_AbortMove_FullMethodName         = "/starling.v1.Cluster/AbortMove"
 	Cluster_SkipNodes_FullMethodName         = "/starling.v1.Cluster/SkipNodes"
 	Cluster_Recover_FullMethodName           = "/starling.v1.Cluster/Recover"
+	Cluster_SetSelfHealing_FullMethodName    = "/starling.v1.Cluster/SetSelfHealing"
 	Cluster_SetArchiving_FullMethodName      = "/starling.v1.Cluster/SetArchiving"
 	Cluster_DescribeArchive_FullMethodName   = "/starling.v1.Cluster/DescribeArchive"
 	Cluster_StartFullBackup_FullMethodName   = "/starling.v1.Cluster/StartFullBackup"
@@ -131,6 +132,9 @@ type ClusterClient interface {
 	// Data that was stored only on the lost members is lost. If those members return, they form a
 	// separate cluster that rejects connections from this one.
 	Recover(ctx context.Context, in *RecoverRequest, opts ...grpc.CallOption) (*RecoverResponse, error)
+	// SetSelfHealing configures, suspends or resumes self-healing. It needs feature level 12, and
+	// returns once a majority of the members have stored the change.
+	SetSelfHealing(ctx context.Context, in *SetSelfHealingRequest, opts ...grpc.CallOption) (*SetSelfHealingResponse, error)
 	// SetArchiving enables or disables continuous archiving to the archive location configured on the
 	// nodes. The call is idempotent.
 	SetArchiving(ctx context.Context, in *SetArchivingRequest, opts ...grpc.CallOption) (*SetArchivingResponse, error)
@@ -400,6 +404,16 @@ func (c *clusterClient) Recover(ctx context.Context, in *RecoverRequest, opts ..
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RecoverResponse)
 	err := c.cc.Invoke(ctx, Cluster_Recover_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) SetSelfHealing(ctx context.Context, in *SetSelfHealingRequest, opts ...grpc.CallOption) (*SetSelfHealingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetSelfHealingResponse)
+	err := c.cc.Invoke(ctx, Cluster_SetSelfHealing_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -710,6 +724,9 @@ type ClusterServer interface {
 	// Data that was stored only on the lost members is lost. If those members return, they form a
 	// separate cluster that rejects connections from this one.
 	Recover(context.Context, *RecoverRequest) (*RecoverResponse, error)
+	// SetSelfHealing configures, suspends or resumes self-healing. It needs feature level 12, and
+	// returns once a majority of the members have stored the change.
+	SetSelfHealing(context.Context, *SetSelfHealingRequest) (*SetSelfHealingResponse, error)
 	// SetArchiving enables or disables continuous archiving to the archive location configured on the
 	// nodes. The call is idempotent.
 	SetArchiving(context.Context, *SetArchivingRequest) (*SetArchivingResponse, error)
@@ -844,6 +861,9 @@ func (UnimplementedClusterServer) SkipNodes(context.Context, *SkipNodesRequest) 
 }
 func (UnimplementedClusterServer) Recover(context.Context, *RecoverRequest) (*RecoverResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Recover not implemented")
+}
+func (UnimplementedClusterServer) SetSelfHealing(context.Context, *SetSelfHealingRequest) (*SetSelfHealingResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetSelfHealing not implemented")
 }
 func (UnimplementedClusterServer) SetArchiving(context.Context, *SetArchivingRequest) (*SetArchivingResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetArchiving not implemented")
@@ -1294,6 +1314,24 @@ func _Cluster_Recover_Handler(srv interface{}, ctx context.Context, dec func(int
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServer).Recover(ctx, req.(*RecoverRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_SetSelfHealing_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetSelfHealingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).SetSelfHealing(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_SetSelfHealing_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).SetSelfHealing(ctx, req.(*SetSelfHealingRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1816,6 +1854,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Recover",
 			Handler:    _Cluster_Recover_Handler,
+		},
+		{
+			MethodName: "SetSelfHealing",
+			Handler:    _Cluster_SetSelfHealing_Handler,
 		},
 		{
 			MethodName: "SetArchiving",

@@ -2225,8 +2225,10 @@ type RingEvent struct {
 	Buckets []*ResizedBucket `protobuf:"bytes,10,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	// For KIND_BEGUN, the datacenters that have no members after the rebalance.
 	RemovedDatacenters []string `protobuf:"bytes,11,rep,name=removed_datacenters,json=removedDatacenters,proto3" json:"removed_datacenters,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// True if self-healing began or aborted the rebalance. A commit has the value of its beginning.
+	Automatic     bool `protobuf:"varint,12,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RingEvent) Reset() {
@@ -2334,6 +2336,13 @@ func (x *RingEvent) GetRemovedDatacenters() []string {
 		return x.RemovedDatacenters
 	}
 	return nil
+}
+
+func (x *RingEvent) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
+	}
+	return false
 }
 
 // ResizedBucket describes a change of a bucket's replication factor.
@@ -2621,7 +2630,7 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\n" +
 	"data_bytes\x18\n" +
 	" \x01(\x04R\tdataBytes\x12.\n" +
-	"\x13missing_space_bytes\x18\v \x01(\x04R\x11missingSpaceBytes\"\xce\x03\n" +
+	"\x13missing_space_bytes\x18\v \x01(\x04R\x11missingSpaceBytes\"\xec\x03\n" +
 	"\tRingEvent\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1b.starling.v1.RingEvent.KindR\x04kind\x12\x1f\n" +
@@ -2637,7 +2646,8 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"partitions\x124\n" +
 	"\abuckets\x18\n" +
 	" \x03(\v2\x1a.starling.v1.ResizedBucketR\abuckets\x12/\n" +
-	"\x13removed_datacenters\x18\v \x03(\tR\x12removedDatacenters\"R\n" +
+	"\x13removed_datacenters\x18\v \x03(\tR\x12removedDatacenters\x12\x1c\n" +
+	"\tautomatic\x18\f \x01(\bR\tautomatic\"R\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +

@@ -73,7 +73,7 @@ func (x EpochChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EpochChange_Kind.Descriptor instead.
 func (EpochChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{4, 0}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{8, 0}
 }
 
 // ClusterDocument is the cluster metadata, a mergeable document that every node persists.
@@ -122,7 +122,9 @@ type ClusterDocument struct {
 	Losses map[uint64]*AcceptedLoss `protobuf:"bytes,22,rep,name=losses,proto3" json:"losses,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The `accepted_hlc` of the latest loss that affected each bucket, keyed by bucket ID. An entry
 	// outlives the record in `losses`, until the bucket is dropped. In a merge, the later time wins.
-	LatestLoss    map[uint64]uint64 `protobuf:"bytes,23,rep,name=latest_loss,json=latestLoss,proto3" json:"latest_loss,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	LatestLoss map[uint64]uint64 `protobuf:"bytes,23,rep,name=latest_loss,json=latestLoss,proto3" json:"latest_loss,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	// The settings and intents of self-healing. Unset if it was never configured.
+	SelfHealing   *SelfHealing `protobuf:"bytes,24,opt,name=self_healing,json=selfHealing,proto3" json:"self_healing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,6 +278,263 @@ func (x *ClusterDocument) GetLatestLoss() map[uint64]uint64 {
 	return nil
 }
 
+func (x *ClusterDocument) GetSelfHealing() *SelfHealing {
+	if x != nil {
+		return x.SelfHealing
+	}
+	return nil
+}
+
+// SelfHealing is the state of self-healing. Its fields merge separately.
+type SelfHealing struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The settings. In a merge, the later `changed_hlc` wins.
+	Settings *SelfHealingSettings `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The latest suspension or resumption. In a merge, the later `changed_hlc` wins.
+	Suspension *Suspension `protobuf:"bytes,2,opt,name=suspension,proto3" json:"suspension,omitempty"`
+	// The nodes that self-healing may add or remove, keyed by hexadecimal node ID. In a merge, the
+	// higher epoch wins, and then the earlier time. Entries for past epochs are discarded.
+	Intents map[string]*HealingIntent `protobuf:"bytes,3,rep,name=intents,proto3" json:"intents,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The latest epoch with which self-healing tried to abort a rebalance.
+	AbortEpoch    uint64 `protobuf:"varint,4,opt,name=abort_epoch,json=abortEpoch,proto3" json:"abort_epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SelfHealing) Reset() {
+	*x = SelfHealing{}
+	mi := &file_starling_v1_state_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SelfHealing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SelfHealing) ProtoMessage() {}
+
+func (x *SelfHealing) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_state_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SelfHealing.ProtoReflect.Descriptor instead.
+func (*SelfHealing) Descriptor() ([]byte, []int) {
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *SelfHealing) GetSettings() *SelfHealingSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *SelfHealing) GetSuspension() *Suspension {
+	if x != nil {
+		return x.Suspension
+	}
+	return nil
+}
+
+func (x *SelfHealing) GetIntents() map[string]*HealingIntent {
+	if x != nil {
+		return x.Intents
+	}
+	return nil
+}
+
+func (x *SelfHealing) GetAbortEpoch() uint64 {
+	if x != nil {
+		return x.AbortEpoch
+	}
+	return 0
+}
+
+type SelfHealingSettings struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	On            bool                   `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`
+	DelayMs       int64                  `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	MaxPerDay     uint32                 `protobuf:"varint,3,opt,name=max_per_day,json=maxPerDay,proto3" json:"max_per_day,omitempty"`
+	ChangedHlc    uint64                 `protobuf:"fixed64,4,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SelfHealingSettings) Reset() {
+	*x = SelfHealingSettings{}
+	mi := &file_starling_v1_state_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SelfHealingSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SelfHealingSettings) ProtoMessage() {}
+
+func (x *SelfHealingSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_state_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SelfHealingSettings.ProtoReflect.Descriptor instead.
+func (*SelfHealingSettings) Descriptor() ([]byte, []int) {
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SelfHealingSettings) GetOn() bool {
+	if x != nil {
+		return x.On
+	}
+	return false
+}
+
+func (x *SelfHealingSettings) GetDelayMs() int64 {
+	if x != nil {
+		return x.DelayMs
+	}
+	return 0
+}
+
+func (x *SelfHealingSettings) GetMaxPerDay() uint32 {
+	if x != nil {
+		return x.MaxPerDay
+	}
+	return 0
+}
+
+func (x *SelfHealingSettings) GetChangedHlc() uint64 {
+	if x != nil {
+		return x.ChangedHlc
+	}
+	return 0
+}
+
+type Suspension struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The end of the suspension in Unix milliseconds, or 0 after a resumption.
+	UntilMs       int64  `protobuf:"varint,1,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	ChangedHlc    uint64 `protobuf:"fixed64,2,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Suspension) Reset() {
+	*x = Suspension{}
+	mi := &file_starling_v1_state_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Suspension) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Suspension) ProtoMessage() {}
+
+func (x *Suspension) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_state_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
+func (*Suspension) Descriptor() ([]byte, []int) {
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Suspension) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *Suspension) GetChangedHlc() uint64 {
+	if x != nil {
+		return x.ChangedHlc
+	}
+	return 0
+}
+
+// HealingIntent announces that self-healing may add or remove a node.
+type HealingIntent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of the epoch that would begin the rebalance.
+	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// When the intent was first recorded, in Unix milliseconds.
+	SinceMs       int64 `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HealingIntent) Reset() {
+	*x = HealingIntent{}
+	mi := &file_starling_v1_state_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HealingIntent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HealingIntent) ProtoMessage() {}
+
+func (x *HealingIntent) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_state_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HealingIntent.ProtoReflect.Descriptor instead.
+func (*HealingIntent) Descriptor() ([]byte, []int) {
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *HealingIntent) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *HealingIntent) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
 // Archiving records whether archiving is enabled. The archive location is part of each node's
 // configuration.
 type Archiving struct {
@@ -293,7 +552,7 @@ type Archiving struct {
 
 func (x *Archiving) Reset() {
 	*x = Archiving{}
-	mi := &file_starling_v1_state_proto_msgTypes[1]
+	mi := &file_starling_v1_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -305,7 +564,7 @@ func (x *Archiving) String() string {
 func (*Archiving) ProtoMessage() {}
 
 func (x *Archiving) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[1]
+	mi := &file_starling_v1_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -318,7 +577,7 @@ func (x *Archiving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archiving.ProtoReflect.Descriptor instead.
 func (*Archiving) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{1}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Archiving) GetOn() bool {
@@ -364,7 +623,7 @@ type StagedChange struct {
 
 func (x *StagedChange) Reset() {
 	*x = StagedChange{}
-	mi := &file_starling_v1_state_proto_msgTypes[2]
+	mi := &file_starling_v1_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -376,7 +635,7 @@ func (x *StagedChange) String() string {
 func (*StagedChange) ProtoMessage() {}
 
 func (x *StagedChange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[2]
+	mi := &file_starling_v1_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -389,7 +648,7 @@ func (x *StagedChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagedChange.ProtoReflect.Descriptor instead.
 func (*StagedChange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{2}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StagedChange) GetChange() *RingChange {
@@ -437,14 +696,19 @@ type Departure struct {
 	Voteless bool `protobuf:"varint,5,opt,name=voteless,proto3" json:"voteless,omitempty"`
 	// True if the node never became a member because the rebalance that added it was aborted. The
 	// node can be added again. Until `gone` is set, it may hold acknowledged writes.
-	Candidate     bool `protobuf:"varint,6,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	Candidate bool `protobuf:"varint,6,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// True if self-healing removed the node. A new node with its name may then join automatically.
+	Automatic bool `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	// With `automatic`, the node's last zone and weight.
+	Zone          string `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`
+	Weight        uint32 `protobuf:"varint,9,opt,name=weight,proto3" json:"weight,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Departure) Reset() {
 	*x = Departure{}
-	mi := &file_starling_v1_state_proto_msgTypes[3]
+	mi := &file_starling_v1_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +720,7 @@ func (x *Departure) String() string {
 func (*Departure) ProtoMessage() {}
 
 func (x *Departure) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[3]
+	mi := &file_starling_v1_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +733,7 @@ func (x *Departure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Departure.ProtoReflect.Descriptor instead.
 func (*Departure) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{3}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Departure) GetName() string {
@@ -514,6 +778,27 @@ func (x *Departure) GetCandidate() bool {
 	return false
 }
 
+func (x *Departure) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
+	}
+	return false
+}
+
+func (x *Departure) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *Departure) GetWeight() uint32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
 // EpochChange records the event that created an epoch. Epoch 0 is created by bootstrap and has no
 // entry.
 type EpochChange struct {
@@ -536,13 +821,15 @@ type EpochChange struct {
 	Buckets    []*ResizedBucket `protobuf:"bytes,9,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	// For KIND_BEGUN, the datacenters that have no members after the rebalance.
 	RemovedDatacenters []string `protobuf:"bytes,10,rep,name=removed_datacenters,json=removedDatacenters,proto3" json:"removed_datacenters,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// True if self-healing began or aborted the rebalance.
+	Automatic     bool `protobuf:"varint,11,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EpochChange) Reset() {
 	*x = EpochChange{}
-	mi := &file_starling_v1_state_proto_msgTypes[4]
+	mi := &file_starling_v1_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +841,7 @@ func (x *EpochChange) String() string {
 func (*EpochChange) ProtoMessage() {}
 
 func (x *EpochChange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[4]
+	mi := &file_starling_v1_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +854,7 @@ func (x *EpochChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochChange.ProtoReflect.Descriptor instead.
 func (*EpochChange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{4}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EpochChange) GetKind() EpochChange_Kind {
@@ -640,6 +927,13 @@ func (x *EpochChange) GetRemovedDatacenters() []string {
 	return nil
 }
 
+func (x *EpochChange) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
+	}
+	return false
+}
+
 // BucketEntry is a bucket's entry in the cluster metadata.
 type BucketEntry struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -667,7 +961,7 @@ type BucketEntry struct {
 
 func (x *BucketEntry) Reset() {
 	*x = BucketEntry{}
-	mi := &file_starling_v1_state_proto_msgTypes[5]
+	mi := &file_starling_v1_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -679,7 +973,7 @@ func (x *BucketEntry) String() string {
 func (*BucketEntry) ProtoMessage() {}
 
 func (x *BucketEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[5]
+	mi := &file_starling_v1_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -692,7 +986,7 @@ func (x *BucketEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketEntry.ProtoReflect.Descriptor instead.
 func (*BucketEntry) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{5}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BucketEntry) GetBucket() *Bucket {
@@ -797,7 +1091,7 @@ type Restore struct {
 
 func (x *Restore) Reset() {
 	*x = Restore{}
-	mi := &file_starling_v1_state_proto_msgTypes[6]
+	mi := &file_starling_v1_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +1103,7 @@ func (x *Restore) String() string {
 func (*Restore) ProtoMessage() {}
 
 func (x *Restore) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[6]
+	mi := &file_starling_v1_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +1116,7 @@ func (x *Restore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restore.ProtoReflect.Descriptor instead.
 func (*Restore) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{6}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Restore) GetClusterId() []byte {
@@ -952,7 +1246,7 @@ type NodeAttributes struct {
 
 func (x *NodeAttributes) Reset() {
 	*x = NodeAttributes{}
-	mi := &file_starling_v1_state_proto_msgTypes[7]
+	mi := &file_starling_v1_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -964,7 +1258,7 @@ func (x *NodeAttributes) String() string {
 func (*NodeAttributes) ProtoMessage() {}
 
 func (x *NodeAttributes) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[7]
+	mi := &file_starling_v1_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +1271,7 @@ func (x *NodeAttributes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAttributes.ProtoReflect.Descriptor instead.
 func (*NodeAttributes) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{7}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NodeAttributes) GetId() []byte {
@@ -1073,7 +1367,7 @@ type GossipMeta struct {
 
 func (x *GossipMeta) Reset() {
 	*x = GossipMeta{}
-	mi := &file_starling_v1_state_proto_msgTypes[8]
+	mi := &file_starling_v1_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1085,7 +1379,7 @@ func (x *GossipMeta) String() string {
 func (*GossipMeta) ProtoMessage() {}
 
 func (x *GossipMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[8]
+	mi := &file_starling_v1_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1098,7 +1392,7 @@ func (x *GossipMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GossipMeta.ProtoReflect.Descriptor instead.
 func (*GossipMeta) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{8}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GossipMeta) GetAttributes() *NodeAttributes {
@@ -1169,7 +1463,7 @@ type Vote struct {
 
 func (x *Vote) Reset() {
 	*x = Vote{}
-	mi := &file_starling_v1_state_proto_msgTypes[9]
+	mi := &file_starling_v1_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1181,7 +1475,7 @@ func (x *Vote) String() string {
 func (*Vote) ProtoMessage() {}
 
 func (x *Vote) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[9]
+	mi := &file_starling_v1_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1194,7 +1488,7 @@ func (x *Vote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Vote.ProtoReflect.Descriptor instead.
 func (*Vote) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{9}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Vote) GetProposalId() []byte {
@@ -1222,7 +1516,7 @@ var File_starling_v1_state_proto protoreflect.FileDescriptor
 
 const file_starling_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/ring.proto\"\x95\f\n" +
+	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/ring.proto\"\xd2\f\n" +
 	"\x0fClusterDocument\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1244,7 +1538,8 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\x0fbucket_defaults\x18\x15 \x01(\v2\x1b.starling.v1.BucketDefaultsR\x0ebucketDefaults\x12@\n" +
 	"\x06losses\x18\x16 \x03(\v2(.starling.v1.ClusterDocument.LossesEntryR\x06losses\x12M\n" +
 	"\vlatest_loss\x18\x17 \x03(\v2,.starling.v1.ClusterDocument.LatestLossEntryR\n" +
-	"latestLoss\x1a9\n" +
+	"latestLoss\x12;\n" +
+	"\fself_healing\x18\x18 \x01(\v2\x18.starling.v1.SelfHealingR\vselfHealing\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aT\n" +
@@ -1269,7 +1564,32 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x19.starling.v1.AcceptedLossR\x05value:\x028\x01\x1a=\n" +
 	"\x0fLatestLossEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\x7f\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xbe\x02\n" +
+	"\vSelfHealing\x12<\n" +
+	"\bsettings\x18\x01 \x01(\v2 .starling.v1.SelfHealingSettingsR\bsettings\x127\n" +
+	"\n" +
+	"suspension\x18\x02 \x01(\v2\x17.starling.v1.SuspensionR\n" +
+	"suspension\x12?\n" +
+	"\aintents\x18\x03 \x03(\v2%.starling.v1.SelfHealing.IntentsEntryR\aintents\x12\x1f\n" +
+	"\vabort_epoch\x18\x04 \x01(\x04R\n" +
+	"abortEpoch\x1aV\n" +
+	"\fIntentsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x120\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.starling.v1.HealingIntentR\x05value:\x028\x01\"\x81\x01\n" +
+	"\x13SelfHealingSettings\x12\x0e\n" +
+	"\x02on\x18\x01 \x01(\bR\x02on\x12\x19\n" +
+	"\bdelay_ms\x18\x02 \x01(\x03R\adelayMs\x12\x1e\n" +
+	"\vmax_per_day\x18\x03 \x01(\rR\tmaxPerDay\x12\x1f\n" +
+	"\vchanged_hlc\x18\x04 \x01(\x06R\n" +
+	"changedHlc\"H\n" +
+	"\n" +
+	"Suspension\x12\x19\n" +
+	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x1f\n" +
+	"\vchanged_hlc\x18\x02 \x01(\x06R\n" +
+	"changedHlc\"@\n" +
+	"\rHealingIntent\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x19\n" +
+	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\"\x7f\n" +
 	"\tArchiving\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\x12\x1f\n" +
 	"\vchanged_hlc\x18\x02 \x01(\x06R\n" +
@@ -1281,14 +1601,17 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x12\x1d\n" +
 	"\n" +
 	"staged_hlc\x18\x03 \x01(\x06R\tstagedHlc\x12\x1c\n" +
-	"\twithdrawn\x18\x04 \x01(\bR\twithdrawn\"\x97\x01\n" +
+	"\twithdrawn\x18\x04 \x01(\bR\twithdrawn\"\xe1\x01\n" +
 	"\tDeparture\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04gone\x18\x03 \x01(\bR\x04gone\x12\x12\n" +
 	"\x04lost\x18\x04 \x01(\bR\x04lost\x12\x1a\n" +
 	"\bvoteless\x18\x05 \x01(\bR\bvoteless\x12\x1c\n" +
-	"\tcandidate\x18\x06 \x01(\bR\tcandidate\"\xbe\x03\n" +
+	"\tcandidate\x18\x06 \x01(\bR\tcandidate\x12\x1c\n" +
+	"\tautomatic\x18\a \x01(\bR\tautomatic\x12\x12\n" +
+	"\x04zone\x18\b \x01(\tR\x04zone\x12\x16\n" +
+	"\x06weight\x18\t \x01(\rR\x06weight\"\xdc\x03\n" +
 	"\vEpochChange\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.starling.v1.EpochChange.KindR\x04kind\x12!\n" +
 	"\ffrom_version\x18\x02 \x01(\x04R\vfromVersion\x12\x1d\n" +
@@ -1303,7 +1626,8 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"partitions\x124\n" +
 	"\abuckets\x18\t \x03(\v2\x1a.starling.v1.ResizedBucketR\abuckets\x12/\n" +
 	"\x13removed_datacenters\x18\n" +
-	" \x03(\tR\x12removedDatacenters\"R\n" +
+	" \x03(\tR\x12removedDatacenters\x12\x1c\n" +
+	"\tautomatic\x18\v \x01(\bR\tautomatic\"R\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -1392,61 +1716,71 @@ func file_starling_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_starling_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_starling_v1_state_proto_goTypes = []any{
-	(EpochChange_Kind)(0),   // 0: starling.v1.EpochChange.Kind
-	(*ClusterDocument)(nil), // 1: starling.v1.ClusterDocument
-	(*Archiving)(nil),       // 2: starling.v1.Archiving
-	(*StagedChange)(nil),    // 3: starling.v1.StagedChange
-	(*Departure)(nil),       // 4: starling.v1.Departure
-	(*EpochChange)(nil),     // 5: starling.v1.EpochChange
-	(*BucketEntry)(nil),     // 6: starling.v1.BucketEntry
-	(*Restore)(nil),         // 7: starling.v1.Restore
-	(*NodeAttributes)(nil),  // 8: starling.v1.NodeAttributes
-	(*GossipMeta)(nil),      // 9: starling.v1.GossipMeta
-	(*Vote)(nil),            // 10: starling.v1.Vote
-	nil,                     // 11: starling.v1.ClusterDocument.EpochsEntry
-	nil,                     // 12: starling.v1.ClusterDocument.BucketsEntry
-	nil,                     // 13: starling.v1.ClusterDocument.NodesEntry
-	nil,                     // 14: starling.v1.ClusterDocument.HistoryEntry
-	nil,                     // 15: starling.v1.ClusterDocument.StagedEntry
-	nil,                     // 16: starling.v1.ClusterDocument.DepartedEntry
-	nil,                     // 17: starling.v1.ClusterDocument.LossesEntry
-	nil,                     // 18: starling.v1.ClusterDocument.LatestLossEntry
-	(*BucketDefaults)(nil),  // 19: starling.v1.BucketDefaults
-	(*RingChange)(nil),      // 20: starling.v1.RingChange
-	(*ResizedBucket)(nil),   // 21: starling.v1.ResizedBucket
-	(*Bucket)(nil),          // 22: starling.v1.Bucket
-	(*AcceptedLoss)(nil),    // 23: starling.v1.AcceptedLoss
+	(EpochChange_Kind)(0),       // 0: starling.v1.EpochChange.Kind
+	(*ClusterDocument)(nil),     // 1: starling.v1.ClusterDocument
+	(*SelfHealing)(nil),         // 2: starling.v1.SelfHealing
+	(*SelfHealingSettings)(nil), // 3: starling.v1.SelfHealingSettings
+	(*Suspension)(nil),          // 4: starling.v1.Suspension
+	(*HealingIntent)(nil),       // 5: starling.v1.HealingIntent
+	(*Archiving)(nil),           // 6: starling.v1.Archiving
+	(*StagedChange)(nil),        // 7: starling.v1.StagedChange
+	(*Departure)(nil),           // 8: starling.v1.Departure
+	(*EpochChange)(nil),         // 9: starling.v1.EpochChange
+	(*BucketEntry)(nil),         // 10: starling.v1.BucketEntry
+	(*Restore)(nil),             // 11: starling.v1.Restore
+	(*NodeAttributes)(nil),      // 12: starling.v1.NodeAttributes
+	(*GossipMeta)(nil),          // 13: starling.v1.GossipMeta
+	(*Vote)(nil),                // 14: starling.v1.Vote
+	nil,                         // 15: starling.v1.ClusterDocument.EpochsEntry
+	nil,                         // 16: starling.v1.ClusterDocument.BucketsEntry
+	nil,                         // 17: starling.v1.ClusterDocument.NodesEntry
+	nil,                         // 18: starling.v1.ClusterDocument.HistoryEntry
+	nil,                         // 19: starling.v1.ClusterDocument.StagedEntry
+	nil,                         // 20: starling.v1.ClusterDocument.DepartedEntry
+	nil,                         // 21: starling.v1.ClusterDocument.LossesEntry
+	nil,                         // 22: starling.v1.ClusterDocument.LatestLossEntry
+	nil,                         // 23: starling.v1.SelfHealing.IntentsEntry
+	(*BucketDefaults)(nil),      // 24: starling.v1.BucketDefaults
+	(*RingChange)(nil),          // 25: starling.v1.RingChange
+	(*ResizedBucket)(nil),       // 26: starling.v1.ResizedBucket
+	(*Bucket)(nil),              // 27: starling.v1.Bucket
+	(*AcceptedLoss)(nil),        // 28: starling.v1.AcceptedLoss
 }
 var file_starling_v1_state_proto_depIdxs = []int32{
-	11, // 0: starling.v1.ClusterDocument.epochs:type_name -> starling.v1.ClusterDocument.EpochsEntry
-	12, // 1: starling.v1.ClusterDocument.buckets:type_name -> starling.v1.ClusterDocument.BucketsEntry
-	13, // 2: starling.v1.ClusterDocument.nodes:type_name -> starling.v1.ClusterDocument.NodesEntry
-	14, // 3: starling.v1.ClusterDocument.history:type_name -> starling.v1.ClusterDocument.HistoryEntry
-	15, // 4: starling.v1.ClusterDocument.staged:type_name -> starling.v1.ClusterDocument.StagedEntry
-	16, // 5: starling.v1.ClusterDocument.departed:type_name -> starling.v1.ClusterDocument.DepartedEntry
-	2,  // 6: starling.v1.ClusterDocument.archiving:type_name -> starling.v1.Archiving
-	19, // 7: starling.v1.ClusterDocument.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	17, // 8: starling.v1.ClusterDocument.losses:type_name -> starling.v1.ClusterDocument.LossesEntry
-	18, // 9: starling.v1.ClusterDocument.latest_loss:type_name -> starling.v1.ClusterDocument.LatestLossEntry
-	20, // 10: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
-	0,  // 11: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
-	21, // 12: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
-	22, // 13: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
-	7,  // 14: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
-	8,  // 15: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
-	6,  // 16: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
-	8,  // 17: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
-	5,  // 18: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
-	3,  // 19: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
-	4,  // 20: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
-	23, // 21: starling.v1.ClusterDocument.LossesEntry.value:type_name -> starling.v1.AcceptedLoss
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	15, // 0: starling.v1.ClusterDocument.epochs:type_name -> starling.v1.ClusterDocument.EpochsEntry
+	16, // 1: starling.v1.ClusterDocument.buckets:type_name -> starling.v1.ClusterDocument.BucketsEntry
+	17, // 2: starling.v1.ClusterDocument.nodes:type_name -> starling.v1.ClusterDocument.NodesEntry
+	18, // 3: starling.v1.ClusterDocument.history:type_name -> starling.v1.ClusterDocument.HistoryEntry
+	19, // 4: starling.v1.ClusterDocument.staged:type_name -> starling.v1.ClusterDocument.StagedEntry
+	20, // 5: starling.v1.ClusterDocument.departed:type_name -> starling.v1.ClusterDocument.DepartedEntry
+	6,  // 6: starling.v1.ClusterDocument.archiving:type_name -> starling.v1.Archiving
+	24, // 7: starling.v1.ClusterDocument.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	21, // 8: starling.v1.ClusterDocument.losses:type_name -> starling.v1.ClusterDocument.LossesEntry
+	22, // 9: starling.v1.ClusterDocument.latest_loss:type_name -> starling.v1.ClusterDocument.LatestLossEntry
+	2,  // 10: starling.v1.ClusterDocument.self_healing:type_name -> starling.v1.SelfHealing
+	3,  // 11: starling.v1.SelfHealing.settings:type_name -> starling.v1.SelfHealingSettings
+	4,  // 12: starling.v1.SelfHealing.suspension:type_name -> starling.v1.Suspension
+	23, // 13: starling.v1.SelfHealing.intents:type_name -> starling.v1.SelfHealing.IntentsEntry
+	25, // 14: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
+	0,  // 15: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
+	26, // 16: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
+	27, // 17: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
+	11, // 18: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
+	12, // 19: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
+	10, // 20: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
+	12, // 21: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
+	9,  // 22: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
+	7,  // 23: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
+	8,  // 24: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
+	28, // 25: starling.v1.ClusterDocument.LossesEntry.value:type_name -> starling.v1.AcceptedLoss
+	5,  // 26: starling.v1.SelfHealing.IntentsEntry.value:type_name -> starling.v1.HealingIntent
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_state_proto_init() }
@@ -1462,7 +1796,7 @@ func file_starling_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_state_proto_rawDesc), len(file_starling_v1_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

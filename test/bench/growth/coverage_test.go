@@ -24,6 +24,7 @@ var exemptions = map[string][]string{
 	"uses only credentials and the cluster metadata": {
 		"Cluster.ChangeRights", "Cluster.ChangeKeys", "Cluster.Login", "Cluster.CreateToken",
 		"Cluster.RevokeToken", "Cluster.SetPassword", "Cluster.Sign", "Cluster.SetUserQuota", "Cluster.ListUserQuotas",
+		"Cluster.SetSelfHealing",
 	},
 	"accesses no bucket": {
 		"Cluster.CancelTask", "Cluster.ListUndoItems", "Cluster.RecordDrill", "Cluster.Disturb", "GET /v1/openapi.json",

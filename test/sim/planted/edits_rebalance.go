@@ -31,7 +31,7 @@ var rebalanceEdits = []edit{
 			planted.SameSet(old.Owners(partition, group), epoch.Owners(partition, group)) {
 			return nil
 		}`),
-	insertBefore("internal/metadata/update.go", "if err := m.opts.Store.SetMeta(documentMetaKey, next.Bytes())",
+	insertBefore("internal/metadata/update.go", "if err := m.opts.Store.SetMeta(DocumentMetaKey, next.Bytes())",
 		`if cur.Bootstrapped() && next.epoch.Number > cur.epoch.Number && planted.Is("epoch-in-memory") {
 			m.publish(next)
 			return true, nil

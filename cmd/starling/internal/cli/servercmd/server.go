@@ -132,8 +132,7 @@ func runNode(
 		running = false
 	}
 	if ctx.Err() == nil {
-		// Renew implements --wipe-and-rejoin: it deletes the data of a node that was removed from
-		// the cluster.
+		// With self-healing or --wipe-and-rejoin, Renew deletes the data of a removed node.
 		if wiped, err := n.Renew(); wiped || err != nil {
 			return wiped, err
 		}

@@ -1,0 +1,248 @@
+package metadata
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/causal"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+// FeatureSelfHealing allows the automatic replacement and removal of dead members.
+const FeatureSelfHealing = FeatureLossRecords
+
+// Defaults and limits of self-healing.
+const (
+	defaultHealingDelay = 30 * time.Minute
+	minHealingDelay     = 10 * time.Second
+	// maxHealingPeriod limits the delay and a suspension.
+	maxHealingPeriod      = 30 * 24 * time.Hour
+	defaultHealingsPerDay = 3
+	// maxHealingsPerDay is low enough for the ring history to hold a day's actions.
+	maxHealingsPerDay = 24
+)
+
+var (
+	// ErrInvalidHealing means that a setting of self-healing is out of range.
+	ErrInvalidHealing = errors.New("invalid setting for self-healing")
+	// ErrHealingOff means that self-healing cannot be suspended because it is off.
+	ErrHealingOff = errors.New("self-healing is off, so there is nothing to suspend")
+)
+
+// SelfHealing holds the settings of self-healing.
+type SelfHealing struct {
+	On bool
+	// Delay is how long a member must be dead before it is replaced or removed.
+	Delay     time.Duration
+	MaxPerDay int
+	// SuspendedUntil is the end of the latest suspension, which may have passed.
+	SuspendedUntil time.Time
+}
+
+// Active reports whether self-healing is on and not suspended.
+func (h SelfHealing) Active(now time.Time) bool { return h.On && !now.Before(h.SuspendedUntil) }
+
+func healingFromProto(h *pb.SelfHealing) SelfHealing {
+	s := h.GetSettings()
+	return SelfHealing{
+		On: s.GetOn(), Delay: cmp.Or(time.Duration(s.GetDelayMs())*time.Millisecond, defaultHealingDelay),
+		MaxPerDay:      cmp.Or(int(s.GetMaxPerDay()), defaultHealingsPerDay),
+		SuspendedUntil: time.UnixMilli(h.GetSuspension().GetUntilMs()),
+	}
+}
+
+// SetSelfHealing applies a request on this node; see SyncWithMajority. Errors include ErrInvalidHealing,
+// ErrHealingOff, ErrNotBootstrapped and *UnsupportedFeatureError.
+func (m *Manager) SetSelfHealing(ctx context.Context, req *pb.SetSelfHealingRequest) error {
+	if err := validateHealingRequest(req); err != nil {
+		return err
+	}
+	return m.updateHealing(ctx, func(_ *Document, h *pb.SelfHealing) error {
+		settings := cmp.Or(proto.CloneOf(h.Settings), new(pb.SelfHealingSettings))
+		if req.On != nil {
+			settings.On = req.GetOn()
+		}
+		settings.DelayMs = cmp.Or(req.GetDelayMs(), settings.DelayMs)
+		settings.MaxPerDay = cmp.Or(req.GetMaxPerDay(), settings.MaxPerDay)
+		switch {
+		case req.GetSuspendMs() > 0 && !settings.On:
+			return ErrHealingOff
+		case h.Settings == nil && proto.Size(settings) == 0:
+			return nil // confirming the defaults must not prevent a downgrade
+		}
+		last := max(h.Settings.GetChangedHlc(), h.Suspension.GetChangedHlc())
+		at, err := m.opts.Clock.NowAfter(causal.HLC(last))
+		if err != nil {
+			return err
+		}
+		if req.On != nil || req.DelayMs != nil || req.MaxPerDay != nil {
+			settings.ChangedHlc, h.Settings = uint64(at), settings
+		}
+		if req.SuspendMs != nil {
+			h.Suspension = &pb.Suspension{ChangedHlc: uint64(at)}
+		}
+		if ms := req.GetSuspendMs(); ms > 0 {
+			h.Suspension.UntilMs = at.Millis() + ms
+		}
+		return m.Snapshot().CheckFeature(FeatureSelfHealing)
+	})
+}
+
+func validateHealingRequest(req *pb.SetSelfHealingRequest) error {
+	delay, perDay, suspend := req.GetDelayMs(), req.GetMaxPerDay(), req.GetSuspendMs()
+	switch longest := maxHealingPeriod.Milliseconds(); {
+	case req.DelayMs != nil && (delay < minHealingDelay.Milliseconds() || delay > longest):
+		return fmt.Errorf("%w: the delay must be from 10 seconds to 30 days", ErrInvalidHealing)
+	case req.MaxPerDay != nil && (perDay < 1 || perDay > maxHealingsPerDay):
+		return fmt.Errorf("%w: the limit must be from 1 to %d actions per day", ErrInvalidHealing, maxHealingsPerDay)
+	case suspend < 0 || suspend > longest:
+		return fmt.Errorf("%w: a suspension must last from 0 to 30 days", ErrInvalidHealing)
+	}
+	return nil
+}
+
+// AnnounceHealing records that self-healing may add or remove the nodes in the given epoch, which
+// must be the next one. It also lets those that have no cluster adopt the metadata.
+//
+// An intent differs from a staged change in that it is never withdrawn. A withdrawal could race with
+// the proposal, and an operator could apply a change that was left behind.
+func (m *Manager) AnnounceHealing(ctx context.Context, epoch uint64, nodes []ring.NodeID, now time.Time) error {
+	intents := make(map[string]*pb.HealingIntent, len(nodes))
+	for _, id := range nodes {
+		intents[hex.EncodeToString(id[:])] = &pb.HealingIntent{Epoch: epoch, SinceMs: now.UnixMilli()}
+	}
+	return m.updateHealing(ctx, func(cur *Document, h *pb.SelfHealing) error {
+		if epoch != cur.epoch.Number+1 {
+			return fmt.Errorf("%w: the ring is at epoch %d", ring.ErrInvalidTransition, cur.epoch.Number)
+		}
+		h.Intents = mergeMaps(h.Intents, intents, compareIntents)
+		return nil
+	})
+}
+
+// AnnounceHealingAbort records that self-healing tries to abort a rebalance with the given epoch.
+func (m *Manager) AnnounceHealingAbort(ctx context.Context, epoch uint64) error {
+	return m.updateHealing(ctx, func(_ *Document, h *pb.SelfHealing) error {
+		h.AbortEpoch = max(h.AbortEpoch, epoch)
+		return nil
+	})
+}
+
+// updateHealing lets change modify a copy of the state of self-healing, and stores the result.
+func (m *Manager) updateHealing(ctx context.Context, change func(*Document, *pb.SelfHealing) error) error {
+	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
+		if !cur.Bootstrapped() {
+			return nil, ErrNotBootstrapped
+		}
+		before := cmp.Or(cur.wire.GetSelfHealing(), new(pb.SelfHealing))
+		h := proto.CloneOf(before)
+		if err := change(cur, h); err != nil || proto.Equal(h, before) {
+			return cur, err
+		}
+		return cur.withChange(func(w *pb.ClusterDocument) {
+			w.SelfHealing, w.Needs = h, max(w.GetNeeds(), FeatureSelfHealing)
+		})
+	})
+	return err
+}
+
+// mergeHealing merges two states of self-healing, and drops the intents for epochs before e.
+func mergeHealing(a, b *pb.SelfHealing, e *ring.Epoch) *pb.SelfHealing {
+	if a == nil && b == nil {
+		return nil
+	}
+	out := &pb.SelfHealing{
+		Settings: changedLater(a.GetSettings(), b.GetSettings()), Suspension: changedLater(a.GetSuspension(), b.GetSuspension()),
+		AbortEpoch: max(a.GetAbortEpoch(), b.GetAbortEpoch()),
+	}
+	out.Intents = filterOut(mergeMaps(a.GetIntents(), b.GetIntents(), compareIntents),
+		func(_ string, i *pb.HealingIntent) bool { return e == nil || i.GetEpoch() < e.Number })
+	return out
+}
+
+func compareIntents(x, y *pb.HealingIntent) int {
+	return cmp.Or(cmp.Compare(x.GetEpoch(), y.GetEpoch()), cmp.Compare(y.GetSinceMs(), x.GetSinceMs()), compareMessages(x, y))
+}
+
+// checkHealing validates the document's state of self-healing.
+func checkHealing(d *pb.ClusterDocument) error {
+	h := d.GetSelfHealing()
+	if n := len(h.GetIntents()); n > maxNodes {
+		return malformedErrorf("too many intents of self-healing: %d (maximum %d)", n, maxNodes)
+	}
+	if ms := h.GetSettings().GetDelayMs(); ms < 0 || ms > maxHealingPeriod.Milliseconds() {
+		return malformedErrorf("invalid delay of self-healing: %d ms", ms)
+	}
+	return nil
+}
+
+// hasIntent reports whether self-healing has announced that the given epoch may add or remove a node.
+func hasIntent(w *pb.ClusterDocument, id ring.NodeID, epoch uint64) bool {
+	return w.GetSelfHealing().GetIntents()[hex.EncodeToString(id[:])].GetEpoch() == epoch
+}
+
+// isAutomatic reports whether self-healing proposed the joint epoch e. An intent alone does not prove
+// that, because its proposal may have lost to an operator's. An operator who declares a removed node
+// dead takes the rebalance over.
+func isAutomatic(w *pb.ClusterDocument, e *ring.Epoch) bool {
+	if !e.Joint() || len(w.GetSelfHealing().GetIntents()) == 0 {
+		return false
+	}
+	nodes := e.Leaving()
+	if len(nodes) == 0 {
+		nodes = e.Joining()
+	}
+	return len(nodes) > 0 && !slices.ContainsFunc(nodes, func(id ring.NodeID) bool {
+		key := hex.EncodeToString(id[:])
+		staged, departure := w.GetStaged()[key], w.GetDeparted()[key]
+		kind := staged.GetChange().GetKind()
+		addsOrRemoves := staged != nil && kind != pb.RingChange_KIND_WEIGHT && kind != pb.RingChange_KIND_ZONE
+		return !hasIntent(w, id, e.Number) || addsOrRemoves && !staged.GetWithdrawn() ||
+			departure != nil && !departure.GetCandidate()
+	})
+}
+
+// isAutomaticStep reports whether self-healing is responsible for the step from d's epoch to the next.
+func (d *Document) isAutomaticStep(next *ring.Epoch, kind pb.EpochChange_Kind) bool {
+	switch kind {
+	case pb.EpochChange_KIND_BEGUN:
+		return isAutomatic(d.wire, next)
+	case pb.EpochChange_KIND_ABORTED:
+		return d.wire.GetSelfHealing().GetAbortEpoch() == next.Number
+	}
+	return isAutomatic(d.wire, d.epoch)
+}
+
+// HealingAnnounced returns when self-healing announced that the next epoch may add or remove a node.
+func (s *Snapshot) HealingAnnounced(id ring.NodeID) (since time.Time, announced bool) {
+	intent := s.healingIntents[hex.EncodeToString(id[:])]
+	return time.UnixMilli(intent.GetSinceMs()), intent.GetEpoch() == s.Epoch.Number+1
+}
+
+// HealingsSince counts the automatic rebalances that began to replace or remove a member after t.
+func (s *Snapshot) HealingsSince(t time.Time) (n int) {
+	for _, c := range s.History {
+		if c.Automatic && len(c.Removed) > 0 && causal.HLC(c.InstalledAt).Millis() > t.UnixMilli() {
+			n++
+		}
+	}
+	return n
+}
+
+// LastDeparture returns the record of the latest former member with the given name.
+func (s *Snapshot) LastDeparture(name string) (last Departure, found bool) {
+	for _, d := range s.Departed {
+		if d.Name == name && d.Epoch > last.Epoch {
+			last, found = d, true
+		}
+	}
+	return last, found
+}

@@ -1,0 +1,239 @@
+package topology
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/node/topology/consensus"
+	"github.com/starling-db/starling/node/topology/healing"
+	"github.com/starling-db/starling/node/topology/planner"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+const (
+	// maxHealers is the number of live members that run self-healing. Each decision involves all members.
+	maxHealers = 3
+	// Decisions are a tenth of the delay apart, but at most maxHealInterval.
+	maxHealInterval = 10 * time.Second
+	// planReuse is how long status reports reuse a planned rebalance or the reason why there is none.
+	planReuse = 5 * time.Second
+)
+
+// healingPlan is the result of trying the options of a decision.
+type healingPlan struct {
+	snap *metadata.Snapshot
+	at   time.Duration // on the monotonic clock
+	// joint begins the rebalance. If it is nil, err explains why the best option was refused.
+	joint *ring.Epoch
+	err   error
+}
+
+// heal starts a rebalance that replaces or removes dead members or adds returned ones, if that is due
+// and safe. It runs only on the goroutine of maintainRing.
+func (m *Manager) heal(ctx context.Context, e *ring.Epoch) {
+	snap, now := m.opts.Metadata.Snapshot(), m.opts.View.MonotonicNow()
+	if snap.Epoch != e || now < m.nextHeal || !snap.SelfHealing.Active(m.opts.Clock.WallTime()) || !m.needsHealing(snap) {
+		return
+	}
+	m.nextHeal = now + min(snap.SelfHealing.Delay/10, maxHealInterval)
+	in := m.collectHealingInput(ctx, snap)
+	d := healing.Decide(in)
+	if len(d.Invite) > 0 {
+		m.invite(ctx, e, d.Invite)
+	}
+	if d.State == pb.SelfHealingStatus_STATE_BLOCKED {
+		m.logObstacle(d.Detail)
+	}
+	if len(d.Options) == 0 {
+		return
+	}
+	plan := m.planHealing(ctx, snap, in, d.Options)
+	if plan.err != nil {
+		m.logObstacle(plan.err.Error())
+		return
+	}
+	if err := m.announceHealing(ctx, snap, plan.joint); err != nil {
+		m.opts.Logger.Info("self-healing postponed a change", "error", err)
+		return
+	}
+	change := m.describeRebalance(plan.joint)
+	m.opts.Logger.Warn("self-healing is changing the ring", "change", change, "epoch", plan.joint.Number)
+	_, err := m.opts.EpochConsensus.Propose(ctx, plan.joint)
+	m.auditHealing(change, plan.joint.Number, err)
+}
+
+// logObstacle logs each reason for not healing once.
+func (m *Manager) logObstacle(reason string) {
+	if reason != m.lastObstacle {
+		m.lastObstacle = reason
+		m.opts.Logger.Warn("self-healing cannot act", "reason", reason)
+	}
+}
+
+// invite lets nodes that have no cluster adopt the metadata, after which they become ready.
+func (m *Manager) invite(ctx context.Context, e *ring.Epoch, nodes []ring.NodeID) {
+	err := m.opts.Metadata.AnnounceHealing(ctx, e.Number+1, nodes, m.opts.Clock.WallTime())
+	for _, id := range nodes {
+		if err == nil {
+			_, err = m.opts.Metadata.SyncWith(ctx, id)
+		}
+	}
+	if err != nil {
+		m.opts.Logger.Info("self-healing failed to invite a node", "error", err)
+	}
+}
+
+// planHealing returns the first option that is safe and fits on the disks.
+func (m *Manager) planHealing(
+	ctx context.Context, snap *metadata.Snapshot, in *healing.Input, options []healing.Option,
+) *healingPlan {
+	plan := &healingPlan{snap: snap, at: m.opts.View.MonotonicNow()}
+	for i, option := range options {
+		joint, err := in.Plan(option)
+		if err == nil {
+			err = option.CheckSpace(m.PlanSpace(ctx, joint))
+		}
+		if err == nil {
+			plan.joint, plan.err = joint, nil
+			break
+		}
+		if i == 0 {
+			plan.err = err
+		}
+	}
+	if ctx.Err() == nil {
+		m.lastPlan.Store(plan)
+	}
+	return plan
+}
+
+var errClusterChanged = errors.New("the cluster has changed since the decision")
+
+// announceHealing stores the intent for joint on a majority, so that whichever node completes the
+// proposal knows it. The exchange also reveals what operators have done since snap.
+func (m *Manager) announceHealing(ctx context.Context, snap *metadata.Snapshot, joint *ring.Epoch) error {
+	nodes := slices.Concat(joint.Leaving(), joint.Joining())
+	if err := m.opts.Metadata.AnnounceHealing(ctx, joint.Number, nodes, m.opts.Clock.WallTime()); err != nil {
+		return err
+	}
+	if err := m.opts.Metadata.SyncWithMajority(ctx); err != nil {
+		return err
+	}
+	latest := m.opts.Metadata.Snapshot()
+	if latest.Epoch.Number != snap.Epoch.Number || latest.SelfHealing != snap.SelfHealing || len(latest.StagedChanges) > 0 ||
+		!slices.Equal(latest.DistinctQuorums(), snap.DistinctQuorums()) || slices.ContainsFunc(joint.Leaving(), m.opts.View.Alive) {
+		return errClusterChanged
+	}
+	return nil
+}
+
+// abortIfStuck aborts an automatic rebalance that dead nodes keep from committing, so that it does not
+// stand in the way of the next decision or of an operator. An abort is always safe, so this node's
+// timers suffice.
+func (m *Manager) abortIfStuck(ctx context.Context, e *ring.Epoch, blocked []ring.Block) {
+	snap := m.opts.Metadata.Snapshot()
+	if snap.Epoch != e || !snap.Healing || !snap.SelfHealing.Active(m.opts.Clock.WallTime()) {
+		return
+	}
+	outage := planner.Outage{
+		Epoch: e, Quorums: snap.DistinctQuorums(), Down: make(map[ring.NodeID]bool), DeclaredDead: snap.DeclaredDead(e),
+		Departed: snap.Departed,
+	}
+	for id, elapsed := range m.timers.Load().DeadFor() {
+		outage.Down[id] = outage.DeclaredDead[id] || elapsed >= snap.SelfHealing.Delay
+	}
+	if len(outage.Remedies(blocked)) == 0 {
+		return
+	}
+	if m.opts.Metadata.AnnounceHealingAbort(ctx, e.Number+1) != nil || m.opts.Metadata.SyncWithMajority(ctx) != nil {
+		return // the next check tries again
+	}
+	change := "abort: " + m.describeRebalance(e)
+	_, err := m.AbortRebalance(ctx, e)
+	m.auditHealing(change, e.Number+1, err)
+}
+
+// auditHealing records a proposal of self-healing in the audit log. err is the proposal's result.
+func (m *Manager) auditHealing(change string, epoch uint64, err error) {
+	outcome := "done"
+	if _, refused := errors.AsType[*consensus.NoMajorityError](err); refused || errors.Is(err, consensus.ErrProposalLost) {
+		return
+	} else if err != nil {
+		outcome = "OUTCOME_UNKNOWN"
+	}
+	m.opts.AuditLog.Info("audit", "event", "SelfHeal", "target", change, "epoch", epoch, "outcome", outcome)
+}
+
+// describeRebalance names the nodes that a joint epoch removes and adds.
+func (m *Manager) describeRebalance(joint *ring.Epoch) string {
+	names := func(ids []ring.NodeID) string {
+		var out []string
+		for _, id := range ids {
+			out = append(out, m.opts.View.Name(id))
+		}
+		slices.Sort(out)
+		return strings.Join(out, ", ")
+	}
+	switch leaving, joining := joint.Leaving(), joint.Joining(); {
+	case len(joining) == 0:
+		return "remove " + names(leaving)
+	case len(leaving) == 0:
+		return "add " + names(joining)
+	default:
+		return fmt.Sprintf("replace %s with %s", names(leaving), names(joining))
+	}
+}
+
+// HealingStatus reports what self-healing is doing or waiting for, or returns nil if this node has no
+// cluster. Unless local is true, it may query the other members.
+func (m *Manager) HealingStatus(ctx context.Context, local bool) *pb.SelfHealingStatus {
+	snap, now := m.opts.Metadata.Snapshot(), m.opts.Clock.WallTime()
+	if !snap.Bootstrapped() {
+		return nil
+	}
+	settings := snap.SelfHealing
+	out := &pb.SelfHealingStatus{
+		DelayMs: settings.Delay.Milliseconds(), MaxPerDay: uint32(settings.MaxPerDay),
+		ActionsLastDay:  uint32(recentHealings(snap, now)),
+		BlockingBuckets: healing.BlockingBuckets(snap.Epoch, plannerBuckets(snap)),
+	}
+	if settings.On && !settings.Active(now) {
+		out.SuspendedUntilMs = settings.SuspendedUntil.UnixMilli()
+	}
+	switch {
+	case !settings.On:
+		out.State = pb.SelfHealingStatus_STATE_OFF
+	case snap.Healing:
+		out.State, out.Detail = pb.SelfHealingStatus_STATE_HEALING, m.describeRebalance(snap.Epoch)
+	case !m.needsHealing(snap):
+		out.State = pb.SelfHealingStatus_STATE_IDLE
+	case !local:
+		m.explainHealing(ctx, snap, out)
+	}
+	return out
+}
+
+// explainHealing makes the decision that heal would make, and describes it in out.
+func (m *Manager) explainHealing(ctx context.Context, snap *metadata.Snapshot, out *pb.SelfHealingStatus) {
+	in := m.collectHealingInput(ctx, snap)
+	d := healing.Decide(in)
+	out.State, out.Detail, out.Dead = d.State, d.Detail, in.Names(d.Dead)
+	if len(d.Options) == 0 {
+		return
+	}
+	plan := m.lastPlan.Load()
+	if plan == nil || plan.snap != snap || m.opts.View.MonotonicNow()-plan.at > planReuse {
+		plan = m.planHealing(ctx, snap, in, d.Options)
+	}
+	if plan.err != nil {
+		out.State, out.Detail = pb.SelfHealingStatus_STATE_BLOCKED, plan.err.Error()
+	} else {
+		out.Detail = m.describeRebalance(plan.joint)
+	}
+}

@@ -1,0 +1,167 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/internal/membership"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/topology/healing"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// WatchMembers measures how long members have been dead, until ctx is done. The timers start anew when
+// self-healing is turned on and when a rebalance is aborted, so that neither causes an immediate action.
+func (m *Manager) WatchMembers(ctx context.Context) {
+	last, lastAbort := m.opts.View.MonotonicNow(), uint64(0)
+	for workers.Sleep(ctx, RingCheckInterval) {
+		snap, now := m.opts.Metadata.Snapshot(), m.opts.View.MonotonicNow()
+		var timers healing.Timers
+		if abort := latestAbort(snap); abort != lastAbort {
+			lastAbort = abort
+		} else if snap.SelfHealing.On {
+			timers = m.timers.Load().Advance(now-last, m.sampleMembers(snap))
+		}
+		m.timers.Store(&timers)
+		last = now
+	}
+}
+
+// latestAbort returns the number of the last epoch that aborted a rebalance, or 0.
+func latestAbort(snap *metadata.Snapshot) uint64 {
+	for _, c := range slices.Backward(snap.History) {
+		if c.Kind == pb.EpochChange_KIND_ABORTED {
+			return c.Number
+		}
+	}
+	return 0
+}
+
+func (m *Manager) sampleMembers(snap *metadata.Snapshot) map[ring.NodeID]healing.Liveness {
+	members := make(map[ring.NodeID]healing.Liveness)
+	for _, member := range snap.Members() {
+		if member.ID != m.opts.Self {
+			peer, known := m.opts.View.Node(member.ID)
+			members[member.ID] = healing.Liveness{Dead: !known || peer.State != membership.Alive, Since: peer.StateSince}
+		}
+	}
+	return members
+}
+
+// healingReport returns this node's contribution to a decision of self-healing.
+func (m *Manager) healingReport() *pb.HealingReport {
+	timers := m.timers.Load()
+	report := &pb.HealingReport{SettledMs: timers.Settled().Milliseconds(), Impairment: m.impairment()}
+	dead := timers.DeadFor()
+	for id, elapsed := range dead {
+		report.Dead = append(report.Dead, &pb.DeadMember{Id: id[:], ForMs: elapsed.Milliseconds()})
+	}
+	for _, h := range m.opts.Store.HintStore().Stats() {
+		if _, isDead := dead[ring.NodeID(h.Target)]; !isDead && h.Items > 0 {
+			report.OldestHintMs = max(report.OldestHintMs, m.opts.Clock.WallTime().UnixMilli()-h.OldestCreatedAt.Millis())
+		}
+	}
+	return report
+}
+
+// impairment says why this node is not a complete source for streaming, or returns "".
+func (m *Manager) impairment() string {
+	if reason := m.opts.Status.NotServingPeersReason(); reason != "" {
+		return "is not ready: " + reason
+	}
+	if m.opts.RangeStreamer.MissingRanges().Total > 0 {
+		return "is still streaming data"
+	}
+	snap := m.opts.Metadata.Snapshot()
+	for _, group := range snap.Groups() {
+		for p := range snap.Epoch.Partitions() {
+			first, _ := snap.Epoch.PartitionRange(p)
+			if slices.Contains(snap.Epoch.Owners(p, group), m.opts.Self) && m.opts.Store.WatermarksFor(group, uint64(first)).Rebuilding {
+				return "is rebuilding its replicas after a disk rollback"
+			}
+		}
+	}
+	var buckets []uint64
+	for _, b := range snap.Buckets() {
+		buckets = append(buckets, b.ID)
+	}
+	if damaged, err := m.opts.Store.MerkleTrees().HasQuarantinedItems(buckets, 0, storage.LeafCount-1); damaged || err != nil {
+		return "has corrupt items that are not repaired yet"
+	}
+	return ""
+}
+
+// needsHealing reports whether this node knows of a member that is down or of a node that may return.
+func (m *Manager) needsHealing(snap *metadata.Snapshot) bool {
+	return slices.ContainsFunc(snap.Members(), func(member ring.Member) bool { return !m.opts.View.Alive(member.ID) }) ||
+		slices.ContainsFunc(m.opts.View.Nodes(), func(peer membership.Node) bool {
+			if peer.State != membership.Alive || snap.IsMember(peer.ID) {
+				return false
+			}
+			predecessor, _ := snap.LastDeparture(peer.Meta.GetAttributes().GetName())
+			return predecessor.Automatic
+		})
+}
+
+func recentHealings(snap *metadata.Snapshot, now time.Time) int {
+	return snap.HealingsSince(now.Add(-24 * time.Hour))
+}
+
+// collectHealingInput asks all members for their reports.
+func (m *Manager) collectHealingInput(ctx context.Context, snap *metadata.Snapshot) *healing.Input {
+	req := &pb.TellMove{Healing: true}
+	liveness, replies := m.queryMembers(ctx, req)
+	replies[m.opts.Self], _ = m.LocalProgress(req) // only a disk query can fail
+	now := m.opts.Clock.WallTime()
+	in := &healing.Input{
+		View: m.PlannerView(snap, liveness), Settings: snap.SelfHealing, Now: now, RecentActions: recentHealings(snap, now),
+		Reports: make(map[ring.NodeID]healing.Report),
+	}
+	for _, member := range snap.Epoch.Base.Members() {
+		if reply := replies[member.ID]; reply.GetHealing() != nil {
+			in.Reports[member.ID] = reportFromProto(reply, m.opts.View.Attributes(member.ID).Version)
+		}
+	}
+	for _, n := range in.View.Nodes {
+		if !n.Alive || n.JoinErr != nil || snap.IsMember(n.ID) || in.View.Departed[n.ID] || in.View.HandoffPending[n.ID] {
+			continue
+		}
+		peer, _ := m.opts.View.Node(n.ID)
+		o := healing.Outsider{Node: n, AutoJoin: peer.Meta.GetAutoJoin(), Rejected: joinWasRejected(snap, n.ID)}
+		o.Predecessor, _ = snap.LastDeparture(n.Name)
+		if since, ok := snap.HealingAnnounced(n.ID); ok {
+			o.Invited, o.InvitedFor = true, now.Sub(since)
+		}
+		in.Outsiders = append(in.Outsiders, o)
+	}
+	slices.SortStableFunc(in.Outsiders, func(a, b healing.Outsider) int { return cmp.Compare(a.Name, b.Name) })
+	return in
+}
+
+// joinWasRejected reports whether an operator aborted the last rebalance that added a node.
+func joinWasRejected(snap *metadata.Snapshot, id ring.NodeID) bool {
+	join, aborted := snap.AbortedJoins[id]
+	return aborted && !slices.ContainsFunc(snap.History, func(c metadata.EpochChange) bool {
+		return c.Number == join.Epoch && c.Automatic
+	})
+}
+
+func reportFromProto(reply *pb.TellMoveReply, version string) healing.Report {
+	duration := func(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
+	h := reply.GetHealing()
+	report := healing.Report{
+		Epoch: reply.GetProgress().GetEpoch(), Version: version, DeadFor: make(map[ring.NodeID]time.Duration),
+		Settled: duration(h.GetSettledMs()), Impairment: h.GetImpairment(), OldestHint: duration(h.GetOldestHintMs()),
+	}
+	for _, d := range h.GetDead() {
+		if len(d.GetId()) == len(ring.NodeID{}) {
+			report.DeadFor[ring.NodeID(d.GetId())] = duration(d.GetForMs())
+		}
+	}
+	return report
+}

@@ -1,0 +1,202 @@
+package healing
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+// maxShortDelay limits two waits that are otherwise as long as the delay: for a volume that may only
+// have failed to mount, and for further members after one has returned.
+const maxShortDelay = 3 * time.Minute
+
+// Decision is the result of Decide.
+type Decision struct {
+	State  pb.SelfHealingStatus_State
+	Detail string
+	// Dead lists the dead members.
+	Dead []ring.NodeID
+	// Invite lists the nodes that must adopt the cluster metadata before they can be chosen.
+	Invite []ring.NodeID
+	// Options lists the changes to try, best first. It is set only in STATE_HEALING.
+	Options []Option
+}
+
+func waitf(format string, args ...any) *Decision {
+	return &Decision{State: pb.SelfHealingStatus_STATE_WAITING, Detail: fmt.Sprintf(format, args...)}
+}
+
+func blockf(format string, args ...any) *Decision {
+	return &Decision{State: pb.SelfHealingStatus_STATE_BLOCKED, Detail: fmt.Sprintf(format, args...)}
+}
+
+// Decide returns what self-healing should do next. Self-healing must be on.
+func Decide(in *Input) Decision {
+	dead := in.deadMembers()
+	if len(dead) == 0 && len(in.returners()) == 0 {
+		return Decision{State: pb.SelfHealingStatus_STATE_IDLE}
+	}
+	// Obstacles that need an operator come before the delay, so that they are reported early.
+	for _, rule := range []func([]ring.NodeID) *Decision{
+		in.checkMajority, in.checkOtherChanges, in.checkOutage, in.checkLoss, in.checkSuspension, in.checkDelay,
+		in.checkSurvivors, in.checkUpgrade, in.checkSettled, in.checkDailyLimit, in.chooseOptions,
+	} {
+		if d := rule(dead); d != nil {
+			d.Dead = dead
+			return *d
+		}
+	}
+	panic("healing: chooseOptions made no decision")
+}
+
+func (in *Input) shortDelay() time.Duration { return min(in.Settings.Delay, maxShortDelay) }
+
+func (in *Input) checkMajority([]ring.NodeID) *Decision {
+	if len(in.Reports) < in.majority() {
+		return blockf("only %d of the %d members answer, which is not a majority", len(in.Reports), len(in.members()))
+	}
+	return nil
+}
+
+func (in *Input) checkOtherChanges([]ring.NodeID) *Decision {
+	switch {
+	case in.View.Epoch.Joint():
+		return waitf("a rebalance is in progress (starling cluster status)")
+	case len(in.View.StagedChanges) > 0:
+		return blockf("an operator has staged a topology change; apply or withdraw it (starling cluster plan)")
+	}
+	return nil
+}
+
+// checkOutage refuses to act on the failure of a datacenter or zone, whose nodes are likely to return.
+// The failure of a zone with one member is that of a node.
+func (in *Input) checkOutage(dead []ring.NodeID) *Decision {
+	layout := in.View.Epoch.Base
+	for _, id := range dead {
+		m, _ := layout.Member(id)
+		datacenter := ring.Datacenter(m.Zone)
+		if _, up := in.census(dead, func(zone string) bool { return ring.Datacenter(zone) == datacenter }); up == 0 {
+			return blockf("all of datacenter %q is unreachable, which may be an outage or a network partition", datacenter)
+		}
+		if down, up := in.census(dead, func(zone string) bool { return zone == m.Zone }); up == 0 && down > 1 {
+			return blockf("all of zone %q is unreachable, which may be an outage or a network partition", m.Zone)
+		}
+	}
+	return nil
+}
+
+// census counts the dead members and the live nodes in the matching zones.
+func (in *Input) census(dead []ring.NodeID, matches func(zone string) bool) (down, up int) {
+	for _, m := range in.members() {
+		switch {
+		case !matches(m.Zone):
+		case slices.Contains(dead, m.ID):
+			down++
+		default:
+			up++
+		}
+	}
+	for _, o := range in.Outsiders {
+		if matches(o.Zone) {
+			up++
+		}
+	}
+	return down, up
+}
+
+func (in *Input) checkSuspension([]ring.NodeID) *Decision {
+	if !in.Settings.Active(in.Now) {
+		return waitf("self-healing is suspended until %s", in.Settings.SuspendedUntil.UTC().Format(time.RFC3339))
+	}
+	return nil
+}
+
+func (in *Input) checkDelay(dead []ring.NodeID) *Decision {
+	for _, id := range dead {
+		delay, action := in.Settings.Delay, "it is replaced or removed"
+		if _, ok := in.namesake(id); ok {
+			delay, action = in.shortDelay(), "the new node with its name replaces it"
+		}
+		if elapsed := in.deadFor(id); elapsed < delay {
+			return waitf("%s has been dead for %v; %s after %v", in.node(id).Name, elapsed.Truncate(time.Second), action, delay)
+		}
+	}
+	return nil
+}
+
+// checkSurvivors requires all other members to hold their data and to be able to stream it.
+func (in *Input) checkSurvivors(dead []ring.NodeID) *Decision {
+	for _, m := range in.members() {
+		r, answered := in.Reports[m.ID]
+		switch name := in.node(m.ID).Name; {
+		case slices.Contains(dead, m.ID):
+		case !answered:
+			return waitf("%s does not answer, but some members see it as alive", name)
+		case r.Epoch != in.View.Epoch.Number:
+			return waitf("%s is at another ring epoch", name)
+		case r.Impairment != "":
+			return waitf("%s %s", name, r.Impairment)
+		case slices.ContainsFunc(dead, func(id ring.NodeID) bool { return r.OldestHint >= in.deadFor(id) }):
+			// The dead member may have the only other copy of such a write.
+			return waitf("%s has yet to deliver hints from before the failure (starling hints)", name)
+		}
+	}
+	return nil
+}
+
+func (in *Input) checkUpgrade([]ring.NodeID) *Decision {
+	var versions []string
+	for _, r := range in.Reports {
+		versions = append(versions, r.Version)
+	}
+	if first, last := slices.Min(versions), slices.Max(versions); first != last {
+		return blockf("the members run different releases (%s and %s); finish the upgrade", first, last)
+	}
+	return nil
+}
+
+// checkSettled waits for the stragglers at the end of an outage, and for the end of a rolling restart.
+func (in *Input) checkSettled([]ring.NodeID) *Decision {
+	if elapsed := in.agreed(func(r Report) time.Duration { return r.Settled }); elapsed < in.shortDelay() {
+		return waitf("the other members have been stable for %v of the required %v", elapsed.Truncate(time.Second), in.shortDelay())
+	}
+	return nil
+}
+
+func (in *Input) checkDailyLimit(dead []ring.NodeID) *Decision {
+	if len(dead) > 0 && in.RecentActions >= in.Settings.MaxPerDay {
+		return blockf("self-healing has reached its limit of actions in 24 hours (%d); find out why nodes keep failing",
+			in.Settings.MaxPerDay)
+	}
+	return nil
+}
+
+// chooseOptions is the last rule, and always decides.
+func (in *Input) chooseOptions(dead []ring.NodeID) *Decision {
+	var invite, starting, failed []ring.NodeID
+	for _, o := range in.wanted(dead) {
+		switch {
+		case in.isReady(o):
+		case !o.Invited:
+			invite = append(invite, o.ID)
+		case o.InvitedFor < readyTimeout:
+			starting = append(starting, o.ID)
+		default:
+			failed = append(failed, o.ID)
+		}
+	}
+	if pending := slices.Concat(invite, starting); len(pending) > 0 {
+		d := waitf("%s must become ready to join", in.list(pending))
+		d.Invite = invite
+		return d
+	}
+	options := slices.Concat(in.repairOptions(dead), in.rejoinOptions(dead))
+	if len(options) == 0 {
+		return blockf("%s is not ready to join, or some members cannot reach it; check its log", cmp.Or(in.list(failed), "the new node"))
+	}
+	return &Decision{State: pb.SelfHealingStatus_STATE_HEALING, Options: options}
+}

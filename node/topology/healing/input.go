@@ -1,0 +1,113 @@
+// Package healing decides when and how a cluster replaces or removes dead members by itself, and adds
+// them again when they return.
+//
+// [Decide] returns the changes to consider, or the reason to wait. [Input.Plan] and [Option.CheckSpace]
+// then accept or refuse each one. The package does no I/O. See docs/internals/self-healing.md.
+package healing
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/node/topology/planner"
+	"github.com/starling-db/starling/ring"
+)
+
+// Report is one member's view of the cluster and of itself; see pb.HealingReport.
+type Report struct {
+	Epoch      uint64
+	Version    string
+	DeadFor    map[ring.NodeID]time.Duration
+	Settled    time.Duration
+	Impairment string
+	OldestHint time.Duration
+}
+
+// Outsider is a live node that has never been a member.
+type Outsider struct {
+	planner.Node
+	AutoJoin bool
+	// Predecessor is the latest former member with the node's name, or the zero value.
+	Predecessor metadata.Departure
+	// Rejected is true if an operator has aborted a rebalance that added the node.
+	Rejected bool
+	// InvitedFor is the time since the node was invited to adopt the cluster metadata, if Invited.
+	Invited    bool
+	InvitedFor time.Duration
+}
+
+// Returns reports whether the node takes the place of one that self-healing removed.
+func (o Outsider) Returns() bool {
+	return o.Predecessor.Automatic && o.Predecessor.Zone == o.Zone && !o.AutoJoin && !o.Rejected
+}
+
+// isSpare reports whether the node may replace any dead member of its zone. A node that an operator
+// removed stays out, even after it has wiped its data.
+func (o Outsider) isSpare() bool {
+	return !o.AutoJoin && (o.Predecessor.Epoch == 0 || o.Predecessor.Automatic)
+}
+
+// Input is the state of the cluster on which a decision is based.
+type Input struct {
+	View     *planner.View
+	Settings metadata.SelfHealing
+	Now      time.Time
+	// RecentActions is the number of replacements and removals in the last day.
+	RecentActions int
+	// Reports holds the reports of the members that answered.
+	Reports map[ring.NodeID]Report
+	// Outsiders is sorted by name.
+	Outsiders []Outsider
+}
+
+func (in *Input) node(id ring.NodeID) planner.Node {
+	for _, n := range in.View.Nodes {
+		if n.ID == id {
+			return n
+		}
+	}
+	return planner.Node{ID: id, Name: id.String()}
+}
+
+// Names returns the sorted names of the nodes.
+func (in *Input) Names(ids []ring.NodeID) (names []string) {
+	for _, id := range ids {
+		names = append(names, in.node(id).Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+func (in *Input) list(ids []ring.NodeID) string { return strings.Join(in.Names(ids), ", ") }
+
+func (in *Input) members() []ring.Member { return in.View.Epoch.Base.Members() }
+
+func (in *Input) majority() int { return len(in.members())/2 + 1 }
+
+// agreed returns the longest duration that a majority of the members report or exceed.
+func (in *Input) agreed(duration func(Report) time.Duration) time.Duration {
+	var all []time.Duration
+	for _, m := range in.members() {
+		all = append(all, duration(in.Reports[m.ID]))
+	}
+	slices.Sort(all)
+	return all[len(all)-in.majority()]
+}
+
+// deadFor returns how long a majority of the members have seen a member as dead.
+func (in *Input) deadFor(id ring.NodeID) time.Duration {
+	return in.agreed(func(r Report) time.Duration { return r.DeadFor[id] })
+}
+
+// deadMembers returns the members that did not answer and that no member sees as alive.
+func (in *Input) deadMembers() (dead []ring.NodeID) {
+	for _, m := range in.members() {
+		_, answered := in.Reports[m.ID]
+		if n := in.node(m.ID); !answered && !n.Alive && len(n.SeenAliveBy) == 0 {
+			dead = append(dead, m.ID)
+		}
+	}
+	return dead
+}

@@ -1,0 +1,196 @@
+package healing
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/starling-db/starling/internal/transfer"
+	"github.com/starling-db/starling/node/topology/planner"
+	"github.com/starling-db/starling/ring"
+)
+
+const (
+	// minMembers is the size of the smallest cluster that keeps a majority when a member fails.
+	minMembers = 3
+	// After a repair, the data of every receiver must be able to grow by one part in growthDivisor.
+	growthDivisor = 5
+)
+
+// BlockingBuckets returns the names of the buckets that self-healing cannot repair, because one replica
+// satisfies their default R or W.
+func BlockingBuckets(e *ring.Epoch, buckets []planner.Bucket) (names []string) {
+	blocks := make(map[ring.Quorums]bool)
+	for _, b := range buckets {
+		q := quorumsOf(e, b)
+		if _, known := blocks[q]; !known {
+			blocks[q] = min(e.SmallestQuorum(q.N, q.R), e.SmallestQuorum(q.N, q.W)) == 1
+		}
+		if blocks[q] {
+			names = append(names, b.Name)
+		}
+	}
+	return names
+}
+
+func quorumsOf(e *ring.Epoch, b planner.Bucket) ring.Quorums {
+	return ring.Quorums{N: e.Column(b.ID, b.Group), R: b.R, W: b.W}
+}
+
+// distinctBuckets returns the first bucket with each combination of replication group, R and W.
+func (in *Input) distinctBuckets(e *ring.Epoch) (out []planner.Bucket) {
+	seen := make(map[ring.Quorums]bool)
+	for _, b := range in.View.Buckets {
+		if q := quorumsOf(e, b); !seen[q] {
+			seen[q], out = true, append(out, b)
+		}
+	}
+	return out
+}
+
+func setOf(ids []ring.NodeID) map[ring.NodeID]bool {
+	set := make(map[ring.NodeID]bool, len(ids))
+	for _, id := range ids {
+		set[id] = true
+	}
+	return set
+}
+
+// checkLoss refuses to give up nodes that could have acknowledged a write at a bucket's W by themselves,
+// as owners or as fallbacks. They may be running behind a network partition.
+func (in *Input) checkLoss(dead []ring.NodeID) *Decision {
+	e, gone := in.View.Epoch, setOf(dead)
+	for _, b := range in.distinctBuckets(e) {
+		q := quorumsOf(e, b)
+		if x := e.ExposureTo(q, gone, nil); x.QuorumWrites || x.WeakWrites && len(dead) >= e.SmallestQuorum(q.N, q.W) {
+			return blockf("%s may hold the only copies of writes to bucket %q, whose W is %d; only an operator can accept their loss",
+				in.list(dead), b.Name, e.SmallestQuorum(q.N, q.W))
+		}
+		for p := 0; p < e.Partitions() && len(dead) > 1; p++ {
+			if !e.HoldsWriteQuorum(p, ring.Quorums{N: q.N, W: ring.Majority}, func(id ring.NodeID) bool { return !gone[id] }) {
+				return blockf("without %s, some partitions of bucket %q have no majority", in.list(dead), b.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// Plan returns the epoch that begins an option's rebalance, or the reason why the option is unsafe.
+func (in *Input) Plan(o Option) (*ring.Epoch, error) {
+	view := *in.View
+	view.StagedChanges = o.Changes
+	joint, err := view.PlanRebalance()
+	if err != nil {
+		return nil, err
+	}
+	if o.removes {
+		if err := in.checkPlacement(joint); err != nil {
+			return nil, fmt.Errorf("without %s, %w; start a spare node in the same zone", in.list(o.dead), err)
+		}
+	}
+	return joint, in.checkFinishes(joint, o.dead)
+}
+
+// checkFinishes returns an error if the rebalance would wait for an operator.
+func (in *Input) checkFinishes(joint *ring.Epoch, dead []ring.NodeID) error {
+	for _, b := range in.distinctBuckets(joint) {
+		outage := planner.Outage{
+			Epoch: joint, Quorums: []ring.Quorums{quorumsOf(joint, b)}, Down: setOf(dead), DeclaredDead: setOf(joint.Leaving()),
+		}
+		remedies := outage.Remedies(transfer.NewCompletionTracker(joint, outage.Quorums).CommitBlockers())
+		if len(remedies) > 0 {
+			return fmt.Errorf("with the default R and W of bucket %q, only an operator can change the ring while %s is down",
+				b.Name, in.list(slices.Collect(maps.Keys(remedies))))
+		}
+	}
+	return nil
+}
+
+// checkPlacement returns an error if the target layout tolerates fewer failures than the current one
+// would with all of its members.
+func (in *Input) checkPlacement(joint *ring.Epoch) error {
+	for _, b := range in.distinctBuckets(joint) {
+		group := joint.Column(b.ID, b.Group)
+		before := spreadOf(joint.Base, func(p int) []ring.NodeID { return joint.Owners(p, group) })
+		after := spreadOf(joint.Next, func(p int) []ring.NodeID { return joint.NextOwners(p, group) })
+		switch {
+		case after.replicas < before.replicas:
+			return fmt.Errorf("bucket %q would have only %d of its %d replicas", b.Name, after.replicas, before.replicas)
+		case after.datacenters.isWorseThan(before.datacenters):
+			return fmt.Errorf("the replicas of bucket %q would be spread less evenly over the datacenters", b.Name)
+		case after.zones.isWorseThan(before.zones):
+			return fmt.Errorf("more replicas of bucket %q would share a zone", b.Name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(in.View.Defaults)) {
+		if joint.Next.NodesIn(name) < min(int(in.View.Defaults[name]), joint.Base.NodesIn(name)) {
+			return fmt.Errorf("new buckets would get too few replicas in datacenter %q", name)
+		}
+	}
+	if len(joint.Next.Members()) < minMembers {
+		return errors.New("the cluster would lose its majority with the next failure")
+	}
+	return nil
+}
+
+// spread describes the worst partitions of a replication group.
+type spread struct {
+	replicas           int
+	zones, datacenters domainSpread
+}
+
+// domainSpread holds the fewest failure domains that a partition spans, and the most replicas of a
+// partition in one domain.
+type domainSpread struct{ spanned, densest int }
+
+func (s domainSpread) isWorseThan(other domainSpread) bool {
+	return s.spanned < other.spanned || s.densest > other.densest
+}
+
+func (s *domainSpread) add(replicasByDomain map[string]int) {
+	s.spanned = min(s.spanned, len(replicasByDomain))
+	for _, n := range replicasByDomain {
+		s.densest = max(s.densest, n)
+	}
+}
+
+func spreadOf(l *ring.Layout, owners func(p int) []ring.NodeID) spread {
+	widest := domainSpread{spanned: ring.MaxReplicas}
+	s := spread{ring.MaxReplicas, widest, widest}
+	zones, datacenters := make(map[string]int), make(map[string]int)
+	for p := range l.Partitions() {
+		clear(zones)
+		clear(datacenters)
+		for _, id := range owners(p) {
+			m, _ := l.Member(id)
+			zones[m.Zone]++
+			datacenters[ring.Datacenter(m.Zone)]++
+		}
+		s.replicas = min(s.replicas, len(owners(p)))
+		s.zones.add(zones)
+		s.datacenters.add(datacenters)
+	}
+	return s
+}
+
+// CheckSpace returns an error unless the option's data fits. A repair must also leave room to grow,
+// because it would otherwise turn one dead node into several full ones.
+func (o Option) CheckSpace(space planner.Space) error {
+	if !o.removes {
+		return space.Check()
+	}
+	for _, n := range space {
+		incoming := n.IncomingBytes + n.BacklogBytes
+		need := int64(incoming + (n.StoredBytes()+incoming)/growthDivisor)
+		switch {
+		case !n.Gains:
+		case n.Sizes == nil || n.SizeUnknown:
+			return fmt.Errorf("the disk space that %s has or needs is unknown", n.Name)
+		case n.FreeKnown && n.AvailableBytes < need:
+			return fmt.Errorf("%s needs %s more free disk space to take over the data with room to spare; "+
+				"free some space, or start a spare node", n.Name, planner.FormatSize(uint64(need-n.AvailableBytes)))
+		}
+	}
+	return nil
+}
