@@ -13,12 +13,12 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// fakeGo stands in for the go, chaos and soak commands. It logs its arguments, and fails if they
-// contain $FAIL.
+// fakeGo stands in for the go, chaos and soak commands. It logs its arguments, and prints
+// $FAILURE and fails if they contain $FAIL.
 const fakeGo = `#!/bin/sh
 echo "$*" >>"$LOG"
 case $* in
-*"$FAIL"*) exit 1 ;;
+*"$FAIL"*) printf %s "$FAILURE" && exit 1 ;;
 'env CC') echo sh ;;
 'run ./test/long/list ci') printf '%s\n' './node CI' './test/proctest CI' './test/compat CI' './test/sim CI' ;;
 'run ./test/long/list rest') printf '%s Rest\n' ./node ./node/kv ./cmd/c ./test/proctest ./test/chaos ./test/sim ./new ;;
@@ -124,5 +124,76 @@ func TestCIContinuesPastFailures(t *testing.T) {
 	}
 	if _, _, err := runScript(t, "no command", ".ci/run", "compt"); err == nil {
 		t.Error("an unknown part was accepted")
+	}
+}
+
+// failedTestOutput has one failure of each kind, as go test prints them.
+const failedTestOutput = `--- FAIL: TestParent (0.10s)
+    --- FAIL: TestParent/child (0.05s)
+        a_test.go:12: got 1, want 2
+FAIL
+FAIL	github.com/starling-db/starling/ring	0.2s
+ok  	github.com/starling-db/starling/lease	0.2s
+==================
+WARNING: DATA RACE
+Write at 0x00c000012345 by goroutine 8:
+  runtime.mapassign()
+      runtime/map.go:10 +0x1
+  github.com/starling-db/starling/node.write()
+      github.com/starling-db/starling/node/write.go:20 +0x1
+  github.com/starling-db/starling/node.caller()
+      github.com/starling-db/starling/node/caller.go:25 +0x1
+
+Previous read at 0x00c000012345 by goroutine 7:
+  github.com/starling-db/starling/node.read()
+      github.com/starling-db/starling/node/read.go:30 +0x1
+==================
+FAIL	github.com/starling-db/starling/node	1.0s
+panic: test timed out after 30m0s
+	running tests:
+		TestSeeds/seed/7 (29m1s)
+
+goroutine 9 [sync.Mutex.Lock]:
+github.com/starling-db/starling/test/sim.Run()
+	github.com/starling-db/starling/test/sim/run.go:40 +0x1
+FAIL	github.com/starling-db/starling/test/sim	1800.3s
+client/a.go:1:2: undefined: x
+FAIL	github.com/starling-db/starling/client [build failed]
+FAIL
+`
+
+const wantDigest = `race ring: TestParent/child (0.05s)
+    a_test.go:12: got 1, want 2
+race node: DATA RACE
+    node/write.go:20
+    node/read.go:30
+race test/sim: panic: test timed out after 30m0s
+    running: TestSeeds/seed/7 (29m1s)
+    test/sim/run.go:40
+race client: FAIL	github.com/starling-db/starling/client [build failed]
+    client/a.go:1:2: undefined: x
+`
+
+func TestCIEndsWithDigestOfFailures(t *testing.T) {
+	long.Test(t)
+	digest := func(fail, output string, parts ...string) string {
+		t.Setenv("FAILURE", output)
+		_, output, _ = runScript(t, fail, ".ci/run", parts...)
+		_, output, _ = strings.Cut(output, "=== failures\n")
+		output, _, _ = strings.Cut(output, "=== CI failed")
+		return output
+	}
+	if got := digest("-race", failedTestOutput, "race"); got != wantDigest {
+		t.Errorf("got the digest\n%s\nwant\n%s", got, wantDigest)
+	}
+	if got := digest("--duration", "lost a write\n", "chaos"); !strings.Contains(got, "    lost a write\n") {
+		t.Errorf("the digest of a step without tests lacks its output:\n%s", got)
+	}
+
+	// Long messages displace no failure, whether its part runs in the foreground or the background.
+	verbose := "--- FAIL: TestVerbose (1s)\n" + strings.Repeat("    a_test.go:1: message\n", 100)
+	got := digest("-run CI", strings.Repeat(verbose, 5), "processes", "simulation")
+	if lines := strings.Count(got, "\n"); lines != 33 || strings.Count(got, "TestVerbose (1s)\n    a_test.go") != 10 {
+		t.Errorf("got %d lines, want 33 with 10 failures and their messages:\n%s", lines, got)
 	}
 }
