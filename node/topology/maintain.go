@@ -107,7 +107,8 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 	for _, node := range m.opts.View.Nodes() {
 		addedBefore := slices.ContainsFunc(snap.History,
 			func(c metadata.EpochChange) bool { return slices.Contains(c.Added, node.ID) })
-		if !node.Meta.GetAutoJoin() || addedBefore || !m.opts.View.Reachable(node.ID) || snap.IsMember(node.ID) {
+		if !node.Meta.GetAutoJoin() || addedBefore || !m.opts.View.Reachable(node.ID) || snap.IsMember(node.ID) ||
+			view.IsMemberName(m.opts.View.Name(node.ID)) {
 			continue
 		}
 		c, err := view.ValidateChange(&pb.RingChange{Kind: pb.RingChange_KIND_ADD, NodeId: node.ID[:]}, false)

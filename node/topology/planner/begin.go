@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -50,10 +51,24 @@ func (v *View) PlanRebalance() (*ring.Epoch, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := v.checkZones(joint, changes); err != nil {
+	if err := cmp.Or(v.checkNames(joint), v.checkZones(joint, changes)); err != nil {
 		return nil, err
 	}
 	return joint, nil
+}
+
+// checkNames refuses a rebalance that adds a node under the name of a member that stays.
+func (v *View) checkNames(joint *ring.Epoch) error {
+	for _, id := range joint.Joining() {
+		name := v.nodeName(id)
+		if slices.ContainsFunc(v.Nodes, func(n Node) bool {
+			_, stays := joint.Next.Member(n.ID)
+			return stays && n.Name == name && n.ID != id
+		}) {
+			return refusef("two members would have the name %s; if that member has lost its data, run starling cluster replace %[1]s", name)
+		}
+	}
+	return nil
 }
 
 // toRingChange converts a staged change to a ring.Change, and checks that the state of the affected

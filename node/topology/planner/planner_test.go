@@ -205,6 +205,20 @@ func TestPlanRebalance(t *testing.T) {
 
 // TestValidateSkip checks which nodes an operator can tell the cluster to stop waiting for: those that the
 // current rebalance removes, and departed nodes with a pending handoff. A live node requires force.
+// A node with a member's name can join only in a rebalance that removes that member.
+func TestPlanKeepsNamesUnique(t *testing.T) {
+	v := newTestView(t)
+	namesake, member := nodeID(8), nodeID(4)
+	v.StagedChanges = []*pb.RingChange{{Kind: pb.RingChange_KIND_ADD, NodeId: namesake[:], Zone: "a", Weight: 1}}
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "the name n4") {
+		t.Errorf("beside the member: %v", err)
+	}
+	v.StagedChanges = append(v.StagedChanges, &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, NodeId: member[:]})
+	if _, err := v.PlanRebalance(); err != nil {
+		t.Errorf("instead of the member: %v", err)
+	}
+}
+
 func TestValidateSkip(t *testing.T) {
 	v := newTestView(t)
 	want := func(name string, force bool, what string) {

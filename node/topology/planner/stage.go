@@ -29,7 +29,7 @@ func (v *View) ValidateChange(req *pb.RingChange, force bool) (*pb.RingChange, e
 	switch req.GetKind() {
 	case pb.RingChange_KIND_ADD:
 		out.Zone, out.Weight = cmp.Or(req.GetZone(), n.Zone), max(req.GetWeight(), 1)
-		return out, cmp.Or(v.checkCanJoin(n), v.checkNameIsFree(n))
+		return out, v.checkCanJoin(n)
 	case pb.RingChange_KIND_LEAVE:
 		if !n.Alive {
 			return nil, refusef("node %s is unreachable and cannot hand off its data; start the node, or remove it if it is permanently lost (starling cluster remove)",
@@ -77,14 +77,6 @@ func (v *View) checkCanJoin(n Node) error {
 	return nil
 }
 
-// checkNameIsFree refuses a node that has a member's name. Such a node can only replace that member.
-func (v *View) checkNameIsFree(n Node) error {
-	if v.IsMemberName(n.Name) {
-		return refusef("another node named %s is a member; if it has lost its data, run starling cluster replace %[1]s", n.Name)
-	}
-	return nil
-}
-
 // validateReplace validates a request to replace a member (old). It fills in and returns the change
 // to stage (out). If the member is dead, the request need not name a replacement. This covers a
 // node that has lost its disk and restarts under its old name, possibly after the change is staged.
@@ -103,10 +95,7 @@ func (v *View) validateReplace(req *pb.RingChange, old Node, out *pb.RingChange)
 		return nil, err
 	}
 	out.WithId, out.With = replacement.ID[:], replacement.Name
-	if replacement.Name == old.Name {
-		return out, v.checkCanJoin(replacement)
-	}
-	return out, cmp.Or(v.checkCanJoin(replacement), v.checkNameIsFree(replacement))
+	return out, v.checkCanJoin(replacement)
 }
 
 // validateSplit validates a request to increase the number of partitions.
