@@ -246,3 +246,15 @@ func (s *Snapshot) LastDeparture(name string) (last Departure, found bool) {
 	}
 	return last, found
 }
+
+// Successor returns the member that has the name of a node that self-healing removed.
+//
+// If the successor is down, the two may be directories of one machine: the successor started while the
+// old volume was not mounted. The old node must then not wait for it, because it cannot be replaced until
+// the old node has wiped itself.
+func (s *Snapshot) Successor(id ring.NodeID) (successor ring.NodeID, found bool) {
+	if d := s.Departed[id]; d.Automatic {
+		return s.MemberNamed(d.Name)
+	}
+	return successor, false
+}

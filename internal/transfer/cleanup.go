@@ -60,6 +60,9 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 		if mv.isShortOfSpace() { // otherwise this node keeps its copy until every owner has one
 			facts.WaitsForSpace = tracker.waitsForSpace
 		}
+		if successor, ok := mv.opts.Metadata.Snapshot().Successor(mv.opts.Self); ok && !mv.opts.Members.Alive(successor) {
+			facts.WaitsForSpace = func(id ring.NodeID) bool { return id == successor } // it waits for this node's disk
+		}
 		for _, r := range DroppableRanges(e, mv.opts.Self, handedOver, facts) {
 			items, err := mv.DropRange(ctx, e, r)
 			if items > 0 && droppedItems == 0 {

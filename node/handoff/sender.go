@@ -108,7 +108,7 @@ func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff)
 
 // WriteToOwners writes an item's state to a write quorum of its current owners. If this node is
 // leaving the cluster, the write must reach all owners: the local copy is about to be deleted, and
-// no node would keep a hint for an owner that is down.
+// no node would keep a hint for an owner that is down. See Snapshot.Successor for the exception.
 func (s *Sender) WriteToOwners(ctx context.Context, k storage.Key, state causal.State) error {
 	snap := s.view.Snapshot()
 	b, err := liveBucket(snap, k.Bucket)
@@ -116,7 +116,8 @@ func (s *Sender) WriteToOwners(ctx context.Context, k storage.Key, state causal.
 		return err
 	}
 	w := b.W
-	if !snap.IsNonLeavingMember(s.view.Self()) {
+	successor, replaced := snap.Successor(s.view.Self())
+	if !snap.IsNonLeavingMember(s.view.Self()) && (!replaced || s.view.Alive(successor)) {
 		w = ring.All
 	}
 	return s.coordinator.WriteToOwners(ctx, coordinator.WriteToOwnersRequest{

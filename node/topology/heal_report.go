@@ -128,7 +128,7 @@ func (m *Manager) collectHealingInput(ctx context.Context, snap *metadata.Snapsh
 		}
 	}
 	for _, n := range in.View.Nodes {
-		if !n.Alive || n.JoinErr != nil || snap.IsMember(n.ID) || in.View.Departed[n.ID] || in.View.HandoffPending[n.ID] {
+		if !n.Alive || n.JoinErr != nil || snap.IsMember(n.ID) || in.View.Departed[n.ID] {
 			continue
 		}
 		peer, _ := m.opts.View.Node(n.ID)
