@@ -28,8 +28,17 @@ func createPopulatedDir(t *testing.T, fs vfs.FS) NodeID {
 }
 
 // A crash at any step of Wipe leaves either all of the old node's data or an empty store for a new
-// node.
+// node. With WipeKeeping, the new node has the kept records and the old one does not.
 func TestCrashDuringWipe(t *testing.T) {
+	t.Run("Wipe", func(t *testing.T) { checkCrashesDuringWipe(t, Wipe, "") })
+	t.Run("WipeKeeping", func(t *testing.T) {
+		checkCrashesDuringWipe(t, func(fs vfs.FS, path string, id NodeID) error {
+			return WipeKeeping(fs, path, id, map[string][]byte{"kept": []byte("value")})
+		}, "value")
+	})
+}
+
+func checkCrashesDuringWipe(t *testing.T, wipe func(vfs.FS, string, NodeID) error, kept string) {
 	mem := vfs.NewCrashableMem()
 	id := createPopulatedDir(t, mem)
 	var mu sync.Mutex
@@ -48,17 +57,25 @@ func TestCrashDuringWipe(t *testing.T) {
 		}
 		return nil
 	}))
-	must(t, Wipe(watched, "/data/node", id))
+	must(t, wipe(watched, "/data/node", id))
 	crash(0)
 	old := 0
 	for i, fs := range images {
 		s := openTestStore(t, fs)
 		now := s.Identity()
+		want := kept
 		if now.NodeID == id {
 			old++
+			want = ""
 			wantValues(t, s.get(t, testKey("cart", "1")), "book")
 		} else if len(s.get(t, testKey("cart", "1")).Versions) > 0 || now.HasCluster() {
 			t.Errorf("crash %d: the new node has data of the old one: %+v", i, now)
+		}
+		if got, err := s.Meta("kept"); string(got) != want || err != nil {
+			t.Errorf("crash %d: the kept record is %q (%v), want %q", i, got, err, want)
+		}
+		if _, err := fs.Stat("/data/node/" + keptRecordsFile); err == nil {
+			t.Errorf("crash %d: the file of kept records remains", i)
 		}
 		if _, err := fs.Stat("/data/node/audit.log"); err != nil {
 			t.Errorf("crash %d: an unrelated file is missing: %v", i, err)
