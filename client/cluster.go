@@ -82,6 +82,9 @@ type Status struct {
 	ExpiringTokens []ExpiringToken `json:",omitempty"`
 	// ThrottledUsers lists, for each node, the users whose requests it has recently rejected for their quotas.
 	ThrottledUsers []ThrottledUser `json:",omitempty"`
+	// SelfHealing holds the settings and the state of self-healing. It is nil if the node is not in a
+	// cluster or runs a release before 0.5.
+	SelfHealing *SelfHealing `json:",omitempty"`
 }
 
 // NodeStatus describes one node in a [Status].
@@ -289,7 +292,7 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 		Nodes: mapSlice(reply.Nodes, nodeStatusFromProto), OpenTo: reply.OpenTo,
 		Replication: replicationLagsFromProto(reply), PartitionHealth: partitionHealthFromProto(reply.PartitionHealth),
 		Links: linkTroublesFromProto(reply), ExpiringTokens: expiringTokensFromProto(reply),
-		ThrottledUsers: throttledUsersFromProto(reply),
+		ThrottledUsers: throttledUsersFromProto(reply), SelfHealing: selfHealingFromProto(reply.SelfHealing),
 	}
 	if o.includePartitionLags {
 		s.Lags = mapSlice(reply.Lags, partitionLagFromProto)

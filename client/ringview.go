@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -112,6 +113,9 @@ type RingEvent struct {
 	// RemovedDatacenters lists the datacenters that have no members after the rebalance. It is set
 	// only for [MoveBegun].
 	RemovedDatacenters []string `json:",omitempty"`
+	// Automatic is true if self-healing began or aborted the rebalance. A commit has the value of its
+	// beginning.
+	Automatic bool `json:",omitempty"`
 }
 
 // ResizedBucket describes a change to a bucket's replication factor.
@@ -166,7 +170,7 @@ func ringEventFromProto(e *pb.RingEvent) RingEvent {
 		Epoch: e.Epoch, Kind: RingEventKind(e.Kind), FromLayout: e.FromLayout, ToLayout: e.ToLayout,
 		Time:  time.UnixMilli(e.TimeMs),
 		Added: e.Added, Removed: e.Removed, Changed: e.Changed, Partitions: int(e.Partitions),
-		RemovedDatacenters: e.RemovedDatacenters,
+		RemovedDatacenters: e.RemovedDatacenters, Automatic: e.Automatic,
 		Resized: mapSlice(e.Buckets, func(b *pb.ResizedBucket) ResizedBucket {
 			return ResizedBucket{
 				ID: b.BucketId, Name: b.Bucket, From: int(b.From), To: int(b.To),
@@ -175,4 +179,17 @@ func ringEventFromProto(e *pb.RingEvent) RingEvent {
 			}
 		}),
 	}
+}
+
+// LastRemoval returns the event that began the latest removal or replacement of a node with the given
+// name. It ignores aborted rebalances. found is false if the recent history has no such event.
+func (r *RingDescription) LastRemoval(name string) (e RingEvent, found bool) {
+	aborted := false
+	for _, e := range slices.Backward(r.History) {
+		if !aborted && slices.Contains(e.Removed, name) {
+			return e, true
+		}
+		aborted = e.Kind == MoveAborted
+	}
+	return RingEvent{}, false
 }

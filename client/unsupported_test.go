@@ -35,6 +35,10 @@ func TestErrorsFromOldNodes(t *testing.T) {
 			}
 		}
 		admin := func() error { return c.SetArchiving(ctx, true) }
+		selfHealing := func() error {
+			_, err := c.SetSelfHealing(ctx, client.SelfHealingChange{On: true})
+			return err
+		}
 		batch := func() error { return c.BatchPut(ctx, bucket, []client.PutItem{{Key: key}}, client.KeepTTL())[0].Err }
 		watch := func() error {
 			for _, err := range c.Watch(ctx, bucket, client.WatchOptions{}) {
@@ -66,6 +70,7 @@ func TestErrorsFromOldNodes(t *testing.T) {
 				Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_ARCHIVE, Message: "any text",
 				Metadata: map[string]string{"upgrade-nodes": "a,b"},
 			}, "a b", client.ErrArchive},
+			{selfHealing, unimplemented("unknown method SetSelfHealing for service starling.v1.Cluster"), "n1", nil},
 			{watch, unimplemented("unknown method Watch for service starling.v1.KV"), "n1", nil},
 			{batch, invalid("the time to live must be a time or none"), "n1", nil},
 			{put(client.IfAbsent()), invalid("this node's version does not know this kind of call"), "n1", nil},

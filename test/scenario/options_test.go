@@ -119,7 +119,7 @@ var adminMethodOptions = map[string]string{
 	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "",
 	"RestoreBucket": "", "RestoreCluster": "", "RevokeRights": "", "Ring": "", "SetArchiving": "", "SetPassword": "",
 	"RevokeToken": "", "SetBucketDefaults": "", "DisturbDatacenter": "", "SetUserQuota": "", "ListUserQuotas": "",
-	"CheckArchive": "", "StartFullBackup": "",
+	"CheckArchive": "", "StartFullBackup": "", "SetSelfHealing": "", "DescribeSelfHealing": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
 	"StartUndo": "", "UndoItems": "", "Activity": "", "Top": "",
 }

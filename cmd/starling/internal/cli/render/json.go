@@ -34,7 +34,10 @@ import (
 // panics at run time, so when a Go field is renamed, keep its JSON name with the name=Field syntax.
 var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Status](): "cluster cluster_id epoch partitions answered_by=Node version time nodes " +
-		"partition_lags=Lags? open_to? replication? partition_health? links? expiring_tokens? throttled_users?",
+		"partition_lags=Lags? open_to? replication? partition_health? links? expiring_tokens? throttled_users? " +
+		"self_healing?",
+	reflect.TypeFor[client.SelfHealing](): "on state detail? dead? delay_ms max_per_day actions_last_day " +
+		"suspended_until? blocking_buckets?",
 	reflect.TypeFor[client.PartitionHealth](): "under_replicated unavailable unavailable_buckets?",
 	reflect.TypeFor[client.LinkTrouble](): "from to liveness silent_ms? loss? round_trip_us? min_round_trip_us? " +
 		"udp_blocked?",
@@ -64,7 +67,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.MoveProgress](): "ranges ranges_done bytes bytes_left time_left_ms " +
 		"error? leftovers hints missing_space_bytes?",
 	reflect.TypeFor[client.RingEvent](): "epoch kind from_layout to_layout time added? removed? changed? " +
-		"partitions? buckets=Resized? removed_datacenters?",
+		"partitions? buckets=Resized? removed_datacenters? automatic?",
 	reflect.TypeFor[client.ResizedBucket](): "id name? n_before=From n=To datacenters_before=FromDatacenters? " +
 		"datacenters=ToDatacenters?",
 	reflect.TypeFor[client.AcceptedLoss]():   "time kind datacenter? nodes buckets",

@@ -1,0 +1,161 @@
+package client
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// SelfHealingState summarizes what self-healing is doing.
+type SelfHealingState uint8
+
+// States of self-healing.
+const (
+	// SelfHealingUnknown means that self-healing is on, but that a [LocalOnly] status cannot tell what
+	// it is doing.
+	SelfHealingUnknown SelfHealingState = iota
+	// SelfHealingOff means that self-healing is off.
+	SelfHealingOff
+	// SelfHealingIdle means that no member is dead, and that no removed node has returned.
+	SelfHealingIdle
+	// SelfHealingWaiting means that self-healing waits for something that passes by itself, such as the
+	// delay or a suspension.
+	SelfHealingWaiting
+	// SelfHealingBlocked means that self-healing cannot act until a node returns or an operator changes
+	// something.
+	SelfHealingBlocked
+	// SelfHealingActive means that an automatic rebalance is starting or running.
+	SelfHealingActive
+)
+
+// String returns "off", "idle", "waiting", "blocked", "healing" or "unknown".
+func (s SelfHealingState) String() string {
+	return enumName(s, "unknown", "off", "idle", "waiting", "blocked", "healing")
+}
+
+// SelfHealing holds the settings and the state of self-healing, which replaces or removes dead members
+// without an operator.
+type SelfHealing struct {
+	// On is true if self-healing is on, even if it is suspended.
+	On bool
+	// State is the current state.
+	State SelfHealingState
+	// Detail explains why self-healing waits or is blocked, or describes the change that it makes. The
+	// text is for humans, and may contain the names of nodes and buckets.
+	Detail string
+	// Dead holds the sorted names of the dead members. It may be empty once their rebalance has begun.
+	Dead []string
+	// Delay is how long a member must be dead before it is replaced or removed.
+	Delay time.Duration
+	// MaxPerDay is the maximum number of replacements and removals in 24 hours. ActionsLastDay is the
+	// number that began in the last 24 hours.
+	MaxPerDay, ActionsLastDay int
+	// SuspendedUntil is the end of the current suspension, or zero if there is none.
+	SuspendedUntil time.Time
+	// BlockingBuckets holds the sorted names of the buckets whose default R or W is met by one replica.
+	// Self-healing never gives up a node that holds their data. It is set even if self-healing is off.
+	BlockingBuckets []string
+}
+
+// SelfHealingChange lists the settings that [Client.SetSelfHealing] changes. Zero values leave a setting
+// as it is.
+type SelfHealingChange struct {
+	// On and Off turn self-healing on or off. Off takes precedence. Neither ends a suspension.
+	On, Off bool
+	// Delay is the new [SelfHealing.Delay], from 10 seconds to 30 days. It is initially 30 minutes.
+	Delay time.Duration
+	// MaxPerDay is the new [SelfHealing.MaxPerDay], from 1 to 24. It is initially 3.
+	MaxPerDay int
+	// Suspend suspends self-healing for up to 30 days from now, in place of any current suspension.
+	// Self-healing must be on. A rebalance that has begun continues.
+	Suspend time.Duration
+	// Resume ends a suspension. Suspend takes precedence.
+	Resume bool
+}
+
+// SetSelfHealing configures, suspends or resumes self-healing, and returns the result once a majority of
+// the members have stored it. It requires [PermissionAdmin]. It returns [ErrUnsupported] until all
+// members support self-healing, and [ErrRingChange] for a suspension while self-healing is off.
+//
+// Supported options: [Timeout].
+func (c *Client) SetSelfHealing(ctx context.Context, change SelfHealingChange, opts ...CallOption) (*SelfHealing, error) {
+	op := newAdminCall("set self-healing", kindIdempotentWrite, opts)
+	op.feature = selfHealingFeature
+	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.SetSelfHealing, change.proto())
+	if err != nil {
+		return nil, err
+	}
+	return selfHealingFromProto(reply.GetStatus()), nil
+}
+
+// DescribeSelfHealing returns [Status.SelfHealing], but queries the other nodes only if the state depends
+// on them. It returns [ErrUnsupported] if the responding node runs a release before 0.5.
+//
+// Supported options: [Timeout].
+func (c *Client) DescribeSelfHealing(ctx context.Context, opts ...CallOption) (*SelfHealing, error) {
+	op := newAdminCall("describe self-healing", kindRead, opts)
+	missingFeature := func(reply *pb.StatusResponse) string {
+		if reply.GetSelfHealing() == nil && len(reply.GetClusterId()) > 0 {
+			return selfHealingFeature
+		}
+		return ""
+	}
+	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.Status, &pb.StatusRequest{Local: true}, missingFeature)
+	if err == nil && reply.GetSelfHealing().GetState() == pb.SelfHealingStatus_STATE_UNSPECIFIED {
+		reply, err = invokeClusterChecked(ctx, c, op, pb.ClusterClient.Status, &pb.StatusRequest{}, missingFeature)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if reply.GetSelfHealing() == nil {
+		return nil, &Error{
+			Op: op.opName, Code: codes.Unavailable, Tries: 1, sentinels: []error{ErrUnavailable},
+			Message: "the node is not in a cluster yet; ask a member",
+		}
+	}
+	return selfHealingFromProto(reply.GetSelfHealing()), nil
+}
+
+const selfHealingFeature = "self-healing"
+
+// proto keeps invalid values invalid, so that nodes reject them.
+func (c SelfHealingChange) proto() *pb.SetSelfHealingRequest {
+	req := new(pb.SetSelfHealingRequest)
+	if c.On || c.Off {
+		req.On = new(!c.Off)
+	}
+	if c.Delay != 0 {
+		req.DelayMs = new(c.Delay.Milliseconds())
+	}
+	if c.MaxPerDay != 0 {
+		req.MaxPerDay = new(uint32(min(uint64(c.MaxPerDay), math.MaxUint32)))
+	}
+	switch {
+	case c.Suspend > 0:
+		req.SuspendMs = new(max(c.Suspend.Milliseconds(), 1))
+	case c.Suspend < 0:
+		req.SuspendMs = new(int64(-1))
+	case c.Resume:
+		req.SuspendMs = new(int64)
+	}
+	return req
+}
+
+func selfHealingFromProto(h *pb.SelfHealingStatus) *SelfHealing {
+	if h == nil {
+		return nil
+	}
+	out := &SelfHealing{
+		On: h.State != pb.SelfHealingStatus_STATE_OFF, State: SelfHealingState(h.State), Detail: h.Detail, Dead: h.Dead,
+		Delay: durationFromMillis(h.DelayMs), MaxPerDay: int(h.MaxPerDay), ActionsLastDay: int(h.ActionsLastDay),
+		BlockingBuckets: h.BlockingBuckets,
+	}
+	if h.SuspendedUntilMs != 0 {
+		out.SuspendedUntil = time.UnixMilli(h.SuspendedUntilMs)
+	}
+	return out
+}
