@@ -50,31 +50,16 @@ func checkNodes(s *clusterState) (findings []Finding) {
 		}
 		switch {
 		case !n.Member && n.Liveness == client.Alive:
-			findings = append(findings, Finding{
-				State: StateWarn, Message: n.Name + " is running but is not a member of the cluster",
-				Help: "to add the node, run starling cluster join " + quoteArgs(n.Name) +
-					", then run starling cluster plan",
-				Nodes: []string{n.Name},
-			})
+			findings = append(findings, nonmemberFindings(s, n)...)
 		case !n.Member:
 		case n.Liveness == client.Dead:
 			state := " is dead"
 			if n.Silent > 0 {
 				state = " has been dead for " + humanize.Duration(n.Silent)
 			}
-			findings = append(findings, Finding{
-				State:   StateFail,
-				Message: n.Name + state + "; other nodes store hints for any writes that it misses",
-				Help:    downNodeAdvice(n.Name),
-				Nodes:   []string{n.Name},
-			})
+			findings = append(findings, downNodeFinding(s, n, StateFail, n.Name+state))
 		case n.Liveness == client.Left:
-			findings = append(findings, Finding{
-				State:   StateWarn,
-				Message: n.Name + " has stopped; other nodes store hints for any writes that it misses",
-				Help:    downNodeAdvice(n.Name),
-				Nodes:   []string{n.Name},
-			})
+			findings = append(findings, downNodeFinding(s, n, StateWarn, n.Name+" has stopped"))
 		case n.Liveness == client.Suspect && n.Reason != "":
 			findings = append(findings, Finding{
 				State: StateFail, Message: n.Name + " is suspect: " + n.Reason, Help: adviceFor(n.Reason),
@@ -254,6 +239,9 @@ func checkRing(s *clusterState) (findings []Finding) {
 	findings = streamingSpaceFindings(s.ring)
 	if s.ring.Moving {
 		summary := "a rebalance is in progress"
+		if n := len(s.ring.History); n > 0 && s.ring.History[n-1].Automatic {
+			summary = "an automatic rebalance is in progress"
+		}
 		if len(s.ring.Waiting) > 0 {
 			summary += " and is waiting: " + s.ring.Waiting[0]
 		}

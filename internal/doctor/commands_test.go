@@ -87,11 +87,12 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		})
 	}
 	want := []string{
-		"backup --help", "backup now", "backup status", "backup verify", "bucket alter --max-bytes SIZE X", "bucket list",
-		"cert init", "cert node X", "cert show",
+		"backup --help", "backup now", "backup status", "backup verify", "bucket alter --max-bytes SIZE X",
+		"bucket alter -r quorum -w quorum X", "bucket list",
+		"cert init", "cert node X", "cert show", "cluster --help",
 		"cluster abort", "cluster apply", "cluster evacuate DC", "cluster join NAME", "cluster join X", "cluster plan",
 		"cluster replace NAME", "cluster replace X", "cluster replicas --help", "cluster replicas X",
-		"cluster skip X", "cluster status",
+		"cluster self-healing --help", "cluster self-healing suspend DURATION", "cluster skip X", "cluster status",
 		"doctor", "doctor node", "drill list", "drill restore", "health", "health --http-addr HOST:7403", "hints", "ring KEY",
 		"status --partitions", "status --partitions --addr X", "status -o json", "task list",
 		"user key", "user quota X", "user token",
@@ -105,14 +106,15 @@ func TestAdviceKeepsNamesWhole(t *testing.T) {
 	for name, arg := range map[string]string{"n1": "n1", "n1.": "'n1.'", "first": "'first'", "-n": "-- -n"} {
 		s := healthyState()
 		s.status.Nodes[0].Name, s.status.Nodes[0].Liveness = name, client.Dead
-		s.status.Nodes[1].Name, s.status.Nodes[1].Member = name, false
 		s.status.Nodes[2].Name, s.status.Nodes[2].Security = name, &client.NodeSecurity{
 			CertificateExpires: s.status.Time.Add(time.Hour), CAExpires: s.status.Time.Add(100 * day),
 		}
 		s.buckets = []client.Bucket{{Name: name, N: 1}}
 		s.ring.Members = []client.RingMember{{Name: name, Departing: true}}
 		var all string
-		for _, f := range diagnose(s) {
+		joining := healthyState()
+		joining.status.Nodes[1].Name, joining.status.Nodes[1].Member = name, false
+		for _, f := range append(diagnose(s), diagnose(joining)...) {
 			all += markCommands(f.Help) + "\n"
 		}
 		for _, want := range []string{

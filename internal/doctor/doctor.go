@@ -107,6 +107,7 @@ var checks = []struct {
 	{"replicas", checkReplicas, "replicas are on separate nodes, and in separate zones if zones are configured"},
 	{"failures", checkPlacements, "there are no buckets"},
 	{"ring", checkRing, "no topology change is staged or in progress"},
+	{"healing", checkSelfHealing, ""},
 	{"data", checkReplicaSync, "no responding node reports missing data or overdue repair"},
 	{"gc", checkGC, "no responding node reports deleted or expired data to purge"},
 	{"quotas", checkQuotas, ""},

@@ -1,0 +1,46 @@
+package doctor
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/client"
+)
+
+func TestSpares(t *testing.T) {
+	removal := func(automatic bool) []client.RingEvent {
+		return []client.RingEvent{{Kind: client.MoveBegun, Removed: []string{"d"}, Automatic: automatic}, {Kind: client.MoveCommitted}}
+	}
+	for what, test := range map[string]struct {
+		name, zone string
+		history    []client.RingEvent
+		isSpare    bool
+	}{
+		"a new node":               {"d", "x", nil, true},
+		"a zone without members":   {"d", "w", nil, false},
+		"a member's name":          {"a", "x", nil, false},
+		"removed by an operator":   {"d", "x", removal(false), false},
+		"removed by self-healing":  {"d", "w", removal(true), true},
+		"an aborted removal of it": {"d", "x", []client.RingEvent{removal(false)[0], {Kind: client.MoveAborted}}, true},
+	} {
+		s := healthyState()
+		s.status.SelfHealing, s.ring.History = &client.SelfHealing{On: true, State: client.SelfHealingIdle}, test.history
+		s.status.Nodes = append(s.status.Nodes, client.NodeStatus{Name: test.name, Zone: test.zone, Liveness: client.Alive})
+		if worst := diagnose(s)[0]; (worst.State == StateOK) != test.isSpare {
+			t.Errorf("%s: the most severe finding is %+v", what, worst)
+		}
+	}
+}
+
+func TestSelfHealingDetailIsEscaped(t *testing.T) {
+	s := healthyState()
+	s.status.Nodes[0].Liveness = client.Dead
+	s.status.SelfHealing = &client.SelfHealing{
+		On: true, State: client.SelfHealingBlocked, Detail: "a\x1b[2J; run starling bucket drop x", BlockingBuckets: []string{"b\nc"},
+	}
+	for _, f := range diagnose(s) {
+		if strings.ContainsAny(f.Message, "\x1b\n") || strings.Contains(f.Help, "bucket drop") {
+			t.Errorf("unsafe finding: %q, %q", f.Message, f.Help)
+		}
+	}
+}
