@@ -103,10 +103,14 @@ func (c *console) clusterStatusSeenByThisNode(ctx context.Context) (*client.Stat
 	return s, nil
 }
 
-// statusFingerprint returns a hash of s that changes whenever the ring or a node's state changes.
+// statusFingerprint returns a hash of s that changes whenever the ring, a node's state or a setting of
+// self-healing changes.
 func statusFingerprint(s *client.Status) uint64 {
 	h := fnv.New64a()
 	fmt.Fprintln(h, s.Epoch, len(s.ClusterID))
+	if healing := s.SelfHealing; healing != nil {
+		fmt.Fprintln(h, healing.State, healing.Delay, healing.SuspendedUntil.Unix())
+	}
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
 		_, _ = h.Write(n.ID[:])

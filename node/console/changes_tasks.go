@@ -83,7 +83,7 @@ func (c *console) loadChangesPage(r *http.Request) (pageLayout, string, error) {
 		body.Members = append(body.Members, row)
 	}
 	for _, e := range slices.Backward(d.History) {
-		body.Events = append(body.Events, eventRow{e.Epoch, formatTimeToMinute(e.Time), e.Kind.String(),
+		body.Events = append(body.Events, eventRow{e.Epoch, formatTimeToMinute(e.Time), humanize.RingEventKind(e),
 			humanize.RingEvent(e)})
 	}
 	if f.Status = c.localStatus(r.Context()); f.Status != nil {

@@ -79,7 +79,7 @@ func nodeEvents(all []client.NodeEvent) (events []event) {
 
 func ringEvents(history []client.RingEvent) (events []event) {
 	for _, e := range slices.Backward(history) {
-		message := "rebalance " + e.Kind.String()
+		message := "rebalance " + humanize.RingEventKind(e)
 		if changes := humanize.RingEvent(e); changes != "" {
 			message += ": " + changes
 		}

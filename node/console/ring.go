@@ -62,7 +62,7 @@ func (c *console) loadRingPage(r *http.Request) (pageLayout, string, error) {
 		if n.Member {
 			body.Nodes = append(body.Nodes, n.Name)
 		}
-		if n.Name == body.Node {
+		if n.Member && n.Name == body.Node {
 			chosen = n.ID
 		}
 	}
