@@ -216,7 +216,9 @@ var exemptCommands = []string{
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",
 	"user revoke", "user revoke-token", "user token", "watch",
-	"top", "user quota", // no published release has them
+	"top", "user quota", // no published release has these or the following
+	"cluster self-healing", "cluster self-healing off", "cluster self-healing on", "cluster self-healing resume",
+	"cluster self-healing suspend",
 }
 
 // scriptCluster is the cluster on which a script runs.

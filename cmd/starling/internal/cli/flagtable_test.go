@@ -253,7 +253,12 @@ var flagCases = map[string]flagCase{
 	"cluster skip": {
 		args: "n1", flags: flagProbes{"--force": `"force":true`, "--accept-loss": `"acceptLoss":true`},
 	},
-	"cluster recover": {args: "n1 --unsafe", flags: flagProbes{"--unsafe=false": "add --unsafe"}},
+	"cluster self-healing":         {},
+	"cluster self-healing on":      {flags: flagProbes{"--delay 7h": `"delayMs":"25200000"`, "--max-per-day 7": `"maxPerDay":7`}},
+	"cluster self-healing off":     {},
+	"cluster self-healing suspend": {args: "1h"},
+	"cluster self-healing resume":  {},
+	"cluster recover":              {args: "n1 --unsafe", flags: flagProbes{"--unsafe=false": "add --unsafe"}},
 	"cluster evacuate": {args: "eu", rejectedFlags: "raw",
 		flags: mergeProbes(testedIn("evacuate_test.go", "--apply", "--accept-loss", "--unsafe", "--to"), forceProbes)},
 	"cluster scale": {args: "s=1 --wait 0s", flags: mergeProbes(flagProbes{

@@ -25,8 +25,7 @@ node can have only one staged change; a new change replaces the old one. Next, r
 with "plan". Finally, run "apply" to start the rebalance, which streams partitions to their new
 owners while clients read and write. You can abort the rebalance until it commits automatically.`,
 		Example: `  starling cluster join n6 n7
-  starling cluster plan
-  starling cluster apply
+  starling cluster plan && starling cluster apply
   starling cluster status`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -41,7 +40,7 @@ owners while clients read and write. You can abort the rebalance until it commit
 		clusterWeightCommand(env), clusterZoneCommand(env), clusterPartitionsCommand(env),
 		clusterReplicasCommand(env), clusterUnstageCommand(env),
 		clusterScaleCommand(env), clusterSkipCommand(env), clusterRecoverCommand(env), clusterRotateKeysCommand(env),
-		clusterEvacuateCommand(env),
+		clusterEvacuateCommand(env), clusterSelfHealingCommand(env),
 	)
 	return cmd
 }

@@ -68,14 +68,22 @@ func clusterAbortCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "abort",
 		Short: "Abort the rebalance in progress",
 		Long: `Abort the rebalance in progress. The ring returns to its previous layout, and the changes are staged
-again. The exit code is 7 if no rebalance is in progress, for example because it has just finished.`,
+again. The exit code is 7 if no rebalance is in progress, for example because it has just finished.
+
+If self-healing began the rebalance, nothing is staged. Self-healing retries a replacement or removal
+after its delay, unless you suspend it.`,
 		Example: `  starling cluster abort`,
 		Args:    cobra.NoArgs,
-		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).AbortMove, func(env *cmdenv.Env, epoch uint64) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
+			epoch, err := c.AbortMove(ctx)
+			if err != nil {
+				return err
+			}
 			if env.Output == cmdenv.JSON {
 				return env.WriteJSON(map[string]uint64{"epoch": epoch})
 			}
 			env.Notef("Aborted the rebalance. The ring is back to its previous layout, at epoch %d.", epoch)
+			noteAbortedSelfHealing(ctx, env, c, epoch)
 			return nil
 		}),
 	}

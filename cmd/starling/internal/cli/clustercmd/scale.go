@@ -34,7 +34,8 @@ func clusterScaleCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Add or remove nodes with sequential names, such as the pods of a Kubernetes StatefulSet, and wait
 for the rebalance to finish. NAME=5 means the nodes NAME-0 to NAME-4: a single topology change adds
 any of these nodes that are not yet members, and removes NAME-5 and higher. Specify one NAME=COUNT
-for each StatefulSet. The command waits for joining nodes to start (see --wait).
+for each StatefulSet. The command waits for joining nodes to start (see --wait), and for any
+rebalance of self-healing to finish.
 
 When the command succeeds, the cluster no longer depends on the nodes that left. If you interrupt
 the command, the rebalance continues; run the same command again to resume.`,
@@ -112,7 +113,12 @@ func (s *scaler) fetchState(ctx context.Context) (v scaleState, err error) {
 	if err != nil {
 		return v, err
 	}
-	v.nodes = status.Nodes
+	v.nodes, v.selfHealing = status.Nodes, status.SelfHealing
+	if v.selfHealing != nil && v.selfHealing.State == client.SelfHealingUnknown {
+		if v.selfHealing, err = s.c.DescribeSelfHealing(ctx); err != nil {
+			return v, err
+		}
+	}
 	for _, b := range routing.Buckets {
 		if b.N > v.maxReplicas {
 			v.maxReplicas, v.maxReplicasBucket = b.N, b.Name
@@ -171,9 +177,11 @@ func (s *scaler) runNextStep(ctx context.Context, v scaleState) (done bool, err 
 		s.rebalanceEpoch = 0
 	}
 	next, err := s.target.nextStep(v)
+	_, automatic := automaticRebalance(v.ring)
 	switch {
 	case err != nil:
 		return false, err
+	case automatic: // its abort is no reason to stop scaling
 	case v.ring.Moving:
 		s.rebalanceEpoch = v.ring.Epoch
 	case next.nodesNotStarted && time.Now().After(s.joinDeadline):
@@ -211,7 +219,19 @@ func (s *scaler) startRebalance(ctx context.Context, next scaleStep) error {
 		s.printProgress("Waiting until the nodes can join: " + serverMessage(err))
 		return nil
 	}
+	if errors.Is(err, client.ErrRingChange) && s.isSelfHealingRebalancing(ctx) {
+		return nil // self-healing won the race for the epoch
+	}
 	return err
+}
+
+func (s *scaler) isSelfHealingRebalancing(ctx context.Context) bool {
+	r, err := s.c.DescribeRing(ctx)
+	if err != nil {
+		return false
+	}
+	_, found := automaticRebalance(r)
+	return found
 }
 
 // serverMessage returns the server's error message, without the operation name and node address

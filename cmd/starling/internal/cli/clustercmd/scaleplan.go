@@ -74,6 +74,8 @@ type scaleState struct {
 	// it.
 	maxReplicas       int
 	maxReplicasBucket string
+	// selfHealing is nil if the nodes do not support self-healing.
+	selfHealing *client.SelfHealing
 }
 
 // scaleStep is the next action of the "cluster scale" command. The zero value means that the
@@ -93,6 +95,9 @@ type scaleStep struct {
 // nextStep returns the next action that moves the cluster from the state v toward the target, or an
 // error that explains what blocks scaling and how to resolve it.
 func (s scaleTarget) nextStep(v scaleState) (scaleStep, error) {
+	if e, found := automaticRebalance(v.ring); found {
+		return scaleStep{waitReason: "waiting for a rebalance of self-healing: " + humanize.RingEvent(e)}, nil
+	}
 	if v.ring.Moving {
 		return s.stepDuringRebalance(v.ring)
 	}
@@ -112,6 +117,10 @@ func (s scaleTarget) nextStep(v scaleState) (scaleStep, error) {
 		(err != nil || step.waitReason != "" || len(step.changes)+len(step.nodesToUnstage) > 0) {
 		return step, err
 	}
+	if name, found := s.surplusReturner(v); found {
+		return scaleStep{waitReason: fmt.Sprintf(
+			"waiting for self-healing to add %s again, so that it can leave for good (or stop that node now)", name)}, nil
+	}
 	if len(departing) == 0 {
 		return scaleStep{}, nil
 	}
@@ -121,6 +130,23 @@ func (s scaleTarget) nextStep(v scaleState) (scaleStep, error) {
 			"waiting for %s to hand off all data (if a node has failed permanently, run starling cluster skip NAME)",
 			names),
 	}, nil
+}
+
+// surplusReturner returns a node beyond the target count that self-healing has removed and is about to add
+// again. If scaling ended now, the node could become a member just before it is shut down.
+func (s scaleTarget) surplusReturner(v scaleState) (name string, found bool) {
+	h := v.selfHealing
+	if h == nil || !h.SuspendedUntil.IsZero() || h.State != client.SelfHealingWaiting && h.State != client.SelfHealingActive {
+		return "", false
+	}
+	for _, n := range v.nodes {
+		set, ordinal, ok := s.parseNodeName(n.Name)
+		removal, _ := v.ring.LastRemoval(n.Name)
+		if ok && ordinal >= set.count && !n.Member && n.Liveness == client.Alive && removal.Automatic {
+			return n.Name, true
+		}
+	}
+	return "", false
 }
 
 // stepDuringRebalance chooses the scaler's action while a rebalance is in progress. If the

@@ -44,12 +44,14 @@ type scaleFixture struct {
 	members, departingNodes, nonmembers, deadNodes string
 	staged                                         []client.RingChange
 	rebalance                                      *client.RingEvent
+	history                                        []client.RingEvent
+	selfHealing                                    *client.SelfHealing
 }
 
 func (s scaleFixture) toScaleState() scaleState {
 	v := scaleState{
-		ring:        &client.RingDescription{Staged: s.staged, Moving: s.rebalance != nil},
-		maxReplicas: 3, maxReplicasBucket: "default",
+		ring:        &client.RingDescription{Staged: s.staged, Moving: s.rebalance != nil, History: s.history},
+		selfHealing: s.selfHealing, maxReplicas: 3, maxReplicasBucket: "default",
 	}
 	if s.rebalance != nil {
 		v.ring.History = []client.RingEvent{{Kind: client.MoveCommitted}, *s.rebalance}
@@ -81,6 +83,14 @@ func leaveChange(node string) client.RingChange {
 
 func TestScalingSteps(t *testing.T) {
 	const three, six = "s-0 s-1 s-2", "s-0 s-1 s-2 s-3 s-4 s-5"
+	healed := []client.RingEvent{
+		{Kind: client.MoveBegun, Removed: []string{"s-3"}, Automatic: true}, {Kind: client.MoveCommitted, Automatic: true},
+	}
+	returned := func(state client.SelfHealingState, history ...client.RingEvent) scaleFixture {
+		return scaleFixture{
+			members: three, nonmembers: "s-3", history: history, selfHealing: &client.SelfHealing{On: true, State: state},
+		}
+	}
 	for what, test := range map[string]struct {
 		fixture scaleFixture
 		want    string // the sets
@@ -140,6 +150,19 @@ func TestScalingSteps(t *testing.T) {
 			rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}, Removed: []string{"s-5"}},
 		}, "s=6",
 			"starling cluster abort", client.ErrRingChange},
+		"an automatic replacement": {scaleFixture{
+			members:   six,
+			rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}, Removed: []string{"s-5"}, Automatic: true},
+		}, "s=6", "wait: a rebalance of self-healing", nil},
+		"an empty node with a dead member's name": {
+			scaleFixture{members: three, deadNodes: "s-1", nonmembers: "s-1"}, "s=3", "done", nil,
+		},
+		"a returned node is wanted":         {returned(client.SelfHealingWaiting, healed...), "s=4", "+s-3", nil},
+		"a returned node is surplus":        {returned(client.SelfHealingWaiting, healed...), "s=3", "wait: add s-3 again", nil},
+		"a returned node will not be added": {returned(client.SelfHealingBlocked, healed...), "s=3", "done", nil},
+		"the automatic removal was aborted": {
+			returned(client.SelfHealingWaiting, healed[0], client.RingEvent{Kind: client.MoveAborted}), "s=3", "done", nil,
+		},
 		"a split": {
 			scaleFixture{members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Partitions: 512}},
 			"s=6", "512 partitions", client.ErrRingChange,

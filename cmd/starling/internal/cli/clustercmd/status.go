@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,11 +20,22 @@ func clusterStatusCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Show ring members, staged changes and rebalance progress",
 		Long: `Show the members of the ring, their partitions, and any staged topology change. During a rebalance,
 the command also shows the progress of each node and the conditions that the rebalance is waiting
-for. To check the health of the nodes, use starling status.`,
+for. It also shows what self-healing is waiting for or doing. To check the health of the nodes, use
+starling status.`,
 		Example: `  starling cluster status
   starling cluster status -o json`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).DescribeRing, showRing),
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
+			r, err := c.DescribeRing(ctx)
+			if err != nil {
+				return err
+			}
+			if err := showRing(env, r); err != nil || env.Output == cmdenv.JSON || env.Output == cmdenv.Raw {
+				return err
+			}
+			showSelfHealingActivity(ctx, env, c)
+			return nil
+		}),
 	}
 }
 
@@ -32,7 +44,8 @@ func clusterHistoryCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "history",
 		Short: "Show recent topology changes and accepted losses",
 		Long: `Show the last 64 topology events (the start, commit or abort of a rebalance), newest first. Then show
-the last 16 accepted losses of data, with the writes that each bucket may have lost.`,
+the last 16 accepted losses of data, with the writes that each bucket may have lost. The events of
+self-healing are marked as automatic.`,
 		Example: `  starling cluster history`,
 		Args:    cobra.NoArgs,
 		RunE:    cmdenv.SingleRequestRunE(env, (*client.Client).DescribeRing, showHistory),
@@ -102,7 +115,7 @@ func showHistory(env *cmdenv.Env, r *client.RingDescription) error {
 	}
 	t := render.NewTable("EPOCH", "TIME", "EVENT", "LAYOUTS", "CHANGES").AlignRight(0)
 	for _, e := range r.History {
-		t.Add(e.Epoch, humanize.Time(e.Time), e.Kind, fmt.Sprintf("%d to %d", e.FromLayout, e.ToLayout),
+		t.Add(e.Epoch, humanize.Time(e.Time), humanize.RingEventKind(e), fmt.Sprintf("%d to %d", e.FromLayout, e.ToLayout),
 			humanize.RingEvent(e))
 	}
 	t.Write(env.Stdout, nil)

@@ -22,7 +22,8 @@ func statusCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Show the state, repair lag, ring share and pending hints of every node, as seen by the connected
 node. Nodes with problems are listed first. If a node's repair lag exceeds the warning (yellow) or
 alarm (red) threshold, the reason appears below the table. The command also warns if a node lacks its
-data, a certificate is about to expire, or the nodes differ in their security settings.
+data, a certificate is about to expire, or the nodes differ in their security settings. If
+self-healing is waiting or acting, the command says so.
 
 REPAIR LAG is the age of the last full repair, in which anti-entropy verified that all replicas of a
 partition hold the same data. Before the first repair, it counts from the node's start. It is not
@@ -113,6 +114,7 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 		}
 		fmt.Fprintf(env.Stdout, "%s %s\n", env.Colorize(cmdenv.Yellow, "Warning:"), f.Message)
 	}
+	showSelfHealingActivity(env, s.SelfHealing)
 	if len(silent) > 0 {
 		env.FlushNotef("PENDING HINTS does not count the hints stored on %s.", strings.Join(silent, ", "))
 	}
@@ -121,6 +123,19 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 			"see starling cert --help.", s.OpenTo)
 	}
 	return nil
+}
+
+// showSelfHealingActivity prints what self-healing is waiting for or doing, if anything.
+func showSelfHealingActivity(env *cmdenv.Env, h *client.SelfHealing) {
+	activity := humanize.SelfHealingActivity(h)
+	if activity == "" {
+		return
+	}
+	label := "Note:"
+	if h.State == client.SelfHealingBlocked {
+		label = env.Colorize(cmdenv.Yellow, "Warning:")
+	}
+	fmt.Fprintf(env.Stdout, "\n%s %s\n", label, activity)
 }
 
 // showClusterHeader prints the cluster's name, epoch and partition count, as a heading for a status
