@@ -112,6 +112,8 @@ type WriteToOwnersRequest struct {
 	// W is the write quorum. Any per-datacenter level requires a majority in every datacenter,
 	// because the datacenter of the original write is unknown.
 	W int
+	// Excused, if set, is an owner that is not needed if all others have the state.
+	Excused ring.NodeID
 }
 
 // WriteToOwners sends an item's state to all owners that are not down, and waits for all of them.
@@ -158,7 +160,7 @@ func (c *Coordinator) writeToOwnersOnce(ctx context.Context, req WriteToOwnersRe
 			return ErrClosed
 		}
 	}
-	if shortfalls := pl.quorumShortfalls(acked, req.W); len(shortfalls) > 0 {
+	if shortfalls := pl.quorumShortfalls(acked, req.W); len(shortfalls) > 0 && !pl.lacksOnly(acked, req.Excused) {
 		failed.Required, failed.Received, failed.Err = shortfalls[0][0], shortfalls[0][1], ctx.Err()
 		return failed
 	}
@@ -166,6 +168,16 @@ func (c *Coordinator) writeToOwnersOnce(ctx context.Context, req WriteToOwnersRe
 		c.deliveries.RecordGap() // the caller will delete its hint
 	}
 	return nil
+}
+
+// lacksOnly reports whether there are owners besides id, and all of them have acknowledged.
+func (pl *placement) lacksOnly(acked []bool, id ring.NodeID) bool {
+	for replica, ok := range acked {
+		if !ok && pl.nodes[replica] != id {
+			return false
+		}
+	}
+	return slices.Contains(acked, true)
 }
 
 // quorumShortfalls returns a {required, received} pair for each group of owners (see

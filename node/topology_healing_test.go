@@ -173,10 +173,14 @@ func TestHealingRemovesAndReadmits(t *testing.T) {
 }
 
 // A volume fails to mount, so an empty node replaces the member of its name. When the volume is back, the
-// old node hands over its data and replaces the stand-in, although it is alone in its zone.
+// old node hands over its data and replaces the stand-in, although it is alone in its zone and the bucket's
+// W includes the stand-in.
 func TestHealingReplacesEmptyDisk(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newHealingCluster(t, testcluster.Options{Nodes: 3}, "a", "b", "c")
+		if _, err := c.Admin(0).AlterBucket(t.Context(), &pb.AlterBucketRequest{Name: "default", W: levelAll}); err != nil {
+			t.Fatal(err)
+		}
 		c.Stop(2)
 		mount := c.SnapshotDisk(2)
 		c.Wipe(2)

@@ -116,12 +116,15 @@ func (s *Sender) WriteToOwners(ctx context.Context, k storage.Key, state causal.
 		return err
 	}
 	w := b.W
-	successor, replaced := snap.Successor(s.view.Self())
-	if !snap.IsNonLeavingMember(s.view.Self()) && (!replaced || s.view.Alive(successor)) {
+	if !snap.IsNonLeavingMember(s.view.Self()) {
 		w = ring.All
 	}
+	var excused ring.NodeID
+	if successor, replaced := snap.Successor(s.view.Self()); replaced && !s.view.Alive(successor) {
+		excused = successor
+	}
 	return s.coordinator.WriteToOwners(ctx, coordinator.WriteToOwnersRequest{
-		W: w,
+		W: w, Excused: excused,
 		WriteRequest: coordinator.WriteRequest{
 			Item: itemKey(k), Group: b.ReplicationGroup, Policy: b.Policy, State: state, Background: true,
 		},

@@ -130,6 +130,9 @@ func (in *Input) checkDelay(dead []ring.NodeID) *Decision {
 
 // checkSurvivors requires all other members to hold their data and to be able to stream it.
 func (in *Input) checkSurvivors(dead []ring.NodeID) *Decision {
+	predatesFailure := func(age time.Duration) bool {
+		return slices.ContainsFunc(dead, func(id ring.NodeID) bool { return age >= in.deadFor(id) })
+	}
 	for _, m := range in.members() {
 		r, answered := in.Reports[m.ID]
 		switch name := in.node(m.ID).Name; {
@@ -140,12 +143,30 @@ func (in *Input) checkSurvivors(dead []ring.NodeID) *Decision {
 			return waitf("%s is at another ring epoch", name)
 		case r.Impairment != "":
 			return waitf("%s %s", name, r.Impairment)
-		case slices.ContainsFunc(dead, func(id ring.NodeID) bool { return r.OldestHint >= in.deadFor(id) }):
+		case predatesFailure(r.OldestHint) && !in.hintsMayNeed(dead):
 			// The dead member may have the only other copy of such a write.
 			return waitf("%s has yet to deliver hints from before the failure (starling hints)", name)
 		}
 	}
 	return nil
+}
+
+// hintsMayNeed reports whether a hint can be undeliverable until the dead members are gone. A hint from
+// before a topology change goes to a write quorum of the current owners.
+func (in *Input) hintsMayNeed(dead []ring.NodeID) bool {
+	e, gone := in.View.Epoch, setOf(dead)
+	for _, b := range in.distinctBuckets(e) {
+		q := quorumsOf(e, b)
+		if ring.IsPerDatacenter(q.W) {
+			q.W = ring.EachQuorum // see coordinator.WriteToOwnersRequest
+		}
+		for p := range e.Partitions() {
+			if !e.HoldsWriteQuorum(p, q, func(id ring.NodeID) bool { return !gone[id] }) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func (in *Input) checkUpgrade([]ring.NodeID) *Decision {

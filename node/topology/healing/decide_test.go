@@ -138,6 +138,11 @@ func TestDecide(t *testing.T) {
 		{"other epoch", five, func(w *world) { w.kill(delay, 1); w.edit(func(r *Report) { r.Epoch = 1 }, 3) }, "...n3 is at another ring epoch"},
 		{"old hints", five, func(w *world) { w.kill(delay, 1); w.edit(func(r *Report) { r.OldestHint = delay }, 3) }, "...n3 has yet to deliver"},
 		{"new hints", five, func(w *world) { w.kill(delay, 1); w.edit(func(r *Report) { r.OldestHint = time.Minute }, 3) }, removal},
+		{"old hints that need the dead member", five, func(w *world) {
+			w.setBucket(3, 2, ring.All)
+			w.kill(delay, 1)
+			w.edit(func(r *Report) { r.OldestHint = delay }, 3)
+		}, removal},
 		{"upgrade", five, func(w *world) { w.kill(delay, 1); w.edit(func(r *Report) { r.Version = "2" }, 3) }, "...finish the upgrade"},
 		{"straggler after an outage", five, func(w *world) {
 			w.kill(delay, 1)
