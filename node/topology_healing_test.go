@@ -280,6 +280,31 @@ func TestHealingAbortsStuckRebalance(t *testing.T) {
 	})
 }
 
+// A spare dies while it replaces a member. After the abort, the cluster stops waiting for its handoff, which
+// would hold up garbage collection and backups. The spare can still be used when it returns.
+func TestHealingGivesUpDeadSpare(t *testing.T) {
+	long.Test(t)
+	testcluster.Test(t, func(t *testing.T) {
+		c := newHealingCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1})
+		if _, err := c.Admin(0).AlterBucket(t.Context(), &pb.AlterBucketRequest{Name: "default", W: levelAll}); err != nil {
+			t.Fatal(err)
+		}
+		c.startSpareNodes(3)
+		c.SetDistance([]int{3}, []int{0, 1}, 200*time.Millisecond) // the spare crashes before it has streamed a page
+		c.Crash(2)
+		c.EventuallyWithin(time.Minute, "the rebalance has begun", func() bool { return c.Node(0).Ring().Number > 0 })
+		c.Crash(3)
+		c.poll("the end of the wait for the spare", func() (bool, any) {
+			r, err := c.Admin(0).DescribeRing(t.Context(), &pb.DescribeRingRequest{})
+			return err == nil && r.GetEpoch() == 2 && len(r.GetMembers()) == 3, r.GetMembers()
+		})
+		c.Start(3)
+		c.waitMembers(0, 1, 3)
+		c.checkHistory("auto -[n3] +[n4]", "auto abort", "auto -[n3] +[n4]")
+		c.checkAudited("stop waiting for n4")
+	})
+}
+
 // A drill that lasts longer than the delay changes nothing.
 func TestDrillSuspendsHealing(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {

@@ -131,10 +131,21 @@ func (m *Manager) DeclareDead(ctx context.Context, nodes ...ring.NodeID) error {
 
 // MarkHandoffComplete records that this departed node no longer holds data that other nodes need.
 func (m *Manager) MarkHandoffComplete(ctx context.Context) error {
+	return m.markGone(ctx, m.opts.ID, func(*pb.Departure) bool { return true })
+}
+
+// WaiveHandoff stops the wait for a node whose join the given epoch aborted. Unlike a node that was declared
+// dead, it can join again.
+func (m *Manager) WaiveHandoff(ctx context.Context, id ring.NodeID, epoch uint64) error {
+	return m.markGone(ctx, id, func(d *pb.Departure) bool { return d.GetCandidate() && d.GetEpoch() == epoch })
+}
+
+// markGone sets the Gone flag of a node's departure, if it has one that matches.
+func (m *Manager) markGone(ctx context.Context, id ring.NodeID, matches func(*pb.Departure) bool) error {
 	return m.recordDepartures(ctx, func(cur *Document) map[string]*pb.Departure {
-		key := hex.EncodeToString(m.opts.ID[:])
+		key := hex.EncodeToString(id[:])
 		existing, ok := cur.wire.GetDeparted()[key]
-		if !ok {
+		if !ok || !matches(existing) {
 			return nil
 		}
 		departure := proto.CloneOf(existing)

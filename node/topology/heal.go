@@ -38,7 +38,11 @@ type healingPlan struct {
 // and safe. It runs only on the goroutine of maintainRing.
 func (m *Manager) heal(ctx context.Context, e *ring.Epoch) {
 	snap, now := m.opts.Metadata.Snapshot(), m.opts.View.MonotonicNow()
-	if snap.Epoch != e || now < m.nextHeal || !snap.SelfHealing.Active(m.opts.Clock.WallTime()) || !m.needsHealing(snap) {
+	if snap.Epoch != e || now < m.nextHeal || !snap.SelfHealing.Active(m.opts.Clock.WallTime()) {
+		return
+	}
+	m.giveUpDeadJoiners(ctx, snap)
+	if !m.needsHealing(snap) {
 		return
 	}
 	m.nextHeal = now + min(snap.SelfHealing.Delay/10, maxHealInterval)
@@ -157,6 +161,19 @@ func (m *Manager) abortIfStuck(ctx context.Context, e *ring.Epoch, blocked []rin
 	change := "abort: " + m.describeRebalance(e)
 	_, err := m.AbortRebalance(ctx, e)
 	m.auditHealing(change, e.Number+1, err)
+}
+
+// giveUpDeadJoiners stops waiting for the handoff of nodes that have been dead for the delay since
+// self-healing aborted their join. No acknowledged write depends on them, because each had a quorum in the
+// old layout too. This node's timers suffice, provided that it is not the one that is cut off.
+func (m *Manager) giveUpDeadJoiners(ctx context.Context, snap *metadata.Snapshot) {
+	for _, id := range abortedJoiners(snap) {
+		if m.timers.Load().DeadFor()[id] < snap.SelfHealing.Delay || m.opts.Metadata.SyncWithMajority(ctx) != nil {
+			continue
+		}
+		epoch := snap.AbortedJoins[id].Epoch
+		m.auditHealing("stop waiting for "+m.opts.View.Name(id), epoch, m.opts.Metadata.WaiveHandoff(ctx, id, epoch))
+	}
 }
 
 // auditHealing records a proposal of self-healing in the audit log. err is the proposal's result.

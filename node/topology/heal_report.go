@@ -43,11 +43,15 @@ func latestAbort(snap *metadata.Snapshot) uint64 {
 }
 
 func (m *Manager) sampleMembers(snap *metadata.Snapshot) map[ring.NodeID]healing.Liveness {
-	members := make(map[ring.NodeID]healing.Liveness)
+	ids := abortedJoiners(snap)
 	for _, member := range snap.Members() {
-		if member.ID != m.opts.Self {
-			peer, known := m.opts.View.Node(member.ID)
-			members[member.ID] = healing.Liveness{Dead: !known || peer.State != membership.Alive, Since: peer.StateSince}
+		ids = append(ids, member.ID)
+	}
+	members := make(map[ring.NodeID]healing.Liveness)
+	for _, id := range ids {
+		if id != m.opts.Self {
+			peer, known := m.opts.View.Node(id)
+			members[id] = healing.Liveness{Dead: !known || peer.State != membership.Alive, Since: peer.StateSince}
 		}
 	}
 	return members
@@ -149,6 +153,16 @@ func joinWasRejected(snap *metadata.Snapshot, id ring.NodeID) bool {
 	return aborted && !slices.ContainsFunc(snap.History, func(c metadata.EpochChange) bool {
 		return c.Number == join.Epoch && c.Automatic
 	})
+}
+
+// abortedJoiners returns the nodes whose join self-healing has aborted, and whose handoff is pending.
+func abortedJoiners(snap *metadata.Snapshot) (ids []ring.NodeID) {
+	for id, join := range snap.AbortedJoins {
+		if !join.HandedOffOrDead && !snap.IsMember(id) && !joinWasRejected(snap, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 func reportFromProto(reply *pb.TellMoveReply, version string) healing.Report {
