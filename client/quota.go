@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -106,12 +107,8 @@ func (p *retryState) awaitRateQuota(ctx context.Context, rejection *Error) bool 
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= wait+p.allowance+minAttemptTimeout {
 		return false
 	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
+	if !workers.Sleep(ctx, wait) {
 		return false
-	case <-timer.C:
 	}
 	p.attemptsWithoutProgress = max(p.attemptsWithoutProgress-1, 0)
 	p.routeIndex = (p.routeIndex + len(p.route) - 1) % len(p.route)
