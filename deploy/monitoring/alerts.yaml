@@ -11,18 +11,18 @@ groups:
       - alert: StarlingRequestsFail
         # Every error counts unless it is the caller's fault. Callers' faults are left out of the total
         # too, so that a flood of them cannot hide an outage. Digest reads, watches and long polls are
-        # left out because clients routinely cancel them, which nodes count as INTERNAL.
+        # left out because clients routinely cancel them, which releases before 0.5 count as INTERNAL.
         expr: |
           sum by (job) (rate(starling_requests_total{
             verb!~"digest|watch|wait_change",
             result!~"ok|INVALID_.+|UNKNOWN_.+|.+_EXISTS|BUCKET_QUOTA|RATE_QUOTA|UNAUTHENTICATED|FORBIDDEN|WRONG_CLUSTER",
             result!~"VALUE_TOO_LARGE|TOO_MANY_SIBLINGS|REQUEST_TOO_OLD|WATCH_TOO_OLD|WRITER_CLOSED",
-            result!~"PRECONDITION_FAILED|STALE_TOKEN|TRANSACTION_CONFLICT|IDEMPOTENCY_MISMATCH"
+            result!~"PRECONDITION_FAILED|STALE_TOKEN|TRANSACTION_CONFLICT|IDEMPOTENCY_MISMATCH|CANCELED"
           }[5m])) / sum by (job) (rate(starling_requests_total{
             verb!~"digest|watch|wait_change",
             result!~"INVALID_.+|UNKNOWN_.+|.+_EXISTS|BUCKET_QUOTA|RATE_QUOTA|UNAUTHENTICATED|FORBIDDEN|WRONG_CLUSTER",
             result!~"VALUE_TOO_LARGE|TOO_MANY_SIBLINGS|REQUEST_TOO_OLD|WATCH_TOO_OLD|WRITER_CLOSED",
-            result!~"PRECONDITION_FAILED|STALE_TOKEN|TRANSACTION_CONFLICT|IDEMPOTENCY_MISMATCH"
+            result!~"PRECONDITION_FAILED|STALE_TOKEN|TRANSACTION_CONFLICT|IDEMPOTENCY_MISMATCH|CANCELED"
           }[5m])) > 0.01
         for: 2m
         labels: {severity: page}

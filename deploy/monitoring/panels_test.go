@@ -39,7 +39,7 @@ var panels = []panel{
 	{"Requests", "Request rate", "reqps",
 		singleQuery("sum by (verb) ("+rate(`starling_requests_total{verb!="digest"}`)+")", "{{verb}}")},
 	{"", "Error rate", "percentunit", singleQuery(
-		"1 - "+sum(rate(`starling_requests_total{result="ok"}`))+" / "+sum(rate("starling_requests_total")), "all")},
+		"1 - "+sum(rate(`starling_requests_total{result=~"ok|CANCELED"}`))+" / "+sum(rate("starling_requests_total")), "all")},
 	{"", "Latency (p99)", "s", singleQuery(latencyQuantile("0.99"), "{{verb}}")},
 	{"", "Latency (p50)", "s", singleQuery(latencyQuantile("0.5"), "{{verb}}")},
 	{"", "Requests in flight", "short", perNode(forSelectedNodes("starling_requests_in_flight"))},

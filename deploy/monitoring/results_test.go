@@ -18,7 +18,7 @@ var clientErrors = strings.Fields(`
 	UNKNOWN_BUCKET UNKNOWN_INDEX UNKNOWN_NODE UNKNOWN_TASK BUCKET_EXISTS INDEX_EXISTS
 	UNAUTHENTICATED FORBIDDEN WRONG_CLUSTER BUCKET_QUOTA RATE_QUOTA
 	REQUEST_TOO_OLD WATCH_TOO_OLD TOO_MANY_SIBLINGS WRITER_CLOSED
-	PRECONDITION_FAILED STALE_TOKEN TRANSACTION_CONFLICT IDEMPOTENCY_MISMATCH`)
+	PRECONDITION_FAILED STALE_TOKEN TRANSACTION_CONFLICT IDEMPOTENCY_MISMATCH CANCELED`)
 
 // TestRequestsFailForEachReason checks that StarlingRequestsFail fires for every error reason except
 // the caller's faults, and that a flood of those does not hide an outage. Each case is its own job.
@@ -29,7 +29,7 @@ func TestRequestsFailForEachReason(t *testing.T) {
 		series := fmt.Sprintf("starling_requests_total{job=%q,verb=%q,result=%q}", job, verb, result)
 		r.samples[series] = ramp(0, perMinute, 10)
 	}
-	reasons := []string{"NOT_YET_INVENTED"}
+	reasons := []string{"NOT_YET_INVENTED", "CANCELED"}
 	for name := range pb.Reason_value {
 		reasons = append(reasons, strings.TrimPrefix(name, "REASON_"))
 	}

@@ -312,6 +312,7 @@ func (g *Gate) enterDataRequest(
 ) (_ context.Context, done func(error) error, _ error) {
 	now, call := g.opts.Now(), ClientCallFromContext(ctx)
 	start := now
+	caller := ctx // done cancels the context that replaces ctx below
 	if call != nil {
 		call.admissionDecided = true
 		call.user = CallerName(ctx)
@@ -325,7 +326,7 @@ func (g *Gate) enterDataRequest(
 		result := "ok"
 		if err != nil {
 			f = rpcerr.WithNodeNames(rpcerr.From(err), g.opts.Cluster.Name)
-			result = rpcerr.ReasonName(f.Reason)
+			result = resultLabel(caller, f)
 		}
 		elapsed := g.opts.Now().Sub(start)
 		g.opts.Metrics.RecordRequest(op, ConsistencyLabel(level), result, elapsed)
@@ -367,6 +368,24 @@ func (g *Gate) enterDataRequest(
 		}
 		return finish(err)
 	}, nil
+}
+
+// resultLabel returns the metric label for a failed request. The error does not show that the caller
+// has given up, because the interrupted work may report a missed quorum or a broken stream instead.
+func resultLabel(caller context.Context, f *rpcerr.Fault) string {
+	if isInterruption(f) && errors.Is(caller.Err(), context.Canceled) {
+		return telemetry.ResultCanceled
+	}
+	return rpcerr.ReasonName(f.Reason)
+}
+
+// isInterruption reports whether the cancellation of a request can cause f.
+func isInterruption(f *rpcerr.Fault) bool {
+	switch f.Reason {
+	case pb.Reason_REASON_INTERNAL, pb.Reason_REASON_QUORUM_NOT_REACHED, pb.Reason_REASON_OUTCOME_UNKNOWN:
+		return f.Code != codes.DeadlineExceeded
+	}
+	return false
 }
 
 // The minimum and initial values of the adaptive concurrency limit, which follows the latency of

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -231,5 +234,50 @@ func BenchmarkEnter(b *testing.B) {
 				_ = done(nil)
 			}
 		})
+	}
+}
+
+func TestCanceledRequestsAreNotFailures(t *testing.T) {
+	missedQuorum := &rpcerr.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_QUORUM_NOT_REACHED}
+	for _, c := range []struct {
+		canceled bool
+		err      error
+		want     string
+	}{
+		{true, context.Canceled, "CANCELED"},
+		{true, missedQuorum, "CANCELED"},
+		{true, nil, "ok"},
+		{true, context.DeadlineExceeded, "INTERNAL"}, // the client gave up because the node was too slow
+		{true, rpcerr.NotReady("stopping"), "NOT_READY"},
+		{false, context.Canceled, "INTERNAL"},
+		{false, missedQuorum, "QUORUM_NOT_REACHED"},
+	} {
+		for method, req := range map[string]any{
+			pb.KV_Get_FullMethodName: &pb.GetRequest{}, pb.KV_WaitChange_FullMethodName: &pb.WaitChangeRequest{},
+		} {
+			node, metrics := &fakeNode{}, telemetry.NewMetrics("test")
+			g := New(Options{
+				RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now,
+				Metrics: metrics, Status: node, Latency: node, Cluster: node,
+			})
+			ctx, cancel := context.WithCancel(t.Context())
+			_, done, err := g.Enter(ctx, method, req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if c.canceled {
+				cancel()
+			}
+			_ = done(c.err) // returns c.err as a fault
+			cancel()
+			scrape := httptest.NewRecorder()
+			metrics.Handler().ServeHTTP(scrape, httptest.NewRequest("GET", "/metrics", nil))
+			if !strings.Contains(scrape.Body.String(), `result="`+c.want+`"`) {
+				t.Errorf("%s, canceled %t, error %v: the result is not %s", method, c.canceled, c.err, c.want)
+			}
+			if c.want == "CANCELED" && metrics.RequestTotals().Failures != 0 {
+				t.Errorf("%s: a canceled request counts as a failure", method)
+			}
+		}
 	}
 }

@@ -19,11 +19,12 @@ func (g *Gate) enterWaitChange(ctx context.Context, req any) (_ context.Context,
 		call.admissionDecided = true
 	}
 	start := g.opts.Now()
+	caller := ctx // done cancels the context that replaces ctx below
 	finish := func(err error) error {
 		result := "ok"
 		if err != nil {
 			f := rpcerr.WithNodeNames(rpcerr.From(err), g.opts.Cluster.Name)
-			result, err = rpcerr.ReasonName(f.Reason), f
+			result, err = resultLabel(caller, f), f
 		}
 		g.opts.Metrics.RecordRequest(op, ConsistencyLabel(nil), result, g.opts.Now().Sub(start))
 		return err

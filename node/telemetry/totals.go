@@ -51,7 +51,7 @@ func (h *LatencyHistogram) Quantile(q float64) time.Duration {
 type RequestTotals struct {
 	Latency LatencyHistogram
 	// Failures counts the requests in Latency that were rejected or failed. An unmet write condition
-	// is not a failure.
+	// is not a failure, and neither is a request that its client canceled.
 	Failures uint64
 	// numShed counts all requests rejected because of overload. numOverloadedResults counts the
 	// requests that the per-request metrics recorded with the result OVERLOADED. The difference
@@ -85,7 +85,7 @@ func (m *Metrics) RequestTotals() (t RequestTotals) {
 	forEachMetric(m.shedRequests, func(d *dto.Metric) { t.numShed = uint64(d.GetCounter().GetValue()) })
 	forEachMetric(m.requests, func(d *dto.Metric) {
 		n := uint64(d.GetCounter().GetValue())
-		if counted(d) && !hasLabel(d, "result", "ok", "PRECONDITION_FAILED") {
+		if counted(d) && !hasLabel(d, "result", "ok", "PRECONDITION_FAILED", ResultCanceled) {
 			t.Failures += n
 		}
 		if hasLabel(d, "result", "OVERLOADED") {
