@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
@@ -54,15 +55,39 @@ func TestRestoreCarriesQuota(t *testing.T) {
 	withDrillCluster(t, func(t *testing.T, c cli) {
 		c.mustRun(t, "bucket", "alter", "carts", "--max-bytes", "1KiB")
 		time.Sleep(30 * time.Second)
-		// Any writer can use the keys of a drill's markers, so they are not exempt.
-		for _, args := range [][]string{{"set", "-b", "carts", "starling-drill/x", "v"}, {"drill", "restore", "carts"}} {
-			if r := c.run(t, args...); r.code == 0 || !strings.Contains(r.out+r.stderr, "has reached its quota") {
-				t.Errorf("%v: exit %d: %s%s", args, r.code, r.out, r.stderr)
-			}
-		}
 		c.mustRun(t, "restore", "carts", "--at", "latest", "--to", "restored", "--apply")
 		if shown := c.mustRun(t, "bucket", "show", "restored"); !strings.Contains(shown, "% of 1.0 KiB") {
 			t.Errorf("the restored bucket lacks the quota:\n%s", shown)
+		}
+	})
+}
+
+func TestDrillOfFullBucket(t *testing.T) {
+	withDrillCluster(t, func(t *testing.T, c cli) {
+		c.mustRun(t, "bucket", "create", "linear", "--conflict", "linearizable", "--max-bytes", "1")
+		c.mustRun(t, "bucket", "create", "counts", "--conflict", "counter", "--max-bytes", "1")
+		c.mustRun(t, "bucket", "alter", "carts", "--max-bytes", "1KiB")
+		c.mustRun(t, "set", "-b", "linear", "key", "1")
+		c.mustRun(t, "put", "-b", "counts", "key", "0")
+		time.Sleep(10 * time.Second)
+		for _, bucket := range []string{"carts", "linear", "counts"} {
+			// Any writer can use the keys of a drill's markers, so they are not exempt.
+			r := c.run(t, "put", "-b", bucket, "starling-drill/drill-restore-20260504T120306Z-0123abcd", "0")
+			if r.code == 0 || !strings.Contains(r.stderr, "has reached its quota") {
+				t.Errorf("a marker's key in %s: exit %d: %s", bucket, r.code, r.stderr)
+			}
+			began := time.Now()
+			r = c.run(t, "drill", "restore", bucket, "-o", "json")
+			var report struct {
+				Restore struct {
+					At       time.Time
+					Compared int
+				}
+			}
+			if err := json.Unmarshal([]byte(r.out), &report); err != nil || r.code != 0 ||
+				report.Restore.Compared == 0 || report.Restore.At.Before(began) {
+				t.Errorf("a drill of %s at %v: exit %d: %s%s", bucket, began, r.code, r.out, r.stderr)
+			}
 		}
 	})
 }

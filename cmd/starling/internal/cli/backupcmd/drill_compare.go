@@ -120,7 +120,7 @@ func (d *restoreDrill) checkRestoredMarkerItems(ctx context.Context) error {
 	if found[0].Result.Found() {
 		d.markerProblems = append(d.markerProblems, "a deleted item reappeared in the restored bucket")
 	}
-	if !found[1].Result.Found() {
+	if !found[1].Result.Found() && !d.isFull {
 		d.markerProblems = append(d.markerProblems, "the marker item is missing from the restored bucket")
 	}
 	return nil

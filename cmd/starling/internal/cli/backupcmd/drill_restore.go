@@ -124,6 +124,7 @@ type restoreDrill struct {
 	report           client.RestoreDrill
 	conflictPolicy   client.Conflict // the bucket's conflict policy
 	isTable          bool            // the bucket is a DynamoDB table
+	isFull           bool            // the bucket's quota rejected a test item, so the live one does not exist
 }
 
 func (d *restoreDrill) run(ctx context.Context) (err error) {
@@ -134,6 +135,9 @@ func (d *restoreDrill) run(ctx context.Context) (err error) {
 		d.startTime.UTC().Format(archive.DrillBucketTimeLayout), rand.Uint32())
 	defer func() { err = errors.Join(err, d.cleanUp(ctx)) }()
 	written, err := d.writeMarkerItems(ctx)
+	if errors.Is(err, client.ErrBucketQuota) {
+		written, err = d.writeMarkerTombstone(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -224,6 +228,18 @@ func (d *restoreDrill) writeMarkerItems(ctx context.Context) (time.Time, error) 
 		return time.Time{}, err
 	}
 	return written.Dot.HLC.Time(), nil
+}
+
+// writeMarkerTombstone replaces writeMarkerItems in a bucket that has reached its quota, and so accepts
+// only deletes. Markers cannot be exempt from the quota, because any writer could use their keys.
+func (d *restoreDrill) writeMarkerTombstone(ctx context.Context) (time.Time, error) {
+	d.env.Notef("Bucket %s has reached its quota, so the drill uses a delete as its marker.", d.report.Bucket)
+	d.isFull = true
+	deleted, err := d.c.Delete(ctx, d.report.Bucket, d.markerKeys[0])
+	if err != nil {
+		return time.Time{}, err
+	}
+	return deleted.Dot.HLC.Time(), nil
 }
 
 // measureLossWindow measures the data loss window: the time from the acknowledgment of a write
