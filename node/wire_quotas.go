@@ -28,6 +28,20 @@ func (m metricSource) addQuotaStats(s *telemetry.Sample) {
 	}
 }
 
-// ExemptFromRateQuota exempts the request in ctx from its user's rate quota. Handlers call it for requests
-// that only delete items, since a delete may consist of a read and a write.
-func (*APIBackend) ExemptFromRateQuota(ctx context.Context) { admission.ExemptFromRateQuota(ctx) }
+// WithoutRateQuota returns a context whose calls do not count toward the user's rate quota. Handlers use
+// it for requests that only delete items, since a delete may consist of a read and a write, and for calls
+// that serve several requests.
+func (*APIBackend) WithoutRateQuota(ctx context.Context) context.Context {
+	return admission.WithoutRateQuota(ctx)
+}
+
+// AdmitRate charges the given number of items and bytes to the user's rate quota, even under
+// WithoutRateQuota, or fails with RATE_QUOTA.
+func (b *APIBackend) AdmitRate(ctx context.Context, items, bytes int) error {
+	return b.node.admission.AdmitAPIRequest(ctx, items, bytes)
+}
+
+// ChargeBytes is like AdmitRate for a request that has already taken effect.
+func (b *APIBackend) ChargeBytes(ctx context.Context, bytes int) {
+	b.node.admission.ChargeAPIBytes(ctx, bytes)
+}

@@ -3,7 +3,6 @@ package admission
 import (
 	"context"
 
-	"github.com/starling-db/starling/internal/transport/frames"
 	"github.com/starling-db/starling/node/top"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -34,9 +33,6 @@ func (g *Gate) recordItems(ctx context.Context, req, reply any) {
 
 // recordStreamedBytes attributes one message of the streaming response to req.
 func (g *Gate) recordStreamedBytes(ctx context.Context, req, message any) {
-	if large, ok := message.(*frames.TrackedMessage); ok {
-		message = large.Message
-	}
 	if size := responseBytes(message); size > 0 && g.opts.Load != nil {
 		g.opts.Load.Record(&top.Access{User: CallerName(ctx), Bucket: requestItem(req, 0).bucket, Bytes: size})
 	}

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/transport/frames"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -24,7 +25,9 @@ func (g *Gate) UnaryInterceptor(
 	}
 	reply, err := handle(ctx, req)
 	g.RecordLoad(ctx, admitted, reply, err)
-	g.ChargeResponse(ctx, reply)
+	if rejection := g.ChargeResponse(ctx, admitted, reply); rejection != nil {
+		return nil, done(rejection)
+	}
 	return reply, done(err)
 }
 
@@ -94,9 +97,13 @@ func (s *gatedStream) SendMsg(m any) error {
 	if err != nil {
 		return err
 	}
-	if err := s.gate.paceStream(ctx, m); err != nil {
+	message := m
+	if large, ok := m.(*frames.TrackedMessage); ok {
+		message = large.Message
+	}
+	if err := s.gate.paceStream(ctx, message); err != nil {
 		return err
 	}
-	s.gate.recordStreamedBytes(s.ctx, s.req, m)
+	s.gate.recordStreamedBytes(s.ctx, s.req, message)
 	return s.ServerStream.SendMsg(m)
 }

@@ -1,10 +1,12 @@
 package admission
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
 
+	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -12,7 +14,12 @@ import (
 // APIRateState applies a rate quota to a request of the API port, which may make several calls. Only
 // the first can be rejected. Otherwise the read of a read-modify-write would take the token that the write
 // needs, and a user above its quota would complete nothing.
-type APIRateState struct{ admitted, exempt atomic.Bool }
+type APIRateState struct {
+	admitted atomic.Bool
+	exempt   bool
+}
+
+var exemptRateState = &APIRateState{exempt: true}
 
 type apiRateStateKey struct{}
 
@@ -22,16 +29,11 @@ func WithAPIRateState(ctx context.Context, s *APIRateState) context.Context {
 }
 
 // Reset prepares s for the next request.
-func (s *APIRateState) Reset() {
-	s.admitted.Store(false)
-	s.exempt.Store(false)
-}
+func (s *APIRateState) Reset() { s.admitted.Store(false) }
 
-// ExemptFromRateQuota makes the remaining calls of the API request in ctx free.
-func ExemptFromRateQuota(ctx context.Context) {
-	if s, ok := ctx.Value(apiRateStateKey{}).(*APIRateState); ok {
-		s.exempt.Store(true)
-	}
+// WithoutRateQuota returns a context whose calls are free.
+func WithoutRateQuota(ctx context.Context) context.Context {
+	return WithAPIRateState(ctx, exemptRateState)
 }
 
 // rateLimiter returns the caller's limiter, or nil if no quota applies. api is nil for a gRPC call.
@@ -40,7 +42,7 @@ func (g *Gate) rateLimiter(ctx context.Context) (user *quota.User, api *APIRateS
 		return nil, nil
 	}
 	api, _ = ctx.Value(apiRateStateKey{}).(*APIRateState)
-	if api != nil && api.exempt.Load() {
+	if api != nil && api.exempt {
 		return nil, nil
 	}
 	return g.opts.Rates.User(CallerName(ctx)), api
@@ -52,7 +54,11 @@ func (g *Gate) checkRateQuota(ctx context.Context, req any) error {
 	if user == nil || isFreeToStart(req) {
 		return nil
 	}
-	cost := costOfRequest(req)
+	return admit(user, api, costOfRequest(req))
+}
+
+// admit charges a call, or rejects it unless an earlier call of the same API request was admitted.
+func admit(user *quota.User, api *APIRateState, cost requestCost) error {
 	if api != nil && api.admitted.Load() {
 		user.Charge(cost.items, cost.bytes)
 		return nil
@@ -64,7 +70,8 @@ func (g *Gate) checkRateQuota(ctx context.Context, req any) error {
 	return err
 }
 
-// isFreeToStart reports whether req is a delete, a digest request, or a scan, which paceStream charges.
+// isFreeToStart reports whether req is a delete, a digest request, or a scan. ChargeResponse
+// charges a delete that fails, and paceStream charges a scan.
 func isFreeToStart(req any) bool {
 	switch r := req.(type) {
 	case *pb.DeleteRequest, *pb.BatchDeleteRequest, *pb.DeleteRangeRequest, *pb.ScanRequest:
@@ -86,13 +93,60 @@ func isFreeToStart(req any) bool {
 	return false
 }
 
-// ChargeResponse charges the bytes of a response to the caller's rate quota. ctx must come from Enter.
-func (g *Gate) ChargeResponse(ctx context.Context, reply any) {
-	if user, _ := g.rateLimiter(ctx); user != nil {
-		if size := responseBytes(reply); size > 0 {
-			user.Charge(0, size)
-		}
+// ChargeResponse charges the bytes of the response to req to the caller's rate quota. ctx must come from
+// Enter. A delete whose condition was not met has only read, so it can be rejected like a read. After an
+// error, the caller must discard the reply.
+func (g *Gate) ChargeResponse(ctx context.Context, req, reply any) error {
+	user, api := g.rateLimiter(ctx)
+	if user == nil {
+		return nil
 	}
+	size := responseBytes(reply)
+	if isRefusal(reply) && isFreeToStart(req) {
+		cost := costOfRequest(req)
+		cost.bytes += size
+		return admit(user, api, cost)
+	}
+	if size > 0 {
+		user.Charge(0, size)
+	}
+	return nil
+}
+
+// isRefusal reports whether reply answers a conditional write or a transaction that had no effect.
+func isRefusal(reply any) bool {
+	r, ok := reply.(interface{ GetRefused() pb.Reason })
+	return ok && r.GetRefused() != pb.Reason_REASON_UNSPECIFIED
+}
+
+// AdmitAPIRequest charges an API request whose calls are free (see WithoutRateQuota) to its user, or
+// rejects it with RATE_QUOTA.
+func (g *Gate) AdmitAPIRequest(ctx context.Context, items, bytes int) error {
+	user := g.apiRateLimiter(ctx)
+	if user == nil {
+		return nil
+	}
+	err := user.Admit(items, bytes)
+	if err != nil {
+		g.opts.Metrics.RecordRequest("change", ConsistencyLabel(nil), resultLabel(ctx, rpcerr.From(err)), 0)
+	}
+	return err
+}
+
+// ChargeAPIBytes is like AdmitAPIRequest for a request that can no longer be rejected.
+func (g *Gate) ChargeAPIBytes(ctx context.Context, bytes int) {
+	if user := g.apiRateLimiter(ctx); user != nil {
+		user.Charge(0, bytes)
+	}
+}
+
+// apiRateLimiter returns the limiter of an API request's caller, or nil if no quota applies.
+func (g *Gate) apiRateLimiter(ctx context.Context) *quota.User {
+	if !g.opts.Rates.InUse() {
+		return nil
+	}
+	name, _ := g.authenticate(ctx, pb.KV_Get_FullMethodName) // the request's calls report an error
+	return g.opts.Rates.User(cmp.Or(name, CallerName(ctx)))
 }
 
 // ChargeCachedRead applies the caller's rate quota to a read that was served without a call to Enter.

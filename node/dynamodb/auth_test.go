@@ -42,12 +42,14 @@ func (c apiCaller) withAccessKey(id, secret string) apiCaller {
 }
 
 // startSecureNode returns a caller without credentials, and the native client of the admin user.
-func startSecureNode(t *testing.T) (apiCaller, *client.Client) {
+func startSecureNode(t *testing.T) (apiCaller, *client.Client) { return startSecureCluster(t, 1) }
+
+func startSecureCluster(t *testing.T, nodes int) (apiCaller, *client.Client) {
 	ca, dir := must(identity.NewAuthority("test", time.Now())), t.TempDir()
 	for name, pem := range map[string][]byte{certs.CACertFile: ca.Cert, certs.CAKeyFile: ca.Key} {
 		must(0, os.WriteFile(filepath.Join(dir, name), pem, 0o600))
 	}
-	c := startCluster(t, 1, dir)
+	c := startCluster(t, nodes, dir)
 	c.transport.TLSClientConfig, c.sign = &tls.Config{InsecureSkipVerify: true}, func(*http.Request, string) {}
 	admin := must(must(identity.LoadAuthority(ca.Cert, ca.Key)).Issue(
 		identity.Name{Cluster: "test", Kind: identity.User, Name: "admin"}, nil, time.Now(), time.Hour))

@@ -100,7 +100,7 @@ func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (
 		return nil, err
 	}
 	if !slices.ContainsFunc(writes, func(w batchWrite) bool { return w.kind != kindDelete }) {
-		r.node.ExemptFromRateQuota(ctx)
+		ctx = r.node.WithoutRateQuota(ctx)
 	}
 	changes, errs := make([]itemChange, len(writes)), make([]error, len(writes))
 	workers.ParallelFor(len(writes), func(i int) { changes[i], errs[i] = r.blindWrite(ctx, writes[i].itemWrite) })

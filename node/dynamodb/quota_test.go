@@ -1,11 +1,14 @@
 package dynamodb
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/internal/workers"
 )
 
 func TestFullTable(t *testing.T) {
@@ -50,5 +53,55 @@ func TestRateQuota(t *testing.T) {
 		c.do("GetItem", "%s,%s", table, keyA).wantError(throttled)
 		time.Sleep(3 * time.Second)
 		c.do("GetItem", "%s,%s", table, keyA).wantOK()
+	})
+}
+
+func TestRateQuotaOfDeletesThatRead(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, native := startSecureNode(t)
+		c = c.withAccessKey(must(native.CreateToken(t.Context(), "admin", time.Hour, client.AsAccessKey())).AccessKey())
+		table, _ := c.createStreamedTable("limited", bothImages)
+		for _, key := range []string{"a", "b", "c"} {
+			c.putValue(table, key, strings.Repeat("x", 1000)).wantOK()
+		}
+		must(native.SetUserQuota(t.Context(), "admin", client.UserQuotaChange{BytesPerSecond: 500}))
+		const (
+			fails = `"ConditionExpression":"attribute_not_exists(k)","ReturnValuesOnConditionCheckFailure":"ALL_OLD"`
+			holds = `"ConditionExpression":"attribute_exists(k)"`
+			keyB  = `"Key":{"k":{"S":"b"}}`
+		)
+		c.do("DeleteItem", "%s,%s,%s", table, keyA, fails).wantError(conditionFailed)
+		c.do("DeleteItem", "%s,%s,%s", table, keyA, fails).wantError(throttled)
+		time.Sleep(5 * time.Second)
+		check := fmt.Sprintf(`"TransactItems":[{"ConditionCheck":{%s,%s,%s}},{"Delete":{%[1]s,%[4]s}}]`, table, keyA, fails, keyB)
+		c.do("TransactWriteItems", "%s", check).wantError(transactionCanceled)
+		c.do("TransactWriteItems", "%s", check).wantError(throttled)
+		c.do("TransactWriteItems", `"TransactItems":[{"Delete":{%s,%s,%s}}]`, table, keyB, holds).wantOK()
+		time.Sleep(10 * time.Second)
+		c.do("DeleteItem", `%s,"Key":{"k":{"S":"c"}},"ReturnValues":"ALL_OLD"`, table).wantOK("Attributes.k.S=c")
+		c.do("GetItem", "%s,%s", table, keyB).wantError(throttled)
+		c.do("DeleteItem", `%s,%s,%s,"ReturnValues":"ALL_OLD"`, table, keyA, holds).wantOK("Attributes.k.S=a")
+	})
+}
+
+// A group commit must neither exempt the writes that follow a delete, nor reject the deletes that follow
+// a write.
+func TestRateQuotaInGroupCommit(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, native := startSecureCluster(t, 2)
+		c = c.withAccessKey(must(native.CreateToken(t.Context(), "admin", time.Hour, client.AsAccessKey())).AccessKey())
+		table, _ := c.createStreamedTable("limited", bothImages)
+		must(native.SetUserQuota(t.Context(), "admin", client.UserQuotaChange{BytesPerSecond: 1}))
+		time.Sleep(5 * time.Second)
+		c.cluster.SetDistance([]int{0}, []int{1}, 20*time.Millisecond) // writes queue up behind their leader
+		c.putValue(table, "b", strings.Repeat("x", 1000)).wantOK()
+		workers.ParallelFor(64, func(i int) {
+			time.Sleep(time.Duration(i) * time.Millisecond)
+			if i%2 == 0 {
+				c.do("DeleteItem", "%s,%s", table, keyA).wantOK()
+			} else {
+				c.do("UpdateItem", "%s,%s", table, keyA).wantError(throttled)
+			}
+		})
 	})
 }

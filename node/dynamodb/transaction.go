@@ -179,7 +179,7 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 		return nil, err
 	}
 	if onlyDeletes(writes) {
-		r.node.ExemptFromRateQuota(ctx)
+		ctx = r.node.WithoutRateQuota(ctx)
 	}
 	ctx = transaction.WithExtendedLimit(ctx)
 	tx := r.client.Transactions()
@@ -203,6 +203,9 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 	}
 	if in.ClientRequestToken != nil && hasErrorType(err, transactionConflict) {
 		commit, err = r.findEarlierCommit(ctx, tx, err)
+	}
+	if err != nil && onlyDeletes(writes) {
+		err = r.admitFailedDeletes(ctx, changes, err)
 	}
 	if err != nil {
 		return nil, transactionError(err, len(writes))

@@ -125,12 +125,18 @@ func (r *request) readModifyWrite(ctx context.Context, w *itemWrite) (itemChange
 		}
 		ctx = r.node.PreauthorizedContext(ctx)
 	}
+	if err := r.admitQueuedWrite(ctx, w); err != nil {
+		return itemChange{}, err
+	}
 	queued := &queuedWrite{itemWrite: w, ctx: ctx, wake: make(chan struct{})}
 	if !r.queues.push(key, queued) {
 		return itemChange{}, errContended
 	}
 	if <-queued.wake; !queued.finished {
-		r.leadGroupCommit(ctx, key)
+		r.leadGroupCommit(r.node.WithoutRateQuota(ctx), key)
+	}
+	if err := r.chargeQueuedWrite(ctx, queued); err != nil {
+		return itemChange{}, err
 	}
 	return queued.change, queued.err
 }

@@ -33,3 +33,23 @@ func TestQuotas(t *testing.T) {
 		c.do("GET team/items/b", "").want(200)
 	})
 }
+
+func TestFailedDeleteIsLimited(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		cluster, tlsConfigFor := startSecureNode(t)
+		c := newCaller(t, cluster, tlsConfigFor("admin"))
+		c.do("PUT team", `{"conflict":"linearizable"}`).want(201)
+		tag := c.do("PUT team/items/a", "value").want(200).Header.Get("Etag")
+		c.do("PUT team/items/a", "later").want(200)
+		c.do("POST team/leases/job?ttl=1m", "")
+		admin := cluster.Client(client.WithTLS(tlsConfigFor("admin")))
+		must(admin.SetUserQuota(t.Context(), "admin", client.UserQuotaChange{BytesPerSecond: 2}))
+		c.do("DELETE team/items/a", "", "If-Match", tag).want(412)
+		rejected := c.do("DELETE team/items/a", "", "If-Match", tag).want(429, "reason=RATE_QUOTA", "outcome=rejected")
+		if got := rejected.Header.Get("Retry-After"); got != "1" || rejected.Header.Get("Etag") != "" {
+			t.Errorf("the headers are %v", rejected.Header)
+		}
+		c.do("DELETE team/leases/job?token=0000000000000001", "").want(429, "reason=RATE_QUOTA")
+		c.do("DELETE team/items/a", "", "If-Match", "*").want(200)
+	})
+}

@@ -357,7 +357,10 @@ func admitAndStart[Request, Reply any](
 	}
 	start(ctx, req, func(reply Reply, err error) {
 		s.gate.RecordLoad(ctx, req, reply, err)
-		s.gate.ChargeResponse(ctx, reply)
+		if rejection := s.gate.ChargeResponse(ctx, req, reply); rejection != nil {
+			var zero Reply
+			reply, err = zero, rejection
+		}
 		done(reply, leave(err))
 	})
 }

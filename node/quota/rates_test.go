@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"os"
 	"path/filepath"
@@ -238,6 +239,71 @@ func TestSilentPeerLosesItsShare(t *testing.T) {
 		wantNear(t, "after the peer's report has expired", offer(5), 100)
 		if n := testing.AllocsPerRun(10, func() { rates.User("app").Charge(1, 1) }); n != 0 {
 			t.Errorf("a charge allocates %v times", n)
+		}
+	})
+}
+
+// A delete whose condition fails has read the item, and may return it.
+func TestFailedDeleteIsLimited(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, ctx := startSecureCluster(t), t.Context()
+		create(t, c.admin, client.Bucket{Name: "linear", Conflict: client.ConflictLinear})
+		for _, name := range []string{"a", "b", "c"} {
+			must(c.admin.Put(ctx, "linear", key(name), []byte("value")))
+		}
+		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 1})
+		app := c.Client(client.WithTLS(c.tlsFor("app")), client.MaxTries(1))
+		direct, value := c.kv("app", 0), []byte("value")
+		for name, deleteIf := range map[string]func(value []byte) error{
+			"Session": func(value []byte) error { return errOf(app.Delete(ctx, "linear", key("a"), client.IfValue(value))) },
+			"Transact": func(value []byte) error {
+				ref := client.ItemRef{Bucket: "linear", Key: key("b")}
+				return errOf(app.Transactions().Write(ctx, []client.Action{ref.Delete(client.IfValue(value))}))
+			},
+			"Change": func(value []byte) error {
+				reply, err := direct.Change(ctx, &pb.ChangeRequest{
+					Bucket: "linear", Key: &pb.ItemKey{PartitionKey: key("c").Partition},
+					Condition: &pb.Condition{Is: &pb.Condition_Value{Value: value}}, Action: &pb.ChangeRequest_Delete{Delete: true},
+				})
+				if reply.GetPresent() != nil {
+					return client.ErrPrecondition
+				}
+				return err
+			},
+		} {
+			time.Sleep(measured)
+			answered := 0
+			for range 20 {
+				if err := deleteIf([]byte("other")); errors.Is(err, client.ErrPrecondition) {
+					answered++
+				} else if err == nil || !strings.Contains(err.Error(), "has exceeded its quota") {
+					t.Fatalf("%s: %v", name, err)
+				}
+			}
+			if answered == 0 || answered > 10 {
+				t.Errorf("%s: %d of 20 failed deletes passed a quota of 1 request per second", name, answered)
+			}
+			wantOK(t, name+" with a true condition", deleteIf(value))
+		}
+	})
+}
+
+// The node wraps large messages of a stream, to track their memory.
+func TestScanOfLargePagesIsLimited(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		c, ctx := startSecureCluster(t), t.Context()
+		must(c.admin.Put(ctx, "default", key("k"), make([]byte, size), client.W(client.All)))
+		c.limitApp(client.UserQuotaChange{BytesPerSecond: size})
+		app, start := c.kv("app", 0), time.Now()
+		for range 8 {
+			stream := must(app.Scan(ctx, &pb.ScanRequest{}))
+			for _, err := stream.Recv(); !errors.Is(err, io.EOF); _, err = stream.Recv() {
+				must(0, err)
+			}
+		}
+		if took := time.Since(start); took < 5*time.Second {
+			t.Errorf("scans read eight seconds' worth of bytes in %v of fake time", took)
 		}
 	})
 }
