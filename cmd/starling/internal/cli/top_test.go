@@ -293,7 +293,7 @@ func TestTopCommand(t *testing.T) {
 				t.Errorf("the output does not match %s: %q", want, out)
 			}
 		}
-		const hotRow = `75.0% .* default +\(anonymous\) +"hot\\x1b\[2J\\n"\n`
+		const hotRow = `75.0% .* default +\(anonymous\) +"hot\\x1b\[2J\\n"\r?\n`
 		check(piped.mustRun(t, "top"), `KEY\n.*`+hotRow+`(?s).*LARGEST PARTITION KEYS\n +9.8 KiB +1 +default +"big\\xff"`)
 		check(piped.mustRun(t, "top", "--sort", "bytes", "--limit", "1"), `KEY\n.*"big\\xff"\n\n`)
 		check(piped.mustRun(t, "top", "-o", "json"), `"keys":\[\{"bucket":"default","partition_key":"hot.*"partition_key_base64":"Ymln/w=="`)

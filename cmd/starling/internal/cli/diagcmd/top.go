@@ -38,8 +38,8 @@ func topCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "top",
 		Short: "Show the busiest buckets, users and keys",
 		Long: `Show the busiest buckets, users and keys of the cluster, and its largest partition keys. On a
-terminal, the view refreshes every two seconds until you press Ctrl-C. Otherwise, or with --once or
--o json, the command measures for two seconds and prints one report.
+terminal, the view refreshes every two seconds until you press q or Ctrl-C. Otherwise, or with
+--once or -o json, the command measures for two seconds and prints one report.
 
 Rates cover up to the last ten seconds. Each item of a batch or transaction counts as one request.
 The rates of keys are estimates from a sample. For a bucket or key, TOP USER made the most requests.
@@ -88,6 +88,8 @@ func (o topOptions) run(ctx context.Context, env *cmdenv.Env, c *client.Client) 
 // follow redraws the report until the user interrupts it. Once it has shown a report, it outlasts outages.
 func (o topOptions) follow(ctx context.Context, env *cmdenv.Env, c *client.Client) error {
 	const tables, otherLines = 4, 11
+	ctx, restore := env.WithQuitKeys(ctx)
+	defer restore()
 	for first := true; ; first = false {
 		t, err := o.fetch(ctx, c)
 		var text string
