@@ -76,7 +76,7 @@ func TestEverySettingInEverySource(t *testing.T) {
 		"memtable-bytes":   "4MiB", "disk-reserve": "3MiB", "hint-bytes-per-target": "5MiB",
 		"hint-bytes": "6MiB", "hint-rate": "7MiB",
 		"repair-interval": "3m0s", "repair-rate": "9MiB", "repair-window": "22:00-06:00", "repair-max-slowdown": "2.5",
-		"peer-compression": "off", "auto-join": "on", "renew": "on", "transfer-rate": "11MiB",
+		"peer-compression": "off", "auto-join": "on", "renew": "on", "wait-when-removed": "on", "transfer-rate": "11MiB",
 		"scrub-rate": "1MiB", "scrub-interval": "5h0m0s", "lag-warn": "5m0s", "lag-alarm": "6m0s",
 		"archive": "s3://vault/c?endpoint=https://h3:9", "archive-key": "/key",
 		"archive-credentials": "/credentials", "archive-interval": "5s",

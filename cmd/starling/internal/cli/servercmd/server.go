@@ -85,6 +85,10 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	defer systemd.close()
 	for {
 		wiped, err := runNode(ctx, env, c, memoryLimit, log, systemd, hangup)
+		if c.WaitWhenRemoved && errors.Is(err, node.ErrRemoved) {
+			log.Error("node was removed from the cluster; the process stays idle until it is stopped", "error", err)
+			<-ctx.Done()
+		}
 		if !wiped || err != nil {
 			return err
 		}
