@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/spawn"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -146,6 +147,12 @@ func TestHealthyClusterChartsAndAlerts(t *testing.T) {
 	for _, r := range loadAlertRules(t).Groups[0].Rules {
 		if firing, err := w.instantQuery(r.Expr); err != nil || len(firing) > 0 && !ignored[r.Alert] {
 			t.Errorf("%s: %v, %v", r.Alert, firing, err)
+		}
+	}
+	for _, reason := range pb.Reason_name { // a busy machine causes OVERLOADED, for example
+		query := fmt.Sprintf("sum by (verb) (starling_requests_total{result=%q})", strings.TrimPrefix(reason, "REASON_"))
+		if counts, _ := w.instantQuery(query); len(counts) > 0 { // the queries above report errors
+			t.Logf("%s: %v", query, counts)
 		}
 	}
 	w.checkLabelsExist()
