@@ -127,3 +127,20 @@ func TestOldNodeAfterUnknownOutcome(t *testing.T) {
 		}
 	})
 }
+
+func TestDescribeSelfHealingOnOldNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
+			if s, ok := reply.(*pb.StatusResponse); ok {
+				s.SelfHealing = nil
+			}
+			return nil
+		})
+		_, err := c.DescribeSelfHealing(t.Context())
+		if !errors.Is(err, client.ErrUnsupported) || !strings.Contains(err.Error(), "n1 does not support self-healing") {
+			t.Errorf("got %v", err)
+		}
+	})
+}

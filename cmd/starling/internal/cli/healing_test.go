@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -23,7 +24,12 @@ type healingCluster struct {
 
 func startHealingCluster(t *testing.T, o testcluster.Options) healingCluster {
 	o.Nodes, o.Console = cmp.Or(o.Nodes, 4), servercmd.NewConsole
-	o.Configure = func(_ int, cfg *config.Config) { cfg.Partitions = 16 }
+	configure := o.Configure
+	o.Configure = func(i int, cfg *config.Config) {
+		if cfg.Partitions = 16; configure != nil {
+			configure(i, cfg)
+		}
+	}
 	return healingCluster{testcluster.New(t, o), t}
 }
 
@@ -170,5 +176,42 @@ func TestAbortOfSelfHealing(t *testing.T) {
 		c.want("cluster status", 0, "self-healing is changing the ring: remove n5")
 		c.want("cluster abort", 0, "tries again after its delay")
 		c.want("cluster history", 0, "begun (automatic)", "aborted", "!aborted (automatic)")
+	})
+}
+
+func TestScaleWithSelfHealing(t *testing.T) {
+	t.Run("surplus", func(t *testing.T) { scaleWithReturnedNode(t, 3, "self-healing to add s-3 again") })
+	t.Run("wanted", func(t *testing.T) { scaleWithReturnedNode(t, 4, "s-3 joins") })
+}
+
+// scaleWithReturnedNode scales a cluster while self-healing is about to add its fourth node again.
+func scaleWithReturnedNode(t *testing.T, count int, wantNote string) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := startHealingCluster(t, testcluster.Options{
+			SkipWaitReady: true, Configure: func(i int, cfg *config.Config) { cfg.Name = fmt.Sprint("s-", i) },
+		})
+		for i := range c.Size() {
+			<-c.Node(i).Ready()
+		}
+		c.want("cluster self-healing on --delay 20s", 0)
+		c.Crash(3)
+		c.await("cluster history", "committed (automatic)")
+		c.want("cluster self-healing suspend 1h", 0)
+		c.Wipe(3)
+		c.Start(3)
+		c.await("cluster self-healing", "on, waiting")
+		// A restart makes self-healing wait for the members to be stable.
+		c.Stop(2)
+		time.Sleep(5 * time.Second)
+		c.Start(2)
+		<-c.Node(2).Ready()
+		time.Sleep(5 * time.Second)
+		c.want("cluster self-healing resume", 0)
+		c.want(fmt.Sprint("cluster scale s=", count), 0, wantNote, fmt.Sprint("has ", count, " members"))
+		time.Sleep(time.Minute)
+		c.want("cluster self-healing", 0, "on, idle")
+		if _, members := c.run(0, "cluster status -o raw"); len(strings.Fields(members)) != count {
+			t.Errorf("the members are %q, want %d", members, count)
+		}
 	})
 }
