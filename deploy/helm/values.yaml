@@ -44,14 +44,14 @@ tls:
   # It needs ca.crt and either tls.crt and tls.key for the URI starling://CLUSTER/node/*, or the files
   # of starling cert init. For serviceMonitor, tls.crt must list the name RELEASE.NAMESPACE.svc.
   secret: ""
-  # Name of a Secret with ca.crt and a certificate for starling://CLUSTER/user/admin, which the scaling
-  # and drill Jobs mount. Empty selects tls.secret.
+  # Name of a Secret with ca.crt and a certificate for starling://CLUSTER/user/admin, which the scaling,
+  # self-healing and drill Jobs mount. Empty selects tls.secret.
   adminSecret: ""
 
 resources:
   requests: {cpu: "1", memory: 1Gi}
   limits: {memory: 1Gi}
-# Resources of the scaling Jobs and the backup CronJobs, such as {requests: {cpu: 100m, memory: 256Mi}}.
+# Resources of the Jobs and the backup CronJobs, such as {requests: {cpu: 100m, memory: 256Mi}}.
 jobResources: {}
 
 api:
@@ -83,8 +83,8 @@ serviceAccount:
 controller:
   # If false, you must delete outdated pods yourself.
   enabled: true
-  # Image for the controller and the hook; empty selects image. Set it if image is a release that lacks
-  # the command starling kubernetes.
+  # Image for the controller, the hook and the Job of selfHealing; empty selects image. Set it if image
+  # is a release that lacks the command starling kubernetes.
   image: ""
 
 # Create a ServiceMonitor for the Prometheus Operator.
@@ -113,6 +113,16 @@ networkPolicy: true
 # Run Jobs that add and remove cluster members when replicas changes. If false, run
 # starling cluster scale yourself.
 scaling: true
+
+# Let the cluster replace or remove dead members by itself. See docs/operate/self-healing.md.
+selfHealing:
+  # With true or false, a Job turns self-healing on or off at each installation, upgrade and rollback.
+  # With null, the chart leaves the setting to starling cluster self-healing; it is off in a new cluster.
+  enabled: null
+  # How long a member must be dead, from 10s to 30d. Empty keeps the cluster's value, initially 30m.
+  delay: ""
+  # Replacements and removals in 24 hours, from 1 to 24. Null keeps the cluster's value, initially 3.
+  maxPerDay: null
 
 backup:
   # S3 location of the backup archive, such as s3://backup/prod; empty disables this section. Create

@@ -28,6 +28,10 @@
 {{- if and (default dict .Values.backup).serviceAccount (or $account.name $account.create) }}
 {{- fail "backup.serviceAccount cannot be combined with serviceAccount: set only one of them" }}
 {{- end }}
+{{- $healing := default dict .Values.selfHealing }}
+{{- if and (or $healing.delay $healing.maxPerDay) (not (kindIs "bool" $healing.enabled)) }}
+{{- fail "selfHealing.delay and selfHealing.maxPerDay require selfHealing.enabled" }}
+{{- end }}
 
 {{- /* The remaining checks compare the values with the running release. */}}
 {{- $env := include "starling.settings" . | fromJson }}
