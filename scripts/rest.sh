@@ -1,7 +1,7 @@
 # Sourced by scripts/test: the parts of --rest, which together run exactly what CI leaves out.
 
 all_parts=(
-  node cli processes containers other sim sim-datatypes sim-transactions seeds
+  node cli processes containers other sim sim-datatypes sim-transactions sim-healing seeds
   dynamodb deploy kubernetes race-slow race-other chaos soak fuzz:{1..4}/4
 )
 parts=("${all_parts[@]}")
@@ -15,9 +15,10 @@ run_part() {
     long_tests_of processes | long_tests
     step 'recovery point objective' tests -run '^TestRestoreAfterClusterLoss$' ./test/proctest -strict-figures
     ;;
-  sim) long_tests_of sim | long_tests -skip '^Test(DataTypes|Transactions)$' ;;
+  sim) long_tests_of sim | long_tests -skip '^Test(DataTypes|Transactions|HealingSeeds)$' ;;
   sim-datatypes) step 'counters and sets' tests -run '^TestDataTypes$' ./test/sim ;;
   sim-transactions) step 'transactions' tests -run '^TestTransactions$' ./test/sim ;;
+  sim-healing) step 'self-healing' tests -run '^TestHealingSeeds$' ./test/sim ;;
   seeds) step 'more seeds' tests -run '^TestSeeds$' ./test/sim -first $((ci_seeds + 1)) -seeds 200 ;;
   dynamodb) step 'test/dynamodb, other tests' module_tests test/dynamodb -skip "$ci_dynamodb" ./... ;;
   deploy)

@@ -43,6 +43,9 @@ type cluster struct {
 	memoryLimit config.Bytes
 	// api serves the API port of the members that have one. It may be nil.
 	api func(*node.APIBackend) http.Handler
+	// onDeparted, if set, is called for a node that has stopped after leaving the cluster, while it still
+	// has its disk. It reports whether the node should start again.
+	onDeparted func(i int, n *node.Node) (restart bool)
 	// stepFaults is nil until a transaction workload starts.
 	stepFaults atomic.Pointer[txnStepFaults]
 	// clone is nil unless a copy of a node is running. See clientConn for numCloneChoices.
@@ -279,6 +282,9 @@ func (c *cluster) reapIfStopped(i int) error {
 		return nil
 	}
 	err := n.Err()
+	if c.onDeparted != nil && errors.Is(err, node.ErrDeparted) && c.onDeparted(i, n) {
+		err = errors.New("node restarts after its departure")
+	}
 	c.crash(i, 0)
 	if err == nil {
 		err = errors.New("node stopped without an error")

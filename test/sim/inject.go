@@ -80,6 +80,9 @@ func (in *injector) run(ctx context.Context) {
 		})
 	}
 	faults.Wait()
+	if in.plan.Healing != nil {
+		<-ctx.Done() // the incidents need the supervisor too
+	}
 	cancel()
 	supervisor.Wait()
 }

@@ -67,6 +67,8 @@ type Plan struct {
 	Expiry bool
 	// Scarcity, if set, makes disks or a link too small for a load, and enables the liveness checker.
 	Scarcity *Scarcity
+	// Healing, if set, turns self-healing on and makes members fail for long.
+	Healing *Healing
 }
 
 // ClockSkew is a node's clock error: an offset, and a drift in seconds per second.

@@ -78,6 +78,8 @@ type run struct {
 	// load is nil unless Plan.Scarcity is set. linkBeforeBacklog is read when the load has been written.
 	load              *largeLoad
 	linkBeforeBacklog linkReading
+	// healing is nil unless Plan.Healing is set.
+	healing *healingRun
 
 	bucketIDs       map[string]uint64
 	workloadEnd     time.Time // when the last session finished
@@ -111,6 +113,10 @@ func (r *run) execute() {
 		return
 	}
 	defer r.c.close()
+	if r.plan.Healing != nil {
+		r.healing = newHealingRun(r)
+		defer func() { r.healing.stopObserving() }()
+	}
 	for i := range r.plan.Nodes {
 		if err := r.c.start(i); err != nil {
 			r.addViolation("start %s: %v", nodeName(i), err)
@@ -164,6 +170,12 @@ func (r *run) execute() {
 		}
 		defer r.transactions.Close()
 	}
+	if r.healing != nil {
+		if err := r.healing.setUp(); err != nil {
+			r.addViolation("set up self-healing: %v", err)
+			return
+		}
+	}
 	r.scheduleArchiveOutage()
 	r.cutArchiveLink()
 	if err := r.runWorkload(); err != nil {
@@ -172,6 +184,9 @@ func (r *run) execute() {
 	}
 	r.workloadEnd = time.Now()
 	if r.load != nil && !r.checkLiveness() {
+		return
+	}
+	if r.healing != nil && !r.healing.finish() {
 		return
 	}
 	if !r.awaitRecovery() {
@@ -196,6 +211,9 @@ func (r *run) execute() {
 	r.readFinals(owners)
 	r.checkDataTypes()
 	r.checkExpiry()
+	if r.healing != nil {
+		r.healing.checkGCAdvances()
+	}
 	if r.plan.Transactions {
 		r.checkTransactions()
 	} else if r.plan.hasBackups() {
@@ -226,7 +244,7 @@ func (r *run) inMemoryBucket(k history.Key) bool {
 // repair is also needed if a node crashed during a write or could not store a hint.
 func (r *run) hintsSuffice() bool {
 	full := r.plan.mayFillDisks()
-	return len(r.plan.TopologyChanges) == 0 && r.in.crashes == 0 && r.in.disksLost == 0 && !full
+	return !r.plan.changesRing() && r.in.crashes == 0 && r.in.disksLost == 0 && !full
 }
 
 // makeBuckets creates the non-default buckets and waits for them to propagate.
@@ -299,10 +317,17 @@ func (r *run) runWorkload() error {
 			}
 		})
 	}
+	if r.healing != nil {
+		r.healing.startObserving()
+		working.Go(func() {
+			r.healing.runIncidents(ctx)
+			cancel()
+		})
+	}
 	if r.dataTypes != nil {
 		working.Go(func() { r.runDataTypes(ctx) })
 	}
-	if len(r.plan.TopologyChanges) > 0 {
+	if r.plan.changesRing() {
 		r.ringWatcher = newRingWatcher(r.c, start)
 		working.Go(func() { r.ringWatcher.run(ctx) })
 	}
@@ -339,7 +364,7 @@ func (r *run) runWorkload() error {
 // awaitRecovery waits until all nodes are ready and hinted handoff is complete. It reports success.
 func (r *run) awaitRecovery() bool {
 	r.trace.add(clientHost, "all faults are over")
-	if len(r.plan.TopologyChanges) > 0 {
+	if r.plan.changesRing() {
 		members, err := r.operator.stabilize()
 		if err != nil {
 			r.addViolation("%v", err)
@@ -382,7 +407,7 @@ func (r *run) awaitRecovery() bool {
 
 // lostNodes returns the nodes that are permanently lost but still in the ring.
 func (r *run) lostNodes() []int {
-	if len(r.plan.TopologyChanges) > 0 {
+	if r.plan.changesRing() {
 		return nil
 	}
 	return nodesExcept(r.plan.Nodes, r.in.survivingNodes())
@@ -518,7 +543,7 @@ func (r *run) stopAll() {
 // readDisks adds the replicas on each node's disk to the history's final states.
 func (r *run) readDisks(owners map[history.Key][]string, openFS func(*disk) vfs.FS, include func(history.Key) bool) {
 	for i, m := range r.c.members {
-		if m.id.IsZero() || len(r.plan.TopologyChanges) == 0 && !slices.Contains(r.in.survivingNodes(), i) {
+		if m.id.IsZero() || !r.plan.changesRing() && !slices.Contains(r.in.survivingNodes(), i) {
 			continue
 		}
 		if err := r.readDisk(i, openFS(r.c.members[i].disk), owners, include); err != nil {
@@ -617,6 +642,10 @@ func (r *run) checkAndSummarize() {
 	st := &r.result.Stats
 	st.Runs, st.SimulatedTime = 1, r.trace.elapsed()
 	st.Outcomes, st.Faults = map[history.Outcome]int{}, map[FaultKind]int{}
+	if r.healing != nil {
+		st.Healing = r.healing.stats
+		r.result.Violations = append(r.result.Violations, r.healing.violations...)
+	}
 	if r.log == nil {
 		return
 	}

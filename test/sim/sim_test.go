@@ -40,7 +40,7 @@ func TestSeeds(t *testing.T) {
 		LiveTraceOutput = os.Stderr
 	}
 	if *untilFailureFlag {
-		runUntilViolation(t)
+		runUntilViolation(t, planForSeed)
 		return
 	}
 	n := *numSeedsFlag
@@ -234,7 +234,7 @@ func traceDir(t *testing.T) string {
 
 // runUntilViolation runs seeds two at a time until one finds a violation, and prints the lowest such
 // seed.
-func runUntilViolation(t *testing.T) {
+func runUntilViolation(t *testing.T, newPlan func(seed uint64) *Plan) {
 	var mu sync.Mutex
 	next := *firstSeedFlag
 	var caught *Result
@@ -250,7 +250,7 @@ func runUntilViolation(t *testing.T) {
 				if over {
 					return
 				}
-				r := simulate(t, withFaultsFlag(t, planForSeed(seed)))
+				r := simulate(t, withFaultsFlag(t, newPlan(seed)))
 				r.Violations = slices.DeleteFunc(r.Violations, func(v history.Violation) bool {
 					return *checkerFlag != "" && v.Checker != *checkerFlag
 				})

@@ -40,6 +40,8 @@ type Stats struct {
 	ClientCoordinatedReads int
 	// Transactions is zero unless Plan.Transactions is set.
 	Transactions TransactionStats
+	// Healing is empty unless Plan.Healing is set.
+	Healing HealingStats
 	// TokenOps counts the operations with a session token, and TokenOpsDone the successful ones.
 	TokenOps, TokenOpsDone int
 	// Touches counts the acknowledged touches.
@@ -60,7 +62,7 @@ type Stats struct {
 // Add adds the counters of o to s.
 func (s *Stats) Add(o Stats) {
 	if s.Outcomes == nil {
-		s.Outcomes, s.Faults = map[history.Outcome]int{}, map[FaultKind]int{}
+		s.Outcomes, s.Faults, s.Healing = map[history.Outcome]int{}, map[FaultKind]int{}, HealingStats{}
 	}
 	s.Runs += o.Runs
 	s.Ops += o.Ops
@@ -91,6 +93,9 @@ func (s *Stats) Add(o Stats) {
 	s.SimulatedTime += o.SimulatedTime
 	for k, n := range o.Outcomes {
 		s.Outcomes[k] += n
+	}
+	for k, n := range o.Healing {
+		s.Healing[k] += n
 	}
 	for k, n := range o.Faults {
 		s.Faults[k] += n

@@ -60,7 +60,8 @@ func (r *run) restoreCandidates(locks lockHistory) []time.Time {
 	rng := r.plan.rng("restore")
 	prefersLocks := rng.IntN(4) > 0
 	var byKind [noPendingWrite + 1][]time.Time
-	for _, second := range rng.Perm(int((r.plan.Duration - r.plan.ClientPause).Seconds())) {
+	duration := min(r.plan.Duration, r.workloadEnd.Sub(r.log.start))
+	for _, second := range rng.Perm(int((duration - r.plan.ClientPause).Seconds())) {
 		offset := time.Duration(second+1) * time.Second
 		if offset > clientPauseStart {
 			offset += r.plan.ClientPause

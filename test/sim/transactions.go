@@ -54,6 +54,9 @@ func (r *run) openTransactions() (err error) {
 		ThinkTime: (r.plan.Duration - r.plan.ClientPause) / 150, GroupRotationInterval: time.Hour,
 		Trace: func(op string) { r.trace.add(clientHost, "%s", op) },
 	}
+	if r.plan.Healing != nil {
+		o.ThinkTime = 2 * time.Second // the plan's duration is only a limit
+	}
 	for _, m := range r.c.members {
 		o.Addrs = append(o.Addrs, m.cfg.ClientAddr)
 	}

@@ -6,7 +6,10 @@
 // active bug. Release builds contain neither the bugs nor their switches.
 package planted
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Bug describes a planted bug and how to detect it.
 type Bug struct {
@@ -18,6 +21,8 @@ type Bug struct {
 	DetectingSeed uint64
 	// SwarmSeed is like DetectingSeed, but for TestSeeds with its default flags.
 	SwarmSeed uint64
+	// HealingSeed is like DetectingSeed, but for TestHealingSeeds.
+	HealingSeed uint64
 	// Checker, if set, names the checker that must report the bug in a seed.
 	Checker string
 	// ViolatesInvariant is set if an invariant check must also detect the bug in DetectingSeed.
@@ -25,6 +30,9 @@ type Bug struct {
 	// DetectingTest names a scripted test that must detect the bug, if any.
 	DetectingTest string
 }
+
+// seed returns the seed that is known to detect the bug, or 0.
+func (b Bug) seed() uint64 { return cmp.Or(b.HealingSeed, b.SwarmSeed, b.DetectingSeed) }
 
 // These simulation tests detect bugs that the random schedules of TestSeeds rarely trigger.
 const (
@@ -49,7 +57,7 @@ const (
 
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs,
-	expiryBugs, scarcityBugs)
+	expiryBugs, scarcityBugs, healingBugs)
 
 var expiryBugs = []Bug{
 	{

@@ -1,7 +1,6 @@
 package planted
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -79,7 +78,7 @@ func wantCaught(t *testing.T, bugs []Bug) {
 			if b.DetectingTest != "" {
 				wantCaughtByTest(t, binary, b)
 			}
-			if b.DetectingSeed > 0 || b.SwarmSeed > 0 {
+			if b.seed() > 0 {
 				wantCaughtBySeeds(t, binary, b)
 			}
 			if b.ViolatesInvariant {
@@ -102,7 +101,7 @@ func wantCaughtByTest(t *testing.T, binary string, b Bug) {
 func wantCaughtBySeeds(t *testing.T, binary string, b Bug) {
 	var d detection
 	for attempt := 0; d.seed == 0 && attempt < maxAttempts; attempt++ {
-		d = runSeeds(t, binary, b, cmp.Or(b.SwarmSeed, b.DetectingSeed), 1)
+		d = runSeeds(t, binary, b, b.seed(), 1)
 	}
 	for first := uint64(1); d.seed == 0 && first <= maxSeeds; first += seedsPerRun {
 		d = runSeeds(t, binary, b, first, seedsPerRun)
@@ -126,7 +125,7 @@ func wantCaughtByInvariant(t *testing.T, binary string, b Bug) {
 
 func TestEachBugHasADetector(t *testing.T) {
 	for _, b := range Bugs {
-		if b.DetectingTest == "" && b.DetectingSeed == 0 && b.SwarmSeed == 0 {
+		if b.DetectingTest == "" && b.seed() == 0 {
 			t.Errorf("%s names neither a test nor a seed", b.Name)
 		}
 	}
@@ -281,7 +280,11 @@ var detectionPattern = regexp.MustCompile(`(?m)^caught: seed (\d+): (\w+):(.*)$`
 func seedsOutput(binary string, b Bug, first uint64, seeds int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), runTimeout+killDelay)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, "-test.run", "^TestSeeds$", "-test.timeout", runTimeout.String(),
+	test := "^TestSeeds$"
+	if b.HealingSeed > 0 {
+		test = "^TestHealingSeeds$"
+	}
+	cmd := exec.CommandContext(ctx, binary, "-test.run", test, "-test.timeout", runTimeout.String(),
 		"-until", "-checker", b.Checker, "-first", strconv.FormatUint(first, 10), "-seeds", strconv.Itoa(seeds))
 	if b.SwarmSeed == 0 {
 		cmd.Args = append(cmd.Args, "-swarm=false", "-repair=false")
@@ -340,7 +343,7 @@ func printDetectionRates(t *testing.T, binary string) {
 	fmt.Printf("| Bug | Description | First seed | Detections in %d seeds | Caught by |\n", *detectionRateSeeds)
 	fmt.Println("| --- | --- | --- | --- | --- |")
 	for _, b := range Bugs {
-		if cmp.Or(b.SwarmSeed, b.DetectingSeed) == 0 || *onlyBug != "" && *onlyBug != b.Name {
+		if b.seed() == 0 || *onlyBug != "" && *onlyBug != b.Name {
 			continue
 		}
 		var first detection

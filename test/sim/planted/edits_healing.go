@@ -1,0 +1,65 @@
+package planted
+
+var healingBugs = []Bug{
+	{
+		Name: "heal-without-delay", HealingSeed: 11, Checker: "healing",
+		Description: "self-healing removes a member as soon as gossip declares it dead",
+	},
+	{
+		Name: "heal-during-outage", HealingSeed: 245, Checker: "healing",
+		Description: "self-healing removes a whole zone",
+	},
+	{
+		Name: "heal-ignores-weak-bucket", HealingSeed: 49, Checker: "healing",
+		Description: "self-healing removes a member although one replica satisfies a bucket's R or W",
+	},
+	{
+		Name: "heal-ignores-fallbacks", HealingSeed: 101, Checker: "healing",
+		Description: "self-healing removes W members that share no partition, but can form a sloppy quorum",
+	},
+	{
+		Name: "heal-ignores-placement", HealingSeed: 232, Checker: "healing",
+		Description: "self-healing leaves partitions with fewer replicas or zones",
+	},
+	{
+		Name: "heal-ignores-space", HealingSeed: 27, Checker: "healing",
+		Description: "self-healing moves data to a disk that has no room for it",
+	},
+	{
+		Name: "heal-ignores-suspension", HealingSeed: 42, Checker: "healing",
+		Description: "self-healing acts while it is suspended",
+	},
+	{
+		Name: "heal-ignores-daily-limit", HealingSeed: 121, Checker: "healing",
+		Description: "self-healing exceeds its limit of actions per day",
+	},
+	{
+		Name: "heal-overrides-operator", HealingSeed: 56, Checker: "healing",
+		Description: "a node that an operator removed wipes itself in order to rejoin",
+	},
+	{
+		Name: "heal-never-readmits", HealingSeed: 35, Checker: "liveness",
+		Description: "a node that self-healing removed stays out after it has returned",
+	},
+}
+
+const (
+	healingDecide = "node/topology/healing/decide.go"
+	healingSafety = "node/topology/healing/safety.go"
+)
+
+var healingEdits = []edit{
+	insertAfter("node/topology/healing/input.go", "deadFor(id ring.NodeID) time.Duration {",
+		`if planted.Is("heal-without-delay") { return in.Settings.Delay }`),
+	insertAfter(healingDecide, "checkOutage(dead []ring.NodeID) *Decision {", `if planted.Is("heal-during-outage") { return nil }`),
+	extendExpr(healingSafety, "!seen[q]", `&& !(planted.Is("heal-ignores-weak-bucket") && b.Name == "weak")`),
+	extendExpr(healingSafety, "x.WeakWrites", `&& !planted.Is("heal-ignores-fallbacks")`),
+	insertAfter(healingSafety, "checkPlacement(joint *ring.Epoch) error {", `if planted.Is("heal-ignores-placement") { return nil }`),
+	insertAfter(healingSafety, "CheckSpace(space planner.Space) error {", `if planted.Is("heal-ignores-space") { return nil }`),
+	extendExpr("internal/metadata/healing.go", "!now.Before(h.SuspendedUntil)", `|| h.On && planted.Is("heal-ignores-suspension")`),
+	insertAfter(healingDecide, "checkDailyLimit(dead []ring.NodeID) *Decision {",
+		`if planted.Is("heal-ignores-daily-limit") { return nil }`),
+	extendExpr("node/wipe.go", "!snap.Departed[n.id].Automatic", `&& !planted.Is("heal-overrides-operator")`),
+	insertAfter("node/topology/healing/options.go", "returners() (out []Outsider) {",
+		`if planted.Is("heal-never-readmits") { return nil }`),
+}
