@@ -4,7 +4,8 @@ import (
 	"bytes"
 	"runtime"
 	"testing"
-	"testing/synctest"
+
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 )
 
 // Test marks t as parallel and runs f in a testing/synctest bubble, where waiting takes no real
@@ -13,7 +14,7 @@ import (
 func Test(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	t.Parallel()
-	synctest.Test(t, f)
+	bubble.Test(t, f)
 }
 
 // inBubble reports whether the caller runs in a synctest bubble. The runtime reveals that only in

@@ -6,10 +6,10 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/history"
@@ -86,7 +86,7 @@ type recorder struct {
 // and enabled again while a node is down. The seed fixes only the workload: goroutine scheduling
 // changes the timing and the archived objects from run to run.
 func recordArchive(t *testing.T, seed uint64, pause bool) (out recording) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(9 * time.Minute) // nodes write packs at multiples of ten minutes
 		r := &recorder{rng: rand.New(rand.NewPCG(seed, 1))}
 		r.scriptedCluster = newScriptedClusterOfSize(t, 4, 1, nil, func(c *cluster) {

@@ -8,13 +8,13 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/storage"
@@ -36,7 +36,7 @@ type txnBackupCluster struct {
 }
 
 func withTxnBackupCluster(t *testing.T, nodes int, test func(*txnBackupCluster)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b := &txnBackupCluster{T: t, archive: memarchive.New(), key: archive.Key{1}, resume: make(chan struct{})}
 		defer close(b.resume)
 		keyFile := filepath.Join(t.TempDir(), "key")

@@ -2,9 +2,10 @@ package sim
 
 import (
 	"testing"
-	"testing/synctest"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
+
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 )
 
 // checkBatchesSent fails the test if the batch sessions never reached the coordinator's batch path.
@@ -32,7 +33,7 @@ func rejectWrites(counts *batchCounts, nodes ...int) tap {
 // TestBatchWriteNeedsQuorum verifies that a strict batched write fails if only its coordinator
 // stores it.
 func TestBatchWriteNeedsQuorum(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, counts := new(switchableTap), new(batchCounts)
 		r := newScriptedCluster(t, 0, w.dispatch, func(*cluster) {})
 		k := r.put("item")
@@ -55,7 +56,7 @@ func TestBatchWriteNeedsQuorum(t *testing.T) {
 // TestBatchReadComparesDigests verifies that a batched quorum read sees an acknowledged write that
 // its coordinator missed.
 func TestBatchReadComparesDigests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, counts := new(switchableTap), new(batchCounts)
 		r := newScriptedCluster(t, 0, w.dispatch, func(*cluster) {})
 		k := r.put("item")

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
@@ -20,7 +20,7 @@ func TestReadyNodesTakePuts(t *testing.T) {
 	for _, loss := range []float64{0, 1} {
 		for seed := range uint64(10) {
 			t.Run(fmt.Sprintf("loss=%v/%d", loss, seed), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { bootstrapAndPut(t, seed, loss) })
+				bubble.Test(t, func(t *testing.T) { bootstrapAndPut(t, seed, loss) })
 			})
 		}
 	}
@@ -61,7 +61,7 @@ func bootstrapAndPut(t *testing.T, seed uint64, loss float64) {
 
 // A join can be planned as soon as it is staged, even if members miss the joining node's broadcasts.
 func TestJoinIsPlannedWithoutGossipPackets(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const nodes = 5
 		c, err := newCluster(&Plan{
 			Nodes: nodes, SpareNodes: 1, Partitions: 64, MemTableBytes: 1 << 20,

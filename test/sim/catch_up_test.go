@@ -5,17 +5,17 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/storage"
 )
 
 // TestCatchUpLeavesBacklogToHandoff checks that anti-entropy compares no items while a node receives
 // a backlog of hints, not even with the owner that holds none of them.
 func TestCatchUpLeavesBacklogToHandoff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const holder, other, target = 0, 1, 2
 		var comparisons atomic.Int64
 		count := func(m message) tapAction {

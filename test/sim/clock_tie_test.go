@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
+
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 )
 
 // writeThrough makes plain and linearizable writes through a node. It uses enough keys for the node to
@@ -37,7 +38,7 @@ func (r *scriptedCluster) writeThrough(node int) (last error) {
 
 // Half of the clocks jump. Only that half stops, and no timestamp or ballot outlasts the correction.
 func TestClockJumpOfHalfTheNodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newScriptedCluster(t, 0, nil, func(*cluster) {})
 		createLinearizableBucket(r, r.c)
 		for _, jump := range []time.Duration{time.Hour, -time.Hour} {
@@ -62,7 +63,7 @@ func TestClockJumpOfHalfTheNodes(t *testing.T) {
 
 // A node without live peers confirms its own jump. Afterward, every node reports how long it must wait.
 func TestStatusReportsRemainingClockWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newScriptedClusterOfSize(t, 2, 0, nil, func(*cluster) {})
 		r.c.stop(0)
 		time.Sleep(10 * time.Second)

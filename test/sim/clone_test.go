@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/doctor"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/storage"
 )
@@ -22,7 +22,7 @@ type cloneCluster struct {
 }
 
 func runWithClone(t *testing.T, nodes int, script func(cloneCluster)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newScriptedClusterOfSize(t, nodes, 0, nil, func(*cluster) {})
 		if nodes >= 3 {
 			r.put("before")

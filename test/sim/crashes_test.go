@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/long"
@@ -175,7 +175,7 @@ func (op topologyOp) crashPoints(t *testing.T, seen []crashPoint) (out []crashPo
 // run performs the operation with crashes at the given steps. It returns all steps that occurred
 // and the crash points that were not reached.
 func (op topologyOp) run(t *testing.T, at ...crashPoint) (seen, left []crashPoint) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newRebalanceObserver(t, false, slices.Clone(at)...)
 		m.runOperation(op)
 		seen, left = m.seenSteps, m.unreachedCrashes()

@@ -6,10 +6,10 @@ import (
 	"io"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -24,7 +24,7 @@ type deadQueue struct {
 // TestDeadSpans checks, for every conflict policy, that skipping dead items and omitting values
 // change neither the results nor the repairs of a read.
 func TestDeadSpans(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		noAntiEntropy := func(m message) tapAction {
 			if matchRequests(-1, -1, "CompareItems")(m) {
 				return failRequest

@@ -8,12 +8,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -58,7 +58,7 @@ func TestDeletedStaysDeletedLinearizable(t *testing.T) {
 }
 
 func deletedStaysDeleted(t *testing.T, bucket string) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p := &Plan{
 			Seed: 1, Nodes: 5, Partitions: 16, MemTableBytes: 1 << 20, MaxSiblings: 100,
 			Clocks: make([]ClockSkew, 5), RepairInterval: deletesRepairInterval,

@@ -6,16 +6,17 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
+
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 )
 
 // TestDepartingNodeDies destroys a node that has left the ring but has not handed off its data. It
 // may have held hints, so tombstone GC must stall until an operator declares the node gone.
 func TestDepartingNodeDies(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newRebalanceObserver(t, true)
 		for i := range 8 {
 			m.put(fmt.Sprint("item-", i))
@@ -52,7 +53,7 @@ func TestDepartingNodeDies(t *testing.T) {
 // TestWriteSurvivesOnlyHolderLeaving checks that a write survives when the only owner that has it
 // leaves. This arises when a W=1 write is acknowledged and the owner crashes before storing hints.
 func TestWriteSurvivesOnlyHolderLeaving(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newRebalanceObserver(t, true)
 		for i := range 64 {
 			if k := m.key(fmt.Sprint("item-", i)); slices.Contains(m.owners(k), leaver) {

@@ -3,10 +3,10 @@ package sim
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -14,7 +14,7 @@ import (
 // buckets, but only while all nodes are up. This is observable in the next new bucket, whose
 // generation exceeds that of every collected name.
 func TestNamesOfDroppedBucketsAreForgotten(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const nodes = 3
 		c, err := newCluster(&Plan{
 			Seed: 1, Nodes: nodes, Partitions: 64, MemTableBytes: 1 << 20, MaxSiblings: 100,

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/node"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -96,7 +96,7 @@ func (s *lossScenario) salvage() {
 func TestFailback(t *testing.T) {
 	for name, euNodes := range map[string]int{"recover": 2, "remove": 3} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				s := newLossScenario(t, euNodes)
 				s.crashAll(s.us)
 				s.removeUS()
@@ -120,7 +120,7 @@ func TestFailback(t *testing.T) {
 
 func TestRemovedDatacenterStopsWhenPartitionHeals(t *testing.T) {
 	for _, euNodes := range []int{2, 3} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := newLossScenario(t, euNodes)
 			s.setCut(true)
 			s.removeUS()
@@ -131,7 +131,7 @@ func TestRemovedDatacenterStopsWhenPartitionHeals(t *testing.T) {
 }
 
 func TestNoSideStopsIfBothRecovered(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newLossScenario(t, 2)
 		s.setCut(true)
 		s.recoverWith(s.eu)

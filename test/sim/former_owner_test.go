@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -33,7 +33,7 @@ func newFormerOwnerCluster(t *testing.T, spare int) *formerOwnerCluster {
 // TestFormerOwnerReturns checks that no request sees a deleted item on a former owner. Each request
 // has its own item, and each quorum consists of the former owner and one other owner.
 func TestFormerOwnerReturns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newFormerOwnerCluster(t, 0)
 		p := r.rebalanceScenario
 		r.bucketIDs[linearBucket] = createLinearizableBucket(p, p.scriptedCluster.c)

@@ -3,15 +3,16 @@ package sim
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
+
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 )
 
 // TestWritesReplicateFullState checks that replication sends an item's full state. If only one owner
 // has a version, the next write that it coordinates must deliver both versions to the others.
 func TestWritesReplicateFullState(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newScriptedCluster(t, 0, nil, func(c *cluster) {
 			for _, m := range c.members {
 				m.cfg.RepairInterval = 0 // anti-entropy would mask the bug

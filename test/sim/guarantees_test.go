@@ -6,10 +6,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/internal/sessiontoken"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	sessioncheck "github.com/starling-db/starling/test/check/session"
@@ -101,7 +101,7 @@ func (s *sessionScenario) checkAndReset(behind int) {
 // TestSessionGuarantees checks that session tokens preserve the session guarantees, such as
 // read-your-writes, when a client switches to replicas that have missed writes.
 func TestSessionGuarantees(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newSessionScenario(t)
 		s.testNoExtraPeerRequests()
 		s.testStaleReplicas()
@@ -286,7 +286,7 @@ func (s *sessionScenario) testNetworkPartition() {
 // back through every node, starting with that one.
 func TestSessionReadsOwnWrites(t *testing.T) {
 	long.Test(t)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := &sessionScenario{scriptedCluster: newScriptedCluster(t, 0, nil, func(*cluster) {})}
 		s.setLinks(0, memnet.LinkState{Delay: 20 * time.Millisecond})
 		control := s.countStaleReads(1000, s.c.kv)

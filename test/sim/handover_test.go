@@ -7,10 +7,10 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
@@ -25,7 +25,7 @@ func TestHandover(t *testing.T) {
 		"OnlyQuarantinedItems": onlyQuarantinedItems,
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				h := &handoverScenario{formerOwnerCluster: newFormerOwnerCluster(t, 1)}
 				h.heavy = h.pickItemMovedByWeight()
 				for range 10 {

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/long"
@@ -36,7 +36,7 @@ func newHintQuotaScenario(t *testing.T, repairInterval time.Duration) *handoverS
 func TestHintOverflow(t *testing.T) {
 	for _, ringChanges := range []bool{false, true} {
 		t.Run(fmt.Sprint("ringChanges=", ringChanges), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				h := newHintQuotaScenario(t, 0)
 				var change *pb.RingChange
 				if ringChanges {
@@ -53,7 +53,7 @@ func TestOverflowWithLostOwnership(t *testing.T) {
 	long.Test(t)
 	for _, name := range []string{"HolderLeaves", "TargetLeaves", "FewerReplicas"} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				h := newHintQuotaScenario(t, 0)
 				change := &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(h.b)}
 				switch name {
@@ -118,7 +118,7 @@ func testHintOverflow(h *handoverScenario, change *pb.RingChange) {
 // TestHintBacklogStopsWatermarks keeps the only copy of a write in a fallback's backlog. The low
 // watermark must wait for it, but only in the partitions of the hint's target.
 func TestHintBacklogStopsWatermarks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		h := newHintQuotaScenario(t, roundInterval)
 		fallback := nodesExcept(4, h.owners(h.k))[0]
 		h.blockRequests(matchRequests(fallback, -1, "Handoff"))

@@ -6,16 +6,16 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/storage"
 )
 
 // TestChangedHintIsSentAgain updates an item on a fallback while its handoff is in flight. The hint
 // must be retained until the owner also has the new version.
 func TestChangedHintIsSentAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := new(switchableTap)
 		r := newScriptedCluster(t, 0, w.dispatch, func(c *cluster) {
 			for _, m := range c.members {

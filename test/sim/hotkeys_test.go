@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/long"
@@ -32,7 +32,7 @@ func TestHotKeys(t *testing.T) {
 		"SetReadsAtQuorum":        setReplacesMissedVersion,
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				r := newScriptedClusterOfSize(t, 3, 0, nil, func(*cluster) {})
 				scenario(hotKey{r, r.key("hot")})
 			})

@@ -12,11 +12,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/maintenance"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
@@ -40,7 +40,7 @@ func TestIncompleteArchives(t *testing.T) {
 		t.Run(fmt.Sprintf("backups paused=%t", pause), func(t *testing.T) {
 			t.Parallel()
 			rec := recordArchive(t, uint64(seed), pause)
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				d := newArchiveDamager(t, rec)
 				d.checkIntact()
 				d.checkBoundaries()

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/check/indexcheck"
 )
@@ -16,7 +16,7 @@ import (
 // TestIndexQueryFindsLateTouch delivers a touch after all owners have cached the item as expired. Only
 // one owner of the query's quorum receives it.
 func TestIndexQueryFindsLateTouch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, ctx := new(switchableTap), t.Context()
 		p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 1, w.dispatch, useLongRequestTimeout), switchableTap: w}
 		owners := p.owners(p.key("item"))

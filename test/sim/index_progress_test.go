@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/check/indexcheck"
 )
@@ -20,7 +20,7 @@ import (
 type indexedCluster struct{ *rebalanceScenario }
 
 func withIndexedCluster(t *testing.T, configure func(*cluster), test func(indexedCluster)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := new(switchableTap)
 		c := indexedCluster{&rebalanceScenario{scriptedCluster: newScriptedClusterOfSize(t, 3, 0, w.dispatch, configure), switchableTap: w}}
 		_, err := c.indexesVia(0).Create(t.Context(), "n", indexcheck.NumericValueFields)

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/check/indexcheck"
 	"github.com/starling-db/starling/test/long"
@@ -20,7 +21,7 @@ import (
 // TestIndexQueryRules runs index queries on diverged replicas while some owners do not answer. A
 // query must return each current value once, or fail if a partition lacks a quorum.
 func TestIndexQueryRules(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, ctx := new(switchableTap), t.Context()
 		p := &rebalanceScenario{
 			scriptedCluster: newScriptedCluster(t, 1, w.dispatch, useLongRequestTimeout), switchableTap: w, newOwner: 4,
@@ -67,7 +68,7 @@ func TestIndexQueryRules(t *testing.T) {
 // TestIndexEntryRules checks that a store's index entries match its records after a write during
 // the index build, a repair write and a crash. A transaction's pending value must also be indexed.
 func TestIndexEntryRules(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		ctx, fs, id, must := t.Context(), vfs.NewCrashableMem(), storage.IndexID{Bucket: 1}, (&scriptedCluster{T: t}).must
 		open := func(fs vfs.FS) *storage.Store {
 			s, err := storage.Open(storage.Options{Dir: "/data", FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/history"
@@ -31,7 +31,7 @@ func TestPaxosRules(t *testing.T) {
 		"RolledBackOwnerIsExcluded": rolledBackOwnerIsExcluded, "RetryOvertakes": retryOvertakesFirstAttempt,
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := new(switchableTap)
 				l := &paxosCluster{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w}
 				l.bucketID = createLinearizableBucket(l, l.scriptedCluster.c)

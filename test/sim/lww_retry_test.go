@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"crypto/rand"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
@@ -34,7 +34,7 @@ func TestLateLWWRetry(t *testing.T) {
 		"after 65 writes":    {laterWrites: 65, want: "old"},
 		"during a partition": {partition: true, stillCutOff: true, laterWrites: 1, want: "old"},
 	} {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, tc.run) })
+		t.Run(name, func(t *testing.T) { bubble.Test(t, tc.run) })
 	}
 }
 

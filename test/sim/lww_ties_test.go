@@ -3,9 +3,9 @@ package sim
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/history"
@@ -14,7 +14,7 @@ import (
 // TestLWWTiesConverge gives two owners different writes with equal timestamps in a last-write-wins
 // bucket. All owners must converge on the same write.
 func TestLWWTiesConverge(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newScriptedCluster(t, 0, nil, func(*cluster) {})
 		made, err := r.c.admin(0).CreateBucket(context.Background(), &pb.CreateBucketRequest{
 			Bucket: &pb.Bucket{Name: "last", N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW},

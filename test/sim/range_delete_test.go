@@ -8,10 +8,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/test/long"
 )
@@ -24,7 +24,7 @@ func TestRangeDeleteSeeds(t *testing.T) {
 	long.Test(t)
 	for seed := range uint64(*numRangeSeedsFlag) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { runRangeDeletes(t, seed) })
+			bubble.Test(t, func(t *testing.T) { runRangeDeletes(t, seed) })
 		})
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -43,7 +43,7 @@ func TestRebalanceGuarantees(t *testing.T) {
 		"OwnershipABA": ownershipABA, "HintHolderLeaves": hintHolderLeaves, "StaleReplicaReturns": staleReplicaReturns,
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := new(switchableTap)
 				p := &rebalanceScenario{
 					scriptedCluster: newScriptedCluster(t, 1, w.dispatch, useLongRequestTimeout),

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"iter"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -147,7 +147,7 @@ func (s *lossScenario) checkReads(node int, want string) {
 
 // After a recovery, the bucket has N = 4 and two owners.
 func TestLinearizableRangeReadsAfterRecovery(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newLossScenario(t, 2)
 		s.crashAll(s.us)
 		s.recoverWith(s.eu)

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/long"
@@ -20,7 +20,7 @@ var twoRegions = Regions{Sizes: []int{3, 3}, RoundTrip: 150 * time.Millisecond}
 // runInRegions runs a script in fake time, with one Go client per region. The buckets "wide" and
 // linearBucket have a replica on every node. The linearizable bucket "home" has its majority in region 0.
 func runInRegions(t *testing.T, regions Regions, script func(*testing.T, *cluster, []*client.Client)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		must := func(err error) {
 			t.Helper()
 			if err != nil {

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
@@ -31,7 +31,7 @@ func TestReplicationLagSeeds(t *testing.T) {
 	for i := range *lagSeedsFlag {
 		seed := *firstSeedFlag + i
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { runLagSeed(t, seed) })
+			bubble.Test(t, func(t *testing.T) { runLagSeed(t, seed) })
 		})
 	}
 }
@@ -164,7 +164,7 @@ func TestReplicationLagPaths(t *testing.T) {
 	long.Test(t)
 	for name, scenario := range lagScenarios {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				l := newLagCluster(t, lagLayouts[0], 3, func(m *member) {
 					if name == "SkippedHints" {
 						m.cfg.HintBytesPerTarget = 1
@@ -185,7 +185,7 @@ func TestReplicationLagPaths(t *testing.T) {
 // TestReplicationLagAfterRebalance moves replicas under load.
 func TestReplicationLagAfterRebalance(t *testing.T) {
 	long.Test(t)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLagCluster(t, lagLayouts[0], 3, func(*member) {})
 		defer l.startLoad(1, lagWriteKinds)()
 		operator := newOperator(newInjector(l.c, l.plan, l.c.trace, l.itemPlacement))
@@ -202,7 +202,7 @@ func TestReplicationLagAfterRebalance(t *testing.T) {
 // TestReplicationLagWithHotHint rewrites an item faster than handoff can delete its hint. It also
 // checks that the lag is exported.
 func TestReplicationLagWithHotHint(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLagCluster(t, lagLayouts[0], 4, func(*member) {})
 		l.blockData(func(m message) bool { return l.crossesRegions(m) && m.hasKind("Write") })
 		for range 100 {

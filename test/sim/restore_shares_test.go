@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
@@ -37,7 +37,7 @@ type shareScenario struct {
 
 func withShareScenario(t *testing.T, name string, replicas, numItems int, test func(*shareScenario)) {
 	t.Run(name, func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := &shareScenario{peerTap: new(switchableTap), want: map[string][]byte{}, numItems: numItems}
 			s.scriptedCluster = newScriptedClusterOfSize(t, numShareNodes, 0, s.peerTap.dispatch, func(*cluster) {})
 			s.db = client.Through(s.c.members[0].conn)

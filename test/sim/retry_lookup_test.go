@@ -3,10 +3,10 @@ package sim
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -14,7 +14,7 @@ import (
 // The request ID predates the node's start, so the node looks for an earlier attempt in vain.
 func TestRetryLookupNeedsNoQuorum(t *testing.T) {
 	for _, timeout := range []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			id := causal.RequestID{6: 0x70, 8: 0x80}.WithMillis(time.Now().UnixMilli() - 1) // a UUIDv7
 			r := newFormerOwnerCluster(t, 0)
 			c := r.scriptedCluster.c

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
@@ -37,7 +37,7 @@ func TestRecentRollbackIsDetected(t *testing.T) {
 	long.Test(t)
 	runCase := func(name string, wantDetected bool, scenario func(r *rollbackCluster) *vfs.MemFS) {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				r := &rollbackCluster{scriptedCluster: newScriptedClusterOfSize(t, 3, 0, nil, func(*cluster) {}), acked: map[int]string{}}
 				for i := range 30 {
 					r.put(fmt.Sprint("item-", i))
@@ -175,7 +175,7 @@ func TestRecentRollbackUnderFaults(t *testing.T) {
 // two repairs must not block each other, although the first owner needs a full anti-entropy
 // exchange with the second, and the second needs the state of every other owner.
 func TestRebuildWithCorruptPeer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newScriptedClusterOfSize(t, 3, 0, nil, func(*cluster) {})
 		for i := range 8 {
 			r.put(fmt.Sprint("item-", i))

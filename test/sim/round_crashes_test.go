@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/long"
 )
@@ -144,7 +144,7 @@ func selectCrashPoints(counted map[crashPoint]int, rebuilt bool) (all []crashPoi
 // roundWithCrash runs the scenario once. It returns the count of each kind of step, and whether the
 // crash point was reached.
 func roundWithCrash(t *testing.T, at crashPoint, rebuilt bool) (counted map[crashPoint]int, crashed bool) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := &roundCrasher{crashAt: at, stepCounts: map[crashPoint]int{}, victim: -1}
 		r := newScriptedCluster(t, 0, s.onMessage, func(c *cluster) {
 			s.c = c

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/test/history"
 )
 
@@ -167,7 +167,7 @@ func withFaultsFlag(t *testing.T, p *Plan) *Plan {
 
 // simulate runs a plan in a new synctest bubble.
 func simulate(t *testing.T, p *Plan) (r *Result) {
-	synctest.Test(t, func(*testing.T) { r = Run(p) })
+	bubble.Test(t, func(*testing.T) { r = Run(p) })
 	return r
 }
 

@@ -5,18 +5,18 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/storage"
 )
 
 // TestSparseScan scans a growing bucket whose new items the coordinator lacks. Scans must return the
 // same items with and without surveys, and must not read the empty partitions.
 func TestSparseScan(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := new(switchableTap)
 		r := newScriptedClusterOfSize(t, 3, 0, w.dispatch, useLongRequestTimeout)
 		var reads atomic.Int64

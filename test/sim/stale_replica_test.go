@@ -3,10 +3,10 @@ package sim
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
@@ -15,7 +15,7 @@ import (
 // former owner, whose copies were deleted and purged elsewhere. The node is first a fallback, and
 // then an owner again.
 func TestWritesThroughStaleReplica(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newFormerOwnerCluster(t, 0)
 		ctx, c := context.Background(), r.scriptedCluster.c
 		for _, b := range []*pb.Bucket{
@@ -87,7 +87,7 @@ func TestCountersDuringRebalance(t *testing.T) {
 		"Leave":         {Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(0)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { checkCountersDuring(newFormerOwnerCluster(t, 0), change) })
+			bubble.Test(t, func(t *testing.T) { checkCountersDuring(newFormerOwnerCluster(t, 0), change) })
 		})
 	}
 }
@@ -128,7 +128,7 @@ func checkCountersDuring(r *formerOwnerCluster, change *pb.RingChange) {
 // TestRemovedNodeReturns restarts a node that was removed as dead. Its handover must not bring back
 // an item that was deleted and purged meanwhile.
 func TestRemovedNodeReturns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		h := &handoverScenario{formerOwnerCluster: newFormerOwnerCluster(t, 0)}
 		c := h.scriptedCluster.c
 		h.bucketIDs[linearBucket] = createLinearizableBucket(h.rebalanceScenario, c)

@@ -4,16 +4,17 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
+
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 )
 
 // TestFailedSyncIsNotAcknowledged makes every sync fail on one owner. Any write that is still
 // acknowledged at W=all must be on that owner's disk after a power failure.
 func TestFailedSyncIsNotAcknowledged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newScriptedCluster(t, 0, nil, func(*cluster) {})
 		victim := r.owners(r.put("before"))[0]
 		disk := r.c.members[victim].disk

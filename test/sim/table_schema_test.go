@@ -9,9 +9,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/dynamodb"
@@ -28,7 +28,7 @@ func TestTableSchemaChanges(t *testing.T) {
 	for i := range seeds {
 		seed := *firstSeedFlag + i
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { runSchemaRounds(t, seed, rounds) })
+			bubble.Test(t, func(t *testing.T) { runSchemaRounds(t, seed, rounds) })
 		})
 	}
 }

@@ -5,15 +5,16 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
+
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 )
 
 // A tap sees the requests in compressed frames, and can fail them.
 func TestTapDecodesCompressedFrames(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var numSeen atomic.Int64
 		var action atomic.Int64
 		value := bytes.Repeat([]byte("compressible "), 100)

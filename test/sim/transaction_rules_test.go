@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -14,6 +13,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/transaction"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -27,7 +27,7 @@ func TestTransactionRules(t *testing.T) {
 	long.Test(t)
 	for name, run := range transactionScripts {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				s := &txnScript{T: t}
 				cluster := memcluster.StartWithOptions(t, func(o *node.Options) {
 					o.WrapRegisters = func(r transaction.Registers) transaction.Registers { s.Registers = r; return s }

@@ -7,10 +7,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/ring"
 )
@@ -45,7 +45,7 @@ func TestLowWatermarkInvariant(t *testing.T) {
 		"LeaderLosesItem": leaderLosesItem, "OwnerDown": ownerDown,
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := new(switchableTap)
 				r := newScriptedCluster(t, 0, w.dispatch, func(*cluster) {})
 				for i := range 16 {

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/test/long"
 )
 
@@ -14,7 +14,7 @@ import (
 // after their leaf has been divided. No low watermark may pass a write that its owner lacks.
 func TestWidePartitionKeyIsRepaired(t *testing.T) {
 	long.Test(t)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var divided atomic.Bool
 		r := newScriptedCluster(t, 0, func(m message) tapAction {
 			for _, keys := range m.request.GetCompareRanges().GetRanges() {
