@@ -151,8 +151,7 @@ func (r *reclaimer) flushDeletions() error {
 	}
 	e.deletedBytes.Add(-deleted)
 	r.waitingSince = time.Time{}
-	_, err := dbOf(e).AsyncFlush()
-	return err
+	return e.startFlush()
 }
 
 // compactBestRange compacts one key range that is worth the cost, and reports whether there was one.
@@ -283,6 +282,7 @@ func (r *reclaimer) compactStep(ctx context.Context, lower, upper []byte) error 
 	stepCtx, cancel := context.WithTimeout(ctx, reclaimInterval)
 	defer cancel()
 	canceledBefore := e.space.compactions.starvedAt.Load()
+	defer e.expectLogRotation()()
 	err := dbOf(e).Compact(stepCtx, lower, upper, false)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		return err

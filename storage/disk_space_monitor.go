@@ -307,7 +307,7 @@ func (e *engine) checkDiskSpace() {
 	if !filled {
 		return
 	}
-	if _, err := dbOf(e).AsyncFlush(); err != nil {
+	if err := e.startFlush(); err != nil {
 		e.logger.Warn("failed to flush the memtable while the disk is full", "error", err)
 	}
 }

@@ -73,6 +73,7 @@ func (e *engine) writeAsTables(b *batch) error {
 	if err != nil {
 		return err
 	}
+	defer e.expectLogRotation()()
 	return e.segments.applyInSegment(b, func() error { return dbOf(e).Ingest(context.Background(), paths) })
 }
 

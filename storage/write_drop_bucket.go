@@ -36,7 +36,7 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 	}
 	if hadItems {
 		// Pebble deletes fully covered SSTables only after the range tombstone is flushed.
-		if _, err := dbOf(s.engine).AsyncFlush(); err != nil {
+		if err := s.engine.startFlush(); err != nil {
 			return s.engine.fail(fmt.Errorf("failed to flush the memtable: %w", err))
 		}
 	}

@@ -203,7 +203,9 @@ func (m *rebalanceObserver) runOperation(op topologyOp) {
 		time.Sleep(15 * time.Second) // wait until all nodes have declared it dead
 	}
 	time.Sleep(5 * time.Second) // wait for gossip to announce any new node
-	_, err := m.operator.awaitStable(context.Background())
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	defer cancel()
+	_, err := m.operator.awaitStable(ctx)
 	m.must(err)
 	for _, k := range m.keys {
 		m.replicas.watch(k, 3)

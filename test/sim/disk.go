@@ -36,7 +36,7 @@ type disk struct {
 	rng           *rand.Rand
 	fs            *vfs.MemFS // used by the current node instance
 	faults        diskFaults
-	faultsChanged chan struct{} // closed and replaced when faults changes
+	faultsChanged chan struct{} // closed and replaced by wakeDelayedSyncs
 	mount         *mount        // held by the current node instance
 	// onSync, if set, is called before each WAL sync and may crash the node. Set it before the
 	// first start.
@@ -114,6 +114,11 @@ func (d *disk) updateFaults(f func(a *diskFaults)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f(&d.faults)
+	d.wakeDelayedSyncs()
+}
+
+// wakeDelayedSyncs lets the delayed syncs complete. The caller must hold d.mu.
+func (d *disk) wakeDelayedSyncs() {
 	close(d.faultsChanged)
 	d.faultsChanged = make(chan struct{})
 }
@@ -125,6 +130,8 @@ type mount struct {
 	detached   bool
 	detachedCh chan struct{}    // closed when detached is set
 	walSizes   map[string]int64 // bytes written to each log
+	// expectedRotations counts the calls of the store that may rotate the WAL early.
+	expectedRotations int
 }
 
 // maxDelayableWALSize is a WAL size safely below rotation: the smallest memtable is 256 KiB.
@@ -198,9 +205,9 @@ func (g *mount) delaySync(a diskFaults) {
 	d := g.disk
 	d.mu.Lock()
 	changed := d.faultsChanged
-	same := d.faults == a && !g.detached
+	mayDelay := d.faults == a && !g.detached && g.expectedRotations == 0
 	d.mu.Unlock()
-	if !same || !a.stalled && a.syncDelay == 0 {
+	if !mayDelay || !a.stalled && a.syncDelay == 0 {
 		return
 	}
 	var over <-chan time.Time
@@ -220,6 +227,23 @@ func (g *mount) delaySync(a diskFaults) {
 type faultFS struct {
 	vfs.FS
 	mount *mount
+}
+
+// ExpectLogRotation ends the delay of the current sync, and delays no other until end is called. The store
+// calls it before a flush, a manual compaction or an ingestion; see mayDelaySync for the reason.
+func (s *faultFS) ExpectLogRotation() (end func()) {
+	g := s.mount
+	g.disk.mu.Lock()
+	defer g.disk.mu.Unlock()
+	g.expectedRotations++
+	if !g.detached {
+		g.disk.wakeDelayedSyncs()
+	}
+	return func() {
+		g.disk.mu.Lock()
+		defer g.disk.mu.Unlock()
+		g.expectedRotations--
+	}
 }
 
 // Create wraps new files so that WAL writes are tracked.
