@@ -196,6 +196,7 @@ func (h *healingRun) runIncidents(ctx context.Context) {
 // not to act, it waits for blockedTime and then removes the reason.
 func (h *healingRun) awaitHealed(ctx context.Context) {
 	since, unhealedAt := time.Now(), time.Now()
+	defer h.c.stepFaults.CompareAndSwap(nil, h.c.stepFaults.Load())
 	for !h.hasFailed() {
 		why := h.unhealedReason(ctx)
 		switch {
@@ -206,8 +207,12 @@ func (h *healingRun) awaitHealed(ctx context.Context) {
 		default:
 			return
 		}
-		if time.Since(since) > blockedTime && h.removeObstacle(ctx) {
-			since = time.Now()
+		if time.Since(since) > blockedTime {
+			// A restart resets a node's timers, so crashing coordinators can keep a bare majority from acting.
+			h.c.stepFaults.Store(nil)
+			if h.removeObstacle(ctx) {
+				since = time.Now()
+			}
 		}
 		if time.Since(since) > healingTimeout || sleep(ctx, 2*time.Second) != nil {
 			h.violated("liveness", "the cluster has not healed after %v: %s; %s", time.Since(since), why, h.describeStatus())
@@ -303,9 +308,7 @@ func (h *healingRun) removeObstacle(ctx context.Context) bool {
 			return err
 		}
 	case diskSpaceObstacle:
-		for _, m := range h.c.members {
-			m.disk.space.SetFiller(0)
-		}
+		h.freeDisks()
 	default:
 		return h.replaceIrremovableNode()
 	}
@@ -314,6 +317,13 @@ func (h *healingRun) removeObstacle(ctx context.Context) bool {
 	for call != nil && h.callMember(ctx, call) != nil && sleep(ctx, time.Second) == nil {
 	}
 	return true
+}
+
+// freeDisks deletes the files of the other program; see fillDisks.
+func (h *healingRun) freeDisks() {
+	for _, m := range h.c.members {
+		m.disk.space.SetFiller(0)
+	}
 }
 
 // replaceIrremovableNode restarts a destroyed member with an empty disk, unless a spare can replace it or

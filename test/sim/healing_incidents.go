@@ -219,13 +219,17 @@ func (inc *runningIncident) decommission(ctx context.Context, i int) {
 	change := &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, NodeId: id[:]}
 	inc.truth.decommission(id)
 	for inc.newestEpoch().Number == inc.epoch.Number && sleep(ctx, time.Second) == nil {
-		_ = inc.callMember(ctx, func(ctx context.Context, admin pb.ClusterClient) error { // the loop retries
+		err := inc.callMember(ctx, func(ctx context.Context, admin pb.ClusterClient) error {
 			_, err := admin.StageChanges(ctx, &pb.StageChangesRequest{Changes: []*pb.RingChange{change}})
 			if err == nil {
 				_, err = admin.ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 			}
 			return err
 		})
+		if err != nil {
+			inc.trace.add(clientHost, "the removal failed: %v", err)
+			inc.freeDisks() // the planner refuses a removal that does not fit
+		}
 	}
 	inc.count("an operator removed a node")
 }
