@@ -173,8 +173,8 @@ func TestHealingRemovesAndReadmits(t *testing.T) {
 }
 
 // A volume fails to mount, so an empty node replaces the member of its name. When the volume is back, the
-// old node hands over its data and replaces the stand-in, although it is alone in its zone and the bucket's
-// W includes the stand-in.
+// old node hands over its data and replaces its successor, although it is alone in its zone and the bucket's
+// W includes its successor.
 func TestHealingReplacesEmptyDisk(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newHealingCluster(t, testcluster.Options{Nodes: 3}, "a", "b", "c")

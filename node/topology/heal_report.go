@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// WatchMembers measures how long members have been dead, until ctx is done. The timers start anew when
+// WatchMembers measures how long members have been dead, until ctx is done. The timers restart when
 // self-healing is turned on and when a rebalance is aborted, so that neither causes an immediate action.
 func (m *Manager) WatchMembers(ctx context.Context) {
 	last, lastAbort := m.opts.View.MonotonicNow(), uint64(0)
