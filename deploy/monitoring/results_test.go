@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// clientErrors lists the error reasons for which nobody is paged.
+// clientErrors lists the error reasons that trigger no alert.
 var clientErrors = strings.Fields(`
 	INVALID_ARGUMENT INVALID_CONSISTENCY INVALID_CONTEXT INVALID_PAGE_TOKEN INVALID_SESSION VALUE_TOO_LARGE
 	UNKNOWN_BUCKET UNKNOWN_INDEX UNKNOWN_NODE UNKNOWN_TASK BUCKET_EXISTS INDEX_EXISTS
