@@ -58,6 +58,16 @@ func (hs *HintStore) Stats() []HintStats {
 	return stats
 }
 
+// Buckets returns the IDs of the buckets that have hints for target, in no particular order.
+func (hs *HintStore) Buckets(target NodeID) (ids []uint64) {
+	for id, total := range hs.engine.hintTotals.snapshot() {
+		if id.target == target && total.numHints > 0 {
+			ids = append(ids, id.bucket)
+		}
+	}
+	return ids
+}
+
 // oldestCreatedAt returns the creation time of a target's oldest hint, or 0 if it finds none.
 //
 // Handoff leaves a deleted record for each hint that it delivers. To skip those records only once,

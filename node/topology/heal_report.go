@@ -68,8 +68,11 @@ func (m *Manager) healingReport() *pb.HealingReport {
 	for _, h := range m.opts.Store.HintStore().Stats() {
 		if _, isDead := dead[ring.NodeID(h.Target)]; !isDead && h.Items > 0 {
 			report.OldestHintMs = max(report.OldestHintMs, m.opts.Clock.WallTime().UnixMilli()-h.OldestCreatedAt.Millis())
+			report.HintBuckets = append(report.HintBuckets, m.opts.Store.HintStore().Buckets(h.Target)...)
 		}
 	}
+	slices.Sort(report.HintBuckets)
+	report.HintBuckets = slices.Compact(report.HintBuckets)
 	return report
 }
 
@@ -171,6 +174,7 @@ func reportFromProto(reply *pb.TellMoveReply, version string) healing.Report {
 	report := healing.Report{
 		Epoch: reply.GetProgress().GetEpoch(), Version: version, DeadFor: make(map[ring.NodeID]time.Duration),
 		Settled: duration(h.GetSettledMs()), Impairment: h.GetImpairment(), OldestHint: duration(h.GetOldestHintMs()),
+		HintBuckets: h.GetHintBuckets(),
 	}
 	for _, d := range h.GetDead() {
 		if len(d.GetId()) == len(ring.NodeID{}) {

@@ -143,7 +143,7 @@ func (in *Input) checkSurvivors(dead []ring.NodeID) *Decision {
 			return waitf("%s is at another ring epoch", name)
 		case r.Impairment != "":
 			return waitf("%s %s", name, r.Impairment)
-		case predatesFailure(r.OldestHint) && !in.hintsMayNeed(dead):
+		case predatesFailure(r.OldestHint) && !in.hintsMayNeed(r.HintBuckets, dead):
 			// The dead member may have the only other copy of such a write.
 			return waitf("%s has yet to deliver hints from before the failure (starling hints)", name)
 		}
@@ -151,22 +151,27 @@ func (in *Input) checkSurvivors(dead []ring.NodeID) *Decision {
 	return nil
 }
 
-// hintsMayNeed reports whether a hint can be undeliverable until the dead members are gone. A hint from
-// before a topology change goes to a write quorum of the current owners.
-func (in *Input) hintsMayNeed(dead []ring.NodeID) bool {
+// hintsMayNeed reports whether the hints of each of the buckets can be undeliverable until the dead members
+// are gone. A hint from before a topology change goes to a write quorum of the current owners.
+func (in *Input) hintsMayNeed(buckets []uint64, dead []ring.NodeID) bool {
 	e, gone := in.View.Epoch, setOf(dead)
-	for _, b := range in.distinctBuckets(e) {
+	lacksQuorum := make(map[ring.Quorums]bool)
+	for _, b := range in.View.Buckets {
+		if !slices.Contains(buckets, b.ID) {
+			continue
+		}
 		q := quorumsOf(e, b)
 		if ring.IsPerDatacenter(q.W) {
 			q.W = ring.EachQuorum // see coordinator.WriteToOwnersRequest
 		}
-		for p := range e.Partitions() {
-			if !e.HoldsWriteQuorum(p, q, func(id ring.NodeID) bool { return !gone[id] }) {
-				return true
-			}
+		for p := 0; p < e.Partitions() && !lacksQuorum[q]; p++ {
+			lacksQuorum[q] = !e.HoldsWriteQuorum(p, q, func(id ring.NodeID) bool { return !gone[id] })
+		}
+		if !lacksQuorum[q] {
+			return false
 		}
 	}
-	return false
+	return len(lacksQuorum) > 0
 }
 
 func (in *Input) checkUpgrade([]ring.NodeID) *Decision {

@@ -141,8 +141,14 @@ func TestDecide(t *testing.T) {
 		{"old hints that need the dead member", five, func(w *world) {
 			w.setBucket(3, 2, ring.All)
 			w.kill(delay, 1)
-			w.edit(func(r *Report) { r.OldestHint = delay }, 3)
+			w.edit(func(r *Report) { r.OldestHint, r.HintBuckets = delay, []uint64{1} }, 3)
 		}, removal},
+		{"old hints beside a bucket that needs the dead member", five, func(w *world) {
+			w.setBucket(3, 2, ring.All)
+			w.View.Buckets = append(w.View.Buckets, planner.Bucket{ID: 2, Name: "other", N: 3, Group: 3, R: 2, W: 2})
+			w.kill(delay, 1)
+			w.edit(func(r *Report) { r.OldestHint, r.HintBuckets = delay, []uint64{1, 2} }, 3)
+		}, "...n3 has yet to deliver"},
 		{"upgrade", five, func(w *world) { w.kill(delay, 1); w.edit(func(r *Report) { r.Version = "2" }, 3) }, "...finish the upgrade"},
 		{"straggler after an outage", five, func(w *world) {
 			w.kill(delay, 1)

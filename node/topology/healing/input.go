@@ -17,12 +17,13 @@ import (
 
 // Report is one member's view of the cluster and of itself; see pb.HealingReport.
 type Report struct {
-	Epoch      uint64
-	Version    string
-	DeadFor    map[ring.NodeID]time.Duration
-	Settled    time.Duration
-	Impairment string
-	OldestHint time.Duration
+	Epoch       uint64
+	Version     string
+	DeadFor     map[ring.NodeID]time.Duration
+	Settled     time.Duration
+	Impairment  string
+	OldestHint  time.Duration
+	HintBuckets []uint64
 }
 
 // Outsider is a live node that has never been a member.
