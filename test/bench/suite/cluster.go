@@ -37,11 +37,19 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 	s.clusters[name] = c
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
+	if s.opts.production {
+		if err := (productionCluster{c}).configure(ctx); err != nil {
+			return err
+		}
+	}
 	for _, n := range c.Servers {
 		err = errors.Join(err, n.Start())
 	}
 	if err != nil {
 		return err
+	}
+	if s.opts.production {
+		return productionCluster{c}.activate(ctx)
 	}
 	return probe.AwaitReady(ctx, c.Servers)
 }

@@ -61,7 +61,16 @@ each measurement may use at most 1.1 times that binary's server CPU time per ope
 reach 0.85 times its throughput.
 
 --suite ycsb runs YCSB workloads A, B and C and the update-only workload W. The other stores are a
-minimal baseline ("floor"), and Redis, NATS and etcd if they are installed.
+minimal baseline ("floor"), and Redis, NATS and etcd if they are installed. Three flags vary
+the setup of both Starling builds, and omit the other stores:
+
+  --conflict    With siblings, an update reads the item and then writes it with the context. If C and
+                W both run, the row W-C shows the CPU time of the write alone: W's less C's, in the
+                same run. With linear, an update is a conditional write.
+  --rate        Measures latency at a fixed rate. For the latency of one caller, use --clients 1.
+  --production  Turns on TLS, access control and continuous backup to a directory. Each node sees a
+                cgroup memory limit of 1 GiB in a mount namespace of its own, which requires unshare.
+                The kernel does not enforce the limit; the benchmark fails if a run ends above it.
 
 --suite bulk runs each measurement on a new cluster: BatchPut of 16-byte rows (small) and of 1 KiB
 rows (large), BatchGet of the small rows (get), and "starling import" of small JSON rows (import).

@@ -26,17 +26,26 @@ const (
 	enduranceSuite = "endurance"
 )
 
+// Values of --conflict, spelled as every release accepts them.
+const (
+	conflictLWW          = "lww"
+	conflictSiblings     = "siblings"
+	conflictLinearizable = "linear"
+)
+
 var (
 	// allWorkloads lists the workloads of the ycsb suite in print order.
 	allWorkloads = []string{"a", "b", "c", "w"}
 	// allMeasurements lists the measurements of all suites in print order.
-	allMeasurements = slices.Concat(allWorkloads, bulkMeasurements, sizeMeasurements, []string{rescanRows})
+	allMeasurements = slices.Concat(
+		allWorkloads, []string{writesWithoutReads}, bulkMeasurements, sizeMeasurements, []string{rescanRows})
 )
 
 // suitesByFlag maps each flag that applies to only some suites to those suites.
 var suitesByFlag = map[string][]string{
 	"floor": {ycsbSuite}, "nats": {ycsbSuite}, "etcd": {ycsbSuite}, "redis": {ycsbSuite, bulkSuite},
 	"workloads": {ycsbSuite}, "items": {ycsbSuite}, "value-bytes": {ycsbSuite},
+	"conflict": {ycsbSuite}, "rate": {ycsbSuite}, "production": {ycsbSuite},
 	"duration": {ycsbSuite, sizeSuite}, "warmup": {ycsbSuite, sizeSuite}, "clients": {ycsbSuite, sizeSuite},
 	"measure":    {bulkSuite, sizeSuite, queueSuite},
 	"small-rows": {bulkSuite}, "large-rows": {bulkSuite}, "import-rows": {bulkSuite},
@@ -62,6 +71,9 @@ type options struct {
 	nodes, runs, maxProcs                         int
 	duration, warmup                              time.Duration
 	items, clients, valueBytes                    int
+	conflict                                      string
+	rate                                          int // operations per second; 0 means no limit
+	production                                    bool
 	smallRows, largeRows, importRows              int
 	rows, scanRows, overwritePasses               int
 	scaling                                       scalingOptions
@@ -106,6 +118,10 @@ func (o *options) addSuiteFlags(cmd *cobra.Command) {
 	f.DurationVar(&o.duration, "duration", 10*time.Second, "duration of each run")
 	f.DurationVar(&o.warmup, "warmup", 2*time.Second, "warm-up time before each run")
 	f.IntVar(&o.clients, "clients", 64, "number of concurrent clients")
+	f.StringVar(&o.conflict, "conflict", conflictLWW, "conflict policy of the bucket: lww, siblings or linear")
+	f.IntVar(&o.rate, "rate", 0, "operations to start per second, at random intervals (default: no limit)")
+	f.BoolVar(&o.production, "production", false,
+		"run the nodes with TLS, access control, continuous backup and a memory limit of 1 GiB (Linux only)")
 	f.StringSliceVar(&o.measurements, "measure", nil, "measurements, in the order in which they run: "+
 		strings.Join(bulkMeasurements, ", ")+"; or "+strings.Join(sizeMeasurements, ", ")+"; or "+
 		strings.Join(growth.QueueKinds, ", ")+" (default: all)")
@@ -170,8 +186,12 @@ func (o *options) checkValues() error {
 		return usagef("--release-setting requires --release")
 	case o.nodes < 1 || o.nodes > 50:
 		return usagef("--nodes %d: want 1 to 50", o.nodes)
-	case o.maxProcs < 0 || o.overwritePasses < 0:
-		return usagef("--procs and --overwrites must not be negative")
+	case o.maxProcs < 0 || o.overwritePasses < 0 || o.rate < 0:
+		return usagef("--procs, --overwrites and --rate must not be negative")
+	case !slices.Contains([]string{conflictLWW, conflictSiblings, conflictLinearizable}, o.conflict):
+		return usagef("--conflict %s: want lww, siblings or linear", o.conflict)
+	case o.production && o.profileDir != "":
+		return usagef("--profile cannot be combined with --production, because it does not use TLS")
 	case min(o.runs, o.items, o.clients, o.valueBytes) < 1:
 		return usagef("--runs, --items, --clients and --value-bytes must be at least 1")
 	case min(o.smallRows, o.largeRows, o.importRows, o.rows, o.scanRows) < 1:

@@ -54,6 +54,9 @@ func backingStore(name string) string {
 // isStarling reports whether Starling nodes serve the named store.
 func isStarling(name string) bool { return backingStore(name) == storeStarling || name == storeRelease }
 
+// isReference reports whether servers other than Starling serve the named store.
+func isReference(name string) bool { return !isStarling(name) }
+
 // isOptIn reports whether a store is measured only if --only names it.
 func isOptIn(name string) bool { return backingStore(name) != name }
 
@@ -156,6 +159,12 @@ func (o *options) resolveStores() error {
 	available := slices.DeleteFunc(slices.Clone(suiteStores[o.suite]), func(name string) bool {
 		return name != storePebble && o.binaries[backingStore(name)] == ""
 	})
+	if o.conflict == conflictSiblings || o.conflict == conflictLinearizable || o.rate > 0 || o.production {
+		if i := slices.IndexFunc(o.onlyStores, isReference); i >= 0 {
+			return usagef("--only: %s does not support --conflict, --rate or --production", o.onlyStores[i])
+		}
+		available = slices.DeleteFunc(available, isReference)
+	}
 	for _, name := range o.onlyStores {
 		if !slices.Contains(available, name) {
 			return usagef("--only: %s is unknown, not installed or not part of the %s suite; available: %s",

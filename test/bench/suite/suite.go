@@ -137,17 +137,25 @@ func (s *suite) runStarlingBench(
 ) (report, error) {
 	if name == storeLinearizable {
 		more = append(more, "--bucket", storeLinearizable, "--conflict", storeLinearizable)
+	} else {
+		more = append(more, "--conflict", s.opts.conflict)
+	}
+	if s.opts.production {
+		more = append(more, "--cert-dir", productionCluster{s.clusters[backingStore(name)]}.userCerts())
 	}
 	args := append([]string{
 		"bench", "--json", "--workload", workload, "--distribution", distribution,
 		"--strict", "--consistency", "quorum", "--durability", "sync",
 		"--addr", strings.Join(probe.ClientAddrs(s.clusters[backingStore(name)].Servers), ","),
 		"--items", strconv.Itoa(s.opts.items), "--value-bytes", strconv.Itoa(s.opts.valueBytes),
-		"--clients", strconv.Itoa(s.opts.clients),
+		"--clients", strconv.Itoa(s.opts.clients), "--rate", strconv.Itoa(s.opts.rate),
 		"--duration", s.opts.duration.String(), "--warmup", s.opts.warmup.String(),
 	}, more...)
 	var r report
 	err := runAndDecodeJSON(ctx, &r, s.opts.binaries[backingStore(name)], args...)
+	if err == nil && s.opts.production {
+		err = checkResidentMemory(r)
+	}
 	if err != nil {
 		return r, fmt.Errorf("workload %s on %s: %w", workload, name, err)
 	}

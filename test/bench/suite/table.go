@@ -119,7 +119,7 @@ func allMedians(rounds []round) []medians {
 			out = append(out, medians{
 				Workload: workload, Store: store, ServerCPU: medianOf(serverCPU), P99: medianOf(p99),
 				PerSecond: medianOf(opsPerSecond),
-				P50:       medianOf(func(r report) float64 { return r.Result.Total.Latency.P50 }),
+				P50:       medianOf(p50),
 			})
 		}
 	}

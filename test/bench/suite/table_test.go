@@ -172,3 +172,21 @@ W                        120.0        -      -       -         -          2000  
 		t.Error(got)
 	}
 }
+
+func TestSubtractReads(t *testing.T) {
+	var r round
+	add := func(store, workload string, cpu float64) {
+		r.Measurements = append(r.Measurements, measurement{workload, store, report{ServerCPU: &cpu}})
+	}
+	add(storeStarling, "w", 120)
+	add(storeRelease, "w", 230)
+	if derived := r.subtractReads(); len(derived) > 0 {
+		t.Errorf("without workload C: got %+v, want no measurement", derived)
+	}
+	add(storeStarling, "c", 20)
+	add(storeRelease, "c", 30)
+	rows := evaluateTargets([]round{{r.subtractReads()}}, upperBounds, targetResult{})
+	if len(rows) != 1 || rows[0].Workload != writesWithoutReads || rows[0].Median != 0.5 {
+		t.Errorf("got %+v, want one ratio of 0.5", rows)
+	}
+}

@@ -60,6 +60,8 @@ var advisoryBounds = []target{
 	{"b", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
 	{"c", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
 	{"w", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
+	{"w", "p50 latency relative to the release", 1.1, storeRelease, p50},
+	{"w", "p99 latency relative to the release", 1.1, storeRelease, p99},
 	{"a", "99th percentile in ms", 15, "", p99},
 	{"w", "resident MiB, the largest node", 300, "", residentMiB},
 }
@@ -69,6 +71,13 @@ func serverCPU(r report) float64 {
 		return 0
 	}
 	return *r.ServerCPU
+}
+
+func p50(r report) float64 {
+	if r.Result == nil {
+		return 0
+	}
+	return r.Result.Total.Latency.P50
 }
 
 func p99(r report) float64 {

@@ -15,6 +15,9 @@ import (
 // pauseAfterPreload is the pause after the initial load.
 const pauseAfterPreload = 10 * time.Second
 
+// writesWithoutReads names the cost of workload W less that of workload C.
+const writesWithoutReads = "w-c"
+
 // loadReport is the output of `floor load`.
 type loadReport struct {
 	Result    *bench.Result `json:"result"`
@@ -53,8 +56,29 @@ func (s *suite) measureYCSB(ctx context.Context) error {
 				s.record(i, measurement{Name: workload, Store: name, Report: rep})
 			}
 		}
+		if s.opts.conflict == conflictSiblings {
+			for _, m := range s.rounds[i].subtractReads() {
+				s.record(i, m)
+			}
+		}
 	}
 	return s.profileYCSB(ctx)
+}
+
+// subtractReads derives the measurement writesWithoutReads for each store with a siblings bucket, in
+// which an update is a read followed by a write. The throughput remains that of workload W.
+func (r round) subtractReads() (derived []measurement) {
+	for _, store := range []string{storeStarling, storeRelease} {
+		updates, _ := r.findReport(store, "w")
+		reads, _ := r.findReport(store, "c")
+		if updates.ServerCPU == nil || reads.ServerCPU == nil {
+			continue
+		}
+		cpu := *updates.ServerCPU - *reads.ServerCPU
+		result := &bench.Result{Total: bench.OpStats{PerSecond: opsPerSecond(updates)}}
+		derived = append(derived, measurement{writesWithoutReads, store, report{Result: result, ServerCPU: &cpu}})
+	}
+	return derived
 }
 
 // profileYCSB collects CPU profiles during one extra, unreported run of each workload.
