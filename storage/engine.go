@@ -62,6 +62,10 @@ type engine struct {
 	lastMetrics  atomic.Pointer[Metrics] // the latest result of Store.Metrics
 
 	ops opTracker // in-flight operations, which Store.Close waits for
+	// noSyncMetaWritten counts the calls of SetMetaNoSync that have reached the log, and
+	// noSyncMetaDurable those that an fsync has covered since.
+	noSyncMetaWritten, noSyncMetaDurable atomic.Uint64
+
 	// syncQueue queues the applied batches for syncLoop, which waits for their fsyncs.
 	syncQueue      chan *inFlightCommit
 	syncLoopDone   chan struct{}

@@ -23,6 +23,9 @@ type inFlightCommit struct {
 	// seqNumBatch is set only for a batch so large that Pebble does not report its sequence number.
 	// It is an empty batch, applied right afterward, whose sequence number serves as endSeqNum.
 	seqNumBatch *batch
+	// noSyncMetaBefore is engine.noSyncMetaWritten before the batch entered the log. The log is synced
+	// in order, so the batch's fsync covers that many records.
+	noSyncMetaBefore uint64
 
 	mu        sync.Mutex
 	finished  bool          // the result is known, so OnDone runs new callbacks immediately
@@ -164,6 +167,9 @@ func (e *engine) apply(b *batch, sync bool, indexes ...int) (*inFlightCommit, er
 		return nil, e.Err()
 	}
 	c := &inFlightCommit{batch: b, done: make(chan struct{})}
+	if !b.Empty() { // Pebble does not sync for an empty batch
+		c.noSyncMetaBefore = e.noSyncMetaWritten.Load()
+	}
 	for _, i := range indexes {
 		e.stripes[i].lastSyncCommit.Store(c)
 	}
@@ -225,6 +231,9 @@ func (e *engine) syncLoop() {
 		c.batch = nil
 		if firstErr == nil && c.endSeqNum > e.logPosition.syncedSeqNum.Load() {
 			e.logPosition.syncedSeqNum.Store(c.endSeqNum)
+		}
+		if firstErr == nil {
+			storeMax(&e.noSyncMetaDurable, c.noSyncMetaBefore)
 		}
 		c.finish(firstErr)
 	}

@@ -60,7 +60,19 @@ func (s *Store) SetMeta(name string, value []byte) error { return s.engine.setMe
 // SetMetaNoSync is like SetMeta, but does not fsync. The record becomes durable with the next
 // synced write; a crash before then may lose it.
 func (s *Store) SetMetaNoSync(name string, value []byte) error {
-	return s.engine.setMeta(name, value, false)
+	if err := s.engine.setMeta(name, value, false); err != nil {
+		return err
+	}
+	s.engine.noSyncMetaWritten.Add(1)
+	return nil
+}
+
+// MetaSyncProgress returns the number of successful calls of SetMetaNoSync since Open, and how many of
+// them a later synced write has made durable. A record is durable once durable has reached the value
+// that written had after the record's call.
+func (s *Store) MetaSyncProgress() (written, durable uint64) {
+	durable = s.engine.noSyncMetaDurable.Load()
+	return s.engine.noSyncMetaWritten.Load(), durable
 }
 
 func (e *engine) setMeta(name string, value []byte, sync bool) error {

@@ -90,13 +90,22 @@ func TestSetMetaNoSync(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openTestStore(t, fs)
 	must(t, s.SetMetaNoSync("a", []byte("1")))
+	wantProgress := func(wantWritten, wantDurable uint64) {
+		t.Helper()
+		if written, durable := s.MetaSyncProgress(); written != wantWritten || durable != wantDurable {
+			t.Errorf("%d written and %d durable, want %d and %d", written, durable, wantWritten, wantDurable)
+		}
+	}
+	wantProgress(1, 0)
 	s.overwrite(t, testKey("a", ""), "x")
+	wantProgress(1, 1)
 	checkAfterCrash(t, fs, func(t *testing.T, again *testStore) {
 		if b, err := again.Meta("a"); err != nil || string(b) != "1" {
 			t.Errorf("%q, %v", b, err)
 		}
 	})
 	must(t, s.SetMetaNoSync("a", nil))
+	wantProgress(2, 1)
 	if b, err := s.Meta("a"); err != nil || b != nil {
 		t.Errorf("%q, %v", b, err)
 	}

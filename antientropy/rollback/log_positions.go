@@ -2,6 +2,7 @@ package rollback
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/internal/workers"
@@ -149,28 +150,44 @@ const (
 	logSyncDelay = 50 * time.Millisecond
 )
 
-// RunLogPositionSaver persists log positions, piggybacking on the fsyncs of item writes when there
-// are any. It runs until ctx is done.
+// unsyncedSave is a save of the log positions that is not known to be durable.
+type unsyncedSave struct {
+	written uint64    // the count of storage.Store.MetaSyncProgress that covers the save
+	syncDue time.Time // when the save needs an fsync of its own
+}
+
+// RunLogPositionSaver persists log positions. It syncs only if no other write has made a save durable
+// within logSyncDelay, so it adds no fsyncs to a steady load. It runs until ctx is done.
 func (d *Detector) RunLogPositionSaver(ctx context.Context) {
 	l := d.peerLogPositions
 	save := d.newSaveFunc(l.peerPositions)
-	var syncDue <-chan time.Time // fires when saved positions need an fsync; nil if all are durable
+	defer save(true)
+	var unsynced []unsyncedSave // oldest first; limited by logSyncDelay and logSaveInterval
 	for {
+		var syncDue <-chan time.Time
+		if len(unsynced) > 0 {
+			syncDue = time.After(time.Until(unsynced[0].syncDue))
+		}
+		changed := false
 		select {
 		case <-ctx.Done():
-			save(true)
 			return
 		case <-l.changedCh:
+			changed = true
+		case <-syncDue:
+		}
+		_, durable := d.opts.Store.MetaSyncProgress()
+		unsynced = slices.DeleteFunc(unsynced, func(s unsyncedSave) bool { return s.written <= durable })
+		if len(unsynced) > 0 && !time.Now().Before(unsynced[0].syncDue) {
+			save(true) // includes any change
+			unsynced = unsynced[:0]
+		} else if changed {
 			bytes := save(false)
-			if syncDue == nil {
-				syncDue = time.After(logSyncDelay)
-			}
+			written, _ := d.opts.Store.MetaSyncProgress()
+			unsynced = append(unsynced, unsyncedSave{written: written, syncDue: time.Now().Add(logSyncDelay)})
 			// Pause in proportion to the record size, so that a large cluster does not flood the
 			// write-ahead log.
 			workers.Sleep(ctx, max(logSaveInterval, time.Duration(bytes)*time.Microsecond))
-		case <-syncDue:
-			syncDue = nil
-			save(true)
 		}
 	}
 }

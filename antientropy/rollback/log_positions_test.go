@@ -2,13 +2,21 @@ package rollback
 
 import (
 	"bytes"
+	"context"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 )
 
 func logPositionsFor(members ...ring.NodeID) *logPositions {
@@ -114,4 +122,71 @@ func TestLogPositionsEncoding(t *testing.T) {
 		got[ring.NodeID{2}].processID != l.byNode[ring.NodeID{2}].processID || bytes.Equal(good, encodePositions(l)) {
 		t.Error(got, err)
 	}
+}
+
+// A peer reports a position every millisecond, and the power fails at some time. Whether or not other
+// writes sync the log, only the latest positions may be lost.
+func TestLogPositionsSurvivePowerLoss(t *testing.T) {
+	const idleDelay = logSaveInterval + logSyncDelay
+	for _, c := range []struct {
+		name string
+		// Another write syncs every 5 ms until writesEnd. The times are in milliseconds.
+		writesEnd, reportsEnd, powerLoss int
+		maxDelay                         time.Duration
+	}{
+		{"steady writes", 200, 200, 133, logSaveInterval + 5*time.Millisecond},
+		{"no writes", 0, 200, 133, idleDelay},
+		{"one report", 0, 1, 62, idleDelay},
+		{"a write covers only the first save", 5, 20, 81, idleDelay},
+		{"the writes end before the reports", 100, 105, 166, idleDelay},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				peer, fs := ring.NodeID{1}, vfs.NewCrashableMem()
+				d := openTestDetector(t, fs)
+				ctx, cancel := context.WithCancel(t.Context())
+				var saver sync.WaitGroup
+				saver.Go(func() { d.RunLogPositionSaver(ctx) })
+				defer saver.Wait()
+				defer cancel()
+				for ms := 1; ms <= c.powerLoss; ms++ {
+					time.Sleep(time.Millisecond)
+					if ms <= c.reportsEnd {
+						d.peerLogPositions.record(peer, 7, uint64(ms), allMembers)
+					}
+					if ms <= c.writesEnd && ms%5 == 0 {
+						if err := d.opts.Store.SetMeta("other", []byte("x")); err != nil {
+							t.Fatal(err)
+						}
+					}
+					synctest.Wait()
+				}
+				got := openTestDetector(t, fs.CrashClone(vfs.CrashCloneCfg{})).PeerLogPosition(peer).GetAcknowledged()
+				if want := min(c.reportsEnd, c.powerLoss-int(c.maxDelay.Milliseconds())); got < uint64(want) {
+					t.Errorf("position %d survived, want at least %d", got, want)
+				}
+			})
+		})
+	}
+}
+
+// openTestDetector returns a Detector that can only load and save positions.
+func openTestDetector(t *testing.T, fs vfs.FS) *Detector {
+	store, err := storage.Open(storage.Options{Dir: "/node", FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := store.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	d := &Detector{
+		opts:            Options{Store: store, Logger: slog.New(slog.DiscardHandler)},
+		peerClockBounds: newPeerClockBounds(), peerLogPositions: newLogPositions(),
+	}
+	if err := d.loadPeerPositions(); err != nil {
+		t.Fatal(err)
+	}
+	return d
 }
