@@ -35,8 +35,6 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 		return err
 	}
 	s.clusters[name] = c
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
-	defer cancel()
 	if s.opts.production {
 		if err := (productionCluster{c}).configure(ctx); err != nil {
 			return err
@@ -51,6 +49,8 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 	if s.opts.production {
 		return productionCluster{c}.activate(ctx)
 	}
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
 	return probe.AwaitReady(ctx, c.Servers)
 }
 

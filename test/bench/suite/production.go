@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/starling-db/starling/internal/spawn"
 	"github.com/starling-db/starling/test/probe"
@@ -15,6 +16,9 @@ import (
 
 // productionMemoryMiB is the memory limit of a node in the Helm chart.
 const productionMemoryMiB = 1024
+
+// fullBackupTimeout limits the wait for the first full backup, which needs a watermark round.
+const fullBackupTimeout = 2 * time.Minute
 
 // limitMemoryScript shows a memory limit of $0 bytes to the command in its arguments, in the files of
 // cgroup v2 and v1. It must run in a mount namespace of its own. Unlike a real cgroup, this needs no
@@ -48,13 +52,17 @@ func (c productionCluster) configure(ctx context.Context) error {
 		[]string{"backup", "init", archive, "--key", key})
 }
 
-// activate waits for the started nodes, grants the user's permissions and enables backups.
+// activate waits for the started nodes, grants the user's permissions and enables backups. It also
+// waits for the first full backup, which would otherwise fall into one of the measurements.
 func (c productionCluster) activate(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout+fullBackupTimeout)
+	defer cancel()
 	err := c.runAsAdmin(ctx,
 		[]string{"health", "--wait", readyTimeout.String()},
 		[]string{"user", "grant", "bench", "read", "write", "manage", "--bucket", "*"},
 		[]string{"user", "grant", "bench", "view"},
-		[]string{"backup", "enable"})
+		[]string{"backup", "enable"},
+		[]string{"backup", "now"})
 	if err != nil {
 		return fmt.Errorf("%w\nthe log of %s ends:\n%s", err, c.Servers[0].Name, c.Servers[0].Tail(15))
 	}
