@@ -77,9 +77,14 @@ func (ch *Change) IsDelete() bool {
 	return pending != nil && item == nil
 }
 
-// CheckSpace returns ErrReplicasFull or the error of Options.CheckQuota if a linearizable write that adds
-// data to the item would fail so.
-func (c *Coordinator) CheckSpace(item causal.ItemKey, group int) error {
+// CheckSpace returns ErrReplicasFull or the error of Options.CheckQuota if ch stores a value, and a
+// linearizable write that adds data to the item would fail so.
+func (c *Coordinator) CheckSpace(item causal.ItemKey, group int, ch *Change) error {
+	// Outside a table with a stream, a value that looks like a delete marker is ordinary data.
+	isMarker := ch.IsDelete() && c.streamOf != nil && c.streamOf(item) != tableitem.Stream{}
+	if ch.IsTouch || ch.Write.Tombstone || isMarker {
+		return nil
+	}
 	if c.itemPlacement(item, group, nil).needsFullOwners() {
 		return ErrReplicasFull
 	}

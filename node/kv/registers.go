@@ -38,12 +38,12 @@ func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, err
 }
 
 // CheckSpace implements transaction.Registers.
-func (r registers) CheckSpace(ctx context.Context, item causal.ItemKey) error {
+func (r registers) CheckSpace(ctx context.Context, item causal.ItemKey, ch *coordinator.Change) error {
 	b, err := r.bucket(ctx, item.Bucket)
 	if err != nil {
 		return err
 	}
-	return r.s.coordinator.CheckSpace(item, b.ReplicationGroup)
+	return r.s.coordinator.CheckSpace(item, b.ReplicationGroup, ch)
 }
 
 // TxnRecordBucketID returns the ID of the bucket that stores transaction records.

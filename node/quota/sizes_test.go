@@ -146,6 +146,8 @@ func TestFullBucketRejectsOnlyGrowth(t *testing.T) {
 		wantOK(t, "reset counter", errOf(db.Delete(ctx, "counter", key("n"))))
 		ref := func(k string) client.ItemRef { return client.ItemRef{Bucket: "linear", Key: key(k)} }
 		wantFull(t, "transaction", errOf(db.Transactions().Write(ctx, []client.Action{ref("c").Delete(), ref("new").Put(value)})))
+		wantFull(t, "transaction with a value like a table's delete marker",
+			errOf(db.Transactions().Write(ctx, []client.Action{ref("marker").Put([]byte("{\"\":12345\n}"))})))
 		wantOK(t, "transaction of deletes",
 			errOf(db.Transactions().Write(ctx, []client.Action{ref("c").Check(client.IfPresent()), ref("d").Delete()})))
 

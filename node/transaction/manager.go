@@ -64,8 +64,8 @@ type Registers interface {
 	// Change commits a change through an owner of the item. After an error, the change may still take
 	// effect.
 	Change(context.Context, causal.ItemKey, coordinator.Change) (ChangeResult, error)
-	// CheckSpace returns an error if the item's owners cannot store more data, or its bucket is full.
-	CheckSpace(context.Context, causal.ItemKey) error
+	// CheckSpace returns an error if the change stores a value, and the item's owners or its bucket are full.
+	CheckSpace(context.Context, causal.ItemKey, *coordinator.Change) error
 	// TxnRecordBucketID returns the ID of the bucket of transaction records.
 	TxnRecordBucketID(context.Context) (uint64, error)
 }

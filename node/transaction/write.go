@@ -216,10 +216,10 @@ func (m *Manager) checkMayStart(ctx context.Context, req *Request) error {
 	// Records may use the disk reserve, so attempts that cannot succeed must not create any.
 	for i := range req.Actions {
 		a := &req.Actions[i]
-		if a.Change.TxnStep.Kind != coordinator.LockForWrite || a.Change.IsDelete() || a.Change.IsTouch {
+		if a.Change.TxnStep.Kind != coordinator.LockForWrite {
 			continue
 		}
-		if err := m.opts.Registers.CheckSpace(ctx, a.Item); err != nil {
+		if err := m.opts.Registers.CheckSpace(ctx, a.Item, &a.Change); err != nil {
 			return err
 		}
 	}
