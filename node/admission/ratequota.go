@@ -70,8 +70,8 @@ func admit(user *quota.User, api *APIRateState, cost requestCost) error {
 	return err
 }
 
-// isFreeToStart reports whether req is a delete, a digest request, or a scan. ChargeResponse
-// charges a delete that fails, and paceStream charges a scan.
+// isFreeToStart reports whether req is a delete, a digest request, a scan or the end of a turn.
+// ChargeResponse charges a delete that fails, and paceStream charges a scan.
 func isFreeToStart(req any) bool {
 	switch r := req.(type) {
 	case *pb.DeleteRequest, *pb.BatchDeleteRequest, *pb.DeleteRangeRequest, *pb.ScanRequest:
@@ -81,6 +81,9 @@ func isFreeToStart(req any) bool {
 	case *pb.ChangeRequest:
 		return r.GetDelete()
 	case *pb.TransactRequest:
+		if len(r.GetActions()) == 0 && len(r.GetToken()) == 0 {
+			return true // it only ends a turn, for which other transactions wait
+		}
 		deletes := false
 		for _, action := range r.GetActions() {
 			if action.GetWrite() != nil && !action.GetDelete() {

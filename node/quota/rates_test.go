@@ -1,6 +1,7 @@
 package quota_test
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -70,10 +71,14 @@ func (c secureCluster) limitApp(change client.UserQuotaChange) {
 
 // kv returns a client that neither retries nor chooses its node.
 func (c secureCluster) kv(user string, node int) pb.KVClient {
+	return pb.NewKVClient(c.dial(user, node))
+}
+
+func (c secureCluster) dial(user string, node int) *grpc.ClientConn {
 	conn := must(grpc.NewClient("passthrough:///"+c.ClientAddr(node), grpc.WithContextDialer(c.Dial),
 		grpc.WithTransportCredentials(credentials.NewTLS(c.tlsFor(user)))))
 	c.t.Cleanup(func() { _ = conn.Close() }) // fails only if it is closed already
-	return pb.NewKVClient(conn)
+	return conn
 }
 
 func wantNear(t *testing.T, what string, got, want float64) {
@@ -213,6 +218,27 @@ func TestWaitChangeIsLimited(t *testing.T) {
 		}
 		if admitted == 0 || admitted > 5 {
 			t.Errorf("%d of 20 waits passed a quota of 1 request per second", admitted)
+		}
+	})
+}
+
+// Other users' transactions wait for a turn until it ends or expires.
+func TestThrottledUserEndsItsTurn(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, ctx := startSecureCluster(t), t.Context()
+		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 1})
+		app := pb.NewTransactionsClient(c.dial("app", 0))
+		ticket := bytes.Repeat([]byte{1}, 33)
+		rejected := 0
+		for range 10 {
+			wantOK(t, "ending a turn", errOf(app.Transact(ctx, &pb.TransactRequest{Ticket: ticket})))
+			_, err := app.Transact(ctx, &pb.TransactRequest{Ticket: ticket, Token: []byte("token")})
+			if strings.Contains(fmt.Sprint(err), "has exceeded its quota") {
+				rejected++
+			}
+		}
+		if rejected < 5 {
+			t.Errorf("%d of 10 lookups of a token were rejected at a quota of 1 request per second", rejected)
 		}
 	})
 }
