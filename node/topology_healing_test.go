@@ -213,7 +213,9 @@ func TestHealingWaitsForObstacles(t *testing.T) {
 		c.waitHeldBack(blocked, `bucket "cache"`)
 
 		c.setHealing(&pb.SetSelfHealingRequest{SuspendMs: proto.Int64(time.Hour.Milliseconds())})
-		c.alterBucket(&pb.AlterBucketRequest{Name: "cache", W: consistencyReplicas(2)})
+		if _, err := c.Admin(0).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "cache"}); err != nil {
+			t.Fatal(err)
+		}
 		c.waitHeldBack(waiting, "suspended")
 
 		c.setHealing(&pb.SetSelfHealingRequest{SuspendMs: proto.Int64(0), MaxPerDay: proto.Uint32(1)})

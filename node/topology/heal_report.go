@@ -28,6 +28,7 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 			timers = m.timers.Load().Advance(now-last, m.sampleMembers(snap))
 		}
 		m.timers.Store(&timers)
+		m.updateFormerWs() // even while self-healing is off, because it may be turned on during the failure
 		last = now
 	}
 }
@@ -127,7 +128,7 @@ func (m *Manager) collectHealingInput(ctx context.Context, snap *metadata.Snapsh
 	now := m.opts.Clock.WallTime()
 	in := &healing.Input{
 		View: m.PlannerView(snap, liveness), Settings: snap.SelfHealing, Now: now, RecentActions: recentHealings(snap, now),
-		Reports: make(map[ring.NodeID]healing.Report),
+		Reports: make(map[ring.NodeID]healing.Report), FormerWs: m.updateFormerWs(),
 	}
 	for _, member := range snap.Epoch.Base.Members() {
 		if reply := replies[member.ID]; reply.GetHealing() != nil {

@@ -66,6 +66,7 @@ type Manager struct {
 
 	timers   atomic.Pointer[healing.Timers] // written by WatchMembers; never nil
 	lastPlan atomic.Pointer[healingPlan]
+	formerWs formerWs
 	// These fields belong to heal. nextHeal is a reading of the monotonic clock.
 	nextHeal     time.Duration
 	lastObstacle string
@@ -75,6 +76,7 @@ type Manager struct {
 func New(o Options) *Manager {
 	m := &Manager{opts: o, wake: make(chan struct{}, 1)}
 	m.timers.Store(new(healing.Timers))
+	m.formerWs.seen = o.Metadata.Snapshot() // from before the node learns what changed while it was stopped
 	return m
 }
 

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/node"
@@ -302,6 +304,9 @@ func (h *healingRun) removeObstacle(ctx context.Context) bool {
 			_, err := admin.AlterBucket(ctx, &pb.AlterBucketRequest{Name: weakBucket, R: quorum(), W: quorum()})
 			return err
 		}
+		if h.plan.Healing.WeakLevel == "W" { // a higher W would not cover the writes that the dead member may hold
+			call = h.dropWeakBucket
+		}
 	case dailyLimitObstacle:
 		call = func(ctx context.Context, admin pb.ClusterClient) error {
 			_, err := admin.SetSelfHealing(ctx, &pb.SetSelfHealingRequest{MaxPerDay: proto.Uint32(maxHealingsPerDay)})
@@ -317,6 +322,18 @@ func (h *healingRun) removeObstacle(ctx context.Context) bool {
 	for call != nil && h.callMember(ctx, call) != nil && sleep(ctx, time.Second) == nil {
 	}
 	return true
+}
+
+// dropWeakBucket may be called again after an unknown outcome.
+func (h *healingRun) dropWeakBucket(ctx context.Context, admin pb.ClusterClient) error {
+	h.truth.mu.Lock()
+	h.truth.buckets = slices.DeleteFunc(slices.Clone(h.truth.buckets), func(b *pb.Bucket) bool { return b.GetName() == weakBucket })
+	h.truth.mu.Unlock()
+	_, err := admin.DropBucket(ctx, &pb.DropBucketRequest{Name: weakBucket})
+	if status.Code(err) == codes.NotFound {
+		return nil
+	}
+	return err
 }
 
 // freeDisks deletes the files of the other program; see fillDisks.

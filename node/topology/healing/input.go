@@ -61,6 +61,8 @@ type Input struct {
 	Reports map[ring.NodeID]Report
 	// Outsiders is sorted by name.
 	Outsiders []Outsider
+	// FormerWs holds the deciding node's entries.
+	FormerWs []FormerW
 }
 
 func (in *Input) node(id ring.NodeID) planner.Node {

@@ -63,7 +63,7 @@ func (in *Input) checkLoss(dead []ring.NodeID) *Decision {
 	e, gone := in.View.Epoch, setOf(dead)
 	for _, b := range in.distinctBuckets(e) {
 		q := quorumsOf(e, b)
-		if x := e.ExposureTo(q, gone, nil); x.QuorumWrites || x.WeakWrites && len(dead) >= e.SmallestQuorum(q.N, q.W) {
+		if mayHoldOnlyCopies(e, q, dead) {
 			return blockf("%s may hold the only copies of writes to bucket %q, whose W is %d; only an operator can accept their loss",
 				in.list(dead), b.Name, e.SmallestQuorum(q.N, q.W))
 		}
@@ -73,7 +73,13 @@ func (in *Input) checkLoss(dead []ring.NodeID) *Decision {
 			}
 		}
 	}
-	return nil
+	return in.checkFormerWs(dead)
+}
+
+// mayHoldOnlyCopies reports whether the nodes could have acknowledged a write at q.W by themselves.
+func mayHoldOnlyCopies(e *ring.Epoch, q ring.Quorums, nodes []ring.NodeID) bool {
+	x := e.ExposureTo(q, setOf(nodes), nil)
+	return x.QuorumWrites || x.WeakWrites && len(nodes) >= e.SmallestQuorum(q.N, q.W)
 }
 
 // Plan returns the epoch that begins an option's rebalance, or the reason why the option is unsafe.

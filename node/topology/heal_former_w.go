@@ -1,0 +1,101 @@
+package topology
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/node/topology/healing"
+)
+
+// formerWsMetaKey names the record that holds this node's healing.FormerW entries.
+const formerWsMetaKey = "healing/former-w"
+
+// formerWs remembers the buckets whose W was raised while a member was down. The cluster metadata has only
+// the current W, which says nothing about the writes that the member acknowledged earlier.
+type formerWs struct {
+	mu   sync.Mutex
+	seen *metadata.Snapshot // the latest snapshot whose buckets have been compared
+	// lastDown holds the monotonic time at which each entry's member was last down. It is nil until loaded.
+	lastDown map[healing.FormerW]time.Duration
+	unsaved  bool
+}
+
+// updateFormerWs brings the entries up to date, and returns them. An entry lasts until its member has been
+// back for the delay, has left, or until the bucket is dropped.
+func (m *Manager) updateFormerWs() []healing.FormerW {
+	f := &m.formerWs
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	snap, now := m.opts.Metadata.Snapshot(), m.opts.View.MonotonicNow()
+	if f.lastDown == nil {
+		f.lastDown = make(map[healing.FormerW]time.Duration)
+		for _, entry := range m.loadFormerWs() {
+			f.lastDown[entry] = now
+		}
+	}
+	for _, entry := range m.raisedWhileDown(f.seen, snap) {
+		f.lastDown[entry], f.unsaved = now, true
+	}
+	f.seen = snap
+	for entry, lastDown := range f.lastDown {
+		_, exists := snap.BucketByID(entry.Bucket)
+		alive := m.opts.View.Alive(entry.Member)
+		if !exists || !snap.IsMember(entry.Member) || alive && now-lastDown >= snap.SelfHealing.Delay {
+			delete(f.lastDown, entry)
+			f.unsaved = true
+		} else if !alive {
+			f.lastDown[entry] = now
+		}
+	}
+	entries := slices.SortedFunc(maps.Keys(f.lastDown), healing.FormerW.Compare)
+	if f.unsaved {
+		f.unsaved = m.saveFormerWs(entries) != nil // the next update tries again
+	}
+	return entries
+}
+
+// raisedWhileDown returns an entry for each member that is down and each bucket whose W is higher in after.
+func (m *Manager) raisedWhileDown(before, after *metadata.Snapshot) (entries []healing.FormerW) {
+	if before == after {
+		return nil
+	}
+	for _, b := range after.Buckets() {
+		old, existed := before.BucketByID(b.ID)
+		if !existed || old.W == b.W {
+			continue
+		}
+		group := after.Epoch.Column(b.ID, b.ReplicationGroup)
+		if after.Epoch.SmallestQuorum(group, old.W) >= after.Epoch.SmallestQuorum(group, b.W) {
+			continue
+		}
+		for _, member := range after.Members() {
+			if !m.opts.View.Alive(member.ID) {
+				entries = append(entries, healing.FormerW{Member: member.ID, Bucket: b.ID, W: old.W})
+			}
+		}
+	}
+	return entries
+}
+
+func (m *Manager) loadFormerWs() (entries []healing.FormerW) {
+	raw, err := m.opts.Store.Meta(formerWsMetaKey)
+	if err == nil && len(raw) > 0 {
+		err = json.Unmarshal(raw, &entries)
+	}
+	if err != nil {
+		m.opts.Logger.Warn("self-healing failed to read the former W of buckets", "error", err)
+	}
+	return entries
+}
+
+func (m *Manager) saveFormerWs(entries []healing.FormerW) error {
+	raw, err := json.Marshal(entries)
+	if err != nil {
+		return err
+	}
+	return m.opts.Store.SetMeta(formerWsMetaKey, raw)
+}
