@@ -199,6 +199,42 @@ func TestHealingReplacesEmptyDisk(t *testing.T) {
 	})
 }
 
+// With N=2, the dead successor of a returned directory is half of the owners of its partitions.
+func TestHealingReturnsDirectoryWithTwoReplicas(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newHealingCluster(t, testcluster.Options{Nodes: 3}, "a", "b", "c")
+		c.createBucket(&pb.Bucket{Name: "pairs", N: 2, R: levelAll, W: levelAll})
+		var keys []*pb.ItemKey
+		write := func() {
+			for range 20 {
+				k := key(fmt.Sprint("pair-", len(keys)), "")
+				c.put(0, &pb.PutRequest{Bucket: "pairs", Key: k, Value: k.PartitionKey})
+				keys = append(keys, k)
+			}
+		}
+		write()
+		c.Stop(2)
+		mount := c.SnapshotDisk(2)
+		c.Wipe(2)
+		c.Start(2)
+		c.waitMembers(0, 1, 2)
+		write()
+
+		c.Stop(2)
+		mount()
+		c.Start(2)
+		if !c.waitDeparted(2) {
+			t.Fatal("the old directory was not wiped")
+		}
+		c.Start(2)
+		c.waitMembers(0, 1, 2)
+		c.checkHistory("auto -[n3] +[n3]", "auto -[n3] +[n3]")
+		for _, k := range keys {
+			c.checkValues(0, "pairs", k, string(k.PartitionKey))
+		}
+	})
+}
+
 // Each obstacle is reported and holds self-healing back until it is gone.
 func TestHealingWaitsForObstacles(t *testing.T) {
 	long.Test(t)

@@ -27,6 +27,9 @@ type Facts struct {
 	// WaitsForSpace, if set, reports whether a node cannot finish streaming for lack of disk space.
 	// Only [Epoch.MayDrop] uses it. It is not monotonic, and no acknowledged write depends on it.
 	WaitsForSpace func(NodeID) bool
+	// Excused, if set, reports whether a node cannot run until the node that wants to drop its data
+	// has done so. Only [Epoch.MayDrop] uses it. No acknowledged write depends on it.
+	Excused func(NodeID) bool
 }
 
 // complete reports whether node has finished streaming partition p for replication group n. origin
@@ -138,22 +141,30 @@ func clampQuorum(owners, want int) int { return min(max(want, 1), owners) }
 // leave fewer than N copies.
 //
 // A minority of the owners may be incomplete if they wait for disk space. Otherwise two full nodes
-// could each wait for space that only the other's drop would free.
+// could each wait for space that only the other's drop would free. Excused owners count
+// toward that minority, but a single one may also be incomplete if it is one of only two owners.
 func (e *Epoch) MayDrop(node NodeID, p, group int, facts Facts) bool {
 	owners := e.Owners(p, group)
 	if slices.Contains(owners, node) || slices.Contains(e.NextOwners(p, group), node) {
 		return false
 	}
-	waiting := 0
+	waiting, excused := 0, 0
 	for _, id := range owners {
 		if !facts.complete(id, p, group, e.Origin(p, group)) {
-			if facts.WaitsForSpace == nil || !facts.WaitsForSpace(id) {
+			switch {
+			case facts.Excused != nil && facts.Excused(id):
+				excused++
+			case facts.WaitsForSpace != nil && facts.WaitsForSpace(id):
+				waiting++
+			default:
 				return false
 			}
-			waiting++
 		}
 	}
-	return 2*waiting < len(owners)
+	if len(owners) == 2 && excused == 1 {
+		return waiting == 0
+	}
+	return 2*(waiting+excused) < len(owners)
 }
 
 // Pull describes the range streaming that an owner must perform to have complete data for a

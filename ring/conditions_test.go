@@ -188,6 +188,36 @@ func TestMayDropWithoutOwnersThatWaitForSpace(t *testing.T) {
 	}
 }
 
+func TestMayDropWithoutExcusedOwner(t *testing.T) {
+	stable, err := fiveNodeJointEpoch(t).Commit()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		owners string // for each owner: complete, excused, waiting for space or streaming
+		want   bool
+	}{
+		{"e", false},
+		{"ce", true}, {"ec", true}, {"se", false}, {"we", false}, {"ee", false}, {"cw", false},
+		{"cce", true}, {"cse", false}, {"cwe", false}, {"cee", false},
+	} {
+		owners := stable.Owners(1, len(c.owners))
+		is := func(state byte) func(NodeID) bool {
+			return func(id NodeID) bool { return c.owners[slices.Index(owners, id)] == state }
+		}
+		facts := Facts{
+			Complete: func(id NodeID, _, _ int, _ uint64) bool { return is('c')(id) },
+			Excused:  is('e'), WaitsForSpace: is('w'),
+		}
+		if stable.Origin(1, len(owners)) == 0 {
+			t.Fatalf("the first %d owners have not changed", len(owners))
+		}
+		if got := stable.MayDrop(simNodeID(0), 1, len(owners), facts); got != c.want {
+			t.Errorf("owners %s: MayDrop = %t, want %t", c.owners, got, c.want)
+		}
+	}
+}
+
 func TestPullSources(t *testing.T) {
 	joint := fiveNodeJointEpoch(t)
 	stable, err := joint.Commit()

@@ -61,7 +61,7 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 			facts.WaitsForSpace = tracker.waitsForSpace
 		}
 		if successor, ok := mv.opts.Metadata.Snapshot().Successor(mv.opts.Self); ok && !mv.opts.Members.Alive(successor) {
-			facts.WaitsForSpace = func(id ring.NodeID) bool { return id == successor } // it waits for this node's disk
+			facts.Excused = func(id ring.NodeID) bool { return id == successor } // it waits for this node's disk
 		}
 		for _, r := range DroppableRanges(e, mv.opts.Self, handedOver, facts) {
 			items, err := mv.DropRange(ctx, e, r)
