@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/internal/transfer"
 	"github.com/starling-db/starling/node/topology/planner"
@@ -57,9 +58,28 @@ func setOf(ids []ring.NodeID) map[ring.NodeID]bool {
 	return set
 }
 
-// checkLoss refuses to give up nodes that could have acknowledged a write at a bucket's W by themselves,
-// as owners or as fallbacks. They may be running behind a network partition.
+// checkLoss applies refuseLoss. A member that has just gone down is probably restarting, so it is a reason
+// to wait, and not yet one to tell the operator about a loss.
 func (in *Input) checkLoss(dead []ring.NodeID) *Decision {
+	refusal := in.refuseLoss(dead)
+	isRecent := func(id ring.NodeID) bool { return in.deadFor(id) < in.shortDelay() }
+	recent := slices.IndexFunc(dead, isRecent)
+	if refusal == nil || recent < 0 {
+		return refusal
+	}
+	if lasting := slices.DeleteFunc(slices.Clone(dead), isRecent); len(lasting) > 0 {
+		if refusal := in.refuseLoss(lasting); refusal != nil {
+			return refusal
+		}
+	}
+	id := dead[recent]
+	return waitf("%s has been dead for %v, and must return before self-healing can act",
+		in.node(id).Name, in.deadFor(id).Truncate(time.Second))
+}
+
+// refuseLoss refuses to give up nodes that could have acknowledged a write at a bucket's W by themselves,
+// as owners or as fallbacks. They may be running behind a network partition.
+func (in *Input) refuseLoss(dead []ring.NodeID) *Decision {
 	e, gone := in.View.Epoch, setOf(dead)
 	for _, b := range in.distinctBuckets(e) {
 		q := quorumsOf(e, b)
