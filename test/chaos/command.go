@@ -176,7 +176,11 @@ func runTargets(ctx context.Context, f flags) error {
 	if err != nil && !errors.Is(err, errViolation) {
 		return err
 	}
-	if engineErr := CheckContainerEngine(ctx); engineErr != nil {
+	engineErr := CheckContainerEngine(ctx)
+	if errors.Is(engineErr, context.DeadlineExceeded) {
+		return errors.Join(err, engineErr)
+	}
+	if engineErr != nil {
 		_, _ = fmt.Fprintf(f.Out, "skipped: containers: %v\n", engineErr) // best effort
 		return err
 	}

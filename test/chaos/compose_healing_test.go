@@ -16,9 +16,7 @@ import (
 // node. Each node must replace its former self without a command, and no write may be lost.
 func TestShippedClusterHealsWipedVolumes(t *testing.T) {
 	long.Test(t)
-	if err := CheckContainerEngine(t.Context()); err != nil {
-		t.Skipf("no container engine is available: %v", err)
-	}
+	requireEngine(t)
 	s := startComposeFixture(t)
 	s.writeItems("before", 40)
 	_, err := s.runCLI("cluster", "self-healing", "on", "--delay", "30s")

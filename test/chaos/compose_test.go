@@ -51,9 +51,7 @@ type composeFixture struct {
 // describes.
 func TestShippedCluster(t *testing.T) {
 	long.Test(t)
-	if err := CheckContainerEngine(t.Context()); err != nil {
-		t.Skipf("no container engine is available: %v", err)
-	}
+	requireEngine(t)
 	s := startComposeFixture(t)
 	s.logStep("started")
 	s.writeItems("before", 40)
@@ -98,9 +96,7 @@ func TestShippedCluster(t *testing.T) {
 // from the host with the certificates that the cluster generated.
 func TestShippedClusterWithTLS(t *testing.T) {
 	long.Test(t)
-	if err := CheckContainerEngine(t.Context()); err != nil {
-		t.Skipf("no container engine is available: %v", err)
-	}
+	requireEngine(t)
 	p, err := newProject(t.Context(), t.TempDir(), "starling-tls")
 	if err != nil {
 		t.Fatal(err)

@@ -20,16 +20,21 @@ type containerEngine struct {
 	composeCommand []string // docker compose, or docker-compose
 }
 
-const (
-	// engineDetectTimeout limits engine detection, and commandTimeout limits every other command.
-	engineDetectTimeout = 10 * time.Second
-	commandTimeout      = 5 * time.Minute
-)
+// commandTimeout limits each command. On a busy machine, even printing a version can take many seconds.
+const commandTimeout = 5 * time.Minute
 
 // findEngine detects a running container engine and compose. The error names the missing part.
 func findEngine(ctx context.Context) (*containerEngine, error) {
-	ctx, cancel := context.WithTimeout(ctx, engineDetectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
+	engine, err := probeEngine(ctx)
+	if err != nil && ctx.Err() != nil {
+		return nil, fmt.Errorf("the container engine did not answer: %w", ctx.Err())
+	}
+	return engine, err
+}
+
+func probeEngine(ctx context.Context) (*containerEngine, error) {
 	if _, err := runCommandContext(ctx, nil, nil, "docker", "version", "--format", "{{.Server.Version}}"); err != nil {
 		return nil, fmt.Errorf("no container engine is available: %w", err)
 	}
@@ -42,7 +47,8 @@ func findEngine(ctx context.Context) (*containerEngine, error) {
 	return nil, fmt.Errorf("neither docker compose nor docker-compose is installed: %w", last)
 }
 
-// CheckContainerEngine returns an error if a compose cluster cannot run on this machine.
+// CheckContainerEngine returns an error if a compose cluster cannot run on this machine. The error
+// wraps context.DeadlineExceeded if the engine is installed but hangs.
 func CheckContainerEngine(ctx context.Context) error {
 	_, err := findEngine(ctx)
 	return err
