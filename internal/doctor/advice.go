@@ -51,11 +51,12 @@ var adviceByReason = []struct {
 	{
 		[]string{"another node of the cluster has the name"},
 		"use a different --name; if this node has lost its data, wait until the cluster marks it dead, " +
-			"then run starling cluster replace NAME",
+			"then run starling cluster replace NAME, unless self-healing is on",
 	},
 	{
 		[]string{"not in the existing cluster yet"},
-		"run starling cluster join NAME; if the node has lost its data, run starling cluster replace NAME instead",
+		"if self-healing is on, a spare or a member that has lost its data needs no command; otherwise, " +
+			"run starling cluster join NAME, or starling cluster replace NAME if the node has lost its data",
 	},
 	{
 		[]string{"found no node of this cluster", "finds no node of its cluster"},

@@ -97,8 +97,10 @@ func (s bootstrapView) plan() (next bootstrapStep, members []Candidate, status s
 	case s.expectedMembers == 0 && s.autoJoin:
 		return stepWait, nil, "waiting to find a cluster to join"
 	case slices.ContainsFunc(s.candidates, func(c Candidate) bool { return c.Bootstrapped }):
-		return stepWait, nil, fmt.Sprintf("not in the existing cluster yet; add it with `starling cluster join %s`, "+
-			"or with `starling cluster replace %[1]s` if it was a member and has lost its data", s.selfName())
+		// This node has no cluster metadata, so it cannot know whether self-healing is on.
+		return stepWait, nil, fmt.Sprintf("not in the existing cluster yet; if self-healing is on, this node can "+
+			"replace a dead member automatically (see `starling status`); otherwise, add it with "+
+			"`starling cluster join %s`, or with `starling cluster replace %[1]s` if it was a member and has lost its data", s.selfName())
 	case s.expectedMembers == 0 && s.hasSeeds && len(s.candidates) <= 1:
 		return stepWait, nil,
 			"not in a cluster yet: found no node of this cluster at the --join addresses; check --join and --cluster"

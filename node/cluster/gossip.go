@@ -35,9 +35,12 @@ func (v *View) ValidatePeer(meta *pb.GossipMeta) error {
 		return nil
 	}
 	if member, ok := snap.MemberNamed(a.Name); ok && !v.mayShareName(snap, member, a.ID) {
+		advice := "replace the member with this node (starling cluster replace " + a.Name + ")"
+		if snap.SelfHealing.On {
+			advice = "self-healing can replace it with this node once it is marked dead"
+		}
 		return fmt.Errorf("the name %q belongs to the member with id %v, but this node has id %v; "+
-			"if that member lost its disk, replace the member with this node "+
-			"(starling cluster replace %s)", a.Name, member, a.ID, a.Name)
+			"if that member lost its disk, %s", a.Name, member, a.ID, advice)
 	}
 	return nil
 }
