@@ -171,6 +171,9 @@ type NodeTroubles struct {
 	// ForeignGossip is the number of gossip messages received from other clusters. RejectedNodes is
 	// the number of gossip messages about nodes that were refused admission.
 	ForeignGossip, RejectedNodes uint64
+	// ForeignGossipAgo and RejectedNodesAgo are the times since the last such messages. They are zero
+	// if there were none, or if the node's release does not report them.
+	ForeignGossipAgo, RejectedNodesAgo time.Duration `json:",omitempty"`
 	// StuckLocks and StuckRecords count the item locks and the transaction records that unfinished
 	// transactions left behind. The node periodically tries to clean these up, and the counts
 	// include only the ones that its last attempt failed to resolve.
@@ -342,6 +345,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
 		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
 		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs), DiskForecast: diskForecastFromProto(t.DiskForecast),
+		ForeignGossipAgo: durationFromMillis(t.ForeignGossipAgoMs), RejectedNodesAgo: durationFromMillis(t.RejectedNodesAgoMs),
 	}
 }
 

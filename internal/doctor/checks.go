@@ -126,10 +126,13 @@ func checkLoad(s *clusterState) (findings []Finding) {
 	return findings
 }
 
+// gossipWindow is how long rejected gossip is reported. A rejected node tries again within that time.
+const gossipWindow = time.Minute
+
 func checkGossip(s *clusterState) (findings []Finding) {
 	for _, n := range s.status.Nodes {
 		t := cmp.Or(n.Troubles, &client.NodeTroubles{})
-		if t.ForeignGossip > 0 {
+		if t.ForeignGossip > 0 && t.ForeignGossipAgo < gossipWindow {
 			findings = append(findings, Finding{
 				State: StateWarn, Message: "nodes of another cluster are trying to gossip with " + n.Name,
 				Help: "give all nodes of a cluster the same --cluster name, " +
@@ -137,7 +140,7 @@ func checkGossip(s *clusterState) (findings []Finding) {
 				Nodes: []string{n.Name},
 			})
 		}
-		if t.RejectedNodes > 0 {
+		if t.RejectedNodes > 0 && t.RejectedNodesAgo < gossipWindow {
 			findings = append(findings, Finding{
 				State: StateWarn, Message: n.Name + " has rejected a node that it discovered through gossip",
 				Help:  "see the log of " + n.Name + " to find out which node was rejected and why",

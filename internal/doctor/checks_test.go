@@ -222,3 +222,15 @@ func TestAdviceForOlderReleases(t *testing.T) {
 		}
 	}
 }
+
+func TestRejectedGossipIsReportedOnlyWhileItLasts(t *testing.T) {
+	for ago, want := range map[time.Duration]int{gossipWindow - time.Second: 2, gossipWindow: 0} {
+		s := healthyState()
+		s.status.Nodes[0].Troubles = &client.NodeTroubles{
+			ForeignGossip: 1, ForeignGossipAgo: ago, RejectedNodes: 1, RejectedNodesAgo: ago,
+		}
+		if got := checkGossip(&s); len(got) != want {
+			t.Errorf("%v after the last rejection: got %v, want %d findings", ago, got, want)
+		}
+	}
+}

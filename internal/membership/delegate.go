@@ -52,7 +52,7 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	}
 	_, err := d.validateNode(n)
 	if err != nil {
-		d.numRefusedNodes.Add(1)
+		d.refusedNodes.record(d.opts.Now())
 	}
 	return err
 }
@@ -75,7 +75,7 @@ func (d *delegate) NotifyMerge(peers []*memberlist.Node) error {
 		}
 	}
 	if foreignErr != nil {
-		d.numRefusedNodes.Add(1)
+		d.refusedNodes.record(d.opts.Now())
 	}
 	return foreignErr
 }

@@ -38,9 +38,11 @@ type filteringTransport struct {
 	tlsLayer *tlsconn.Layer
 	keys     *keyManager
 	log      *slog.Logger
+	now      func() time.Time
 
 	// These counters of rejected traffic are reported in Stats.
-	numForeignCluster, numInvalid, numExcessStreams    atomic.Uint64
+	foreignCluster                                     eventCounter
+	numInvalid, numExcessStreams                       atomic.Uint64
 	foreignClusterLogLimiter, invalidTrafficLogLimiter rate.Sometimes
 
 	packets     chan *memberlist.Packet
@@ -63,7 +65,7 @@ func clusterLabel(cluster string) string { return labelPrefix + cluster }
 
 func newFilteringTransport(inner memberlist.Transport, o Options) *filteringTransport {
 	g := &filteringTransport{
-		Transport: inner, label: clusterLabel(o.Cluster), tlsLayer: o.TLS, log: o.Logger,
+		Transport: inner, label: clusterLabel(o.Cluster), tlsLayer: o.TLS, log: o.Logger, now: o.Now,
 		keys:                     &keyManager{now: o.Now},
 		foreignClusterLogLimiter: rate.Sometimes{Interval: logInterval},
 		invalidTrafficLogLimiter: rate.Sometimes{Interval: logInterval},
@@ -157,7 +159,7 @@ func (g *filteringTransport) admitStream(c *inboundStream) {
 // recordWrongLabel counts and logs traffic that does not carry this cluster's label.
 func (g *filteringTransport) recordWrongLabel(label string, from net.Addr) {
 	if cluster, ours := strings.CutPrefix(label, labelPrefix); ours {
-		n := g.numForeignCluster.Add(1)
+		n := g.foreignCluster.record(g.now())
 		g.foreignClusterLogLimiter.Do(func() {
 			g.log.Warn("rejected gossip from another cluster",
 				"cluster", cluster, "from", addrText(from), "refused_so_far", n)

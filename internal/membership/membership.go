@@ -47,7 +47,8 @@ type Membership struct {
 	// readyAnnouncePending is set by AnnounceReadyDirectly, and cleared by rejoinLoop.
 	readyAnnouncePending atomic.Bool
 
-	numRefusedNodes, numAddressConflicts, numRejoins atomic.Uint64
+	refusedNodes                    eventCounter
+	numAddressConflicts, numRejoins atomic.Uint64
 
 	// inbox holds memberlist's notifications until dispatchLoop processes them.
 	inbox eventQueue
@@ -188,6 +189,9 @@ type Stats struct {
 	ForeignClusterTraffic, InvalidTraffic, ExcessStreams uint64
 	// RefusedNodes counts messages about nodes that had malformed metadata or failed validation.
 	RefusedNodes uint64
+	// ForeignClusterTrafficAgo and RefusedNodesAgo are the times since those counters last increased,
+	// or 0 if they never did.
+	ForeignClusterTrafficAgo, RefusedNodesAgo time.Duration
 	// AddressConflicts counts how often one node ID was seen at two addresses. Conflicts occur for
 	// a few seconds after an address change, or when two nodes run on copies of one data directory.
 	AddressConflicts uint64
@@ -201,12 +205,15 @@ type Stats struct {
 func (m *Membership) Stats() Stats {
 	ciphers := m.transport.keys.current.Load()
 	return Stats{
-		ForeignClusterTraffic: m.transport.numForeignCluster.Load(),
+		ForeignClusterTraffic: m.transport.foreignCluster.count.Load(),
 		InvalidTraffic:        m.transport.numInvalid.Load(),
 		ExcessStreams:         m.transport.numExcessStreams.Load(),
-		RefusedNodes:          m.numRefusedNodes.Load(),
+		RefusedNodes:          m.refusedNodes.count.Load(),
 		AddressConflicts:      m.numAddressConflicts.Load(),
 		Rejoins:               m.numRejoins.Load(),
 		Encrypted:             ciphers != nil && ciphers.encryptionKey != nil,
+
+		ForeignClusterTrafficAgo: m.transport.foreignCluster.since(m.opts.Now()),
+		RefusedNodesAgo:          m.refusedNodes.since(m.opts.Now()),
 	}
 }

@@ -138,6 +138,10 @@ func TestOtherClustersNameIsRefused(t *testing.T) {
 		if ours.Stats().ForeignClusterTraffic == 0 {
 			t.Error("gossip of another cluster was not counted")
 		}
+		time.Sleep(2 * time.Minute)
+		if ago := ours.Stats().ForeignClusterTrafficAgo; ago > 10*time.Second {
+			t.Errorf("the other cluster keeps trying, but its latest attempt was %v ago", ago)
+		}
 	})
 }
 

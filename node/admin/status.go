@@ -301,7 +301,9 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 		Stalls:         s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic,
 		RejectedNodes: gossip.RefusedNodes,
 		StuckLocks:    uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
-		DiskForecast: s.diskForecast(),
+		DiskForecast:       s.diskForecast(),
+		ForeignGossipAgoMs: gossip.ForeignClusterTrafficAgo.Milliseconds(),
+		RejectedNodesAgoMs: gossip.RefusedNodesAgo.Milliseconds(),
 	}
 	out.Links, out.UdpBlocked = s.linkTroubles(), s.gossip.UDPBlocked()
 	out.ExpiringTokens = s.access.Manager().ExpiringTokens(s.clock.WallTime())

@@ -3385,9 +3385,13 @@ type NodeTroubles struct {
 	// The users that the node has recently held to their rate quotas.
 	ThrottledUsers []*ThrottledUser `protobuf:"bytes,23,rep,name=throttled_users,json=throttledUsers,proto3" json:"throttled_users,omitempty"`
 	// True if the node has recently received gossip over TCP but none over UDP.
-	UdpBlocked    bool `protobuf:"varint,24,opt,name=udp_blocked,json=udpBlocked,proto3" json:"udp_blocked,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UdpBlocked bool `protobuf:"varint,24,opt,name=udp_blocked,json=udpBlocked,proto3" json:"udp_blocked,omitempty"`
+	// The time since foreign_gossip last increased, in milliseconds.
+	ForeignGossipAgoMs int64 `protobuf:"varint,25,opt,name=foreign_gossip_ago_ms,json=foreignGossipAgoMs,proto3" json:"foreign_gossip_ago_ms,omitempty"`
+	// The time since rejected_nodes last increased, in milliseconds.
+	RejectedNodesAgoMs int64 `protobuf:"varint,26,opt,name=rejected_nodes_ago_ms,json=rejectedNodesAgoMs,proto3" json:"rejected_nodes_ago_ms,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *NodeTroubles) Reset() {
@@ -3551,6 +3555,20 @@ func (x *NodeTroubles) GetUdpBlocked() bool {
 		return x.UdpBlocked
 	}
 	return false
+}
+
+func (x *NodeTroubles) GetForeignGossipAgoMs() int64 {
+	if x != nil {
+		return x.ForeignGossipAgoMs
+	}
+	return 0
+}
+
+func (x *NodeTroubles) GetRejectedNodesAgoMs() int64 {
+	if x != nil {
+		return x.RejectedNodesAgoMs
+	}
+	return 0
 }
 
 // LinkTrouble is a node's view of another member that it cannot reach, or reaches poorly.
@@ -6221,7 +6239,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xaa\x06\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\x90\a\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
@@ -6244,7 +6262,9 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0fexpiring_tokens\x18\x16 \x03(\v2\x1a.starling.v1.ExpiringTokenR\x0eexpiringTokens\x12C\n" +
 	"\x0fthrottled_users\x18\x17 \x03(\v2\x1a.starling.v1.ThrottledUserR\x0ethrottledUsers\x12\x1f\n" +
 	"\vudp_blocked\x18\x18 \x01(\bR\n" +
-	"udpBlocked\"\xfa\x01\n" +
+	"udpBlocked\x121\n" +
+	"\x15foreign_gossip_ago_ms\x18\x19 \x01(\x03R\x12foreignGossipAgoMs\x121\n" +
+	"\x15rejected_nodes_ago_ms\x18\x1a \x01(\x03R\x12rejectedNodesAgoMs\"\xfa\x01\n" +
 	"\vLinkTrouble\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\fR\x06nodeId\x121\n" +
 	"\bliveness\x18\x02 \x01(\x0e2\x15.starling.v1.LivenessR\bliveness\x12\x1b\n" +

@@ -159,6 +159,27 @@ func TestSelfHealingIsExplained(t *testing.T) {
 	})
 }
 
+// A node restarts with an empty disk before its peers have noticed its crash, so they reject it at first.
+func TestAdviceAfterFastWipe(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		const warning = "has rejected a node"
+		c := startHealingCluster(t, testcluster.Options{Nodes: 3})
+		c.Crash(2)
+		c.Wipe(2)
+		c.Start(2)
+		for range 6 { // without self-healing, the rejections and the warning continue
+			time.Sleep(30 * time.Second)
+			c.want("doctor", cmdenv.ExitCheckFailed, warning)
+		}
+		c.wantTexts("the log of n3", c.Log(2), "if self-healing is on", "starling cluster replace n3")
+
+		c.want("cluster self-healing on --delay 10s", 0)
+		c.await("cluster history", "committed (automatic)")
+		time.Sleep(time.Minute)
+		c.want("doctor", 0, "!"+warning)
+	})
+}
+
 func TestAbortOfSelfHealing(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := startHealingCluster(t, testcluster.Options{Nodes: 5})

@@ -50,6 +50,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.NodeSecurity](): "tls client_tls auth insecure open_to? trusted_cas? " +
 		"certificate_expires? certificate_renews? ca_expires?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
+		"foreign_gossip_ago_ms? rejected_nodes_ago_ms? " +
 		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? udp_blocked? " +
 		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms? disk_forecast?",
 	reflect.TypeFor[client.DiskForecast](): "full_in_ms bytes_per_hour buckets",
