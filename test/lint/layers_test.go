@@ -46,6 +46,7 @@ var layers = []layer{
 	{"internal/timespan", 0, nil},
 	{"cmd/starling/internal/timestamp", 0, nil},
 	{"internal/workers", 0, nil},
+	{"internal/bufpool", 0, nil},
 	{"internal/backup/store", 0, nil},
 	{"internal/limit/adaptive", 0, nil},
 	{"internal/limit/inflight", 0, nil},
@@ -63,7 +64,7 @@ var layers = []layer{
 	{"internal/limit/budget", 1, []string{"internal/workers"}},
 	{"internal/security/keyring", 1, []string{"proto"}},
 	{"internal/security/tlsconn", 1, []string{"internal/security/identity"}},
-	{"internal/transport/wire", 1, []string{"proto", "internal/protolimit"}},
+	{"internal/transport/wire", 1, []string{"proto", "internal/bufpool", "internal/protolimit"}},
 
 	{"internal/wan", 2, []string{"ring"}},
 	{"storage", 2, []string{
@@ -91,7 +92,7 @@ var layers = []layer{
 		"internal/tableitem",
 		"internal/wan",
 		"internal/delivery",
-		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/register", "internal/workers",
+		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/bufpool", "internal/register", "internal/workers",
 		"internal/sessiontoken", "internal/index", "internal/deadspan",
 	}},
 	{"hinted", 3, []string{
@@ -107,7 +108,7 @@ var layers = []layer{
 		"internal/protolimit",
 	}},
 	{"internal/transport", 3, []string{
-		"proto", "internal/backoff", "internal/security/tlsconn", "internal/transport/frames",
+		"proto", "internal/backoff", "internal/bufpool", "internal/security/tlsconn", "internal/transport/frames",
 		"internal/transport/wire", "internal/workers",
 	}},
 
