@@ -41,6 +41,11 @@ func (s *Store) RecordSize(k Key) int {
 	return r.valueSize()
 }
 
+// CachedRecordSize is like RecordSize for an item in the cache, and never blocks.
+func (s *Store) CachedRecordSize(k Key) (size int, cached bool) {
+	return s.engine.cache.recordSize(stripeIndex(k.Token), AppendKey(make([]byte, 0, 128), k))
+}
+
 // viewWithinBudget calls visit with the value under key, within the memory limit
 // Options.LargeReadMemoryBytes. It must know the size of a value before loading it, which Pebble's Get
 // does not allow, so it uses an iterator. A large value is in a blob file or a memtable, so the

@@ -52,6 +52,9 @@ type PutRequest struct {
 	TimestampAbove causal.HLC
 	// Epoch is the ring epoch in which the request was routed. Hints record it.
 	Epoch uint64
+	// FromClientBatch is set if PutBatch applies a client's batch, and not a group of single writes. A
+	// new item then bypasses a full cache.
+	FromClientBatch bool
 }
 
 // likelyReplacesAllVersions reports whether p will probably replace all stored versions, in which
@@ -241,11 +244,11 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	return PutResult{State: next, Version: v, PredecessorHashes: s.predecessorHashes(it, &p)}, nil
 }
 
-// mergeWithBaseState returns the state on which the put builds: the stored state, merged with any earlier
-// writes that the caller supplied in p.BaseState.
+// mergeWithBaseState returns the state on which the put builds: the stored state, with any earlier
+// writes of the same batch or those that the caller supplied in p.BaseState.
 func (s *Store) mergeWithBaseState(it *itemUpdate, p *PutRequest) causal.State {
 	if p.BaseState == nil {
-		return it.old.state
+		return it.new.state
 	}
 	return s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: *p.BaseState, Group: p.Group})
 }

@@ -5,8 +5,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/workers"
 )
 
 const (
@@ -16,6 +18,12 @@ const (
 	// maxBatchReadBytes limits the total size of the existing items that one call of PutBatch
 	// reads. Once the limit is reached, the remaining puts are skipped.
 	maxBatchReadBytes = 4 << 20
+	// maxGroupedItemBytes limits the stored items that a group of single writes changes. The other
+	// writes would have to wait while a large state crosses the network.
+	maxGroupedItemBytes = 32 << 10
+	// maxSerialLoadTime is how long a group of single writes reads items one after another, which is
+	// cheapest if they are in memory. It then reads the remaining ones in parallel.
+	maxSerialLoadTime = 200 * time.Microsecond
 )
 
 // BatchPutResult is the result of one put in a call of PutBatch.
@@ -23,13 +31,17 @@ type BatchPutResult struct {
 	PutResult
 	// Written is false if the put had no effect.
 	Written bool
+	// Superseded is set if a later put of the batch replaced the version, which was therefore not stored.
+	Superseded bool
 }
 
 // PutBatch is Put for many items, with one Pebble batch and one Commit. puts must be sorted by key.
-// All puts must have the same Policy and Sync, and none may have a TTL update or hint targets.
+// All puts must have the same Policy, Sync and FromClientBatch, and none may have a TTL update or hint
+// targets. Under last-write-wins, the puts of one key build on each other, and only the last state is
+// stored. The PredecessorHashes of each identify the state before the batch.
 //
 // PutBatch handles only the common case. It skips a put that is invalid, is a retry, exceeds a
-// limit, or has the same key as the preceding put. It also skips a put if the item is corrupt or
+// limit, or repeats a key under another policy. It also skips a put if the item is corrupt or
 // has a writer ID that is reused across restarts (see ActorAllocator). It may skip a put that does
 // not replace every version of a large item. The caller passes skipped puts to Put, which reports
 // the reason for any failure.
@@ -54,7 +66,9 @@ func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResu
 		sizeBytes += puts[i].storedSize()
 	}
 	s.engine.throttleWrite(ctx, sizeBytes)
-	s.engine.extendKeyFilter(len(puts))
+	if puts[0].FromClientBatch {
+		s.engine.extendKeyFilter(len(puts))
+	}
 	stripes := sortedStripes(len(puts), func(i int) uint64 { return puts[i].Key.Token })
 	if err := s.engine.lockStripes(ctx, stripes...); err != nil {
 		return nil, Commit{}, err
@@ -77,26 +91,58 @@ func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResu
 }
 
 // loadPutBatch loads the item of each put and assigns its actor (writer ID). The entry of a skipped
-// put is nil. The caller must hold the latches.
+// put is nil, and puts that build on each other share an entry. The caller must hold the latches.
 func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpdate {
+	items := s.loadItems(puts)
+	for i, it := range items {
+		switch p := &puts[i]; {
+		case repeatsKey(puts, i) && p.Policy == causal.LastWriteWins:
+			items[i] = items[i-1]
+		case it == nil:
+		case !p.FromClientBatch && p.Policy != causal.LastWriteWins && it.old.state.Size() > maxGroupedItemBytes,
+			s.actors.assignActor(ctx, it) != nil, it.new.actorProcessID != s.engine.processID:
+			items[i] = nil
+		default:
+			it.skipCache = p.FromClientBatch && !it.exists && !s.engine.cache.admitsFromBatch(len(p.Write.Value))
+		}
+	}
+	return items
+}
+
+func repeatsKey(puts []PutRequest, i int) bool {
+	return i > 0 && puts[i].Key.compare(&puts[i-1].Key) == 0
+}
+
+// loadItems loads the item of the first put of each key. The entry is nil if that fails.
+func (s *Store) loadItems(puts []PutRequest) []*itemUpdate {
+	items := make([]*itemUpdate, len(puts))
 	reader := pointReader{engine: s.engine}
 	defer reader.close()
-	items, read, loadedBytes := make([]*itemUpdate, len(puts)), reader.read, 0
+	read, start, loadedBytes := reader.read, time.Now(), 0
+	var uncached []int
 	for i := 0; i < len(puts) && loadedBytes < maxBatchReadBytes; i++ {
-		key := &puts[i].Key
-		if key.Validate() != nil || i > 0 && key.compare(&puts[i-1].Key) == 0 {
+		p := &puts[i]
+		if p.Key.Validate() != nil || repeatsKey(puts, i) {
 			continue
 		}
-		reader.allowSummary = puts[i].likelyReplacesAllVersions()
-		it, err := s.items.load(*key, read)
-		if err != nil {
-			continue
+		if !p.FromClientBatch && reader.hasRead && time.Since(start) > maxSerialLoadTime {
+			if _, cached := s.CachedRecordSize(p.Key); !cached {
+				uncached = append(uncached, i)
+				continue
+			}
 		}
-		loadedBytes += it.old.state.Size()
-		if s.actors.assignActor(ctx, it) == nil && it.new.actorProcessID == s.engine.processID {
-			it.skipCache = !it.exists && !s.engine.cache.admitsFromBatch(len(puts[i].Write.Value))
-			items[i] = it
+		reader.allowSummary = p.likelyReplacesAllVersions()
+		if items[i], _ = s.items.load(p.Key, read); items[i] != nil {
+			loadedBytes += items[i].old.state.Size()
 		}
+	}
+	if len(uncached) > 0 {
+		workers.ParallelFor(len(uncached), func(n int) {
+			i := uncached[n]
+			reader := pointReader{engine: s.engine, allowSummary: puts[i].likelyReplacesAllVersions()}
+			defer reader.close()
+			items[i], _ = s.items.load(puts[i].Key, reader.read)
+		})
 	}
 	return items
 }
@@ -105,8 +151,8 @@ func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpda
 func isValidBatch(puts []PutRequest) bool {
 	for i := range puts {
 		p := &puts[i]
-		if p.Policy != puts[0].Policy || p.Sync != puts[0].Sync || p.TTLUpdate != nil ||
-			len(p.FallbackFor)+len(p.HintTargets) > 0 || i > 0 && puts[i-1].Key.compare(&p.Key) > 0 {
+		if p.Policy != puts[0].Policy || p.Sync != puts[0].Sync || p.FromClientBatch != puts[0].FromClientBatch ||
+			p.TTLUpdate != nil || len(p.FallbackFor)+len(p.HintTargets) > 0 || i > 0 && puts[i-1].Key.compare(&p.Key) > 0 {
 			return false
 		}
 	}
@@ -132,18 +178,27 @@ func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []
 	results := make([]BatchPutResult, len(puts))
 	for {
 		boundary := s.segments.lastBoundary.Load()
+		previous := -1 // the last put that created a version
 		for i, it := range items {
 			if it == nil {
 				continue
+			}
+			if i == 0 || it != items[i-1] {
+				it.new.state = it.old.state
 			}
 			result, err := s.createVersion(clock, it, puts[i])
 			if _, atBound := errors.AsType[*causal.BoundError](err); atBound {
 				return nil, err
 			}
 			results[i] = BatchPutResult{}
-			if err == nil && !result.AlreadyApplied && !it.needsOldValues(result.State) {
-				results[i] = BatchPutResult{PutResult: result, Written: true}
+			if err != nil || result.AlreadyApplied || it.needsOldValues(result.State) {
+				continue
 			}
+			results[i] = BatchPutResult{PutResult: result, Written: true}
+			if previous >= 0 && items[previous] == it {
+				results[previous].Superseded = true
+			}
+			previous = i
 		}
 		if s.segments.lastBoundary.Load() == boundary {
 			return results, nil
@@ -158,14 +213,22 @@ func (s *Store) applyPutBatch(
 ) (*inFlightCommit, error) {
 	stateBytes := 0
 	for i := range results {
-		stateBytes += results[i].State.Size()
+		if !results[i].Superseded {
+			stateBytes += results[i].State.Size()
+		}
 	}
 	b := s.engine.newSizedBatch(len(puts), stateBytes)
 	b.segmentLogLocked = true
 	before := make([]causal.State, len(puts))
 	for i, it := range items {
 		r := &results[i]
-		if r.Written = r.Written && s.items.admitPut(it, &puts[i], b.Len()) == nil; !r.Written {
+		if !r.Written || r.Superseded {
+			continue
+		}
+		if s.items.admitPut(it, &puts[i], b.Len()) != nil {
+			for same := i; same >= 0 && items[same] == it; same-- {
+				results[same] = BatchPutResult{}
+			}
 			continue
 		}
 		before[i] = it.old.state

@@ -1,16 +1,21 @@
 package storage
 
 import (
+	"bytes"
+	crand "crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -24,7 +29,7 @@ func sortPuts(puts []PutRequest) {
 func (s *testStore) newPuts(prefix string, n int, value string) []PutRequest {
 	puts := make([]PutRequest, n)
 	for i := range puts {
-		puts[i] = PutRequest{Key: testKey(fmt.Sprint(prefix, i), ""), Write: s.newWrite(value), Sync: true}
+		puts[i] = PutRequest{Key: testKey(fmt.Sprint(prefix, i), ""), Write: s.newWrite(value), Sync: true, FromClientBatch: true}
 	}
 	sortPuts(puts)
 	return puts
@@ -52,7 +57,8 @@ func countWritten(results []BatchPutResult) (n int) {
 func describeVersions(s causal.State) string {
 	var versions []string
 	for _, v := range s.Versions {
-		versions = append(versions, fmt.Sprintf("%v %t %t %q", v.RequestID, v.Tombstone, v.ExpiresAt != 0, v.Value))
+		versions = append(versions,
+			fmt.Sprintf("%v %t %t %q %v", v.RequestID, v.Tombstone, v.ExpiresAt != 0, v.Value, v.Past.Replaced()))
 	}
 	slices.Sort(versions)
 	return strings.Join(versions, "\n")
@@ -148,7 +154,10 @@ func (m *putBatchModel) checkRandomBatch(t *testing.T) {
 	for i, p := range pairs {
 		want, err := m.oracle.putAndWait(t, p.single)
 		outcome, duplicate := putOutcome(want, err), i > 0 && compareKeys(puts[i].Key, puts[i-1].Key) == 0
-		if results[i].Written != (outcome == "written" && !duplicate) {
+		if results[i].Superseded {
+			m.outcomes["superseded"]++
+		}
+		if results[i].Written != (outcome == "written" && (!duplicate || m.policy == causal.LastWriteWins)) {
 			t.Fatalf("Written is %t, but the oracle reports %s (duplicate: %t)", results[i].Written, outcome, duplicate)
 		}
 		got := results[i].PutResult
@@ -157,7 +166,10 @@ func (m *putBatchModel) checkRandomBatch(t *testing.T) {
 				t.Fatalf("Put of a skipped write: %s, want %s", putOutcome(got, err), outcome)
 			}
 		}
-		if got, want := describeVersions(got.State), describeVersions(want.State); got != want {
+		// A skipped retry sees the batch's later puts of its key, which the oracle has yet to apply.
+		isOvertaken := !results[i].Written && m.policy == causal.LastWriteWins &&
+			i+1 < len(puts) && compareKeys(puts[i].Key, puts[i+1].Key) == 0
+		if got, want := describeVersions(got.State), describeVersions(want.State); got != want && !isOvertaken {
 			t.Fatalf("versions:\n%s\nwant:\n%s", got, want)
 		}
 		m.outcomes[outcome]++
@@ -181,7 +193,7 @@ func (s *testStore) putBatchAndCheckRecords(t *testing.T, puts []PutRequest) []B
 	results := s.putBatch(t, puts)
 	after := s.itemRecords(t)
 	for i, r := range results {
-		if !r.Written {
+		if !r.Written || r.Superseded {
 			continue
 		}
 		if s.get(t, puts[i].Key).Digest() != r.State.Digest() || r.Version.RequestID != puts[i].Write.RequestID {
@@ -209,6 +221,9 @@ func TestPutBatchMatchesSinglePuts(t *testing.T) {
 				}
 			}
 			m.store.checkCache(t)
+			if n := m.outcomes["superseded"]; (n > 0) != (policy == causal.LastWriteWins) {
+				t.Errorf("%d puts were superseded", n)
+			}
 			m.store.checkHintUsage(t)
 			for _, outcome := range []string{
 				"written", "retry", "*storage.ItemLimitError", "*storage.KeySizeError", "*storage.CorruptRecordError",
@@ -268,9 +283,56 @@ func TestPutBatchOnFullDisk(t *testing.T) {
 	s := openWithDiskReserve(t, mem)
 	setFreeDiskBytes(mem, testDiskReserve/2)
 	s.engine.space.poll(0)
-	if n := countWritten(s.putBatchAndCheckRecords(t, s.newPuts("k", 20, "v"))); n != 0 {
+	puts := append(s.newPuts("k", 20, "v"), s.newPuts("k", 20, "w")...)
+	sortPuts(puts)
+	for i := range puts {
+		puts[i].Policy = causal.LastWriteWins
+	}
+	if n := countWritten(s.putBatchAndCheckRecords(t, puts)); n != 0 {
 		t.Errorf("wrote %d items", n)
 	}
+}
+
+func TestGroupReadsItemsInParallel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const readTime, size = time.Millisecond, 20
+		var slow atomic.Bool
+		fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpFileReadAt && slow.Load() {
+				time.Sleep(readTime)
+			}
+			return nil
+		}))
+		s := openTestStore(t, fs, withItemCache(-1))
+		value := make([]byte, 3<<10)
+		for i := range 20 { // spreads the items of the group over many blocks
+			puts := s.newPuts(fmt.Sprint("k", i, "-"), size, "")
+			for j := range puts {
+				puts[j].Write.Value = bytes.Clone(value)
+				_, _ = crand.Read(puts[j].Write.Value)
+			}
+			s.putBatch(t, puts)
+		}
+		must(t, dbOf(s.engine).Flush())
+		s.get(t, testKey("k1-0", "")) // opens the files
+		slow.Store(true)
+		defer slow.Store(false)
+		elapsed := func(prefix string, fromClientBatch bool) time.Duration {
+			puts, start := s.newPuts(prefix, size, "new"), time.Now()
+			for i := range puts {
+				puts[i].FromClientBatch = fromClientBatch
+			}
+			for _, r := range s.putBatch(t, puts) {
+				if len(r.State.Versions) != 2 {
+					t.Fatalf("a put missed the stored version: %s", describeVersions(r.State))
+				}
+			}
+			return time.Since(start)
+		}
+		if group, serial := elapsed("k2-", false), elapsed("k3-", true); group == 0 || group > serial/3 {
+			t.Errorf("a group took %v, and reading one item after another took %v", group, serial)
+		}
+	})
 }
 
 func TestPutBatchAtClockBoundWritesNothing(t *testing.T) {

@@ -31,6 +31,7 @@ type pointReader struct {
 	// allowSummary lets the read method return a large record without its values (see write_summary.go).
 	allowSummary bool
 	it           *pebble.Iterator // opened by the first read
+	hasRead      bool             // a lookup has reached Pebble
 }
 
 func (r *pointReader) read(key []byte) ([]byte, error) {
@@ -44,6 +45,7 @@ func (r *pointReader) read(key []byte) ([]byte, error) {
 // filter requires the item's latch, so lookup can be called without the latch.
 func (r *pointReader) lookup(key []byte) (value []byte, err error) {
 	e := r.engine
+	r.hasRead = true
 	allowSummary := r.allowSummary && e.summaries.inUse.Load()
 	if r.it == nil {
 		useFilters := bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes)
