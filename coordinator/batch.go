@@ -9,12 +9,12 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// PutBatch and GetBatch handle only the common case: the ring is stable, this node owns the item,
-// all its owners are up, and every replica that is asked succeeds. They leave all other items to
-// Put and Get, so fallbacks, replanning, read repair and error reporting are implemented once.
+// Groups of writes and GetBatch handle only the common case: the ring is stable, this node owns the item,
+// all its owners are up, and every replica that is asked succeeds. They leave all other items to the
+// single path, so fallbacks, replanning, read repair and error reporting are implemented once.
 
-// maxBatchTimeout is the longest that a batch waits for a replica to answer. After that, the caller
-// retries the affected items with Put or Get, which can use other nodes.
+// maxBatchTimeout is the longest that a batch waits for a replica to answer. After that, the affected
+// items take the single path, which can use other nodes.
 const maxBatchTimeout = 500 * time.Millisecond
 
 // BatchReplicas gives the coordinator access to many items of a replica at once. The asynchronous
@@ -23,10 +23,11 @@ type BatchReplicas interface {
 	// SupportsBatches reports whether all members serve WriteBatch and ReadDigests.
 	SupportsBatches() bool
 	// CreateVersions writes new versions to the local replica, and returns before they are durable.
+	// The writes must be in storage order. It skips those that need CreateVersion, such as retries.
 	// After an error, nothing was written, unless LocalReplica.IsDiskFailure is true.
-	CreateVersions(context.Context, BatchSettings, []BatchWrite) (CreatedBatch, error)
+	CreateVersions(context.Context, BatchSettings, []*BatchWrite) (CreatedBatch, error)
 	// WriteBatch merges states into another owner's replica. Unless the request fails as a whole,
-	// done receives one outcome per state.
+	// done receives one outcome per state, and the encoded states are no longer in use.
 	WriteBatch(
 		ctx context.Context, to ring.NodeID, scope BatchSettings, states []*BatchItemState,
 		done func([]WriteOutcome, error),
@@ -49,6 +50,8 @@ type BatchSettings struct {
 	Policy causal.Policy // how concurrent versions are resolved
 	// Sync requires replicas to fsync the writes before acknowledging them.
 	Sync bool
+	// Bulk is set for the writes of a client's batch, whose new items may bypass the caches.
+	Bulk bool
 }
 
 // BatchWrite is one put or delete in a batch.
@@ -69,11 +72,14 @@ type CreatedBatch struct {
 // BatchItemState is an item's state after a write in a batch.
 type BatchItemState struct {
 	// Written is false if the write was skipped and had no effect. The other fields are then unset.
-	Written      bool
+	Written bool
+	// Superseded is set if the next written state is of the same item and replaces this one. Only
+	// that state is stored and sent, and this one shares its outcomes.
+	Superseded   bool
 	Item         causal.ItemKey
 	State        causal.State
 	Version      causal.Version // the new version
-	EncodedState []byte         // encoding of State, set by the first WriteBatch that sends it
+	EncodedState []byte         // encoding of State, which the coordinator sets for WriteBatch
 
 	PredecessorHashes []byte // identifies the overwritten state; see CreatedVersion.PredecessorHashes
 }
@@ -115,11 +121,36 @@ type batchPlacer struct {
 // and resolves its replication group.
 func (c *Coordinator) newBatchPlacer(scope BatchSettings) *batchPlacer {
 	epoch := c.cluster.Epoch()
-	if epoch.Joint() || scope.Policy == causal.Linear || !c.batchReplicas.SupportsBatches() {
+	if c.batchObstacle(epoch, scope.Policy) != "" {
 		return nil
 	}
 	scope.Epoch, scope.Group = epoch.Number, epoch.Column(scope.Bucket, scope.Group)
 	return &batchPlacer{c: c, epoch: epoch, settings: scope, indexByPartition: make(map[int]int)}
+}
+
+// batchObstacle returns the reason why no item can be part of a batch or a group, or "".
+func (c *Coordinator) batchObstacle(epoch *ring.Epoch, policy causal.Policy) string {
+	switch {
+	case policy == causal.Linear:
+		return reasonOperation
+	case epoch.Joint():
+		return reasonRebalance
+	case !c.batchReplicas.SupportsBatches():
+		return reasonUpgrade
+	}
+	return ""
+}
+
+// batchObstacle returns the reason why the items with this placement cannot be part of a batch or a
+// group, or "".
+func (pl *placement) batchObstacle() string {
+	switch {
+	case pl.selfIndex < 0 || pl.selfIndex >= pl.numOwners:
+		return reasonNotOwner
+	case slices.ContainsFunc(pl.health[:pl.numOwners], func(h Health) bool { return h != Up }):
+		return reasonOwnerDown
+	}
+	return ""
 }
 
 // placementIndexFor finds the owners and fallbacks of a ring token, and returns the index of their entry in
@@ -143,8 +174,7 @@ func (p *batchPlacer) placementIndexFor(token ring.Token) int {
 // canBatch reports whether a batch may handle the items with placement pl: the ring is unchanged,
 // this node owns the items, and all their owners are up.
 func (p *batchPlacer) canBatch(pl *placement) bool {
-	return pl.epoch == p.epoch && pl.selfIndex >= 0 && pl.selfIndex < pl.numOwners &&
-		!slices.ContainsFunc(pl.health[:pl.numOwners], func(h Health) bool { return h != Up })
+	return pl.epoch == p.epoch && pl.batchObstacle() == ""
 }
 
 // batchTimeout returns how long a batch waits for replicas to answer. It leaves at least half of the

@@ -129,6 +129,11 @@ type Metrics interface {
 	RecordAsyncReadRepair()    // a state was sent to a stale replica after the reply
 	RecordHedgedRead()         // a hedged read was sent
 	RecordFallbackWrite()      // a write was sent to a fallback instead of an owner
+	// RecordWriteGroup is called for each group, with its number of writes.
+	RecordWriteGroup(writes int)
+	// RecordUngroupedWrite is called for each put or delete that takes the single path, from the start
+	// or after it has left its group.
+	RecordUngroupedWrite(reason string)
 	// RecordPaxosRound is called when a majority has accepted a proposal. Its argument is true if
 	// the Paxos round needed only one network round trip.
 	RecordPaxosRound(once bool)

@@ -40,6 +40,7 @@ func newTestCoordinator(o testOptions) *Coordinator {
 	}
 	return New(Options{
 		Cluster: view, Peers: view, Replicas: replicas, Local: replicas, Clock: clock,
+		Batches:   fakeBatches{single: replicas},
 		Admission: noopAdmission{}, Workers: goroutineWorkers{}, Metrics: noopMetrics{},
 		Log: slog.New(slog.DiscardHandler),
 	})
@@ -170,8 +171,10 @@ func (goroutineWorkers) Go(f func()) { go f() }
 
 type noopMetrics struct{}
 
-func (noopMetrics) RecordBlockingReadRepair() {}
-func (noopMetrics) RecordAsyncReadRepair()    {}
-func (noopMetrics) RecordHedgedRead()         {}
-func (noopMetrics) RecordFallbackWrite()      {}
-func (noopMetrics) RecordPaxosRound(bool)     {}
+func (noopMetrics) RecordBlockingReadRepair()   {}
+func (noopMetrics) RecordAsyncReadRepair()      {}
+func (noopMetrics) RecordHedgedRead()           {}
+func (noopMetrics) RecordFallbackWrite()        {}
+func (noopMetrics) RecordWriteGroup(int)        {}
+func (noopMetrics) RecordUngroupedWrite(string) {}
+func (noopMetrics) RecordPaxosRound(bool)       {}

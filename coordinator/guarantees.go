@@ -262,7 +262,7 @@ func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, don
 		done(PutResult{}, err)
 		return
 	}
-	c.StartPut(ctx, req, func(result PutResult, err error) {
+	c.startPutAlone(ctx, req, func(result PutResult, err error) {
 		written := sessiontoken.ObservedState{
 			Item: req.Item, Policy: req.Policy, State: result.State, StoredOnMajority: c.wroteMajority(req, pl, result),
 		}

@@ -49,7 +49,14 @@ func (c *Coordinator) itemPlacement(item causal.ItemKey, group int, avoid []ring
 // the replication group again, because the bucket's N may have started to change since the caller
 // resolved it.
 func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int, avoid []ring.NodeID) *placement {
-	pl := newPlacement(c.cluster.Epoch(), bucket, token, group)
+	return c.placementAt(c.cluster.Epoch(), bucket, token, group, avoid)
+}
+
+// placementAt is like tokenPlacement, but at a given epoch.
+func (c *Coordinator) placementAt(
+	epoch *ring.Epoch, bucket uint64, token ring.Token, group int, avoid []ring.NodeID,
+) *placement {
+	pl := newPlacement(epoch, bucket, token, group)
 	pl.health = make([]Health, len(pl.nodes))
 	for i, id := range pl.nodes {
 		switch {
@@ -82,6 +89,8 @@ func newPlacement(epoch *ring.Epoch, bucket uint64, token ring.Token, group int)
 	}
 	return pl
 }
+
+func (pl *placement) owners() []ring.NodeID { return pl.nodes[:pl.numOwners] }
 
 // usableReplicas reports for each replica whether a request should use it. A strict quorum uses
 // every reachable owner, even a slow one. A sloppy quorum avoids slow nodes only while enough

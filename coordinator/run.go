@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/coordinator/quorum"
 )
 
-// requestLoop is the event loop of one put or get. It has no goroutine of its own. A goroutine that
+// requestLoop is the event loop of one put, get or group. It has no goroutine of its own. A goroutine that
 // posts an event (an answer or a timeout) to an idle loop takes ownership of the loop and processes
 // events until the queue is empty. At most one goroutine owns the loop at a time.
 type requestLoop struct {
@@ -93,8 +93,12 @@ type slowTimer struct {
 
 // begin initializes the event loop. The calling goroutine owns it and must call processEvents.
 func (r *requestLoop) begin(ctx context.Context, c *Coordinator, handler requestHandler) {
-	r.c, r.handler, r.ctx, r.msgCtx, r.isProcessing, r.events =
-		c, handler, ctx, c.messageContext(ctx), true, r.eventsBuf[:0]
+	r.beginWith(ctx, c.messageContext(ctx), c, handler)
+}
+
+// beginWith is like begin, with a given context for the messages.
+func (r *requestLoop) beginWith(ctx, msgCtx context.Context, c *Coordinator, handler requestHandler) {
+	r.c, r.handler, r.ctx, r.msgCtx, r.isProcessing, r.events = c, handler, ctx, msgCtx, true, r.eventsBuf[:0]
 	r.msgDeadline, _ = r.msgCtx.Deadline()
 	c.runningWork.Add(1)
 }

@@ -84,8 +84,14 @@ var actionNames = [...]string{
 
 func (r *traceRecorder) elapsedMicros() uint32 { return uint32(time.Since(r.start).Microseconds()) }
 
+// microsUntil returns the offset of t for a traceEntry. It is never 0, which means "not yet".
+func (r *traceRecorder) microsUntil(t time.Time) uint32 {
+	return max(uint32(t.Sub(r.start).Microseconds()), 1)
+}
+
 // recordSend records a message and returns the index of its entry, which recordAnswer takes as its
-// handle. Once the client has its reply, recordSend records nothing and returns -1.
+// handle. Once the client has its reply, recordSend records nothing and returns -1. Times that are
+// already set in m are kept.
 func (r *traceRecorder) recordSend(m traceEntry) int {
 	if r.closed {
 		return -1
@@ -93,7 +99,9 @@ func (r *traceRecorder) recordSend(m traceEntry) int {
 	if r.entries == nil {
 		r.entries = r.entriesBuf[:0]
 	}
-	m.sentMicros = r.elapsedMicros()
+	if m.sentMicros == 0 {
+		m.sentMicros = r.elapsedMicros()
+	}
 	r.entries = append(r.entries, m)
 	return len(r.entries) - 1
 }
@@ -105,7 +113,10 @@ func (r *traceRecorder) recordAnswer(handle, cause int) {
 		return
 	}
 	m := &r.entries[handle]
-	m.answeredMicros, m.failureIndex = max(r.elapsedMicros(), 1), uint8(min(cause, 255))
+	if m.answeredMicros == 0 {
+		m.answeredMicros = max(r.elapsedMicros(), 1)
+	}
+	m.failureIndex = uint8(min(cause, 255))
 }
 
 // recordVersions records the versions that a message or its answer carried.

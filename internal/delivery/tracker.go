@@ -37,6 +37,16 @@ func (t *Tracker) Begin() Write {
 // Tracked reports whether w came from Begin.
 func (w Write) Tracked() bool { return w.tracker != nil }
 
+// Share registers another write that began at the same time as w, which must not be settled yet.
+func (w Write) Share() Write {
+	if !w.Tracked() {
+		return w
+	}
+	w.tracker.mu.Lock()
+	defer w.tracker.mu.Unlock()
+	return Write{tracker: w.tracker, start: w.tracker.starts.InsertAfter(w.start.Value, w.start)}
+}
+
 // Settle ends a write. The caller must first store its hints or record a gap.
 func (w Write) Settle() {
 	if !w.Tracked() {

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/starling-db/starling/internal/bufpool"
 	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -14,7 +15,8 @@ type Request struct {
 	// Message is the decoded request. Its body is non-nil, and the handler owns it.
 	Message *pb.PeerRequest
 
-	deadline  time.Time // the caller's deadline, on the local monotonic clock
+	buffer    *bufpool.Buffer // holds the byte slices of Message; may be nil
+	deadline  time.Time       // the caller's deadline, on the local monotonic clock
 	responder *responder
 	size      int // bytes counted against Limits.ServerBytes
 
@@ -37,6 +39,13 @@ func (r *Request) Context() context.Context {
 		}
 	}
 	return r.ctx
+}
+
+// ReleaseBody recycles the memory of the request's body. Nothing may refer to the body's byte slices any
+// longer. Calling it is optional.
+func (r *Request) ReleaseBody() {
+	r.buffer.Release()
+	r.buffer = nil
 }
 
 // Reply answers the request and never blocks. Every request must be answered, because it holds an

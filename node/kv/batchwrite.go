@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"context"
+	"time"
 
 	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/status"
@@ -213,6 +214,7 @@ func (b *writeBatch) run(ctx context.Context) {
 		case coordinator.BatchSucceeded:
 			w.key = b.writes[i].Item
 			o.response = b.s.writeResponse(&w, &r.PutResult, nil)
+			clearRepeated(o.response, b.writes[i].Write.TTL)
 			o.response.OnlyVersion = r.NoSiblingAcks >= readQuorum
 		case coordinator.BatchOutcomeUnknown:
 			o.unfinishedWrite = &b.writes[i]
@@ -315,13 +317,19 @@ func (b *writeBatch) retry(
 		req.GetDelete().RequestId, req.GetDelete().Context = id, token
 	}
 	b.s.dispatchWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
-		// The Repeated flag means that the client has sent this request before. Here this node
-		// made the earlier attempt (PutBatch skips client retries), so clear the flag. The
-		// exception is a write with a TTL that has since been overwritten. Its expiration time is
-		// unknown and reported as 0, which without the flag would mean "never expires".
-		if err == nil && (w.TTL == 0 || resp.GetExpiresAtMs() != 0) {
-			resp.Repeated = false
+		if err == nil {
+			clearRepeated(resp, w.TTL)
 		}
 		done(resp, err)
 	})
+}
+
+// clearRepeated corrects the response to a write whose earlier attempt this node made itself (PutBatch
+// skips client retries). The Repeated flag means that the client has sent the request before. The
+// exception is a write with a TTL that has since been overwritten. Its expiration time is unknown and
+// reported as 0, which without the flag would mean "never expires".
+func clearRepeated(resp *pb.PutResponse, ttl time.Duration) {
+	if ttl == 0 || resp.GetExpiresAtMs() != 0 {
+		resp.Repeated = false
+	}
 }

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -205,9 +206,7 @@ func (s *session) queueFull() bool {
 	return len(s.replyQueue) >= maxSessionCalls
 }
 
-// startCalls admits and starts the calls of a frame. Reads of known buckets start inline because
-// they do not block. Other calls start on workers; a write, for example, waits for the item's latch
-// in the local replica.
+// startCalls admits and starts the calls of a frame. Calls that may block start on workers.
 func (s *session) startCalls(requests []*pb.SessionRequest) {
 	now := time.Now()
 	serving := s.kv.gate.CheckServing() == nil
@@ -215,12 +214,29 @@ func (s *session) startCalls(requests []*pb.SessionRequest) {
 		if serving && m.GetTraceparent() == "" && s.tryCachedRead(m, now) {
 			continue
 		}
-		if isRead(m) && s.kv.buckets.HasBucket(cmp.Or(m.GetGet().GetBucket(), m.GetOwn().GetBucket())) {
+		if s.startsWithoutBlocking(m) {
 			s.startCall(s.newCall(), m, now)
 		} else {
 			s.kv.workers.Go(func() { s.startCall(s.newCall(), m, now) })
 		}
 	}
+}
+
+// startsWithoutBlocking reports whether m is a read of a known bucket, or a write that is only validated
+// and queued. Other writes first read the item or run a Paxos round.
+func (s *session) startsWithoutBlocking(m *pb.SessionRequest) bool {
+	var bucket string
+	switch put, del := m.GetPut(), m.GetDelete(); {
+	case isRead(m):
+		return s.kv.buckets.HasBucket(cmp.Or(m.GetGet().GetBucket(), m.GetOwn().GetBucket()))
+	case put != nil && !bytes.Equal(put.GetContext(), wildcardContext):
+		bucket = put.GetBucket()
+	case len(del.GetContext()) > 0 && !bytes.Equal(del.GetContext(), wildcardContext):
+		bucket = del.GetBucket()
+	default:
+		return false
+	}
+	return s.kv.buckets.HasBucket(bucket) && !s.kv.isLinearizable(s.ctx, bucket)
 }
 
 // tryCachedRead serves m inline if it is a client-coordinated read of a cached item, and reports

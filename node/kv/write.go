@@ -47,8 +47,8 @@ func (s *Service) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse,
 	return workers.Await(func(done func(*pb.PutResponse, error)) { s.startPut(ctx, req, done) })
 }
 
-// startPut is the asynchronous form of Put. It does not wait for replicas to acknowledge the write,
-// but may block on a preliminary read or on the local replica.
+// startPut is the asynchronous form of Put. It blocks only if the bucket is unknown or linearizable, or
+// to resolve the wildcard context.
 func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*pb.PutResponse, error)) {
 	s.startPutWithToken(ctx, req, nil, done)
 }
@@ -343,17 +343,30 @@ func (s *Service) parseContextAndRequestID(w *write, token, requestID []byte) (e
 }
 
 // dispatchWrite passes w to the coordinator, which either runs the write on this node or sends
-// forwardReq to a node that is eligible to coordinate it.
+// forwardReq to a node that is eligible to coordinate it. It does not block.
 func (s *Service) dispatchWrite(
 	ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error),
 ) {
-	if err := s.reserveForStoredItem(ctx, w.key, w.bucket.ReplicationGroup); err != nil {
-		if w.mayHaveApplied {
-			err = asOutcomeUnknown(err)
-		}
-		done(nil, err)
+	if s.memory.Limit == 0 || s.replicas.IsKnownSmall(w.key) {
+		s.dispatchReserved(ctx, w, forwardReq, done)
 		return
 	}
+	s.workers.Go(func() {
+		switch err := s.reserveForStoredItem(ctx, w.key, w.bucket.ReplicationGroup); {
+		case err == nil:
+			s.dispatchReserved(ctx, w, forwardReq, done)
+		case w.mayHaveApplied:
+			done(nil, asOutcomeUnknown(err))
+		default:
+			done(nil, err)
+		}
+	})
+}
+
+// dispatchReserved is dispatchWrite for a write that has the memory to load its item.
+func (s *Service) dispatchReserved(
+	ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error),
+) {
 	if w.idRetriesLeft > 0 {
 		done = s.withNewIDRetry(ctx, w, forwardReq, done)
 	}

@@ -134,9 +134,10 @@ func (p *Peers) recordOutcome(
 	longRunning := req.GetRelay() != nil || req.GetGetTask() != nil ||
 		req.GetDecide() != nil || req.GetProposeEpoch() != nil || req.GetTurn() != nil ||
 		req.GetReadChanges() != nil
-	// The latency of a batch depends on its size, so a reply to a batch is not reported to the
-	// failure detector. A batch that times out is still reported.
-	batchReplied := outcome == membership.OK && (req.GetWriteBatch() != nil || req.GetReadDigests() != nil)
+	// The latency of a client's batch depends on its size, so its reply is not reported to the failure
+	// detector. A batch that times out is still reported, and so is a group of single writes.
+	isBatch := req.GetWriteBatch() != nil && !req.GetWriteBatch().GetSingleWrites() || req.GetReadDigests() != nil
+	batchReplied := outcome == membership.OK && isBatch
 	if !longRunning && !batchReplied || outcome == membership.Unreachable {
 		p.detector.Report(id, outcome, end.Sub(start))
 	}

@@ -25,13 +25,13 @@ func (p *Replicas) SupportsBatches() bool {
 // CreateVersions implements coordinator.BatchReplicas. It checks the ring epoch in the same way as
 // CreateVersion.
 func (r *replica) CreateVersions(
-	ctx context.Context, scope coordinator.BatchSettings, writes []coordinator.BatchWrite,
+	ctx context.Context, scope coordinator.BatchSettings, writes []*coordinator.BatchWrite,
 ) (coordinator.CreatedBatch, error) {
 	epoch, puts := r.cluster.Epoch(), make([]storage.PutRequest, len(writes))
 	for i := range writes {
 		puts[i] = storage.PutRequest{
 			Key: StorageKey(writes[i].Item), Policy: scope.Policy, Write: writes[i].Write, Sync: scope.Sync,
-			Group: scope.Group, Epoch: scope.Epoch,
+			Group: scope.Group, Epoch: scope.Epoch, FromClientBatch: scope.Bulk,
 		}
 		partition := epoch.PartitionOf(ring.Token(puts[i].Key.Token))
 		if err := r.checkEpoch(epoch, scope.Epoch, partition, scope.Bucket, scope.Group); err != nil {
@@ -53,7 +53,7 @@ func (r *replica) CreateVersions(
 	for i := range results {
 		if res := &results[i]; res.Written {
 			states[i] = coordinator.BatchItemState{
-				Written: true, Item: writes[i].Item, State: res.State, Version: res.Version,
+				Written: true, Superseded: res.Superseded, Item: writes[i].Item, State: res.State, Version: res.Version,
 				PredecessorHashes: res.PredecessorHashes,
 			}
 		}
@@ -93,56 +93,56 @@ func (p *Replicas) WriteBatch(
 	ctx context.Context, to ring.NodeID, scope coordinator.BatchSettings, states []*coordinator.BatchItemState,
 	done func([]coordinator.WriteOutcome, error),
 ) {
-	n := len(states)
-	m := &pb.WriteBatch{
-		BucketId: scope.Bucket, N: uint32(scope.Group), Conflict: metadata.PolicyToProto(scope.Policy),
-		Durability:    durabilityProto(scope.Sync),
-		PartitionKeys: make([][]byte, n), SortKeys: make([][]byte, n), States: make([][]byte, n),
-		Timestamps: make([]uint64, n),
-	}
-	encodeStates(states)
-	for i, s := range states {
-		m.PartitionKeys[i], m.SortKeys[i], m.States[i] = s.Item.Partition, s.Item.Sort, s.EncodedState
-		m.Timestamps[i] = uint64(s.Version.Dot.HLC)
-		if s.PredecessorHashes != nil {
-			if m.Predecessors == nil {
-				m.Predecessors = make([][]byte, n)
-			}
-			m.Predecessors[i] = s.PredecessorHashes
-		}
-	}
+	m := newWriteBatch(scope, states)
 	req := &pb.PeerRequest{Epoch: scope.Epoch, Body: &pb.PeerRequest_WriteBatch{WriteBatch: m}}
 	p.peers.StartCall(ctx, to, req, func(reply *pb.PeerReply, err error) {
 		got := reply.GetWriteBatch().GetOutcomes()
-		if err == nil && len(got) != n {
+		if err == nil && len(got) != len(m.States) {
 			err = rpcerr.MalformedReply(p.cluster.Name(to), "the wrong number of outcomes for a batch")
 		}
-		outcomes := make([]coordinator.WriteOutcome, len(got))
-		for i, outcome := range got {
-			switch outcome { // an unknown outcome counts as a failure
+		if err != nil {
+			done(nil, err)
+			return
+		}
+		outcomes := make([]coordinator.WriteOutcome, len(states))
+		for i, s := range states {
+			switch got[0] { // an unknown outcome counts as a failure
 			case pb.WriteOutcome_WRITE_OUTCOME_STORED, pb.WriteOutcome_WRITE_OUTCOME_ONLY_VERSION:
-				outcomes[i] = coordinator.WriteOutcome(outcome)
+				outcomes[i] = coordinator.WriteOutcome(got[0])
+			}
+			if !s.Superseded {
+				got = got[1:]
 			}
 		}
-		done(outcomes, err)
+		done(outcomes, nil)
 	})
 }
 
-// encodeStates encodes the states that have no encoding yet, in one allocation.
-func encodeStates(states []*coordinator.BatchItemState) {
-	size := 0
-	for _, s := range states {
-		if s.EncodedState == nil {
-			size += s.State.Size()
-		}
+// newWriteBatch returns the message that carries the states that are not superseded.
+func newWriteBatch(scope coordinator.BatchSettings, states []*coordinator.BatchItemState) *pb.WriteBatch {
+	n := len(states)
+	lists := make([][]byte, 4*n)
+	m := &pb.WriteBatch{
+		BucketId: scope.Bucket, N: uint32(scope.Group), Conflict: metadata.PolicyToProto(scope.Policy),
+		Durability: durabilityProto(scope.Sync), SingleWrites: !scope.Bulk, Timestamps: make([]uint64, 0, n),
+		PartitionKeys: lists[:0], SortKeys: lists[n:n], States: lists[2*n : 2*n], Predecessors: lists[3*n : 3*n],
 	}
-	buf := make([]byte, 0, size)
+	hasPredecessors := false
 	for _, s := range states {
-		if s.EncodedState == nil {
-			s.EncodedState = causal.AppendState(buf, s.State)
-			buf = s.EncodedState[len(s.EncodedState):]
+		if s.Superseded {
+			continue
 		}
+		m.PartitionKeys = append(m.PartitionKeys, s.Item.Partition)
+		m.SortKeys = append(m.SortKeys, s.Item.Sort)
+		m.States = append(m.States, s.EncodedState)
+		m.Timestamps = append(m.Timestamps, uint64(s.Version.Dot.HLC))
+		m.Predecessors = append(m.Predecessors, s.PredecessorHashes)
+		hasPredecessors = hasPredecessors || s.PredecessorHashes != nil
 	}
+	if !hasPredecessors {
+		m.Predecessors = nil
+	}
+	return m
 }
 
 // ServeWriteBatch merges the states of a WriteBatch request, with one storage batch and one fsync.
@@ -169,6 +169,7 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 		}
 	}
 	errs, commit := s.store.StartMerge(req.Context(), merges)
+	req.ReleaseBody() // the store keeps no keys or values
 	commit.OnDone(func(err error) {
 		if err != nil {
 			req.Fail(rpcerr.ToPeer(err))
@@ -206,7 +207,8 @@ func (s *Service) decodeBatchMerge(
 	return storage.MergeRequest{
 		Key: StorageKey(w.Item), Policy: scope.Policy, State: w.State, Group: scope.Group,
 		PredecessorHashes: w.PredecessorHashes,
-		NewWriteTimestamp: causal.HLC(m.Timestamps[i]), FromClientBatch: true, Sync: scope.Sync, Epoch: scope.Epoch,
+		NewWriteTimestamp: causal.HLC(m.Timestamps[i]), FromClientBatch: !m.GetSingleWrites(),
+		Sync: scope.Sync, Epoch: scope.Epoch,
 	}, true
 }
 

@@ -180,6 +180,13 @@ func (p *Replicas) StoredBytes(item causal.ItemKey) int {
 	return p.store.RecordSize(StorageKey(item))
 }
 
+// IsKnownSmall reports whether the cache shows that the local replica of an item needs no memory quota.
+// It never blocks.
+func (p *Replicas) IsKnownSmall(item causal.ItemKey) bool {
+	size, cached := p.store.CachedRecordSize(StorageKey(item))
+	return cached && size <= admission.LargeMessageBytes
+}
+
 // ReadCached reads an item from the local replica if it is cached and durable. Otherwise it returns
 // false. It never blocks.
 func (p *Replicas) ReadCached(req coordinator.ReadRequest) (coordinator.ReadReply, bool) {

@@ -117,6 +117,7 @@ func metricsTable(t *testing.T) []byte {
 func populateMetrics(m *Metrics) {
 	m.RecordRequest("get", "quorum", "ok", time.Millisecond)
 	m.RecordPaxosRound(true)
+	m.RecordUngroupedWrite("alone")
 	for _, method := range reflect.ValueOf(m).Methods() {
 		if method.Type().NumIn() == 0 && method.Type().NumOut() == 0 {
 			method.Call(nil)

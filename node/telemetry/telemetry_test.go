@@ -150,6 +150,8 @@ func TestMetricsAreServed(t *testing.T) {
 	m.RecordHedgedRead()
 	m.RecordPaxosRound(true)
 	m.RecordFallbackWrite()
+	m.RecordWriteGroup(2)
+	m.RecordUngroupedWrite("alone")
 	m.RecordStaleEpoch()
 	m.RecordPeerClockRejection()
 	m.RecordClientClockRejection()
@@ -177,6 +179,9 @@ func TestMetricsAreServed(t *testing.T) {
 		`starling_read_repairs_total{when="before_reply"} 1`,
 		`starling_hedged_reads_total 1`,
 		`starling_stand_ins_total 1`,
+		`starling_write_groups_total 1`,
+		`starling_grouped_writes_total 2`,
+		`starling_ungrouped_writes_total{reason="alone"} 1`,
 		`starling_stale_epoch_total 1`,
 		`starling_clock_refusals_total{source="peer"} 1`,
 		`starling_clock_refusals_total{source="client"} 1`,

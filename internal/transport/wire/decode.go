@@ -11,7 +11,10 @@ import (
 // different requests and replies never do, so retaining a key or value keeps only that one request
 // or reply in memory. The exception is a request or reply above MaxCopiedBytes, which may alias b.
 // The caller must therefore not reuse b if it is longer than MaxCopiedBytes.
-func Unmarshal(b []byte, m proto.Message) error {
+func Unmarshal(b []byte, m proto.Message) error { return UnmarshalWithLoans(b, m, nil) }
+
+// UnmarshalWithLoans is like Unmarshal, but may decode requests into pooled buffers, which it adds to loans.
+func UnmarshalWithLoans(b []byte, m proto.Message, loans *Loans) error {
 	if err := protolimit.Check(b, m); err != nil {
 		return err
 	}
@@ -20,7 +23,7 @@ func Unmarshal(b []byte, m proto.Message) error {
 	switch m := m.(type) {
 	case *pb.Frame:
 		r.fixed64Field(2, &m.Hlc)
-		m.Requests = decodeRepeated(&r, 3, decodeRequest)
+		m.Requests = decodeRepeated(&r, 3, func(b []byte) *pb.PeerRequest { return decodeRequest(b, loans) })
 		m.Replies = decodeRepeated(&r, 4, decodeReply)
 		r.fixed64Field(5, &m.Acknowledged)
 	case *pb.SessionRequests:
@@ -56,7 +59,7 @@ func decodeRepeated[M any, P interface {
 // proto.Unmarshal. decodeReply, decodeSessionRequest and decodeSessionReply follow the same
 // convention. Each request gets two allocations of its own, one for its message structs and one for
 // a copy of its bytes, so that retaining a key does not keep the whole frame in memory.
-func decodeRequest(b []byte) (m *pb.PeerRequest) {
+func decodeRequest(b []byte, loans *Loans) (m *pb.PeerRequest) {
 	r := reader{unread: b}
 	var id, timeout, epoch uint64
 	readVarintField(&r, 1, &id)
@@ -100,7 +103,7 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 	case r.consumeVoteTag():
 		m = decodeVote(&r)
 	case r.consumeWriteBatchTag():
-		m = decodeWriteBatch(&r)
+		m = decodeWriteBatch(&r, loans)
 	}
 	if m == nil || !r.fullyConsumed() {
 		return nil

@@ -43,7 +43,7 @@ var replicationEdits = []edit{
 		`(bytes.Equal(direct.GetDigest(), digest) || planted.Is("compare-nothing"))`),
 
 	// Batches.
-	extendExpr("coordinator/batch_put.go", "item.failed = true", `&& !planted.Is("batch-acks-rejected")`),
+	extendExpr("coordinator/group.go", "m.outcomes[position] != WriteFailed", `|| m.err == nil && planted.Is("batch-acks-rejected")`),
 	replace("coordinator/batch_get.go", "remote.Digest == local[item].Digest",
 		`(remote.Digest == local[item].Digest || planted.Is("batch-ignores-digest"))`),
 

@@ -1,0 +1,159 @@
+package coordinator
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// queueLimits keeps the message of a group of single writes below the size at which it would share a
+// connection with background traffic.
+var queueLimits = groupLimits{writes: 128, bytes: 96 << 10, valueBytes: 16 << 10}
+
+// minGroupedTime is the least time until its deadline with which a write joins a group. At the earliest
+// deadline of a group, all of its writes move to the single path.
+const minGroupedTime = 5 * time.Millisecond
+
+// putQueue collects single writes. The first write with given settings opens a list and calls a worker for
+// it, and later ones join that list until the worker arrives. A group therefore never waits for more writes
+// or for an earlier group. It is large only if writes arrive together or the processors are busy.
+type putQueue struct {
+	mu   sync.Mutex
+	open map[groupKey]*queuedPuts
+}
+
+// groupKey holds the settings that the writes of a group share.
+type groupKey struct {
+	bucket       uint64
+	group, w     int
+	policy       causal.Policy
+	strict, sync bool
+}
+
+// queuedPut holds the arguments of DispatchPut or, if forwarder is nil, of StartPut.
+type queuedPut struct {
+	BatchWrite
+	n         int
+	ctx       context.Context
+	forwarder Forwarder
+	done      func(PutResult, error)
+}
+
+// queuedPuts is a list of writes, and the caller of their groups.
+type queuedPuts struct {
+	c    *Coordinator
+	key  groupKey
+	puts []*queuedPut
+}
+
+// tryQueue queues a write if it may be grouped. It does not block.
+func (c *Coordinator) tryQueue(ctx context.Context, req *PutRequest, f Forwarder, done func(PutResult, error)) bool {
+	if obstacle := queueObstacle(ctx, req); obstacle != "" {
+		c.metrics.RecordUngroupedWrite(obstacle)
+		return false
+	}
+	key := groupKey{req.Item.Bucket, req.Group, req.W, req.Policy, req.Strict, req.Sync}
+	p := &queuedPut{BatchWrite{req.Item, req.Write}, req.N, ctx, f, done}
+	c.queue.mu.Lock()
+	list := c.queue.open[key]
+	if list != nil && len(list.puts) < queueLimits.writes {
+		list.puts = append(list.puts, p)
+		c.queue.mu.Unlock()
+		return true
+	}
+	if c.beginRequest() != nil {
+		c.queue.mu.Unlock()
+		return false
+	}
+	list = &queuedPuts{c: c, key: key, puts: append(make([]*queuedPut, 0, 16), p)}
+	c.queue.open[key] = list
+	c.queue.mu.Unlock()
+	c.workers.Go(list.run)
+	return true
+}
+
+// queueObstacle returns the reason why a write must not be queued, or "".
+func queueObstacle(ctx context.Context, req *PutRequest) string {
+	deadline, hasDeadline := ctx.Deadline()
+	switch {
+	case !req.isPlain():
+		return reasonOperation
+	case len(req.Write.Value) > queueLimits.valueBytes:
+		return reasonLargeValue
+	case hasDeadline && time.Until(deadline) < minGroupedTime:
+		return reasonDeadline
+	}
+	return ""
+}
+
+// run closes the list and starts its writes.
+func (q *queuedPuts) run() {
+	c := q.c
+	defer c.runningWork.Done()
+	runtime.Gosched() // let runnable goroutines add their writes
+	c.queue.mu.Lock()
+	if c.queue.open[q.key] == q {
+		delete(c.queue.open, q.key)
+	}
+	c.queue.mu.Unlock()
+	if len(q.puts) == 1 {
+		c.metrics.RecordUngroupedWrite(reasonAlone)
+		q.startAlone(0, nil)
+		return
+	}
+	c.startGroups(q.groupRequest())
+}
+
+func (q *queuedPuts) groupRequest() *groupRequest {
+	writes := make([]*BatchWrite, len(q.puts))
+	latest := time.Now().Add(lateReplyTimeout)
+	earliest := latest
+	for i, p := range q.puts {
+		writes[i] = &p.BatchWrite
+		switch deadline, ok := p.ctx.Deadline(); {
+		case ok && deadline.Before(earliest):
+			earliest = deadline
+		case ok && deadline.After(latest):
+			latest = deadline
+		}
+	}
+	return &groupRequest{
+		settings: BatchSettings{Bucket: q.key.bucket, Group: q.key.group, Policy: q.key.policy, Sync: q.key.sync},
+		w:        q.key.w, strict: q.key.strict, writes: writes, caller: q, limits: queueLimits,
+		ctx: q.c.groupContext(earliest), msgCtx: q.c.groupContext(latest), slowAfter: q.c.slowWriteThreshold,
+	}
+}
+
+// startAlone passes a write to the single path. It may block unless begun is set.
+func (q *queuedPuts) startAlone(index int, begun *groupAttempt) {
+	p, key := q.puts[index], &q.key
+	req := PutRequest{
+		Item: p.Item, Write: p.Write, N: p.n, Group: key.group, W: key.w, Policy: key.policy, Strict: key.strict,
+		Sync: key.sync, begun: begun,
+	}
+	if p.forwarder == nil {
+		q.c.startPutAlone(p.ctx, req, p.done)
+	} else {
+		q.c.dispatchPutAlone(p.ctx, req, p.forwarder, p.done)
+	}
+}
+
+func (q *queuedPuts) decline(index int, reason string) {
+	q.c.metrics.RecordUngroupedWrite(reason)
+	q.c.spawn(func() { q.startAlone(index, nil) })
+}
+
+func (q *queuedPuts) answer(index int, result PutResult, elapsed time.Duration) bool {
+	p := q.puts[index]
+	if q.c.admission.WantsExplain(p.ctx, elapsed) {
+		return false
+	}
+	p.done(result, nil)
+	p.ctx, p.forwarder, p.done = nil, nil, nil // the group may await a late answer for seconds
+	return true
+}
+
+func (q *queuedPuts) resume(index int, attempt *groupAttempt) { q.startAlone(index, attempt) }
