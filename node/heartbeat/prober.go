@@ -88,6 +88,9 @@ type Prober struct {
 	now      func() time.Time
 	links    linkTable
 
+	diskMu         sync.Mutex
+	numDiskReports uint64
+
 	// The subsystems whose state travels on pings. SetPiggybackSources sets them.
 	backupProgress BackupProgress
 	access         AccessList
@@ -117,20 +120,39 @@ func (p *Prober) SetPiggybackSources(
 func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	if ping.GetProcess() != 0 { // a ping without a process ID only tests the connection
 		p.access.RecordFingerprint(from, ping.GetAccess())
-		p.view.RecordDiskFull(from, ping.GetDiskFull())
+		p.view.RecordDiskReport(from, diskReportOf(ping))
 		p.demand.RecordDemand(from, ping.GetDemand())
 	}
 	p.backupProgress.OnPeerReport(from, ping.GetProcess(), ping.GetArchive())
+	disk := p.diskReport()
 	return &pb.PingReply{
 		WallMs: p.clock.WallTime().UnixMilli(), Ready: p.status.NotServingPeersReason() == "",
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(),
 		Remembered: uint64(p.rollback.RecordClockBound(from, ping.GetProcess(), ping.GetHlcBound())),
 		Archive:    p.backupProgress.Report(), Access: p.access.Fingerprint(),
 		DiskStalled:  p.store.Stalls().Duration() > 0,
-		DiskFull:     p.store.SpaceStats().Full,
+		DiskFull:     disk.Full,
+		DiskReport:   disk.Number,
 		ClockSuspect: p.skew.Suspect(),
 		Demand:       p.demand.Demand(),
 	}
+}
+
+// diskReport returns the next report on the local disk.
+func (p *Prober) diskReport() cluster.DiskReport {
+	p.diskMu.Lock()
+	defer p.diskMu.Unlock()
+	p.numDiskReports++
+	return cluster.DiskReport{Full: p.store.SpaceStats().Full, Process: p.store.ProcessID(), Number: p.numDiskReports}
+}
+
+// diskReportOf returns the report in a ping or in its reply.
+func diskReportOf(m interface {
+	GetDiskFull() bool
+	GetProcess() uint64
+	GetDiskReport() uint64
+}) cluster.DiskReport {
+	return cluster.DiskReport{Full: m.GetDiskFull(), Process: m.GetProcess(), Number: m.GetDiskReport()}
 }
 
 // Ping sends a ping and returns its outcome and round-trip time. It also records the state in the
@@ -144,9 +166,10 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	start, sentAt := p.now(), p.view.MonotonicNow()
 	p.pool.ResetBackoff(transport.NodeID(id))
 	peer := transport.Peer{ID: transport.NodeID(id), Addr: addr}
+	disk := p.diskReport()
 	reply, err := p.pool.Call(ctx, peer, &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), Archive: p.backupProgress.Report(),
-		Access: p.access.Fingerprint(), DiskFull: p.store.SpaceStats().Full, Demand: p.demand.Demand(),
+		Access: p.access.Fingerprint(), DiskFull: disk.Full, DiskReport: disk.Number, Demand: p.demand.Demand(),
 	}}})
 	took := p.now().Sub(start)
 	p.recordLink(id, reply.GetPing(), err, took)
@@ -155,7 +178,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 		p.view.UpdateRemoteAllowance()
 		p.view.RecordReadiness(id, reply.GetPing().GetReady(), sentAt)
 		p.view.RecordDiskStall(id, reply.GetPing().GetDiskStalled())
-		p.view.RecordDiskFull(id, reply.GetPing().GetDiskFull())
+		p.view.RecordDiskReport(id, diskReportOf(reply.GetPing()))
 		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took, reply.GetPing().GetClockSuspect())
 		p.rollback.RecordClockBound(id, reply.GetPing().GetProcess(), reply.GetPing().GetHlcBound())
 		p.access.RecordFingerprint(id, reply.GetPing().GetAccess())
@@ -221,7 +244,7 @@ func (p *Prober) AnnounceDiskSpace(ctx context.Context) {
 	for {
 		select {
 		case <-p.store.Disk().FullnessChanged():
-			p.view.RecordDiskFull(p.view.Self(), p.store.SpaceStats().Full)
+			p.view.RecordDiskReport(p.view.Self(), p.diskReport())
 			p.ProbeLivePeers(ctx)
 		case <-ctx.Done():
 			return
