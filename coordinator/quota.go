@@ -29,6 +29,18 @@ func (c *Coordinator) checkChangeQuota(w *changeWaiter, base causal.State) error
 		return nil
 	case !w.state.Grows(base):
 		return nil
+	case ch.stream != tableitem.Stream{} && tableItemBytes(w.state, w.dot.HLC) <= tableItemBytes(base, w.dot.HLC):
+		return nil // it adds only stream records, which move to the stream's log
 	}
 	return err
+}
+
+// tableItemBytes returns the size of a table's item without its pending stream records.
+func tableItemBytes(s causal.State, now causal.HLC) int {
+	last, present := lastVersion(s, now)
+	if !present {
+		return 0
+	}
+	_, item := tableitem.Split(last.Value)
+	return len(item)
 }

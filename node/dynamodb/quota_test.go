@@ -37,6 +37,28 @@ func TestFullTable(t *testing.T) {
 	})
 }
 
+// The stream record that is stored with a write does not count as added data.
+func TestFullTableAllowsOverwrites(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1, "")
+		table, arn := c.createStreamedTable("full", bothImages)
+		c.putValue(table, "a", "xx").wantOK()
+		c.putValue(table, "kept", "x").wantOK()
+		c.awaitPlainItems("full")
+		must(c.cluster.Client().AlterBucket(t.Context(), "full", client.BucketChange{MaxBytes: 1}))
+		time.Sleep(3 * time.Second)
+
+		c.putValue(table, "a", "yy").wantOK()
+		c.putValue(table, "a", "yyy").wantError(validationError)
+		c.putValue(table, "a", "z").wantOK()
+		c.do("DeleteItem", "%s,%s", table, keyA).wantOK()
+		c.putValue(table, "a", "z").wantError(validationError)
+		c.awaitPlainItems("full")
+		s := c.newConsumer(arn)
+		c.cluster.Eventually("the stream has every change", func() bool { return s.poll(c) && len(s.events) == 5 })
+	})
+}
+
 func TestRateQuota(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, native := startSecureNode(t)
