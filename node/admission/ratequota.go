@@ -54,7 +54,18 @@ func (g *Gate) checkRateQuota(ctx context.Context, req any) error {
 	if user == nil || isFreeToStart(req) {
 		return nil
 	}
-	return admit(user, api, costOfRequest(req))
+	cost := costOfRequest(req)
+	if commitsInTurn(req) && user.TryOverdraft(cost.items, cost.bytes) {
+		return nil
+	}
+	return admit(user, api, cost)
+}
+
+// commitsInTurn reports whether req is a transaction with a ticket. If it were rejected, other users would
+// wait for its turn while its client backs off. The ticket is not verified, so it must not make req free.
+func commitsInTurn(req any) bool {
+	r, ok := req.(*pb.TransactRequest)
+	return ok && len(r.GetTicket()) > 0 && len(r.GetActions()) > 0
 }
 
 // admit charges a call, or rejects it unless an earlier call of the same API request was admitted.

@@ -208,6 +208,18 @@ func (u *User) Charge(items, bytes int) {
 	u.chargeLocked(items, bytes)
 }
 
+// TryOverdraft charges a request even if the user is in debt, unless the debt exceeds maxOverdraft. It reports
+// whether it did.
+func (u *User) TryOverdraft(items, bytes int) bool {
+	u.lockAndUpdate()
+	defer u.mu.Unlock()
+	if !u.requests.allowsOverdraft() || !u.bytes.allowsOverdraft() {
+		return false
+	}
+	u.chargeLocked(items, bytes)
+	return true
+}
+
 // Admit charges a request, or rejects it with RATE_QUOTA.
 func (u *User) Admit(items, bytes int) error {
 	u.lockAndUpdate()

@@ -243,6 +243,42 @@ func TestThrottledUserEndsItsTurn(t *testing.T) {
 	})
 }
 
+// A commit that was rejected would hold its turn while the client waits.
+func TestThrottledUserCommitsInItsTurn(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, ctx := startSecureCluster(t), t.Context()
+		create(t, c.admin, client.Bucket{Name: "linear", Conflict: client.ConflictLinear})
+		first := client.ItemRef{Bucket: "linear", Key: key("a")}
+		must(c.admin.Transactions().Write(ctx, []client.Action{first.Put(nil)})) // turns need the bucket of records
+		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 1})
+		app := pb.NewTransactionsClient(c.dial("app", 0))
+		a, b := &pb.ItemKey{PartitionKey: []byte("a")}, &pb.ItemKey{PartitionKey: []byte("b")}
+		snapshot := must(app.TransactGet(ctx, &pb.TransactGetRequest{
+			ForUpdate: true, AfterConflict: true, Items: []*pb.TransactItem{{Bucket: "linear", Key: a}, {Bucket: "linear", Key: b}},
+		}))
+		commit := func(ticket []byte) error {
+			return errOf(app.Transact(ctx, &pb.TransactRequest{Ticket: ticket, Actions: []*pb.TransactAction{
+				{Bucket: "linear", Key: a, Write: &pb.TransactAction_Put{Put: []byte("v")}},
+			}}))
+		}
+		if err := commit(nil); !strings.Contains(fmt.Sprint(err), "has exceeded its quota") {
+			t.Fatalf("a commit without a turn: %v", err)
+		}
+		wantOK(t, "a commit in its turn", commit(snapshot.GetTicket()))
+
+		// Reusing the ticket does not raise the rate.
+		const seconds = 20
+		admitted := 0
+		for range 10 * seconds {
+			time.Sleep(100 * time.Millisecond)
+			if commit(snapshot.GetTicket()) == nil {
+				admitted++
+			}
+		}
+		wantNear(t, "commits with a used ticket", float64(admitted), seconds)
+	})
+}
+
 func TestSilentPeerLosesItsShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quotas := map[string]auth.Quota{"app": {RequestsPerSecond: 100}}

@@ -5,6 +5,8 @@ import "time"
 const (
 	// burst is the time for which an idle token bucket keeps earning.
 	burst = time.Second
+	// maxOverdraft is the debt, as a time at the cluster's limit, up to which User.TryOverdraft succeeds.
+	maxOverdraft = 3 * time.Second
 	// demandWindow is the shortest period over which demand is measured. A window of demandMemory or
 	// more replaces the earlier estimate, and a shorter one is averaged with it.
 	demandWindow = time.Second
@@ -61,6 +63,8 @@ func (b *tokenBucket) charge(cost float64) {
 		b.offered += cost
 	}
 }
+
+func (b *tokenBucket) allowsOverdraft() bool { return -b.tokens <= b.limit*maxOverdraft.Seconds() }
 
 // endWindow updates offeredRate after a window of the given length.
 func (b *tokenBucket) endWindow(length time.Duration) {
