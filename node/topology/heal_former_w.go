@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"encoding/json"
 	"maps"
 	"slices"
 	"sync"
@@ -33,7 +32,9 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 	snap, now := m.opts.Metadata.Snapshot(), m.opts.View.MonotonicNow()
 	if f.lastDown == nil {
 		f.lastDown = make(map[healing.FormerW]time.Duration)
-		for _, entry := range m.loadFormerWs() {
+		var saved []healing.FormerW
+		m.loadHealingRecord(formerWsMetaKey, &saved)
+		for _, entry := range saved {
 			f.lastDown[entry] = now
 		}
 	}
@@ -53,7 +54,7 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 	}
 	entries := slices.SortedFunc(maps.Keys(f.lastDown), healing.FormerW.Compare)
 	if f.unsaved {
-		f.unsaved = m.saveFormerWs(entries) != nil // the next update tries again
+		f.unsaved = m.saveHealingRecord(formerWsMetaKey, entries) != nil // the next update tries again
 	}
 	return entries
 }
@@ -79,23 +80,4 @@ func (m *Manager) raisedWhileDown(before, after *metadata.Snapshot) (entries []h
 		}
 	}
 	return entries
-}
-
-func (m *Manager) loadFormerWs() (entries []healing.FormerW) {
-	raw, err := m.opts.Store.Meta(formerWsMetaKey)
-	if err == nil && len(raw) > 0 {
-		err = json.Unmarshal(raw, &entries)
-	}
-	if err != nil {
-		m.opts.Logger.Warn("self-healing failed to read the former W of buckets", "error", err)
-	}
-	return entries
-}
-
-func (m *Manager) saveFormerWs(entries []healing.FormerW) error {
-	raw, err := json.Marshal(entries)
-	if err != nil {
-		return err
-	}
-	return m.opts.Store.SetMeta(formerWsMetaKey, raw)
 }

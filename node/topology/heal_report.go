@@ -3,6 +3,7 @@ package topology
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -29,8 +30,28 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 		}
 		m.timers.Store(&timers)
 		m.updateFormerWs() // even while self-healing is off, because it may be turned on during the failure
+		m.updateKnownRemovals()
 		last = now
 	}
+}
+
+// loadHealingRecord decodes a JSON record of this node's store into value, if the record exists.
+func (m *Manager) loadHealingRecord(name string, value any) {
+	raw, err := m.opts.Store.Meta(name)
+	if err == nil && len(raw) > 0 {
+		err = json.Unmarshal(raw, value)
+	}
+	if err != nil {
+		m.opts.Logger.Warn("self-healing failed to read a record", "record", name, "error", err)
+	}
+}
+
+func (m *Manager) saveHealingRecord(name string, value any) error {
+	raw, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	return m.opts.Store.SetMeta(name, raw)
 }
 
 // latestAbort returns the number of the last epoch that aborted a rebalance, or 0.
@@ -129,6 +150,7 @@ func (m *Manager) collectHealingInput(ctx context.Context, snap *metadata.Snapsh
 	in := &healing.Input{
 		View: m.PlannerView(snap, liveness), Settings: snap.SelfHealing, Now: now, RecentActions: recentHealings(snap, now),
 		Reports: make(map[ring.NodeID]healing.Report), FormerWs: m.updateFormerWs(),
+		Departed: snap.Departed, KnownRemovals: m.updateKnownRemovals(),
 	}
 	for _, member := range snap.Epoch.Base.Members() {
 		if reply := replies[member.ID]; reply.GetHealing() != nil {

@@ -64,9 +64,10 @@ type Manager struct {
 
 	shortages shortageCache
 
-	timers   atomic.Pointer[healing.Timers] // written by WatchMembers; never nil
-	lastPlan atomic.Pointer[healingPlan]
-	formerWs formerWs
+	timers        atomic.Pointer[healing.Timers] // written by WatchMembers; never nil
+	lastPlan      atomic.Pointer[healingPlan]
+	formerWs      formerWs
+	knownRemovals knownRemovals
 	// These fields belong to heal. nextHeal is a reading of the monotonic clock.
 	nextHeal     time.Duration
 	lastObstacle string

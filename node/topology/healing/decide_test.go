@@ -51,6 +51,12 @@ func (w *world) kill(elapsed time.Duration, nodes ...int) {
 	}
 }
 
+// remove records that self-healing removed a node in the given epoch.
+func (w *world) remove(n int, epoch uint64) {
+	w.Departed = map[ring.NodeID]metadata.Departure{id(n): {Name: fmt.Sprint("n", n), Epoch: epoch, Automatic: true}}
+	w.KnownRemovals = make(map[ring.NodeID]uint64)
+}
+
 func (w *world) edit(change func(*Report), nodes ...int) {
 	for _, n := range nodes {
 		r := w.Reports[id(n)]
@@ -126,6 +132,9 @@ func TestDecide(t *testing.T) {
 		{"partitions without a majority", "a a a a a a a", func(w *world) { w.setBucket(3, 3, 3); w.kill(delay, 1, 2) }, "...have no majority"},
 		{"W=1", five, func(w *world) { w.setBucket(3, 3, 1); w.kill(maxShortDelay, 1) }, `...bucket "default", whose W is 1`},
 		{"W=1, restart", five, func(w *world) { w.setBucket(3, 3, 1); w.kill(time.Second, 1) }, "...WAITING n1 has been dead for 1s, and must"},
+		{"missed removal", five, func(w *world) { w.remove(9, 2); w.kill(delay, 1) }, "...n1, n9 may hold the only copies"},
+		{"known removal", five, func(w *world) { w.remove(9, 2); w.KnownRemovals[id(1)] = 2; w.kill(delay, 1) }, removal},
+		{"missed removal below W", seven, func(w *world) { w.setBucket(3, 2, 3); w.remove(9, 2); w.kill(delay, 1) }, removal},
 		{"R=1", five, func(w *world) { w.setBucket(3, 1, 3); w.kill(delay, 1) }, `...refused: with the default R and W of bucket "default"`},
 		{"N=2", five, func(w *world) { w.setBucket(2, 2, 2); w.kill(delay, 1) }, removal},
 		{"too few nodes for N", "a a a", func(w *world) { w.kill(delay, 1) }, "...only 2 of its 3 replicas"},

@@ -6,6 +6,7 @@
 package healing
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -63,6 +64,11 @@ type Input struct {
 	Outsiders []Outsider
 	// FormerWs holds the deciding node's entries.
 	FormerWs []FormerW
+	// Departed holds the former members.
+	Departed map[ring.NodeID]metadata.Departure
+	// KnownRemovals holds, for each member, the epoch of the latest automatic removal that the deciding node
+	// knows it to have learned of.
+	KnownRemovals map[ring.NodeID]uint64
 }
 
 func (in *Input) node(id ring.NodeID) planner.Node {
@@ -71,7 +77,7 @@ func (in *Input) node(id ring.NodeID) planner.Node {
 			return n
 		}
 	}
-	return planner.Node{ID: id, Name: id.String()}
+	return planner.Node{ID: id, Name: cmp.Or(in.Departed[id].Name, id.String())}
 }
 
 // Names returns the sorted names of the nodes.

@@ -1,6 +1,7 @@
 package healing
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -80,6 +81,11 @@ func (in *Input) checkLoss(dead []ring.NodeID) *Decision {
 // refuseLoss refuses to give up nodes that could have acknowledged a write at a bucket's W by themselves,
 // as owners or as fallbacks. They may be running behind a network partition.
 func (in *Input) refuseLoss(dead []ring.NodeID) *Decision {
+	return cmp.Or(in.refuseLossOf(dead), in.checkMissedRemovals(dead))
+}
+
+// refuseLossOf is like refuseLoss, but counts only the given nodes.
+func (in *Input) refuseLossOf(dead []ring.NodeID) *Decision {
 	e, gone := in.View.Epoch, setOf(dead)
 	for _, b := range in.distinctBuckets(e) {
 		q := quorumsOf(e, b)
@@ -94,6 +100,26 @@ func (in *Input) refuseLoss(dead []ring.NodeID) *Decision {
 		}
 	}
 	return in.checkFormerWs(dead)
+}
+
+// checkMissedRemovals is like refuseLossOf, but adds the nodes whose removal a dead member may have missed.
+// Until it learns of the removal, the member can acknowledge writes together with such a node.
+func (in *Input) checkMissedRemovals(dead []ring.NodeID) *Decision {
+	var missed []ring.NodeID
+	for id, d := range in.Departed {
+		if d.Automatic && slices.ContainsFunc(dead, func(member ring.NodeID) bool { return in.KnownRemovals[member] < d.Epoch }) {
+			missed = append(missed, id)
+		}
+	}
+	if len(missed) == 0 {
+		return nil
+	}
+	decision := in.refuseLossOf(slices.Concat(dead, missed))
+	if decision != nil {
+		decision.Detail = fmt.Sprintf("%s may have failed before the removal of %s ended, so %s",
+			in.list(dead), in.list(missed), decision.Detail)
+	}
+	return decision
 }
 
 // mayHoldOnlyCopies reports whether the nodes could have acknowledged a write at q.W by themselves.

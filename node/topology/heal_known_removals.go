@@ -1,0 +1,65 @@
+package topology
+
+import (
+	"maps"
+	"sync"
+
+	"github.com/starling-db/starling/ring"
+)
+
+// knownRemovalsMetaKey names the record that holds knownRemovals.epochs.
+const knownRemovalsMetaKey = "healing/known-removals"
+
+// knownRemovals remembers which automatic removals each member has learned of. Gossip has the members'
+// epochs, but a node that restarts loses those of the dead ones.
+type knownRemovals struct {
+	mu sync.Mutex
+	// epochs holds the epoch of the latest such removal for each member. It is nil until loaded.
+	epochs  map[ring.NodeID]uint64
+	unsaved bool
+}
+
+// knownRemoval is the stored form of an entry of knownRemovals.epochs.
+type knownRemoval struct {
+	Member ring.NodeID `json:"member"`
+	Epoch  uint64      `json:"epoch"`
+}
+
+// updateKnownRemovals brings the epochs up to date, and returns them. The result must not be modified.
+func (m *Manager) updateKnownRemovals() map[ring.NodeID]uint64 {
+	k := &m.knownRemovals
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.epochs == nil {
+		var saved []knownRemoval
+		m.loadHealingRecord(knownRemovalsMetaKey, &saved)
+		k.epochs = make(map[ring.NodeID]uint64)
+		for _, entry := range saved {
+			k.epochs[entry.Member] = entry.Epoch
+		}
+	}
+	snap := m.opts.Metadata.Snapshot()
+	var latest uint64
+	for _, d := range snap.Departed {
+		if d.Automatic {
+			latest = max(latest, d.Epoch)
+		}
+	}
+	var entries []knownRemoval
+	epochs := make(map[ring.NodeID]uint64)
+	for _, member := range snap.Members() {
+		epoch := k.epochs[member.ID]
+		if peer, _ := m.opts.View.Node(member.ID); peer.Meta.GetEpoch() >= latest {
+			epoch = max(epoch, latest)
+		}
+		if epoch > 0 {
+			epochs[member.ID] = epoch
+			entries = append(entries, knownRemoval{member.ID, epoch})
+		}
+	}
+	if k.unsaved || !maps.Equal(epochs, k.epochs) {
+		k.unsaved = m.saveHealingRecord(knownRemovalsMetaKey, entries) != nil // the next update tries again
+	}
+	k.epochs = epochs
+	return epochs
+}
