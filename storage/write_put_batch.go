@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -137,14 +138,25 @@ func (s *Store) loadItems(puts []PutRequest) []*itemUpdate {
 		}
 	}
 	if len(uncached) > 0 {
-		workers.ParallelFor(len(uncached), func(n int) {
-			i := uncached[n]
-			reader := pointReader{engine: s.engine, allowSummary: puts[i].likelyReplacesAllVersions()}
-			defer reader.close()
-			items[i], _ = s.items.load(puts[i].Key, reader.read)
-		})
+		s.loadInParallel(items, puts, uncached, maxBatchReadBytes-loadedBytes)
 	}
 	return items
+}
+
+// loadInParallel loads the items with the given indexes, until their sizes exceed budgetBytes.
+func (s *Store) loadInParallel(items []*itemUpdate, puts []PutRequest, indexes []int, budgetBytes int) {
+	var loadedBytes atomic.Int64
+	workers.ParallelFor(len(indexes), func(n int) {
+		if loadedBytes.Load() >= int64(budgetBytes) {
+			return
+		}
+		i := indexes[n]
+		reader := pointReader{engine: s.engine, allowSummary: puts[i].likelyReplacesAllVersions()}
+		defer reader.close()
+		if items[i], _ = s.items.load(puts[i].Key, reader.read); items[i] != nil {
+			loadedBytes.Add(int64(items[i].old.state.Size()))
+		}
+	})
 }
 
 // isValidBatch reports whether puts meets the preconditions of PutBatch.

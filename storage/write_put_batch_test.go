@@ -260,6 +260,22 @@ func TestPutBatchBoundsLoadedBytes(t *testing.T) {
 	}
 }
 
+func TestParallelLoadIsBounded(t *testing.T) {
+	const size, valueBytes = 128, 4 << 10
+	s := openTestStore(t, vfs.NewMem())
+	puts := s.newPuts("k", size, strings.Repeat("v", valueBytes))
+	s.putBatch(t, puts)
+	items, indexes := make([]*itemUpdate, size), make([]int, size)
+	for i := range indexes {
+		indexes[i] = i
+	}
+	s.loadInParallel(items, puts, indexes, 2*valueBytes)
+	// Each goroutine may have begun a read when the budget runs out.
+	if n := len(slices.DeleteFunc(items, func(it *itemUpdate) bool { return it == nil })); n < 2 || n > size/2+2 {
+		t.Errorf("loaded %d of %d items", n, size)
+	}
+}
+
 // A durable actor is reused after a crash, so its versions must be synced before they are returned.
 // PutBatch returns before the fsync, and must therefore skip items that use one.
 func TestPutBatchSkipsDurableActors(t *testing.T) {
