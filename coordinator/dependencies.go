@@ -129,7 +129,7 @@ type Metrics interface {
 	RecordAsyncReadRepair()    // a state was sent to a stale replica after the reply
 	RecordHedgedRead()         // a hedged read was sent
 	RecordFallbackWrite()      // a write was sent to a fallback instead of an owner
-	// RecordWriteGroup is called for each group, with its number of writes.
+	// RecordWriteGroup is called for each group of single writes, with its number of writes.
 	RecordWriteGroup(writes int)
 	// RecordUngroupedWrite is called for each put or delete that takes the single path, from the start
 	// or after it has left its group.

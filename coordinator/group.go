@@ -107,7 +107,9 @@ func (g *putGroup) run() {
 		g.delivery.Settle()
 		return
 	}
-	g.c.metrics.RecordWriteGroup(len(g.writes))
+	if !g.req.settings.Bulk {
+		g.c.metrics.RecordWriteGroup(len(g.writes))
+	}
 	g.beginWith(g.req.ctx, g.req.msgCtx, g.c, g)
 	g.slowTimers = g.slowTimersBuf[:0]
 	g.addressMessages()
@@ -227,8 +229,7 @@ func (g *putGroup) onAnswer(ev event) {
 		switch {
 		case w.detached:
 		case !m.stored(i):
-			g.c.metrics.RecordUngroupedWrite(reasonReplicaError)
-			g.detach(w)
+			g.evict(w, reasonReplicaError)
 		case !w.answered:
 			g.countAck(w, m.outcomes[i], m.answeredAt)
 		}
@@ -247,7 +248,7 @@ func (t *ownerTally) ack(owner ring.NodeID) {
 
 // countAck notes an owner's outcome for w, and answers w if it has reached its quorum.
 func (g *putGroup) countAck(w *groupedWrite, outcome WriteOutcome, now time.Time) {
-	if outcome == WriteStoredNoSiblings {
+	if outcome == WriteStoredNoSiblings && !w.state.Superseded {
 		w.noSiblingAcks++
 	} else {
 		w.mayHaveSiblings = true
@@ -287,9 +288,16 @@ func (g *putGroup) reply(error) {
 
 func (g *putGroup) detachIfWaiting(w *groupedWrite) {
 	if !w.answered && !w.detached {
-		g.c.metrics.RecordUngroupedWrite(reasonSlowReplica)
-		g.detach(w)
+		g.evict(w, reasonSlowReplica)
 	}
+}
+
+// evict detaches w because of a fault.
+func (g *putGroup) evict(w *groupedWrite, reason string) {
+	if !g.req.settings.Bulk {
+		g.c.metrics.RecordUngroupedWrite(reason)
+	}
+	g.detach(w)
 }
 
 func (g *putGroup) checkOutcome() (bool, error)   { return g.numWaiting == 0, nil }

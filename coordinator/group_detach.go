@@ -79,7 +79,7 @@ func (g *putGroup) handOver(r *inflightPut, w *groupedWrite, replica int) {
 	if m.isAnswered() && m.stored(position) {
 		entry.answeredMicros = r.recorder.microsUntil(m.answeredAt)
 	}
-	waiter := answerWaiter{position, r.expectAnswer(replica, entry, time.Since(g.sentAt))}
+	waiter := answerWaiter{position, r.expectAnswer(replica, entry, g.req.slowAfter-time.Since(g.sentAt))}
 	if m.isAnswered() {
 		g.forwardAnswer(m, waiter)
 	} else {

@@ -268,3 +268,17 @@ func TestGroupSettlesWithItsHints(t *testing.T) {
 		}
 	})
 }
+
+// An item of a batch that leaves its group still allows the other owners the time of a batch.
+func TestBatchIsNotSlowAfterAFailure(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
+		item, nodes := newFakeCluster(t, 5).itemAndNodes("p", 3)
+		nodes[1].down, nodes[2].delay, nodes[3].delay = true, 200*time.Millisecond, 50*time.Millisecond
+		results := nodes[0].coord.PutBatch(t.Context(), PutBatchRequest{
+			Bucket: item.Bucket, Group: 3, W: 3, Writes: []BatchWrite{{item, testWrite(1, "v", causal.Past{})}},
+		})
+		if r := results[0]; r.Status != BatchSucceeded || r.Fallbacks != 1 || len(nodes[4].state(item).Versions) != 0 {
+			t.Errorf("status %d with %d fallbacks, want one for the failed owner", r.Status, r.Fallbacks)
+		}
+	})
+}
