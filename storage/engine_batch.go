@@ -2,6 +2,7 @@ package storage
 
 import (
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/bufpool"
 )
 
 // batch is a Pebble batch together with its effects on the store's in-memory state.
@@ -25,6 +26,10 @@ type batch struct {
 	promiseChanges        []promiseChange // updates to the Bloom filter of Paxos promises
 	summaryChanges        []summaryChange // updates to the value-less copies of large records
 	purgeChanges          []purgeChange   // updates to the purge queue
+
+	// recordList and leafList back recordChanges and leafChanges, or are nil.
+	recordList *bufpool.List[recordChange]
+	leafList   *bufpool.List[leafChange]
 
 	indexWrites map[*gapCache][]keyRange // see noteIndexWrite
 	indexCounts []indexCountChange       // at most one per index
@@ -62,10 +67,24 @@ func (e *engine) newSizedBatch(n, stateBytes int) *batch {
 	if n == 1 {
 		return e.newBatch()
 	}
-	return &batch{
-		pebbleBatch:   pebbleBatch{dbOf(e).NewBatchWithSize(stateBytes + n*itemOverheadBytes)},
-		recordChanges: make([]recordChange, 0, n), leafChanges: make([]leafChange, 0, n),
+	b := &batch{
+		pebbleBatch: pebbleBatch{dbOf(e).NewBatchWithSize(stateBytes + n*itemOverheadBytes)},
+		recordList:  recordChangeLists.Get(n), leafList: leafChangeLists.Get(n),
 	}
+	b.recordChanges, b.leafChanges = b.recordList.Items[:0:n], b.leafList.Items[:0:n]
+	return b
+}
+
+var (
+	recordChangeLists bufpool.Lists[recordChange]
+	leafChangeLists   bufpool.Lists[leafChange]
+)
+
+// releaseLists recycles the lists of changes of a batch that has been applied.
+func (b *batch) releaseLists() {
+	b.recordList.Release()
+	b.leafList.Release()
+	b.recordChanges, b.recordList, b.leafChanges, b.leafList = nil, nil, nil, nil
 }
 
 // reserve preallocates for a large record of about size bytes. Pebble grows a batch by doubling it,

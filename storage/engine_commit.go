@@ -163,6 +163,7 @@ func (e *engine) apply(b *batch, sync bool, indexes ...int) (*inFlightCommit, er
 		for _, i := range indexes {
 			e.stripes[i].hasUnsyncedWrite = true
 		}
+		b.releaseLists()
 		_ = b.Close()
 		return nil, e.Err()
 	}
@@ -184,6 +185,7 @@ func (e *engine) apply(b *batch, sync bool, indexes ...int) (*inFlightCommit, er
 	for _, i := range indexes {
 		e.stripes[i].hasUnsyncedWrite = false
 	}
+	b.releaseLists()
 	e.syncQueue <- c
 	return c, nil
 }

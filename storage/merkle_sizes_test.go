@@ -55,7 +55,7 @@ func TestSizesMatchModel(t *testing.T) {
 			Key: k, Policy: causal.LastWriteWins, State: r.State, NewWriteTimestamp: r.Version.Dot.HLC,
 			PredecessorHashes: r.PredecessorHashes, Sync: true,
 		}
-		if replica.inferItemWithoutRead(&m) != nil {
+		if replica.inferItemWithoutRead(&m, new(itemUpdate)) != nil {
 			inferred++
 		}
 		replica.merge(t, m)

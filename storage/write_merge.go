@@ -141,12 +141,13 @@ func (s *Store) applyMerges(merges []MergeRequest, errs []error, indexes []int, 
 		seen = make(map[string]*itemUpdate, len(merges))
 	}
 	sync := false
+	scratch := new(itemUpdate)
 	var pendingCommits []*inFlightCommit
 	read, done := s.engine.newMergeReader(merges)
 	defer done()
 	for i := range merges {
 		m := &merges[i]
-		changed, err := s.merge(b, seen, m, read)
+		changed, err := s.merge(b, seen, scratch, m, read)
 		if errs[i] = err; err != nil || !m.Sync {
 			continue
 		}
@@ -210,9 +211,12 @@ func (e *engine) newMergeReader(merges []MergeRequest) (read readFunc, done func
 }
 
 // merge stages one merge and reports whether the batch changes its item. The map seen holds the
-// items that the batch has already loaded. Other items are loaded with the read function.
-func (s *Store) merge(b *batch, seen map[string]*itemUpdate, m *MergeRequest, read readFunc) (changed bool, err error) {
-	it, err := s.loadForMerge(seen, m, read)
+// items that the batch has already loaded. Other items are loaded with the read function. scratch is
+// memory that the merges of a batch use in turn.
+func (s *Store) merge(
+	b *batch, seen map[string]*itemUpdate, scratch *itemUpdate, m *MergeRequest, read readFunc,
+) (changed bool, err error) {
+	it, err := s.loadForMerge(seen, scratch, m, read)
 	if err != nil {
 		return false, err
 	}
@@ -274,9 +278,11 @@ func (s *Store) merge(b *batch, seen map[string]*itemUpdate, m *MergeRequest, re
 
 // loadForMerge returns the item that m will change. It skips the database read if the hashes in
 // m.PredecessorHashes prove which state this replica holds.
-func (s *Store) loadForMerge(seen map[string]*itemUpdate, m *MergeRequest, read readFunc) (*itemUpdate, error) {
+func (s *Store) loadForMerge(
+	seen map[string]*itemUpdate, scratch *itemUpdate, m *MergeRequest, read readFunc,
+) (*itemUpdate, error) {
 	if seen == nil {
-		if it := s.inferItemWithoutRead(m); it != nil {
+		if it := s.inferItemWithoutRead(m, scratch); it != nil {
 			return it, nil
 		}
 	}

@@ -45,12 +45,12 @@ func (s *Store) predecessorHashes(it *itemUpdate, p *PutRequest) []byte {
 
 // inferItemWithoutRead prepares to overwrite an item without reading it. If the Merkle leaf hash in
 // m.PredecessorHashes equals the local one, this replica holds the state that the coordinator replaced.
-// The result then has that state's digest, but not the state itself.
+// The result is then into, which has that state's digest, but not the state itself.
 //
 // The result is nil if the item must be read after all. That is always so while the node has any
 // hints, because a blind overwrite would lose the record's list of hint targets. The caller must
 // hold the item's latch, and must not change the item twice in one batch.
-func (s *Store) inferItemWithoutRead(m *MergeRequest) *itemUpdate {
+func (s *Store) inferItemWithoutRead(m *MergeRequest, into *itemUpdate) *itemUpdate {
 	if len(m.PredecessorHashes) != predecessorHashesSize ||
 		m.Policy != causal.LastWriteWins || m.Key.Validate() != nil ||
 		s.trees.NeedsRecount() || !s.items.hintUsage.isEmpty() {
@@ -62,8 +62,9 @@ func (s *Store) inferItemWithoutRead(m *MergeRequest) *itemUpdate {
 	if !equal {
 		return nil
 	}
-	return &itemUpdate{
+	*into = itemUpdate{
 		key: m.Key, dbKey: AppendKey(nil, m.Key), oldDigest: causal.Digest(old), exists: true, oldRecordInferred: true,
 		inferredBytes: binary.BigEndian.Uint32(old[len(causal.Digest{}):]),
 	}
+	return into
 }

@@ -107,7 +107,7 @@ func TestPredecessorsDoNotChangeResults(t *testing.T) {
 			pending = append(pending, sent[max(0, len(sent)-1-rng.IntN(5))])
 		}
 		rng.Shuffle(len(pending), func(i, j int) { pending[i], pending[j] = pending[j], pending[i] })
-		if len(pending) == 1 && replica.inferItemWithoutRead(&pending[0]) != nil {
+		if len(pending) == 1 && replica.inferItemWithoutRead(&pending[0], new(itemUpdate)) != nil {
 			inferred++
 		}
 		for _, s := range append(coordinators, replica) {

@@ -1,4 +1,4 @@
-// Package bufpool recycles byte buffers that have one owner at a time.
+// Package bufpool recycles byte buffers and other slices that have one owner at a time.
 //
 // In builds with invariant checks, Release overwrites the buffer, so that any later use of its bytes
 // fails visibly, and a second Release panics.

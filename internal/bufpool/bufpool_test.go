@@ -2,6 +2,7 @@ package bufpool
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 
 	"github.com/starling-db/starling/internal/invariants"
@@ -36,4 +37,18 @@ func TestMisuseIsVisible(t *testing.T) {
 		}
 	}()
 	b.Release()
+}
+
+func TestListsAreZeroed(t *testing.T) {
+	var pool Lists[*int]
+	for _, n := range []int{3, 1, 3, 8, 0, 5} {
+		l := pool.Get(n)
+		if len(l.Items) != n || slices.ContainsFunc(l.Items, func(p *int) bool { return p != nil }) {
+			t.Errorf("Get(%d) returned %v", n, l.Items)
+		}
+		for i := range l.Items {
+			l.Items[i] = &n
+		}
+		l.Release()
+	}
 }

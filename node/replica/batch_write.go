@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/bufpool"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/transport"
@@ -17,6 +18,11 @@ import (
 // maxBatchItems is the maximum number of items in a WriteBatch or ReadDigests request.
 const maxBatchItems = 1000
 
+var (
+	putLists   bufpool.Lists[storage.PutRequest]
+	mergeLists bufpool.Lists[storage.MergeRequest]
+)
+
 // SupportsBatches implements coordinator.BatchReplicas.
 func (p *Replicas) SupportsBatches() bool {
 	return p.cluster.Snapshot().MembersSupport(metadata.FeatureBatches)
@@ -27,7 +33,9 @@ func (p *Replicas) SupportsBatches() bool {
 func (r *replica) CreateVersions(
 	ctx context.Context, scope coordinator.BatchSettings, writes []*coordinator.BatchWrite,
 ) (coordinator.CreatedBatch, error) {
-	epoch, puts := r.cluster.Epoch(), make([]storage.PutRequest, len(writes))
+	putList := putLists.Get(len(writes))
+	defer putList.Release()
+	epoch, puts := r.cluster.Epoch(), putList.Items
 	for i := range writes {
 		puts[i] = storage.PutRequest{
 			Key: StorageKey(writes[i].Item), Policy: scope.Policy, Write: writes[i].Write, Sync: scope.Sync,
@@ -38,9 +46,9 @@ func (r *replica) CreateVersions(
 			return coordinator.CreatedBatch{}, err
 		}
 	}
-	complete := make([]bool, len(puts))
+	pending := make([]pendingWrite, len(puts))
 	for i := range puts {
-		complete[i] = r.HasCompleteData(epoch, scope.Bucket, scope.Group, ring.Token(puts[i].Key.Token))
+		pending[i] = r.newPendingWrite(epoch, scope, i, puts[i].Key.Token)
 	}
 	results, commit, err := r.store.PutBatch(ctx, puts)
 	for r.raiseClockBound(ctx, &err) {
@@ -50,8 +58,11 @@ func (r *replica) CreateVersions(
 		return coordinator.CreatedBatch{}, err
 	}
 	states := make([]coordinator.BatchItemState, len(writes))
+	written := pending[:0]
 	for i := range results {
 		if res := &results[i]; res.Written {
+			pending[i].onlyVersion = pending[i].onlyVersion && len(res.State.Versions) == 1
+			written = append(written, pending[i])
 			states[i] = coordinator.BatchItemState{
 				Written: true, Superseded: res.Superseded, Item: writes[i].Item, State: res.State, Version: res.Version,
 				PredecessorHashes: res.PredecessorHashes,
@@ -60,12 +71,9 @@ func (r *replica) CreateVersions(
 	}
 	notify := func(done func([]coordinator.WriteOutcome, error)) {
 		commit.OnDone(func(err error) {
-			outcomes := make([]coordinator.WriteOutcome, 0, len(results))
-			for i := range results {
-				if results[i].Written {
-					onlyVersion := complete[i] && len(results[i].State.Versions) == 1
-					outcomes = append(outcomes, r.writeOutcome(epoch, scope, puts[i].Key.Token, onlyVersion))
-				}
+			outcomes := make([]coordinator.WriteOutcome, len(written))
+			for i, w := range written {
+				outcomes[i] = r.writeOutcome(epoch, scope, w)
 			}
 			done(outcomes, err)
 		})
@@ -73,16 +81,28 @@ func (r *replica) CreateVersions(
 	return coordinator.CreatedBatch{States: states, NotifyWhenDurable: notify}, nil
 }
 
+// pendingWrite is a batched write that waits for its fsync.
+type pendingWrite struct {
+	token       ring.Token
+	index       int32 // position in the batch
+	onlyVersion bool  // see coordinator.WriteStoredNoSiblings
+}
+
+// newPendingWrite must be called before the write. The caller clears onlyVersion if there are siblings.
+func (r *replica) newPendingWrite(epoch *ring.Epoch, scope coordinator.BatchSettings, index int, token uint64) pendingWrite {
+	return pendingWrite{ring.Token(token), int32(index), r.HasCompleteData(epoch, scope.Bucket, scope.Group, ring.Token(token))}
+}
+
 // writeOutcome returns the outcome of a batched write that is now durable. admitEpoch is this
 // node's ring epoch when the write began. The write fails if the item's owners have changed since
 // then.
 func (r *replica) writeOutcome(
-	admitEpoch *ring.Epoch, scope coordinator.BatchSettings, token uint64, onlyVersion bool,
+	admitEpoch *ring.Epoch, scope coordinator.BatchSettings, w pendingWrite,
 ) coordinator.WriteOutcome {
 	switch {
-	case r.recheckEpoch(admitEpoch, scope.Epoch, ring.Token(token), scope.Bucket, scope.Group) != nil:
+	case r.recheckEpoch(admitEpoch, scope.Epoch, w.token, scope.Bucket, scope.Group) != nil:
 		return coordinator.WriteFailed
-	case onlyVersion:
+	case w.onlyVersion:
 		return coordinator.WriteStoredNoSiblings
 	}
 	return coordinator.WriteStored
@@ -160,26 +180,29 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 		Policy: metadata.PolicyFromProto(m.GetConflict()), Sync: m.GetDurability() != pb.Durability_DURABILITY_MEMORY,
 	}
 	n := len(m.GetStates())
-	merges, indexes, complete := make([]storage.MergeRequest, 0, n), make([]int, 0, n), make([]bool, 0, n)
+	mergeList := mergeLists.Get(n)
+	defer mergeList.Release()
+	merges, pending := mergeList.Items[:0], make([]pendingWrite, 0, n)
 	for i := range n {
 		if merge, ok := s.decodeBatchMerge(epoch, scope, m, i); ok {
 			merge.SenderProcessID = from.ProcessID
-			merges, indexes = append(merges, merge), append(indexes, i)
-			complete = append(complete, s.HasCompleteData(epoch, scope.Bucket, scope.Group, ring.Token(merge.Key.Token)))
+			merges, pending = append(merges, merge), append(pending, s.newPendingWrite(epoch, scope, i, merge.Key.Token))
 		}
 	}
 	errs, commit := s.store.StartMerge(req.Context(), merges)
 	req.ReleaseBody() // the store keeps no keys or values
+	for i := range merges {
+		pending[i].onlyVersion = pending[i].onlyVersion && merges[i].IsSoleVersion
+	}
 	commit.OnDone(func(err error) {
 		if err != nil {
 			req.Fail(rpcerr.ToPeer(err))
 			return
 		}
 		reply := &pb.WriteBatchReply{Outcomes: make([]pb.WriteOutcome, n)}
-		for i, index := range indexes {
-			if merge := &merges[i]; errs[i] == nil {
-				outcome := s.writeOutcome(epoch, scope, merge.Key.Token, complete[i] && merge.IsSoleVersion)
-				reply.Outcomes[index] = pb.WriteOutcome(outcome)
+		for i, w := range pending {
+			if errs[i] == nil {
+				reply.Outcomes[w.index] = pb.WriteOutcome(s.writeOutcome(epoch, scope, w))
 			}
 		}
 		req.Reply(&pb.PeerReply{Body: &pb.PeerReply_WriteBatch{WriteBatch: reply}})

@@ -69,7 +69,7 @@ var layers = []layer{
 	{"internal/wan", 2, []string{"ring"}},
 	{"storage", 2, []string{
 		"causal", "internal/index", "internal/merkle", "internal/register", "internal/threads", "internal/workers",
-		"internal/deadspan",
+		"internal/bufpool", "internal/deadspan",
 	}},
 	{"internal/metadata", 2, []string{
 		"internal/tableitem", "internal/callopts",
