@@ -219,7 +219,7 @@ func (s *Service) decodeBatchMerge(
 		BucketId: scope.Bucket, PartitionKey: m.PartitionKeys[i], SortKey: m.SortKeys[i],
 	})
 	if err == nil {
-		w.State, err = causal.DecodeState(m.States[i])
+		w.State, err = s.decodeWrittenState(m.States[i])
 	}
 	if err != nil || scope.Policy == causal.Linear || s.checkWrite(epoch, w) != nil {
 		return storage.MergeRequest{}, false

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"log/slog"
+
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
@@ -26,6 +28,7 @@ type Options struct {
 	Restores         RestoreTracker
 	ChangeWaiters    ChangeWaiters   // calls that wait for a linearizable item to change
 	WatermarkRounds  WatermarkRounds // schedules anti-entropy passes
+	Logger           *slog.Logger
 }
 
 // Cluster is the node's view of the cluster.

@@ -1,8 +1,11 @@
 package replica
 
 import (
+	"bytes"
 	"encoding/binary"
+	"log/slog"
 	"math"
+	"strings"
 	"testing"
 	"time"
 
@@ -59,6 +62,19 @@ func TestDecodeWriteChecksHintTarget(t *testing.T) {
 		if (err == nil) != valid {
 			t.Errorf("node ID of %d bytes: got %v, want valid=%t", size, err, valid)
 		}
+	}
+}
+
+func TestUndecodableStateIsLoggedOnce(t *testing.T) {
+	var log bytes.Buffer
+	s := &Service{&Replicas{log: slog.New(slog.NewTextHandler(&log, nil))}}
+	for range 2 {
+		if _, err := s.decodeWrittenState([]byte{0xdb, 0xdb}); err == nil {
+			t.Error("an invalid state was decoded")
+		}
+	}
+	if n := strings.Count(log.String(), "cannot be decoded"); n != 1 {
+		t.Errorf("got %d log entries, want 1:\n%s", n, &log)
 	}
 }
 

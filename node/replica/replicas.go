@@ -11,6 +11,7 @@ package replica
 import (
 	"bytes"
 	"context"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +33,9 @@ type Replicas struct {
 	relays         *relayBuffer    // writes to pass on to other owners in this datacenter
 	arrivals       arrivals        // offered items that other nodes are sending
 	lastWriteNanos atomic.Int64    // time of the last client write from a remote coordinator, in Unix nanoseconds
+
+	log               *slog.Logger
+	loggedUndecodable atomic.Bool // see decodeWrittenState
 }
 
 // recentWriteWindow is how long HasRecentWrites stays true after a client write.
@@ -50,7 +54,7 @@ func New(o Options) *Replicas {
 		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, streamingTracker: o.StreamingTracker,
 		restores: o.Restores, changeWaiters: o.ChangeWaiters, watermarkRounds: o.WatermarkRounds,
 	}
-	return &Replicas{replica: local, gate: o.Gate, relays: newRelayBuffer()}
+	return &Replicas{replica: local, gate: o.Gate, relays: newRelayBuffer(), log: o.Logger}
 }
 
 // SetHintReplayer registers the hint replayer. The replayer writes through the coordinator, and

@@ -86,10 +86,20 @@ func (s *Service) decodeWrite(m *pb.PeerRequest) (coordinator.WriteRequest, erro
 	if out.Item, err = s.decodeItemKey(address); err != nil {
 		return out, err
 	}
-	if out.State, err = causal.DecodeState(encoded); err != nil {
+	if out.State, err = s.decodeWrittenState(encoded); err != nil {
 		return out, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "invalid item state: %v", err)
 	}
 	return out, nil
+}
+
+// decodeWrittenState decodes the state in a peer's write. It logs the first failure, because the reply to a
+// batch does not say why a write was rejected.
+func (s *Service) decodeWrittenState(encoded []byte) (causal.State, error) {
+	state, err := causal.DecodeState(encoded)
+	if err != nil && !s.loggedUndecodable.Swap(true) {
+		s.log.Error("received a write whose state cannot be decoded; further ones are not logged", "error", err)
+	}
+	return state, err
 }
 
 // decodeItemKey converts a key from its wire form. It rejects invalid keys and dropped buckets.
