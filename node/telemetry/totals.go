@@ -106,6 +106,16 @@ func (m *Metrics) RequestTotals() (t RequestTotals) {
 	return t
 }
 
+// GroupTotals returns the number of grouped writes since the node started, and that of ungrouped writes by reason.
+func (m *Metrics) GroupTotals() (grouped int, ungrouped map[string]int) {
+	ungrouped = map[string]int{}
+	forEachMetric(m.groupedWrites, func(d *dto.Metric) { grouped = int(d.GetCounter().GetValue()) })
+	forEachMetric(m.ungroupedWrites, func(d *dto.Metric) {
+		ungrouped[d.GetLabel()[0].GetValue()] = int(d.GetCounter().GetValue())
+	})
+	return grouped, ungrouped
+}
+
 // hasLabel reports whether d has the named label with one of the given values.
 func hasLabel(d *dto.Metric, name string, values ...string) bool {
 	return slices.ContainsFunc(d.GetLabel(), func(l *dto.LabelPair) bool {

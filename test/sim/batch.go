@@ -48,11 +48,11 @@ func (p *Plan) hasBatches() bool {
 	return slices.ContainsFunc(p.Sessions, func(s Session) bool { return s.UseBatches })
 }
 
-// batchCounts counts the WriteBatch and ReadDigests requests between nodes.
+// batchCounts counts the WriteBatch and ReadDigests requests that clients' batches cause between nodes.
 type batchCounts struct{ writes, reads atomic.Int64 }
 
 func (c *batchCounts) count(m message) {
-	if m.request.GetWriteBatch() != nil {
+	if m.kind == "WriteBatch" && !m.isReply {
 		c.writes.Add(1)
 	}
 	if m.request.GetReadDigests() != nil {
@@ -60,7 +60,7 @@ func (c *batchCounts) count(m message) {
 	}
 }
 
-// batchedWrite is one put or delete in a batch.
+// batchedWrite is one put or delete in a batch or a Frame.
 type batchedWrite struct {
 	oldWrite
 	// response and err are the result of the batch request for this write.

@@ -51,6 +51,9 @@ type cluster struct {
 	// clone is nil unless a copy of a node is running. See clientConn for numCloneChoices.
 	clone           atomic.Pointer[runningClone]
 	numCloneChoices atomic.Uint64
+
+	groupsMu sync.Mutex
+	groups   GroupStats // of the instances that have closed
 }
 
 // member holds the state of one node that persists across restarts.
@@ -246,6 +249,7 @@ func (c *cluster) crash(i, keep int) bool {
 		expiredCtx, cancel := context.WithDeadline(context.Background(), time.Unix(0, 0))
 		defer cancel()
 		_ = n.Close(expiredCtx)
+		c.collectGroupStats(n)
 	})
 	return true
 }
@@ -263,6 +267,7 @@ func (c *cluster) stop(i int) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), m.cfg.DrainTimeout)
 	defer cancel()
 	_ = n.Close(ctx) // any error is already in the node's log
+	c.collectGroupStats(n)
 	return true
 }
 

@@ -114,6 +114,8 @@ type Session struct {
 	WritesHotKey bool
 	// UseBatches makes the session send BatchGet, BatchPut and BatchDelete requests to random nodes.
 	UseBatches bool
+	// Frames, if set, makes the session send groups of single writes at the given times.
+	Frames []Frame
 	// UseSessionToken makes the session send a session token with every request.
 	UseSessionToken bool
 	// UseClientLibrary makes the session use the client library instead of calling random nodes directly.

@@ -649,6 +649,10 @@ func (r *run) checkAndSummarize() {
 	if r.log == nil {
 		return
 	}
+	st.Groups = r.c.groups
+	if strings.Contains(r.trace.String(), undecodableLogMessage) {
+		r.addViolation("a replica %s", undecodableLogMessage)
+	}
 	for _, op := range r.log.Ops() {
 		st.Ops++
 		st.Outcomes[op.Outcome]++

@@ -55,6 +55,9 @@ func TestSeeds(t *testing.T) {
 	if all.BatchRuns > 0 {
 		checkBatchesSent(t, all)
 	}
+	if all.Runs >= minSeedsForGroups && *swarmFlag && *faultsFlag == "" {
+		checkGroupCoverage(t, all)
+	}
 	if all.Runs >= 200 {
 		checkCoverage(t, all)
 	}

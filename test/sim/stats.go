@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -51,6 +52,8 @@ type Stats struct {
 	// BatchRuns counts the runs with batch sessions. WriteBatches and DigestBatches count their
 	// WriteBatch and ReadDigests peer requests.
 	BatchRuns, WriteBatches, DigestBatches int
+	// Groups sums the metrics of all nodes, across their restarts.
+	Groups GroupStats
 	// The number of runs with small disks, of those among them in which a disk filled, and of runs
 	// with a thin link.
 	SmallDiskRuns, FilledDiskRuns, ThinLinkRuns int
@@ -83,6 +86,7 @@ func (s *Stats) Add(o Stats) {
 	s.BatchRuns += o.BatchRuns
 	s.WriteBatches += o.WriteBatches
 	s.DigestBatches += o.DigestBatches
+	s.Groups.add(o.Groups)
 	s.TopologyChanges += o.TopologyChanges
 	s.DepartedNodes += o.DepartedNodes
 	s.SmallDiskRuns += o.SmallDiskRuns
@@ -116,6 +120,10 @@ func (s Stats) String() string {
 	fmt.Fprintf(&b, "\nsession tokens: %d operations, %d done", s.TokenOps, s.TokenOpsDone)
 	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
 		s.BatchRuns, s.WriteBatches, s.DigestBatches)
+	fmt.Fprintf(&b, "\nsingle writes: %d grouped; ungrouped:", s.Groups.Grouped)
+	for _, reason := range slices.Sorted(maps.Keys(s.Groups.Ungrouped)) {
+		fmt.Fprintf(&b, " %s %d", reason, s.Groups.Ungrouped[reason])
+	}
 	fmt.Fprintf(&b, "\nscarcity: %d runs with small disks, %d filled one; %d thin links carried %d MiB to deliver %d MiB",
 		s.SmallDiskRuns, s.FilledDiskRuns, s.ThinLinkRuns, s.BulkBytesSent>>20, s.BulkBytesDelivered>>20)
 	fmt.Fprintf(&b, "\nnodes: %d crashes, %d of them stopped by themselves, %d disks lost; %d runs in which hints alone made replicas converge\nring: %d moves, %d nodes left\narchive: %d runs restored at some second, %d with an inexact restore time\nfaults:",

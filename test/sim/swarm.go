@@ -49,6 +49,7 @@ func NewSwarmPlan(seed uint64) *Plan {
 	} else if shape.scenario == fixedRing {
 		p.maybeAddLongOutage(p.rng("long outage"))
 	}
+	p.addFrameSessions(p.rng("frames"))
 	return p
 }
 

@@ -18,9 +18,9 @@ import (
 // message is a peer request or reply that is about to be sent.
 type message struct {
 	from, to hostID
-	// kind is the request type, such as CompareRoots. There are two special cases: an Attest that
-	// only asks for the receiver's process ID is "Confirm", and a Decide is named after its Paxos
-	// phase, "PREPARE" or "ACCEPT".
+	// kind is the request type, such as CompareRoots. There are three special cases: an Attest that
+	// only asks for the receiver's process ID is "Confirm", a Decide is named after its Paxos
+	// phase, "PREPARE" or "ACCEPT", and a WriteBatch that carries a group of single writes is "Write".
 	kind    string
 	isReply bool
 	request *pb.PeerRequest // nil in a reply
@@ -33,6 +33,17 @@ func (m message) String() string {
 		return "the answer to " + m.kind
 	}
 	return m.kind
+}
+
+// singleWriteStates returns the encoded states of a request of the kind "Write", which may be a group.
+func (m message) singleWriteStates() [][]byte {
+	if batch := m.request.GetWriteBatch(); batch.GetSingleWrites() {
+		return batch.GetStates()
+	}
+	if write := m.request.GetWrite(); write != nil {
+		return [][]byte{write.GetState()}
+	}
+	return nil
 }
 
 // batchKinds maps the kind of a single-item request to that of its batched form.
@@ -258,6 +269,9 @@ func (t *tapDecoder) frameMessages(stream uint32, f *pb.Frame) (out []message) {
 func kindOf(r *pb.PeerRequest) string {
 	if a := r.GetAttest(); a != nil && a.GetThrough() == 0 {
 		return "Confirm"
+	}
+	if r.GetWriteBatch().GetSingleWrites() {
+		return "Write"
 	}
 	if step, decides := strings.CutPrefix(r.GetDecide().GetStep().String(), "STEP_"); decides && r.GetDecide() != nil {
 		return step // PREPARE or ACCEPT

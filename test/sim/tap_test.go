@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -19,7 +20,8 @@ func TestTapDecodesCompressedFrames(t *testing.T) {
 		var action atomic.Int64
 		value := bytes.Repeat([]byte("compressible "), 100)
 		r := newScriptedClusterOfSize(t, 3, 0, func(m message) tapAction {
-			if !m.compressed || !bytes.Contains(m.request.GetWrite().GetState(), value) {
+			hasValue := func(state []byte) bool { return bytes.Contains(state, value) }
+			if !m.compressed || !slices.ContainsFunc(m.singleWriteStates(), hasValue) {
 				return deliver
 			}
 			numSeen.Add(1)

@@ -20,7 +20,7 @@ import (
 )
 
 // historyLog collects the history of a run. The plan bounds its size, because each session issues one
-// operation at a time.
+// operation, batch or frame at a time.
 type historyLog struct {
 	*history.Recorder
 	start time.Time
@@ -112,6 +112,10 @@ func (s *session) run(ctx context.Context) {
 		ctx, cancel = context.WithDeadline(ctx, s.log.start.Add(s.Until))
 		defer cancel()
 		_ = sleep(ctx, time.Until(s.log.start.Add(s.From))) // the loop below ends if ctx has ended
+	}
+	if s.Frames != nil {
+		s.runFrames(ctx)
+		return
 	}
 	total := 0
 	for _, w := range s.ActionWeights {
@@ -313,17 +317,23 @@ func (s *session) resendOldWrite() {
 	if len(s.savedWrites) == 0 {
 		return
 	}
+	w := s.takeOldWrite()
+	if w.conditionalReq != nil {
+		s.sendChange(&w.op, w.conditionalReq)
+		return
+	}
+	s.send(&w.op, w.id, w.context)
+}
+
+// takeOldWrite removes a random saved write, and returns it without its result.
+func (s *session) takeOldWrite() oldWrite {
 	i := s.rng.IntN(len(s.savedWrites))
 	w := s.savedWrites[i]
 	s.savedWrites = slices.Delete(s.savedWrites, i, i+1)
-	op := w.op
+	op := &w.op
 	op.Repeated, op.Dot, op.Acks, op.Fallbacks, op.Error, op.Attempts = false, causal.Dot{}, 0, 0, "", 0
 	op.ConditionFailed, op.VersionsOmitted, op.Versions = false, false, nil
-	if w.conditionalReq != nil {
-		s.sendChange(&op, w.conditionalReq)
-		return
-	}
-	s.send(&op, w.id, w.context)
+	return w
 }
 
 // send retries a write until its outcome is known or no attempts remain.
