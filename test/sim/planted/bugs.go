@@ -57,7 +57,7 @@ const (
 
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs,
-	expiryBugs, scarcityBugs, healingBugs)
+	expiryBugs, scarcityBugs, healingBugs, groupBugs)
 
 var expiryBugs = []Bug{
 	{

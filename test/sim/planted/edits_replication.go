@@ -43,7 +43,10 @@ var replicationEdits = []edit{
 		`(bytes.Equal(direct.GetDigest(), digest) || planted.Is("compare-nothing"))`),
 
 	// Batches.
-	extendExpr("coordinator/group.go", "m.outcomes[position] != WriteFailed", `|| m.err == nil && planted.Is("batch-acks-rejected")`),
+	insertBefore("coordinator/group.go", "m.outcomes = outcomes",
+		`if planted.Is("batch-acks-rejected") {
+			outcomes, err = slices.Repeat([]WriteOutcome{WriteStored}, len(m.writes)), nil
+		}`),
 	replace("coordinator/batch_get.go", "remote.Digest == local[item].Digest",
 		`(remote.Digest == local[item].Digest || planted.Is("batch-ignores-digest"))`),
 
