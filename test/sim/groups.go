@@ -12,6 +12,8 @@ import (
 
 	"github.com/starling-db/starling/node"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/history"
 )
 
@@ -188,6 +190,28 @@ func (s *session) sessionRequest(id uint64, w *batchedWrite) *pb.SessionRequest 
 // undecodableLogMessage is logged by a replica that cannot decode the state in a write. The coordinator
 // may then send the write again, so the history need not show that a buffer was recycled too early.
 const undecodableLogMessage = "received a write whose state cannot be decoded"
+
+// checkStoredKeys returns an error if a store has an item whose partition key does not match its token. A
+// replica stores such an item if it recycles a buffer too early, while repair restores the real one.
+func (r *run) checkStoredKeys(s *storage.Store) error {
+	for _, b := range r.plan.Buckets {
+		id := r.bucketIDs[b.Name]
+		items, _, err := s.Range(context.Background(), storage.RangeRequest{Bucket: id, KeysOnly: true, SkipCorrupt: true})
+		if err != nil {
+			return err
+		}
+		for _, item := range items {
+			key, err := storage.DecodeRangeKey(id, item.Key)
+			if err != nil {
+				return err
+			}
+			if ring.Token(key.Token) != ring.TokenOf(id, key.Partition) {
+				return fmt.Errorf("bucket %s has the partition key %q under the token of another", b.Name, key.Partition)
+			}
+		}
+	}
+	return nil
+}
 
 // GroupStats holds the metrics of group commit.
 type GroupStats struct {

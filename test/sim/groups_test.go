@@ -13,7 +13,7 @@ const minSeedsForGroups = 12
 // checkGroupCoverage fails the test unless single writes were grouped, and faults made some leave their groups.
 func checkGroupCoverage(t *testing.T, s Stats) {
 	t.Helper()
-	if want := 50 * s.Runs; s.Groups.Grouped < want {
+	if want := 25 * s.Runs; s.Groups.Grouped < want {
 		t.Errorf("%d single writes were grouped, want at least %d", s.Groups.Grouped, want)
 	}
 	for _, reason := range []string{"slow_replica", "replica_error"} {

@@ -609,6 +609,9 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	if !slices.Contains(r.in.survivingNodes(), i) {
 		return nil // a departed node no longer repairs its Merkle trees
 	}
+	if err := r.checkStoredKeys(s); err != nil {
+		return err
+	}
 	numEntries, err := indexcheck.Verify(s)
 	if err != nil {
 		return err
