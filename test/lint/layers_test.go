@@ -149,7 +149,7 @@ var layers = []layer{
 		"internal/timespan", "internal/transfer", "internal/transport", "internal/transport/frames",
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
 		"internal/heap", "internal/shellquote", "internal/sysmem", "internal/nodehttp", "internal/sessiontoken",
-		"internal/deadspan", "internal/spelling",
+		"internal/bufpool", "internal/deadspan", "internal/spelling",
 		"internal/index", "internal/batchkeys", "internal/callopts",
 	}},
 	{"client", 8, []string{
