@@ -59,6 +59,25 @@ func TestFullTableAllowsOverwrites(t *testing.T) {
 	})
 }
 
+// A delete passes even if it is committed together with puts that the quota rejects.
+func TestFullTableAllowsGroupedDeletes(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1, "")
+		table, _ := c.createStreamedTable("full", bothImages)
+		c.putValue(table, "a", "x").wantOK()
+		c.putValue(table, "kept", "x").wantOK()
+		c.awaitPlainItems("full")
+		must(c.cluster.Client().AlterBucket(t.Context(), "full", client.BucketChange{MaxBytes: 1}))
+		time.Sleep(3 * time.Second)
+		grow := func() response { return c.putValue(table, "a", "larger") }
+		remove := func() response { return c.do("DeleteItem", "%s,%s", table, keyA) }
+		got := c.runQueued(nil, grow, remove, grow)
+		got[0].wantError(validationError)
+		got[1].wantOK()
+		got[2].wantError(validationError)
+	})
+}
+
 func TestRateQuota(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, native := startSecureNode(t)

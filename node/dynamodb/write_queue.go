@@ -169,6 +169,10 @@ func (r *request) leadGroupCommit(ctx context.Context, key queueKey) {
 			workers.Sleep(commitCtx, hotPublishInterval)
 			continue
 		}
+		if len(attempted) > 1 && wasRejectedForSpace(err) {
+			maxWrites = 1 // the group may include writes that need no space, such as deletes
+			continue
+		}
 		// Only a rejection permits a new evaluation. After an unknown outcome, the client has already
 		// resent the write with its request ID, and evaluating again could apply an update twice.
 		if !errors.Is(err, client.ErrPrecondition) {
@@ -184,6 +188,12 @@ func (r *request) leadGroupCommit(ctx context.Context, key queueKey) {
 			return
 		}
 	}
+}
+
+// wasRejectedForSpace reports whether a write had no effect because of a quota or a full disk.
+func wasRejectedForSpace(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && (e.Is(client.ErrBucketQuota) || e.Reason == "DISK_FULL") && !e.Is(client.ErrOutcomeUnknown)
 }
 
 // tryCommit makes one attempt to commit a prefix of writes, and returns that prefix. The results that
