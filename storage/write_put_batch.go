@@ -25,6 +25,9 @@ const (
 	// maxSerialLoadTime is how long a group of single writes reads items one after another, which is
 	// cheapest if they are in memory. It then reads the remaining ones in parallel.
 	maxSerialLoadTime = 200 * time.Microsecond
+	// maxGroupLatchWait is how long a group of single writes waits for its latches. It holds the earlier
+	// ones meanwhile, so without a limit, one slow disk read would block nearly all of the node's writes.
+	maxGroupLatchWait = 50 * time.Millisecond
 )
 
 // BatchPutResult is the result of one put in a call of PutBatch.
@@ -49,7 +52,7 @@ type BatchPutResult struct {
 //
 // The written items are applied atomically. An error means that nothing was written, unless it is a
 // *FailedError. After a *causal.BoundError, the caller may raise the clock's limit (see
-// SetHLCBound) and try again.
+// SetHLCBound) and try again. A group of single writes also fails if one of its latches stays busy.
 func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResult, Commit, error) {
 	if !isValidBatch(puts) {
 		return nil, Commit{}, errors.New("storage: invalid batch of puts")
@@ -71,7 +74,7 @@ func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResu
 		s.engine.extendKeyFilter(len(puts))
 	}
 	stripes := sortedStripes(len(puts), func(i int) uint64 { return puts[i].Key.Token })
-	if err := s.engine.lockStripes(ctx, stripes...); err != nil {
+	if err := s.lockForPutBatch(ctx, stripes, puts[0].FromClientBatch); err != nil {
 		return nil, Commit{}, err
 	}
 	defer s.engine.stripes.unlock(stripes...)
@@ -89,6 +92,16 @@ func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResu
 		return nil, Commit{}, err
 	}
 	return results, Commit{engine: s.engine, c: c}, nil
+}
+
+// lockForPutBatch acquires the latches of a batch. A group of single writes fails after maxGroupLatchWait.
+func (s *Store) lockForPutBatch(ctx context.Context, stripes []int, fromClientBatch bool) error {
+	if fromClientBatch {
+		return s.engine.lockStripes(ctx, stripes...)
+	}
+	limited := workers.NewLazyContext(ctx, time.Now().Add(maxGroupLatchWait))
+	defer limited.Cancel()
+	return s.engine.lockStripes(limited, stripes...)
 }
 
 // loadPutBatch loads the item of each put and assigns its actor (writer ID). The entry of a skipped

@@ -351,6 +351,38 @@ func TestGroupReadsItemsInParallel(t *testing.T) {
 	})
 }
 
+// A latch stays held for as long as the disk takes to read its item. A group must not make its other writes,
+// or the writers that need its other latches, wait that long.
+func TestGroupGivesUpOnBusyLatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openTestStore(t, vfs.NewMem())
+		puts := s.newPuts("k", 20, "v")
+		stripes := sortedStripes(len(puts), func(i int) uint64 { return puts[i].Key.Token })
+		busy := stripes[len(stripes)-1]
+		holdLatch := func(d time.Duration) {
+			must(t, s.engine.lockStripes(t.Context(), busy))
+			time.AfterFunc(d, func() { s.engine.stripes.unlock(busy) })
+		}
+		holdLatch(time.Minute)
+		if n := countWritten(s.putBatch(t, puts)); n != len(puts) {
+			t.Errorf("a client's batch wrote %d of %d items", n, len(puts))
+		}
+
+		for i := range puts {
+			puts[i].Write, puts[i].FromClientBatch = s.newWrite("grouped"), false
+		}
+		holdLatch(time.Minute)
+		start := time.Now()
+		if _, _, err := s.PutBatch(t.Context(), puts); err == nil || time.Since(start) > 100*time.Millisecond {
+			t.Fatalf("the group ended after %v with the error %v", time.Since(start), err)
+		}
+		holdLatch(10 * time.Millisecond)
+		if n := countWritten(s.putBatch(t, puts)); n != len(puts) {
+			t.Errorf("after a short wait, the group wrote %d of %d items", n, len(puts))
+		}
+	})
+}
+
 func TestPutBatchAtClockBoundWritesNothing(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	clock := causal.NewClock(s.time.now, time.Second, 0)
