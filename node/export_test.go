@@ -238,3 +238,6 @@ func (n *Node) AdmitsFeatureLevel(level uint32) bool {
 	other.FeatureLevel = level
 	return n.metadataManager.Snapshot().CheckCompatible(other) == nil
 }
+
+// PeerLatency returns the failure detector's smoothed round-trip time to a peer.
+func (n *Node) PeerLatency(peer ring.NodeID) time.Duration { return n.failureDetector.Latency(peer) }

@@ -91,6 +91,7 @@ type member struct {
 	clientAddr, peerAddr, httpAddr string // as reserved; Options.Configure may change those in cfg
 
 	readErrors readErrorInjector
+	stalls     logStaller
 	disk       *memdisk.Disk // nil unless Options.DiskBytes has a size for the node
 
 	mu     bubbleMutex // held while the node starts or stops

@@ -42,9 +42,9 @@ func (c *Cluster) TryStart(i int) error {
 		return errors.New("the node is already running")
 	}
 	if m.disk != nil {
-		o.FS = errorfs.Wrap(m.disk.Mount(m.fs), &m.readErrors)
+		o.FS = errorfs.Wrap(m.disk.Mount(m.fs), errorfs.Any(&m.readErrors, &m.stalls))
 	} else if m.fs != nil {
-		o.FS = errorfs.Wrap(m.fs, &m.readErrors)
+		o.FS = errorfs.Wrap(m.fs, errorfs.Any(&m.readErrors, &m.stalls))
 	}
 	if !c.opts.RealGossip {
 		transport, err := c.network.ListenGossip(m.cfg.GossipAddr)
