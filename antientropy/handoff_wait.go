@@ -57,7 +57,9 @@ func (w *handoffWait) observe(check handoffCheck) bool {
 		w.stalledChecks = 0
 	}
 	w.hints = hints
-	worthWaiting := hints > maxIgnoredHints || hints > 0 && (check.distant || check.receiving)
+	// A node that has just started may not have heard from the holder of its hints yet.
+	mayHaveHints := hints > 0 || !check.complete
+	worthWaiting := hints > maxIgnoredHints || mayHaveHints && check.distant || hints > 0 && check.receiving
 	return worthWaiting && w.stalledChecks <= maxStalledChecks && w.checks <= maxHandoffChecks
 }
 

@@ -30,7 +30,8 @@ func TestHandoffWaitForFewLargeItems(t *testing.T) {
 		check     handoffCheck
 		wantWaits int
 	}{
-		"no hints":  {handoffCheck{distant: true, receiving: true}, 0},
+		"no hints":  {handoffCheck{complete: true, distant: true, receiving: true}, 0},
+		"uncounted": {handoffCheck{distant: true}, maxStalledChecks},
 		"near":      {handoffCheck{hints: 1}, 0},
 		"distant":   {handoffCheck{hints: 1, distant: true}, maxStalledChecks},
 		"receiving": {handoffCheck{hints: 1, receiving: true}, maxHandoffChecks},

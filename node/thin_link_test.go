@@ -430,7 +430,7 @@ func runThinLinkCases(t *testing.T, cases map[string]thinLinkCase) {
 func TestThinLinkLateWrite(t *testing.T) {
 	long.Test(t)
 	testcluster.Test(t, func(t *testing.T) {
-		c := newThinCluster(t, 3, time.Hour)
+		c := newThinCluster(t, 3, 0) // anti-entropy cannot know that a client's write is in flight
 		r := c.measure(func() {
 			c.keys = []storage.Key{c.storageKey(0)}
 			value := make([]byte, 16<<20)

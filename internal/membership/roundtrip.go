@@ -30,7 +30,7 @@ func (d *Detector) RecordPing(id ring.NodeID, took time.Duration) {
 		p.durations = slices.Delete(p.durations, 0, 1)
 	}
 	p.durations = append(p.durations, took)
-	p.minNanos.Store(int64(slices.Min(p.durations)))
+	p.minNanos.Store(max(int64(slices.Min(p.durations)), 1)) // 0 means that none was measured
 }
 
 // RoundTrip returns the node's shortest recent ping time, or 0 if none has been measured. Unlike

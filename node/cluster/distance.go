@@ -13,10 +13,11 @@ import (
 func (v *View) RoundTrip(id ring.NodeID) time.Duration { return v.detector.RoundTrip(id) }
 
 // IsDistant reports whether a node is so far away that bulk work needs more requests in flight. A
-// node in the same datacenter never is, because its slow pings indicate overload.
+// node in the same datacenter never is, because its slow pings indicate overload. One in another
+// datacenter is distant until a ping shows otherwise.
 func (v *View) IsDistant(id ring.NodeID) bool {
 	epoch := v.Epoch()
-	if epoch == nil || !wan.IsDistant(v.RoundTrip(id)) {
+	if roundTrip := v.RoundTrip(id); epoch == nil || roundTrip > 0 && !wan.IsDistant(roundTrip) {
 		return false
 	}
 	home, _ := epoch.DatacenterOf(v.self)
