@@ -14,7 +14,7 @@ const knownRemovalsMetaKey = "healing/known-removals"
 // epochs, but a node that restarts loses those of the dead ones.
 type knownRemovals struct {
 	mu sync.Mutex
-	// epochs holds the epoch of the latest such removal for each member. It is nil until loaded.
+	// epochs holds each member's epoch, but at most that of the latest such removal. It is nil until loaded.
 	epochs  map[ring.NodeID]uint64
 	unsaved bool
 }
@@ -48,10 +48,8 @@ func (m *Manager) updateKnownRemovals() map[ring.NodeID]uint64 {
 	var entries []knownRemoval
 	epochs := make(map[ring.NodeID]uint64)
 	for _, member := range snap.Members() {
-		epoch := k.epochs[member.ID]
-		if peer, _ := m.opts.View.Node(member.ID); peer.Meta.GetEpoch() >= latest {
-			epoch = max(epoch, latest)
-		}
+		peer, _ := m.opts.View.Node(member.ID)
+		epoch := max(k.epochs[member.ID], min(peer.Meta.GetEpoch(), latest))
 		if epoch > 0 {
 			epochs[member.ID] = epoch
 			entries = append(entries, knownRemoval{member.ID, epoch})

@@ -66,8 +66,8 @@ type Input struct {
 	FormerWs []FormerW
 	// Departed holds the former members.
 	Departed map[ring.NodeID]metadata.Departure
-	// KnownRemovals holds, for each member, the epoch of the latest automatic removal that the deciding node
-	// knows it to have learned of.
+	// KnownRemovals holds, for each member, an epoch up to which the deciding node knows it to have learned
+	// of all automatic removals.
 	KnownRemovals map[ring.NodeID]uint64
 }
 

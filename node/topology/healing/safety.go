@@ -103,11 +103,15 @@ func (in *Input) refuseLossOf(dead []ring.NodeID) *Decision {
 }
 
 // checkMissedRemovals is like refuseLossOf, but adds the nodes whose removal a dead member may have missed.
-// Until it learns of the removal, the member can acknowledge writes together with such a node.
+// Until it learns of the removal, the member can acknowledge writes together with such a node. A node that
+// the member replaced under the same name does not count, because the two take turns on one machine.
 func (in *Input) checkMissedRemovals(dead []ring.NodeID) *Decision {
 	var missed []ring.NodeID
 	for id, d := range in.Departed {
-		if d.Automatic && slices.ContainsFunc(dead, func(member ring.NodeID) bool { return in.KnownRemovals[member] < d.Epoch }) {
+		mayHaveMissed := func(member ring.NodeID) bool {
+			return in.KnownRemovals[member] < d.Epoch && in.node(member).Name != d.Name
+		}
+		if d.Automatic && slices.ContainsFunc(dead, mayHaveMissed) {
 			missed = append(missed, id)
 		}
 	}
