@@ -313,9 +313,12 @@ func TestGroupReadsItemsInParallel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const readTime, size = time.Millisecond, 20
 		var slow atomic.Bool
+		var inFlight, peak atomic.Uint64
 		fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind == errorfs.OpFileReadAt && slow.Load() {
+				storeMax(&peak, inFlight.Add(1))
 				time.Sleep(readTime)
+				inFlight.Add(^uint64(0))
 			}
 			return nil
 		}))
@@ -333,20 +336,17 @@ func TestGroupReadsItemsInParallel(t *testing.T) {
 		s.get(t, testKey("k1-0", "")) // opens the files
 		slow.Store(true)
 		defer slow.Store(false)
-		elapsed := func(prefix string, fromClientBatch bool) time.Duration {
-			puts, start := s.newPuts(prefix, size, "new"), time.Now()
-			for i := range puts {
-				puts[i].FromClientBatch = fromClientBatch
-			}
-			for _, r := range s.putBatch(t, puts) {
-				if len(r.State.Versions) != 2 {
-					t.Fatalf("a put missed the stored version: %s", describeVersions(r.State))
-				}
-			}
-			return time.Since(start)
+		puts := s.newPuts("k2-", size, "new")
+		for i := range puts {
+			puts[i].FromClientBatch = false
 		}
-		if group, serial := elapsed("k2-", false), elapsed("k3-", true); group == 0 || group > serial/3 {
-			t.Errorf("a group took %v, and reading one item after another took %v", group, serial)
+		for _, r := range s.putBatch(t, puts) {
+			if len(r.State.Versions) != 2 {
+				t.Fatalf("a put missed the stored version: %s", describeVersions(r.State))
+			}
+		}
+		if n := peak.Load(); n < size/4 {
+			t.Errorf("a group of %d writes had at most %d disk reads in flight", size, n)
 		}
 	})
 }
