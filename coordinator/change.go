@@ -23,6 +23,7 @@ type ChangeRequest struct {
 	PreferPrimary bool
 
 	allowNonOwner bool // lets a node that does not own the item coordinate the change
+	ownersAreFull bool // overrides this node's view of the owners' disks
 	mayYield      bool // lets a preempted Paxos round fail the change with errPreempted
 }
 

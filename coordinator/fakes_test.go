@@ -93,8 +93,8 @@ type fakeReplicas struct {
 
 var errDiskFailed = errors.New("the disk failed")
 
-func (r *fakeReplicas) IsDiskFullError(error) bool   { return false }
-func (r *fakeReplicas) IsDiskFailure(err error) bool { return errors.Is(err, errDiskFailed) }
+func (r *fakeReplicas) IsDiskFullError(err error) bool { return errors.Is(err, errDiskFull) }
+func (r *fakeReplicas) IsDiskFailure(err error) bool   { return errors.Is(err, errDiskFailed) }
 
 func (r *fakeReplicas) CreateVersion(ctx context.Context, req CreateVersionRequest) (CreatedVersion, error) {
 	return r.createVersion(ctx, req)

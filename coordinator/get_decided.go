@@ -21,8 +21,6 @@ func (c *Coordinator) GetResolvingProposal(
 	if _, err := c.clock.NowAfterContext(ctx, causal.HLC(proposed.Number)); err != nil {
 		return GetResult{}, err
 	}
-	change, err := c.Change(ctx, ChangeRequest{
-		Item: req.Item, Group: req.Group, Change: Change{If: Condition{Kind: alwaysFalse}}, allowNonOwner: true,
-	})
+	change, err := c.recommit(ctx, GetRequest{Item: req.Item, Group: req.Group})
 	return GetResult{State: change.State, AsOf: change.AsOf}, err
 }

@@ -77,10 +77,7 @@ func hasExpiredValue(s causal.State, now causal.HLC) bool {
 
 // readViaPaxosRound runs a Paxos round that commits the current state, or a tombstone if it has expired.
 func (l *linearizableRead) readViaPaxosRound() (GetResult, error) {
-	change, err := l.c.Change(l.ctx, ChangeRequest{
-		Item: l.req.Item, Group: l.req.Group, Change: Change{If: Condition{Kind: alwaysFalse}},
-		allowNonOwner: true, Explain: l.req.Explain,
-	})
+	change, err := l.c.recommit(l.ctx, l.req)
 	switch {
 	case errors.Is(err, ErrClosed):
 		return GetResult{}, ErrClosed
@@ -88,6 +85,22 @@ func (l *linearizableRead) readViaPaxosRound() (GetResult, error) {
 		return GetResult{}, l.quorumError(ErrWriteBackFailed, err)
 	}
 	return GetResult{State: change.State, AsOf: change.AsOf, Count: l.majorityQuorumCount(), Trace: change.Trace}, nil
+}
+
+// recommit runs a Paxos round that changes nothing. A read must succeed on full disks, so if the owners
+// reject the round before they are known to be full, it is repeated with their reserves.
+func (c *Coordinator) recommit(ctx context.Context, read GetRequest) (ChangeResult, error) {
+	req := ChangeRequest{
+		Item: read.Item, Group: read.Group, Change: Change{If: Condition{Kind: alwaysFalse}},
+		Explain: read.Explain, allowNonOwner: true,
+	}
+	result, err := c.Change(ctx, req)
+	_, tombstoneWasRejected := errors.AsType[*CannotAcceptProposalError](err)
+	if err == nil || !tombstoneWasRejected && !c.localReplica.IsDiskFullError(err) {
+		return result, err
+	}
+	req.ownersAreFull = true
+	return c.Change(ctx, req)
 }
 
 // linearizableRead is the state of an in-flight GetChosenState call.

@@ -123,6 +123,43 @@ func TestGetLinearizableUsesNewBallot(t *testing.T) {
 	}
 }
 
+// A read must commit its value under a new ballot, on owners that are not yet known to have full disks.
+func TestGetLinearizableUsesReserveOfNewlyFullOwners(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
+		b := register.Ballot{Number: 5, Actor: 9}
+		state := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 9, HLC: 5}, causal.Write{Value: []byte("a")}, 0)
+		c := newFakeCluster(t, 3)
+		item, nodes := c.itemAndNodes("k", 3)
+		for i, r := range []register.Register[causal.State]{
+			{Promised: b.Next(), Accepted: b, Value: state.WithBallot(b)},
+			{Promised: register.Ballot{Number: 7, Actor: 1}},
+		} {
+			nodes[i].handleVote(&VoteRequest{Item: item, Group: 3})
+			*nodes[i].acceptor.registers[queueKey(item)] = r
+		}
+		nodes[2].setFaults(0, true, false)
+		replicas := nodes[0].replicas()
+		vote := replicas.vote
+		replicas.vote = func(
+			ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
+		) {
+			isNewBallot := req.Message.Kind == register.Accept && req.Message.Ballot != b
+			if isNewBallot && !req.UsesReserve {
+				done(register.Reply[causal.State]{}, &CannotAcceptProposalError{Err: errDiskFull})
+				return
+			}
+			vote(ctx, to, req, done)
+		}
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
+		defer coord.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if got, err := coord.GetLinearizable(ctx, GetRequest{Item: item, Group: 3}); err != nil || valueOf(got.State) != "a" {
+			t.Errorf("read %q, %v", valueOf(got.State), err)
+		}
+	})
+}
+
 // TestExpiredStaysGone checks that once a node has reported a value as expired, no node with a
 // slower clock returns it or writes a second tombstone.
 func TestExpiredStaysGone(t *testing.T) {

@@ -158,6 +158,9 @@ func (r *paxosRound) beginAttempt() bool {
 	if r.resetGrantingOwners(); old != nil && old.epoch != r.pl.epoch {
 		r.prevGrantingOwners = 0 // its replica indexes refer to the old ring
 	}
+	if slices.ContainsFunc(r.waiters, func(w *changeWaiter) bool { return w.req.ownersAreFull }) {
+		r.pl.full |= 1<<r.pl.numOwners - 1
+	}
 	r.failOverdue(time.Now())
 	switch {
 	case r.c.closeCtx.Err() != nil:
