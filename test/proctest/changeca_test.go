@@ -94,13 +94,11 @@ func TestCARotation(t *testing.T) {
 	if n := failed.Load(); n > 0 {
 		t.Errorf("%d calls failed", n)
 	}
+	const stateChanged = `msg="peer state changed" `
 	for i := range c.Size() {
-		if !strings.Contains(c.Node(i).ReadLog(), `msg="peer state changed" `) {
-			t.Errorf("the log of %s has no peer state changes", c.Node(i).Name)
-		}
 		for line := range strings.Lines(c.Node(i).ReadLog()) {
 			// Requests may be late on a busy machine, but no connection may fail.
-			if strings.Contains(line, `msg="peer state changed" `) && (strings.Contains(line, "to=dead") || strings.Contains(line, "connection failed")) {
+			if strings.Contains(line, stateChanged) && (strings.Contains(line, "to=dead") || strings.Contains(line, "connection failed")) {
 				t.Errorf("%s marked a live node dead or lost its connection: %s", c.Node(i).Name, line)
 			}
 		}
@@ -111,7 +109,10 @@ func TestCARotation(t *testing.T) {
 	t.Log(history.Summarize(run))
 
 	must(t, os.Remove(filepath.Join(dirs[2], "join.token"))) // the node has stored its certificate
+	countChanges := func() int { return strings.Count(c.Node(0).ReadLog(), stateChanged) }
+	numChanges := countChanges()
 	c.Terminate(WaitTimeout, 2)
+	c.Within(WaitTimeout, "n1 logs that n3 has stopped", func() bool { return countChanges() > numChanges })
 	c.Restart(2)
 	c.WaitReady()
 
