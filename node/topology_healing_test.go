@@ -318,6 +318,34 @@ func TestHealingAbortsStuckRebalance(t *testing.T) {
 	})
 }
 
+// A bucket that is altered during an automatic rebalance can make it wait for the dead member. That member
+// was dead before the change, so the operator must not be told to accept a loss.
+func TestStalledHealingDoesNotSuggestLoss(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newHealingCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(_ int, cfg *config.Config) {
+			cfg.TransferRate = 1
+		}})
+		c.alterBucket(&pb.AlterBucketRequest{Name: "default", W: levelAll}) // the commit then waits for the spare
+		c.startSpareNodes(3)
+		c.Crash(2)
+		c.EventuallyWithin(time.Minute, "the rebalance has begun", func() bool { return c.Node(0).Ring().Number > 0 })
+		c.setHealing(&pb.SetSelfHealingRequest{SuspendMs: proto.Int64(time.Hour.Milliseconds())})
+		weaken := &pb.AlterBucketRequest{Name: "default", R: levelAll, W: consistencyReplicas(1)}
+		if _, err := c.Admin(0).AlterBucket(t.Context(), weaken); err != nil {
+			t.Fatal(err)
+		}
+		r, err := c.Admin(0).DescribeRing(t.Context(), &pb.DescribeRingRequest{})
+		advice := strings.Join(r.GetWaiting(), "\n")
+		if err != nil || strings.Contains(advice, "cluster skip") || !strings.Contains(advice, "down: n3.") ||
+			!strings.Contains(advice, "starling cluster abort") {
+			t.Errorf("error %v, advice:\n%s", err, advice)
+		}
+		c.setHealing(&pb.SetSelfHealingRequest{SuspendMs: proto.Int64(0)})
+		c.poll("the abort", func() (bool, any) { return c.Node(0).Ring().Number == 2, c.healingStatus(0) })
+		c.checkHistory("auto -[n3] +[n4]", "auto abort")
+	})
+}
+
 // A spare dies while it replaces a member. After the abort, the cluster stops waiting for its handoff, which
 // would hold up garbage collection and backups. The spare can still be used when it returns.
 func TestHealingGivesUpDeadSpare(t *testing.T) {

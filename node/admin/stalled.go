@@ -32,7 +32,11 @@ func (s *topologyHandler) adviceForBlockers(
 	var out []string
 	for _, r := range slices.Sorted(maps.Keys(names)) {
 		slices.Sort(names[r])
-		out = append(out, remedyInstructions(r, names[r]))
+		if snap.Healing && e.Number == snap.Epoch.Number {
+			out = append(out, automaticRemedyInstructions(r, names[r], snap.SelfHealing.Active(s.clock.WallTime())))
+		} else {
+			out = append(out, remedyInstructions(r, names[r]))
+		}
 	}
 	return out
 }
@@ -55,6 +59,22 @@ func remedyInstructions(r planner.Remedy, names []string) string {
 		"the rebalance cannot finish while these nodes are down: %s. Restart them. If they are permanently lost, "+
 			"use starling cluster remove or replace (run starling cluster abort first if the rebalance has started)",
 		nodes)
+}
+
+// automaticRemedyInstructions is remedyInstructions for a rebalance that self-healing began. Such a
+// rebalance needed no skip when it began, so it needs one only because a bucket has since been created or
+// altered. An abort resolves that without a loss. healingActive is true if self-healing will abort by itself.
+func automaticRemedyInstructions(r planner.Remedy, names []string, healingActive bool) string {
+	text := "the automatic rebalance cannot finish while these nodes are down: " + strings.Join(names, ", ") + ". "
+	if r == planner.RemedyRestart {
+		text += "Restart them. "
+	} else {
+		text += "Restart them, or undo the change to a bucket that was created or altered during the rebalance. "
+	}
+	if healingActive {
+		return text + "Otherwise self-healing aborts the rebalance and decides again"
+	}
+	return text + "Otherwise run: starling cluster abort"
 }
 
 // downNodeAdviceForPlan returns instructions for the operator about the unreachable nodes that would block
