@@ -71,6 +71,7 @@ func (sess *session) syncInParallel(
 				failed.Store(true)
 				return
 			}
+			forks[w].reportSynced(shared.Group)
 			synced[i] = true
 		}
 	})

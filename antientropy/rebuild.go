@@ -39,6 +39,9 @@ func (r *Rebuild) NeedsSync(id ring.NodeID) bool {
 	return !done
 }
 
+// HasSynced reports whether the replica has synced with any owner.
+func (r *Rebuild) HasSynced() bool { return len(r.syncedOwners) > 0 }
+
 // MarkSynced records that all of an owner's data has been merged. lowWatermark is that owner's
 // watermark from before the sync. trusted is false if that owner is also rebuilding, in which case
 // it contributes data but no watermark.

@@ -240,6 +240,7 @@ func (r *Runner) runSession(
 		partitionStartOffset: r.random(), isScheduled: scheduled,
 		CompareResponse: new(pb.CompareResponse),
 	}
+	sess.paceAsRebuild()
 	start := r.opts.Now()
 	if len(sess.plan.Groups) == 0 || scope.hasUnsharedPartition(sess.plan) {
 		err = ErrNothingShared

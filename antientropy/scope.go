@@ -62,6 +62,9 @@ func (sess *session) yieldToForeground(ctx context.Context) error {
 		sess.parallel.slotLock <- struct{}{} // the holder returns once ctx is done
 		defer func() { <-sess.parallel.slotLock }()
 	}
+	if sess.scope.RebuildObserver != nil {
+		return sess.concurrencySlot.YieldForRebuild(ctx, requestOverheadBytes)
+	}
 	cost := requestOverheadBytes + int(sess.Bytes-sess.bytesChargedToBudget)
 	sess.bytesChargedToBudget = sess.Bytes
 	if err := sess.concurrencySlot.Yield(ctx, cost); err != nil {

@@ -32,6 +32,9 @@ type Scope struct {
 	Bucket uint64
 	// DryRun reports differences without repairing them.
 	DryRun bool
+	// RebuildObserver, if not nil, marks the session as part of a rebuild. Such a session is paced like
+	// range streaming instead of like repair.
+	RebuildObserver RebuildObserver
 }
 
 // selectPartitions returns the group's partitions that are in scope.
@@ -157,6 +160,7 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedReplicatio
 		if err := sess.syncPartition(ctx, shared); err != nil {
 			return fmt.Errorf("partition %d: %w", p, err)
 		}
+		sess.reportSynced(shared.Group)
 	}
 	return nil
 }
@@ -573,8 +577,12 @@ func (sess *session) markPartitionUnresolved() {
 	}
 }
 
-// throttle counts transferred bytes and blocks until the repair rate limit admits them.
+// throttle counts transferred bytes and blocks until the rate limit for repair or rebuilds admits them.
 func (sess *session) throttle(ctx context.Context, bytes int) error {
 	sess.Bytes += uint64(bytes)
+	if observer := sess.scope.RebuildObserver; observer != nil {
+		observer.OnBytes(bytes)
+		return sess.opts.Budget.Stream.WaitBytes(ctx, bytes)
+	}
 	return sess.opts.Budget.Repair.WaitBytes(ctx, bytes)
 }

@@ -70,6 +70,32 @@ type MoveProgress struct {
 	// MissingSpaceBytes is the additional free disk space that the node needs to finish streaming. It
 	// is 0 unless the node or the rebalance waits for that space.
 	MissingSpaceBytes uint64 `json:",omitempty"`
+	// BytesPerSecond is the recent rate at which the node has received data.
+	BytesPerSecond uint64 `json:",omitempty"`
+	// Limit names what limits that rate: "transfer_rate", "slow_start", "client_latency",
+	// "transfer_min_rate", "requests", "source", "local", "disk_space" or "stalled". Later releases may add
+	// values. It is empty if the node has nothing to stream, or runs a release before 0.5.
+	Limit string `json:",omitempty"`
+	// Rebuild is nil if the node rebuilds no replica, or runs a release before 0.5.
+	Rebuild *RebuildProgress `json:",omitempty"`
+}
+
+// RebuildProgress describes a node that refills replicas that may have lost data, for example after a
+// disk rollback.
+type RebuildProgress struct {
+	// Partitions is the number of partitions in the rebuild, and PartitionsFetched is the number whose
+	// data has been fetched from one owner. The rebuild ends once they have also been compared with the
+	// other owners.
+	Partitions, PartitionsFetched int
+	// Bytes is the number of bytes transferred so far. BytesLeft estimates the remainder, and is 0 if no
+	// estimate is available.
+	Bytes, BytesLeft uint64
+	// TimeLeft estimates the remaining time, and is 0 if no estimate is available.
+	TimeLeft time.Duration
+	// BytesPerSecond is the recent rate.
+	BytesPerSecond uint64
+	// Limit names what limits that rate. It has the values of [MoveProgress.Limit].
+	Limit string
 }
 
 // RingEventKind is the type of a [RingEvent].
@@ -159,7 +185,14 @@ func ringMemberFromProto(m *pb.RingMember) RingMember {
 		out.Progress = &MoveProgress{
 			Ranges: int(p.Ranges), RangesDone: int(p.RangesDone), Bytes: p.Bytes, BytesLeft: p.BytesLeft,
 			TimeLeft: durationFromMillis(p.TimeLeftMs), Error: p.Error, Leftovers: int(p.Leftovers), Hints: p.Hints,
-			MissingSpaceBytes: p.MissingSpaceBytes,
+			MissingSpaceBytes: p.MissingSpaceBytes, BytesPerSecond: p.BytesPerSecond, Limit: p.Limit,
+		}
+	}
+	if r := m.GetProgress().GetRebuild(); r != nil {
+		out.Progress.Rebuild = &RebuildProgress{
+			Partitions: int(r.Partitions), PartitionsFetched: int(r.PartitionsFetched), Bytes: r.Bytes,
+			BytesLeft: r.BytesLeft, TimeLeft: durationFromMillis(r.TimeLeftMs), BytesPerSecond: r.BytesPerSecond,
+			Limit: r.Limit,
 		}
 	}
 	return out

@@ -26,6 +26,7 @@ func (n *Node) prepareMaintenance() {
 	n.backgroundBudget = budget.New(budget.Settings{
 		RepairRate: int64(n.cfg.RepairRate), HintsRate: int64(n.cfg.HintRate),
 		StreamRate: int64(n.cfg.TransferRate), ScrubRate: int64(n.cfg.ScrubRate), MaxSlowdown: n.cfg.RepairMaxSlowdown,
+		StreamFloor:    int64(n.cfg.TransferFloor()),
 		InRepairWindow: func(t time.Time) bool { return n.cfg.RepairWindow.Contains(t.Local()) }, Now: n.opts.Now,
 	})
 	n.jitterRand = rand.New(readerRandSource{n.opts.Rand})
@@ -110,6 +111,7 @@ func (n *Node) openTopology() {
 	n.topology = topology.New(topology.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, View: n.view, Peers: n.peers,
 		EpochConsensus: n.epochConsensus, RangeStreamer: n.rangeStreamer, Archive: n.backup.Archiver,
+		Rebuilder:         n.rebuilder,
 		DisableAutomation: n.opts.ManualMoves, Status: n.status, AuditLog: n.audit.Logger,
 		RequestTimeout: n.cfg.RequestTimeout, Stopping: n.stoppingCtx, Logger: n.log,
 	})

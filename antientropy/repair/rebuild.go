@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/starling-db/starling/antientropy"
@@ -25,6 +26,9 @@ const rebuildRetryInterval = 5 * time.Second
 type Rebuilder struct {
 	opts     *Options
 	sessions *Sessions // runs the anti-entropy sessions with the other owners
+	progress rebuildProgress
+	// refusedItems is true if either node rejected an item in the last session.
+	refusedItems atomic.Bool
 }
 
 // NewRebuilder returns a Rebuilder that uses s to run anti-entropy sessions, and has the same
@@ -51,9 +55,6 @@ func (b *Rebuilder) Run(ctx context.Context) {
 // Rebuild makes one pass over the rebuilding replicas. It syncs each replica with every reachable
 // owner that the replica has not yet synced with. It then finishes the rebuilds that are complete.
 func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
-	if b.opts.Store.MerkleTrees().NeedsRecount() {
-		return // until the Merkle hashes are recomputed from the items, they could hide differences
-	}
 	epoch := b.opts.Metadata.Epoch()
 	if bits := watermark.PartitionBits(epoch); r.ByPartition == nil || bits != r.PartitionBits {
 		r.PartitionBits, r.ByPartition = bits, make(map[antientropy.GroupPartition]*antientropy.Rebuild)
@@ -82,6 +83,11 @@ func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
 				sources[id] = append(sources[id], part)
 			}
 		}
+	}
+	b.progress.update(r)
+	defer b.progress.update(r)
+	if b.opts.Store.MerkleTrees().NeedsRecount() {
+		return // until the Merkle hashes are recomputed from the items, they could hide differences
 	}
 	// A partition needs no rebuild if this node does not own it, or if its replication group has no
 	// buckets. Clear the watermarks of such partitions.
@@ -123,12 +129,13 @@ var (
 func (b *Rebuilder) rebuildFromOwner(
 	ctx context.Context, id ring.NodeID, group int, parts []antientropy.GroupPartition, r *RebuildState,
 ) error {
+	defer b.opts.Budget.Stream.TrackWork()()
 	epoch := b.opts.Peers.EpochNumber()
 	before, startWatermarks, err := b.sessions.fetchWatermarks(ctx, id, parts)
 	if err != nil {
 		return err
 	}
-	scope := antientropy.Scope{Group: group}
+	scope := antientropy.Scope{Group: group, RebuildObserver: &b.progress}
 	for _, p := range parts {
 		scope.Partitions = append(scope.Partitions, p.Partition)
 	}
@@ -136,6 +143,7 @@ func (b *Rebuilder) rebuildFromOwner(
 	if err != nil {
 		return err
 	}
+	b.refusedItems.Store(report.GetRefused() > 0)
 	after, endWatermarks, err := b.sessions.fetchWatermarks(ctx, id, parts)
 	if err == nil && (before.GetTreesSuspect() || after.GetTreesSuspect()) {
 		return errTreesUnverified
@@ -167,6 +175,7 @@ func (b *Rebuilder) rebuildFromOwner(
 			b.opts.Watermarks.WakeRebuild()
 		default:
 			r.ByPartition[p].MarkSynced(id, start.LowWatermark, !start.Rebuilding && !end.Rebuilding)
+			b.progress.OnPartitionSynced(p)
 		}
 	}
 	return nil

@@ -1,9 +1,11 @@
 package humanize
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/starling-db/starling/client"
 )
@@ -41,8 +43,8 @@ func RingChange(c client.RingChange) string {
 // Percent formats a fraction from 0 to 1 as a percentage.
 func Percent(share float64) string { return fmt.Sprintf("%.1f%%", 100*share) }
 
-// RebalanceProgress describes a member's part in a rebalance. fetched summarizes the key ranges
-// that the member has received, and left summarizes its remaining work.
+// RebalanceProgress describes a member's part in a rebalance, and its rebuild. fetched summarizes the
+// data that the member has received, and left summarizes its remaining work.
 func RebalanceProgress(m client.RingMember) (fetched, left string) {
 	p := m.Progress
 	switch {
@@ -51,11 +53,10 @@ func RebalanceProgress(m client.RingMember) (fetched, left string) {
 	case p == nil:
 		return "?", "no response"
 	}
-	fetched = "-"
+	var received, todo []string
 	if p.Ranges > 0 {
-		fetched = fmt.Sprintf("%d of %d ranges, %s", p.RangesDone, p.Ranges, Bytes(p.Bytes))
+		received = append(received, fmt.Sprintf("%d of %d ranges, %s", p.RangesDone, p.Ranges, Bytes(p.Bytes)))
 	}
-	var todo []string
 	if p.MissingSpaceBytes > 0 {
 		todo = append(todo, "waits for "+Bytes(p.MissingSpaceBytes)+" of disk space")
 	} else if p.RangesDone < p.Ranges {
@@ -63,13 +64,16 @@ func RebalanceProgress(m client.RingMember) (fetched, left string) {
 		if p.BytesLeft == 0 { // there is no estimate until the first items have arrived
 			text = Plural(p.Ranges-p.RangesDone, "range", "ranges")
 		}
-		if p.TimeLeft > 0 {
-			text += " in " + Duration(p.TimeLeft)
-		}
+		text += transferPace(p.TimeLeft, p.BytesPerSecond, p.Limit)
 		if p.Error != "" {
 			text += " (" + p.Error + ")"
 		}
 		todo = append(todo, text)
+	}
+	if r := p.Rebuild; r != nil {
+		received = append(received,
+			fmt.Sprintf("rebuild: %d of %d partitions, %s", r.PartitionsFetched, r.Partitions, Bytes(r.Bytes)))
+		todo = append(todo, remainingRebuild(r)+transferPace(r.TimeLeft, r.BytesPerSecond, r.Limit))
 	}
 	if p.Leftovers > 0 {
 		todo = append(todo, "drop "+Plural(p.Leftovers, "range", "ranges"))
@@ -77,10 +81,44 @@ func RebalanceProgress(m client.RingMember) (fetched, left string) {
 	if m.Departing {
 		todo = append(todo, "forward "+Plural(int(p.Hints), "hint", "hints"))
 	}
-	if len(todo) == 0 {
-		return fetched, "-"
+	return cmp.Or(strings.Join(received, "; "), "-"), cmp.Or(strings.Join(todo, ", "), "-")
+}
+
+func remainingRebuild(r *client.RebuildProgress) string {
+	switch {
+	case r.PartitionsFetched >= r.Partitions:
+		return "compare with the other owners"
+	case r.BytesLeft == 0:
+		return "rebuild " + Plural(r.Partitions-r.PartitionsFetched, "partition", "partitions")
 	}
-	return fetched, strings.Join(todo, ", ")
+	return "rebuild about " + Bytes(r.BytesLeft)
+}
+
+// transferLimits describes the values of client.MoveProgress.Limit.
+var transferLimits = map[string]string{
+	"transfer_rate":     "limited by --transfer-rate",
+	"slow_start":        "speeding up",
+	"client_latency":    "limited by client latency",
+	"transfer_min_rate": "held at --transfer-min-rate by client latency",
+	"requests":          "limited by the request rate",
+	"source":            "limited by the network or the sources",
+	"local":             "limited by the node's disk or CPU",
+	"disk_space":        "waits for disk space",
+	"stalled":           "waits for a source",
+}
+
+// transferPace returns the text that follows an amount of remaining work. It omits what is unknown.
+func transferPace(left time.Duration, bytesPerSecond uint64, limit string) (text string) {
+	if left > 0 {
+		text += " in " + Duration(left)
+	}
+	if bytesPerSecond > 0 {
+		text += " at " + Bytes(bytesPerSecond) + "/s"
+	}
+	if limit != "" {
+		text += ", " + cmp.Or(transferLimits[limit], "limited by "+Printable([]byte(limit)))
+	}
+	return text
 }
 
 // RingEvent describes the topology changes of a rebalance.

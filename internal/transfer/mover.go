@@ -169,9 +169,14 @@ func (mv *Mover) ProgressForEpochs(planned, streaming uint64) *pb.MoveProgress {
 	case streaming == epoch:
 		out.Ranges, out.RangesDone, out.BytesLeft =
 			uint32(p.PlannedRanges), uint32(p.CompletedRanges), uint64(max(p.BytesLeft, 0))
-	}
-	if elapsed := mv.opts.Clock.WallTime().Sub(p.StartTime); p.FetchedBytes > 0 && out.BytesLeft > 0 {
-		out.TimeLeftMs = int64(float64(elapsed.Milliseconds()) * float64(out.BytesLeft) / float64(p.FetchedBytes))
+		if out.RangesDone < out.Ranges {
+			pace := mv.opts.Budget.Stream.Pace()
+			if p.MissingSpaceBytes > 0 {
+				pace.Limit = budget.LimitDiskSpace
+			}
+			out.BytesPerSecond, out.Limit = pace.BytesPerSecond, string(pace.Limit)
+			out.TimeLeftMs = p.timeLeft(pace, mv.opts.Clock.WallTime()).Milliseconds()
+		}
 	}
 	for _, h := range mv.opts.Store.HintStore().Stats() {
 		out.Hints += uint64(h.Items)

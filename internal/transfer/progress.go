@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/starling-db/starling/internal/limit/budget"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -26,9 +27,9 @@ type Progress struct {
 	// since then.
 	StartTime    time.Time
 	FetchedBytes uint64
-	// BytesLeft estimates the remaining data as unread items times the average item size so far.
+	// BytesLeft estimates the remaining data as missing items times the average item size so far.
 	// Ranges with no reported item count are assumed to be of average size. BytesLeft is 0 until
-	// the first item arrives.
+	// the first item arrives, and if this node lacks only recent writes.
 	BytesLeft int64
 	// MissingSpaceBytes is the additional disk space that the paused ranges need to resume, or 0.
 	MissingSpaceBytes uint64
@@ -43,11 +44,13 @@ type progressStats struct {
 	ranges map[storage.Transfer]*rangeProgress
 }
 
-// rangeProgress is the progress of one range: the number of source nodes left to read, the range's
-// item count, and the number of items read from the current source.
+// rangeProgress is the progress of one range.
 type rangeProgress struct {
-	sourcesLeft, totalItems, itemsRead int64
-	complete                           bool
+	totalItems, itemsRead int64
+	// lacksData is true until a new owner has read its first source. The other sources then send
+	// almost nothing, because their Merkle hashes match.
+	lacksData bool
+	complete  bool
 }
 
 // begin resets the progress for a new call to Stream. It keeps the totals since startup.
@@ -60,12 +63,15 @@ func (t *progressStats) begin(tasks []Task, now time.Time) {
 	t.progress.LastError = ""
 	t.activeSources, t.ranges = make(map[ring.NodeID]bool), make(map[storage.Transfer]*rangeProgress, len(tasks))
 	for _, task := range tasks {
-		reads := task.NumRequiredSources
-		if task.SelfIsSource {
-			reads--
-		}
-		t.ranges[task.Transfer] = &rangeProgress{sourcesLeft: int64(reads)}
+		t.ranges[task.Transfer] = new(rangeProgress)
 	}
+}
+
+// expectData records that this node lacks the items of a task that was passed to begin.
+func (t *progressStats) expectData(task Task) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ranges[task.Transfer].lacksData = true
 }
 
 // setSourceActive records whether this node is currently streaming from node id.
@@ -99,7 +105,7 @@ func (t *progressStats) recordSourceDone(task Task) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r := t.ranges[task.Transfer]; r != nil {
-		r.sourcesLeft, r.itemsRead = max(r.sourcesLeft-1, 0), 0
+		r.lacksData = false
 	}
 }
 
@@ -116,7 +122,7 @@ func (t *progressStats) recordComplete(m storage.Transfer) {
 	defer t.mu.Unlock()
 	t.progress.CompletedRanges++
 	if r := t.ranges[m]; r != nil {
-		r.sourcesLeft = 0
+		r.lacksData = false
 		r.complete = true
 	}
 }
@@ -163,23 +169,41 @@ func (p *Streamer) Progress() Progress {
 	return out
 }
 
+// timeLeft estimates the remaining time, or returns 0 if it cannot. Without an estimate of the data, it
+// assumes that the remaining ranges take as long as the completed ones.
+func (p Progress) timeLeft(pace budget.Pace, now time.Time) time.Duration {
+	switch {
+	case !pace.IsMoving():
+		return 0
+	case p.BytesLeft > 0:
+		return pace.TimeFor(uint64(p.BytesLeft))
+	case p.CompletedRanges == 0:
+		return 0
+	}
+	perRange := max(now.Sub(p.StartTime), 0) / time.Duration(p.CompletedRanges)
+	return perRange * time.Duration(p.PlannedRanges-p.CompletedRanges)
+}
+
 // estimateBytesLeft computes Progress.BytesLeft. The caller must hold mu.
 func (t *progressStats) estimateBytesLeft() int64 {
 	if t.progress.Items == 0 {
 		return 0
 	}
-	var knownItems, knownRanges, unknownReads, items int64
+	var knownItems, knownRanges, unknownRanges, items int64
 	for _, r := range t.ranges {
-		switch {
-		case r.totalItems > 0:
+		if r.totalItems > 0 {
 			knownItems, knownRanges = knownItems+r.totalItems, knownRanges+1
-			items += max(r.sourcesLeft*r.totalItems-r.itemsRead, 0)
+		}
+		switch {
+		case !r.lacksData:
+		case r.totalItems > 0:
+			items += max(r.totalItems-r.itemsRead, 0)
 		default:
-			unknownReads += r.sourcesLeft
+			unknownRanges++
 		}
 	}
 	if knownRanges > 0 {
-		items += unknownReads * (knownItems / knownRanges)
+		items += unknownRanges * (knownItems / knownRanges)
 	}
 	return items * int64(t.progress.BytesSinceStartup/t.progress.Items)
 }

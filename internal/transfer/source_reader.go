@@ -13,10 +13,6 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// pageOverheadBytes is added to the size of each page for throttling, to account for the fixed cost
-// of a request.
-const pageOverheadBytes = 4 << 10
-
 // maxBufferedItems bounds a bulk merge of small items, which take many times their wire size in memory.
 const maxBufferedItems = 4096
 
@@ -46,6 +42,7 @@ type sourceReader struct {
 
 // readSource reads a task's entire range from one source, resuming from a valid checkpoint.
 func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, source ring.NodeID) error {
+	defer s.opts.Budget.Stream.TrackWork()()
 	checkpoints, err := s.opts.Store.TransferLog().Progress(task.Transfer)
 	if err != nil {
 		return err
@@ -69,7 +66,7 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 	}
 	subranges := []storage.Transfer{task.Transfer}
 	if !started {
-		if err := sr.throttle(ctx, budget.CompareRequestCost, 0); err != nil {
+		if err := sr.throttle(ctx, budget.CompareRequestCost); err != nil {
 			return err
 		}
 		if subranges, started, err = sr.compareHashes(ctx); err != nil {
@@ -96,8 +93,8 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 // matches the source's, so a restarted transfer skips it. started is true if the checkpoint already
 // holds the low watermark from the source's first reply.
 func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
-	for more, cost := true, int64(0); more; {
-		if err := sr.throttle(ctx, budget.PageRequestCost, int(cost)); err != nil {
+	for more := true; more; {
+		if err := sr.throttle(ctx, budget.PageRequestCost); err != nil {
 			return err
 		}
 		var n int64
@@ -105,7 +102,7 @@ func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 		if n, more, err = sr.readPage(ctx, started); err != nil {
 			return err
 		}
-		started, cost = true, pageOverheadBytes+n
+		started = true
 		if sr.bytesSinceCheckpoint += n; sr.subrange == sr.task.Transfer && more &&
 			sr.bytesSinceCheckpoint >= sr.streamer.checkpointBytes && len(sr.pendingMerges) == 0 {
 			sr.checkpoint.Cursor = sr.cursor
@@ -118,13 +115,26 @@ func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 	return nil
 }
 
-// throttle waits until the rate limits allow the next request to the source. requestCost is the
-// fixed cost of that type of request, and prevPageBytes is the size of the previous page in bytes.
-func (sr *sourceReader) throttle(ctx context.Context, requestCost, prevPageBytes int) error {
-	if err := sr.streamer.opts.Budget.Stream.WaitForRequest(ctx, requestCost, prevPageBytes); err != nil {
+// throttle waits until the request limit admits the given cost.
+func (sr *sourceReader) throttle(ctx context.Context, requestCost int) error {
+	if err := sr.streamer.opts.Budget.Stream.WaitForRequest(ctx, requestCost); err != nil {
 		return fmt.Errorf("%w: %w", errLocalFailure, err)
 	}
 	return nil
+}
+
+// throttlePage waits until the rate limits admit a fetched page of the given size.
+func (sr *sourceReader) throttlePage(ctx context.Context, page *pb.PullRangeReply, size int64) error {
+	if err := sr.streamer.opts.Budget.Stream.WaitBytes(ctx, int(size)); err != nil {
+		return err
+	}
+	numOmitted := 0
+	for _, item := range page.GetItems() {
+		if len(item.GetState()) == 0 {
+			numOmitted++
+		}
+	}
+	return sr.throttle(ctx, numOmitted*budget.OmittedItemCost)
 }
 
 // readPage fetches one page and advances the cursor. If there is no client traffic, it buffers
@@ -142,7 +152,7 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 		return 0, false, err
 	}
 	size = int64(totalItemBytes(page.GetItems()))
-	if err := opts.Budget.Stream.WaitBytes(ctx, int(size)); err != nil {
+	if err := sr.throttlePage(ctx, page, size); err != nil {
 		return 0, false, err
 	}
 	merges, err := sr.decodePage(page, watermarks, localKeys)
@@ -240,6 +250,7 @@ func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, h
 func (sr *sourceReader) fetch(
 	ctx context.Context, req *pb.PullRange,
 ) (page *pb.PullRangeReply, watermarks causal.State, err error) {
+	defer sr.streamer.opts.Budget.Stream.TrackFetch()()
 	req.N, req.FirstToken, req.LastToken = uint32(sr.task.Group), sr.subrange.FirstToken, sr.subrange.LastToken
 	if page, err = sr.streamer.opts.Fetcher.FetchPage(ctx, sr.source, sr.epoch, req); err != nil {
 		return nil, watermarks, err

@@ -62,7 +62,11 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 		})
 	}
 	s.stats.begin(tasks, s.opts.Clock.WallTime())
-	s.opts.Budget.Stream.BeginSlowStart()
+	for _, task := range tasks {
+		if s.classOf(task) == storage.ClassDeferrable { // this node is a new owner
+			s.stats.expectData(task)
+		}
+	}
 	return r.loop(ctx)
 }
 

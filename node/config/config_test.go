@@ -77,7 +77,8 @@ func TestEverySettingInEverySource(t *testing.T) {
 		"hint-bytes": "6MiB", "hint-rate": "7MiB",
 		"repair-interval": "3m0s", "repair-rate": "9MiB", "repair-window": "22:00-06:00", "repair-max-slowdown": "2.5",
 		"peer-compression": "off", "auto-join": "on", "renew": "on", "wait-when-removed": "on", "transfer-rate": "11MiB",
-		"scrub-rate": "1MiB", "scrub-interval": "5h0m0s", "lag-warn": "5m0s", "lag-alarm": "6m0s",
+		"transfer-min-rate": "10MiB",
+		"scrub-rate":        "1MiB", "scrub-interval": "5h0m0s", "lag-warn": "5m0s", "lag-alarm": "6m0s",
 		"archive": "s3://vault/c?endpoint=https://h3:9", "archive-key": "/key",
 		"archive-credentials": "/credentials", "archive-interval": "5s",
 		"archive-credentials-source": "static", "archive-ca": "/ca",
@@ -255,8 +256,14 @@ func TestValidate(t *testing.T) {
 		"memtable-bytes: ":                                           func(c *Config) { c.MemTableBytes = 8 << 30 },
 		"hint-rate: ":                                                func(c *Config) { c.HintRate = 0 },
 		"repair-max-slowdown: invalid value 0.5: must be 0 or":       func(c *Config) { c.RepairMaxSlowdown = 0.5 },
-		"disk-reserve: ":                                             func(c *Config) { c.DiskReserve = -1 },
-		"lag-warn: invalid value -1s: must be between":               func(c *Config) { c.LagWarn = -time.Second },
+		"transfer-min-rate: invalid value 51MiB: must be at most transfer-rate (50MiB)": func(c *Config) {
+			c.TransferMinRate = 51 << 20
+		},
+		"transfer-min-rate: invalid value 20B: must be 0 or at least 1KiB; did you mean 20MiB?": func(c *Config) {
+			c.TransferMinRate = 20
+		},
+		"disk-reserve: ": func(c *Config) { c.DiskReserve = -1 },
+		"lag-warn: invalid value -1s: must be between": func(c *Config) { c.LagWarn = -time.Second },
 		"lag-alarm: invalid value 1h0m0s: must be at least lag-warn (2h0m0s)": func(c *Config) {
 			c.LagWarn, c.LagAlarm = 2*time.Hour, time.Hour
 		},
@@ -278,6 +285,20 @@ func TestValidate(t *testing.T) {
 	free.ClientAddr, free.PeerAddr, free.GossipAddr, free.HTTPAddr = ":0", ":0", ":0", ":0"
 	if err := free.Validate(); err != nil {
 		t.Errorf("four free ports: %v", err)
+	}
+}
+
+func TestTransferFloor(t *testing.T) {
+	for _, c := range []struct{ rate, minRate, want Bytes }{
+		{rate: 48 << 20, want: 16 << 20},
+		{rate: 2 << 20, want: 1 << 20},
+		{rate: 128 << 10, want: 128 << 10},
+		{rate: 48 << 20, minRate: 64 << 10, want: 64 << 10},
+		{rate: 0, minRate: 64 << 10, want: 0},
+	} {
+		if got := (Config{TransferRate: c.rate, TransferMinRate: c.minRate}).TransferFloor(); got != c.want {
+			t.Errorf("transfer-rate %s, transfer-min-rate %s: the floor is %s, want %s", c.rate, c.minRate, got, c.want)
+		}
 	}
 }
 

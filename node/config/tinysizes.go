@@ -39,6 +39,8 @@ func intendedSize(key string, size Bytes) Bytes {
 	switch key {
 	case "disk-reserve":
 		typical, smallest = typicalDiskReserve, 1<<20
+	case "transfer-min-rate":
+		typical, smallest = Default().TransferFloor(), 1<<10
 	case "max-value-bytes":
 		smallest, largest = 1<<10, LargestValueBytes
 	case "max-state-bytes":

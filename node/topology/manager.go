@@ -25,6 +25,7 @@ import (
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/topology/consensus"
 	"github.com/starling-db/starling/node/topology/healing"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -33,6 +34,12 @@ import (
 type Archive interface {
 	// Drained reports whether all of this node's changes have been uploaded.
 	Drained() bool
+}
+
+// Rebuilder reports on the replicas that a node rebuilds.
+type Rebuilder interface {
+	// Progress returns nil if the node rebuilds no replica.
+	Progress() *pb.RebuildProgress
 }
 
 // Options holds the dependencies of a Manager.
@@ -47,6 +54,7 @@ type Options struct {
 	EpochConsensus *consensus.EpochPaxos // commits ring epochs through Paxos
 	RangeStreamer  *transfer.Mover       // streams and deletes token ranges
 	Archive        Archive               // checked before a departed node shuts down
+	Rebuilder      Rebuilder
 	// DisableAutomation stops this node from committing finished rebalances, adding auto-joining
 	// nodes, healing the ring, and shutting down after it has left the ring.
 	DisableAutomation bool

@@ -19,7 +19,7 @@ func progressRequest(req *pb.TellMove) *pb.PeerRequest {
 // adds the reports on its disk and for self-healing if req asks for them.
 func (m *Manager) LocalProgress(req *pb.TellMove) (*pb.TellMoveReply, error) {
 	m.opts.View.WakeJoinerProbes()
-	out := &pb.TellMoveReply{Progress: m.opts.RangeStreamer.RebalanceProgress()}
+	out := &pb.TellMoveReply{Progress: m.transferProgress()}
 	for _, peer := range m.opts.View.Nodes() {
 		if m.opts.View.Reachable(peer.ID) {
 			out.Alive = append(out.Alive, peer.ID[:])
@@ -36,6 +36,13 @@ func (m *Manager) LocalProgress(req *pb.TellMove) (*pb.TellMoveReply, error) {
 	return out, err
 }
 
+// transferProgress returns the progress of this node's streaming and of its rebuild.
+func (m *Manager) transferProgress() *pb.MoveProgress {
+	p := m.opts.RangeStreamer.RebalanceProgress()
+	p.Rebuild = m.opts.Rebuilder.Progress()
+	return p
+}
+
 // CollectProgress collects the rebalance progress of all nodes, including this one. missing names the
 // nodes that did not respond.
 func (m *Manager) CollectProgress(ctx context.Context) (progress map[ring.NodeID]*pb.MoveProgress, missing []string) {
@@ -43,7 +50,7 @@ func (m *Manager) CollectProgress(ctx context.Context) (progress map[ring.NodeID
 	missing = m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(&pb.TellMove{}), func(id ring.NodeID, reply *pb.PeerReply) {
 		progress[id] = reply.GetTellMove().GetProgress()
 	})
-	progress[m.opts.Self] = m.opts.RangeStreamer.RebalanceProgress()
+	progress[m.opts.Self] = m.transferProgress()
 	return progress, missing
 }
 

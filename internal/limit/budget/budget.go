@@ -1,7 +1,8 @@
 // Package budget rate-limits a node's background work: anti-entropy, watermark rounds, range
 // streaming, hinted handoff, scrubbing and tombstone GC. Jobs wait on the node's Budget before each
 // unit of work. The Budget combines the configured rates with a feedback throttle that slows
-// background work when the p99 latency of client requests rises.
+// background work when the p99 latency of client requests rises. Range streaming and rebuilds have a
+// pace of their own; see StreamLimiter.
 package budget
 
 import (
@@ -22,6 +23,8 @@ type Settings struct {
 	// per second. A StreamRate of 0 means unlimited and also disables the latency throttle for
 	// streaming, because the operator wants rebalancing to finish quickly.
 	RepairRate, HintsRate, StreamRate, ScrubRate int64
+	// StreamFloor is the rate below which client latency does not slow streaming and rebuilds.
+	StreamFloor int64
 	// MaxSlowdown is the factor by which repair may increase client latency over its baseline. 0
 	// disables the throttle.
 	MaxSlowdown float64
@@ -84,10 +87,7 @@ func New(s Settings) *Budget {
 		Scrub:           newByteLimiter(s.ScrubRate, hintsBurstBytes),
 		adaptiveLimiter: ByteLimiter{rate.NewLimiter(rate.Inf, adaptiveBurstBytes)},
 	}
-	b.Stream = &StreamLimiter{
-		budget: b, byteLimiter: newByteLimiter(s.StreamRate, maxBurstBytes),
-		requestLimiter: rate.NewLimiter(rate.Inf, PageRequestCost),
-	}
+	b.Stream = newStreamLimiter(b)
 	return b
 }
 
@@ -169,6 +169,16 @@ func (t *AntiEntropySlot) Yield(ctx context.Context, cost int) error {
 	return t.acquire(ctx)
 }
 
+// YieldForRebuild is Yield for a session that rebuilds replicas. It waits for the stream limiter
+// instead of the repair throttle. cost is that of the next request, without its items.
+func (t *AntiEntropySlot) YieldForRebuild(ctx context.Context, cost int) error {
+	t.Release()
+	if err := t.budget.Stream.WaitForRequest(ctx, cost); err != nil {
+		return err
+	}
+	return t.acquire(ctx)
+}
+
 // ThrottledTime returns the total time that [AntiEntropySlot.Yield] has paused anti-entropy to
 // protect client latency.
 func (b *Budget) ThrottledTime() time.Duration { return time.Duration(b.throttledNanos.Load()) }
@@ -189,10 +199,13 @@ func (b *Budget) WaitForThrottle(ctx context.Context, cost int) error {
 func NewScanPacer(ctx context.Context) func(read int) error {
 	last := time.Now()
 	return func(int) error {
-		if !workers.Sleep(ctx, min(3*time.Since(last), time.Second)) {
+		if !workers.Sleep(ctx, scanPause(time.Since(last))) {
 			return ctx.Err()
 		}
 		last = time.Now()
 		return nil
 	}
 }
+
+// scanPause returns the pause after a chunk of a scan that took the given time.
+func scanPause(took time.Duration) time.Duration { return min(3*took, time.Second) }

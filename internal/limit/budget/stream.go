@@ -6,58 +6,84 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/starling-db/starling/internal/workers"
 )
 
-// While clients are active, range streaming uses slow start: the rate doubles every rampInterval up
-// to the configured limit, and halves while client latency is too high. Latency feedback lags by
-// seconds. If streaming started at full speed, a short rebalance would hurt clients and finish
-// before the throttle could react.
-//
-// StreamLimiter limits both the bytes received and the requests sent to source nodes. A byte limit
-// alone is not enough: two nodes that already share most items read a lot but send little. Requests
-// are weighted by cost, where a Merkle hash comparison costs one unit.
+// A byte limit alone is not enough: two nodes that already share most items read a lot but send
+// little. StreamLimiter therefore also limits the cost of requests. Costs are in bytes, and have a
+// token bucket of their own with the same rate.
 const (
-	initialByteRate        = 1 << 20 // bytes per second
-	initialRequestCostRate = 8       // request cost units per second
-	rampInterval           = 10 * time.Second
-	maxDoublings           = 21
-	// CompareRequestCost and PageRequestCost are the relative costs of the two kinds of streaming
-	// request; see StreamLimiter.WaitForRequest. Fetching a page of items costs twice as much as
-	// comparing hashes, because the source must read the page and the receiver must merge it.
-	CompareRequestCost = 1
-	PageRequestCost    = 2
-	// When a node that this node streams from reports that it is serving clients, the report
-	// remains valid for sourceLoadReportTTL. Nodes re-evaluate their client load about that often.
+	// PageRequestCost is less than the size of a full page of the smallest items, so that full pages
+	// are limited only by their size.
+	PageRequestCost = 32 << 10
+	// CompareRequestCost is higher, because a range whose hashes match is completed with an fsync.
+	CompareRequestCost = 64 << 10
+	// OmittedItemCost is the cost of an item that both nodes read, but whose state was not sent.
+	OmittedItemCost = 512
+	// minRequestCostRate keeps a low byte rate, which suits a thin link, from delaying requests that
+	// transfer almost nothing.
+	minRequestCostRate = 1 << 20
+)
+
+const (
+	// rampInterval is the time between adjustments of the rate. It covers one latency sample.
+	rampInterval = maxSampleTicks * tickInterval
+	// restartAfter is the pause after which the rate returns to the floor. Each new ring epoch
+	// interrupts streaming for a shorter time.
+	restartAfter = 10 * time.Second
+	// The sources count as idle once they have replied for sourceLoadReportTTL without reporting
+	// clients. Nodes re-evaluate their client load about that often.
 	sourceLoadReportTTL = 2 * time.Second
 )
 
-// StreamLimiter limits the rate at which ranges are streamed to this node during a rebalance. It
-// considers client load on the source nodes as well as on this node. A joining node has no clients
-// yet, but streaming to it can slow down the clients of the source nodes.
+// StreamLimiter paces the data that restores this node's replicas: streamed ranges and rebuilds. It
+// is independent of the repair throttle, because the cluster has less redundancy until that work ends.
+//
+// Without clients, the rate is Settings.StreamRate. With clients on this node or on a source, it
+// starts at Settings.StreamFloor and follows their latency between the two. It starts low because
+// latency feedback lags by seconds: at full speed, a short rebalance would hurt clients and finish
+// before the limiter could react.
+//
+// The floor bounds only the limiter's own delays. The work still waits for the network and the disk.
 type StreamLimiter struct {
-	budget         *Budget
-	byteLimiter    ByteLimiter
-	requestLimiter *rate.Limiter
+	budget                      *Budget
+	byteLimiter, requestLimiter ByteLimiter
 
 	mu        sync.Mutex
 	slowStart slowStart
+	meter     meter
 	lastUsed  time.Time // time of the last call to updateRatesLocked
-	// sourceReplied is set once any source has replied. sourceLastHadClientsAt is when a source
-	// last reported active clients.
-	sourceReplied          bool
-	sourceLastHadClientsAt time.Time
+	// sourceRepliedAt is the time of the last reply from any source, and sourceHadClientsAt that of the
+	// last one that reported clients. Both are zero until such a reply arrives.
+	sourceRepliedAt, sourceHadClientsAt time.Time
 }
 
-// slowStart tracks how many times the initial streaming rate has been doubled. It does no I/O and
-// reads no clock.
+func newStreamLimiter(b *Budget) *StreamLimiter {
+	ceiling := b.settings.StreamRate
+	floor := min(max(b.settings.StreamFloor, 1), ceiling)
+	return &StreamLimiter{
+		budget: b, byteLimiter: newByteLimiter(ceiling, maxBurstBytes),
+		requestLimiter: ByteLimiter{rate.NewLimiter(rate.Inf, maxBurstBytes)},
+		slowStart:      slowStart{floor: floor, ceiling: ceiling, rate: floor},
+	}
+}
+
+// slowStart holds the rate that applies while clients are active. It does no I/O and reads no clock.
 type slowStart struct {
-	doublings     int
-	intervalStart time.Time
+	floor, ceiling, rate int64 // bytes per second
+	heldBack             bool  // client latency prevented an increase in the last interval
+	intervalStart        time.Time
 	// This node and the source nodes report whether their clients' latency is too high. numReports
 	// counts the reports in the current interval, and numSlowReports counts the reports of high
 	// latency. A single report is too noisy to act on: its p99 may be based on only 50 requests, so
 	// one outlier is enough, and among several nodes there is nearly always one outlier.
 	numReports, numSlowReports int
+}
+
+// restart returns to the floor.
+func (g *slowStart) restart(now time.Time) {
+	*g = slowStart{floor: g.floor, ceiling: g.ceiling, rate: g.floor, intervalStart: now}
 }
 
 func (g *slowStart) observe(slow bool) {
@@ -66,70 +92,100 @@ func (g *slowStart) observe(slow bool) {
 	}
 }
 
-// maybeAdjust updates the streaming rate once per rampInterval. If more than half of the client
-// load reports were slow, client latency has reached its limit (see throttle.isSlow), and the rate
-// is halved. If at most a third were slow, the rate is doubled.
+// maybeAdjust updates the rate once per rampInterval. If more than half of the client load reports
+// were slow, client latency has reached its limit (see throttle.isSlow), and the rate is halved. If at
+// most a third were slow, the rate is doubled. Without reports, the rate stays as it is.
 func (g *slowStart) maybeAdjust(now time.Time) {
 	if now.Sub(g.intervalStart) < rampInterval {
 		return
 	}
-	n := g.doublings
 	switch {
+	case g.numReports == 0:
 	case 2*g.numSlowReports > g.numReports:
-		n = max(n-1, 0)
-	case 3*g.numSlowReports <= g.numReports:
-		n = min(n+1, maxDoublings)
+		g.rate, g.heldBack = max(g.rate/2, g.floor), true
+	case 3*g.numSlowReports > g.numReports:
+		g.heldBack = true
+	default:
+		g.rate, g.heldBack = g.rate+min(g.rate, g.ceiling-g.rate), false
 	}
-	*g = slowStart{doublings: n, intervalStart: now}
+	g.intervalStart, g.numReports, g.numSlowReports = now, 0, 0
 }
 
-// BeginSlowStart marks the start of streaming and resets the rate to its initial value. It skips
-// the reset if streaming was active within the last rampInterval. Each new ring epoch briefly
-// interrupts streaming, and such an interruption should not restart slow start.
-func (p *StreamLimiter) BeginSlowStart() {
-	now := p.budget.settings.Now()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if now.Sub(p.lastUsed) >= rampInterval {
-		p.slowStart, p.sourceReplied = slowStart{intervalStart: now}, false
+// limit returns the reason for the current rate.
+func (g *slowStart) limit() Limit {
+	switch {
+	case g.rate == g.ceiling:
+		return LimitRate
+	case !g.heldBack:
+		return LimitSlowStart
+	case g.rate == g.floor:
+		return LimitFloor
 	}
+	return LimitClientLatency
 }
 
-// WaitForRequest blocks until the next request may be sent to a source node. requestCost is the
-// weight of that request: CompareRequestCost or PageRequestCost. prevPageBytes is the size in bytes
-// of the previously fetched page of items, which is charged to [Budget.WaitForThrottle].
-func (p *StreamLimiter) WaitForRequest(ctx context.Context, requestCost, prevPageBytes int) error {
+// WaitForRequest blocks until the request limit admits the given cost, such as PageRequestCost.
+func (p *StreamLimiter) WaitForRequest(ctx context.Context, cost int) error {
 	p.UpdateRates()
-	if err := p.requestLimiter.WaitN(ctx, requestCost); err != nil || p.budget.settings.StreamRate == 0 {
-		return err
+	defer p.track(waitingForRequests)()
+	return p.requestLimiter.WaitBytes(ctx, cost)
+}
+
+// WaitBytes blocks until the byte rate admits the given size. It is called after a page is fetched,
+// because the size is not known in advance.
+func (p *StreamLimiter) WaitBytes(ctx context.Context, bytes int) error {
+	defer p.track(waitingForBytes)()
+	// Concurrent callers take turns, and finish together. Measuring each burst keeps the reported rate even.
+	for bytes > 0 {
+		n := min(bytes, p.byteLimiter.Burst())
+		if err := p.byteLimiter.WaitBytes(ctx, n); err != nil {
+			return err
+		}
+		p.mu.Lock()
+		p.meter.addBytes(p.budget.settings.Now(), n)
+		p.mu.Unlock()
+		bytes -= n
 	}
-	return p.budget.WaitForThrottle(ctx, prevPageBytes)
+	return ctx.Err()
+}
+
+// PauseAfterScan paces a local scan that transfers little, such as a handover. The scan has just read
+// the given number of bytes in the given time. Like NewScanPacer, PauseAfterScan sleeps three times as
+// long, but it never slows the scan below the floor.
+func (p *StreamLimiter) PauseAfterScan(ctx context.Context, bytes int, took time.Duration) error {
+	if p.budget.settings.StreamRate > 0 {
+		timeAtFloor := float64(bytes) / float64(max(p.budget.settings.StreamFloor, 1)) * float64(time.Second)
+		if pause := min(scanPause(took), time.Duration(timeAtFloor)-took); pause > 0 {
+			workers.Sleep(ctx, pause)
+		}
+	}
+	return ctx.Err()
 }
 
 // UpdateRates recomputes the rate limits. It should be called about once a second while streaming.
 func (p *StreamLimiter) UpdateRates() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.updateRatesLocked(p.budget.settings.Now())
-}
-
-// WaitBytes blocks until the byte rate admits the given size. It is called after a page is fetched,
-// because the size is not known in advance.
-func (p *StreamLimiter) WaitBytes(ctx context.Context, bytes int) error {
-	return p.byteLimiter.WaitBytes(ctx, bytes)
+	now := p.budget.settings.Now()
+	if now.Sub(p.lastUsed) >= restartAfter {
+		p.slowStart.restart(now)
+		p.sourceRepliedAt = time.Time{}
+	}
+	p.updateRatesLocked(now)
 }
 
 // ObserveSourceLoad records a source node's report of whether it has active clients and whether
 // their latency is too high. If neither the sources nor this node have clients, slow start is
 // skipped and the rate rises to the configured maximum at once.
 func (p *StreamLimiter) ObserveSourceLoad(hasClients, slow bool) {
+	p.budget.repairRanSinceTick.Store(true) // the latency during this work is no baseline
 	localClients, localSlow := p.budget.ClientLoad()
 	now := p.budget.settings.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.sourceReplied = true
+	p.sourceRepliedAt = now
 	if hasClients {
-		p.sourceLastHadClientsAt = now
+		p.sourceHadClientsAt = now
 		p.slowStart.observe(slow)
 	}
 	if localClients {
@@ -143,12 +199,12 @@ func (p *StreamLimiter) ObserveSourceLoad(hasClients, slow bool) {
 func (p *StreamLimiter) ClientsIdle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.clientsIdleLocked(p.budget.settings.Now())
+	return p.clientsIdleLocked()
 }
 
-func (p *StreamLimiter) clientsIdleLocked(now time.Time) bool {
+func (p *StreamLimiter) clientsIdleLocked() bool {
 	localClients, _ := p.budget.ClientLoad()
-	return !localClients && p.sourceReplied && now.Sub(p.sourceLastHadClientsAt) >= sourceLoadReportTTL
+	return !localClients && p.sourceRepliedAt.Sub(p.sourceHadClientsAt) >= sourceLoadReportTTL
 }
 
 // updateRatesLocked sets the rates of byteLimiter and requestLimiter. If Settings.StreamRate is 0,
@@ -156,14 +212,13 @@ func (p *StreamLimiter) clientsIdleLocked(now time.Time) bool {
 func (p *StreamLimiter) updateRatesLocked(now time.Time) {
 	p.lastUsed = now
 	p.slowStart.maybeAdjust(now)
-	maxRate := p.budget.settings.StreamRate
-	switch {
-	case maxRate == 0:
-	case p.clientsIdleLocked(now):
-		p.byteLimiter.SetLimit(rate.Limit(maxRate))
+	switch g := &p.slowStart; {
+	case g.ceiling == 0:
+	case p.clientsIdleLocked():
+		p.byteLimiter.SetLimit(rate.Limit(g.ceiling))
 		p.requestLimiter.SetLimit(rate.Inf)
 	default:
-		p.byteLimiter.SetLimit(rate.Limit(min(maxRate, initialByteRate<<p.slowStart.doublings)))
-		p.requestLimiter.SetLimit(rate.Limit(int64(initialRequestCostRate) << p.slowStart.doublings))
+		p.byteLimiter.SetLimit(rate.Limit(g.rate))
+		p.requestLimiter.SetLimit(rate.Limit(max(g.rate, minRequestCostRate)))
 	}
 }

@@ -279,7 +279,7 @@ func (x RingEvent_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RingEvent_Kind.Descriptor instead.
 func (RingEvent_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{23, 0}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{24, 0}
 }
 
 // RingChange is one topology change requested by an operator.
@@ -2089,8 +2089,17 @@ type MoveProgress struct {
 	// The additional free disk space that the node needs to finish streaming, in bytes. Zero unless
 	// the node or the rebalance waits for that space.
 	MissingSpaceBytes uint64 `protobuf:"varint,11,opt,name=missing_space_bytes,json=missingSpaceBytes,proto3" json:"missing_space_bytes,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The recent rate at which the node has received data, in bytes per second.
+	BytesPerSecond uint64 `protobuf:"varint,12,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	// What limits that rate: "transfer_rate", "slow_start", "client_latency", "transfer_min_rate",
+	// "requests", "source", "local", "disk_space" or "stalled". Later releases may add values. Empty if
+	// the node has nothing to stream, or runs a release before 0.5.
+	Limit string `protobuf:"bytes,13,opt,name=limit,proto3" json:"limit,omitempty"`
+	// The progress of the node's rebuild. Unset if the node rebuilds no replica, or runs a release
+	// before 0.5.
+	Rebuild       *RebuildProgress `protobuf:"bytes,14,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MoveProgress) Reset() {
@@ -2200,6 +2209,129 @@ func (x *MoveProgress) GetMissingSpaceBytes() uint64 {
 	return 0
 }
 
+func (x *MoveProgress) GetBytesPerSecond() uint64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *MoveProgress) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *MoveProgress) GetRebuild() *RebuildProgress {
+	if x != nil {
+		return x.Rebuild
+	}
+	return nil
+}
+
+// RebuildProgress describes a node that refills replicas that may have lost data, for example after a
+// disk rollback.
+type RebuildProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of partitions in the rebuild.
+	Partitions uint32 `protobuf:"varint,1,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	// The number of partitions whose data has been fetched from one owner. The rebuild ends once they
+	// have also been compared with the other owners.
+	PartitionsFetched uint32 `protobuf:"varint,2,opt,name=partitions_fetched,json=partitionsFetched,proto3" json:"partitions_fetched,omitempty"`
+	// The number of bytes transferred so far.
+	Bytes uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The estimated number of bytes remaining, or 0 if no estimate is available.
+	BytesLeft uint64 `protobuf:"varint,4,opt,name=bytes_left,json=bytesLeft,proto3" json:"bytes_left,omitempty"`
+	// The estimated time remaining in milliseconds, or 0 if no estimate is available.
+	TimeLeftMs int64 `protobuf:"varint,5,opt,name=time_left_ms,json=timeLeftMs,proto3" json:"time_left_ms,omitempty"`
+	// The recent rate in bytes per second.
+	BytesPerSecond uint64 `protobuf:"varint,6,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	// What limits that rate. See `MoveProgress.limit`.
+	Limit         string `protobuf:"bytes,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RebuildProgress) Reset() {
+	*x = RebuildProgress{}
+	mi := &file_starling_v1_ring_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RebuildProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RebuildProgress) ProtoMessage() {}
+
+func (x *RebuildProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_ring_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RebuildProgress.ProtoReflect.Descriptor instead.
+func (*RebuildProgress) Descriptor() ([]byte, []int) {
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *RebuildProgress) GetPartitions() uint32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return 0
+}
+
+func (x *RebuildProgress) GetPartitionsFetched() uint32 {
+	if x != nil {
+		return x.PartitionsFetched
+	}
+	return 0
+}
+
+func (x *RebuildProgress) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *RebuildProgress) GetBytesLeft() uint64 {
+	if x != nil {
+		return x.BytesLeft
+	}
+	return 0
+}
+
+func (x *RebuildProgress) GetTimeLeftMs() int64 {
+	if x != nil {
+		return x.TimeLeftMs
+	}
+	return 0
+}
+
+func (x *RebuildProgress) GetBytesPerSecond() uint64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *RebuildProgress) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
 // RingEvent is an entry in the history of the ring.
 type RingEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2233,7 +2365,7 @@ type RingEvent struct {
 
 func (x *RingEvent) Reset() {
 	*x = RingEvent{}
-	mi := &file_starling_v1_ring_proto_msgTypes[23]
+	mi := &file_starling_v1_ring_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2245,7 +2377,7 @@ func (x *RingEvent) String() string {
 func (*RingEvent) ProtoMessage() {}
 
 func (x *RingEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[23]
+	mi := &file_starling_v1_ring_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2258,7 +2390,7 @@ func (x *RingEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingEvent.ProtoReflect.Descriptor instead.
 func (*RingEvent) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{23}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RingEvent) GetEpoch() uint64 {
@@ -2366,7 +2498,7 @@ type ResizedBucket struct {
 
 func (x *ResizedBucket) Reset() {
 	*x = ResizedBucket{}
-	mi := &file_starling_v1_ring_proto_msgTypes[24]
+	mi := &file_starling_v1_ring_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2378,7 +2510,7 @@ func (x *ResizedBucket) String() string {
 func (*ResizedBucket) ProtoMessage() {}
 
 func (x *ResizedBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[24]
+	mi := &file_starling_v1_ring_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2391,7 +2523,7 @@ func (x *ResizedBucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizedBucket.ProtoReflect.Descriptor instead.
 func (*ResizedBucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{24}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ResizedBucket) GetBucketId() uint64 {
@@ -2613,7 +2745,7 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"partitions\x12'\n" +
 	"\x0fnext_partitions\x18\x06 \x01(\rR\x0enextPartitions\x125\n" +
 	"\bprogress\x18\a \x01(\v2\x19.starling.v1.MoveProgressR\bprogress\x12\x1c\n" +
-	"\tdeparting\x18\b \x01(\bR\tdeparting\"\xcd\x02\n" +
+	"\tdeparting\x18\b \x01(\bR\tdeparting\"\xc5\x03\n" +
 	"\fMoveProgress\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06ranges\x18\x02 \x01(\rR\x06ranges\x12\x1f\n" +
@@ -2630,7 +2762,22 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\n" +
 	"data_bytes\x18\n" +
 	" \x01(\x04R\tdataBytes\x12.\n" +
-	"\x13missing_space_bytes\x18\v \x01(\x04R\x11missingSpaceBytes\"\xec\x03\n" +
+	"\x13missing_space_bytes\x18\v \x01(\x04R\x11missingSpaceBytes\x12(\n" +
+	"\x10bytes_per_second\x18\f \x01(\x04R\x0ebytesPerSecond\x12\x14\n" +
+	"\x05limit\x18\r \x01(\tR\x05limit\x126\n" +
+	"\arebuild\x18\x0e \x01(\v2\x1c.starling.v1.RebuildProgressR\arebuild\"\xf7\x01\n" +
+	"\x0fRebuildProgress\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x01 \x01(\rR\n" +
+	"partitions\x12-\n" +
+	"\x12partitions_fetched\x18\x02 \x01(\rR\x11partitionsFetched\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12\x1d\n" +
+	"\n" +
+	"bytes_left\x18\x04 \x01(\x04R\tbytesLeft\x12 \n" +
+	"\ftime_left_ms\x18\x05 \x01(\x03R\n" +
+	"timeLeftMs\x12(\n" +
+	"\x10bytes_per_second\x18\x06 \x01(\x04R\x0ebytesPerSecond\x12\x14\n" +
+	"\x05limit\x18\a \x01(\tR\x05limit\"\xec\x03\n" +
 	"\tRingEvent\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1b.starling.v1.RingEvent.KindR\x04kind\x12\x1f\n" +
@@ -2690,7 +2837,7 @@ func file_starling_v1_ring_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_ring_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_ring_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_starling_v1_ring_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_starling_v1_ring_proto_goTypes = []any{
 	(LossExtent)(0),              // 0: starling.v1.LossExtent
 	(RingChange_Kind)(0),         // 1: starling.v1.RingChange.Kind
@@ -2719,25 +2866,26 @@ var file_starling_v1_ring_proto_goTypes = []any{
 	(*DescribeRingResponse)(nil), // 24: starling.v1.DescribeRingResponse
 	(*RingMember)(nil),           // 25: starling.v1.RingMember
 	(*MoveProgress)(nil),         // 26: starling.v1.MoveProgress
-	(*RingEvent)(nil),            // 27: starling.v1.RingEvent
-	(*ResizedBucket)(nil),        // 28: starling.v1.ResizedBucket
-	nil,                          // 29: starling.v1.RingChange.DatacentersEntry
-	nil,                          // 30: starling.v1.PlannedN.DatacentersEntry
-	nil,                          // 31: starling.v1.PlannedN.DatacentersBeforeEntry
-	nil,                          // 32: starling.v1.ResizedBucket.FromDatacentersEntry
-	nil,                          // 33: starling.v1.ResizedBucket.ToDatacentersEntry
+	(*RebuildProgress)(nil),      // 27: starling.v1.RebuildProgress
+	(*RingEvent)(nil),            // 28: starling.v1.RingEvent
+	(*ResizedBucket)(nil),        // 29: starling.v1.ResizedBucket
+	nil,                          // 30: starling.v1.RingChange.DatacentersEntry
+	nil,                          // 31: starling.v1.PlannedN.DatacentersEntry
+	nil,                          // 32: starling.v1.PlannedN.DatacentersBeforeEntry
+	nil,                          // 33: starling.v1.ResizedBucket.FromDatacentersEntry
+	nil,                          // 34: starling.v1.ResizedBucket.ToDatacentersEntry
 }
 var file_starling_v1_ring_proto_depIdxs = []int32{
 	1,  // 0: starling.v1.RingChange.kind:type_name -> starling.v1.RingChange.Kind
-	29, // 1: starling.v1.RingChange.datacenters:type_name -> starling.v1.RingChange.DatacentersEntry
+	30, // 1: starling.v1.RingChange.datacenters:type_name -> starling.v1.RingChange.DatacentersEntry
 	4,  // 2: starling.v1.StageChangesRequest.changes:type_name -> starling.v1.RingChange
 	4,  // 3: starling.v1.StageChangesResponse.staged:type_name -> starling.v1.RingChange
 	4,  // 4: starling.v1.PlanChangesResponse.changes:type_name -> starling.v1.RingChange
 	10, // 5: starling.v1.PlanChangesResponse.by_n:type_name -> starling.v1.PlannedN
 	9,  // 6: starling.v1.PlanChangesResponse.space:type_name -> starling.v1.PlannedSpace
 	11, // 7: starling.v1.PlannedN.nodes:type_name -> starling.v1.PlannedNode
-	30, // 8: starling.v1.PlannedN.datacenters:type_name -> starling.v1.PlannedN.DatacentersEntry
-	31, // 9: starling.v1.PlannedN.datacenters_before:type_name -> starling.v1.PlannedN.DatacentersBeforeEntry
+	31, // 8: starling.v1.PlannedN.datacenters:type_name -> starling.v1.PlannedN.DatacentersEntry
+	32, // 9: starling.v1.PlannedN.datacenters_before:type_name -> starling.v1.PlannedN.DatacentersBeforeEntry
 	20, // 10: starling.v1.SkipNodesResponse.loss:type_name -> starling.v1.AcceptedLoss
 	20, // 11: starling.v1.RecoverResponse.loss:type_name -> starling.v1.AcceptedLoss
 	2,  // 12: starling.v1.AcceptedLoss.kind:type_name -> starling.v1.AcceptedLoss.Kind
@@ -2746,18 +2894,19 @@ var file_starling_v1_ring_proto_depIdxs = []int32{
 	0,  // 15: starling.v1.CrossedLoss.extent:type_name -> starling.v1.LossExtent
 	25, // 16: starling.v1.DescribeRingResponse.members:type_name -> starling.v1.RingMember
 	4,  // 17: starling.v1.DescribeRingResponse.staged:type_name -> starling.v1.RingChange
-	27, // 18: starling.v1.DescribeRingResponse.history:type_name -> starling.v1.RingEvent
+	28, // 18: starling.v1.DescribeRingResponse.history:type_name -> starling.v1.RingEvent
 	20, // 19: starling.v1.DescribeRingResponse.losses:type_name -> starling.v1.AcceptedLoss
 	26, // 20: starling.v1.RingMember.progress:type_name -> starling.v1.MoveProgress
-	3,  // 21: starling.v1.RingEvent.kind:type_name -> starling.v1.RingEvent.Kind
-	28, // 22: starling.v1.RingEvent.buckets:type_name -> starling.v1.ResizedBucket
-	32, // 23: starling.v1.ResizedBucket.from_datacenters:type_name -> starling.v1.ResizedBucket.FromDatacentersEntry
-	33, // 24: starling.v1.ResizedBucket.to_datacenters:type_name -> starling.v1.ResizedBucket.ToDatacentersEntry
-	25, // [25:25] is the sub-list for method output_type
-	25, // [25:25] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	27, // 21: starling.v1.MoveProgress.rebuild:type_name -> starling.v1.RebuildProgress
+	3,  // 22: starling.v1.RingEvent.kind:type_name -> starling.v1.RingEvent.Kind
+	29, // 23: starling.v1.RingEvent.buckets:type_name -> starling.v1.ResizedBucket
+	33, // 24: starling.v1.ResizedBucket.from_datacenters:type_name -> starling.v1.ResizedBucket.FromDatacentersEntry
+	34, // 25: starling.v1.ResizedBucket.to_datacenters:type_name -> starling.v1.ResizedBucket.ToDatacentersEntry
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_ring_proto_init() }
@@ -2771,7 +2920,7 @@ func file_starling_v1_ring_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_ring_proto_rawDesc), len(file_starling_v1_ring_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

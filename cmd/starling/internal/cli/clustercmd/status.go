@@ -20,8 +20,9 @@ func clusterStatusCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Show ring members, staged changes and rebalance progress",
 		Long: `Show the members of the ring, their partitions, and any staged topology change. During a rebalance,
 the command also shows the progress of each node and the conditions that the rebalance is waiting
-for. It also shows what self-healing is waiting for or doing. To check the health of the nodes, use
-starling status.`,
+for. For a node that is streaming or rebuilding replicas, it shows the remaining time and what limits
+the rate. It also shows what self-healing is waiting for or doing. To check the health of the nodes,
+use starling status.`,
 		Example: `  starling cluster status
   starling cluster status -o json`,
 		Args: cobra.NoArgs,

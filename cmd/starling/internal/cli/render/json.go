@@ -66,7 +66,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"staged waiting missing",
 	reflect.TypeFor[client.RingMember](): "id name zone weight partitions next_partitions? departing? progress?",
 	reflect.TypeFor[client.MoveProgress](): "ranges ranges_done bytes bytes_left time_left_ms " +
-		"error? leftovers hints missing_space_bytes?",
+		"error? leftovers hints missing_space_bytes? bytes_per_second?Limit limit? rebuild?",
+	reflect.TypeFor[client.RebuildProgress](): "partitions partitions_fetched bytes bytes_left time_left_ms " +
+		"bytes_per_second limit",
 	reflect.TypeFor[client.RingEvent](): "epoch kind from_layout to_layout time added? removed? changed? " +
 		"partitions? buckets=Resized? removed_datacenters? automatic?",
 	reflect.TypeFor[client.ResizedBucket](): "id name? n_before=From n=To datacenters_before=FromDatacenters? " +
