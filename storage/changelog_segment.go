@@ -308,11 +308,22 @@ func (sl *BackupChangeLog) applyInSegment(b *batch, apply func() error) error {
 		defer sl.mu.RUnlock()
 	}
 	if sl.openSegment != nil {
+		b.latestChange = max(b.latestChange, sl.openSegment.Start+1) // an old version can arrive late
 		for i := range b.recordChanges {
 			sl.addEntry(&b.recordChanges[i], b.recordChanges[i].processID == sl.engine.processID)
 		}
 	}
 	return apply()
+}
+
+// openSegmentStart returns the start of the open segment, or the maximum if segments are disabled.
+func (sl *BackupChangeLog) openSegmentStart() causal.HLC {
+	sl.mu.RLock()
+	defer sl.mu.RUnlock()
+	if sl.openSegment == nil {
+		return causal.MaxHLC
+	}
+	return sl.openSegment.Start
 }
 
 // addEntry records the change ch in the open backup log segment. If this process made the change

@@ -53,6 +53,7 @@ type engine struct {
 	merkleLeaves *leafIndex
 	chunks       chunkCache // sums of key ranges within large leaves
 	purgeQueue   purgeQueue
+	lastWrites   *lastWrites
 	segments     *BackupChangeLog // change log for continuous backup
 	logPosition  *LogPosition     // write-ahead log position, to detect disk rollbacks
 
@@ -60,6 +61,8 @@ type engine struct {
 	deletedBytes atomic.Int64            // size of the records deleted since the reclaimer's last flush
 	overwrites   overwriteLedger         // the overwritten records whose space the reclaimer may free
 	lastMetrics  atomic.Pointer[Metrics] // the latest result of Store.Metrics
+	// rangeDeletions counts the range deletions of drops since limitRangeDeletions last flushed.
+	rangeDeletions atomic.Int64
 
 	ops opTracker // in-flight operations, which Store.Close waits for
 	// noSyncMetaWritten counts the calls of SetMetaNoSync that have reached the log, and
@@ -83,6 +86,7 @@ func openEngine(o Options) (*engine, error) {
 		health: newHealth(o.Logger), opts: o, dir: dir, space: newSpaceMonitor(o),
 		stripes: newStripes(), corruptKeys: newCorruptKeySet(), hintTotals: newHintTotals(),
 		deadCache:       newDeadCache(o.MinCachedDeadItems),
+		lastWrites:      newLastWrites(),
 		largeReadMemory: semaphore.NewWeighted(o.LargeReadMemoryBytes),
 		cache:           newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
 		ops: newOpTracker(), syncQueue: make(chan *inFlightCommit, commitQueueSize),

@@ -27,6 +27,11 @@ type batch struct {
 	summaryChanges        []summaryChange // updates to the value-less copies of large records
 	purgeChanges          []purgeChange   // updates to the purge queue
 
+	droppedLeaves     []LeafRange // the leaves that the batch removes by range deletions
+	droppedQueueShard *purgeShard // the shard of the purge queue that it removes likewise, if any
+	// latestChange and latestPromise are the bounds for lastWrites.
+	latestChange, latestPromise causal.HLC
+
 	// recordList and leafList back recordChanges and leafChanges, or are nil.
 	recordList *bufpool.List[recordChange]
 	leafList   *bufpool.List[leafChange]

@@ -16,7 +16,8 @@ import (
 //  4. writeToLog or writeAsTables hands the batch to Pebble, which makes it visible.
 //  5. afterVisible updates the in-memory state, and calls forgetBucket if the batch drops a bucket.
 //
-// A structure that is stored also has a row in keyPrefixes.
+// A structure that is stored also has a row in keyPrefixes. A batch with droppedLeaves removes items
+// without stage 1. A structure must either handle that, or name the leaves that it needs in leavesToRead.
 
 // applyAndPublish runs the pipeline around write, which must hand b to Pebble. The caller must hold
 // the latches of all items in b.
@@ -100,6 +101,7 @@ func (e *engine) afterVisible(b *batch, err error) {
 	e.chunks.publish(b)
 	e.publishLeaves(b)
 	e.purgeQueue.publish(b)
+	e.lastWrites.publish(b)
 	b.publishIndexCounts()
 	for _, c := range b.promiseChanges {
 		c.filterCounter.Add(c.delta)

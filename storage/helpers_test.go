@@ -53,7 +53,13 @@ type testStore struct {
 // openTestStore opens a store on fs with a fake clock. Test cleanup closes the store if it is still open.
 func openTestStore(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
 	t.Helper()
-	ts, err := tryOpenTestStore(fs, change...)
+	return openTestStoreAt(t, fs, testStartMillis, change...)
+}
+
+// openTestStoreAt is like openTestStore, but starts the clock at the given Unix time in milliseconds.
+func openTestStoreAt(t testing.TB, fs vfs.FS, millis int64, change ...func(*Options)) *testStore {
+	t.Helper()
+	ts, err := tryOpenTestStoreAt(fs, millis, change...)
 	if err != nil {
 		t.Fatalf("open: %v", err)
 	}
@@ -66,6 +72,10 @@ func openTestStore(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore
 }
 
 func tryOpenTestStore(fs vfs.FS, change ...func(*Options)) (*testStore, error) {
+	return tryOpenTestStoreAt(fs, testStartMillis, change...)
+}
+
+func tryOpenTestStoreAt(fs vfs.FS, millis int64, change ...func(*Options)) (*testStore, error) {
 	o := Options{
 		Dir: "/data/node", FS: fs, Rand: seededReader(testSeeds.Add(1)), Logger: slog.New(slog.DiscardHandler),
 		CacheBytes: 1 << 20, MemTableBytes: 1 << 20, valueSeparation: defaultValueSeparation,
@@ -79,6 +89,7 @@ func tryOpenTestStore(fs vfs.FS, change ...func(*Options)) (*testStore, error) {
 		return nil, err
 	}
 	ts := &testStore{Store: s, time: newFakeTime()}
+	ts.time.ms.Store(millis)
 	ts.clock = causal.NewClock(ts.time.now, 500*time.Millisecond, s.HLCBound())
 	ts.clock.RaiseBound(causal.MaxHLC)
 	s.UseClock(ts.clock)

@@ -46,6 +46,25 @@ func (ht *hintTotals) shardsWithHints(id hintTotalID) []uint16 {
 	return slices.Sorted(maps.Keys(ht.shards.counts[id]))
 }
 
+// leavesWithHints reports for each leaf of r whether it may have a hinted item. The result holds while the
+// caller has the latches of r.
+func (ht *hintTotals) leavesWithHints(r LeafRange) []bool {
+	ht.mu.Lock()
+	defer ht.mu.Unlock()
+	found := make([]bool, r.Last-r.First+1)
+	for id := range ht.totals {
+		if id.bucket != r.Bucket {
+			continue
+		}
+		counts := ht.shards.counts[id]
+		for i := range found {
+			shard := hintShardOf(leafID{leaf: uint16(r.First + i)}.token())
+			found[i] = found[i] || ht.shards.incomplete || counts[shard] != 0
+		}
+	}
+	return found
+}
+
 // resetShards clears the counts and marks them as incomplete.
 func (ht *hintTotals) resetShards() {
 	ht.mu.Lock()

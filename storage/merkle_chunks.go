@@ -139,6 +139,7 @@ func (c *chunkCache) publish(b *batch) {
 	if c.size.Load() == 0 {
 		return
 	}
+	b.forEachDroppedLeaf(c.discard)
 	for i := range b.recordChanges {
 		change := &b.recordChanges[i]
 		if change.leafDelta == (Leaf{}) {

@@ -160,6 +160,7 @@ type MerkleTrees struct {
 	purger *Purger // purges the garbage that recounts come across
 	// needsRecount is set if the leaves may disagree with their items.
 	needsRecount atomic.Bool
+	recounting   atomic.Pointer[LeafRange] // the range of the running recount, if any
 }
 
 // decodeLeaf is the inverse of putLeaf. modifiedAt is an upper bound on the leaf's modification
@@ -231,6 +232,15 @@ type LeafRange struct {
 func (r LeafRange) bounds(kind byte) (lower, upper []byte) {
 	lower = binary.BigEndian.AppendUint16(bucketPrefix(kind, r.Bucket), uint16(r.First))
 	return lower, prefixEnd(binary.BigEndian.AppendUint16(bucketPrefix(kind, r.Bucket), uint16(r.Last)))
+}
+
+// overlaps reports whether two ranges of single buckets share a leaf.
+func (r LeafRange) overlaps(o LeafRange) bool {
+	return r.Bucket == o.Bucket && r.First <= o.Last && o.First <= r.Last
+}
+
+func (k leafID) asRange() LeafRange {
+	return LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
 }
 
 // stripes returns the sorted indexes of the lock stripes that guard the Merkle leaves of r.
@@ -312,6 +322,8 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 		return RecountStats{}, err
 	}
 	defer mt.engine.stripes.unlock(leafMaintenanceStripe)
+	mt.recounting.Store(&r)
+	defer mt.recounting.Store(nil)
 	stripes := r.stripes()
 	if err := mt.engine.lockStripes(ctx, stripes...); err != nil {
 		return RecountStats{}, err

@@ -37,6 +37,9 @@ type bucketSchedule struct {
 // publish applies the queue changes of b. The batch must already be visible; otherwise a visit could
 // both miss an entry and discard its due time.
 func (q *purgeQueue) publish(b *batch) {
+	if b.droppedQueueShard != nil {
+		q.dropShard(*b.droppedQueueShard)
+	}
 	if len(b.purgeChanges) == 0 {
 		return
 	}
@@ -61,6 +64,34 @@ func (q *purgeQueue) dropBucket(bucket uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	delete(q.buckets, bucket)
+}
+
+// dropShard discards the schedule of a shard whose entries were deleted without being counted. It assumes
+// that the shard had the average number.
+func (q *purgeQueue) dropShard(shard purgeShard) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := q.buckets[shard.bucket]
+	if s == nil || s.heads[shard.index] == 0 {
+		return
+	}
+	numShards := int64(len(s.heads))
+	s.numEntries -= (s.numEntries + numShards/2) / numShards
+	delete(s.heads, shard.index)
+	delete(s.discardHeads, shard.index)
+	if len(s.heads) == 0 {
+		delete(q.buckets, shard.bucket)
+	}
+}
+
+// head returns a time at or before the shard's first entry, or zero if it has none.
+func (q *purgeQueue) head(shard purgeShard) causal.HLC {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if s := q.buckets[shard.bucket]; s != nil {
+		return s.heads[shard.index]
+	}
+	return 0
 }
 
 // schedule records that e is in the queue.

@@ -402,6 +402,7 @@ func (c *itemCache) beginWrite(b *batch) {
 		}
 		return
 	}
+	b.forEachDroppedLeaf(c.beginDrop)
 	for i := range b.recordChanges {
 		sh := &c.shards[b.recordChanges[i].stripe]
 		sh.mu.Lock()
@@ -424,6 +425,7 @@ func (c *itemCache) endWrite(b *batch, failed bool) {
 		}
 		return
 	}
+	b.forEachDroppedLeaf(c.endDrop)
 	for i := range b.recordChanges {
 		ch := &b.recordChanges[i]
 		sh := &c.shards[ch.stripe]
@@ -435,4 +437,26 @@ func (c *itemCache) endWrite(b *batch, failed bool) {
 		}
 		sh.mu.Unlock()
 	}
+}
+
+// beginDrop is the part of beginWrite for a leaf that is removed as a whole.
+func (c *itemCache) beginDrop(k leafID) {
+	sh := &c.shards[k.stripe()]
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	sh.seqlock += (sh.seqlock + 1) % 2
+	before := sh.bytes
+	for i := range sh.slots {
+		if s := &sh.slots[i]; s.keyAndRecord != nil && leafIDForItem(s.key()) == k {
+			sh.drop(int32(i))
+		}
+	}
+	c.bytes.Add(sh.bytes - before)
+}
+
+func (c *itemCache) endDrop(k leafID) {
+	sh := &c.shards[k.stripe()]
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	sh.seqlock += sh.seqlock % 2
 }

@@ -79,6 +79,7 @@ func (s *deadShard) unlock() {
 
 // beginWrite invalidates the chunks that b changes. The caller must hold the latches until endWrite.
 func (c *deadCache) beginWrite(b *batch) {
+	b.forEachDroppedLeaf(c.dropLeaf)
 	c.forEachChange(b, func(s *deadShard, ch *recordChange) {
 		i := s.chunks.search(ch.key())
 		switch {
@@ -94,6 +95,7 @@ func (c *deadCache) beginWrite(b *batch) {
 
 // endWrite reports the changes of b, which are now visible, to the running queries.
 func (c *deadCache) endWrite(b *batch) {
+	b.forEachDroppedLeaf(c.dropLeaf)
 	c.forEachChange(b, func(s *deadShard, ch *recordChange) {
 		for _, w := range s.watches {
 			switch {
@@ -125,13 +127,24 @@ func (c *deadCache) dropBucket(bucket uint64) {
 	prefix := bucketPrefix(itemPrefix, bucket)
 	all := keyRange{prefix, prefixEnd(prefix)}
 	for i := range c.shards {
-		s := &c.shards[i]
-		s.mu.Lock()
-		c.replace(s, all, nil)
-		for _, w := range s.watches {
-			w.noteWrite(all)
-		}
-		s.unlock()
+		c.invalidate(&c.shards[i], all)
+	}
+}
+
+func (c *deadCache) dropLeaf(k leafID) {
+	if s := &c.shards[k.stripe()]; s.active.Load() {
+		lower, upper := k.asRange().bounds(itemPrefix)
+		c.invalidate(s, keyRange{lower, upper})
+	}
+}
+
+// invalidate removes r from a shard's chunks, and from those that running queries will add.
+func (c *deadCache) invalidate(s *deadShard, r keyRange) {
+	s.mu.Lock()
+	defer s.unlock()
+	c.replace(s, r, nil)
+	for _, w := range s.watches {
+		w.noteWrite(r)
 	}
 }
 

@@ -100,7 +100,7 @@ func TestInvalidTransfers(t *testing.T) {
 }
 
 // DropRange removes a range and its leaves. It keeps other buckets, other tokens, items with hints
-// and damaged items.
+// and quarantined items.
 func TestDropRange(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
@@ -121,6 +121,8 @@ func TestDropRange(t *testing.T) {
 		s.FaultInjector().InjectCorruption(ctx, broken)); err != nil {
 		t.Fatal(err)
 	}
+	_, err := s.Quarantine().AddCorruptRecord(ctx, AppendKey(nil, broken))
+	must(t, err)
 	free := func(int) error { return nil }
 	if _, err := s.DropRange(ctx, []uint64{7}, 0, LeafCount/2-1, func() bool { return false }, free); !errors.Is(err,
 		ErrDropCanceled) {
@@ -147,7 +149,7 @@ func TestDropRange(t *testing.T) {
 		t.Errorf("hints %+v", hints)
 	}
 	found, err := s.MerkleTrees().Recount(ctx, LeafRange{Bucket: 7, Last: LeafCount - 1}, free)
-	if err != nil || found.CorrectedLeaves > 1 { // the leaf of the corrupt item, which is not yet quarantined
+	if err != nil || found.CorrectedLeaves > 0 || found.QuarantinedItems != 1 {
 		t.Errorf("the Merkle leaves do not match the remaining items: %+v, %v", found, err)
 	}
 	if got, err := s.Buckets(); err != nil || !slices.Equal(got, []uint64{7, 8}) {

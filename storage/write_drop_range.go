@@ -6,9 +6,11 @@ import (
 	"slices"
 )
 
-// dropItemBatchSize is the number of items that DropRange removes per batch. It bounds how long
-// their latches are held.
-const dropItemBatchSize = 128
+// These limits bound how long a batch that reads its items holds their latches.
+const (
+	dropItemBatchSize  = 128
+	dropItemBatchBytes = 1 << 20
+)
 
 // DropStats is the result of DropRange.
 type DropStats struct {
@@ -19,9 +21,16 @@ type DropStats struct {
 	BytesRead    int64
 }
 
+// ErrDropCanceled is returned by DropRange if the range is needed again.
+var ErrDropCanceled = errors.New("storage: the token range is still needed and cannot be dropped")
+
 // DropRange removes the items of the given buckets in the Merkle leaves first through last, in
 // bounded batches, and updates the leaves. It skips items with hints, because this node may have
 // the only copy. It also skips quarantined items, because a corrupt record may have had hints.
+//
+// Most leaves are removed by range deletions. DropRange reads only the items of the leaves that
+// leavesToRead selects, once each. If the range has linearizable items, it may raise the closed
+// timestamp to a few seconds ago.
 //
 // DropRange calls canDrop while holding each batch's latches, and returns ErrDropCanceled if the
 // result is false. A write admitted after canDrop turns false is therefore never removed. After
@@ -34,95 +43,139 @@ func (s *Store) DropRange(
 		return stats, err
 	}
 	defer s.engine.ops.exit()
+	d := rangeDrop{store: s, canDrop: canDrop, throttle: throttle}
 	for _, bucket := range buckets {
-		lower, upper := LeafRange{Bucket: bucket, First: first, Last: last}.bounds(itemPrefix)
-		for len(lower) > 0 {
-			var keys [][]byte
-			var read int
-			if keys, lower, read, err = s.engine.nextKeyBatch(lower, upper); err != nil {
-				return stats, err
-			}
-			stats.BytesRead += int64(read)
-			if err := s.dropKeys(ctx, keys, canDrop, &stats); err != nil {
-				return stats, err
-			}
-			if err := errors.Join(ctx.Err(), throttle(read)); err != nil {
-				return stats, err
-			}
+		if err = d.dropLeaves(ctx, LeafRange{Bucket: bucket, First: first, Last: last}); err != nil {
+			break
 		}
 	}
-	return stats, nil
+	return d.stats, err
 }
 
-// ErrDropCanceled is returned by DropRange if the range is needed again.
-var ErrDropCanceled = errors.New("storage: the token range is still needed and cannot be dropped")
+// rangeDrop is one call of DropRange.
+type rangeDrop struct {
+	store    *Store
+	canDrop  func() bool
+	throttle func(bytes int) error
 
-// nextKeyBatch returns one batch of keys in [lower, upper), the key at which to resume (nil at the
-// end), and the total size of the records.
-func (e *engine) nextKeyBatch(lower, upper []byte) (keys [][]byte, next []byte, size int, err error) {
-	err = e.forEachValueSize(lower, upper, func(key []byte, value int) (bool, error) {
-		if len(keys) == dropItemBatchSize {
-			next = slices.Clone(key)
-			return false, nil
+	stats DropStats
+}
+
+// dropLeaves drops r in steps of one shard of the purge queue.
+func (d *rangeDrop) dropLeaves(ctx context.Context, r LeafRange) error {
+	if found, err := d.mayHaveRecords(r); err != nil || !found {
+		return err
+	}
+	if err := d.closeBallots(ctx, r); err != nil {
+		return err
+	}
+	for step := r; step.First <= r.Last; step.First = step.Last + 1 {
+		step.Last = min(step.First|(leavesPerPurgeShard-1), r.Last)
+		if err := d.dropStep(ctx, step); err != nil {
+			return err
 		}
-		size += len(key) + value
-		keys = append(keys, slices.Clone(key))
-		return true, nil
-	})
-	return keys, next, size, err
+	}
+	return nil
 }
 
-// dropKeys removes the items with the given database keys in one batch. See DropRange.
-func (s *Store) dropKeys(ctx context.Context, keys [][]byte, canDrop func() bool, stats *DropStats) error {
-	var itemKeys []Key
-	for _, key := range keys {
-		k, err := DecodeKey(key)
-		if err != nil { // a scrub will quarantine the record
-			stats.SkippedItems++
+func (d *rangeDrop) dropStep(ctx context.Context, step LeafRange) error {
+	if found, err := d.mayHaveRecords(step); err != nil || !found {
+		return err
+	}
+	remaining, err := d.dropWithoutReading(ctx, step)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(ctx.Err(), d.throttle(0), d.store.engine.limitRangeDeletions()); err != nil {
+		return err
+	}
+	for _, r := range remaining {
+		if err := d.readAndDrop(ctx, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mayHaveRecords returns false if r has nothing to drop.
+func (d *rangeDrop) mayHaveRecords(r LeafRange) (bool, error) {
+	trees := d.store.trees
+	if hasItems := trees.HasItems([]uint64{r.Bucket}, r.First, r.Last); hasItems || !trees.NeedsRecount() {
+		return hasItems, nil
+	}
+	return d.store.engine.hasKeys(r.bounds(itemPrefix))
+}
+
+// readAndDrop drops the items of r one by one. It latches only as many leaves as fill a batch.
+func (d *rangeDrop) readAndDrop(ctx context.Context, r LeafRange) error {
+	leaves := d.store.engine.merkleLeaves
+	part, items := r, int64(0)
+	for part.Last = r.First; part.Last <= r.Last; part.Last++ {
+		items += leaves.get(leafID{r.Bucket, uint16(part.Last)}).Items
+		if items < dropItemBatchSize && part.Last < r.Last {
 			continue
 		}
-		itemKeys = append(itemKeys, k)
+		for from, _ := part.bounds(itemPrefix); from != nil; {
+			next, read, err := d.dropItemBatch(ctx, part, from)
+			if err != nil {
+				return err
+			}
+			d.stats.BytesRead += int64(read)
+			if err := errors.Join(ctx.Err(), d.throttle(read)); err != nil {
+				return err
+			}
+			from = next
+		}
+		part.First, items = part.Last+1, 0
 	}
-	if len(itemKeys) == 0 {
+	return nil
+}
+
+// dropItemBatch drops one batch of the items of r, starting at the database key from. It returns the key
+// at which to resume, or nil at the end, and the number of bytes read.
+func (d *rangeDrop) dropItemBatch(ctx context.Context, r LeafRange, from []byte) (next []byte, read int, err error) {
+	e, stripes := d.store.engine, r.stripes()
+	if err := e.lockStripes(ctx, stripes...); err != nil {
+		return nil, 0, err
+	}
+	defer e.stripes.unlock(stripes...)
+	if !d.canDrop() {
+		return nil, 0, ErrDropCanceled
+	}
+	b, visited := e.newBatch(), 0
+	_, upper := r.bounds(itemPrefix)
+	err = e.forEachRecord(from, upper, func(key, value []byte) (bool, error) {
+		visited++
+		read += len(key) + len(value)
+		if visited == dropItemBatchSize || read >= dropItemBatchBytes {
+			next = slices.Concat(key, []byte{0})
+		}
+		return next == nil, d.stageRemoval(b, cloneExact(key), cloneExact(value))
+	})
+	dropped := len(b.recordChanges)
+	if err != nil || dropped == 0 {
+		return next, read, errors.Join(err, b.Close())
+	}
+	if _, err := e.apply(b, false, stripes...); err != nil {
+		return nil, read, err
+	}
+	d.stats.DroppedItems += dropped
+	return next, read, nil
+}
+
+// stageRemoval adds the removal of a stored record to b, unless the record must stay. It retains dbKey
+// and value.
+func (d *rangeDrop) stageRemoval(b *batch, dbKey, value []byte) error {
+	key, keyErr := DecodeKey(dbKey)
+	old, recordErr := decodeRecord(dbKey, value)
+	isCorrupt := keyErr != nil || recordErr != nil
+	if isCorrupt {
+		d.store.engine.corruptKeys.add(dbKey)
+	}
+	if isCorrupt || old.quarantined || len(old.hintTargets) > 0 {
+		d.stats.SkippedItems++
 		return nil
 	}
-	stripes := sortedStripes(len(itemKeys), func(i int) uint64 { return itemKeys[i].Token })
-	if err := s.engine.lockStripes(ctx, stripes...); err != nil {
-		return err
-	}
-	defer s.engine.stripes.unlock(stripes...)
-	if !canDrop() {
-		return ErrDropCanceled
-	}
-	b := s.engine.newBatch()
-	dropped := 0
-	read, closeReader := s.engine.newBatchReader(len(itemKeys), func(i int) *Key { return &itemKeys[i] })
-	defer closeReader()
-	for _, k := range itemKeys {
-		it, err := s.items.loadAllowQuarantined(k, read)
-		switch {
-		case errors.As(err, new(*CorruptRecordError)):
-			stats.SkippedItems++
-			continue
-		case err != nil:
-			return errors.Join(err, b.Close())
-		case !it.exists:
-			continue
-		case it.old.quarantined || len(it.old.hintTargets) > 0:
-			stats.SkippedItems++
-			continue
-		}
-		if err := s.items.stage(b, it, nil, true); err != nil {
-			return errors.Join(err, b.Close())
-		}
-		dropped++
-	}
-	if dropped == 0 {
-		return b.Close()
-	}
-	if _, err := s.engine.apply(b, false, stripes...); err != nil {
-		return err
-	}
-	stats.DroppedItems += dropped
-	return nil
+	it := &itemUpdate{key: key, dbKey: dbKey, old: old, oldDigest: old.state.Digest(), exists: true}
+	return d.store.items.stage(b, it, nil, true)
 }

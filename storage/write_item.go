@@ -149,6 +149,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		it.assertStaged(encoded)
 	}
 	b.moveQueueEntries(it.dbKey, it.old.queueTimes(), it.new.queueTimes(), &t.engine.purgeQueue)
+	b.noteRecord(&it.new)
 	t.engine.countDeleted(it, remove)
 	t.engine.addSummaryChange(b, it, len(encoded))
 	ch.dead = it.deadChange(ch.digest, remove)
