@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -48,8 +49,8 @@ func (e *engine) countDeleted(it *itemUpdate, remove bool) {
 const rangeDeletionBytes = 1
 
 // RunReclaimer returns the space of deleted records to the file system while the store receives few
-// writes or the disk is nearly full. It runs until ctx is done, which must happen before the store is
-// closed.
+// writes, when the disk is nearly full, and after large drops. It runs until ctx is done, which must happen
+// before the store is closed.
 func (d Disk) RunReclaimer(ctx context.Context) {
 	r := reclaimer{engine: d.store.engine, sweepFrom: sweepStart}
 	for lastRun := time.Now(); workers.Sleep(ctx, fullReclaimInterval); {
@@ -83,6 +84,7 @@ type reclaimer struct {
 	sweepFrom []byte
 	// sweepLater holds the bounds of the sweep's steps that were too large.
 	sweepLater [][][]byte
+	pass       dropPass
 }
 
 // oversizedWork lists the work that lacked space during one run, which then proceeds to the next best.
@@ -116,8 +118,20 @@ func (r *reclaimer) runOnce(ctx context.Context) error {
 	}
 	blobGarbage := saturatingSub(metrics.BlobFiles.ValueSize, metrics.BlobFiles.ReferencedValueSize)
 	e.space.compactions.hasGarbage.Store(blobGarbage >= minReclaimBytes)
+	var err error
+	if !busy {
+		err = r.compactDeletions(ctx)
+	}
+	if err != nil && !errors.Is(err, errReclaimInterrupted) {
+		return err
+	}
+	return cmp.Or(r.reclaimDropped(ctx), err)
+}
+
+// compactDeletions compacts key ranges until none is worth the cost.
+func (r *reclaimer) compactDeletions(ctx context.Context) error {
 	var oversized oversizedWork
-	for !busy && r.canFlush() { // a compaction may flush too
+	for r.canFlush() { // a compaction may flush too
 		if err := r.flushDeletions(); err != nil {
 			return err
 		}

@@ -298,10 +298,7 @@ func (e *engine) checkDiskSpace() {
 	if e.Err() != nil {
 		return
 	}
-	// Pebble looks for blob files to rewrite only after certain events, so an idle database would
-	// never reclaim their space. Closing a snapshot is such an event. Close can fail only if it is
-	// called twice.
-	_ = dbOf(e).NewSnapshot().Close()
+	e.checkBlobGarbage()
 	filled := e.space.tick()
 	e.updateSplitKeys()
 	if !filled {

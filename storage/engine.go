@@ -60,6 +60,7 @@ type engine struct {
 	reads        readCounters
 	deletedBytes atomic.Int64            // size of the records deleted since the reclaimer's last flush
 	overwrites   overwriteLedger         // the overwritten records whose space the reclaimer may free
+	dropped      droppedSpace            // the dropped ranges whose space the reclaimer may free
 	lastMetrics  atomic.Pointer[Metrics] // the latest result of Store.Metrics
 	// rangeDeletions counts the range deletions of drops since limitRangeDeletions last flushed.
 	rangeDeletions atomic.Int64

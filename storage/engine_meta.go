@@ -51,6 +51,8 @@ var (
 	purgeCountsKey = append([]byte{systemPrefix}, "purge-counts"...)
 	// discardedUpToKey holds the due time after which Purger.Discard resumes.
 	discardedUpToKey = append([]byte{systemPrefix}, "discarded-to"...)
+	// droppedBytesKey holds the size of the dropped ranges whose space has yet to be reclaimed.
+	droppedBytesKey = append([]byte{systemPrefix}, "dropped"...)
 )
 
 // SetMeta durably stores a named metadata record. The name must have 1 to 255 bytes, and the value

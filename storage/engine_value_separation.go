@@ -38,6 +38,8 @@ type valueSeparation struct {
 	// isRewriting is set while a rewrite runs, and lastRewriteEnd is when the latest one ended.
 	isRewriting    atomic.Bool
 	lastRewriteEnd atomic.Pointer[time.Time]
+	// eagerRewriteBytes is the size of the values that may still be rewritten at afterDropGarbageRatio.
+	eagerRewriteBytes atomic.Int64
 	// blobsVerified is set once Open has checked that no blob file is missing. No compaction starts
 	// before then, because reading a missing file would make Pebble panic.
 	blobsVerified atomic.Bool
@@ -53,10 +55,13 @@ const (
 const blobRewriteBackoff = time.Minute
 
 // currentPolicy returns the blob file policy that Pebble should apply now. The policy reclaims
-// space sooner on a nearly full disk, and disables blob file rewrites for a while after one has
-// failed.
+// space sooner after a drop and on a nearly full disk, and disables blob file rewrites for a while
+// after one has failed.
 func (s *valueSeparation) currentPolicy() pebble.ValueSeparationPolicy {
 	p := s.policy
+	if s.eagerRewriteBytes.Load() > 0 {
+		p.TargetGarbageRatio = min(p.TargetGarbageRatio, afterDropGarbageRatio)
+	}
 	if s.space != nil && s.space.isNearlyFull() {
 		p.TargetGarbageRatio = min(p.TargetGarbageRatio, lowSpaceGarbageRatio)
 	}
@@ -67,6 +72,12 @@ func (s *valueSeparation) currentPolicy() pebble.ValueSeparationPolicy {
 		p.TargetGarbageRatio = 1
 	}
 	return p
+}
+
+// checkBlobGarbage makes Pebble look for blob files to rewrite. It does so only after certain events, so an
+// idle database would never reclaim their space. Closing a snapshot is such an event.
+func (e *engine) checkBlobGarbage() {
+	_ = dbOf(e).NewSnapshot().Close() // it can fail only if it is called twice
 }
 
 // isPaused reports whether blob file rewrites are suspended after a failure.
@@ -93,6 +104,9 @@ func (s *valueSeparation) onRewriteBegin(i pebble.BlobFileRewriteInfo) {
 func (s *valueSeparation) onRewriteEnd(i pebble.BlobFileRewriteInfo, h *health) {
 	s.lastRewriteEnd.Store(new(time.Now()))
 	s.isRewriting.Store(false)
+	if i.Err == nil {
+		s.eagerRewriteBytes.Add(-int64(i.Input.ValueSize))
+	}
 	if i.Err == nil || errors.Is(i.Err, pebble.ErrCancelledCompaction) || h.hasFailed() {
 		return
 	}

@@ -205,6 +205,7 @@ func (d *rangeDrop) stageRangeDeletions(b *batch, r LeafRange) (err error) {
 func (d *rangeDrop) countDropped(step LeafRange, dropped Usage) {
 	e, size := d.store.engine, dropped.Bytes+dropped.Items*storedOverheadBytes
 	d.stats.DroppedItems += int(dropped.Items)
+	d.droppedBytes += size
 	e.deletedBytes.Add(max(size, rangeDeletionBytes))
 	e.overwrites.add(step.Bucket, overwrittenRange{bytes: uint64(size), first: step.First, last: step.Last})
 }

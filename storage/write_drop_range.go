@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -49,7 +50,7 @@ func (s *Store) DropRange(
 			break
 		}
 	}
-	return d.stats, err
+	return d.stats, cmp.Or(err, s.engine.noteDrop(d.droppedBytes))
 }
 
 // rangeDrop is one call of DropRange.
@@ -58,7 +59,8 @@ type rangeDrop struct {
 	canDrop  func() bool
 	throttle func(bytes int) error
 
-	stats DropStats
+	stats        DropStats
+	droppedBytes int64 // the approximate size of the removed records
 }
 
 // dropLeaves drops r in steps of one shard of the purge queue.
@@ -176,6 +178,7 @@ func (d *rangeDrop) stageRemoval(b *batch, dbKey, value []byte) error {
 		d.stats.SkippedItems++
 		return nil
 	}
+	d.droppedBytes += int64(len(dbKey) + len(value))
 	it := &itemUpdate{key: key, dbKey: dbKey, old: old, oldDigest: old.state.Digest(), exists: true}
 	return d.store.items.stage(b, it, nil, true)
 }
