@@ -30,6 +30,7 @@ var layers = []layer{
 	{"internal/index", 0, nil},
 	{invariantsDir, 0, nil},
 	{"internal/merkle", 0, nil},
+	{"internal/leafhash", 0, nil},
 	{"internal/jsonscan", 0, nil},
 	{"internal/tableitem", 0, nil},
 	{"internal/plaintext", 0, nil},
@@ -69,7 +70,7 @@ var layers = []layer{
 	{"internal/wan", 2, []string{"ring"}},
 	{"storage", 2, []string{
 		"causal", "internal/index", "internal/merkle", "internal/register", "internal/threads", "internal/workers",
-		"internal/bufpool", "internal/deadspan",
+		"internal/bufpool", "internal/deadspan", "internal/leafhash",
 	}},
 	{"internal/metadata", 2, []string{
 		"internal/tableitem", "internal/callopts",
@@ -93,7 +94,7 @@ var layers = []layer{
 		"internal/wan",
 		"internal/delivery",
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/bufpool", "internal/register", "internal/workers",
-		"internal/sessiontoken", "internal/index", "internal/deadspan",
+		"internal/sessiontoken", "internal/index", "internal/deadspan", "internal/leafhash",
 	}},
 	{"hinted", 3, []string{
 		"causal", "ring", "storage", "internal/backoff", "internal/limit/budget", "internal/workers",
@@ -149,12 +150,12 @@ var layers = []layer{
 		"internal/timespan", "internal/transfer", "internal/transport", "internal/transport/frames",
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
 		"internal/heap", "internal/shellquote", "internal/sysmem", "internal/nodehttp", "internal/sessiontoken",
-		"internal/bufpool", "internal/deadspan", "internal/spelling",
+		"internal/bufpool", "internal/deadspan", "internal/leafhash", "internal/spelling",
 		"internal/index", "internal/batchkeys", "internal/callopts",
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",
-		"internal/wan",
+		"internal/wan", "internal/leafhash",
 		"internal/security/secret", "internal/transport/frames", "internal/transport/wire", "internal/workers",
 		"internal/sessiontoken", "internal/batchkeys", "internal/spelling",
 	}},
