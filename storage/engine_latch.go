@@ -25,6 +25,9 @@ type stripe struct {
 	// hasUnsyncedWrite is set if the last write to the stripe was not synced. It is guarded by
 	// latch.
 	hasUnsyncedWrite bool
+	// leafWrites is a seqlock for the stripe's Merkle leaves. It is odd while they may differ from
+	// their items. See LeafMark.
+	leafWrites atomic.Uint64
 }
 
 // stripes holds the item stripes, followed by metaStripe and leafMaintenanceStripe.

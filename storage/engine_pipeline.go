@@ -43,6 +43,7 @@ func (e *engine) stageDerived(b *batch) error {
 
 // beforeVisible removes from the caches what b is about to change. afterVisible must follow.
 func (e *engine) beforeVisible(b *batch) {
+	e.beginLeafWrites(b)
 	if len(e.cache.shards) > 0 {
 		e.cache.beginWrite(b)
 	}
@@ -100,6 +101,7 @@ func (e *engine) afterVisible(b *batch, err error) {
 	}
 	e.chunks.publish(b)
 	e.publishLeaves(b)
+	e.endLeafWrites(b)
 	e.purgeQueue.publish(b)
 	e.lastWrites.publish(b)
 	b.publishIndexCounts()
