@@ -8,6 +8,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/internal/limit/adaptive"
 	"github.com/starling-db/starling/internal/transport/wire"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -18,7 +20,8 @@ import (
 // has the ring coordinates most Get calls itself. It requests the item from one owner and digests
 // from R-1 others. If all digests match, the result is the same as a quorum read's, with two fewer
 // messages and one fewer hop. In every other case the Client falls back to a server-coordinated
-// get, so it never has to reconcile replicas itself. See docs/internals/read-path.md.
+// get, so it never has to reconcile replicas itself. A Merkle leaf hash may replace a digest (see package
+// leafhash). See docs/internals/read-path.md.
 
 // fieldDirectRead is the SessionRequest field number of a client-coordinated read.
 const fieldDirectRead protowire.Number = 6
@@ -31,16 +34,22 @@ const defaultDirectReadWait = 100 * time.Millisecond
 // directReader performs a Client's client-coordinated reads. Its circuit breaker suspends them
 // while too many fail.
 type directReader struct {
-	client  *Client
-	breaker directReadBreaker
+	client      *Client
+	breaker     directReadBreaker
+	leafBreaker leafhash.Breaker
 }
 
 // directRead holds the state of one client-coordinated read, in which the Client requests the item
 // from one owner and digests from the others.
 type directRead struct {
-	client *Client
-	bucket string
-	// calls holds the requests. The first is for the item, and the others are for digests.
+	client  *Client
+	bucket  string
+	request *pb.OwnRequest // the fields that all calls share
+	// value is the reply that has the item, and latestOwnerClock the highest time in any reply.
+	value            *pb.OwnReply
+	latestOwnerClock causal.HLC
+	// calls holds the requests of the current round. Unless value is set, the first is for the item. The
+	// others are for digests.
 	calls       []directReadCall
 	inlineCalls [2]directReadCall // inline storage for calls in the common case
 	group       callGroup
@@ -54,6 +63,7 @@ type directRead struct {
 // directReadCall is the request that a client-coordinated read sends to one owner.
 type directReadCall struct {
 	sessionCall
+	owner      *ownerCandidate
 	endpoint   *endpoint
 	digestOnly bool
 }
@@ -90,7 +100,7 @@ func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callO
 		start = time.Now()
 	}
 	if err == nil {
-		reply := r.run(ctx, start, deadline)
+		reply := r.run(ctx, start, deadline, &d.leafBreaker)
 		slot.Release(r.limiterOutcome)
 		if reply != nil {
 			c.retryBudget.recordSuccess()
@@ -137,22 +147,35 @@ func (d *directReader) prepareRead(bucket string, key Key, o *callOptions, now t
 		return nil
 	}
 	d.orderOwners(owners, need, numLocal)
-	r := &directRead{client: c, bucket: bucket}
-	r.calls, r.group.done = r.inlineCalls[:0], make(chan struct{}, need)
-	r.group.remaining.Store(int32(need))
-	request := pb.OwnRequest{
+	r := &directRead{client: c, bucket: bucket, request: &pb.OwnRequest{
 		Bucket: bucket, Key: key.proto(), R: o.r.proto(),
 		Epoch: t.epoch.Number, Column: uint32(group), BucketId: b.id, Owners: uint32(need),
-	}
-	for i := range owners[:need] {
-		request.NodeId, request.DigestOnly = owners[i].id[:], i > 0
-		r.calls = append(r.calls, directReadCall{endpoint: owners[i].endpoint, digestOnly: i > 0})
-		r.calls[i].encode(fieldDirectRead, &request, wire.Size(&request))
+		WantsLeafHash: need > 1 && areNearby(owners[:need], c.opts.datacenter) && d.leafBreaker.Allow(b.id),
+	}}
+	r.prepareCalls(owners[:need])
+	return r
+}
+
+// areNearby reports whether all owners are in one datacenter, which is the client's if that is known.
+// Otherwise the second round after a leaf hash would take longer than the disk read that the hash saves.
+func areNearby(owners []ownerCandidate, datacenter string) bool {
+	datacenter = cmp.Or(datacenter, owners[0].datacenter)
+	return !slices.ContainsFunc(owners, func(o ownerCandidate) bool { return o.datacenter != datacenter })
+}
+
+// prepareCalls encodes one call for each owner.
+func (r *directRead) prepareCalls(owners []ownerCandidate) {
+	r.calls, r.group.done = r.inlineCalls[:0], make(chan struct{}, len(owners))
+	r.group.remaining.Store(int32(len(owners)))
+	for i := range owners {
+		owner := &owners[i]
+		r.request.NodeId, r.request.DigestOnly = owner.id[:], i > 0 || r.value != nil
+		r.calls = append(r.calls, directReadCall{owner: owner, endpoint: owner.endpoint, digestOnly: r.request.DigestOnly})
+		r.calls[i].encode(fieldDirectRead, r.request, wire.Size(r.request))
 	}
 	for i := range r.calls {
 		r.calls[i].group = &r.group
 	}
-	return r
 }
 
 // orderOwners sorts owners in place. The read then asks owners[0] for the item, and the following

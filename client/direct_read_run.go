@@ -10,13 +10,35 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/internal/limit/adaptive"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// run queries the owners and compares their digests. It returns nil if the caller must fall back to
-// a server-coordinated get.
-func (r *directRead) run(ctx context.Context, start, deadline time.Time) *pb.GetResponse {
+// run performs the read, with a second round for the owners whose leaf hashes did not confirm the item.
+// It returns nil if the caller must fall back to a server-coordinated get.
+func (r *directRead) run(ctx context.Context, start, deadline time.Time, leaves *leafhash.Breaker) *pb.GetResponse {
+	unconfirmed, ok := r.runRound(ctx, start, deadline, leaves)
+	if ok && len(unconfirmed) > 0 {
+		// The streams may still refer to the first round's calls, so the second round has its own.
+		second := &directRead{client: r.client, bucket: r.bucket, request: r.request, value: r.value}
+		second.request.WantsLeafHash = false
+		second.prepareCalls(unconfirmed)
+		unconfirmed, ok = second.runRound(ctx, time.Now(), deadline, leaves)
+		r.limiterOutcome, r.lateOwnerAddr = second.limiterOutcome, second.lateOwnerAddr
+		r.latestOwnerClock = max(r.latestOwnerClock, second.latestOwnerClock)
+	}
+	if !ok || len(unconfirmed) > 0 || hasExpiredVersion(r.value.GetItem(), r.latestOwnerClock) {
+		return nil
+	}
+	r.limiterOutcome = adaptive.Done
+	return r.value.GetItem()
+}
+
+// runRound sends the calls and compares the replies. ok is false if an owner failed or has another digest.
+func (r *directRead) runRound(
+	ctx context.Context, start, deadline time.Time, leaves *leafhash.Breaker,
+) (unconfirmed []ownerCandidate, ok bool) {
 	r.limiterOutcome = adaptive.Failed
 	// Limit the wait, so that there is time left for a server-coordinated get.
 	deadline = earliest(deadline, start.Add(baseAttemptTimeout))
@@ -26,13 +48,10 @@ func (r *directRead) run(ctx context.Context, start, deadline time.Time) *pb.Get
 		c.endpoint.mux.addTraceparent(ctx, &c.sessionCall)
 		if c.endpoint.mux.submit(&c.sessionCall) != nil {
 			r.cancelCalls()
-			return nil
+			return nil, false
 		}
 	}
 	late := !r.wait(ctx, start, deadline)
-	var item *pb.GetResponse
-	var digest []byte
-	var latestOwnerClock causal.HLC
 	digestsMatch := true
 	for i := range r.calls {
 		c := &r.calls[i]
@@ -50,18 +69,24 @@ func (r *directRead) run(ctx context.Context, start, deadline time.Time) *pb.Get
 			continue
 		}
 		c.endpoint.recordDirectReadLatency(c.endedAt.Sub(start), r.client.pool)
-		if i == 0 {
-			item, digest = direct.GetItem(), direct.GetDigest()
+		r.latestOwnerClock = max(r.latestOwnerClock, causal.HLC(direct.GetHlc()))
+		switch {
+		case !c.digestOnly:
+			r.value = direct
+		case len(direct.GetDigest()) > 0:
+			digestsMatch = digestsMatch && bytes.Equal(direct.GetDigest(), r.value.GetDigest())
+		case r.value != nil:
+			confirmed := leafhash.FromBytes(direct.GetLeafHash()).Confirms(leafhash.FromBytes(r.value.GetLeafHash()))
+			leaves.Record(r.request.GetBucketId(), confirmed)
+			if !confirmed {
+				unconfirmed = append(unconfirmed, *c.owner)
+			}
 		}
-		digestsMatch = digestsMatch && bytes.Equal(direct.GetDigest(), digest)
-		latestOwnerClock = max(latestOwnerClock, causal.HLC(direct.GetHlc()))
 	}
-	if !digestsMatch || hasExpiredVersion(item, latestOwnerClock) {
+	if !digestsMatch {
 		r.cancelCalls()
-		return nil
 	}
-	r.limiterOutcome = adaptive.Done
-	return item
+	return unconfirmed, digestsMatch
 }
 
 // cancelCalls cancels the requests in flight.
@@ -129,7 +154,9 @@ func hasExpiredVersion(item *pb.GetResponse, latest causal.HLC) bool {
 func (c *directReadCall) replyOrStartCooldown(r *directRead) *pb.OwnReply {
 	reply, err := c.result()
 	direct := reply.GetOwn()
-	if err == nil && len(direct.GetDigest()) == len(causal.Digest{}) && (c.digestOnly || direct.GetItem() != nil) {
+	hasDigest := len(direct.GetDigest()) == len(causal.Digest{})
+	hasLeafHash := !leafhash.FromBytes(direct.GetLeafHash()).IsZero()
+	if err == nil && (hasDigest && direct.GetItem() != nil || c.digestOnly && (hasDigest || hasLeafHash)) {
 		c.endpoint.directReadCooldown.lastReplyNanos.Store(c.endedAt.UnixNano())
 		return direct
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -48,6 +49,8 @@ type BatchSettings struct {
 	Group  int           // the bucket's replication group at Epoch
 	Epoch  uint64        // ring epoch with which the request was routed
 	Policy causal.Policy // how concurrent versions are resolved
+	// WantsLeafHashes is ReadRequest.WantsLeafHash for a batch of reads.
+	WantsLeafHashes bool
 	// Sync requires replicas to fsync the writes before acknowledging them.
 	Sync bool
 	// Bulk is set for the writes of a client's batch, whose new items may bypass the caches.
@@ -105,6 +108,9 @@ type BatchReadReply struct {
 	OK     bool
 	Digest causal.Digest
 	State  causal.State // set only by ReadLocalBatch
+	// IsLeafHashOnly and LeafHash are as in ReadReply.
+	IsLeafHashOnly bool
+	LeafHash       leafhash.Hash
 }
 
 // batchPlacer finds the placement (the owners and fallbacks) of each item in a batch, at one ring

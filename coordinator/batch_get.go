@@ -27,7 +27,8 @@ type GetBatchResult struct {
 
 // GetBatch reads many items and returns one result per item. It reads the states from the local
 // replica and compares them with digests from enough other owners to form a read quorum. Each of
-// those owners receives a single message that covers all of its items.
+// those owners receives a single message that covers all of its items, and a second one for the items
+// that its leaf hashes did not confirm (see get_leaf.go).
 func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBatchResult {
 	results := make([]GetBatchResult, len(req.Items))
 	placer := c.newBatchPlacer(BatchSettings{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy})
@@ -41,12 +42,16 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 	}
 	ctx, cancel := context.WithTimeout(ctx, batchTimeout(ctx))
 	defer cancel()
-	answers := b.requestDigests(ctx)
-	local, ok := b.readLocal(ctx)
+	first := placer.settings
+	first.WantsLeafHashes = b.mayUseLeafHashes()
+	answers := b.requestDigests(ctx, first)
+	local, ok := b.readLocal(ctx, first)
 	if !ok {
 		return results
 	}
-	b.compareDigests(ctx, answers, local)
+	if b.messages = b.compareDigests(ctx, answers, local); len(b.messages) > 0 {
+		b.compareDigests(ctx, b.requestDigests(ctx, placer.settings), local)
+	}
 	now := c.clock.Peek()
 	for i, item := range b.items {
 		if local[i].OK && item.numMatchingDigests == len(item.plan.remoteOwners) {
@@ -142,15 +147,24 @@ func (b *inflightBatchGet) plan(pl *placement) *batchReadPlan {
 	return plan
 }
 
+// mayUseLeafHashes reports whether the first messages should ask for leaf hashes.
+func (b *inflightBatchGet) mayUseLeafHashes() bool {
+	isDistant := func(m *digestMessage) bool { return b.c.isDistant(b.placer.epoch, m.owner) }
+	if len(b.messages) == 0 || b.placer.settings.Policy == causal.Linear || slices.ContainsFunc(b.messages, isDistant) {
+		return false
+	}
+	return b.c.leafBreaker.Allow(b.placer.settings.Bucket)
+}
+
 // requestDigests sends the messages. The returned channel receives each one when it is answered.
-func (b *inflightBatchGet) requestDigests(ctx context.Context) <-chan *digestMessage {
+func (b *inflightBatchGet) requestDigests(ctx context.Context, settings BatchSettings) <-chan *digestMessage {
 	answers, msgCtx := make(chan *digestMessage, len(b.messages)), b.c.messageContext(ctx)
 	for _, m := range b.messages {
 		keys := make([]causal.ItemKey, len(m.itemIndexes))
 		for i, item := range m.itemIndexes {
 			keys[i] = b.keys[item]
 		}
-		b.c.batchReplicas.ReadDigests(msgCtx, m.owner, b.placer.settings, keys,
+		b.c.batchReplicas.ReadDigests(msgCtx, m.owner, settings, keys,
 			func(digests []BatchReadReply, err error) {
 				if err == nil {
 					m.digests = digests
@@ -163,9 +177,9 @@ func (b *inflightBatchGet) requestDigests(ctx context.Context) <-chan *digestMes
 
 // readLocal reads the items from the local replica. It gives up when ctx ends, even if the disk has
 // stalled, so that Get can read from the other owners.
-func (b *inflightBatchGet) readLocal(ctx context.Context) (_ []BatchReadReply, ok bool) {
+func (b *inflightBatchGet) readLocal(ctx context.Context, settings BatchSettings) (_ []BatchReadReply, ok bool) {
 	done := make(chan []BatchReadReply, 1)
-	b.c.spawn(func() { done <- b.c.batchReplicas.ReadLocalBatch(ctx, b.placer.settings, b.keys) })
+	b.c.spawn(func() { done <- b.c.batchReplicas.ReadLocalBatch(ctx, settings, b.keys) })
 	select {
 	case reads := <-done:
 		return reads, true
@@ -174,21 +188,43 @@ func (b *inflightBatchGet) readLocal(ctx context.Context) (_ []BatchReadReply, o
 	}
 }
 
-// compareDigests counts, for each item, the remote digests that equal the local digest. It returns
-// when all owners have answered or ctx ends.
-func (b *inflightBatchGet) compareDigests(ctx context.Context, answers <-chan *digestMessage, local []BatchReadReply) {
+// compareDigests counts, for each item, the remote owners that confirm the local state. When all owners
+// have answered, it returns the messages for a second round. It returns none if ctx ends first.
+func (b *inflightBatchGet) compareDigests(
+	ctx context.Context, answers <-chan *digestMessage, local []BatchReadReply,
+) (again []*digestMessage) {
 	for range b.messages {
 		select {
 		case m := <-answers:
-			for i, remote := range m.digests {
-				if item := m.itemIndexes[i]; remote.OK && remote.Digest == local[item].Digest {
-					b.items[item].numMatchingDigests++
-				}
+			if unconfirmed := b.compareAnswer(m, local); len(unconfirmed) > 0 {
+				again = append(again, &digestMessage{owner: m.owner, itemIndexes: unconfirmed})
 			}
 		case <-ctx.Done():
-			return
+			return nil
 		case <-b.c.closeCtx.Done():
-			return
+			return nil
 		}
 	}
+	return again
+}
+
+// compareAnswer counts one owner's confirmations, and returns the items whose leaf hashes differ.
+func (b *inflightBatchGet) compareAnswer(m *digestMessage, local []BatchReadReply) (unconfirmed []int) {
+	for i := range m.digests {
+		item, remote := m.itemIndexes[i], &m.digests[i]
+		if !remote.OK || !local[item].OK {
+			continue
+		}
+		confirmed := remote.Digest == local[item].Digest
+		if remote.IsLeafHashOnly {
+			confirmed = remote.LeafHash.Confirms(local[item].LeafHash)
+			b.c.recordLeafHash(b.placer.settings.Bucket, confirmed)
+		}
+		if confirmed {
+			b.items[item].numMatchingDigests++
+		} else if remote.IsLeafHashOnly {
+			unconfirmed = append(unconfirmed, item)
+		}
+	}
+	return unconfirmed
 }

@@ -129,6 +129,8 @@ type Metrics interface {
 	RecordAsyncReadRepair()    // a state was sent to a stale replica after the reply
 	RecordHedgedRead()         // a hedged read was sent
 	RecordFallbackWrite()      // a write was sent to a fallback instead of an owner
+	// RecordLeafHash is called for each Merkle leaf hash that a replica returned instead of a digest.
+	RecordLeafHash(confirmed bool)
 	// RecordWriteGroup is called for each group of single writes, with its number of writes.
 	RecordWriteGroup(writes int)
 	// RecordUngroupedWrite is called for each put or delete that takes the single path, from the start

@@ -248,6 +248,10 @@ func (r *requestLoop) startSlowTimer(replica int, d time.Duration) {
 	r.slowTimers = slices.Insert(r.slowTimers, at, timer)
 }
 
+func (r *requestLoop) stopSlowTimer(replica int) {
+	r.slowTimers = slices.DeleteFunc(r.slowTimers, func(t slowTimer) bool { return t.replica == replica })
+}
+
 // respond answers the caller. The event loop keeps running to handle late answers from replicas.
 func (r *requestLoop) respond(err error) {
 	r.replied, r.slowTimers = true, nil

@@ -183,6 +183,16 @@ func CallerName(ctx context.Context) string {
 	return ""
 }
 
+// MayReadWholeBucket reports whether the authorized caller of ctx may read every item of a bucket. It
+// never blocks.
+func (g *Gate) MayReadWholeBucket(ctx context.Context, bucket string) bool {
+	if !g.opts.EnforcePermissions {
+		return true
+	}
+	scan := &pb.ScanRequest{Bucket: bucket}
+	return g.opts.Access.AuthorizeLocally(CallerName(ctx), pb.KV_Scan_FullMethodName, scan) == nil
+}
+
 // authorize authenticates the caller and checks its permissions. The call must continue with the
 // returned context, which identifies the caller.
 func (g *Gate) authorize(ctx context.Context, method string, req any) (context.Context, error) {

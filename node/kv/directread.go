@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
@@ -35,6 +36,9 @@ func (s *Service) tryCachedRead(
 	if err != nil {
 		return nil, true, err
 	}
+	if result.IsLeafHashOnly && !s.gate.MayReadWholeBucket(ctx, b.Name) {
+		return nil, false, nil
+	}
 	if reply, err = s.directReadReply(req, b.Policy, read.Item, result); err != nil {
 		return nil, false, nil
 	}
@@ -55,6 +59,8 @@ func (s *Service) startDirectRead(ctx context.Context, req *pb.OwnRequest, done 
 		done(nil, redirectToGet(err))
 		return
 	}
+	// A leaf hash reveals when the item's neighbors change.
+	read.WantsLeafHash = read.WantsLeafHash && s.gate.MayReadWholeBucket(ctx, b.Name)
 	var replied atomic.Bool
 	answer := func(result coordinator.ReadReply, err error) {
 		switch {
@@ -86,12 +92,16 @@ func (s *Service) directReadReply(
 		return nil, redirectToGet(coordinator.ErrTransactionConflict)
 	}
 	now := s.clock.Peek()
-	alloc := new(struct { // allocate the reply and its digest at once
-		reply  pb.OwnReply
-		digest causal.Digest
+	alloc := new(struct { // allocate the reply and its hashes at once
+		reply    pb.OwnReply
+		digest   causal.Digest
+		leafHash leafhash.Hash
 	})
-	alloc.digest = result.Digest
-	alloc.reply.Digest, alloc.reply.Hlc = alloc.digest[:], uint64(now)
+	alloc.digest, alloc.leafHash = result.Digest, result.LeafHash
+	alloc.reply.LeafHash, alloc.reply.Hlc = alloc.leafHash.Bytes(), uint64(now)
+	if !result.IsLeafHashOnly {
+		alloc.reply.Digest = alloc.digest[:]
+	}
 	if !req.GetDigestOnly() {
 		at := now
 		if policy == causal.Linear {
@@ -166,7 +176,7 @@ func (s *Service) planDirectRead(
 	}
 	return b, coordinator.ReadRequest{
 		Item: item, Group: group, DigestOnly: req.GetDigestOnly(), Epoch: req.GetEpoch(),
-		MaxBytes: admission.LargeMessageBytes,
+		MaxBytes: admission.LargeMessageBytes, WantsLeafHash: req.GetWantsLeafHash() && b.Policy != causal.Linear,
 	}, nil
 }
 

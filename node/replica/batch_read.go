@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -26,7 +27,7 @@ func (p *Replicas) ReadLocalBatch(
 	ctx context.Context, scope coordinator.BatchSettings, items []causal.ItemKey,
 ) []coordinator.BatchReadReply {
 	return p.readBatch(ctx, coordinator.ReadRequest{
-		Group: scope.Group, Epoch: scope.Epoch, MaxBytes: admission.MaxSmallValueBytes,
+		Group: scope.Group, Epoch: scope.Epoch, MaxBytes: admission.MaxSmallValueBytes, WantsLeafHash: scope.WantsLeafHashes,
 	}, items)
 }
 
@@ -47,7 +48,9 @@ func (r *replica) readBatch(
 				r.recheckEpoch(epoch, req.Epoch, ring.Token(key.Token), key.Bucket, req.Group) != nil {
 				continue
 			}
-			out[i] = coordinator.BatchReadReply{OK: true, Digest: reply.Digest, State: reply.State}
+			out[i] = coordinator.BatchReadReply{
+				OK: true, Digest: reply.Digest, State: reply.State, IsLeafHashOnly: reply.IsLeafHashOnly, LeafHash: reply.LeafHash,
+			}
 			bytesRead.Add(int64(reply.State.Size()))
 		}
 	})
@@ -60,7 +63,7 @@ func (p *Replicas) ReadDigests(
 	done func([]coordinator.BatchReadReply, error),
 ) {
 	m := &pb.ReadDigests{
-		BucketId: scope.Bucket, N: uint32(scope.Group),
+		BucketId: scope.Bucket, N: uint32(scope.Group), WantsLeafHashes: scope.WantsLeafHashes,
 		PartitionKeys: make([][]byte, len(items)), SortKeys: make([][]byte, len(items)),
 	}
 	for i, item := range items {
@@ -76,6 +79,13 @@ func (p *Replicas) ReadDigests(
 		for i, digest := range digests {
 			reads[i].OK = len(digest) == len(reads[i].Digest)
 			copy(reads[i].Digest[:], digest)
+		}
+		if hashes := reply.GetReadDigests().GetLeafHashes(); len(hashes) == len(reads) {
+			for i := range reads {
+				if hash := leafhash.FromBytes(hashes[i]); !hash.IsZero() {
+					reads[i] = coordinator.BatchReadReply{OK: true, IsLeafHashOnly: true, LeafHash: hash}
+				}
+			}
 		}
 		done(reads, err)
 	})
@@ -97,11 +107,19 @@ func (s *Service) ServeReadDigests(ctx context.Context, _ ring.NodeID, req *pb.P
 			return nil, err
 		}
 	}
-	read := coordinator.ReadRequest{Group: int(m.GetN()), Epoch: req.GetEpoch(), DigestOnly: true}
+	read := coordinator.ReadRequest{
+		Group: int(m.GetN()), Epoch: req.GetEpoch(), DigestOnly: true, WantsLeafHash: m.GetWantsLeafHashes(),
+	}
 	reads := s.readBatch(ctx, read, items)
 	reply := &pb.ReadDigestsReply{Digests: make([][]byte, len(reads))}
 	for i := range reads {
-		if reads[i].OK {
+		switch {
+		case reads[i].IsLeafHashOnly:
+			if reply.LeafHashes == nil {
+				reply.LeafHashes = make([][]byte, len(reads))
+			}
+			reply.LeafHashes[i] = reads[i].LeafHash.Bytes()
+		case reads[i].OK:
 			reply.Digests[i] = reads[i].Digest[:]
 		}
 	}

@@ -310,8 +310,6 @@ func (r *replica) read(req coordinator.ReadRequest, opts readOptions, done func(
 	return true
 }
 
-var errNotCached = errors.New("not in memory")
-
 // startRead checks the ring epoch and reads the item or its digest. The state in the reply may not
 // be durable until commit completes.
 func (r *replica) startRead(
@@ -330,24 +328,8 @@ func (r *replica) startRead(
 		return reply, commit, excluded
 	}
 	reply.StillStreaming = incomplete
-	unvoted := false
-	switch {
-	case opts.cachedOnly:
-		var ok bool
-		if reply.State, reply.Digest, commit, ok = r.store.GetCached(key, req.DigestOnly); !ok {
-			return reply, commit, errNotCached
-		}
-	case req.DigestOnly:
-		reply.Digest, unvoted, commit, err = r.store.StartGetDigest(key)
-	default:
-		reply.State, unvoted, commit, err = r.store.StartGet(key, req.MaxBytes)
-		reply.Digest = reply.State.Digest()
-	}
-	// unvoted means that this replica stored the version without accepting it in a Paxos round.
-	// Salt the digest so that it matches no other replica's and is not counted as a vote.
-	if unvoted {
-		reply.Digest = reply.Digest.Salted(r.self)
-	}
+	req.WantsLeafHash = req.WantsLeafHash && !incomplete
+	commit, err = r.loadForRead(key, &req, opts.cachedOnly, &reply)
 	if !req.DigestOnly {
 		reply.State = storage.WithWatermarks(before, r.store.WatermarksFor(req.Group, key.Token), reply.State)
 	}

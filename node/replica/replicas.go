@@ -17,6 +17,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
@@ -216,7 +217,7 @@ func (p *Replicas) ReadRemote(
 ) {
 	p.peers.StartCall(ctx, id, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Read{Read: &pb.ReadState{
 		Item: ItemAddress(req.Item), DigestOnly: req.DigestOnly, N: uint32(req.Group),
-		Rebuilding: allowRebuilding, MostBytes: uint64(req.MaxBytes),
+		Rebuilding: allowRebuilding, MostBytes: uint64(req.MaxBytes), WantsLeafHash: req.WantsLeafHash,
 	}}}, func(reply *pb.PeerReply, err error) {
 		if err != nil {
 			done(coordinator.ReadReply{}, err)
@@ -230,6 +231,13 @@ func (p *Replicas) decodeReadReply(
 	id ring.NodeID, req coordinator.ReadRequest, reply *pb.PeerReply,
 ) (coordinator.ReadReply, error) {
 	out := coordinator.ReadReply{StillStreaming: reply.GetRead().GetIncomplete()}
+	if req.WantsLeafHash {
+		out.LeafHash = leafhash.FromBytes(reply.GetRead().GetLeafHash())
+	}
+	if req.DigestOnly && !out.LeafHash.IsZero() {
+		out.IsLeafHashOnly = true
+		return out, nil
+	}
 	var err error
 	if copy(out.Digest[:], reply.GetRead().GetDigest()) != len(out.Digest) {
 		return out, rpcerr.MalformedReply(p.cluster.Name(id), "a digest of the wrong size")

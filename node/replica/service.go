@@ -150,7 +150,7 @@ func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 	}
 	readReq := coordinator.ReadRequest{
 		Item: item, Group: int(m.GetN()), DigestOnly: m.GetDigestOnly(), Epoch: req.Message.GetEpoch(),
-		MaxBytes: int(min(m.GetMostBytes(), math.MaxInt32)),
+		MaxBytes: int(min(m.GetMostBytes(), math.MaxInt32)), WantsLeafHash: m.GetWantsLeafHash(),
 	}
 	var replied atomic.Bool
 	handled := s.replica.read(readReq, readOptions{m.GetRebuilding(), cachedOnly},
@@ -184,9 +184,12 @@ func (s *Service) reserveReadMemory(req *transport.Request, item causal.ItemKey)
 	return nil
 }
 
-// sendReadReply answers a peer's read with the item's digest and, if requested, its state.
+// sendReadReply answers a peer's read with the item's digest or leaf hash and, if requested, its state.
 func sendReadReply(req *transport.Request, m *pb.ReadState, got coordinator.ReadReply) {
-	reply := &pb.ReadStateReply{Digest: got.Digest[:], Incomplete: got.StillStreaming}
+	reply := &pb.ReadStateReply{LeafHash: got.LeafHash.Bytes(), Incomplete: got.StillStreaming}
+	if !got.IsLeafHashOnly {
+		reply.Digest = got.Digest[:]
+	}
 	if !m.GetDigestOnly() {
 		reply.State = causal.AppendState(nil, got.State)
 	}

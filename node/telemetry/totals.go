@@ -116,6 +116,13 @@ func (m *Metrics) GroupTotals() (grouped int, ungrouped map[string]int) {
 	return grouped, ungrouped
 }
 
+// LeafHashTotals returns the numbers of leaf hashes that did and did not confirm a read since the node started.
+func (m *Metrics) LeafHashTotals() (matches, mismatches int) {
+	forEachMetric(m.leafHashMatches, func(d *dto.Metric) { matches = int(d.GetCounter().GetValue()) })
+	forEachMetric(m.leafHashMismatches, func(d *dto.Metric) { mismatches = int(d.GetCounter().GetValue()) })
+	return matches, mismatches
+}
+
 // hasLabel reports whether d has the named label with one of the given values.
 func hasLabel(d *dto.Metric, name string, values ...string) bool {
 	return slices.ContainsFunc(d.GetLabel(), func(l *dto.LabelPair) bool {

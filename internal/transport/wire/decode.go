@@ -98,6 +98,7 @@ func decodeRequest(b []byte, loans *Loans) (m *pb.PeerRequest) {
 		readVarintField(&in, 3, &read.N)
 		in.boolField(4, &read.Rebuilding)
 		readVarintField(&in, 5, &read.MostBytes)
+		in.boolField(6, &read.WantsLeafHash)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, read
 	case r.consumeVoteTag():
@@ -150,6 +151,7 @@ func decodeReply(b []byte) (m *pb.PeerReply) {
 		}
 		in.bytesField(2, &alloc.read.Digest)
 		in.boolField(3, &alloc.read.Incomplete)
+		in.bytesField(4, &alloc.read.LeafHash)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, &alloc.read
 	case r.consumeVoteTag():

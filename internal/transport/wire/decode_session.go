@@ -61,6 +61,7 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 		readVarintField(&in, 7, &own.Column)
 		in.fixed64Field(8, &own.BucketId)
 		readVarintField(&in, 9, &own.Owners)
+		in.boolField(10, &own.WantsLeafHash)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Own = &alloc.m, &alloc.body, own
 	}
@@ -136,6 +137,7 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 			in.endNested(&item)
 			own.Item = &alloc.item
 		}
+		in.bytesField(4, &own.LeafHash)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Own = &alloc.m, &alloc.body, own
 	}

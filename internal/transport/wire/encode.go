@@ -96,6 +96,7 @@ func (w *writer) encodeDirectRead(m *pb.OwnRequest) {
 		return
 	}
 	w.prependRaw(m.Unknown())
+	w.boolField(10, m.WantsLeafHash)
 	w.varintField(9, uint64(m.Owners))
 	w.fixed64Field(8, m.BucketId)
 	w.varintField(7, uint64(m.Column))
@@ -163,6 +164,7 @@ func (w *writer) encodePeerRequest(m *pb.PeerRequest) {
 		w.prependHeader(10, end)
 	default:
 		w.prependRaw(read.Unknown())
+		w.boolField(6, read.WantsLeafHash)
 		w.varintField(5, read.MostBytes)
 		w.boolField(4, read.Rebuilding)
 		w.varintField(3, uint64(read.N))
@@ -203,6 +205,7 @@ func (w *writer) encodePeerReply(m *pb.PeerReply) {
 		w.prependHeader(10, end)
 	default:
 		w.prependRaw(read.Unknown())
+		w.bytesField(4, read.LeafHash)
 		w.boolField(3, read.Incomplete)
 		w.bytesField(2, read.Digest)
 		if read.State != nil {
@@ -240,6 +243,7 @@ func (w *writer) encodeSessionReply(m *pb.SessionReply) {
 		w.prependHeader(3, end)
 	case own != nil:
 		w.prependRaw(own.Unknown())
+		w.bytesField(4, own.LeafHash)
 		if own.Item != nil {
 			end := w.pos
 			w.encodeGetResponse(own.Item)

@@ -39,8 +39,8 @@ var replicationEdits = []edit{
 			r.mergedState = r.mergeStates()
 			return true, nil
 		}`),
-	replace("client/direct_read_run.go", "bytes.Equal(direct.GetDigest(), digest)",
-		`(bytes.Equal(direct.GetDigest(), digest) || planted.Is("compare-nothing"))`),
+	replace("client/direct_read_run.go", "bytes.Equal(direct.GetDigest(), r.value.GetDigest())",
+		`(bytes.Equal(direct.GetDigest(), r.value.GetDigest()) || planted.Is("compare-nothing"))`),
 
 	// Batches.
 	insertBefore("coordinator/group.go", "m.outcomes = outcomes",
