@@ -110,7 +110,7 @@ func (c *cluster) runClone(ctx context.Context, m *member, original int) error {
 	}
 	c.clone.Store(&runningClone{original: original, node: n, conn: m.conn})
 	defer c.clone.Store(nil)
-	defer c.collectGroupStats(n)
+	defer c.collectMetrics(n)
 	select {
 	case <-n.Done():
 		return n.Err()

@@ -52,8 +52,10 @@ type cluster struct {
 	clone           atomic.Pointer[runningClone]
 	numCloneChoices atomic.Uint64
 
-	groupsMu sync.Mutex
-	groups   GroupStats // of the instances that have closed
+	// The metrics of the instances that have closed.
+	metricsMu  sync.Mutex
+	groups     GroupStats
+	leafHashes LeafHashStats
 }
 
 // member holds the state of one node that persists across restarts.
@@ -249,7 +251,7 @@ func (c *cluster) crash(i, keep int) bool {
 		expiredCtx, cancel := context.WithDeadline(context.Background(), time.Unix(0, 0))
 		defer cancel()
 		_ = n.Close(expiredCtx)
-		c.collectGroupStats(n)
+		c.collectMetrics(n)
 	})
 	return true
 }
@@ -267,7 +269,7 @@ func (c *cluster) stop(i int) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), m.cfg.DrainTimeout)
 	defer cancel()
 	_ = n.Close(ctx) // any error is already in the node's log
-	c.collectGroupStats(n)
+	c.collectMetrics(n)
 	return true
 }
 

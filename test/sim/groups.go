@@ -230,10 +230,11 @@ func (s *GroupStats) add(o GroupStats) {
 	}
 }
 
-// collectGroupStats adds the metrics of an instance of a node, which has closed, to the cluster's totals.
-func (c *cluster) collectGroupStats(n *node.Node) {
+// collectMetrics adds the metrics of an instance of a node, which has closed, to the cluster's totals.
+func (c *cluster) collectMetrics(n *node.Node) {
 	grouped, ungrouped := n.Metrics().GroupTotals()
-	c.groupsMu.Lock()
-	defer c.groupsMu.Unlock()
+	c.metricsMu.Lock()
+	defer c.metricsMu.Unlock()
 	c.groups.add(GroupStats{Grouped: grouped, Ungrouped: ungrouped})
+	c.leafHashes.add(n.Metrics().LeafHashTotals())
 }

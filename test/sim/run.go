@@ -652,7 +652,7 @@ func (r *run) checkAndSummarize() {
 	if r.log == nil {
 		return
 	}
-	st.Groups = r.c.groups
+	st.Groups, st.LeafHashes = r.c.groups, r.c.leafHashes
 	if strings.Contains(r.trace.String(), undecodableLogMessage) {
 		r.addViolation("a replica %s", undecodableLogMessage)
 	}

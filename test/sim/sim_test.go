@@ -57,6 +57,7 @@ func TestSeeds(t *testing.T) {
 	}
 	if all.Runs >= minSeedsForGroups && *swarmFlag && *faultsFlag == "" {
 		checkGroupCoverage(t, all)
+		checkLeafHashCoverage(t, all)
 	}
 	if all.Runs >= 200 {
 		checkCoverage(t, all)

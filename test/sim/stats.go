@@ -54,6 +54,8 @@ type Stats struct {
 	BatchRuns, WriteBatches, DigestBatches int
 	// Groups sums the metrics of all nodes, across their restarts.
 	Groups GroupStats
+	// LeafHashes counts the Merkle leaf hashes that coordinators compared.
+	LeafHashes LeafHashStats
 	// The number of runs with small disks, of those among them in which a disk filled, and of runs
 	// with a thin link.
 	SmallDiskRuns, FilledDiskRuns, ThinLinkRuns int
@@ -87,6 +89,7 @@ func (s *Stats) Add(o Stats) {
 	s.WriteBatches += o.WriteBatches
 	s.DigestBatches += o.DigestBatches
 	s.Groups.add(o.Groups)
+	s.LeafHashes.add(o.LeafHashes.Matches, o.LeafHashes.Mismatches)
 	s.TopologyChanges += o.TopologyChanges
 	s.DepartedNodes += o.DepartedNodes
 	s.SmallDiskRuns += o.SmallDiskRuns
@@ -120,6 +123,7 @@ func (s Stats) String() string {
 	fmt.Fprintf(&b, "\nsession tokens: %d operations, %d done", s.TokenOps, s.TokenOpsDone)
 	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
 		s.BatchRuns, s.WriteBatches, s.DigestBatches)
+	fmt.Fprintf(&b, "\nleaf hashes: %d matched, %d differed", s.LeafHashes.Matches, s.LeafHashes.Mismatches)
 	fmt.Fprintf(&b, "\nsingle writes: %d grouped; ungrouped:", s.Groups.Grouped)
 	for _, reason := range slices.Sorted(maps.Keys(s.Groups.Ungrouped)) {
 		fmt.Fprintf(&b, " %s %d", reason, s.Groups.Ungrouped[reason])
@@ -134,4 +138,12 @@ func (s Stats) String() string {
 	}
 	fmt.Fprintf(&b, " (%d had no target)", s.SkippedFaults)
 	return b.String()
+}
+
+// LeafHashStats holds the metrics of reads that compare Merkle leaf hashes.
+type LeafHashStats struct{ Matches, Mismatches int }
+
+func (s *LeafHashStats) add(matches, mismatches int) {
+	s.Matches += matches
+	s.Mismatches += mismatches
 }

@@ -52,12 +52,13 @@ const (
 	handoverTest     = "TestHandover"
 	batchWriteTest   = "TestBatchWriteNeedsQuorum"
 	deadSpansTest    = "TestDeadSpans"
+	leafHashTest     = "TestLeafHashDescribesReturnedState"
 	batchReadTest    = "TestBatchReadComparesDigests"
 )
 
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs,
-	expiryBugs, scarcityBugs, healingBugs, groupBugs)
+	expiryBugs, scarcityBugs, healingBugs, groupBugs, leafHashBugs)
 
 var expiryBugs = []Bug{
 	{

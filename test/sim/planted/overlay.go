@@ -50,7 +50,7 @@ func Overlay(root, dir string) (string, error) {
 		indexEdits,
 		spanEdits, lagEdits, regionEdits, rangeDeleteEdits,
 		backupEdits,
-		commitEdits, schemaEdits, cloneEdits, expiryEdits, scarcityEdits, healingEdits, groupEdits,
+		commitEdits, schemaEdits, cloneEdits, expiryEdits, scarcityEdits, healingEdits, groupEdits, leafHashEdits,
 		dynamoDBEdits,
 		invariantEdits,
 	) {
