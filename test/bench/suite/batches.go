@@ -32,15 +32,17 @@ func newDataset(rows, valueBytes int) (dataset, error) {
 	return dataset{rows: rows, keys: items, values: bench.NewValueGenerator(valueBytes, 1)}, err
 }
 
-// batch holds keys and their values. The bytes are read-only.
-type batch struct{ keys, values [][]byte }
+// batch holds keys and their values. The bytes are read-only. Only Starling supports sort keys.
+type batch struct{ keys, sortKeys, values [][]byte }
 
 // batch returns the writes numbered [from, to). Keys repeat after d.rows writes, with different
 // values.
 func (d dataset) batch(from, to int) batch {
-	b := batch{make([][]byte, 0, to-from), make([][]byte, 0, to-from)}
+	b := batch{make([][]byte, 0, to-from), make([][]byte, 0, to-from), make([][]byte, 0, to-from)}
 	for i := from; i < to; i++ {
-		b.keys = append(b.keys, d.keys.Key(uint64(i%d.rows)).Partition)
+		key := d.keys.Key(uint64(i % d.rows))
+		b.keys = append(b.keys, key.Partition)
+		b.sortKeys = append(b.sortKeys, key.Sort)
 		b.values = append(b.values, d.values.InitialValue(uint64(i)))
 	}
 	return b

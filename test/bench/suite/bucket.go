@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/bench"
 	"github.com/starling-db/starling/test/probe"
 )
 
@@ -28,32 +29,37 @@ const (
 // strict quorums and synced writes.
 type bucketClient struct {
 	*client.Client
+	name     string
 	replicas int
 }
 
 // openBucket connects to a store and creates the bucket if necessary. The caller must close it.
 func (s *suite) openBucket(ctx context.Context, store string) (*bucketClient, error) {
+	return s.openNamedBucket(ctx, store, bucketName)
+}
+
+func (s *suite) openNamedBucket(ctx context.Context, store, name string) (*bucketClient, error) {
 	c, err := client.Open(ctx, probe.ClientAddrs(s.clusters[store].Servers))
 	if err != nil {
 		return nil, err
 	}
-	b, _, err := c.CreateBucket(ctx, client.Bucket{Name: bucketName, Conflict: client.ConflictLWW})
+	b, _, err := c.CreateBucket(ctx, client.Bucket{Name: name, Conflict: client.ConflictLWW})
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	return &bucketClient{c, b.N}, nil
+	return &bucketClient{c, name, b.N}, nil
 }
 
 // put writes a batch, and retries the rows that fail.
 func (b *bucketClient) put(ctx context.Context, _ int, rows batch) error {
 	items := make([]client.PutItem, len(rows.keys))
 	for i, key := range rows.keys {
-		items[i] = client.PutItem{Key: client.Key{Partition: key}, Value: rows.values[i]}
+		items[i] = client.PutItem{Key: client.Key{Partition: key, Sort: rows.sortKeys[i]}, Value: rows.values[i]}
 	}
 	for deadline := time.Now().Add(retryTimeout); ; {
 		var failed []client.PutItem
 		var err error
-		for i, o := range b.BatchPut(ctx, bucketName, items,
+		for i, o := range b.BatchPut(ctx, b.name, items,
 			client.Strict(), client.W(client.Quorum), client.WithDurability(client.DurabilitySync)) {
 			if o.Err != nil {
 				failed, err = append(failed, items[i]), o.Err
@@ -73,7 +79,7 @@ func (b *bucketClient) getAndVerify(ctx context.Context, _ int, rows batch) erro
 	for i, key := range rows.keys {
 		keys[i] = client.Key{Partition: key}
 	}
-	for i, o := range b.BatchGet(ctx, bucketName, keys, client.Strict(), client.R(client.Quorum)) {
+	for i, o := range b.BatchGet(ctx, b.name, keys, client.Strict(), client.R(client.Quorum)) {
 		if o.Err != nil {
 			return o.Err
 		}
@@ -84,10 +90,23 @@ func (b *bucketClient) getAndVerify(ctx context.Context, _ int, rows batch) erro
 	return nil
 }
 
+// getOrPut is a bench.ExecuteFunc for reads and updates of existing rows.
+func (b *bucketClient) getOrPut(ctx context.Context, _ int, op bench.Op) error {
+	if op.Kind == bench.Update {
+		_, err := b.Put(ctx, b.name, clientKey(op.Key), op.Value, client.Strict(), client.W(client.Quorum))
+		return err
+	}
+	result, err := b.Get(ctx, b.name, clientKey(op.Key), client.Strict(), client.R(client.Quorum))
+	if err == nil && !result.Found() {
+		return errors.New("a row is missing")
+	}
+	return err
+}
+
 // scan reads the given number of rows from the start of the bucket.
 func (b *bucketClient) scan(ctx context.Context, rows int) error {
 	found := 0
-	for page, err := range b.Scan(ctx, bucketName, client.ScanOptions{Limit: rows},
+	for page, err := range b.Scan(ctx, b.name, client.ScanOptions{Limit: rows},
 		client.Strict(), client.R(client.Quorum)) {
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -40,6 +41,14 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 			return err
 		}
 	}
+	if slices.ContainsFunc(s.opts.measurements, usesHTTP) {
+		if s.apiAddrs[name], err = spawn.FreeAddrs(len(c.Servers)); err != nil {
+			return err
+		}
+		for i, n := range c.Servers {
+			n.Args = append(n.Args, "--api-addr", s.apiAddrs[name][i], "--api-shutdown-delay", "0")
+		}
+	}
 	for _, n := range c.Servers {
 		err = errors.Join(err, n.Start())
 	}
@@ -49,9 +58,26 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 	if s.opts.production {
 		return productionCluster{c}.activate(ctx)
 	}
+	return awaitReady(ctx, c.Servers)
+}
+
+// startNodes starts the nodes that are not running, and waits until all accept requests.
+func startNodes(ctx context.Context, nodes []*spawn.Server) error {
+	for _, n := range nodes {
+		if n.Running() {
+			continue
+		}
+		if err := n.Start(); err != nil {
+			return err
+		}
+	}
+	return awaitReady(ctx, nodes)
+}
+
+func awaitReady(ctx context.Context, nodes []*spawn.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	return probe.AwaitReady(ctx, c.Servers)
+	return probe.AwaitReady(ctx, nodes)
 }
 
 // nodeArgs returns the flags of a store's nodes. The user's settings come last, so that they
@@ -60,7 +86,8 @@ func (o *options) nodeArgs(name string) []string {
 	// Disable scrubbing, which could run during one store's measurements and skew the comparison.
 	args := []string{"--log-level", "warn", "--scrub-rate", "0"}
 	if o.suite == sizeSuite {
-		args = append(args, "--cache-bytes", "32MiB", "--item-cache-bytes", "32MiB")
+		size := strconv.Itoa(o.cacheMiB) + "MiB"
+		args = append(args, "--cache-bytes", size, "--item-cache-bytes", size)
 	}
 	if name == storeRelease {
 		return append(args, o.releaseSettings...)

@@ -26,7 +26,9 @@ func (s *suite) pids(store string) (pids []int) {
 		return []int{os.Getpid()}
 	case isStarling(store):
 		for _, n := range s.clusters[store].Servers {
-			pids = append(pids, n.PID())
+			if n.PID() != 0 { // the node has been started
+				pids = append(pids, n.PID())
+			}
 		}
 	default:
 		for _, p := range s.references[store].servers {

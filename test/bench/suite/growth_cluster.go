@@ -15,7 +15,6 @@ import (
 
 	"github.com/starling-db/starling/internal/spawn"
 	"github.com/starling-db/starling/test/bench/growth"
-	"github.com/starling-db/starling/test/probe"
 )
 
 // processCluster is a growth.Cluster of server processes.
@@ -39,9 +38,7 @@ func (s *suite) withProcessCluster(ctx context.Context, name string, args []stri
 			return err
 		}
 	}
-	readyCtx, cancel := context.WithTimeout(ctx, readyTimeout)
-	defer cancel()
-	if err := probe.AwaitReady(readyCtx, c.Servers[:s.opts.nodes]); err != nil {
+	if err := awaitReady(ctx, c.Servers[:s.opts.nodes]); err != nil {
 		return err
 	}
 	return errors.Join(run(c), s.stopServers())

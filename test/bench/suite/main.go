@@ -78,7 +78,19 @@ Three bare Pebble stores, and pipelined Redis if it is installed, run the two Ba
 
 --suite size loads 1 KiB rows once into nodes with caches of 32 + 32 MiB, and measures reads, scans
 and updates. Finally, it overwrites all rows of the current build and measures disk use. Only one
-cluster runs at a time. The other is suspended, so each store pays for its own compactions.
+cluster runs at a time. The other is suspended, so each store pays for its own compactions. Bare
+Pebble runs the lookups, the scans and the copying of a join. --measure offers more measurements:
+
+  cached-read, http-read  Reads from the item cache, and uniform reads through the HTTP API.
+  cold-read, cold-http-read, cold-scan
+                          The store's files are evicted from the page cache (Linux only).
+  leaf-read               95% reads and 5% deletes in a second bucket with large Merkle leaves.
+  join, differing-join    A node joins at full speed; in the second, 0.1% of the rows differ.
+  rebuild                 A node that has lost all rows rebuilds its replicas.
+  loaded-join             A node joins with default settings under a light load.
+  reclaim                 The disk space that the old nodes free after a join.
+
+The last five start each run from a copy of the loaded cluster, and are not profiled.
 
 --suite growth runs each request type and background job with one and ten times the items, the deleted
 items and the buckets. Its target is that no count more than doubles without a known reason.
@@ -116,6 +128,7 @@ func run(ctx context.Context, o options, out *os.File) (err error) {
 	s := &suite{
 		opts: o, out: out, dir: o.dir, rounds: make([]round, o.runs),
 		clusters: map[string]*spawn.Cluster{}, references: map[string]*referenceStore{},
+		apiAddrs: map[string][]string{}, evicted: map[string]bool{},
 	}
 	if o.dir == "" {
 		s.dir, err = os.MkdirTemp("", "starling-bench-")
@@ -133,10 +146,12 @@ func run(ctx context.Context, o options, out *os.File) (err error) {
 		return err
 	}
 	rows := append(evaluateAllTargets(s.rounds), evaluateSizeTargets(s.loads, s.rounds)...)
+	rows = append(rows, evaluateFigureTargets(s.rounds)...)
 	if err := s.writeJSON(rows); err != nil {
 		return err
 	}
-	fmt.Fprint(out, renderMedians(allMedians(s.rounds)), renderCosts(meanCosts(s.rounds)), renderLoads(s.loads))
+	fmt.Fprint(out, renderMedians(allMedians(s.rounds)), renderCosts(meanCosts(s.rounds)), renderLoads(s.loads),
+		renderFigures(s.rounds))
 	if len(rows) > 0 {
 		fmt.Fprint(out, renderTargets(rows))
 	}

@@ -48,6 +48,10 @@ func TestUsageErrors(t *testing.T) {
 		{"--starling", "s", "--suite", "size", "--release", "r", "--only", "starling"},
 		{"--starling", "s", "--suite", "size", "--items", "10"},
 		{"--starling", "s", "--suite", "size", "--overwrites", "-1"},
+		{"--starling", "s", "--suite", "size", "--cache-mib", "0"},
+		{"--starling", "s", "--suite", "size", "--join-time", "9s"},
+		{"--starling", "s", "--suite", "size", "--measure", "all", "--nodes", "2"},
+		{"--starling", "s", "--suite", "size", "--measure", "rebuild", "--only", "pebble"},
 	} {
 		cmd := rootCommand()
 		cmd.SetArgs(args)
@@ -89,7 +93,7 @@ func TestResolveStores(t *testing.T) {
 		{ycsbSuite, "direct", "", "", "direct", "floor"},
 		{ycsbSuite, "linear,release,starling", "", "/old", "starling release linear", "starling release"},
 		{bulkSuite, "", "/r", "/old", "starling release pebble redis", "starling release pebble redis"},
-		{sizeSuite, "", "/r", "/old", "starling release", "starling release"},
+		{sizeSuite, "", "/r", "/old", "starling release pebble", "starling release pebble"},
 	} {
 		o := options{
 			suite: c.suite, starlingBinary: "s", baselineBinary: "f", redisBinary: c.redis, releaseBinary: c.release,

@@ -50,6 +50,7 @@ var suitesByFlag = map[string][]string{
 	"measure":    {bulkSuite, sizeSuite, queueSuite},
 	"small-rows": {bulkSuite}, "large-rows": {bulkSuite}, "import-rows": {bulkSuite},
 	"rows": {sizeSuite}, "scan-rows": {sizeSuite}, "overwrites": {sizeSuite},
+	"cache-mib": {sizeSuite}, "join-time": {sizeSuite}, "reclaim-time": {sizeSuite},
 
 	"release": comparingSuites, "release-setting": comparingSuites, "only": comparingSuites,
 	"nodes": comparingSuites, "runs": comparingSuites, "profile": comparingSuites,
@@ -76,6 +77,8 @@ type options struct {
 	production                                    bool
 	smallRows, largeRows, importRows              int
 	rows, scanRows, overwritePasses               int
+	cacheMiB                                      int
+	joinTime, reclaimTime                         time.Duration
 	scaling                                       scalingOptions
 	keepData                                      bool
 	jsonPath, profileDir, dir                     string
@@ -123,14 +126,18 @@ func (o *options) addSuiteFlags(cmd *cobra.Command) {
 	f.BoolVar(&o.production, "production", false,
 		"run the nodes with TLS, access control, continuous backup and a memory limit of 1 GiB (Linux only)")
 	f.StringSliceVar(&o.measurements, "measure", nil, "measurements, in the order in which they run: "+
-		strings.Join(bulkMeasurements, ", ")+"; or "+strings.Join(sizeMeasurements, ", ")+"; or "+
-		strings.Join(growth.QueueKinds, ", ")+" (default: all)")
+		strings.Join(bulkMeasurements, ", ")+"; or "+strings.Join(allSizeMeasurements, ", ")+"; or "+
+		strings.Join(growth.QueueKinds, ", ")+"; or all (default: all, but in the size suite only "+
+		strings.Join(defaultSizeMeasurements, ", ")+")")
 	f.IntVar(&o.smallRows, "small-rows", 300_000, "number of 16-byte rows to load and to read")
 	f.IntVar(&o.largeRows, "large-rows", 100_000, "number of 1 KiB rows to load")
 	f.IntVar(&o.importRows, "import-rows", 1_000_000, "number of JSON rows to import")
 	f.IntVar(&o.rows, "rows", 3_000_000, "number of 1 KiB rows to load first")
 	f.IntVar(&o.scanRows, "scan-rows", 200_000, "maximum number of rows that each scan reads")
 	f.IntVar(&o.overwritePasses, "overwrites", 3, "number of final passes that overwrite every row; 0 skips them")
+	f.IntVar(&o.cacheMiB, "cache-mib", 32, "size of a node's block cache, and of its item cache, in MiB")
+	f.DurationVar(&o.joinTime, "join-time", 30*time.Second, "time after which loaded-join is abandoned")
+	f.DurationVar(&o.reclaimTime, "reclaim-time", 10*time.Minute, "maximum time that reclaim waits for disk space")
 	o.scaling.addFlags(cmd)
 	for name, suites := range suitesByFlag {
 		flag := f.Lookup(name)
@@ -167,7 +174,10 @@ func (o *options) validateAndResolve(cmd *cobra.Command) error {
 		return o.resolveMeasurements(bulkMeasurements)
 	case sizeSuite:
 		o.items, o.valueBytes = o.rows, largeValueBytes // for `starling bench`
-		return o.resolveMeasurements(sizeMeasurements)
+		if len(o.measurements) == 0 {
+			o.measurements = defaultSizeMeasurements
+		}
+		return o.resolveMeasurements(allSizeMeasurements)
 	}
 	for i, w := range o.workloads {
 		o.workloads[i] = strings.ToLower(w)
@@ -196,6 +206,11 @@ func (o *options) checkValues() error {
 		return usagef("--runs, --items, --clients and --value-bytes must be at least 1")
 	case min(o.smallRows, o.largeRows, o.importRows, o.rows, o.scanRows) < 1:
 		return usagef("--small-rows, --large-rows, --import-rows, --rows and --scan-rows must be at least 1")
+	case o.cacheMiB < 1:
+		return usagef("--cache-mib must be at least 1")
+	case o.joinTime < rampUpTime || o.reclaimTime < 0 || max(o.joinTime, o.reclaimTime) >= awaitTimeout:
+		return usagef("--join-time must be at least %v, --reclaim-time not negative, and both less than %v",
+			rampUpTime, awaitTimeout)
 	case o.duration < time.Second || o.warmup < 0:
 		return usagef("--duration must be at least 1s, --warmup not negative")
 	}
@@ -204,7 +219,7 @@ func (o *options) checkValues() error {
 
 // resolveMeasurements validates --measure and --profile for the bulk, size and queue suites.
 func (o *options) resolveMeasurements(all []string) error {
-	if len(o.measurements) == 0 {
+	if len(o.measurements) == 0 || slices.Equal(o.measurements, []string{"all"}) {
 		o.measurements = all
 	}
 	for i, name := range o.measurements {
@@ -213,10 +228,15 @@ func (o *options) resolveMeasurements(all []string) error {
 			return usagef("--measure: %q is none of %s", name, strings.Join(all, ", "))
 		case slices.Contains(o.measurements[:i], name):
 			return usagef("--measure: %s is listed twice", name)
+		case runsOnCopy(name) && o.nodes < numReplicas:
+			return usagef("--measure: %s requires at least %d nodes", name, numReplicas)
 		}
 	}
-	if !slices.ContainsFunc(o.stores, isStarling) && !slices.ContainsFunc(o.measurements, isBatchLoad) {
-		return usagef("--only: these stores support only the measurements %s and %s", smallLoad, largeLoad)
+	starlingOnly := func(name string) bool { return !isBatchLoad(name) && !runsOnPebble(name) }
+	supported := slices.DeleteFunc(slices.Clone(all), starlingOnly)
+	isSupported := func(name string) bool { return slices.Contains(supported, name) }
+	if !slices.ContainsFunc(o.stores, isStarling) && !slices.ContainsFunc(o.measurements, isSupported) {
+		return usagef("--only: these stores support only the measurements %s", strings.Join(supported, ", "))
 	}
 	if o.profileDir != "" && !slices.Contains(o.stores, storeStarling) {
 		return usagef("--profile requires the store %s, which --only excludes", storeStarling)

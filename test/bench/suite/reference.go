@@ -21,7 +21,7 @@ const (
 	storeLinearizable   = "linear"  // Starling with a linearizable bucket and conditional writes
 	storeBaseline       = "floor"   // the minimal baseline store
 	storeBaselineDirect = "direct"  // the baseline with client-coordinated reads
-	storePebble         = "pebble"  // three Pebble stores inside this process
+	storePebble         = "pebble"  // bare Pebble inside this process
 	storeRedis          = "redis"
 	storeEtcd           = "etcd"
 	// storeEtcdTxn is etcd with conditional updates.
@@ -140,7 +140,7 @@ var suiteStores = map[string][]string{
 		storeBaselineDirect, storeRedis, "nats", storeEtcd, storeEtcdTxn,
 	},
 	bulkSuite: {storeStarling, storeRelease, storePebble, storeRedis},
-	sizeSuite: {storeStarling, storeRelease},
+	sizeSuite: {storeStarling, storeRelease, storePebble},
 
 	growthSuite: {storeStarling}, queueSuite: {storeStarling}, enduranceSuite: {storeStarling},
 }

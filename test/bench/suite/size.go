@@ -7,26 +7,60 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 
-	"github.com/starling-db/starling/test/probe"
+	"github.com/starling-db/starling/internal/spawn"
 )
 
 // Measurements of the size suite.
 const (
 	uniformRead   = "uniform-read"
 	zipfianRead   = "zipfian-read"
+	cachedRead    = "cached-read"
+	httpRead      = "http-read"
 	scanRows      = "scan"
+	coldRead      = "cold-read"
+	coldHTTPRead  = "cold-http-read"
+	coldScan      = "cold-scan"
+	fullSpeedJoin = "join"
+	differingJoin = "differing-join"
+	rebuildNode   = "rebuild"
+	loadedJoin    = "loaded-join"
+	reclaimDisk   = "reclaim"
+	leafRead      = "leaf-read"
 	uniformUpdate = "uniform-update"
 	zipfianUpdate = "zipfian-update"
 	// rescanRows repeats scanRows on the current build after the overwrites.
 	rescanRows = "rescan"
 )
 
-// sizeMeasurements lists reads first, so that they do not pay for compactions that updates cause.
-var sizeMeasurements = []string{uniformRead, zipfianRead, scanRows, uniformUpdate, zipfianUpdate}
+var (
+	// allSizeMeasurements lists writes last, so that the others do not pay for their compactions.
+	allSizeMeasurements = slices.Concat(
+		[]string{uniformRead, zipfianRead, cachedRead, httpRead, scanRows, coldRead, coldHTTPRead, coldScan},
+		copyMeasurements, []string{leafRead, uniformUpdate, zipfianUpdate})
+	// defaultSizeMeasurements run if --measure is not set.
+	defaultSizeMeasurements = []string{uniformRead, zipfianRead, scanRows, uniformUpdate, zipfianUpdate}
+	// sizeMeasurements lists the measurements in which all builds do the same work, so that their throughput
+	// and CPU time are comparable.
+	sizeMeasurements = slices.DeleteFunc(slices.Clone(allSizeMeasurements), func(name string) bool {
+		return name == loadedJoin || name == reclaimDisk
+	})
+	// copyMeasurements change the cluster, so each of their runs uses a copy of it.
+	copyMeasurements = []string{fullSpeedJoin, differingJoin, rebuildNode, loadedJoin, reclaimDisk}
+)
+
+func isCold(name string) bool { return strings.HasPrefix(name, "cold-") }
+
+func usesHTTP(name string) bool { return name == httpRead || name == coldHTTPRead }
+
+func runsOnCopy(name string) bool { return slices.Contains(copyMeasurements, name) }
+
+// runsOnPebble reports whether bare Pebble has an equivalent of a measurement of the size suite.
+func runsOnPebble(name string) bool {
+	return slices.Contains([]string{uniformRead, coldRead, scanRows, coldScan, fullSpeedJoin}, name)
+}
 
 // measureSize runs the size suite, which measures a data set much larger than the caches.
 //
@@ -36,17 +70,7 @@ var sizeMeasurements = []string{uniformRead, zipfianRead, scanRows, uniformUpdat
 // would hide their cost.
 func (s *suite) measureSize(ctx context.Context) error {
 	for _, store := range s.opts.stores {
-		if err := s.startServers(ctx, s.dir, store); err != nil {
-			return err
-		}
-		if err := signalCluster(s.clusters[store], syscall.SIGSTOP); err != nil {
-			return err
-		}
-	}
-	for _, store := range s.opts.stores {
-		if err := s.whileResumed(ctx, store, func() error {
-			return s.runSustainedLoad(ctx, store, loadPhase, 0, 1)
-		}); err != nil {
+		if err := s.loadStore(ctx, store); err != nil {
 			return fmt.Errorf("load %s: %w", store, err)
 		}
 	}
@@ -59,6 +83,25 @@ func (s *suite) measureSize(ctx context.Context) error {
 		return nil
 	}
 	return s.whileResumed(ctx, storeStarling, func() error { return s.overwriteAndRescan(ctx) })
+}
+
+// loadStore starts a store, loads the rows and suspends it.
+func (s *suite) loadStore(ctx context.Context, store string) error {
+	if store == storePebble {
+		if !slices.ContainsFunc(s.opts.measurements, runsOnPebble) {
+			return nil
+		}
+		return s.loadBarePebble(ctx)
+	}
+	if err := s.startServers(ctx, s.dir, store); err != nil {
+		return err
+	}
+	if slices.Contains(s.opts.measurements, rebuildNode) {
+		if err := s.saveEmptyNode(ctx, store); err != nil {
+			return err
+		}
+	}
+	return s.whileResumed(ctx, store, func() error { return s.runSustainedLoad(ctx, store, loadPhase, 0, 1) })
 }
 
 // overwriteAndRescan overwrites all rows of the current build, and then repeats the scans.
@@ -77,58 +120,81 @@ func (s *suite) overwriteAndRescan(ctx context.Context) error {
 	return nil
 }
 
-// whileResumed resumes a suspended cluster, calls work, and suspends the cluster again.
-func (s *suite) whileResumed(ctx context.Context, store string, work func() error) error {
+// resume resumes a suspended cluster, or restarts one that was stopped to be copied.
+func (s *suite) resume(ctx context.Context, store string) error {
 	c := s.clusters[store]
-	if err := signalCluster(c, syscall.SIGCONT); err != nil {
+	if c.Servers[0].Running() {
+		if err := signalCluster(c, syscall.SIGCONT); err != nil {
+			return err
+		}
+		// Timers that expired during the suspension fire now, and the nodes may suspect each other.
+		if err := pause(ctx, pauseBetweenRuns); err != nil {
+			return err
+		}
+		return awaitReady(ctx, c.Servers)
+	}
+	// StopAll reports a node that has crashed instead.
+	if err := spawn.StopAll(c.Servers, stopTimeout); err != nil {
 		return err
 	}
-	// Timers that expired during the suspension fire now, and the nodes may suspect each other.
-	if err := pause(ctx, pauseBetweenRuns); err != nil {
-		return err
-	}
-	readyCtx, cancel := context.WithTimeout(ctx, readyTimeout)
-	defer cancel()
-	if err := probe.AwaitReady(readyCtx, c.Servers); err != nil {
+	return startNodes(ctx, c.Servers)
+}
+
+// whileResumed resumes a cluster, calls work, and suspends the cluster again.
+func (s *suite) whileResumed(ctx context.Context, store string, work func() error) error {
+	if err := s.resume(ctx, store); err != nil {
 		return err
 	}
 	if err := work(); err != nil {
 		return err
 	}
-	return signalCluster(c, syscall.SIGSTOP)
+	return signalCluster(s.clusters[store], syscall.SIGSTOP)
 }
 
 // measureInterleaved takes all runs of one measurement, alternating between the stores.
 func (s *suite) measureInterleaved(ctx context.Context, name string) error {
 	for i := range s.opts.runs {
 		for _, store := range s.opts.stores {
-			err := s.whileResumed(ctx, store, func() error {
-				rep, err := s.runSizeMeasurement(ctx, store, name)
-				if err != nil {
-					return err
+			if store == storePebble && !runsOnPebble(name) {
+				continue
+			}
+			if name == leafRead && i == 0 {
+				if err := s.whileResumed(ctx, store, func() error { return s.loadLeafBucket(ctx, store) }); err != nil {
+					return fmt.Errorf("load %s: %w", store, err)
 				}
-				sample, err := sampleStorage(ctx, s.clusters[store])
-				if err != nil {
-					return err
-				}
-				rep.Storage = &sample
-				s.record(i, measurement{Name: name, Store: store, Report: rep})
-				return nil
-			})
+			}
+			rep, err := s.takeRun(ctx, store, name)
 			if err != nil {
 				return fmt.Errorf("%s on %s: %w", name, store, err)
 			}
+			s.record(i, measurement{Name: name, Store: store, Report: rep})
 		}
 	}
-	if s.opts.profileDir == "" {
+	if s.opts.profileDir == "" || runsOnCopy(name) {
 		return nil
 	}
 	return s.whileResumed(ctx, storeStarling, func() error { return s.profileSizeMeasurement(ctx, name) })
 }
 
+// takeRun takes one run of a measurement on a store that is not running.
+func (s *suite) takeRun(ctx context.Context, store, name string) (rep report, err error) {
+	if store == storePebble || runsOnCopy(name) {
+		return s.runSizeMeasurement(ctx, store, name)
+	}
+	err = s.whileResumed(ctx, store, func() (err error) {
+		if rep, err = s.runSizeMeasurement(ctx, store, name); err != nil {
+			return err
+		}
+		sample, err := sampleStorage(ctx, s.clusters[store])
+		rep.Storage = &sample
+		return err
+	})
+	return rep, err
+}
+
 func (s *suite) profileSizeMeasurement(ctx context.Context, name string) error {
 	delay, length := s.opts.warmup+benchStartupTime, s.opts.duration
-	if name == scanRows {
+	if name == scanRows || name == coldScan {
 		delay, length = 0, s.longestRun(name)
 	}
 	return s.profile(ctx, name, delay, length, func() error {
@@ -139,20 +205,34 @@ func (s *suite) profileSizeMeasurement(ctx context.Context, name string) error {
 
 // runSizeMeasurement runs the named benchmark of the size suite on a cluster whose data is already loaded.
 func (s *suite) runSizeMeasurement(ctx context.Context, store, name string) (_ report, err error) {
-	// A repeated seed would choose the same keys again, and find them in the caches.
-	s.numSizeRuns++
-	flags := []string{"--skip-load", "--seed", strconv.Itoa(s.numSizeRuns)}
-	if distribution, ok := strings.CutSuffix(name, "-read"); ok {
-		return s.runStarlingBench(ctx, store, "c", distribution, flags...)
-	}
-	if distribution, ok := strings.CutSuffix(name, "-update"); ok {
-		return s.runStarlingBench(ctx, store, "w", distribution, flags...)
-	}
-	b, err := s.openBucket(ctx, store)
-	if err != nil {
+	if err := s.preparePageCache(store, isCold(name)); err != nil {
 		return report{}, err
 	}
-	defer func() { err = errors.Join(err, b.Close()) }()
-	rows := min(s.opts.scanRows, s.opts.rows)
-	return s.measureWork(store, rows, func() error { return b.scan(ctx, rows) })
+	// A scan reads nothing twice, and would lose the blocks that it has read ahead.
+	if isCold(name) && name != coldScan {
+		stop := s.keepEvicting(ctx, store)
+		defer func() { err = errors.Join(err, stop()) }()
+	}
+	switch name {
+	case uniformRead, coldRead:
+		return s.measureUniformReads(ctx, store)
+	case zipfianRead:
+		return s.benchLoadedRows(ctx, store, "c", "zipfian")
+	case cachedRead:
+		return s.measureCachedReads(ctx, store)
+	case httpRead, coldHTTPRead:
+		return s.measureHTTPReads(ctx, store)
+	case leafRead:
+		return s.measureLeafReads(ctx, store)
+	case scanRows, coldScan:
+		return s.measureScan(ctx, store)
+	case uniformUpdate, zipfianUpdate:
+		return s.benchLoadedRows(ctx, store, "w", strings.TrimSuffix(name, "-update"))
+	case rebuildNode:
+		return s.measureRebuild(ctx, store)
+	}
+	if store == storePebble {
+		return s.measurePebbleCopy(ctx)
+	}
+	return s.measureJoin(ctx, store, name)
 }

@@ -33,6 +33,8 @@ type report struct {
 	PerOperation *bench.Cost         `json:"per_operation,omitempty"`
 	// Storage is sampled at the end of each measurement of the size suite.
 	Storage *storageSample `json:"storage,omitempty"`
+	// Figures holds further results of the size suite, such as recordsRead.
+	Figures map[string]float64 `json:"figures,omitempty"`
 }
 
 // measurement is one measurement of a round. Name is the workload.
@@ -60,6 +62,14 @@ type suite struct {
 	loads []sustainedLoad
 	// numSizeRuns counts the size suite's runs, to give each a seed of its own.
 	numSizeRuns int
+	// barePebble is the size suite's store storePebble, once it has been loaded.
+	barePebble barePebble
+	// apiAddrs holds the addresses of each store's HTTP API, if a measurement needs it.
+	apiAddrs map[string][]string
+	// evicted holds the stores whose files have been evicted from the page cache.
+	evicted map[string]bool
+	// leafBucketRows is the number of rows that loadLeafBucket has added to each cluster.
+	leafBucketRows int
 	// abort ends one of the scalingSuites when a node exits unexpectedly.
 	abort context.CancelCauseFunc
 }
@@ -110,6 +120,9 @@ func (s *suite) stopServers() (err error) {
 // stop stops all servers and removes their data, unless --keep is set.
 func (s *suite) stop() error {
 	err := s.stopServers()
+	if s.barePebble.DB != nil {
+		err = errors.Join(err, s.barePebble.Close())
+	}
 	if s.opts.keepData {
 		fmt.Fprintln(os.Stderr, "data and logs:", s.dir)
 		return err

@@ -47,7 +47,7 @@ func (s *suite) runSustainedLoad(ctx context.Context, store, phase string, first
 	slices.SortFunc(w.samples, func(a, b loadSample) int { return cmp.Compare(a.Rows, b.Rows) })
 	load := sustainedLoad{
 		Phase: phase, Store: store, Rows: rows, RowsPerSecond: opsPerSecond(rep), ServerCPU: serverCPU(rep),
-		DiskBytes: disk, LiveBytes: float64(data.rows) * float64(data.rowBytes()*b.replicas),
+		DiskBytes: disk, LiveBytes: float64(data.rows+s.leafBucketRows) * float64(data.rowBytes()*b.replicas),
 		BytesWrittenPerNode: float64(rows) * float64(data.rowBytes()*b.replicas) / float64(s.opts.nodes),
 		Samples:             w.samples,
 	}
@@ -98,17 +98,22 @@ func (w *sampledWriter) put(ctx context.Context, worker int, rows batch) (err er
 // scrapeAttempts is more than 1 so that one slow reply from a busy node does not end a long run.
 const scrapeAttempts = 3
 
+// scrape returns a node's metrics.
+func scrape(ctx context.Context, n *spawn.Server) (metrics map[string]float64, err error) {
+	for range scrapeAttempts {
+		if metrics, err = probe.Metrics(ctx, n); err == nil {
+			return metrics, nil
+		}
+	}
+	return nil, fmt.Errorf("read the metrics of %s: %w", n.Name, err)
+}
+
 // sampleStorage reads the storage metrics of all nodes.
 func sampleStorage(ctx context.Context, c *spawn.Cluster) (worst storageSample, err error) {
 	for _, n := range c.Servers {
-		var metrics map[string]float64
-		for range scrapeAttempts {
-			if metrics, err = probe.Metrics(ctx, n); err == nil {
-				break
-			}
-		}
+		metrics, err := scrape(ctx, n)
 		if err != nil {
-			return worst, fmt.Errorf("read the metrics of %s: %w", n.Name, err)
+			return worst, err
 		}
 		debt, hasDebt := metrics["starling_storage_compaction_debt_bytes"]
 		amplification, hasAmplification := metrics["starling_storage_read_amplification"]
@@ -123,19 +128,29 @@ func sampleStorage(ctx context.Context, c *spawn.Cluster) (worst storageSample, 
 // diskBytes returns the total size of the files in the nodes' data directories.
 func diskBytes(c *spawn.Cluster) (total float64, err error) {
 	for _, n := range c.Servers {
-		err = errors.Join(err, filepath.WalkDir(n.Dir, func(_ string, entry fs.DirEntry, err error) error {
-			if err != nil || entry.IsDir() {
-				return err
-			}
-			info, err := entry.Info()
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil // a compaction has deleted the file
-			}
-			if err == nil {
-				total += float64(info.Size())
-			}
-			return err
-		}))
+		size, err := dirBytes(n.Dir)
+		if err != nil {
+			return 0, err
+		}
+		total += size
 	}
+	return total, nil
+}
+
+// dirBytes returns the total size of the files under dir.
+func dirBytes(dir string) (total float64, err error) {
+	err = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		info, err := entry.Info()
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil // a compaction has deleted the file
+		}
+		if err == nil {
+			total += float64(info.Size())
+		}
+		return err
+	})
 	return total, err
 }

@@ -5,6 +5,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -164,12 +165,8 @@ func renderTargets(rows []targetResult) string {
 			if r.IsLowerBound {
 				relation = ">="
 			}
-			runs := make([]string, len(r.Runs))
-			for i, f := range r.Runs {
-				runs[i] = formatValue(f)
-			}
 			fmt.Fprintf(w, "%s\t%s\t%s %g\t%s\t%s\t%s\n", strings.ToUpper(r.Workload), r.Label, relation, r.Limit,
-				formatValue(r.Median), strings.Join(runs, " "), r.verdict())
+				formatValue(r.Median), formatValues(r.Runs), r.verdict())
 		}
 	})
 }
@@ -201,6 +198,14 @@ func formatValue(f float64) string {
 	return fmt.Sprintf("%.2f", f)
 }
 
+func formatValues(values []float64) string {
+	texts := make([]string, len(values))
+	for i, f := range values {
+		texts[i] = formatValue(f)
+	}
+	return strings.Join(texts, " ")
+}
+
 // formatLatency returns a dash for measurements that do not record latencies.
 func formatLatency(ms float64) string {
 	if ms == 0 {
@@ -216,13 +221,18 @@ func summaryLine(store string, r report) string {
 	if l.Latency.P99 > 0 {
 		text += fmt.Sprintf(", p50 %.2f ms, p99 %.2f ms", l.Latency.P50, l.Latency.P99)
 	}
-	text += fmt.Sprintf(", CPU-seconds per million: servers %.1f", serverCPU(r))
+	if r.ServerCPU != nil {
+		text += fmt.Sprintf(", CPU-seconds per million: servers %.1f", *r.ServerCPU)
+	}
 	if r.ClientCPU > 0 {
 		text += fmt.Sprintf(", client %.1f", r.ClientCPU)
 	}
 	if r.Storage != nil {
 		text += fmt.Sprintf(", debt %.0f MB, read amplification %.0f",
 			r.Storage.CompactionDebt/1e6, r.Storage.ReadAmplification)
+	}
+	for _, key := range slices.Sorted(maps.Keys(r.Figures)) {
+		text += fmt.Sprintf(", %s %s", key, formatValue(r.Figures[key]))
 	}
 	if l.Failed > 0 {
 		text += fmt.Sprintf(", %d failed", l.Failed)

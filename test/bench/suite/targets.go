@@ -46,6 +46,31 @@ const (
 	maxSpaceAmplification = 2
 )
 
+// Absolute targets for the size suite's figures.
+const (
+	maxRecordsPerRead    = 1.1
+	maxRecordsPerItem    = 2.5
+	minTransferRateShare = 0.3
+	minDiskFreedShare    = 0.15
+)
+
+// The median of all runs must not exceed figureUpperBounds, and must reach figureLowerBounds.
+var (
+	figureUpperBounds = []target{
+		{uniformRead, "records read per read", maxRecordsPerRead, "", figure(recordsRead)},
+		{httpRead, "records read per read", maxRecordsPerRead, "", figure(recordsRead)},
+		{coldRead, "records read per read", maxRecordsPerRead, "", figure(recordsRead)},
+		{coldHTTPRead, "records read per read", maxRecordsPerRead, "", figure(recordsRead)},
+		{fullSpeedJoin, "records read per item moved", maxRecordsPerItem, "", figure(recordsRead)},
+		{differingJoin, "records read per item moved", maxRecordsPerItem, "", figure(recordsRead)},
+		{rebuildNode, "records read per item rebuilt", maxRecordsPerItem, "", figure(recordsRead)},
+	}
+	figureLowerBounds = []target{
+		{loadedJoin, "share of the default --transfer-rate", minTransferRateShare, "", figure(transferRateShare)},
+		{reclaimDisk, "share of disk space freed, the worst node", minDiskFreedShare, "", figure(diskFreedShare)},
+	}
+)
+
 // advisoryBounds lists aspirational upper bounds. Missing one does not affect the exit code.
 var advisoryBounds = []target{
 	{"a", "server CPU relative to the baseline", 1.3, storeBaseline, serverCPU},
