@@ -43,6 +43,7 @@ type blobFile struct {
 	name         string
 	footerOffset int64
 	health       *health
+	readahead    *readahead // nil if the kernel reads ahead
 }
 
 func openBlob(fsys vfs.FS, name string, h *health, o ...vfs.OpenOption) (vfs.File, error) {
@@ -62,11 +63,27 @@ func openBlob(fsys vfs.FS, name string, h *health, o ...vfs.OpenOption) (vfs.Fil
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return &blobFile{File: file, name: name, footerOffset: info.Size() - blobFooterSize, health: h}, nil
+	f := &blobFile{File: file, name: name, footerOffset: info.Size() - blobFooterSize, health: h}
+	if slices.Contains(o, vfs.RandomReadsOption) {
+		f.readahead = new(readahead)
+	}
+	return f, nil
+}
+
+// prefetchIfScanning reads ahead if the given read continues a scan.
+func (f *blobFile) prefetchIfScanning(off int64, size int) {
+	if f.readahead == nil {
+		return
+	}
+	from, length := f.readahead.observe(off, int64(size))
+	if length = min(length, f.footerOffset-from); length > 0 {
+		_ = f.File.Prefetch(from, length) // the reads themselves report any error
+	}
 }
 
 // ReadAt reads and verifies the footer or one whole block. Pebble issues no other reads.
 func (f *blobFile) ReadAt(p []byte, off int64) (int, error) {
+	f.prefetchIfScanning(off, len(p))
 	n, err := f.File.ReadAt(p, off)
 	switch {
 	case err != nil && !errors.Is(err, io.EOF):
