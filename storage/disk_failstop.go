@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -42,6 +43,8 @@ type failStopFS struct {
 	valueSeparation *valueSeparation
 	// inMemoryTables holds the SSTables created after the failure, by base name.
 	inMemoryTables *vfs.MemFS
+	// numWriteBuffers counts the open files that have a write buffer.
+	numWriteBuffers atomic.Int32
 }
 
 func newFailStopFS(fs vfs.FS, h *health, space *spaceMonitor, r *syncLog, sep *valueSeparation) *failStopFS {
@@ -127,7 +130,13 @@ func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 			return nil, err
 		}
 	}
-	file, err := f.open("create", name, func() (vfs.File, error) { return f.FS.Create(name, c) })
+	file, err := f.open("create", name, func() (vfs.File, error) {
+		file, err := f.FS.Create(name, c)
+		if err == nil && isSSTableOrBlob(name) {
+			file = f.withWriteBuffer(file)
+		}
+		return file, err
+	})
 	if err == nil {
 		file.(*failStopFile).isCompactionOutput = isCompactionOutput
 	}

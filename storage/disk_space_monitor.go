@@ -38,6 +38,7 @@ type spaceMonitor struct {
 	freeInodes       atomic.Uint64
 	effectiveReserve atomic.Uint64 // bytes to keep free, as of the last poll
 	bytesSincePoll   atomic.Uint64 // bytes written since the last poll
+	bufferedBytes    atomic.Int64  // bytes in write buffers, which count as used
 	heldBytes        atomic.Int64  // size of the background writes in progress
 	rejectedWrites   atomic.Uint64
 	becameFull       atomic.Bool   // the disk became full and tick has not yet reported it
@@ -91,6 +92,7 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 	defer w.mu.Unlock()
 	// Reset the count first, so that concurrent writes are counted twice rather than missed.
 	w.bytesSincePoll.Store(0)
+	buffered := uint64(w.bufferedBytes.Load())
 	u, err := w.fs.GetDiskUsage(w.dir)
 	if err != nil {
 		if !w.pollFailed {
@@ -103,6 +105,7 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 		return
 	}
 	w.pollFailed = false
+	u.AvailBytes = saturatingSub(u.AvailBytes, buffered)
 	rule := spaceThresholds{reserve: w.reserveFor(u), ballast: w.ballast.size}
 	inodes := w.countInodes(w.dir)
 	usable := min(u.AvailBytes, inodes.asBytes(rule.reserve))

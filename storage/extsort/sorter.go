@@ -12,7 +12,6 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sync/errgroup"
@@ -93,7 +92,7 @@ func (s *Sorter) writeRun(path string, pairs []keyValue) error {
 	if err != nil {
 		return fmt.Errorf("storage: external sort failed: %w", err)
 	}
-	w := sstable.NewWriter(objstorageprovider.NewFileWritable(file),
+	w := sstable.NewWriter(newRunFile(file),
 		s.options.MakeWriterOptions(0, s.options.FormatMajorVersion.MaxTableFormat()))
 	for _, p := range pairs {
 		if err = w.Set(p.key, p.value); err != nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
 func TestSorter(t *testing.T) {
@@ -49,6 +50,36 @@ func TestSorter(t *testing.T) {
 	must(t, s.Close())
 	if _, err := fs.Stat("/sort"); err == nil {
 		t.Error("the directory is left")
+	}
+}
+
+// A run takes few writes, and the failure of any of them fails the sort.
+func TestRunIsWrittenInLargeBlocks(t *testing.T) {
+	const wantWrites = 4
+	for failAt := 1; failAt <= wantWrites+1; failAt++ {
+		numWrites := 0
+		s, err := NewSorter(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind != errorfs.OpFileWrite {
+				return nil
+			}
+			numWrites++
+			if numWrites == failAt {
+				return errorfs.ErrInjected
+			}
+			return nil
+		})), "/sort")
+		must(t, err)
+		random, value := rand.NewChaCha8([32]byte{}), make([]byte, 1<<10)
+		for i := range 900 {
+			_, _ = random.Read(value)
+			must(t, s.Add(fmt.Appendf(nil, "%04d", i), value))
+		}
+		ignore := func([]byte) error { return nil }
+		err = s.ForEachSorted(t.Context(), ignore, ignore)
+		if errors.Is(err, errorfs.ErrInjected) != (failAt <= wantWrites) {
+			t.Errorf("write %d was to fail: got %v after %d writes", failAt, err, numWrites)
+		}
+		must(t, s.Close())
 	}
 }
 
