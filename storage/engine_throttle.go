@@ -13,6 +13,8 @@ import (
 const (
 	// throttleSampleInterval is how often writers examine the state of the LSM tree.
 	throttleSampleInterval = 100 * time.Millisecond
+	// maxSampleWait is how long a write waits for the sample that it has started.
+	maxSampleWait = time.Millisecond
 	// maxHealthySublevels is the number of L0 sublevels above which compactions are behind. A read
 	// searches every sublevel.
 	maxHealthySublevels = 2
@@ -93,9 +95,10 @@ func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 	if elapsed := now - time.Duration(t.lastSampleNanos.Load()); elapsed >= throttleSampleInterval &&
 		t.sampleMu.TryLock() {
 		t.lastSampleNanos.Store(int64(now))
-		next := nextDelayPerKiB(time.Duration(t.delayPerKiB.Load()), elapsed, e.sampleBacklog(elapsed))
-		t.delayPerKiB.Store(int64(next))
-		t.sampleMu.Unlock()
+		select {
+		case <-e.startSample(elapsed):
+		case <-time.After(maxSampleWait):
+		}
 	}
 	delay := min(time.Duration(t.delayPerKiB.Load()*int64(sizeBytes)>>10), maxWriteDelay)
 	if deadline, ok := ctx.Deadline(); ok && delay > 0 {
@@ -105,6 +108,26 @@ func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 		t.totalDelay.Add(int64(delay))
 		workers.Sleep(ctx, delay)
 	}
+}
+
+// startSample updates the delay in the background, because Pebble's metrics wait for any fsync of the
+// MANIFEST. It takes over throttle.sampleMu from the caller, and closes the channel when it is done.
+func (e *engine) startSample(elapsed time.Duration) <-chan struct{} {
+	t := &e.throttle
+	done := make(chan struct{})
+	if e.ops.enter() != nil {
+		t.sampleMu.Unlock()
+		close(done)
+		return done
+	}
+	go func() {
+		defer e.ops.exit()
+		defer close(done)
+		defer t.sampleMu.Unlock()
+		next := nextDelayPerKiB(time.Duration(t.delayPerKiB.Load()), elapsed, e.sampleBacklog(elapsed))
+		t.delayPerKiB.Store(int64(next))
+	}()
+	return done
 }
 
 // sampleBacklog returns the current backlog. elapsed is the time since the previous call. The caller

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
 func TestCompactionBacklogIsBehind(t *testing.T) {
@@ -129,5 +130,31 @@ func TestThrottleDelayLimits(t *testing.T) {
 		if d := time.Since(begin); d != maxWriteDelay {
 			t.Errorf("a large batch was delayed by %v, want %v", d, maxWriteDelay)
 		}
+	})
+}
+
+func TestWriteDoesNotWaitForManifestSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const syncTime = 300 * time.Millisecond
+		syncing := make(chan struct{})
+		slow := &faultInjector{}
+		slow.shouldFail = func(op errorfs.Op) bool {
+			isSync := op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData
+			if isSync && strings.Contains(op.Path, "MANIFEST") && slow.enabled.Swap(false) {
+				close(syncing)
+				time.Sleep(syncTime)
+			}
+			return false
+		}
+		s := openTestStore(t, errorfs.Wrap(vfs.NewMem(), slow))
+		s.overwrite(t, testKey("k", ""), "v")
+		slow.enabled.Store(true)
+		flushed, err := dbOf(s.engine).AsyncFlush()
+		must(t, err)
+		<-syncing
+		if d := s.putDelay(t.Context(), t, 1); d != maxSampleWait {
+			t.Errorf("a write took %v during a slow fsync of the MANIFEST, want %v", d, maxSampleWait)
+		}
+		<-flushed
 	})
 }
