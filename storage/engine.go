@@ -58,6 +58,7 @@ type engine struct {
 	logPosition  *LogPosition     // write-ahead log position, to detect disk rollbacks
 
 	reads        readCounters
+	refusals     recentRefusals
 	deletedBytes atomic.Int64            // size of the records deleted since the reclaimer's last flush
 	overwrites   overwriteLedger         // the overwritten records whose space the reclaimer may free
 	dropped      droppedSpace            // the dropped ranges whose space the reclaimer may free

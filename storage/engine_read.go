@@ -39,7 +39,7 @@ func (e *engine) viewValue(key []byte, visit func([]byte) error) error {
 // viewValueUpTo is like viewValue, but returns *TooLargeError for a value larger than maxBytes. Zero
 // means no limit.
 func (e *engine) viewValueUpTo(key []byte, maxBytes int, visit func([]byte) error) error {
-	if e.opts.LargeReadMemoryBytes > 0 {
+	if e.opts.LargeReadMemoryBytes > 0 || maxBytes > 0 && e.refusals.checkSizeFirst(key) {
 		return e.viewWithinBudget(key, maxBytes, visit)
 	}
 	value, closer, err := dbOf(e).Get(key)
@@ -55,6 +55,7 @@ func (e *engine) viewValueUpTo(key []byte, maxBytes int, visit func([]byte) erro
 		return e.readError(key, cmp.Or(closer.Close(), errEmptyValue))
 	}
 	if maxBytes > 0 && len(value) > maxBytes {
+		e.refusals.record(key)
 		return errors.Join(&TooLargeError{Bytes: len(value)}, closer.Close())
 	}
 	return errors.Join(visit(value), closer.Close())

@@ -3,6 +3,8 @@ package storage
 import (
 	"cmp"
 	"context"
+	"hash/crc32"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -46,6 +48,31 @@ func (s *Store) CachedRecordSize(k Key) (size int, cached bool) {
 	return s.engine.cache.recordSize(stripeIndex(k.Token), AppendKey(make([]byte, 0, 128), k))
 }
 
+// readsAfterRefusal is the number of a bucket's reads that check the size first after one was refused.
+const readsAfterRefusal = 1024
+
+// recentRefusals remembers the buckets in which a record has recently exceeded a read's size limit.
+// Pebble's Get loads a value before it tells its size, and the caller then reads the record again. An
+// iterator avoids that, but makes the lookup of a small record slower, so only these buckets use one.
+type recentRefusals struct {
+	// readsLeft is indexed by a hash of the bucket. A collision costs only time.
+	readsLeft [256]atomic.Int32
+}
+
+func (r *recentRefusals) counterFor(key []byte) *atomic.Int32 {
+	bucket := key[:min(len(key), rangeKeyOffset)]
+	return &r.readsLeft[crc32.Checksum(bucket, castagnoli)%uint32(len(r.readsLeft))]
+}
+
+// record notes that the record under key was too large for a read.
+func (r *recentRefusals) record(key []byte) { r.counterFor(key).Store(readsAfterRefusal) }
+
+// checkSizeFirst counts a read of key, and reports whether it should check the size before it loads the value.
+func (r *recentRefusals) checkSizeFirst(key []byte) bool {
+	left := r.counterFor(key)
+	return left.Load() > 0 && left.Add(-1) >= 0
+}
+
 // viewWithinBudget calls visit with the value under key, within the memory limit
 // Options.LargeReadMemoryBytes. It must know the size of a value before loading it, which Pebble's Get
 // does not allow, so it uses an iterator. A large value is in a blob file or a memtable, so the
@@ -59,6 +86,7 @@ func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) e
 	defer r.close()
 	found := r.seek(key)
 	if found && maxBytes > 0 && r.valueSize() > maxBytes {
+		e.refusals.record(key)
 		return &TooLargeError{Bytes: r.valueSize()}
 	}
 	return r.viewValue(key, found, visit)

@@ -57,6 +57,41 @@ func TestSizeOfLargeRecordIsKnownWithoutLoading(t *testing.T) {
 	}
 }
 
+// Without a memory limit, only the first refusal in a bucket loads the record.
+func TestRefusedReadsDoNotLoadTheRecord(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	large, small := testKey("large", ""), testKey("small", "")
+	s.put(t, large, s.newWrite(strings.Repeat("v", 200<<10)))
+	s.put(t, small, s.newWrite("v"))
+	must(t, dbOf(s.engine).Flush())
+	loads := func(k Key) uint64 {
+		before := s.engine.reads.bytes.Load()
+		value, err := s.engine.readUpTo(AppendKey(nil, k), 100<<10)
+		if isLarge := string(k.Partition) == "large"; errors.As(err, new(*TooLargeError)) != isLarge || isLarge != (value == nil) {
+			t.Fatalf("%s: got %d bytes, %v", k.Partition, len(value), err)
+		}
+		return (s.engine.reads.bytes.Load() - before) / (200 << 10)
+	}
+	loads(large)
+	for range 3 {
+		for range readsAfterRefusal - 1 {
+			loads(small)
+		}
+		if n := loads(large); n != 0 {
+			t.Fatalf("a refused read loaded the record %d times", n)
+		}
+	}
+	if s.engine.refusals.checkSizeFirst(AppendKey(nil, bucketKey(8, "small", ""))) {
+		t.Error("another bucket uses the slower lookup")
+	}
+	for range readsAfterRefusal {
+		loads(small)
+	}
+	if s.engine.refusals.checkSizeFirst(AppendKey(nil, small)) {
+		t.Error("the bucket still uses the slower lookup")
+	}
+}
+
 func TestLargeLoadsWaitForBudget(t *testing.T) {
 	s, k := openWithLargeItem(t)
 	s.put(t, testKey("small", ""), s.newWrite("v"))
