@@ -25,7 +25,8 @@
 //   - Overload: the peer replies with a PeerError whose reason is OVERLOADED.
 //
 // The transport leaves retries to the caller, with one exception: a read whose reply is too large
-// for the latency-sensitive stream is retried on the bulk stream.
+// for the latency-sensitive stream is repeated on the bulk stream, where the server sends the reply that it
+// has held.
 //
 // Deadlines and backoff use the monotonic clock of package time, never Options.Now, so that a wrong
 // wall clock cannot shorten a deadline.

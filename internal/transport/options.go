@@ -134,7 +134,8 @@ type Limits struct {
 	// requests across all streams.
 	ServerInFlight, ServerBytes int
 	// QueuedReplyBytes limits the total size of a stream's queued replies. Above the limit, large
-	// replies are replaced with an error: OVERLOADED for reads and OUTCOME_UNKNOWN otherwise.
+	// replies are replaced with an error: OVERLOADED for reads and OUTCOME_UNKNOWN otherwise. Half of
+	// it limits the large replies that a Server holds for their callers to collect.
 	QueuedReplyBytes int
 }
 

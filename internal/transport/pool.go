@@ -54,8 +54,8 @@ func NewPool(o Options) *Pool {
 // *ExpiredError, *OverloadError, *HelloRefusedError, *RequestTooLargeError, *ClockError or *PeerError.
 func (p *Pool) Call(ctx context.Context, peer Peer, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := p.call(ctx, peer, req, requestClass)
-	if needsBulkRetry(err) && isReadOnly(req) {
-		return p.call(ctx, peer, req, bulkClass)
+	if retry := bulkRetryRequest(req, err); retry != nil {
+		return p.call(ctx, peer, retry, bulkClass)
 	}
 	return reply, err
 }
@@ -125,8 +125,8 @@ func (p *Pool) CallAsync(deadline time.Time, peer Peer, req *pb.PeerRequest, don
 	callback := done
 	if isReadOnly(req) {
 		callback = func(reply *pb.PeerReply, err error) {
-			if needsBulkRetry(err) {
-				p.callAsync(deadline, peer, req, bulkClass, done)
+			if retry := bulkRetryRequest(req, err); retry != nil {
+				p.callAsync(deadline, peer, retry, bulkClass, done)
 				return
 			}
 			done(reply, err)

@@ -42,6 +42,7 @@ type Server struct {
 	wg   sync.WaitGroup // tracks streams and their readers and writers
 
 	workers *workers.Pool // runs the handler
+	held    heldReplies
 
 	counters serverCounters
 }
@@ -63,6 +64,7 @@ func NewServer(o Options, q InlineHandler, h Handler) *Server {
 		handler:       h,
 		idle:          make(chan struct{}, 1),
 		workers:       workers.New(maxWorkers, workerIdleTimeout),
+		held:          heldReplies{maxBytes: o.QueuedReplyBytes / 2, lastTicket: o.ProcessID},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -111,6 +113,7 @@ func (s *Server) Close(ctx context.Context) error {
 	s.cancel()
 	s.wg.Wait()
 	s.workers.Close()
+	s.held.clear()
 	return err
 }
 

@@ -79,7 +79,7 @@ const (
 //
 // The budget is an estimate that relies on the bounds not all being reached at once. It counts
 // PeerQueue and PeerReplies for only one connection. It does not count large items that are being
-// read for peers or locked by transactions, writes that are buffered for relaying within a
+// read or held for peers or locked by transactions, writes that are buffered for relaying within a
 // datacenter, or the HTTP API's memory pools (which together are as large as Receiving).
 func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	peers := transport.DefaultLimits

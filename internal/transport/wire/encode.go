@@ -172,6 +172,7 @@ func (w *writer) encodePeerRequest(m *pb.PeerRequest) {
 		w.encodeItemAddress(read.Item)
 		w.prependHeader(11, end)
 	}
+	w.fixed64Field(4, m.Ticket)
 	w.varintField(3, m.Epoch)
 	w.varintField(2, m.TimeoutUs)
 	w.varintField(1, m.Id)
