@@ -312,6 +312,7 @@ func (p *Replicas) scanReplica(
 		return out, rpcerr.MalformedReply(p.cluster.Name(id), "an invalid span of deleted items")
 	}
 	out.Skipped = skipped
+	out.Items = make([]coordinator.RangeItem, 0, len(reply.GetRange().GetItems()))
 	for _, item := range reply.GetRange().GetItems() {
 		if !isValidNextKey(req, out.Items, item.GetKey()) {
 			return out, rpcerr.MalformedReply(p.cluster.Name(id),

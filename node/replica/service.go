@@ -226,14 +226,27 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 	}
 	reply := &pb.ReadRangeReply{
 		Exhausted: got.Exhausted, Incomplete: got.StillStreaming,
-		Items: make([]*pb.RangeItem, len(got.Items)),
+		Items: encodeRangeItems(got.Items),
 		Spans: encodeSpans(got.Skipped.Spans), DigestCutoff: uint64(got.Skipped.Cutoff),
 	}
 	reply.Floor, reply.PurgeLevel = uint64(got.Watermarks.Floor), uint64(got.Watermarks.PurgeLevel)
-	for i, item := range got.Items {
-		reply.Items[i] = &pb.RangeItem{
-			Key: item.Key, State: causal.AppendState(nil, item.State), Late: item.StoredWithoutVote,
-		}
-	}
 	return &pb.PeerReply{Body: &pb.PeerReply_Range{Range: reply}}, nil
+}
+
+// encodeRangeItems converts a page to its wire form. The items share their allocations.
+func encodeRangeItems(items []coordinator.RangeItem) []*pb.RangeItem {
+	size := 0
+	for i := range items {
+		size += items[i].State.Size()
+	}
+	states := make([]byte, 0, size)
+	messages := make([]pb.RangeItem, len(items))
+	out := make([]*pb.RangeItem, len(items))
+	for i, item := range items {
+		start := len(states)
+		states = causal.AppendState(states, item.State)
+		messages[i] = pb.RangeItem{Key: item.Key, State: states[start:], Late: item.StoredWithoutVote}
+		out[i] = &messages[i]
+	}
+	return out
 }
