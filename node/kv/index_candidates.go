@@ -38,7 +38,9 @@ const (
 // fillPage fetches index entries and reads the items that they point to, until the response page is
 // complete. It returns the page token for the next page, or nil if there is none.
 func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
-	q.batchSize = firstCandidateBatchSize
+	recentItemBytes := &q.recentItemBytes[(q.bucket.ID^q.index.ID)%uint64(len(q.recentItemBytes))]
+	defer func() { recentItemBytes.Store(int64(q.maxItemBytes)) }()
+	q.batchSize = min(firstCandidateBatchSize, batchSizeFor(int(recentItemBytes.Load())))
 	q.returned = map[[sha256.Size]byte]bool{}
 	req := coordinator.IndexRequest{
 		Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.ReplicationGroup, Range: q.entryRange,
@@ -68,13 +70,27 @@ func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	}
 }
 
+// batchSizeFor returns how many items of the given size to read at once.
+func batchSizeFor(itemBytes int) int {
+	return min(maxCandidateBatchSize, 1+admission.LargeMessageBytes/max(itemBytes, 1))
+}
+
+// roomForItems estimates how many more items fit in the response. The next page would read any further
+// item again.
+func (q *indexQuery) roomForItems() int {
+	if len(q.items) == 0 {
+		return q.limit
+	}
+	return max(0, targetResponseBytes-q.responseBytes) * len(q.items) / q.responseBytes
+}
+
 // numSkipped returns the number of examined entries that added no item to the page.
 func (q *indexQuery) numSkipped() int { return q.numStaleEntries + q.numRepeats }
 
-// reachedLimit reports whether the response page must end, because it has enough items or too many
-// index entries were skipped.
+// reachedLimit reports whether the response page must end, because it has enough items or bytes, or
+// too many index entries were skipped.
 func (q *indexQuery) reachedLimit() bool {
-	return len(q.items) >= q.limit || q.numSkipped() >= maxStaleCandidates
+	return len(q.items) >= q.limit || q.roomForItems() == 0 || q.numSkipped() >= maxStaleCandidates
 }
 
 // readCandidates reads the items that the index entries point to, and adds those that still match
@@ -82,13 +98,13 @@ func (q *indexQuery) reachedLimit() bool {
 // examined.
 func (q *indexQuery) readCandidates(ctx context.Context, entries [][]byte) (examined int, err error) {
 	for examined < len(entries) && !q.reachedLimit() {
-		batch := min(q.batchSize, len(entries)-examined, q.limit-len(q.items)+q.numSkipped())
+		batch := min(q.batchSize, len(entries)-examined, min(q.limit-len(q.items), q.roomForItems())+q.numSkipped())
 		start := time.Now()
 		n, err := q.readBatch(ctx, entries[examined:examined+batch])
 		if examined += n; err != nil || n < batch || deadlineWithin(ctx, 8*time.Since(start)) {
 			return examined, err
 		}
-		q.batchSize = min(4*batch, maxCandidateBatchSize, 1+admission.LargeMessageBytes/q.maxItemBytes)
+		q.batchSize = min(4*batch, batchSizeFor(q.maxItemBytes))
 	}
 	return examined, nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 
@@ -22,6 +23,9 @@ type Indexes struct {
 	pb.UnsafeIndexesServer
 	*indexing.Manager
 	kv *Service
+	// recentItemBytes holds the size of the largest item that the latest query of an index has read. It is
+	// indexed by a hash of the index. A collision only changes the size of a query's first batch.
+	recentItemBytes [64]atomic.Int64
 }
 
 var _ pb.IndexesServer = (*Indexes)(nil)
