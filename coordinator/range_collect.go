@@ -60,10 +60,18 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 	}
 }
 
+// scanTimePerItem is the time that a replica may spend on each item of a scan before it is considered slow.
+// The usual hedge delay follows the latency of point reads, which a full page always exceeds.
+const scanTimePerItem = 100 * time.Microsecond
+
 // hedgeDelay returns how long a replica may take before it is considered slow.
 func (r *inflightRange) hedgeDelay(replica int) time.Duration {
 	id := r.candidates[replica].node
-	return r.c.cluster.HedgeDelay(id) + r.c.crossDCAllowance(r.pl.epoch, id)
+	delay := r.c.cluster.HedgeDelay(id) + r.c.crossDCAllowance(r.pl.epoch, id)
+	if r.req.IsScan {
+		delay += time.Duration(r.req.LimitItems) * scanTimePerItem
+	}
+	return delay
 }
 
 // send sends the range request to the replica of each action. It always requests full states,

@@ -122,8 +122,11 @@ func readQueryPages(
 			return resp, nil
 		}
 		resumeAfter(&read, page.LastKey)
-		// The range holds mostly deleted or expired items, so read further ahead.
-		read.OverfetchItems = min(max(8*read.OverfetchItems, read.LimitItems), maxQueryLimit)
+		// Read further ahead if the range holds many deleted or expired items. A page that only reached its
+		// size limit is no reason, because the next query would read the surplus again.
+		if page.NumDead > read.OverfetchItems {
+			read.OverfetchItems = min(max(8*read.OverfetchItems, read.LimitItems), maxQueryLimit)
+		}
 	}
 }
 
@@ -243,6 +246,7 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 		return err
 	}
 	read.KeysOnly = req.GetKeysOnly()
+	read.IsScan = true
 	scan := &scan{
 		kv: s, bucket: b, pageRequest: read, keysOnly: req.GetKeysOnly(), remainingItems: req.GetLimit(),
 		stream: stream, reader: scanReader{kv: s, hideGaps: len(req.GetPrefix()) > 0},
