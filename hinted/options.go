@@ -27,6 +27,8 @@ type Store interface {
 	// List returns up to limit of a target's hints, oldest first. If after is not nil, the list
 	// starts after that hint.
 	List(target storage.NodeID, after *storage.Hint, limit int) ([]storage.Hint, error)
+	// Prefetch reads the items of the first n hints, which fit in maxBytes, and attaches them to the hints.
+	Prefetch(ctx context.Context, hints []storage.Hint, maxBytes int) (n int)
 	// ItemState returns the current state of a hint's item, and whether the hint is still pending.
 	ItemState(ctx context.Context, h storage.Hint) (causal.State, bool, error)
 	// Ack deletes delivered hints, except those whose item has changed since it was sent.

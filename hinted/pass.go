@@ -65,12 +65,13 @@ type replayPass struct {
 func (p *replayPass) run(ctx context.Context) {
 	after := p.resumeAfter
 	p.resumeAfter = nil
+	var hints []storage.Hint // listed, but not yet part of a batch
 	for fromStart := after == nil; ; {
-		hints, err := p.opts.Store.List(storage.NodeID(p.target), after, p.batchItems())
-		if p.err = p.skipCorrupt(err); p.err != nil {
+		var listed []storage.Hint
+		if listed, p.err = p.list(after, p.batchItems()-len(hints)); p.err != nil {
 			return
 		}
-		if len(hints) == 0 {
+		if len(listed) == 0 && len(hints) == 0 {
 			if !fromStart && p.numDelivered+p.numAckedButChanged+p.numFailed == 0 {
 				after, fromStart = nil, true // no hints follow the skipped batch, so start over
 				continue
@@ -81,14 +82,42 @@ func (p *replayPass) run(ctx context.Context) {
 			}
 			return
 		}
-		var batch []Handoff
-		if batch, after, p.err = p.loadBatch(ctx, hints); p.err != nil {
+		if len(listed) > 0 {
+			after = positionOf(listed[len(listed)-1])
+		}
+		hints = append(hints, slices.DeleteFunc(listed, p.mustWaitForTarget)...)
+		if len(hints) == 0 {
+			continue
+		}
+		batch, n, err := p.loadBatch(ctx, hints)
+		if p.err = err; err != nil {
 			return
 		}
-		if p.err = p.deliver(ctx, batch, after); p.err != nil {
+		if p.err = p.deliver(ctx, batch, positionOf(hints[n-1])); p.err != nil {
 			return
 		}
+		hints = slices.Delete(hints, 0, n)
 	}
+}
+
+// list returns up to limit of the target's hints that follow after, without the unreadable ones.
+func (p *replayPass) list(after *storage.Hint, limit int) ([]storage.Hint, error) {
+	if limit <= 0 {
+		return nil, nil
+	}
+	hints, err := p.opts.Store.List(storage.NodeID(p.target), after, limit)
+	return hints, p.skipCorrupt(err)
+}
+
+// mustWaitForTarget reports whether the pass leaves a hint alone. If the target is down, only the items
+// whose owners have changed since the hinted write can be delivered, to the new owners instead.
+func (p *replayPass) mustWaitForTarget(h storage.Hint) bool {
+	return p.changedOwnersOnly && !p.opts.Sender.OwnersChanged(h)
+}
+
+// positionOf returns a hint's place in the list. Unlike the hint, it does not retain a prefetched item.
+func positionOf(h storage.Hint) *storage.Hint {
+	return &storage.Hint{Target: h.Target, CreatedAt: h.CreatedAt, Key: h.Key}
 }
 
 // deliver throttles and sends one batch, and deletes the acknowledged hints.
@@ -104,7 +133,7 @@ func (p *replayPass) deliver(ctx context.Context, batch []Handoff, last *storage
 		return nil // a full target may reject the deletes of items that it lacks, and accept later ones
 	}
 	if len(acked) == 0 {
-		p.recordFailure(batch[0].Hint, last)
+		p.recordFailure(*positionOf(batch[0].Hint), last)
 		return err
 	}
 	p.numBatchFailures = 0
@@ -154,41 +183,32 @@ func (p *replayPass) skipCorrupt(err error) error {
 }
 
 // loadBatch reads the current item state for each hint in order, until the batch reaches
-// its maximum size. It processes at least one hint and returns the last hint processed. It deletes
-// obsolete hints and skips unreadable ones.
-//
-// If the target is down, loadBatch loads only the items whose owners have changed since the hinted
-// write, because those can be delivered to the new owners instead.
-func (p *replayPass) loadBatch(
-	ctx context.Context, hints []storage.Hint,
-) (batch []Handoff, last *storage.Hint, err error) {
+// its maximum size. It returns the number of hints that it processed, which is at least one. It
+// deletes obsolete hints and skips unreadable ones.
+func (p *replayPass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Handoff, n int, err error) {
 	var bytes int64
 	maxBytes := p.batchBytes()
 	var obsolete []storage.HintAck
-	for i := range hints {
-		if p.changedOwnersOnly && !p.opts.Sender.OwnersChanged(hints[i]) {
-			last = &hints[i]
-			continue
-		}
+	n = p.opts.Store.Prefetch(ctx, hints, int(maxBytes))
+	for i := range n {
 		state, pending, err := p.opts.Store.ItemState(ctx, hints[i])
 		switch size := int64(state.Size()); {
 		case err != nil:
 			if err := p.skipCorrupt(err); err != nil {
-				return nil, nil, err
+				return nil, 0, err
 			}
 		case !pending:
 			obsolete = append(obsolete, storage.HintAck{Hint: hints[i]})
 		case p.deletesOnly && !state.HasOnlyDeletes() && !p.opts.Sender.OwnersChanged(hints[i]):
 			p.numWithheld++
-		case len(batch) > 0 && bytes+size > maxBytes:
-			return batch, last, p.deleteObsolete(ctx, obsolete)
+		case len(batch) > 0 && bytes+size > maxBytes: // items have grown since the prefetch
+			return batch, i, p.deleteObsolete(ctx, obsolete)
 		default:
 			bytes += size
 			batch = append(batch, Handoff{Hint: hints[i], State: state})
 		}
-		last = &hints[i]
 	}
-	return batch, last, p.deleteObsolete(ctx, obsolete)
+	return batch, n, p.deleteObsolete(ctx, obsolete)
 }
 
 // deleteObsolete deletes hints that became unnecessary after the pass listed them, because they

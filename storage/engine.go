@@ -46,10 +46,12 @@ type engine struct {
 	largeReadMemory *semaphore.Weighted // enforces Options.LargeReadMemoryBytes
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
-	hintTotals   *hintTotals
-	cache        *itemCache
-	deadCache    *deadCache
-	keyFilter    atomic.Pointer[keyFilter] // Bloom filter of item keys; nil until a large batch write
+	hintTotals *hintTotals
+	cache      *itemCache
+	deadCache  *deadCache
+	keyFilter  atomic.Pointer[keyFilter] // Bloom filter of item keys; nil until a large batch write
+	// sentRecords is the argument of the last call of MerkleTrees.ExpectOverwrites.
+	sentRecords  atomic.Pointer[[]*Prefetched]
 	merkleLeaves *leafIndex
 	chunks       chunkCache // sums of key ranges within large leaves
 	purgeQueue   purgeQueue

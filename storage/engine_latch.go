@@ -18,6 +18,10 @@ type stripe struct {
 	// latch is a lock, implemented as a channel of capacity 1 so that a context can cancel the
 	// wait.
 	latch chan struct{}
+	// releasedAt is the value of readClock when the latch was last released. All stripes share that
+	// clock. See beginRead.
+	releasedAt atomic.Uint64
+	readClock  *atomic.Uint64
 	// lastSyncCommit is the stripe's last commit that requested an fsync; it may not be durable
 	// yet. It is set before the commit is applied, so a reader that sees the write also sees the
 	// commit. Commits finish in log order, so waiting for the last one covers all earlier ones.
@@ -42,9 +46,10 @@ const (
 )
 
 func newStripes() *stripes {
-	s := new(stripes)
+	s, readClock := new(stripes), new(atomic.Uint64)
 	for i := range s {
 		s[i].latch = make(chan struct{}, 1)
+		s[i].readClock = readClock
 	}
 	return s
 }
@@ -78,9 +83,14 @@ func (s *stripes) lock(ctx context.Context, indexes ...int) error {
 
 func (s *stripes) unlock(indexes ...int) {
 	for _, i := range indexes {
+		s[i].releasedAt.Store(s[i].readClock.Load())
 		<-s[i].latch
 	}
 }
+
+// beginRead advances the read clock and returns its value. A read that starts afterward sees all
+// completed changes to a stripe for as long as the stripe's releasedAt is below that value.
+func (s *stripes) beginRead() uint64 { return s[0].readClock.Add(1) }
 
 // sortedStripes returns the distinct stripes of n tokens in the order that lock requires.
 func sortedStripes(n int, token func(int) uint64) []int {

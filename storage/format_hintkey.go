@@ -27,6 +27,8 @@ type Hint struct {
 	QuotaUsedBytes int64
 
 	kind hintKind // whether this node stores the item only on Target's behalf
+	// prefetched is the item's record, or nil. See HintStore.Prefetch.
+	prefetched *Prefetched
 }
 
 // appendHintKey appends a hint's key: 'h', target, since (the hint's creation time), bucket and the

@@ -25,12 +25,17 @@ func (hs *HintStore) Ack(ctx context.Context, acks []HintAck) (acked []bool, err
 	if len(acks) == 0 {
 		return acked, errs
 	}
+	hints := make([]Hint, len(acks))
+	for i := range acks {
+		hints[i] = acks[i].Hint
+	}
+	hs.Prefetch(ctx, hints, maxBatchReadBytes) // reads only the items that may have changed since they were sent
 	indexes := sortedStripes(len(acks), func(i int) uint64 { return acks[i].Hint.Key.Token })
 	err := hs.engine.commitSync(ctx, func() (*inFlightCommit, error) {
 		b := hs.engine.newBatch()
 		seen := make(map[string]*itemUpdate, len(acks))
 		for i := range acks {
-			acked[i], errs[i] = hs.ack(b, seen, &acks[i])
+			acked[i], errs[i] = hs.ack(b, seen, &acks[i], hints[i].prefetched)
 		}
 		if b.Empty() {
 			return nil, b.Close()
@@ -46,9 +51,9 @@ func (hs *HintStore) Ack(ctx context.Context, acks []HintAck) (acked []bool, err
 
 // ack adds the deletion of one delivered hint to b. It returns false if the hint must be kept. The
 // map seen holds the items that the batch has already loaded.
-func (hs *HintStore) ack(b *batch, seen map[string]*itemUpdate, ack *HintAck) (bool, error) {
+func (hs *HintStore) ack(b *batch, seen map[string]*itemUpdate, ack *HintAck, p *Prefetched) (bool, error) {
 	h := &ack.Hint
-	it, err := hs.items.loadForBatch(seen, h.Key, hs.engine.read)
+	it, err := hs.items.loadBypassingCache(seen, h.Key, p, hs.engine.read)
 	if err != nil {
 		return false, err
 	}

@@ -155,25 +155,20 @@ func (hs *HintStore) ItemState(ctx context.Context, h Hint) (causal.State, bool,
 		return causal.State{}, false, err
 	}
 	defer hs.engine.ops.exit()
-	r, c, err := hs.items.readRecord(h.Key, hs.engine.read)
-	readErr := err
 	// A quarantined (corrupt) item still accepts writes from other nodes. Those writes must be
 	// handed off too, so read the record despite the quarantine.
-	if errors.Is(err, errQuarantined) {
-		r, err = hs.items.readRecordAllowQuarantined(AppendKey(nil, h.Key))
-		c = hs.engine.pendingCommit(h.Key)
-	}
+	it, err := hs.items.loadBypassingCache(nil, h.Key, h.prefetched, hs.engine.read)
 	if err == nil {
-		err = c.Wait(ctx)
+		err = hs.engine.pendingCommit(h.Key).Wait(ctx)
 	}
 	if err != nil {
 		return causal.State{}, false, err
 	}
-	if _, isTarget := r.findTarget(h.Target); isTarget {
-		return r.state, true, nil
+	if _, isTarget := it.old.findTarget(h.Target); isTarget {
+		return it.old.state, true, nil
 	}
-	if r.quarantined { // the original hint targets are unknown, so keep the hint
-		return causal.State{}, false, readErr
+	if it.old.quarantined { // the original hint targets are unknown, so keep the hint
+		return causal.State{}, false, &CorruptRecordError{Key: it.dbKey, RecordKind: "item", Err: errQuarantined}
 	}
 	return causal.State{}, false, nil
 }

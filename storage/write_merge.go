@@ -35,6 +35,11 @@ type MergeRequest struct {
 	// Background is set if no client request is known to have caused the merge. A new item then
 	// bypasses the cache, to avoid evicting other items.
 	Background bool
+	// BypassCache keeps the item out of the item cache, unless it is there already.
+	BypassCache bool
+	// Prefetched, if not nil, saves the read of the item unless the item may have changed since. It
+	// requires BypassCache.
+	Prefetched *Prefetched
 	// FromClientBatch is set if the merge is part of a client's batch. A new item then bypasses a
 	// full cache.
 	FromClientBatch bool
@@ -221,7 +226,9 @@ func (s *Store) merge(
 		return false, err
 	}
 	it.processID = m.SenderProcessID
-	it.skipCache = !it.exists && (m.Background || m.FromClientBatch && !s.engine.cache.admitsFromBatch(m.State.Size()))
+	if !m.BypassCache {
+		it.skipCache = !it.exists && (m.Background || m.FromClientBatch && !s.engine.cache.admitsFromBatch(m.State.Size()))
+	}
 	if err := s.acceptor.prepareLinearizableMerge(m); err != nil {
 		return false, err
 	}
@@ -281,6 +288,9 @@ func (s *Store) merge(
 func (s *Store) loadForMerge(
 	seen map[string]*itemUpdate, scratch *itemUpdate, m *MergeRequest, read readFunc,
 ) (*itemUpdate, error) {
+	if m.BypassCache {
+		return s.items.loadBypassingCache(seen, m.Key, m.Prefetched, read)
+	}
 	if seen == nil {
 		if it := s.inferItemWithoutRead(m, scratch); it != nil {
 			return it, nil

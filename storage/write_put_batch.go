@@ -22,8 +22,8 @@ const (
 	// maxGroupedItemBytes limits the stored items that a group of single writes changes. The other
 	// writes would have to wait while a large state crosses the network.
 	maxGroupedItemBytes = 32 << 10
-	// maxSerialLoadTime is how long a group of single writes reads items one after another, which is
-	// cheapest if they are in memory. It then reads the remaining ones in parallel.
+	// maxSerialLoadTime is how long a group of single writes or a prefetch reads items one after another,
+	// which is cheapest if they are in memory. It then reads the remaining ones in parallel.
 	maxSerialLoadTime = 200 * time.Microsecond
 	// maxGroupLatchWait is how long a group of single writes waits for its latches. It holds the earlier
 	// ones meanwhile, so without a limit, one slow disk read would block nearly all of the node's writes.
@@ -159,13 +159,12 @@ func (s *Store) loadItems(puts []PutRequest) []*itemUpdate {
 // loadInParallel loads the items with the given indexes, until their sizes exceed budgetBytes.
 func (s *Store) loadInParallel(items []*itemUpdate, puts []PutRequest, indexes []int, budgetBytes int) {
 	var loadedBytes atomic.Int64
-	workers.ParallelFor(len(indexes), func(n int) {
+	s.engine.readInParallel(len(indexes), func(n int, reader *pointReader) {
 		if loadedBytes.Load() >= int64(budgetBytes) {
 			return
 		}
 		i := indexes[n]
-		reader := pointReader{engine: s.engine, allowSummary: puts[i].likelyReplacesAllVersions()}
-		defer reader.close()
+		reader.allowSummary = puts[i].likelyReplacesAllVersions()
 		if items[i], _ = s.items.load(puts[i].Key, reader.read); items[i] != nil {
 			loadedBytes.Add(int64(items[i].old.state.Size()))
 		}

@@ -9,13 +9,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -311,18 +309,9 @@ func TestPutBatchOnFullDisk(t *testing.T) {
 
 func TestGroupReadsItemsInParallel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const readTime, size = time.Millisecond, 20
-		var slow atomic.Bool
-		var inFlight, peak atomic.Uint64
-		fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if op.Kind == errorfs.OpFileReadAt && slow.Load() {
-				storeMax(&peak, inFlight.Add(1))
-				time.Sleep(readTime)
-				inFlight.Add(^uint64(0))
-			}
-			return nil
-		}))
-		s := openTestStore(t, fs, withItemCache(-1))
+		const size = 20
+		var disk slowReads
+		s := openTestStore(t, disk.newFS(), withItemCache(-1))
 		value := make([]byte, 3<<10)
 		for i := range 20 { // spreads the items of the group over many blocks
 			puts := s.newPuts(fmt.Sprint("k", i, "-"), size, "")
@@ -334,8 +323,8 @@ func TestGroupReadsItemsInParallel(t *testing.T) {
 		}
 		must(t, dbOf(s.engine).Flush())
 		s.get(t, testKey("k1-0", "")) // opens the files
-		slow.Store(true)
-		defer slow.Store(false)
+		disk.enabled.Store(true)
+		defer disk.enabled.Store(false)
 		puts := s.newPuts("k2-", size, "new")
 		for i := range puts {
 			puts[i].FromClientBatch = false
@@ -345,7 +334,7 @@ func TestGroupReadsItemsInParallel(t *testing.T) {
 				t.Fatalf("a put missed the stored version: %s", describeVersions(r.State))
 			}
 		}
-		if n := peak.Load(); n < size/4 {
+		if n := disk.peak.Load(); n < size/4 {
 			t.Errorf("a group of %d writes had at most %d disk reads in flight", size, n)
 		}
 	})

@@ -253,13 +253,14 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 			Key: StorageKey(req.Item), Policy: req.Policy, State: req.State, FallbackFor: storage.NodeID(req.HintFor),
 			Group: req.Group, NewWriteTimestamp: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch,
 			SenderProcessID: from, PredecessorHashes: req.PredecessorHashes, FromHint: req.FromHint,
-			Class: writeClass(&req),
+			Class: writeClass(&req), BypassCache: req.FromHint,
 		})
 		reqIndex = append(reqIndex, i)
 		if req.Policy == causal.Counter && hasManyCounterWriters(req.State) {
 			r.scheduleEarlyWatermarkRound(StorageKey(req.Item), req.Group)
 		}
 	}
+	r.store.Prefetch(ctx, merges)
 	errs, commit := r.store.StartMerge(ctx, merges)
 	commit.OnDone(func(err error) {
 		for i := range errs {
