@@ -111,22 +111,32 @@ func (v corruptingStore) Get(ctx context.Context, k storage.Key) (causal.State, 
 	return v.Store.Get(ctx, k)
 }
 
-// Both the initiator and the responder skip an item that becomes corrupt after it is listed.
+// The initiator skips an item that becomes corrupt after it is listed. It reads an item again only if
+// both sides have changed it.
 func TestCorruptAfterListing(t *testing.T) {
 	p := newReplicaPair(t)
 	k, other := itemKey(bucketA, "a", "1"), itemKey(bucketA, "a", "2")
 	p.put(k, p.newState("v"), 0)
+	p.put(k, p.newState("sibling"), 1)
 	p.put(other, p.newState("v"), 0)
-	corrupting := corruptingStore{p.stores[0], storage.AppendKey(nil, k)}
-	p.opts.Store = corrupting
+	p.opts.Store = corruptingStore{p.stores[0], storage.AppendKey(nil, k)}
 	if report := p.sync(); report.Pushed != 1 {
-		t.Errorf("initiator: %+v", report)
+		t.Errorf("%+v", report)
 	}
+}
+
+// The responder skips a corrupt item, and says so.
+func TestResponderReportsCorruptItem(t *testing.T) {
+	p := newReplicaPair(t)
+	k, other := itemKey(bucketA, "a", "1"), itemKey(bucketA, "a", "2")
+	p.put(k, p.newState("v"), 1)
+	p.put(other, p.newState("v"), 1)
+	p.must(p.stores[1].FaultInjector().InjectCorruption(t.Context(), k))
 	leaf := uint32(storage.LeafOf(k.Token))
-	answer, err := Responder{Store: corrupting, Plan: p.plan}.CompareItems(t.Context(), &pb.CompareItems{
+	answer, err := Responder{Store: p.stores[1], Plan: p.plan}.CompareItems(t.Context(), &pb.CompareItems{
 		N: 3, Partition: uint32(k.Token >> (64 - partitionBits)), FirstLeaf: leaf, LastLeaf: leaf,
 	})
-	if err != nil || len(answer.Items) != 1 || len(answer.Lacks) != 0 {
-		t.Errorf("responder: %+v, %v", answer, err)
+	if err != nil || len(answer.Items) != 1 || len(answer.Lacks) != 0 || !answer.Damaged {
+		t.Errorf("%+v, %v", answer, err)
 	}
 }

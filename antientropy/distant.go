@@ -12,7 +12,6 @@ import (
 // These limits apply to a session with a distant peer. maxBatchBytes still limits each batch.
 const (
 	maxParallelPartitions = 16
-	maxDistantBatchItems  = 512
 	maxPushesInFlight     = 2048 // items, for all partitions together
 )
 
@@ -27,7 +26,7 @@ func (sess *session) pushBatchItems() int {
 	if sess.parallel == nil {
 		return maxBatchItems
 	}
-	return min(maxDistantBatchItems, maxPushesInFlight/sess.parallel.numWorkers)
+	return min(maxBatchItems, maxPushesInFlight/sess.parallel.numWorkers)
 }
 
 // skipStreamedPartitions returns the differing partitions that the session should sync now. A background

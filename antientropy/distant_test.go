@@ -23,7 +23,7 @@ func (distantPair) IsDistant(ring.NodeID) bool { return true }
 
 func (p distantPair) Call(ctx context.Context, _ ring.NodeID, _ uint64, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	time.Sleep(time.Second)
-	return respond(ctx, Responder{Store: p.stores[1], Plan: p.plan, StaleHandler: p, Distant: true}, req)
+	return respond(ctx, Responder{Store: p.stores[1], Plan: p.plan, StaleHandler: p}, req)
 }
 
 func (p distantPair) Push(ctx context.Context, _ ring.NodeID, items []storage.MergeRequest) []error {

@@ -103,7 +103,7 @@ func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.Compar
 	for _, item := range items {
 		record(item.key)
 	}
-	for _, key := range keysMissingOnPeer(local, resp) {
-		record(key)
+	for _, item := range itemsMissingOnPeer(local, resp) {
+		record(item.Key)
 	}
 }

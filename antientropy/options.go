@@ -46,7 +46,7 @@ const (
 	// maxBatchBytes and maxBatchItems keep batches of item states small, so that the batches do not
 	// noticeably delay client requests.
 	maxBatchBytes = 256 << 10 // a larger state is still sent
-	maxBatchItems = 32        // states per batch
+	maxBatchItems = 512       // states per batch
 )
 
 // Store is the subset of *storage.Store that anti-entropy uses.

@@ -32,7 +32,7 @@ type difference struct {
 
 // worthDividing reports whether much of the range may be equal on both replicas.
 func (d difference) worthDividing(maxChunkItems int64) bool {
-	if !d.local.known || !d.remote.known || d.remote.Items < d.local.Items/2 {
+	if !d.local.known || !d.remote.known || min(d.local.Items, d.remote.Items) < max(d.local.Items, d.remote.Items)/2 {
 		return false
 	}
 	return !d.IsWholeLeaf() || d.local.Items > maxChunkItems

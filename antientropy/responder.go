@@ -19,9 +19,7 @@ var ErrInvalidMessage = errors.New("antientropy: invalid message")
 
 // Responder handles the requests of an anti-entropy session that another owner initiated.
 type Responder struct {
-	// Distant allows more items per reply, because the initiator is far away.
-	Distant bool
-	Store   Store
+	Store Store
 	// Plan lists the buckets and partitions that both nodes own at the request's epoch.
 	Plan         SyncPlan
 	StaleHandler StaleReplicaHandler // notified if a local replica may have missed a delete
@@ -132,68 +130,63 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 	if reply.Damaged, err = a.Store.MerkleTrees().HasQuarantinedItems(shared.Buckets, first, last); err != nil {
 		return nil, err
 	}
-	size, maxItems := 0, maxBatchItems
-	if a.Distant {
-		maxItems = maxDistantBatchItems
+	if err := a.addDifferingItems(ctx, shared, req, local, peerHashes, reply); err != nil {
+		return nil, err
 	}
+	reply.Lacks = missingHashes(req.GetHashes(), peerHashes)
+	return reply, nil
+}
+
+// addDifferingItems scans the requested items until the reply is full. It adds those to the reply whose
+// hashes are not in peerHashes, and marks the hashes of the others. watermarks predate the call.
+func (a Responder) addDifferingItems(
+	ctx context.Context, shared SharedReplicationGroup, req *pb.CompareItems, watermarks storage.Watermarks,
+	peerHashes map[uint64]bool, reply *pb.CompareItemsReply,
+) error {
+	maxItems := maxBatchItems
 	if req.GetKeysOnly() {
 		maxItems = MaxHashesPerPage
 	}
-	ignored := 0
-	for after := req.After; ; {
-		items, more, skipped, err := a.Store.MerkleTrees().LeafItemsThrough(ctx, shared.Buckets, first, last,
-			after, req.Through, MaxHashesPerPage)
-		if err != nil {
-			return nil, err
-		}
-		// If a corrupt item was skipped, tell the initiator, which must not treat the item as
-		// absent.
-		reply.Damaged = reply.Damaged || skipped
-		for _, item := range items {
-			if _, same := peerHashes[item.Hash]; same {
-				peerHashes[item.Hash] = true
-				continue
-			}
-			if req.GetKeysOnly() && ignored < maxIgnoredPerRequest {
-				same, err := a.matchesAfterPurge(ctx, shared, item, causal.HLC(req.GetFloor()), peerHashes)
-				if err != nil {
-					return nil, err
-				}
-				if same {
-					ignored++
-					continue
-				}
-			}
-			if size >= maxBatchBytes || len(reply.Items) >= maxItems {
-				reply.Lacks = missingHashes(req.GetHashes(), peerHashes)
-				return reply, nil
-			}
-			compared := &pb.ComparedItem{Key: item.Key}
-			if !req.GetKeysOnly() {
-				state, err := readState(ctx, a.Store, shared.Group, item.Key)
-				if isCorrupt(err) {
-					reply.Damaged = true // the item became corrupt after it was listed
-					continue
-				}
-				if err != nil {
-					return nil, err
-				}
-				compared.State = causal.AppendState(nil, state)
-			}
-			size += len(compared.Key) + len(compared.State)
-			reply.Items = append(reply.Items, compared)
-			if size >= maxBatchBytes || len(reply.Items) >= maxItems {
-				reply.Through = item.Key
-			}
-		}
-		if !more {
-			break
-		}
-		after = items[len(items)-1].Key
+	scan := storage.LeafScan{
+		Buckets: shared.Buckets, First: int(req.GetFirstLeaf()), Last: int(req.GetLastLeaf()),
+		After: req.After, Through: req.Through,
 	}
-	reply.Through = nil // no resume key, because the reply covers the whole requested key range
-	reply.Lacks = missingHashes(req.GetHashes(), peerHashes)
-	return reply, nil
+	var sent []*storage.Prefetched
+	size, ignored := 0, 0
+	skipped, err := a.Store.MerkleTrees().Scan(ctx, scan, func(item *storage.ScannedItem) (bool, error) {
+		if _, same := peerHashes[item.Hash]; same {
+			peerHashes[item.Hash] = true
+			return true, nil
+		}
+		if req.GetKeysOnly() && ignored < maxIgnoredPerRequest {
+			same, err := a.matchesAfterPurge(ctx, shared, item.Clone(false), causal.HLC(req.GetFloor()), peerHashes)
+			if same || err != nil {
+				ignored++
+				return true, err
+			}
+		}
+		// An initiator that has items may have a newer state of this one, and will then push it.
+		keepRecord := !req.GetKeysOnly() && len(peerHashes) > 0 && item.RecordBytes() <= maxBatchBytes
+		clone := item.Clone(keepRecord)
+		if keepRecord {
+			sent = append(sent, clone.Record)
+		}
+		compared := &pb.ComparedItem{Key: clone.Key}
+		if !req.GetKeysOnly() {
+			state := storage.WithWatermarks(watermarks, a.Store.WatermarksFor(shared.Group, item.Token()), item.State())
+			compared.State = causal.AppendState(make([]byte, 0, state.Size()), state)
+		}
+		reply.Items = append(reply.Items, compared)
+		size += len(compared.Key) + len(compared.State)
+		if size >= maxBatchBytes || len(reply.Items) >= maxItems {
+			reply.Through = compared.Key
+		}
+		return reply.Through == nil, nil
+	})
+	// If a corrupt item was skipped, tell the initiator, which must not treat the item as absent.
+	reply.Damaged = reply.Damaged || skipped
+	a.Store.MerkleTrees().ExpectOverwrites(sent)
+	return err
 }
 
 // missingHashes returns the peer's item hashes that matched no local item. found[h] is true if hash
@@ -268,18 +261,6 @@ func decodeWatermarks(req interface {
 }) causal.State {
 	lowWatermark := causal.HLC(req.GetFloor())
 	return causal.State{Floor: lowWatermark, PurgeLevel: min(causal.HLC(req.GetPurgeLevel()), lowWatermark)}
-}
-
-// readState reads the item with the given encoded key and attaches its partition's watermarks. It
-// blocks until the returned state is durable.
-func readState(ctx context.Context, s Store, group int, key []byte) (causal.State, error) {
-	k, err := decodeKey(key)
-	if err != nil {
-		return causal.State{}, err
-	}
-	before := s.WatermarksFor(group, k.Token)
-	state, err := s.Get(ctx, k)
-	return storage.WithWatermarks(before, s.WatermarksFor(group, k.Token), state), err
 }
 
 // isCorrupt reports whether err indicates an unreadable item. Such an item must not be treated as

@@ -237,7 +237,7 @@ func (r *Runner) runSession(
 	defer permit.Release()
 	sess := &session{
 		opts: &r.opts, concurrencySlot: permit, peer: id, plan: r.opts.Planner.Plan(id), scope: scope,
-		partitionStartOffset: r.random(), isScheduled: scheduled,
+		orderSeed: r.random(), isScheduled: scheduled, pageItems: MaxHashesPerPage,
 		CompareResponse: new(pb.CompareResponse),
 	}
 	sess.paceAsRebuild()

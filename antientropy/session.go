@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 
 	"github.com/starling-db/starling/causal"
@@ -75,10 +76,12 @@ type session struct {
 	peer            ring.NodeID
 	plan            SyncPlan // all buckets and partitions that both nodes own
 	scope           Scope    // the part of the plan that this session compares
-	// partitionStartOffset is a random number that selects which differing partition is repaired first. If
-	// several nodes repair the same replica, they therefore start at different partitions.
-	partitionStartOffset uint64
-	currentPartition     int // the partition being compared
+	// orderSeed shuffles the differing partitions, so that nodes that repair the same replica rarely
+	// work on the same one. In a common order, one would catch up with the other, and both would then
+	// read and send every item.
+	orderSeed        uint64
+	currentPartition int // the partition being compared
+	pageItems        int // the limit on the items of the next page; see nextPageItems
 	// canCompareRanges is true if the peer supports CompareRanges and knows the same buckets.
 	canCompareRanges bool
 	// parallel is set if this value is one of several workers of a session.
@@ -149,8 +152,8 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedReplicatio
 	if len(differ) == 0 {
 		return nil
 	}
-	start := sess.partitionStartOffset % uint64(len(differ))
-	differ = slices.Concat(differ[start:], differ[:start])
+	order := rand.New(rand.NewPCG(sess.orderSeed, 0))
+	order.Shuffle(len(differ), func(i, j int) { differ[i], differ[j] = differ[j], differ[i] })
 	if !sess.scope.DryRun && sess.opts.Members.IsDistant(sess.peer) {
 		differ = sess.syncInParallel(ctx, shared, differ)
 	}
@@ -262,8 +265,9 @@ func (sess *session) syncItems(
 		if err := sess.yieldToForeground(ctx); err != nil {
 			return false, err
 		}
-		local, more, _, err := sess.opts.Store.MerkleTrees().LeafItemsThrough(ctx, shared.Buckets, first, last,
-			after, through, MaxHashesPerPage)
+		local, more, err := sess.listPage(ctx, storage.LeafScan{
+			Buckets: shared.Buckets, First: first, Last: last, After: after, Through: through,
+		})
 		if err != nil {
 			return false, err
 		}
@@ -283,6 +287,7 @@ func (sess *session) syncItems(
 			return false, err
 		}
 		sess.Items += uint64(len(local))
+		sess.pageItems = nextPageItems(sess.pageItems, local, resp)
 		differed = differed || len(items) > 0 || len(resp.GetLacks()) > 0
 		if sess.scope.DryRun {
 			resp, err = sess.reportPage(ctx, shared, page, local, resp, items)
@@ -336,17 +341,6 @@ func (sess *session) correctLeafHashes(ctx context.Context, shared SharedReplica
 type remoteItem struct {
 	key   []byte // encoded as in storage.LeafItem
 	state causal.State
-}
-
-// stateOf returns the state of the item with the given key, or an empty state. items must be sorted.
-func stateOf(items []remoteItem, key []byte) causal.State {
-	i, found := slices.BinarySearchFunc(items, key, func(item remoteItem, key []byte) int {
-		return bytes.Compare(item.key, key)
-	})
-	if !found {
-		return causal.State{}
-	}
-	return items[i].state
 }
 
 // fetchItems sends a page of item hashes to the peer and returns the peer's differing items. It
@@ -421,113 +415,6 @@ func (s SharedReplicationGroup) policy(bucket uint64) (causal.Policy, bool) {
 		}
 	}
 	return 0, false
-}
-
-// newMerge returns a request to merge state s into the item with the given key.
-func (sess *session) newMerge(shared SharedReplicationGroup, key []byte, s causal.State) storage.MergeRequest {
-	k, _ := decodeKey(key) // the key is local or was validated by fetchItems
-	policy, _ := shared.policy(k.Bucket)
-	return storage.MergeRequest{Key: k, Policy: policy, State: s, Group: shared.Group, Sync: true,
-		Epoch: sess.plan.Epoch}
-}
-
-// reconcile merges the fetched items locally and pushes the items that the peer lacks.
-func (sess *session) reconcile(
-	ctx context.Context, shared SharedReplicationGroup, watermarks storage.Watermarks, local []storage.LeafItem,
-	resp *pb.CompareItemsReply, items []remoteItem,
-) error {
-	remote := make(map[string]causal.Digest, len(items))
-	var merges []storage.MergeRequest
-	size := 0
-	for _, item := range items {
-		merges = append(merges, sess.newMerge(shared, item.key, item.state))
-		remote[string(item.key)] = item.state.Digest()
-		size += item.state.Size()
-	}
-	missing, peerWatermarks := keysMissingOnPeer(local, resp), decodeWatermarks(resp)
-	if peerWatermarks.PurgeLevel > watermarks.LowWatermark {
-		if !watermarks.Rebuilding {
-			sess.opts.StaleHandler.OnStaleReplica(GroupPartition{shared.Group, sess.currentPartition},
-				peerWatermarks.PurgeLevel)
-		}
-		// The peer may lack an item because the item was deleted and the peer has purged the
-		// tombstone. Merge an empty state that carries the peer's watermarks, which drops the
-		// deleted versions locally.
-		for _, key := range missing {
-			if _, sent := remote[string(key)]; !sent && !resp.GetDamaged() {
-				merges = append(merges, sess.newMerge(shared, key, peerWatermarks))
-			}
-		}
-	}
-	if err := sess.throttle(ctx, size); err != nil {
-		return err
-	}
-	// A local merge failure does not prevent pushing the items that the peer lacks.
-	var localErr error
-	for i, err := range sess.opts.Store.Merge(ctx, merges) {
-		counter := &sess.Fetched
-		if i >= len(items) {
-			counter = new(uint64)
-		}
-		if err := sess.recordMerge(err, counter, "here"); err != nil && localErr == nil {
-			localErr = err
-		}
-	}
-	// If the local tombstone GC threshold (PurgeLevel) exceeds the peer's low watermark (Floor),
-	// the peer may have missed a delete whose tombstone this node has purged. Push the local state
-	// of the fetched items, so that the peer drops the deleted versions.
-	if outgoingWatermarks(watermarks).PurgeLevel > peerWatermarks.Floor {
-		for _, item := range items {
-			if !slices.ContainsFunc(missing, func(key []byte) bool { return bytes.Equal(key, item.key) }) {
-				missing = append(missing, item.key)
-			}
-		}
-	}
-	var push []storage.MergeRequest
-	size = 0
-	for _, key := range missing {
-		state, err := readState(ctx, sess.opts.Store, shared.Group, key)
-		if isCorrupt(err) {
-			continue // the item became corrupt after it was listed
-		}
-		if err != nil {
-			return err
-		}
-		if d, sent := remote[string(key)]; sent && d == state.Digest() || !sent && len(state.Versions) == 0 {
-			continue // the item is gone or now equals the peer's state
-		}
-		if sess.opts.Members.IsDiskFull(sess.peer) && state.Grows(stateOf(items, key)) {
-			sess.Refused++ // sending the item would end the session before the deletes that follow it
-			sess.markPartitionUnresolved()
-			continue
-		}
-		if len(push) == sess.pushBatchItems() || size > 0 && size+state.Size() > maxBatchBytes {
-			if err := sess.push(ctx, push, size); err != nil {
-				return err
-			}
-			push, size = nil, 0
-			if err := sess.yieldToForeground(ctx); err != nil {
-				return err
-			}
-		}
-		push, size = append(push, sess.newMerge(shared, key, state)), size+state.Size()
-	}
-	return errors.Join(sess.push(ctx, push, size), localErr)
-}
-
-// keysMissingOnPeer returns the keys of the local items that are missing or different on the peer.
-// It omits keys after resp.Through, because a later page will compare them.
-func keysMissingOnPeer(local []storage.LeafItem, resp *pb.CompareItemsReply) (keys [][]byte) {
-	missing := make(map[uint64]bool, len(resp.GetLacks()))
-	for _, h := range resp.GetLacks() {
-		missing[h] = true
-	}
-	for _, item := range local {
-		if missing[item.Hash] && (resp.Through == nil || bytes.Compare(item.Key, resp.Through) <= 0) {
-			keys = append(keys, item.Key)
-		}
-	}
-	return keys
 }
 
 // push sends items to the peer, which merges them. Their total size in bytes is charged to the

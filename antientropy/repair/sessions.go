@@ -192,8 +192,7 @@ func (s *Sessions) HandleSessionRequest(
 
 // respond answers a peer's request to compare Merkle roots, inner tree nodes, key ranges or items.
 func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from),
-		StaleHandler: s.opts.Watermarks, Distant: s.opts.Members.IsDistant(from)}
+	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from), StaleHandler: s.opts.Watermarks}
 	switch body := m.GetBody().(type) {
 	case *pb.PeerRequest_CompareRoots:
 		reply, err := responder.CompareRoots(body.CompareRoots)

@@ -81,6 +81,9 @@ const (
 	// FeatureOffers means that a node answers pb.OfferState and pb.ReadRangeHashes.
 	FeatureOffers = FeatureLossRecords
 
+	// FeatureRepairBatches means that a node merges a pb.WriteBatch without timestamps like a pb.Handoff.
+	FeatureRepairBatches = FeatureLossRecords
+
 	// FeatureQuotas allows size quotas for buckets and rate quotas for users.
 	FeatureQuotas = FeatureLossRecords
 

@@ -174,7 +174,9 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 		req.Fail(rpcerr.ToPeer(err))
 		return
 	}
-	s.lastWriteNanos.Store(time.Now().UnixNano())
+	if !isRepair(m) {
+		s.lastWriteNanos.Store(time.Now().UnixNano())
+	}
 	scope := coordinator.BatchSettings{
 		Bucket: m.GetBucketId(), Group: int(m.GetN()), Epoch: req.Message.GetEpoch(),
 		Policy: metadata.PolicyFromProto(m.GetConflict()), Sync: m.GetDurability() != pb.Durability_DURABILITY_MEMORY,
@@ -230,10 +232,14 @@ func (s *Service) decodeBatchMerge(
 	return storage.MergeRequest{
 		Key: StorageKey(w.Item), Policy: scope.Policy, State: w.State, Group: scope.Group,
 		PredecessorHashes: w.PredecessorHashes,
-		NewWriteTimestamp: causal.HLC(m.Timestamps[i]), FromClientBatch: !m.GetSingleWrites(),
+		NewWriteTimestamp: causal.HLC(m.Timestamps[i]), FromClientBatch: !m.GetSingleWrites() && !isRepair(m),
+		FromHint: isRepair(m), BypassCache: isRepair(m),
 		Sync: scope.Sync, Epoch: scope.Epoch,
 	}, true
 }
+
+// isRepair reports whether anti-entropy sent a batch, whose items are then merged like a Handoff.
+func isRepair(m *pb.WriteBatch) bool { return len(m.Timestamps) > 0 && m.Timestamps[0] == 0 }
 
 // checkBatchLengths validates the lengths of the repeated fields of a batch with n items.
 func checkBatchLengths(n int, others ...int) error {
