@@ -181,3 +181,19 @@ func TestWriteAfterListingSurvives(t *testing.T) {
 		}
 	}
 }
+
+func TestScheduledSessionSkipsRunningRebuild(t *testing.T) {
+	p := newReplicaPair(t)
+	_, current := p.newVersions(rebuildLoad{10, 16, 1}, true)
+	p.must(p.stores[1].Merge(t.Context(), current)...)
+	p.must(p.stores[0].WatermarkStore().Set(t.Context(), partitionBits, []storage.Watermarks{{Group: 3, Rebuilding: true}}))
+	r := New(p.opts)
+	endPass := r.BeginRebuildPass()
+	p.must(r.runScheduled(t.Context(), responderID))
+	if n := r.Stats().FetchedItems; n != 0 {
+		t.Errorf("fetched %d items during a pass of the rebuild", n)
+	}
+	endPass()
+	p.must(r.runScheduled(t.Context(), responderID))
+	p.requireEqual()
+}

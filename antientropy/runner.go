@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/starling-db/starling/internal/workers"
@@ -19,7 +20,8 @@ var ErrNothingShared = errors.New("antientropy: the two nodes own no partitions 
 // Runner initiates anti-entropy sessions, on a schedule and on demand. Create it with New and start
 // the schedule with Run.
 type Runner struct {
-	opts Options
+	opts             Options
+	numRebuildPasses atomic.Int32 // see BeginRebuildPass
 
 	mu    sync.Mutex
 	peers map[ring.NodeID]*peerSchedule // bounded by the cluster size
@@ -109,8 +111,11 @@ func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
 	// The interval has 5% jitter, so the session ran at least 95% (19/20) of an interval ago.
 	// Looking back any further could count that session's own syncs as recent.
 	since := r.opts.Now().Add(-r.opts.Interval * 19 / 20)
-	for _, shared := range r.opts.Planner.Plan(id).Groups {
-		unsynced := r.partitionsUnsyncedSince(id, shared, since)
+	plan := r.opts.Planner.Plan(id)
+	for _, shared := range plan.Groups {
+		unsynced := slices.DeleteFunc(r.partitionsUnsyncedSince(id, shared, since), func(p int) bool {
+			return r.isLeftToRebuild(plan, shared.Group, p)
+		})
 		if len(unsynced) == 0 {
 			continue
 		}

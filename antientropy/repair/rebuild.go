@@ -55,6 +55,7 @@ func (b *Rebuilder) Run(ctx context.Context) {
 // Rebuild makes one pass over the rebuilding replicas. It syncs each replica with every reachable
 // owner that the replica has not yet synced with. It then finishes the rebuilds that are complete.
 func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
+	defer b.sessions.runner.BeginRebuildPass()()
 	epoch := b.opts.Metadata.Epoch()
 	if bits := watermark.PartitionBits(epoch); r.ByPartition == nil || bits != r.PartitionBits {
 		r.PartitionBits, r.ByPartition = bits, make(map[antientropy.GroupPartition]*antientropy.Rebuild)

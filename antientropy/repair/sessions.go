@@ -198,7 +198,8 @@ func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequ
 		reply, err := responder.CompareRoots(body.CompareRoots)
 		if err == nil {
 			group, differ := int(body.CompareRoots.GetN()), antientropy.ToInts(reply.Differ)
-			reply.Streaming = antientropy.ToUint32s(s.opts.Streams.StreamingFromAfar(group, differ))
+			rebuilt := s.runner.LeftToRebuild(responder.Plan, group, differ)
+			reply.Streaming = antientropy.ToUint32s(append(rebuilt, s.opts.Streams.StreamingFromAfar(group, differ)...))
 		}
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareRoots{CompareRoots: reply}}, err
 	case *pb.PeerRequest_CompareNodes:
