@@ -80,8 +80,10 @@ type ScannedItem struct {
 	LeafItem
 	dbKey, value []byte
 	state        causal.State
-	readAt       uint64     // see Prefetched
-	exposed      pageReader // tracks the stripes of the states that were taken
+	engine       *engine
+	readAt       uint64 // see Prefetched
+	// pendingCommits make the states durable that State has returned.
+	pendingCommits []*inFlightCommit
 }
 
 // Token returns the item's position on the ring.
@@ -92,7 +94,10 @@ func (it *ScannedItem) RecordBytes() int { return len(it.dbKey) + len(it.value) 
 
 // State returns the item's state, which is durable once Scan has returned without an error.
 func (it *ScannedItem) State() causal.State {
-	it.exposed.noteStripe(it.dbKey)
+	c := it.engine.stripes[stripeIndex(it.Token())].lastSyncCommit.Load()
+	if n := len(it.pendingCommits); c != nil && (n == 0 || it.pendingCommits[n-1] != c) {
+		it.pendingCommits = append(it.pendingCommits, c)
+	}
 	return it.state
 }
 
@@ -103,7 +108,7 @@ func (it *ScannedItem) Clone(withRecord bool) LeafItem {
 	}
 	block := newCacheEntry(it.dbKey, it.value, causal.Digest{})
 	p := &Prefetched{
-		engine: it.exposed.engine, readAt: it.readAt, dbKey: slices.Clip(block.key()), value: block.value(),
+		engine: it.engine, readAt: it.readAt, dbKey: slices.Clip(block.key()), value: block.value(),
 		size: len(it.value),
 	}
 	return LeafItem{Key: p.dbKey[1:], Hash: it.Hash, Record: p}
@@ -119,7 +124,7 @@ func (mt *MerkleTrees) Scan(
 		return false, err
 	}
 	defer e.ops.exit()
-	item := &ScannedItem{readAt: e.stripes.beginRead(), exposed: pageReader{engine: e}}
+	item := &ScannedItem{engine: e, readAt: e.stripes.beginRead()}
 	more := true
 	visitRecord := func(key, value []byte) (bool, error) {
 		r, err := decodeRecord(key, value)
@@ -145,5 +150,10 @@ func (mt *MerkleTrees) Scan(
 			return damaged, err
 		}
 	}
-	return damaged, item.exposed.awaitCommits(ctx)
+	for _, c := range item.pendingCommits {
+		if err := e.awaitCommit(ctx, c); err != nil {
+			return damaged, err
+		}
+	}
+	return damaged, e.Err()
 }

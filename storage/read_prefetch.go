@@ -157,11 +157,11 @@ func (e *engine) fillSlots(ctx context.Context, slots []*prefetchSlot, maxBytes 
 		fill(slots[0], &reader)
 	}
 	reader.close()
-	e.readInParallel(len(slots), func(i int, r *pointReader) { fill(slots[i], r) })
+	readInParallel(e, len(slots), func(i int, r *pointReader) { fill(slots[i], r) })
 }
 
 // readInParallel calls read concurrently for each i in [0, n), each time with a new reader.
-func (e *engine) readInParallel(n int, read func(i int, r *pointReader)) {
+func readInParallel(e *engine, n int, read func(i int, r *pointReader)) {
 	workers.ParallelFor(n, func(i int) {
 		reader := pointReader{engine: e}
 		defer reader.close()

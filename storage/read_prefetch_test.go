@@ -270,3 +270,24 @@ func TestBypassKeepsCachedItem(t *testing.T) {
 		t.Errorf("cached: %t, with the values %q", cached, joinedValues(state))
 	}
 }
+
+// A peer must not receive a state that a power loss could still undo.
+func TestListedStatesWaitForDurability(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("p", "")
+	s.put(t, k, s.newWrite("v"))
+	errSync := errors.New("the fsync failed")
+	failed := &inFlightCommit{done: make(chan struct{})}
+	failed.finish(errSync)
+	s.engine.stripes[stripeIndex(k.Token)].lastSyncCommit.Store(failed)
+	var listed LeafItem
+	scan := LeafScan{Buckets: []uint64{k.Bucket}, Last: LeafCount - 1}
+	_, scanErr := s.MerkleTrees().Scan(t.Context(), scan, func(item *ScannedItem) (bool, error) {
+		listed = item.Clone(true)
+		wantValues(t, item.State(), "v")
+		return true, nil
+	})
+	if _, err := listed.Record.State(t.Context()); !errors.Is(scanErr, errSync) || !errors.Is(err, errSync) {
+		t.Errorf("the scan returned %v and the listed record %v, want the result of the commit", scanErr, err)
+	}
+}

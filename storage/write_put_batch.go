@@ -159,7 +159,7 @@ func (s *Store) loadItems(puts []PutRequest) []*itemUpdate {
 // loadInParallel loads the items with the given indexes, until their sizes exceed budgetBytes.
 func (s *Store) loadInParallel(items []*itemUpdate, puts []PutRequest, indexes []int, budgetBytes int) {
 	var loadedBytes atomic.Int64
-	s.engine.readInParallel(len(indexes), func(n int, reader *pointReader) {
+	readInParallel(s.engine, len(indexes), func(n int, reader *pointReader) {
 		if loadedBytes.Load() >= int64(budgetBytes) {
 			return
 		}
