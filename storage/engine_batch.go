@@ -23,6 +23,7 @@ type batch struct {
 	segmentLogLocked      bool            // the caller already holds BackupChangeLog.mu for reading
 	hasHintsOrQuarantine  bool            // a written record has hints or is quarantined
 	hasIndexedItems       bool            // a written record belongs to a bucket with a secondary index
+	largestRecordBytes    int             // the size of the largest written item record
 	promiseChanges        []promiseChange // updates to the Bloom filter of Paxos promises
 	summaryChanges        []summaryChange // updates to the value-less copies of large records
 	purgeChanges          []purgeChange   // updates to the purge queue

@@ -24,10 +24,14 @@ import (
 // earlier writes, which the ingested Merkle leaves count.
 //
 // Records that have hints, are quarantined or belong to an indexed bucket always go through the log,
-// as do watermarks and metadata.
+// as do watermarks and metadata. So do large records: Pebble moves values to blob files when it flushes
+// them, but leaves ingested values in their SSTables, where every seek to a key loads its whole value.
 
 // minIngestBytes is the smallest batch that justifies the extra fsyncs and files of an ingestion.
 const minIngestBytes = 128 << 10
+
+// maxIngestedRecordBytes is the size of the largest record that an ingested batch may contain.
+const maxIngestedRecordBytes = 32 << 10
 
 // ingestFilePrefix starts the names of SSTables that await ingestion. They are created in the
 // database directory, where a crash can leave them behind.
@@ -35,10 +39,13 @@ const ingestFilePrefix = "new-"
 
 func isIngestFile(name string) bool { return strings.HasPrefix(name, ingestFilePrefix) }
 
-// canIngest reports whether b can be ingested: it must be large enough, and contain only items with
-// strictly ascending keys.
+// canIngest reports whether b can be ingested: it must be large enough, and contain only small items
+// with strictly ascending keys.
 func (b *batch) canIngest() bool {
-	if b.Len() < minIngestBytes || b.hasHintsOrQuarantine || b.hasIndexedItems || int(b.Count()) != len(b.recordChanges) {
+	if b.Len() < minIngestBytes || b.largestRecordBytes > maxIngestedRecordBytes {
+		return false
+	}
+	if b.hasHintsOrQuarantine || b.hasIndexedItems || int(b.Count()) != len(b.recordChanges) {
 		return false
 	}
 	for i := 1; i < len(b.recordChanges); i++ {
@@ -60,6 +67,7 @@ func (e *engine) ingest(b *batch) error {
 	if err != nil {
 		return e.fail(fmt.Errorf("failed to ingest SSTables: %w", err))
 	}
+	b.releaseLists()
 	_ = b.Close()
 	return e.Err()
 }

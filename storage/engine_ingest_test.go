@@ -361,3 +361,23 @@ func TestIngestOnFailingDisk(t *testing.T) {
 		t.Errorf("the merge failed %d times: too few to prove anything", failed)
 	}
 }
+
+// Large values of a bulk merge reach blob files, so an iteration over the keys does not load them.
+func TestBulkMergeSeparatesLargeValues(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	merges := newBulkMergeRequests(t, s)
+	const numLarge, size = 8, 2 * maxIngestedRecordBytes
+	for i := range numLarge {
+		merges[10*i].State = s.remoteState(t, strings.Repeat("v", size))
+	}
+	s.bulkMerge(t, merges)
+	must(t, dbOf(s.engine).Flush())
+	before := s.Metrics().BytesRead
+	must(t, s.engine.forEachValueSize(itemKeysStart, itemKeysEnd, func([]byte, int) (bool, error) { return true, nil }))
+	if read := s.Metrics().BytesRead - before; read >= size {
+		t.Errorf("an iteration over the keys read %d bytes", read)
+	}
+	if got := dbOf(s.engine).Metrics().BlobFiles.ValueSize; got < numLarge*size {
+		t.Errorf("blob files hold %d bytes of values, want at least %d", got, numLarge*size)
+	}
+}

@@ -43,7 +43,12 @@ type itemUpdate struct {
 
 // load reads an item for modification. The caller must hold its latch.
 func (t *itemTable) load(k Key, read readFunc) (*itemUpdate, error) {
-	it := &itemUpdate{key: k, dbKey: AppendKey(nil, k)}
+	return t.loadInto(new(itemUpdate), k, read)
+}
+
+// loadInto is like load, but overwrites and returns it.
+func (t *itemTable) loadInto(it *itemUpdate, k Key, read readFunc) (*itemUpdate, error) {
+	*it = itemUpdate{key: k, dbKey: AppendKey(nil, k)}
 	var err error
 	if it.old, it.oldDigest, it.exists, err = t.loadRecord(stripeIndex(k.Token), it.dbKey, read); err != nil {
 		return nil, err
@@ -154,6 +159,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	t.engine.addSummaryChange(b, it, len(encoded))
 	ch.dead = it.deadChange(ch.digest, remove)
 	b.recordChanges = append(b.recordChanges, ch)
+	b.largestRecordBytes = max(b.largestRecordBytes, len(encoded))
 	b.hasHintsOrQuarantine = b.hasHintsOrQuarantine || len(it.new.hintTargets) > 0 || it.new.quarantined
 	// A quarantined record is excluded from its Merkle leaf, so that anti-entropy detects a
 	// difference.

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/starling-db/starling/causal"
@@ -291,12 +292,20 @@ func (s *Store) loadForMerge(
 	if m.BypassCache {
 		return s.items.loadBypassingCache(seen, m.Key, m.Prefetched, read)
 	}
-	if seen == nil {
-		if it := s.inferItemWithoutRead(m, scratch); it != nil {
-			return it, nil
-		}
+	if seen != nil {
+		return s.items.loadForBatch(seen, m.Key, read)
 	}
-	return s.items.loadForBatch(seen, m.Key, read)
+	if it := s.inferItemWithoutRead(m, scratch); it != nil {
+		return it, nil
+	}
+	if err := m.Key.Validate(); err != nil {
+		return nil, err
+	}
+	it, err := s.items.loadInto(scratch, m.Key, read)
+	if errors.Is(err, errQuarantined) {
+		return s.items.loadAllowQuarantined(m.Key, read)
+	}
+	return it, err
 }
 
 // mergeAndPurge merges m.State with the stored state under the partition's current watermarks. The
