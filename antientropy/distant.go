@@ -30,14 +30,14 @@ func (sess *session) pushBatchItems() int {
 }
 
 // skipStreamedPartitions returns the differing partitions that the session should sync now. A background
-// session leaves those unresolved that either node is streaming from another datacenter, because their
-// items would cross the link twice. The peer also lists the partitions that it is rebuilding. A rebuild
+// session leaves those unresolved that either node is streaming, because their
+// items would be read and sent twice. The peer also lists the partitions that it is rebuilding. A rebuild
 // never waits, because streaming waits for it.
 func (sess *session) skipStreamedPartitions(group int, differ, streamedByPeer []int) []int {
 	if sess.scope.Group == 0 || sess.scope.DryRun || sess.opts.Streams == nil || len(differ) == 0 {
 		return differ
 	}
-	streamed := slices.Concat(streamedByPeer, sess.opts.Streams.StreamingFromAfar(group, differ))
+	streamed := slices.Concat(streamedByPeer, sess.opts.Streams.BeingStreamed(group, differ))
 	return slices.DeleteFunc(differ, func(p int) bool {
 		if !slices.Contains(streamed, p) || sess.opts.Store.WatermarksFor(group, firstToken(sess.plan, p)).Rebuilding {
 			return false

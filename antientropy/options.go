@@ -127,8 +127,8 @@ type StaleReplicaHandler interface {
 
 // Streams reports the progress of range streaming to this node.
 type Streams interface {
-	// StreamingFromAfar returns those of the partitions that are arriving from another datacenter.
-	StreamingFromAfar(group int, partitions []int) []int
+	// BeingStreamed returns those of the partitions that a moving stream has yet to deliver.
+	BeingStreamed(group int, partitions []int) []int
 }
 
 // Options configures a Runner.

@@ -19,22 +19,18 @@ type ChangedItem struct {
 	State causal.State
 }
 
-// UnhintedChanges returns a page of the items in r that changed after since and have no hint. The
-// page may be empty. start is nil for the first page, and next is nil after the last one.
-// Undecodable records are skipped. The returned states are durable.
+// UnhintedChanges returns a page of the items in the ranges that changed after since and have no hint.
+// The ranges must be ascending. The page may be empty. start is nil for the first page, and next is nil
+// after the last one. Undecodable records are skipped. The returned states are durable.
 func (mt *MerkleTrees) UnhintedChanges(
-	ctx context.Context, r LeafRange, since causal.HLC, start []byte,
+	ctx context.Context, ranges []LeafRange, since causal.HLC, start []byte,
 ) (items []ChangedItem, next []byte, err error) {
 	if err := mt.engine.enterOp(); err != nil {
 		return nil, nil, err
 	}
 	defer mt.engine.ops.exit()
-	lower, upper := r.bounds(itemPrefix)
-	if start != nil {
-		lower = start
-	}
 	read := 0
-	err = mt.engine.forEachRecord(lower, upper, func(key, value []byte) (bool, error) {
+	visit := func(key, value []byte) (bool, error) {
 		if len(items) == maxChangedItems || read >= maxChangeScanBytes {
 			next = slices.Clone(key)
 			return false, nil
@@ -45,9 +41,18 @@ func (mt *MerkleTrees) UnhintedChanges(
 			items = append(items, item)
 		}
 		return true, ctx.Err()
-	})
-	if err != nil {
-		return nil, nil, err
+	}
+	for _, r := range ranges {
+		lower, upper := r.bounds(itemPrefix)
+		if bytes.Compare(start, lower) > 0 {
+			lower = start
+		}
+		if next != nil || bytes.Compare(lower, upper) >= 0 {
+			continue
+		}
+		if err := mt.engine.forEachRecord(lower, upper, visit); err != nil {
+			return nil, nil, err
+		}
 	}
 	for _, item := range items {
 		if err := mt.engine.pendingCommit(item.Key).Wait(ctx); err != nil {

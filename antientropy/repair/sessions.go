@@ -199,7 +199,7 @@ func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequ
 		if err == nil {
 			group, differ := int(body.CompareRoots.GetN()), antientropy.ToInts(reply.Differ)
 			rebuilt := s.runner.LeftToRebuild(responder.Plan, group, differ)
-			reply.Streaming = antientropy.ToUint32s(append(rebuilt, s.opts.Streams.StreamingFromAfar(group, differ)...))
+			reply.Streaming = antientropy.ToUint32s(append(rebuilt, s.opts.Streams.BeingStreamed(group, differ)...))
 		}
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareRoots{CompareRoots: reply}}, err
 	case *pb.PeerRequest_CompareNodes:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/merkle"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
@@ -23,9 +24,12 @@ const (
 	// maxHashesPerRange is the maximum number of hashes compared per range. Each covers one or more Merkle
 	// leaves.
 	maxHashesPerRange = 256
-	// maxSubranges bounds the number of subranges read per range, because one request costs as much
-	// as reading dozens of items. Nearby subranges are coalesced, including the gap between them.
-	maxSubranges = 16
+	// itemsPerRequest is the number of items that cost about as much to read as one more request to a
+	// nearby source.
+	itemsPerRequest = 128
+	// A single subrange with all but 1/wholeRangeDivisor of the source's items is extended to the whole
+	// range, because only the whole range has checkpoints.
+	wholeRangeDivisor = 16
 )
 
 // splitRange divides a range into at most maxHashesPerRange subranges of near-equal size, aligned to Merkle
@@ -42,45 +46,67 @@ func splitRange(rng storage.Transfer) (subranges []storage.Transfer) {
 	return subranges
 }
 
-// rangeHashes returns the hash of each subrange and the range's item count. It returns no hashes if
-// the store's Merkle trees may disagree with its items.
-func rangeHashes(s Store, buckets []uint64, rng storage.Transfer) (hashes []merkle.Hash, items int64) {
+// subrangeSums returns the hash and the item count of each subrange that splitRange returns. It returns
+// nil if the store's Merkle trees may disagree with its items.
+func subrangeSums(s Store, buckets []uint64, rng storage.Transfer) (sums []storage.Leaf) {
 	if s.MerkleTrees().NeedsRecount() {
-		return nil, 0
+		return nil
 	}
 	var leaves []storage.Leaf
 	for _, subrange := range splitRange(rng) {
-		var hash merkle.Hash
+		var sum storage.Leaf
 		leaves = s.MerkleTrees().Leaves(leaves[:0], buckets, storage.LeafOf(subrange.FirstToken),
 			storage.LeafOf(subrange.LastToken))
 		for _, l := range leaves {
-			hash, items = hash.Add(l.Hash), items+l.Items
+			sum.Hash, sum.Items = sum.Hash.Add(l.Hash), sum.Items+max(l.Items, 0)
 		}
-		hashes = append(hashes, hash)
+		sums = append(sums, sum)
 	}
-	return hashes, max(items, 0)
+	return sums
 }
 
-// differingSubranges returns the subranges whose hashes differ, coalescing nearby ones. If either
-// side has no usable hashes, it returns the whole range.
-func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subranges []storage.Transfer) {
-	all := splitRange(rng)
-	if len(local) != len(all) || len(remote) != len(all) {
-		return []storage.Transfer{rng}
+// rangeHashes returns the hashes of subrangeSums, and the range's item count.
+func rangeHashes(s Store, buckets []uint64, rng storage.Transfer) (hashes []merkle.Hash, items int64) {
+	for _, sum := range subrangeSums(s, buckets, rng) {
+		hashes, items = append(hashes, sum.Hash), items+sum.Items
 	}
-	last := 0
-	for i, subrange := range all {
-		if local[i] == remote[i] {
+	return hashes, items
+}
+
+// comparedPart is the result of comparing the hashes of one subrange.
+type comparedPart struct {
+	storage.Transfer
+	differs bool
+	items   int64 // the number of local items
+}
+
+// coalesceDiffering returns the subranges that cover the differing parts, which must be consecutive. A
+// subrange includes the matching parts between two differing ones if they have at most maxGap items.
+func coalesceDiffering(parts []comparedPart, maxGap int64) (subranges []storage.Transfer) {
+	var gap int64
+	for _, part := range parts {
+		switch n := len(subranges); {
+		case !part.differs:
+			gap += part.items
 			continue
+		case n > 0 && gap <= maxGap:
+			subranges[n-1].LastToken = part.LastToken
+		default:
+			subranges = append(subranges, part.Transfer)
 		}
-		if n := len(subranges); n > 0 && i-last <= 1+len(all)/maxSubranges {
-			subranges[n-1].LastToken = subrange.LastToken
-		} else {
-			subranges = append(subranges, subrange)
-		}
-		last = i
+		gap = 0
 	}
 	return subranges
+}
+
+// itemsOutside returns the number of items in the parts that lie outside a subrange.
+func itemsOutside(parts []comparedPart, subrange storage.Transfer) (items int64) {
+	for _, part := range parts {
+		if part.LastToken < subrange.FirstToken || part.FirstToken > subrange.LastToken {
+			items += part.items
+		}
+	}
+	return items
 }
 
 // compareHashes fetches the source node's Merkle hashes and returns the subranges that differ and
@@ -92,29 +118,92 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 // ranges when a rebalance starts, and each range that completes causes an fsync. Without
 // throttling, this burst stalls clients for half a second.
 func (sr *sourceReader) compareHashes(ctx context.Context) (subranges []storage.Transfer, started bool, err error) {
-	opts, all := sr.streamer.opts, []storage.Transfer{sr.task.Transfer}
-	buckets := opts.Catalog.BucketsInGroup(sr.task.Group)
-	sr.localRangeEmpty = !opts.Store.MerkleTrees().HasItems(buckets, storage.LeafOf(sr.task.FirstToken),
-		storage.LeafOf(sr.task.LastToken))
-	if sr.localRangeEmpty || opts.Store.MerkleTrees().NeedsRecount() {
-		return all, false, nil
+	opts, whole := sr.streamer.opts, sr.task.Transfer
+	c := comparison{reader: sr, buckets: opts.Catalog.BucketsInGroup(whole.Group), maxGap: itemsPerRequest}
+	trees := opts.Store.MerkleTrees()
+	if !trees.HasItems(c.buckets, storage.LeafOf(whole.FirstToken), storage.LeafOf(whole.LastToken)) ||
+		trees.NeedsRecount() {
+		return []storage.Transfer{whole}, false, nil
 	}
-	sr.subrange = sr.task.Transfer
+	if opts.Members.IsDistant(sr.source) {
+		c.maxGap = MaxPageItems
+	}
+	c.maxGap += int64(len(c.buckets)) // each subrange costs a seek in every bucket
+	if err := c.compare(ctx, whole); err != nil {
+		return nil, false, err
+	}
+	subranges = coalesceDiffering(c.parts, c.maxGap)
+	if len(subranges) == 1 && itemsOutside(c.parts, subranges[0]) <= c.sourceItems/wholeRangeDivisor {
+		subranges[0] = whole
+	}
+	return subranges, true, nil
+}
+
+// comparison finds the parts of a range that differ from the source's.
+type comparison struct {
+	reader  *sourceReader
+	buckets []uint64
+	maxGap  int64 // the number of items that are worth reading to save a request
+
+	started     bool  // the source has replied
+	sourceItems int64 // the number of items that the source has in the range
+	parts       []comparedPart
+}
+
+// compare appends the parts of rng to c.parts. It compares a differing part again if that may save
+// enough reads, down to single leaves.
+//
+// It does not descend into a leaf as anti-entropy does. The hashes within a leaf are not stored, so
+// both nodes would read the leaf to compute them, which is all that fetching its pages costs.
+func (c *comparison) compare(ctx context.Context, rng storage.Transfer) error {
+	remote, err := c.fetchHashes(ctx, rng)
+	if err != nil {
+		return err
+	}
+	local := subrangeSums(c.reader.streamer.opts.Store, c.buckets, rng)
+	subranges := splitRange(rng)
+	if len(local) != len(subranges) || len(remote) != len(subranges) {
+		c.parts = append(c.parts, comparedPart{Transfer: rng, differs: true})
+		return nil
+	}
+	for i, subrange := range subranges {
+		part := comparedPart{Transfer: subrange, differs: local[i].Hash != remote[i], items: local[i].Items}
+		isLeaf := storage.LeafOf(part.FirstToken) == storage.LeafOf(part.LastToken)
+		if !part.differs || isLeaf || part.items <= c.maxGap {
+			c.parts = append(c.parts, part)
+			continue
+		}
+		if err := c.reader.throttle(ctx, budget.CompareRequestCost); err != nil {
+			return err
+		}
+		if err := c.compare(ctx, subrange); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fetchHashes returns the source's hashes of rng, and accepts the source's watermarks.
+func (c *comparison) fetchHashes(ctx context.Context, rng storage.Transfer) ([]merkle.Hash, error) {
+	sr := c.reader
+	sr.subrange = rng
 	page, watermarks, err := sr.fetch(ctx, &pb.PullRange{Compare: true})
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
-	remote, err := merkle.DecodeHashes(page.GetSums())
+	hashes, err := merkle.DecodeHashes(page.GetSums())
 	if err != nil {
-		return nil, false, fmt.Errorf("%w: %w", ErrInvalidPage, err)
+		return nil, fmt.Errorf("%w: %w", ErrInvalidPage, err)
 	}
-	if err := opts.Clock.Observe(watermarks.Floor); err != nil {
-		return nil, false, err
+	if err := sr.streamer.opts.Clock.Observe(watermarks.Floor); err != nil {
+		return nil, err
 	}
-	if err := sr.acceptWatermarks(ctx, watermarks, false); err != nil {
-		return nil, false, err
+	if err := sr.acceptWatermarks(ctx, watermarks, c.started); err != nil {
+		return nil, err
 	}
 	sr.streamer.stats.recordPage(sr.task, page, 0)
-	local, _ := rangeHashes(opts.Store, buckets, sr.task.Transfer)
-	return differingSubranges(sr.task.Transfer, local, remote), true, nil
+	if !c.started {
+		c.started, c.sourceItems = true, int64(min(page.GetTotal(), 1<<48))
+	}
+	return hashes, nil
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/starling-db/starling/internal/merkle"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -38,48 +37,32 @@ func TestSplitRange(t *testing.T) {
 	}
 }
 
-// The subranges to stream are sorted, bounded in number and cover every hash mismatch. None begins
-// or ends with a part whose hashes match.
-func TestDifferingSubranges(t *testing.T) {
+// The subranges cover exactly the differing parts, and the gaps between them that have few items.
+func TestCoalesceDiffering(t *testing.T) {
+	const maxGap = 10
 	r := rand.New(rand.NewPCG(1, 2))
-	for _, m := range []storage.Transfer{transferForLeaves(256, 511), transferForLeaves(0, storage.LeafCount-1), transferForLeaves(4, 7), transferForLeaves(9, 9)} {
-		all := splitRange(m)
-		for range 200 {
-			own, theirs := make([]merkle.Hash, len(all)), make([]merkle.Hash, len(all))
-			mismatchOneIn := 1 + r.IntN(100)
-			for i := range all {
-				own[i] = merkle.Hash{A: r.Uint64()}
-				if theirs[i] = own[i]; r.IntN(mismatchOneIn) == 0 {
-					theirs[i].B++
-				}
-			}
-			parts := differingSubranges(m, own, theirs)
-			if len(parts) > maxSubranges || !slices.IsSortedFunc(parts, func(a, b storage.Transfer) int {
-				return int(int64(a.LastToken>>1) - int64(b.FirstToken>>1))
-			}) {
-				t.Fatalf("%d parts: %+v", len(parts), parts)
-			}
-			reads := func(of storage.Transfer) bool {
-				return slices.ContainsFunc(parts, func(p storage.Transfer) bool {
-					return p.FirstToken <= of.FirstToken && of.LastToken <= p.LastToken
-				})
-			}
-			for i, part := range all {
-				if own[i] != theirs[i] && !reads(part) {
-					t.Fatalf("part %d differs and is not read", i)
-				}
-			}
-			for _, p := range parts {
-				first, last :=
-					slices.IndexFunc(all, func(a storage.Transfer) bool { return a.FirstToken == p.FirstToken }),
-					slices.IndexFunc(all, func(a storage.Transfer) bool { return a.LastToken == p.LastToken })
-				if own[first] == theirs[first] || own[last] == theirs[last] {
-					t.Fatal("a subrange begins or ends with a part whose hashes match")
-				}
-			}
+	for range 200 {
+		parts := make([]comparedPart, 100)
+		differOneIn := 1 + r.IntN(30)
+		for i := range parts {
+			parts[i] = comparedPart{transferForLeaves(i, i), r.IntN(differOneIn) == 0, r.Int64N(5)}
 		}
-		if got := differingSubranges(m, nil, make([]merkle.Hash, len(all))); len(got) != 1 || got[0] != m {
-			t.Errorf("subranges without local hashes: %+v", got)
+		subranges := coalesceDiffering(parts, maxGap)
+		for i, part := range parts {
+			first, last, gap := i, i, int64(0)
+			for ; first >= 0 && !parts[first].differs; first-- {
+				gap += parts[first].items
+			}
+			for ; last < len(parts) && !parts[last].differs; last++ {
+				gap += parts[last].items
+			}
+			want := part.differs || first >= 0 && last < len(parts) && gap-part.items <= maxGap
+			got := slices.ContainsFunc(subranges, func(s storage.Transfer) bool {
+				return s.FirstToken <= part.FirstToken && part.LastToken <= s.LastToken
+			})
+			if got != want {
+				t.Fatalf("part %d is covered: %t, want %t", i, got, want)
+			}
 		}
 	}
 }

@@ -44,8 +44,8 @@ func (mv *Mover) FetchPage(
 	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
 ) (_ *pb.PullRangeReply, err error) {
 	if mv.opts.Members.IsDistant(id) {
-		mv.distantFetches.begin()
-		defer func() { mv.distantFetches.end(err) }()
+		mv.streamer.activity.beginDistant()
+		defer func() { mv.streamer.activity.endDistant(err) }()
 	}
 	reply, err := mv.opts.Peers.CallBackground(ctx, id, &pb.PeerRequest{
 		Epoch: epoch, Body: &pb.PeerRequest_PullRange{PullRange: req},

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 
 	"github.com/starling-db/starling/causal"
@@ -88,7 +87,6 @@ func (mv *Mover) handOver(ctx context.Context, e *ring.Epoch, r Range, cursor *h
 	if err != nil {
 		return err
 	}
-	first, last := r.MerkleLeaves()
 	for _, bucket := range mv.catalog.BucketsInGroup(r.Group) {
 		if bucket < cursor.bucket {
 			continue
@@ -96,9 +94,12 @@ func (mv *Mover) handOver(ctx context.Context, e *ring.Epoch, r Range, cursor *h
 		if bucket > cursor.bucket {
 			*cursor = handoverCursor{bucket: bucket}
 		}
-		leaves := storage.LeafRange{Bucket: bucket, First: first, Last: last}
-		for more := true; more; more = cursor.start != nil {
-			next, err := mv.handOverPage(ctx, leaves, subranges, since, cursor.start)
+		leaves := make([]storage.LeafRange, len(subranges))
+		for i, s := range subranges {
+			leaves[i] = storage.LeafRange{Bucket: bucket, First: storage.LeafOf(s.FirstToken), Last: storage.LeafOf(s.LastToken)}
+		}
+		for more := len(leaves) > 0; more; more = cursor.start != nil {
+			next, err := mv.handOverPage(ctx, leaves, since, cursor.start)
 			if err != nil {
 				return err
 			}
@@ -108,31 +109,22 @@ func (mv *Mover) handOver(ctx context.Context, e *ring.Epoch, r Range, cursor *h
 	return mv.opts.Store.TransferLog().MarkHandedOver(handoverID(e, r))
 }
 
-// handOverPage sends the items of one page that lie in the subranges. It sends them concurrently,
+// handOverPage sends the items of one page of the given leaves. It sends them concurrently,
 // within the rate limit for hints. The states carry no watermarks, so an owner discards the versions
 // whose tombstones it has purged.
 func (mv *Mover) handOverPage(
-	ctx context.Context, leaves storage.LeafRange, subranges []storage.Transfer, since causal.HLC, start []byte,
+	ctx context.Context, leaves []storage.LeafRange, since causal.HLC, start []byte,
 ) (next []byte, err error) {
 	throttle := mv.cleanupThrottle(ctx)
 	items, next, err := mv.opts.Store.MerkleTrees().UnhintedChanges(ctx, leaves, since, start)
 	if err != nil {
 		return nil, err
 	}
-	scanned := 0
-	for _, item := range items {
-		scanned += item.State.Size()
-	}
-	items = slices.DeleteFunc(items, func(item storage.ChangedItem) bool {
-		return !slices.ContainsFunc(subranges, func(r storage.Transfer) bool {
-			return r.FirstToken <= item.Key.Token && item.Key.Token <= r.LastToken
-		})
-	})
 	size := 0
 	for _, item := range items {
 		size += len(item.Key.Partition) + len(item.Key.Sort) + item.State.Size()
 	}
-	if err := throttle(max(size, scanned)); err != nil {
+	if err := throttle(size); err != nil {
 		return nil, err
 	}
 	if err := mv.opts.Budget.Hints.WaitBytes(ctx, size); err != nil {

@@ -79,7 +79,6 @@ type Mover struct {
 	gainedPartitions             atomic.Pointer[gainedSet]     // nil if the node gains none
 	// lastServedNanos is the Unix time at which this node last received a valid page request.
 	lastServedNanos atomic.Int64
-	distantFetches  fetchActivity
 }
 
 // NewMover returns an idle Mover.

@@ -31,8 +31,8 @@ type Store interface {
 	StartMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit)
 	// StartBulkMerge is a cheaper StartMerge for many sorted items. It may block other writes.
 	StartBulkMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit)
-	// Range scans a key range of one bucket. exhausted is true if the scan reached the range's end.
-	Range(ctx context.Context, r storage.RangeRequest) (items []storage.RangeItem, exhausted bool, err error)
+	// VisitRange scans a key range of one bucket. exhausted is true if the scan reached the range's end.
+	VisitRange(ctx context.Context, r storage.RangeRequest, visit storage.ItemVisitor) (exhausted bool, err error)
 	Buckets() ([]uint64, error)
 	// WatermarksFor returns the low watermark and tombstone GC threshold of the local replica that
 	// holds the given ring token in a replication group.

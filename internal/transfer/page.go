@@ -8,8 +8,6 @@ import (
 	"hash/crc32"
 	"slices"
 
-	"github.com/spaolacci/murmur3"
-
 	"github.com/starling-db/starling/causal"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -25,7 +23,7 @@ const (
 // ItemHash identifies an item in a particular state. The receiving node sends the hashes of its own
 // items, so that the source can omit the states that the receiver already has.
 func ItemHash(key []byte, state causal.Digest) uint64 {
-	return murmur3.Sum64(append(slices.Clip(key), state[:]...))
+	return storage.ItemHash(key, state).A
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -54,12 +52,12 @@ func totalItemBytes(items []*pb.ComparedItem) (n int) {
 // ErrInvalidPage indicates a malformed page or page request.
 var ErrInvalidPage = errors.New("transfer: invalid page")
 
-// decodePage validates a page and returns its items as merges in key order, omitting the items
+// decodePage validates a page and appends its items to merges in key order, omitting the items
 // already stored locally. The page is untrusted: each item must follow the cursor, lie within the
-// subrange, and have the token that its key hashes to. localKeys holds the keys of the items whose
-// hashes this node sent in the request. Only those items may arrive without a state.
+// subrange, and have the token that its key hashes to. Only the items in sr.window, whose hashes this
+// node sent in the request, may arrive without a state.
 func (sr *sourceReader) decodePage(
-	page *pb.PullRangeReply, watermarks causal.State, localKeys map[string]bool,
+	merges []storage.MergeRequest, page *pb.PullRangeReply, watermarks causal.State,
 ) ([]storage.MergeRequest, error) {
 	items, size := page.GetItems(), totalItemBytes(page.GetItems())
 	switch {
@@ -72,7 +70,6 @@ func (sr *sourceReader) decodePage(
 		return nil, fmt.Errorf("%w: checksum mismatch", ErrInvalidPage)
 	}
 	last := sr.cursor
-	merges := make([]storage.MergeRequest, 0, len(items))
 	for _, item := range items {
 		if last != nil && bytes.Compare(item.GetKey(), last) <= 0 {
 			return nil, fmt.Errorf("%w: keys are not sorted", ErrInvalidPage)
@@ -87,7 +84,7 @@ func (sr *sourceReader) decodePage(
 			return nil, fmt.Errorf("%w: an item is outside the requested range", ErrInvalidPage)
 		}
 		if len(item.GetState()) == 0 {
-			if !localKeys[string(item.GetKey())] {
+			if !sr.window.contains(item.GetKey()) {
 				return nil, fmt.Errorf(
 					"%w: an item was sent without its contents, but this node did not report having a copy",
 					ErrInvalidPage)
@@ -113,7 +110,7 @@ func (sr *sourceReader) decodePage(
 	return merges, nil
 }
 
-// scanBounds returns the Store.Range bounds that select the bucket's unread items in token range m.
+// scanBounds returns the Store.VisitRange bounds that select the bucket's unread items in token range m.
 // cursor is the last key already read, including its bucket ID prefix, or nil. ok is false if the
 // bounds are empty.
 func scanBounds(m storage.Transfer, bucket uint64, cursor []byte) (start, end []byte, ok bool) {
@@ -130,9 +127,4 @@ func scanBounds(m storage.Transfer, bucket uint64, cursor []byte) (start, end []
 		}
 	}
 	return start, end, end == nil || bytes.Compare(start, end) < 0
-}
-
-// itemKey prefixes a key returned by Store.Range with its bucket ID, to form the key used in pages.
-func itemKey(bucket uint64, rangeKey []byte) []byte {
-	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(rangeKey)), bucket), rangeKey...)
 }

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -314,4 +315,9 @@ func (r *streamFixture) requireItemsFrom(sourceIDs ...int) {
 			}
 		}
 	}
+}
+
+// itemKey prefixes a range key with its bucket ID, to form the key used in pages.
+func itemKey(bucket uint64, rangeKey []byte) []byte {
+	return append(binary.BigEndian.AppendUint64(nil, bucket), rangeKey...)
 }

@@ -93,11 +93,12 @@ func (s PageServer) checkUnknownBuckets(ctx context.Context, r storage.Transfer)
 			continue
 		}
 		start, end := storage.TokenRangeBounds(r.FirstToken, r.LastToken)
-		items, _, err := s.Store.Range(ctx, storage.RangeRequest{Bucket: bucket, Start: start, End: end, LimitItems: 1})
+		empty, err := s.Store.VisitRange(ctx, storage.RangeRequest{Bucket: bucket, Start: start, End: end},
+			func([]byte, causal.State) bool { return false })
 		if err != nil && !errors.As(err, new(*storage.CorruptRecordError)) {
 			return err
 		}
-		if err != nil || len(items) > 0 {
+		if !empty {
 			return fmt.Errorf("%w: %016x", ErrUnknownBucket, bucket)
 		}
 	}
@@ -108,46 +109,76 @@ func (s PageServer) checkUnknownBuckets(ctx context.Context, r storage.Transfer)
 func (s PageServer) fillPage(
 	ctx context.Context, r storage.Transfer, req *pb.PullRange, buckets []uint64,
 ) (*pb.PullRangeReply, error) {
-	page := new(pb.PullRangeReply)
-	have := make(map[uint64]bool, len(req.GetHave()))
-	for _, h := range req.GetHave() {
-		have[h] = true
-	}
-	size := 0
+	b := newPageBuilder(req.GetHave())
 	for _, bucket := range buckets {
 		start, end, ok := scanBounds(r, bucket, req.After)
 		if !ok {
 			continue
 		}
-		if len(page.Items) == MaxPageItems || size >= MaxPageBytes {
-			page.More = true
-			return page, nil
+		if len(b.items) == MaxPageItems || b.size >= MaxPageBytes {
+			return &pb.PullRangeReply{Items: b.items, More: true}, nil
 		}
-		items, exhausted, err := s.Store.Range(ctx, storage.RangeRequest{
-			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems - len(page.Items),
-			LimitBytes: int64(MaxPageBytes - size),
-		})
+		exhausted, err := s.Store.VisitRange(ctx, storage.RangeRequest{
+			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems - len(b.items),
+			LimitBytes: int64(MaxPageBytes - b.size),
+		}, b.add)
 		if err != nil {
-			return page, err
-		}
-		for _, stored := range items {
-			item := &pb.ComparedItem{Key: itemKey(bucket, stored.Key)}
-			if len(have) == 0 || !have[ItemHash(item.Key, stored.State.Digest())] {
-				item.State = causal.AppendState(nil, stored.State.WithoutWatermarks())
-			}
-			n := len(item.Key) + len(item.State)
-			if len(page.Items) > 0 && size+n > MaxPageBytes {
-				page.More = true
-				return page, nil
-			}
-			page.Items, size = append(page.Items, item), size+n
+			return nil, err
 		}
 		if !exhausted {
-			page.More = true
-			return page, nil
+			return &pb.PullRangeReply{Items: b.items, More: true}, nil
 		}
 	}
-	return page, nil
+	return &pb.PullRangeReply{Items: b.items}, nil
+}
+
+// A pageBuilder allocates this many items, and this many bytes for their keys and states, at a time.
+const slabItems, slabBytes = 64, 32 << 10
+
+// pageBuilder assembles the items of a page. It copies each key and value once.
+type pageBuilder struct {
+	have  map[uint64]bool // the receiver's item hashes
+	items []*pb.ComparedItem
+	size  int // bytes of keys and states
+
+	freeItems []pb.ComparedItem
+	slab      []byte
+}
+
+func newPageBuilder(have []uint64) *pageBuilder {
+	b := &pageBuilder{have: make(map[uint64]bool, len(have))}
+	for _, h := range have {
+		b.have[h] = true
+	}
+	return b
+}
+
+// add appends an item unless it does not fit. It omits a state that the receiver has.
+func (b *pageBuilder) add(key []byte, state causal.State) bool {
+	state = state.WithoutWatermarks()
+	needsState := len(b.have) == 0 || !b.have[ItemHash(key, state.Digest())]
+	size := len(key)
+	if needsState {
+		size += state.Size()
+	}
+	if len(b.items) > 0 && b.size+size > MaxPageBytes {
+		return false
+	}
+	if len(b.slab) < size {
+		b.slab = make([]byte, max(size, slabBytes))
+	}
+	if len(b.freeItems) == 0 {
+		b.freeItems = make([]pb.ComparedItem, slabItems)
+	}
+	item := &b.freeItems[0]
+	item.Key = append(b.slab[:0:len(key)], key...)
+	if needsState {
+		item.State = causal.AppendState(b.slab[len(key):len(key):size], state)
+	}
+	b.freeItems, b.slab = b.freeItems[1:], b.slab[size:]
+	b.items = append(b.items, item)
+	b.size += size
+	return true
 }
 
 // ParseRange validates an untrusted page request and returns its range. It returns ErrInvalidPage

@@ -2,9 +2,13 @@ package transfer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
@@ -16,6 +20,9 @@ import (
 // maxBufferedItems bounds a bulk merge of small items, which take many times their wire size in memory.
 const maxBufferedItems = 4096
 
+// mergeBuffers recycles sourceReader.pendingMerges, which is larger than the small items that it describes.
+var mergeBuffers = sync.Pool{New: func() any { return new([]storage.MergeRequest) }}
+
 // sourceReader reads one token range from one of its current owners, the source.
 type sourceReader struct {
 	streamer   *Streamer
@@ -23,13 +30,11 @@ type sourceReader struct {
 	task       Task
 	checkpoint storage.TransferProgress // progress with this source, saved so that a restart can resume
 	source     ring.NodeID
-	// localRangeEmpty is true if this node had no data in the range when the read started. The reader
-	// then does not send the hashes of local items.
-	localRangeEmpty bool
 	// subrange is the part of the task's token range that is being read. cursor is the last key
 	// fetched from the subrange, or nil before its first page.
 	subrange storage.Transfer
 	cursor   []byte
+	window   localWindow // the local items after the cursor
 	// pendingMerges holds fetched items that are not merged yet, and pendingMergeBytes is their wire size.
 	pendingMerges     []storage.MergeRequest
 	pendingMergeBytes int64
@@ -73,18 +78,29 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 			return err
 		}
 	}
-	for _, subrange := range subranges {
-		sr.subrange, sr.cursor = subrange, sr.checkpoint.Cursor
-		if err := sr.readSubrange(ctx, started); err != nil {
-			return err
-		}
-		started = true
+	if err := sr.readSubranges(ctx, subranges, started); err != nil {
+		return err
 	}
 	sr.checkpoint.Done = true
 	if err := s.opts.Store.TransferLog().SetProgress(ctx, sr.checkpoint); err != nil {
 		return err
 	}
 	s.stats.recordSourceDone(task)
+	return nil
+}
+
+func (sr *sourceReader) readSubranges(ctx context.Context, subranges []storage.Transfer, started bool) error {
+	buffer := mergeBuffers.Get().(*[]storage.MergeRequest)
+	sr.pendingMerges = *buffer
+	for _, subrange := range subranges {
+		sr.subrange, sr.cursor, sr.window = subrange, sr.checkpoint.Cursor, localWindow{}
+		if err := sr.readSubrange(ctx, started); err != nil {
+			return err // the buffer may refer to pages, so it is not recycled
+		}
+		started = true
+	}
+	*buffer = sr.pendingMerges // flush has emptied it
+	mergeBuffers.Put(buffer)
 	return nil
 }
 
@@ -143,11 +159,11 @@ func (sr *sourceReader) throttlePage(ctx context.Context, page *pb.PullRangeRepl
 // page's size in bytes.
 func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64, more bool, err error) {
 	opts := sr.streamer.opts
-	localKeys, hashes, err := sr.localItems(ctx)
-	if err != nil {
+	buckets := opts.Catalog.BucketsInGroup(sr.task.Group)
+	if err := sr.window.advance(ctx, opts.Store, buckets, sr.subrange, sr.cursor); err != nil {
 		return 0, false, err
 	}
-	page, watermarks, err := sr.fetch(ctx, &pb.PullRange{After: sr.cursor, Have: hashes})
+	page, watermarks, err := sr.fetch(ctx, &pb.PullRange{After: sr.cursor, Have: sr.window.hashes()})
 	if err != nil {
 		return 0, false, err
 	}
@@ -155,10 +171,11 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	if err := sr.throttlePage(ctx, page, size); err != nil {
 		return 0, false, err
 	}
-	merges, err := sr.decodePage(page, watermarks, localKeys)
-	if err != nil {
+	numBuffered := len(sr.pendingMerges)
+	if sr.pendingMerges, err = sr.decodePage(sr.pendingMerges, page, watermarks); err != nil {
 		return 0, false, err
 	}
+	merges := sr.pendingMerges[numBuffered:]
 	maxTimestamp := watermarks.Floor
 	for i := range merges {
 		maxTimestamp = max(maxTimestamp, merges[i].State.MaxHLC())
@@ -173,8 +190,11 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	if err != nil {
 		return 0, false, err
 	}
-	sr.pendingMerges, sr.pendingMergeBytes =
-		append(append(sr.pendingMerges, merges...), purges...), sr.pendingMergeBytes+size
+	if len(purges) > 0 {
+		sr.pendingMerges = append(sr.pendingMerges, purges...)
+		sortByKey(sr.pendingMerges[numBuffered:]) // otherwise the store looks up each item separately
+	}
+	sr.pendingMergeBytes += size
 	idle := opts.Budget.Stream.ClientsIdle()
 	full := sr.pendingMergeBytes >= sr.streamer.checkpointBytes || len(sr.pendingMerges) >= maxBufferedItems ||
 		sr.streamer.isLowOnSpace(sr.task)
@@ -191,8 +211,18 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	if n := len(page.GetItems()); n > 0 {
 		sr.cursor = page.GetItems()[n-1].GetKey()
 	}
+	if len(merges) > 0 {
+		sr.streamer.activity.notePage()
+	}
 	sr.streamer.stats.recordPage(sr.task, page, size)
 	return size, page.GetMore(), nil
+}
+
+func sortByKey(merges []storage.MergeRequest) {
+	slices.SortFunc(merges, func(a, b storage.MergeRequest) int {
+		return cmp.Or(cmp.Compare(a.Key.Bucket, b.Key.Bucket), cmp.Compare(a.Key.Token, b.Key.Token),
+			bytes.Compare(a.Key.Partition, b.Key.Partition), bytes.Compare(a.Key.Sort, b.Key.Sort))
+	})
 }
 
 // flush starts writing the buffered items to the local store, once the previous batch is durable.
@@ -210,40 +240,9 @@ func (sr *sourceReader) flush(ctx context.Context, idle bool) error {
 		start = sr.streamer.opts.Store.StartBulkMerge
 	}
 	errs, commit := start(ctx, sr.pendingMerges)
-	sr.lastCommit, sr.pendingMerges, sr.pendingMergeBytes = commit, nil, 0
+	clear(sr.pendingMerges)
+	sr.lastCommit, sr.pendingMerges, sr.pendingMergeBytes = commit, sr.pendingMerges[:0], 0
 	return errors.Join(errs...)
-}
-
-// localItems returns the keys and hashes of up to one page of local items after the cursor. The
-// hashes go in the page request, so that the source can omit the states that this node already has.
-// This is safe even if a local item changes while the request is in flight, because its new state
-// includes the old one.
-func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, hashes []uint64, err error) {
-	if sr.localRangeEmpty {
-		return nil, nil, nil
-	}
-	keys = make(map[string]bool)
-	for _, bucket := range sr.streamer.opts.Catalog.BucketsInGroup(sr.task.Group) {
-		start, end, ok := scanBounds(sr.subrange, bucket, sr.cursor)
-		if !ok || len(hashes) >= MaxPageItems {
-			continue
-		}
-		items, _, err := sr.streamer.opts.Store.Range(ctx, storage.RangeRequest{
-			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems - len(hashes),
-			LimitBytes: 4 * MaxPageBytes,
-		})
-		if errors.As(err, new(*storage.CorruptRecordError)) {
-			continue // omit the hashes, so that the source sends full states, which repair the item
-		}
-		if err != nil {
-			return nil, nil, err
-		}
-		for _, item := range items {
-			key := itemKey(bucket, item.Key)
-			keys[string(key)], hashes = true, append(hashes, ItemHash(key, item.State.Digest()))
-		}
-	}
-	return keys, hashes, nil
 }
 
 // fetch sends req for the current subrange and returns the page and the source's watermarks.
@@ -306,6 +305,9 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 // item that the page skips, the result has a merge of an empty state with the source's watermarks.
 // Merging the empty state removes the local versions that the source has deleted. The result is nil
 // if the local replica has already seen every tombstone that the source may have purged.
+//
+// The local items must be read after acceptWatermarks, so sr.window cannot supply them. Until then, a
+// delayed message can still store a deleted version.
 func (sr *sourceReader) mergesForPurgedItems(
 	ctx context.Context, page *pb.PullRangeReply, watermarks causal.State,
 ) ([]storage.MergeRequest, error) {
@@ -313,29 +315,17 @@ func (sr *sourceReader) mergesForPurgedItems(
 	if watermarks.PurgeLevel <= opts.Store.WatermarksFor(sr.task.Group, sr.task.FirstToken).LowWatermark {
 		return nil, nil
 	}
-	items := page.GetItems()
-	sent := make(map[string]bool, len(items))
-	for _, item := range items {
-		sent[string(item.GetKey())] = true
-	}
-	var through []byte
-	if page.GetMore() {
-		through = items[len(items)-1].GetKey()
-	}
 	var out []storage.MergeRequest
 	for _, bucket := range opts.Catalog.BucketsInGroup(sr.task.Group) {
 		policy, keep, err := opts.Catalog.Policy(bucket, sr.task.Group)
 		if err != nil || !keep {
 			continue // the bucket was dropped after it was listed
 		}
-		localKeys, err := sr.localKeys(ctx, bucket, through)
+		skipped, err := sr.keysSkippedBy(ctx, page, bucket)
 		if err != nil {
 			return nil, err
 		}
-		for _, key := range localKeys {
-			if sent[string(key)] {
-				continue
-			}
+		for _, key := range skipped {
 			k, err := storage.DecodeLeafItemKey(key)
 			if err != nil {
 				return nil, err
@@ -348,31 +338,34 @@ func (sr *sourceReader) mergesForPurgedItems(
 	return out, nil
 }
 
-// localKeys returns the bucket's local keys that lie in the subrange and satisfy sr.cursor < key <=
-// through. If through is nil, it scans to the end of the subrange.
-func (sr *sourceReader) localKeys(ctx context.Context, bucket uint64, through []byte) (keys [][]byte, err error) {
+// keysSkippedBy returns the bucket's local keys that lie in the key range of a page, but are not in the page.
+func (sr *sourceReader) keysSkippedBy(ctx context.Context, page *pb.PullRangeReply, bucket uint64) (keys [][]byte, err error) {
 	start, end, ok := scanBounds(sr.subrange, bucket, sr.cursor)
-	for ok {
-		items, exhausted, err := sr.streamer.opts.Store.Range(ctx, storage.RangeRequest{
-			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems, LimitBytes: 4 * MaxPageBytes,
-		})
-		if errors.As(err, new(*storage.CorruptRecordError)) {
-			return nil, fmt.Errorf("%w: %w", errLocalFailure, err)
-		}
-		if err != nil {
-			return nil, err
-		}
-		for _, item := range items {
-			key := itemKey(bucket, item.Key)
-			if through != nil && bytes.Compare(key, through) > 0 {
-				return keys, nil
-			}
-			keys = append(keys, key)
-		}
-		if exhausted {
-			return keys, nil
-		}
-		start = append(bytes.Clone(items[len(items)-1].Key), 0)
+	if !ok {
+		return nil, nil
 	}
-	return keys, nil
+	items := page.GetItems()
+	if page.GetMore() {
+		last := items[len(items)-1].GetKey()
+		switch lastBucket := binary.BigEndian.Uint64(last); {
+		case bucket > lastBucket:
+			return nil, nil
+		case bucket == lastBucket:
+			end = last[8:]
+		}
+	}
+	req := storage.RangeRequest{Bucket: bucket, Start: start, End: end}
+	_, err = sr.streamer.opts.Store.VisitRange(ctx, req, func(key []byte, _ causal.State) bool {
+		_, sent := slices.BinarySearchFunc(items, key, func(item *pb.ComparedItem, key []byte) int {
+			return bytes.Compare(item.GetKey(), key)
+		})
+		if !sent {
+			keys = append(keys, slices.Clone(key))
+		}
+		return true
+	})
+	if errors.As(err, new(*storage.CorruptRecordError)) {
+		return nil, fmt.Errorf("%w: %w", errLocalFailure, err)
+	}
+	return keys, err
 }

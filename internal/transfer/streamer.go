@@ -21,6 +21,7 @@ type Streamer struct {
 	// when there is no client traffic. Reading one range uses a few times this much memory.
 	checkpointBytes int64
 	lowSpaceLock    chan struct{} // held while a page is stored on a nearly full disk; capacity 1
+	activity        fetchActivity
 }
 
 // New returns a Streamer that is idle until Stream is called.
