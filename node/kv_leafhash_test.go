@@ -176,8 +176,8 @@ func TestHotItemsDoNotDependOnLeaves(t *testing.T) {
 		}
 		// Either of the two other owners may be asked for a digest.
 		matches, mismatches := c.metricSum("leaf_hash_matches_total"), c.metricSum("leaf_hash_mismatches_total")
-		if matches != 5 || mismatches < 5 || mismatches > 10 {
-			t.Errorf("%v matches and %v second rounds, want one of each for each of 5 items", matches, mismatches)
+		if matches != 10 || mismatches < 5 || mismatches > 10 {
+			t.Errorf("%v matches and %v second rounds, want two and one for each of 5 items", matches, mismatches)
 		}
 	})
 }

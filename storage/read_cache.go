@@ -112,26 +112,33 @@ func newCache(limit int64) *itemCache {
 // is set. On a miss, get returns the shard's current seqlock version, which the caller passes to
 // put.
 func (c *itemCache) get(stripe int, key []byte, digestOnly bool) (cacheEntry, uint64, bool) {
+	entry, version, hit, _ := c.getNotingReuse(stripe, key, digestOnly)
+	return entry, version, hit
+}
+
+// getNotingReuse is like get, and also reports whether the entry has had another hit recently.
+func (c *itemCache) getNotingReuse(stripe int, key []byte, digestOnly bool) (_ cacheEntry, version uint64, hit, isHot bool) {
 	if len(c.shards) == 0 {
-		return cacheEntry{}, 0, false
+		return cacheEntry{}, 0, false, false
 	}
 	hash := maphash.Bytes(c.seed, key)
 	sh := &c.shards[stripe]
 	sh.mu.Lock()
 	idx := sh.find(hash, key)
 	if idx == 0 || !digestOnly && !sh.slots[idx].hasRecord() {
-		version := sh.seqlock
+		version = sh.seqlock
 		sh.mu.Unlock()
-		return cacheEntry{}, version, false
+		return cacheEntry{}, version, false, false
 	}
 	s := &sh.slots[idx]
-	if bit := s.referenceBit(digestOnly); !*bit {
+	bit := s.referenceBit(digestOnly)
+	if isHot = *bit; !isHot {
 		*bit = true
 	}
 	entry := s.cacheEntry
 	sh.mu.Unlock()
 	c.hits.Add(1)
-	return entry, 0, true
+	return entry, 0, true, isHot
 }
 
 // recordSize returns the size of a cached record. It neither counts a hit nor marks the entry as used.

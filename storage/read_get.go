@@ -56,17 +56,34 @@ func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Com
 // digestOnly, the state is empty. ok is false if the item is not cached, or if it is a linearizable
 // item that this node stored without casting a Paxos vote for it.
 func (s *Store) GetCached(k Key, digestOnly bool) (state causal.State, digest causal.Digest, c Commit, ok bool) {
+	item, ok := s.GetCachedItem(k, digestOnly)
+	return item.State, item.Digest, item.Commit, ok
+}
+
+// CachedItem is the result of GetCachedItem.
+type CachedItem struct {
+	State  causal.State
+	Digest causal.Digest
+	Commit Commit
+	// IsHot reports that the cache has served the item recently, or that the item was overwritten.
+	IsHot bool
+}
+
+// GetCachedItem is like GetCached, but also reports whether the item is in frequent use.
+func (s *Store) GetCachedItem(k Key, digestOnly bool) (item CachedItem, ok bool) {
 	if k.Validate() != nil || s.engine.enterOp() != nil {
-		return state, digest, c, false
+		return item, false
 	}
 	defer s.engine.ops.exit()
 	key := AppendKey(make([]byte, 0, 128), k)
-	ent, _, ok := s.engine.cache.get(stripeIndex(k.Token), key, digestOnly)
+	ent, _, ok, isHot := s.engine.cache.getNotingReuse(stripeIndex(k.Token), key, digestOnly)
+	item = CachedItem{Digest: ent.digest, Commit: s.engine.pendingCommit(k), IsHot: isHot}
 	if ok = ok && !ent.storedWithoutVote(); !ok || digestOnly {
-		return state, ent.digest, s.engine.pendingCommit(k), ok
+		return item, ok
 	}
 	r, err := decodeItem(key, ent.value())
-	return r.state, ent.digest, s.engine.pendingCommit(k), err == nil
+	item.State = r.state
+	return item, err == nil
 }
 
 // pendingCommit returns the last commit on k's lock stripe. Call it after reading k, and wait for

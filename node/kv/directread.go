@@ -36,7 +36,7 @@ func (s *Service) tryCachedRead(
 	if err != nil {
 		return nil, true, err
 	}
-	if result.IsLeafHashOnly && !s.gate.MayReadWholeBucket(ctx, b.Name) {
+	if !result.LeafHash.IsZero() && !s.gate.MayReadWholeBucket(ctx, b.Name) {
 		return nil, false, nil
 	}
 	if reply, err = s.directReadReply(req, b.Policy, read.Item, result); err != nil {

@@ -11,15 +11,11 @@ var errNotCached = errors.New("not in memory")
 
 // loadForRead sets reply to an item's state, digest or Merkle leaf hash. With cachedOnly, it returns
 // errNotCached instead of blocking.
-//
-// A cached item has no leaf hash. If another replica has only that to offer, the reader asks it for the
-// digest, which it then caches. Reads of hot items therefore do not depend on their neighbors.
 func (r *replica) loadForRead(
 	key storage.Key, req *coordinator.ReadRequest, cachedOnly bool, reply *coordinator.ReadReply,
 ) (commit storage.Commit, err error) {
 	if cachedOnly || req.WantsLeafHash {
-		var isCached bool
-		if reply.State, reply.Digest, commit, isCached = r.store.GetCached(key, req.DigestOnly); isCached {
+		if commit, isCached := r.loadCached(key, req, reply); isCached {
 			return commit, nil
 		}
 	}
@@ -45,6 +41,26 @@ func (r *replica) loadForRead(
 		reply.Digest = reply.Digest.Salted(r.self)
 	}
 	return commit, err
+}
+
+// loadCached sets reply to an item's cached state or digest.
+//
+// A hot item has no leaf hash. If another replica has only that to offer, the reader asks it for the
+// digest, which it then caches. Further reads of the item then do not depend on its neighbors.
+func (r *replica) loadCached(
+	key storage.Key, req *coordinator.ReadRequest, reply *coordinator.ReadReply,
+) (_ storage.Commit, isCached bool) {
+	item, isCached := r.store.GetCachedItem(key, req.DigestOnly)
+	if isCached && req.WantsLeafHash && !req.DigestOnly && !item.IsHot {
+		mark, _ := r.store.MarkLeaf(key)
+		if item, isCached = r.store.GetCachedItem(key, false); isCached { // the hash covers only a later read
+			reply.LeafHash = mark.Hash()
+		}
+	}
+	if isCached {
+		reply.State, reply.Digest = item.State, item.Digest
+	}
+	return item.Commit, isCached
 }
 
 // loadState sets reply to an item's state, which it may read from the disk.
