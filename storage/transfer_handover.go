@@ -21,15 +21,15 @@ type ChangedItem struct {
 
 // UnhintedChanges returns a page of the items in the ranges that changed after since and have no hint.
 // The ranges must be ascending. The page may be empty. start is nil for the first page, and next is nil
-// after the last one. Undecodable records are skipped. The returned states are durable.
+// after the last one. Undecodable records are skipped. The returned states are durable. read is the
+// size of the scanned records in bytes.
 func (mt *MerkleTrees) UnhintedChanges(
 	ctx context.Context, ranges []LeafRange, since causal.HLC, start []byte,
-) (items []ChangedItem, next []byte, err error) {
+) (items []ChangedItem, next []byte, read int, err error) {
 	if err := mt.engine.enterOp(); err != nil {
-		return nil, nil, err
+		return nil, nil, 0, err
 	}
 	defer mt.engine.ops.exit()
-	read := 0
 	visit := func(key, value []byte) (bool, error) {
 		if len(items) == maxChangedItems || read >= maxChangeScanBytes {
 			next = slices.Clone(key)
@@ -51,15 +51,15 @@ func (mt *MerkleTrees) UnhintedChanges(
 			continue
 		}
 		if err := mt.engine.forEachRecord(lower, upper, visit); err != nil {
-			return nil, nil, err
+			return nil, nil, 0, err
 		}
 	}
 	for _, item := range items {
 		if err := mt.engine.pendingCommit(item.Key).Wait(ctx); err != nil {
-			return nil, nil, err
+			return nil, nil, 0, err
 		}
 	}
-	return items, next, nil
+	return items, next, read, nil
 }
 
 // decodeUnhintedChange decodes a record if UnhintedChanges selects it. The result aliases key and

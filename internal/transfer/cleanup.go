@@ -85,11 +85,17 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 func (mv *Mover) cleanupThrottle(ctx context.Context) func(int) error {
 	throttle := budget.NewScanPacer(ctx)
 	return func(read int) error {
-		if clients, _ := mv.opts.Budget.ClientLoad(); clients || mv.isServingStream() {
+		if mv.hasForegroundWork() {
 			return throttle(read)
 		}
 		return ctx.Err()
 	}
+}
+
+// hasForegroundWork reports whether this node is serving client requests or streaming ranges to a peer.
+func (mv *Mover) hasForegroundWork() bool {
+	clients, _ := mv.opts.Budget.ClientLoad()
+	return clients || mv.isServingStream()
 }
 
 // isServingStream reports whether a peer requested a page of streamed items from this node within

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/ring"
@@ -115,8 +116,8 @@ func (mv *Mover) handOver(ctx context.Context, e *ring.Epoch, r Range, cursor *h
 func (mv *Mover) handOverPage(
 	ctx context.Context, leaves []storage.LeafRange, since causal.HLC, start []byte,
 ) (next []byte, err error) {
-	throttle := mv.cleanupThrottle(ctx)
-	items, next, err := mv.opts.Store.MerkleTrees().UnhintedChanges(ctx, leaves, since, start)
+	began := time.Now()
+	items, next, read, err := mv.opts.Store.MerkleTrees().UnhintedChanges(ctx, leaves, since, start)
 	if err != nil {
 		return nil, err
 	}
@@ -124,8 +125,10 @@ func (mv *Mover) handOverPage(
 	for _, item := range items {
 		size += len(item.Key.Partition) + len(item.Key.Sort) + item.State.Size()
 	}
-	if err := throttle(size); err != nil {
-		return nil, err
+	if mv.hasForegroundWork() {
+		if err := mv.opts.Budget.Stream.PauseAfterScan(ctx, read, time.Since(began)); err != nil {
+			return nil, err
+		}
 	}
 	if err := mv.opts.Budget.Hints.WaitBytes(ctx, size); err != nil {
 		return nil, err
