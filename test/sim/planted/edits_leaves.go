@@ -22,6 +22,6 @@ var leafHashEdits = []edit{
 		reply.State, unvoted, commit, err = r.store.StartGet(key, req.MaxBytes)
 		pause()
 		if req.WantsLeafHash && planted.Is("leaf-read-after-item") { mark, _ = r.store.MarkLeaf(key) }`),
-	insertAfter("node/replica/load.go", "reply.LeafHash = mark.Hash()",
+	insertAfter("node/replica/load.go", "Versions) > 0 {\n\t\treply.LeafHash = mark.Hash()",
 		`if planted.Is("leaf-read-before-item") { reply.LeafHash = earlyHash }`),
 }
