@@ -49,12 +49,12 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 			body pb.SessionRequest_Own
 			own  pb.OwnRequest // a client-coordinated read
 			key  pb.ItemKey
-			r    pb.Consistency
+			r    consistencyFields
 		}
 		in, own := r.readNestedCopy(), &alloc.own
 		in.stringField(1, &own.Bucket)
 		own.Key = decodeKey(&in, &alloc.key)
-		own.R = decodeSlowPath(&in, 3, &alloc.r)
+		own.R = decodeConsistency(&in, 3, &alloc.r)
 		in.boolField(4, &own.DigestOnly)
 		in.bytesField(5, &own.NodeId)
 		readVarintField(&in, 6, &own.Epoch)
@@ -73,6 +73,30 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 	}
 	m.Id, m.TimeoutUs = id, timeout
 	return m
+}
+
+// consistencyFields holds a Consistency and the variants of its oneof, so that they share an allocation.
+type consistencyFields struct {
+	m        pb.Consistency
+	level    pb.Consistency_Level
+	replicas pb.Consistency_Replicas
+}
+
+func decodeConsistency(r *reader, num byte, into *consistencyFields) *pb.Consistency {
+	if !r.consumeTag(num, wireBytes) {
+		return nil
+	}
+	in := reader{unread: r.readBytes()}
+	switch {
+	case in.consumeTag(1, wireVarint):
+		into.level.Level = pb.Level(in.varint())
+		into.m.Kind = &into.level
+	case in.consumeTag(2, wireVarint):
+		into.replicas.Replicas = uint32(in.varint())
+		into.m.Kind = &into.replicas
+	}
+	r.endNested(&in)
+	return &into.m
 }
 
 func decodeKey(r *reader, m *pb.ItemKey) *pb.ItemKey {
