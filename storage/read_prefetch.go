@@ -17,7 +17,7 @@ import (
 // wait for their disk reads. They hold on to the record themselves, because in the item cache it
 // would evict the clients' working set.
 //
-// Invariant: a prefetched record replaces a read only if nobody has released the item's latch since
+// Invariant: a prefetched record replaces a read only if the item's latch has not been released since
 // before the record was read. Every change of an item holds that latch, so the record is then still
 // the stored one.
 
