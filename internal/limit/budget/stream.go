@@ -53,7 +53,7 @@ type StreamLimiter struct {
 	mu        sync.Mutex
 	slowStart slowStart
 	meter     meter
-	lastUsed  time.Time // time of the last call to updateRatesLocked
+	lastUsed  time.Time // when the rates were last updated or bytes were last admitted
 	// sourceRepliedAt is the time of the last reply from any source, and sourceHadClientsAt that of the
 	// last one that reported clients. Both are zero until such a reply arrives.
 	sourceRepliedAt, sourceHadClientsAt time.Time
@@ -142,7 +142,8 @@ func (p *StreamLimiter) WaitBytes(ctx context.Context, bytes int) error {
 			return err
 		}
 		p.mu.Lock()
-		p.meter.addBytes(p.budget.settings.Now(), n)
+		p.lastUsed = p.budget.settings.Now() // at a low rate, this wait can exceed restartAfter
+		p.meter.addBytes(p.lastUsed, n)
 		p.mu.Unlock()
 		bytes -= n
 	}

@@ -131,6 +131,20 @@ func TestResumedStreamKeepsRate(t *testing.T) {
 	})
 }
 
+// Waiting for the limiter is no pause. Otherwise a rebuild would never leave a floor at which a page takes
+// longer than restartAfter.
+func TestRateRisesFromLowFloor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const page, ceiling = 256 << 10, 1 << 20
+		p := New(Settings{StreamRate: ceiling, StreamFloor: 8 << 10, Now: time.Now}).Stream
+		load := streamLoad{readers: 1, pageBytes: page, clients: true}
+		load.run(p, 3*time.Minute)
+		if rate, pace := load.run(p, 10*time.Second); !isNear(rate, ceiling) {
+			t.Errorf("%.0f bytes/s, reported as %+v; want the maximum", rate, pace)
+		}
+	})
+}
+
 // The sources count as idle only once they say so. At a low rate, their replies are seconds apart.
 func TestSourceLoadExpiresOnlyWithReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
