@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/starling-db/starling/causal"
@@ -202,16 +203,36 @@ func (tl *TransferLog) Progress(m Transfer) ([]TransferProgress, error) {
 	return out, err
 }
 
-// InProgress returns the transfers that have at least one checkpoint.
-func (tl *TransferLog) InProgress() ([]Transfer, error) {
-	var out []Transfer
-	err := tl.forEachRecord([]byte{transferPrefix, transferProgressKind}, func(m Transfer, _, _ []byte) error {
-		if len(out) == 0 || out[len(out)-1] != m {
-			out = append(out, m)
+// Within returns the transfers of a replication group that lie within a token range and have a completion
+// record or a checkpoint. Apart from their records, it reads a few keys per origin epoch.
+func (tl *TransferLog) Within(group int, firstToken, lastToken uint64) (found []Transfer, err error) {
+	if err := tl.engine.enterOp(); err != nil {
+		return nil, err
+	}
+	defer tl.engine.ops.exit()
+	for _, kind := range []byte{transferCompleteKind, transferProgressKind} {
+		keyAt := func(origin uint64) []byte {
+			return transferKey(kind, Transfer{Group: group, OriginEpoch: origin, FirstToken: firstToken})
 		}
-		return nil
-	})
-	return out, err
+		end := prefixEnd([]byte{transferPrefix, kind, byte(group)})
+		for next := keyAt(0); next != nil && err == nil; {
+			from := next
+			next = nil
+			err = tl.engine.forEachValueSize(from, end, func(key []byte, _ int) (bool, error) {
+				switch m, err := decodeTransferKey(key); {
+				case err != nil: // a corrupt key claims nothing
+				case m.FirstToken < firstToken:
+					next = keyAt(m.OriginEpoch)
+				case m.FirstToken > lastToken && m.OriginEpoch < math.MaxUint64:
+					next = keyAt(m.OriginEpoch + 1)
+				case m.LastToken <= lastToken && !slices.Contains(found, m):
+					found = append(found, m)
+				}
+				return next == nil, nil
+			})
+		}
+	}
+	return found, err
 }
 
 // forEachRecord calls decode for each transfer record with the given prefix. It logs and skips

@@ -45,8 +45,8 @@ func TestTransfersAreDurable(t *testing.T) {
 	if err != nil || len(got) != 1 || fmt.Sprint(got[0]) != fmt.Sprint(progress) {
 		t.Fatalf("got %+v, %v, want %+v", got, err, progress)
 	}
-	if transfers, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(transfers, []Transfer{a, b}) {
-		t.Fatalf("transfers in progress: %+v, %v", transfers, err)
+	if transfers, err := after.TransferLog().Within(3, 0, math.MaxUint64); err != nil || !slices.Equal(transfers, []Transfer{c, a, b}) {
+		t.Fatalf("transfers with records: %+v, %v", transfers, err)
 	}
 	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{a, 2}); err != nil {
 		t.Fatal(err)
@@ -56,16 +56,45 @@ func TestTransfersAreDurable(t *testing.T) {
 	if err != nil || !slices.Equal(completed, []CompletedTransfer{{c, 2}, {a, 2}}) {
 		t.Fatalf("complete %+v, %v", completed, err)
 	}
-	if transfers, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(transfers, []Transfer{b}) {
-		t.Fatalf("transfers in progress: %+v, %v", transfers, err)
+	for m, want := range map[Transfer]int{a: 0, b: 1} {
+		if checkpoints, err := after.TransferLog().Progress(m); err != nil || len(checkpoints) != want {
+			t.Fatalf("checkpoints of %+v: %+v, %v", m, checkpoints, err)
+		}
 	}
 	if err := s.TransferLog().Delete(ctx, a, b, c); err != nil {
 		t.Fatal(err)
 	}
 	completed, err = s.TransferLog().Completed()
-	transfers, merr := s.TransferLog().InProgress()
+	transfers, merr := s.TransferLog().Within(3, 0, math.MaxUint64)
 	if err := errors.Join(err, merr); err != nil || len(completed)+len(transfers) > 0 {
 		t.Fatalf("%v and %v are left, %v", completed, transfers, err)
+	}
+}
+
+// Finding the transfers of one partition does not read those of the others, or dropping all partitions would
+// take quadratic time.
+func TestTransfersWithinRange(t *testing.T) {
+	const numPartitions, size = 256, 1 << 56
+	s := openTestStore(t, vfs.NewMem())
+	span := func(group int, origin, first, last uint64) Transfer {
+		return Transfer{FirstToken: first * size, LastToken: last*size + (size - 1), Group: group, OriginEpoch: origin}
+	}
+	completed := []CompletedTransfer{{span(3, 1, 0, numPartitions-1), 2}, {span(3, 2, 6, 9), 2}, {span(5, 4, 6, 6), 2}}
+	for p := range uint64(numPartitions) {
+		completed = append(completed, CompletedTransfer{span(3, 4, p, p), 2}, CompletedTransfer{span(3, 8, p, p), 2})
+	}
+	must(t, s.TransferLog().MarkComplete(t.Context(), completed...))
+	for source := range 2 {
+		must(t, s.TransferLog().SetProgress(t.Context(), TransferProgress{Transfer: span(3, 9, 7, 7), Source: NodeID{byte(source)}}))
+	}
+	before, r := s.Metrics().RecordsExamined, span(3, 0, 6, 7)
+	got, err := s.TransferLog().Within(3, r.FirstToken, r.LastToken)
+	want := []Transfer{span(3, 4, 6, 6), span(3, 4, 7, 7), span(3, 8, 6, 6), span(3, 8, 7, 7), span(3, 9, 7, 7)}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+	if read := s.Metrics().RecordsExamined - before; read == 0 || read > 30 {
+		t.Errorf("read %d records, want at most 30", read)
 	}
 }
 

@@ -3,7 +3,6 @@ package transfer
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/starling-db/starling/internal/backoff"
@@ -114,7 +113,11 @@ func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) (int, er
 			return 0, err
 		}
 	}
-	if err := mv.deleteTransferRecords(ctx, r); err != nil {
+	transfers, err := mv.opts.Store.TransferLog().Within(r.Group, r.FirstToken, r.LastToken)
+	if err != nil {
+		return 0, err
+	}
+	if err := mv.opts.Store.TransferLog().Delete(ctx, transfers...); err != nil {
 		return 0, err
 	}
 	first, last := r.MerkleLeaves()
@@ -126,25 +129,4 @@ func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) (int, er
 			"partition", r.Partition, "n", r.Group, "items", result.DroppedItems, "kept", result.SkippedItems)
 	}
 	return result.DroppedItems, err
-}
-
-// deleteTransferRecords deletes the stored records of finished and unfinished streaming within a
-// range.
-func (mv *Mover) deleteTransferRecords(ctx context.Context, r Range) error {
-	markers, err := mv.opts.Store.TransferLog().Completed()
-	if err != nil {
-		return err
-	}
-	ranges, err := mv.opts.Store.TransferLog().InProgress()
-	if err != nil {
-		return err
-	}
-	for _, c := range markers {
-		ranges = append(ranges, c.Transfer)
-	}
-	ranges = slices.DeleteFunc(ranges,
-		func(m storage.Transfer) bool {
-			return m.Group != r.Group || m.FirstToken < r.FirstToken || m.LastToken > r.LastToken
-		})
-	return mv.opts.Store.TransferLog().Delete(ctx, ranges...)
 }
