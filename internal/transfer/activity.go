@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/starling-db/starling/ring"
 )
 
 // A rebalance can commit while a new owner is still streaming. Anti-entropy and the former owner's
@@ -34,6 +36,17 @@ func (a *fetchActivity) notePage() { a.lastPage.Store(new(time.Now())) }
 func (a *fetchActivity) isMoving() bool {
 	last := a.lastPage.Load()
 	return a.numInFlight.Load() > 0 || last != nil && time.Since(*last) < maxFetchPause
+}
+
+// activityFor returns the tracker for a read that is about to begin. Only a range's first read from each
+// source makes the stream count as moving. A stream that repeats its reads may be waiting for a watermark
+// round, which needs anti-entropy and the handover.
+func (r *streamRun) activityFor(j *job, source ring.NodeID) *fetchActivity {
+	if slices.Contains(j.sourcesTried, source) {
+		return new(fetchActivity)
+	}
+	j.sourcesTried = append(j.sourcesTried, source)
+	return &r.streamer.activity
 }
 
 // BeingStreamed returns those of the partitions that this node has yet to stream as a new owner, provided

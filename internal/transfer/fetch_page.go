@@ -42,11 +42,7 @@ func toStreamError(err error) error {
 // stream for background work, so that it does not delay client requests.
 func (mv *Mover) FetchPage(
 	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
-) (_ *pb.PullRangeReply, err error) {
-	if mv.opts.Members.IsDistant(id) {
-		mv.streamer.activity.beginDistant()
-		defer func() { mv.streamer.activity.endDistant(err) }()
-	}
+) (*pb.PullRangeReply, error) {
 	reply, err := mv.opts.Peers.CallBackground(ctx, id, &pb.PeerRequest{
 		Epoch: epoch, Body: &pb.PeerRequest_PullRange{PullRange: req},
 	}, pageTimeout)

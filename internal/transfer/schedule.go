@@ -20,6 +20,7 @@ type job struct {
 	numFailures int
 	// sourceRetryTimes maps sources that cannot serve this range to the time of their next attempt.
 	sourceRetryTimes map[ring.NodeID]time.Time
+	sourcesTried     []ring.NodeID // the sources from which a read has begun
 	// numExtraSources is the number of sources to read beyond NumRequiredSources. It grows if the
 	// sources read so far had outdated low watermarks; see requireAnotherSource.
 	numExtraSources int

@@ -30,6 +30,7 @@ type sourceReader struct {
 	task       Task
 	checkpoint storage.TransferProgress // progress with this source, saved so that a restart can resume
 	source     ring.NodeID
+	activity   *fetchActivity // see streamRun.activityFor
 	// subrange is the part of the task's token range that is being read. cursor is the last key
 	// fetched from the subrange, or nil before its first page.
 	subrange storage.Transfer
@@ -46,14 +47,16 @@ type sourceReader struct {
 }
 
 // readSource reads a task's entire range from one source, resuming from a valid checkpoint.
-func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, source ring.NodeID) error {
+func (s *Streamer) readSource(
+	ctx context.Context, r *streamRun, task Task, source ring.NodeID, activity *fetchActivity,
+) error {
 	defer s.opts.Budget.Stream.TrackWork()()
 	checkpoints, err := s.opts.Store.TransferLog().Progress(task.Transfer)
 	if err != nil {
 		return err
 	}
 	sr := sourceReader{
-		streamer: s, epoch: r.epoch, task: task, source: source,
+		streamer: s, epoch: r.epoch, task: task, source: source, activity: activity,
 		checkpoint: storage.TransferProgress{Transfer: task.Transfer, Source: storage.NodeID(source), Epoch: r.epoch},
 	}
 	started := false // whether sr.checkpoint holds the low watermark from the source's first reply
@@ -212,7 +215,7 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 		sr.cursor = page.GetItems()[n-1].GetKey()
 	}
 	if len(merges) > 0 {
-		sr.streamer.activity.notePage()
+		sr.activity.notePage()
 	}
 	sr.streamer.stats.recordPage(sr.task, page, size)
 	return size, page.GetMore(), nil
@@ -250,6 +253,10 @@ func (sr *sourceReader) fetch(
 	ctx context.Context, req *pb.PullRange,
 ) (page *pb.PullRangeReply, watermarks causal.State, err error) {
 	defer sr.streamer.opts.Budget.Stream.TrackFetch()()
+	if sr.streamer.opts.Members.IsDistant(sr.source) {
+		sr.activity.beginDistant()
+		defer func() { sr.activity.endDistant(err) }()
+	}
 	req.N, req.FirstToken, req.LastToken = uint32(sr.task.Group), sr.subrange.FirstToken, sr.subrange.LastToken
 	if page, err = sr.streamer.opts.Fetcher.FetchPage(ctx, sr.source, sr.epoch, req); err != nil {
 		return nil, watermarks, err

@@ -203,8 +203,9 @@ func (r *streamRun) startRead(ctx context.Context, j *job, source ring.NodeID) {
 	r.numGoroutines++
 	r.numActiveReads++
 	r.streamer.stats.setSourceActive(source, true)
+	activity := r.activityFor(j, source)
 	go func() { // Stream waits for this goroutine
-		r.results <- jobResult{job: j, source: source, err: r.streamer.readSource(ctx, r, j.Task, source)}
+		r.results <- jobResult{job: j, source: source, err: r.streamer.readSource(ctx, r, j.Task, source, activity)}
 	}()
 }
 
