@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -22,7 +23,8 @@ func TestHandover(t *testing.T) {
 		"OwnerIsDown": ownerIsDown, "OwnerLeaves": ownerLeaves, "FewerReplicas": fewerReplicas,
 		"AbortedJoin": abortedJoin, "OwnershipRegained": ownershipRegained, "OnlyRecentWrites": onlyRecentWrites,
 		"SlowLeave": slowLeave, "InterruptedPages": interruptedPages, "QuarantinedItem": quarantinedItem,
-		"OnlyQuarantinedItems": onlyQuarantinedItems,
+		"OnlyQuarantinedItems": onlyQuarantinedItems, "OneOwnerMatches": oneOwnerMatches,
+		"MatchIsNotDurable": matchIsNotDurable,
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -199,6 +201,77 @@ func interruptedPages(h *handoverScenario) {
 		h.Errorf("the resumed handover sent %d items, want at most %d", got, numItems-pageSize)
 	}
 }
+
+// moveWithoutHandover moves the partition and lets its owners finish streaming. The former owner keeps the
+// only copy of its writes, which are returned as unsynced merges.
+func (h *handoverScenario) moveWithoutHandover() (writes []storage.MergeRequest) {
+	h.writeOnlyTo(h.oldOwner, matchRequests(h.oldOwner, -1, "Write", "ReadRangeHashes"))
+	h.setWeight(h.heavy, 3)
+	time.Sleep(20 * time.Second)
+	for _, k := range h.items[:len(h.want)] {
+		writes = append(writes, storage.MergeRequest{Key: k, State: h.state(h.oldOwner, k).WithoutWatermarks(), Group: 3})
+	}
+	if h.checkHandedOver() == nil {
+		h.Fatal("the writes have already reached the owners")
+	}
+	return writes
+}
+
+// requireHandedOverAtDrop checks that the owners have the writes without the help of repair.
+func (h *handoverScenario) requireHandedOverAtDrop() {
+	h.await("the former owner drops its replica", 2*time.Minute, func() error { return h.checkAbsentOn(h.oldOwner) })
+	h.must(h.checkHandedOver())
+}
+
+// oneOwnerMatches gives one owner the Merkle hashes of the former owner. That is less than a write quorum.
+func oneOwnerMatches(h *handoverScenario) {
+	writes := h.moveWithoutHandover()
+	h.must(errors.Join(h.store(h.b).Merge(context.Background(), writes)...))
+	h.dropRequests()
+	h.requireHandedOverAtDrop()
+}
+
+// matchIsNotDurable lets two owners receive the writes without an fsync just before they report their
+// hashes, and crashes each when it has replied.
+func matchIsNotDurable(h *handoverScenario) {
+	writes := h.moveWithoutHandover()
+	partition := uint32(h.itemPlacement.layout.PartitionOf(ring.Token(h.k.Token)))
+	var taps []func(message) bool
+	var numCrashed atomic.Int32
+	for _, owner := range []int{h.b, h.c} {
+		var asked, replied atomic.Bool
+		taps = append(taps, func(m message) bool {
+			switch {
+			case m.kind != "ReadRangeHashes":
+			case matchRequests(h.oldOwner, owner)(m) && m.request.GetReadRangeHashes().GetPartition() == partition:
+				if !asked.Swap(true) {
+					if err := errors.Join(h.store(owner).Merge(context.Background(), slices.Clone(writes))...); err != nil {
+						h.Error(err)
+					}
+				}
+			case m.isReply && m.from == hostID(owner) && m.to == hostID(h.oldOwner) && asked.Load() && !replied.Swap(true):
+				time.AfterFunc(replyDeliveryTime, func() {
+					h.scriptedCluster.c.crash(owner, 0)
+					numCrashed.Add(1)
+				})
+			}
+			return false
+		})
+	}
+	h.dropRequests(taps...)
+	h.await("both owners have crashed", time.Minute, func() error {
+		if n := numCrashed.Load(); n < 2 {
+			return fmt.Errorf("%d have crashed", n)
+		}
+		return nil
+	})
+	h.must(h.scriptedCluster.c.start(h.b))
+	h.must(h.scriptedCluster.c.start(h.c))
+	h.requireHandedOverAtDrop()
+}
+
+// replyDeliveryTime exceeds the latency of the simulated network.
+const replyDeliveryTime = 10 * time.Millisecond
 
 // quarantinedItem stores a write in a quarantined record, and lets the scrub's repair precede the handover.
 func quarantinedItem(h *handoverScenario) {

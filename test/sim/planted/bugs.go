@@ -378,6 +378,14 @@ var singleItemBugs = []Bug{
 		Description: "a watermark round passes writes that a former owner has yet to hand over",
 	},
 	{
+		Name: "handover-trusts-one-owner", DetectingTest: handoverTest + "/OneOwnerMatches",
+		Description: "a handover omits writes that fewer owners than a write quorum have",
+	},
+	{
+		Name: "handover-trusts-unsynced-hashes", DetectingTest: handoverTest + "/MatchIsNotDurable",
+		Description: "an owner's Merkle hashes let a handover omit writes that are not on its disk",
+	},
+	{
 		Name: "keep-lead", DetectingSeed: 7,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},

@@ -50,6 +50,13 @@ var rebalanceEdits = []edit{
 	// Former owners.
 	extendExpr("internal/transfer/handover.go", "if !mayBeFormerOwner(e, mv.opts.Self, partition, group)",
 		`|| planted.Is("drop-without-handover")`),
+	insertBefore("internal/transfer/handover_compare.go", "return unconfirmedSubranges(whole,",
+		`if planted.Is("handover-trusts-one-owner") { needed = 1 }`),
+	replace("internal/transfer/handover_compare.go", "err := mv.opts.Store.TransferLog().Sync(ctx)",
+		`err := func() error {
+			if planted.Is("handover-trusts-unsynced-hashes") { return nil }
+			return mv.opts.Store.TransferLog().Sync(ctx)
+		}()`),
 	extendExpr("storage/write_stale.go", "if !p.ReplicaMayBeStale || len(state.Versions) == 0",
 		`|| planted.Is("derive-from-stale-replica")`),
 	extendExpr("antientropy/repair/round_participant.go", "r.opts.Handovers.HandoverPending(current, p.Partition, p.Group)",
