@@ -62,8 +62,9 @@ func (l *leafComparison) observe(ev *event) {
 	}
 }
 
-// compareLeafHashes resolves the held leaf hashes unless the state is still on its way. It returns the
-// resulting messages.
+// compareLeafHashes resolves the held leaf hashes unless the state is still on its way, and returns the
+// messages that the quorum state machine then requests. It asks for the missing digests itself, even if
+// the client has its reply, because a stale replica that answers late must be repaired too.
 func (r *inflightGet) compareLeafHashes() (actions []quorum.Action) {
 	l := &r.leaves
 	if l.awaitsState {
@@ -75,8 +76,8 @@ func (r *inflightGet) compareLeafHashes() (actions []quorum.Action) {
 		if confirmed {
 			actions = append(actions, r.tally.RecordReply(h.replica, false, l.digest)...)
 		} else {
-			actions = append(actions, quorum.Action{Kind: quorum.ReadDigest, Replica: h.replica})
 			r.stopSlowTimer(h.replica)
+			r.sendActions([]quorum.Action{{Kind: quorum.ReadDigest, Replica: h.replica}})
 		}
 	}
 	l.held = l.held[:0]
