@@ -25,6 +25,9 @@ const (
 	// maxSerialLoadTime is how long a group of single writes or a prefetch reads items one after another,
 	// which is cheapest if they are in memory. It then reads the remaining ones in parallel.
 	maxSerialLoadTime = 200 * time.Microsecond
+	// maxParallelLoadBytes limits each record that a group of single writes reads in parallel. Up to 64
+	// reads begin before any has counted toward maxBatchReadBytes.
+	maxParallelLoadBytes = maxBatchReadBytes / 64
 	// maxGroupLatchWait is how long a group of single writes waits for its latches. It holds the earlier
 	// ones meanwhile, so without a limit, one slow disk read would block nearly all of the node's writes.
 	maxGroupLatchWait = 50 * time.Millisecond
@@ -156,7 +159,8 @@ func (s *Store) loadItems(puts []PutRequest) []*itemUpdate {
 	return items
 }
 
-// loadInParallel loads the items with the given indexes, until their sizes exceed budgetBytes.
+// loadInParallel loads the items with the given indexes, until their sizes exceed budgetBytes. It skips
+// a record above maxParallelLoadBytes, unless its summary suffices.
 func (s *Store) loadInParallel(items []*itemUpdate, puts []PutRequest, indexes []int, budgetBytes int) {
 	var loadedBytes atomic.Int64
 	readInParallel(s.engine, len(indexes), func(n int, reader *pointReader) {
@@ -165,6 +169,7 @@ func (s *Store) loadInParallel(items []*itemUpdate, puts []PutRequest, indexes [
 		}
 		i := indexes[n]
 		reader.allowSummary = puts[i].likelyReplacesAllVersions()
+		reader.maxBytes = maxParallelLoadBytes
 		if items[i], _ = s.items.load(puts[i].Key, reader.read); items[i] != nil {
 			loadedBytes.Add(int64(items[i].old.state.Size()))
 		}

@@ -274,6 +274,27 @@ func TestParallelLoadIsBounded(t *testing.T) {
 	}
 }
 
+// All reads of a parallel load begin before any has counted toward the budget, so none may be large.
+func TestParallelLoadSkipsLargeRecords(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem(), withItemCache(-1))
+	puts := s.newPuts("k", 3, "v")
+	puts[1].Write.Value = make([]byte, maxParallelLoadBytes)
+	puts[2].Write.Value = make([]byte, maxParallelLoadBytes)
+	s.putBatch(t, puts)
+	puts[2].Policy = causal.LastWriteWins // needs only the summary
+	// In a large store, lookups do not use the Bloom filters.
+	for _, otherItems := range []int64{0, 1 << 30} {
+		s.engine.merkleLeaves.numItems.Add(otherItems)
+		items := make([]*itemUpdate, len(puts))
+		s.loadInParallel(items, puts, []int{0, 1, 2}, maxBatchReadBytes)
+		s.engine.merkleLeaves.numItems.Add(-otherItems)
+		if items[0] == nil || items[1] != nil || items[2] == nil {
+			t.Errorf("with %d other items, loaded the small item: %t, the large one: %t, the summary: %t",
+				otherItems, items[0] != nil, items[1] != nil, items[2] != nil)
+		}
+	}
+}
+
 // A durable actor is reused after a crash, so its versions must be synced before they are returned.
 // PutBatch returns before the fsync, and must therefore skip items that use one.
 func TestPutBatchSkipsDurableActors(t *testing.T) {

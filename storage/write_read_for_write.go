@@ -30,8 +30,10 @@ type pointReader struct {
 	engine *engine
 	// allowSummary lets the read method return a large record without its values (see write_summary.go).
 	allowSummary bool
-	it           *pebble.Iterator // opened by the first read
-	hasRead      bool             // a lookup has reached Pebble
+	// maxBytes, if positive, makes the read method return *TooLargeError instead of a larger record.
+	maxBytes int
+	it       *pebble.Iterator // opened by the first read
+	hasRead  bool             // a lookup has reached Pebble
 }
 
 func (r *pointReader) read(key []byte) ([]byte, error) {
@@ -50,7 +52,7 @@ func (r *pointReader) lookup(key []byte) (value []byte, err error) {
 	if r.it == nil {
 		useFilters := bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes)
 		if !useFilters && !allowSummary {
-			return e.read(key)
+			return e.readUpTo(key, r.maxBytes)
 		}
 		if r.it, err = dbOf(e).NewIter(&pebble.IterOptions{UseL6Filters: useFilters}); err != nil {
 			return nil, e.readError(key, err)
@@ -62,6 +64,9 @@ func (r *pointReader) lookup(key []byte) (value []byte, err error) {
 			return summary, err
 		}
 		found = r.seek(key)
+	}
+	if found && r.maxBytes > 0 && r.valueSize() > r.maxBytes {
+		return nil, &TooLargeError{Bytes: r.valueSize()}
 	}
 	return r.value(key, found)
 }
