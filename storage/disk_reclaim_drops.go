@@ -111,12 +111,12 @@ func (r *reclaimer) reclaimDropped(ctx context.Context) error {
 }
 
 // compactDropped compacts the tables that the pass has yet to reach. If the store is busy, it returns
-// errReclaimInterrupted after one step.
+// errReclaimInterrupted after one step. It also does so as soon as the disk is full.
 func (r *reclaimer) compactDropped(ctx context.Context) error {
 	if err := r.awaitBackupSnapshots(ctx); err != nil {
 		return err
 	}
-	for pass := &r.pass; r.canFlush(); {
+	for pass := &r.pass; r.canFlush() && !r.engine.space.isFull(); {
 		levels, err := dbOf(r.engine).SSTables()
 		if err != nil {
 			return err

@@ -141,3 +141,21 @@ func TestPassEndsWithItsAllowance(t *testing.T) {
 		}
 	})
 }
+
+// A pass can take hours, and must not delay the compaction of the deletes that relieve a full disk.
+func TestPassYieldsWhenDiskFills(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := vfs.NewMem()
+		s := openWithDiskReserve(t, mem)
+		s.fillSpread(t, 1<<20, 1<<10)
+		r := reclaimer{engine: s.engine, pass: dropPass{covered: 1, from: itemKeysStart}}
+		setFreeDiskBytes(mem, testDiskReserve*9/10)
+		s.engine.space.poll(0)
+		if !s.engine.space.isFull() || !r.canFlush() {
+			t.Fatal("want a full disk with room for a compaction")
+		}
+		if err := r.compactDropped(t.Context()); !errors.Is(err, errReclaimInterrupted) || r.pass.from == nil {
+			t.Errorf("the pass went on: %v", err)
+		}
+	})
+}
