@@ -2,15 +2,39 @@ package check_test
 
 import (
 	"math"
+	"strconv"
 	"testing"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/test/check/deleted"
 	"github.com/starling-db/starling/test/check/historytest"
 	"github.com/starling-db/starling/test/history"
 )
 
+// returnAfterDelete overwrites a write repeatedly and deletes the item, whose final state is then that write.
+// otherActors is added to the actor of its dot. If wasRead is set, a read has shown that copy before.
+func returnAfterDelete(overwrites int, otherActors causal.Actor, wasRead bool) func(*historytest.Builder) {
+	return func(s *historytest.Builder) {
+		last := "a"
+		s.Put(last)
+		if wasRead {
+			s.Read(last).Versions[0].Dot.Actor += otherActors
+		}
+		for i := range overwrites {
+			s.Put(strconv.Itoa(i), last)
+			last = strconv.Itoa(i)
+		}
+		s.Delete("d", last)
+		s.SetFinalState("a").Read[0].Dot.Actor += otherActors // the replicas share the slice
+	}
+}
+
 func TestDeletedCheck(t *testing.T) {
 	historytest.RunCases(t, deleted.Check, []historytest.Case{
+		{Name: "a stranded duplicate on a hot item", Build: returnAfterDelete(64, 1, false)},
+		{Name: "a duplicate that the item remembers", Build: returnAfterDelete(62, 1, false), Want: "which was deleted"},
+		{Name: "a duplicate that was read", Build: returnAfterDelete(64, 1, true), Want: "which was deleted"},
+		{Name: "a deleted version on a hot item", Build: returnAfterDelete(64, 0, false), Want: "which was deleted"},
 		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read(); s.SetFinalState("d") }},
 		{Name: "recreated", Build: func(s *historytest.Builder) {
 			s.Put("a")

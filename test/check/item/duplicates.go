@@ -14,15 +14,18 @@ const minRetainedRequestIDs = 64
 // reappear; see "Hot keys" in docs/concepts/conflicts.md. A write may reappear only if two
 // coordinators each created a version for it, and so many writes followed (minRetainedRequestIDs)
 // that its request ID was forgotten. A version is removed only if the same result contains a write
-// that certainly supersedes it, so the removal cannot hide a lost write.
+// that certainly supersedes it, or if it was unknown when a delete superseded the write. The removal thus
+// hides neither a lost write nor the return of a version that was deleted.
 func (it *Item) dropDuplicates() {
 	if it.Bucket.Policy != history.Siblings || len(it.Writes) <= minRetainedRequestIDs {
 		return
 	}
+	reads := slices.Clone(it.Reads)
+	defer func() { it.Reads = reads }() // until then, withoutDuplicates needs the reads as they were
 	for i, read := range it.Reads {
 		if kept := it.withoutDuplicates(read.Versions, read); len(kept) < len(read.Versions) {
-			it.Reads[i] = new(*read)
-			it.Reads[i].Versions = kept
+			reads[i] = new(*read)
+			reads[i].Versions = kept
 		}
 	}
 	if it.Final == nil {
@@ -37,9 +40,6 @@ func (it *Item) dropDuplicates() {
 
 // withoutDuplicates filters the versions of one read, which is nil for the final state.
 func (it *Item) withoutDuplicates(versions []history.Version, read *history.Op) []history.Version {
-	if len(versions) < 2 {
-		return versions
-	}
 	present := it.WriteIndexes(versions)
 	return slices.DeleteFunc(slices.Clone(versions), func(v history.Version) bool {
 		p, known := it.WriteIndex(v.Write)
@@ -48,9 +48,31 @@ func (it *Item) withoutDuplicates(versions []history.Version, read *history.Op) 
 			read != nil && HappensBefore(read, it.Writes[evictor].Op) {
 			return false
 		}
-		return slices.ContainsFunc(present, func(q int) bool {
+		return it.wasStrandedDuringDelete(p, v, read) || slices.ContainsFunc(present, func(q int) bool {
 			_, covers := it.FindCovered([]int{p, q})
 			return q > p && covers
 		})
 	})
+}
+
+// wasStrandedDuringDelete reports whether a delete superseded write p before the given read, at a time when
+// no reply had shown p's copy v. The delete need not be part of the result, because tombstones are purged.
+func (it *Item) wasStrandedDuringDelete(p int, v history.Version, read *history.Op) bool {
+	if it.Writes[p].Op.Dot == v.Dot {
+		return false
+	}
+	coverage := it.NewCertainCoverage()
+	for d := p + 1; d < len(it.Writes); d++ {
+		del := it.Writes[d].Op
+		if del.Kind != history.Delete || del.Outcome != history.Done || read != nil && !HappensBefore(del, read) {
+			continue
+		}
+		coverage.Add(d)
+		if _, covered := coverage.CoveredBy(p); covered {
+			return !slices.ContainsFunc(it.Reads, func(r *history.Op) bool {
+				return r.Start <= del.End && slices.ContainsFunc(r.Versions, func(o history.Version) bool { return o.Dot == v.Dot })
+			})
+		}
+	}
+	return false
 }
