@@ -39,14 +39,22 @@ func (c *replicaTracker) watch(k storage.Key, want int) {
 // applyWAL applies a node's WAL entries. A replica counts from the sync of its write until its deletion
 // is written, because even an unsynced deletion can survive a process crash.
 func (c *replicaTracker) applyWAL(node int, entries []walEntry, synced bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	present := map[string]bool{}
 	for _, w := range entries {
-		if w.key[0] == itemPrefix && (synced || w.deleted) {
+		switch {
+		case w.key[0] != itemPrefix:
+		case w.end != nil:
+			for _, key := range slices.AppendSeq(slices.Collect(maps.Keys(present)), maps.Keys(c.holders)) {
+				if key >= string(w.key) && key < string(w.end) {
+					present[key] = false
+				}
+			}
+		case synced || w.deleted:
 			present[string(w.key)] = !w.deleted
 		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	for key, is := range present {
 		c.setHolder(key, node, is)
 	}

@@ -18,9 +18,10 @@ import (
 // message is a peer request or reply that is about to be sent.
 type message struct {
 	from, to hostID
-	// kind is the request type, such as CompareRoots. There are three special cases: an Attest that
+	// kind is the request type, such as CompareRoots. There are four special cases: an Attest that
 	// only asks for the receiver's process ID is "Confirm", a Decide is named after its Paxos
-	// phase, "PREPARE" or "ACCEPT", and a WriteBatch that carries a group of single writes is "Write".
+	// phase, "PREPARE" or "ACCEPT", a WriteBatch that carries a group of single writes is "Write", and one
+	// that carries repairs is "Handoff".
 	kind    string
 	isReply bool
 	request *pb.PeerRequest // nil in a reply
@@ -272,6 +273,9 @@ func kindOf(r *pb.PeerRequest) string {
 	}
 	if r.GetWriteBatch().GetSingleWrites() {
 		return "Write"
+	}
+	if timestamps := r.GetWriteBatch().GetTimestamps(); len(timestamps) > 0 && timestamps[0] == 0 {
+		return "Handoff"
 	}
 	if step, decides := strings.CutPrefix(r.GetDecide().GetStep().String(), "STEP_"); decides && r.GetDecide() != nil {
 		return step // PREPARE or ACCEPT

@@ -5,10 +5,11 @@ import (
 	"slices"
 )
 
-// walEntry is a set or delete in a WAL batch.
+// walEntry is a set, delete or range deletion in a WAL batch.
 type walEntry struct {
 	key, value []byte
 	deleted    bool
+	end        []byte // the exclusive upper bound of a range deletion, or nil
 }
 
 // walReader incrementally decodes Pebble's WAL, which splits batches into chunks within 32 KiB
@@ -68,7 +69,7 @@ func (l *walReader) skip(n int) {
 
 // decodeBatch decodes a batch. It supports only the record kinds that the store writes.
 func decodeBatch(batch []byte) (out []walEntry) {
-	const kindDelete, kindSet, logData = 0, 1, 3
+	const kindDelete, kindSet, logData, kindRangeDelete = 0, 1, 3, 15
 	if len(batch) < batchHeaderSize {
 		return nil
 	}
@@ -85,8 +86,11 @@ func decodeBatch(batch []byte) (out []walEntry) {
 		case kindDelete:
 			w.deleted = true
 			out = append(out, w)
+		case kindRangeDelete:
+			w.deleted, w.end = true, readBytes()
+			out = append(out, w)
 		case logData:
-		default: // set or range deletion
+		default:
 			if w.value = readBytes(); kind == kindSet {
 				out = append(out, w)
 			}
