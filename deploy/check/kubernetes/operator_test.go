@@ -44,7 +44,7 @@ func imageBinaries(t *testing.T) map[string]string {
 	}
 	return map[string]string{
 		newImage: sharedPlane.path("starling"), oldImage: sharedPlane.path("starling-old"),
-		"registry.example/starling:0.4.0": sharedPlane.path("starling"), // the tag that the docs use
+		"registry.example/starling:0.5.0": sharedPlane.path("starling"), // the tag that the docs use
 	}
 }
 

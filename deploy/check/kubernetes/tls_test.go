@@ -54,7 +54,7 @@ func TestInstallWithTLS(t *testing.T) {
 	admin := ns.adminTLS()
 	ns.mustFail("starling status", "TLS")
 	ns.mustRun(helmUpgrade + " --set replicas=4;" + helmUpgrade + " --set replicas=3") // both Jobs authenticate
-	ns.requireNodes(3, "registry.example/starling:0.4.0", admin)
+	ns.requireNodes(3, "registry.example/starling:0.5.0", admin)
 
 	for name, s := range ns.nodes() {
 		keys, _ := filepath.Glob(s.root() + "/certs/*.key")
