@@ -255,6 +255,36 @@ func TestImportResumes(t *testing.T) {
 	})
 }
 
+// A script that repeats an import until it succeeds must learn that rows are missing.
+func TestResumedImportReportsEarlierFailures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cli{cluster: memcluster.Start(t, 3)}
+		path := filepath.Join(t.TempDir(), "in.jsonl")
+		lines := sampleLines(t)
+		lines[3] = `{"code": "no partition key"}`
+		if err := os.WriteFile(path, []byte(strings.Join(lines, "\n")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args := []string{"import", "unicode", path, "--partition-key", "block", "--sort-key", "code",
+			"--batch", "5", "--workers", "1", "-o", "json"}
+		if r := interruptAfter100Puts(t, c.cluster, args); !strings.Contains(r.stderr, "to resume after") {
+			t.Fatalf("exit %d: %s", r.code, r.stderr)
+		}
+
+		r := c.run(t, args...)
+		var report map[string]any
+		if err := json.Unmarshal([]byte(r.out), &report); err != nil {
+			t.Fatal(err)
+		}
+		if r.code != cmdenv.ExitFailed || !strings.Contains(r.stderr, "1 row failed before the interruption") {
+			t.Errorf("exit %d: %s", r.code, r.stderr)
+		}
+		if report["failed_earlier"] != 1.0 || report["failed"] != 0.0 || report["complete"] != true {
+			t.Errorf("got the report %v", report)
+		}
+	})
+}
+
 func TestImportStopsWithoutAQuorumAndResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)

@@ -11,7 +11,7 @@ func TestCheckpointTracker(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 500 {
 		const first, n = 10, 30
-		tr := newCheckpointTracker(first, 100)
+		tr := newCheckpointTracker(importCheckpoint{Line: first, Offset: 100, Failed: first / 3})
 		state := make([]byte, n) // 0 pending, 1 completed, 2 marked for retry
 		for _, i := range rnd.Perm(n)[:rnd.IntN(n+1)] {
 			line := first + 1 + i
@@ -20,14 +20,14 @@ func TestCheckpointTracker(t *testing.T) {
 				tr.markForRetry(line)
 			} else {
 				state[i] = 1
-				tr.markComplete(line, int64(line*10))
+				tr.markComplete(line, completedLine{endOffset: int64(line * 10), failed: line%3 == 0})
 			}
 			want := first
 			for want-first < n && state[want-first] == 1 {
 				want++
 			}
-			if line, offset := tr.position(); line != want || offset != int64(want*10) {
-				t.Fatalf("line %d, offset %d, want %d: %v", line, offset, want, state)
+			if got := tr.position(); got != (importCheckpoint{Line: want, Offset: int64(want * 10), Failed: want / 3}) {
+				t.Fatalf("got %+v, want line %d: %v", got, want, state)
 			}
 		}
 	}

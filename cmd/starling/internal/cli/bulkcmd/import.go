@@ -202,8 +202,8 @@ func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *import
 		return err
 	}
 	defer in.close()
-	if in.resumeLine > 0 {
-		env.Notef("Resuming the interrupted import after %s %d.", in.positionUnit(), in.resumeLine)
+	if in.resume.Line > 0 {
+		env.Notef("Resuming the interrupted import after %s %d.", in.positionUnit(), in.resume.Line)
 	}
 	i := newImporter(env, c, f, opts, in)
 	began := time.Now()
@@ -237,6 +237,8 @@ type importReport struct {
 	Rows     int `json:"rows"`
 	Replaced int `json:"replaced"`
 	Failed   int `json:"failed"`
+	// FailedEarlier counts the rows that the interrupted runs of this import could not store.
+	FailedEarlier int `json:"failed_earlier,omitempty"`
 	// Deleted counts the deletes of incremental exports, whether or not the item existed.
 	Deleted int `json:"deleted,omitempty"`
 	// ExportTime is the end of the last export in a chain. It is set only if every row was applied.
@@ -255,19 +257,20 @@ type importReport struct {
 // complete, and otherwise saves it so that the next run can resume.
 func finishImport(env *cmdenv.Env, i *importer, in *importInput, took time.Duration, runErr error) error {
 	r := importReport{
-		Rows: i.numStored, Replaced: i.numReplaced, Failed: i.numFailed,
+		Rows: i.numStored, Replaced: i.numReplaced, Failed: i.numFailed, FailedEarlier: in.resume.Failed,
 		Complete: runErr == nil && i.checkpoint.firstRetryLine == 0,
 		Expired:  i.numExpired, SiblingsDropped: i.numSiblingsDropped,
 		Seconds: took.Seconds(), RowsPerSecond: float64(i.numStored) / max(took.Seconds(), 1e-9),
 	}
 	r.Deleted = i.numDeleted
-	if r.Complete && r.Failed == 0 && !in.exportTime.IsZero() {
+	hasFailures := r.Failed > 0 || r.FailedEarlier > 0
+	if r.Complete && !hasFailures && !in.exportTime.IsZero() {
 		r.ExportTime = formatExportTime(in.exportTime)
 	}
 	var stateErr error
 	if r.Complete {
 		stateErr = in.removeState()
-	} else if in.stateFile.path != "" && i.checkpoint.line > 0 {
+	} else if in.stateFile.path != "" && i.checkpoint.Line > 0 {
 		if stateErr = in.saveState(i.checkpoint.position()); stateErr == nil {
 			r.StateFile = in.stateFile.path
 		}
@@ -286,6 +289,10 @@ func finishImport(env *cmdenv.Env, i *importer, in *importInput, took time.Durat
 	}
 	env.Notef("Imported %s in %.1f s (%.0f rows/s); %s%d failed.",
 		humanize.Plural(r.Rows, "row", "rows"), r.Seconds, r.RowsPerSecond, replaced, r.Failed)
+	if r.FailedEarlier > 0 {
+		env.Notef("%s failed before the interruption; see the output of that run.",
+			humanize.Plural(r.FailedEarlier, "row", "rows"))
+	}
 	if r.Deleted > 0 {
 		env.Notef("Applied %s.", humanize.Plural(r.Deleted, "delete", "deletes"))
 	}
@@ -304,14 +311,14 @@ func finishImport(env *cmdenv.Env, i *importer, in *importInput, took time.Durat
 	}
 	if r.StateFile != "" {
 		env.Notef("Run the same command again to resume after %s %d (progress is saved in %s).",
-			in.positionUnit(), i.checkpoint.line, r.StateFile)
+			in.positionUnit(), i.checkpoint.Line, r.StateFile)
 	}
 	switch {
 	case errors.Is(runErr, context.Canceled):
 		return fmt.Errorf("import interrupted: %w", runErr)
 	case runErr != nil:
 		return runErr
-	case r.Failed > 0:
+	case hasFailures:
 		return &cmdenv.SilentError{Code: cmdenv.ExitFailed}
 	}
 	return nil
@@ -323,13 +330,10 @@ type importInput struct {
 	file      *os.File
 	stateFile stateFile
 	// baseState holds the state file fields that identify this import, such as the bucket and the
-	// input's size. Its progress fields (Line and Offset) stay zero; saveState sets them in a copy.
+	// input's size. Its checkpoint stays zero; saveState sets it in a copy.
 	baseState importState
-	// resumeLine is the number of the last row that an earlier, interrupted import completed.
-	// resumeOffset is the byte position after that row, or 0 if the input must be reread from the
-	// start.
-	resumeLine   int
-	resumeOffset int64
+	// resume is the checkpoint of an earlier, interrupted import, or zero.
+	resume importCheckpoint
 	// changeFiles is true for the paths of the data files of incremental exports.
 	changeFiles map[string]bool
 	// exportTime is the end of the last export if the input is a chain of DynamoDB exports.
@@ -359,8 +363,8 @@ func openInput(
 			return nil, errors.Join(fmt.Errorf("import: %w", err), file.Close())
 		}
 	}
-	if in.resumeOffset > 0 {
-		in.rows = rows.Resume(from, in.resumeLine, in.resumeOffset)
+	if in.resume.Offset > 0 {
+		in.rows = rows.Resume(from, in.resume.Line, in.resume.Offset)
 		return in, nil
 	}
 	var err error

@@ -52,7 +52,7 @@ func openChain(ctx context.Context, env *cmdenv.Env, chain []chainExport, f *imp
 	if err := in.loadState(env); err != nil {
 		return nil, err
 	}
-	if in.resumeLine == 0 { // otherwise, the interrupted import has checked the same files
+	if in.resume.Line == 0 { // otherwise, the interrupted import has checked the same files
 		env.Notef("Checking the data files against the manifests.")
 		for n, export := range chain {
 			if err := export.manifest.checkContents(ctx, pathsByExport[n], f.rowOptions()); err != nil {
@@ -79,6 +79,6 @@ func (in *importInput) awaitLateWrites(ctx context.Context, env *cmdenv.Env) err
 		}
 	}
 	// The next run must wait even if this one completes no row. recordBatch reports a failure to save.
-	_ = in.saveState(in.resumeLine, in.resumeOffset)
+	_ = in.saveState(in.resume)
 	return nil
 }

@@ -77,7 +77,7 @@ func openExportDirectory(
 	switch {
 	case manifest.files == nil && manifest.ItemCount == nil:
 		env.Notef("Found no manifest, so the import cannot check that %s is complete.", dir)
-	case in.resumeLine == 0: // otherwise, the interrupted import has checked the same files
+	case in.resume.Line == 0: // otherwise, the interrupted import has checked the same files
 		env.Notef("Checking the data files against the export's manifest.")
 		err = manifest.checkContents(ctx, paths, f.rowOptions())
 	}

@@ -37,11 +37,7 @@ type importState struct {
 	InputBytes       int64  `json:"input_bytes"`
 	InputModTime     string `json:"input_modified"`
 	InputFingerprint string `json:"input_head_sha256"`
-	// All rows up to and including Line are complete. Offset is the byte position after that row if
-	// the rows are plain lines of the file. For other inputs, such as compressed files, Offset is 0
-	// and a resumed import rereads the file from the start.
-	Line   int   `json:"line"`
-	Offset int64 `json:"offset"`
+	importCheckpoint
 }
 
 // seekToCheckpoint seeks to the saved position if the state file belongs to this import. Otherwise
@@ -66,11 +62,11 @@ func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 	in.baseState = f.newState()
 	in.baseState.InputBytes, in.baseState.InputFingerprint = info.Size(), hex.EncodeToString(sum[:])
 	in.baseState.InputModTime = info.ModTime().UTC().Format(time.RFC3339Nano)
-	if err := in.loadState(env); err != nil || in.resumeOffset == 0 {
+	if err := in.loadState(env); err != nil || in.resume.Offset == 0 {
 		return err
 	}
-	if _, err := in.file.Seek(in.resumeOffset, io.SeekStart); err != nil {
-		return fmt.Errorf("failed to resume after row %d: %w", in.resumeLine, err)
+	if _, err := in.file.Seek(in.resume.Offset, io.SeekStart); err != nil {
+		return fmt.Errorf("failed to resume after row %d: %w", in.resume.Line, err)
 	}
 	return nil
 }
@@ -89,7 +85,7 @@ func (f *importFlags) newState() importState {
 	return state
 }
 
-// loadState reads the state file and sets in.resumeLine and in.resumeOffset from it. It ignores a
+// loadState reads the state file and sets in.resume from it. It ignores a
 // state file that was saved for a different input, target or flags.
 func (in *importInput) loadState(env *cmdenv.Env) error {
 	var old importState
@@ -98,7 +94,7 @@ func (in *importInput) loadState(env *cmdenv.Env) error {
 		return err
 	}
 	same := old
-	same.Line, same.Offset = 0, 0
+	same.importCheckpoint = importCheckpoint{}
 	same.BucketID = cmp.Or(old.BucketID, in.baseState.BucketID)
 	bucketDropped := in.baseState.BucketID == 0
 	if bucketDropped || same != in.baseState || old.Line < 0 || old.Offset < 0 || old.Offset > old.InputBytes {
@@ -106,18 +102,17 @@ func (in *importInput) loadState(env *cmdenv.Env) error {
 			in.stateFile.path)
 		return nil
 	}
-	in.resumeLine, in.resumeOffset = old.Line, old.Offset
+	in.resume = old.importCheckpoint
 	return nil
 }
 
-// saveState records in the state file that all rows up to and including line are complete. offset
-// is the byte position after that row. It does nothing if the import has no state file.
-func (in *importInput) saveState(line int, offset int64) error {
+// saveState records the checkpoint in the state file, if the import has one.
+func (in *importInput) saveState(checkpoint importCheckpoint) error {
 	if in.stateFile.path == "" {
 		return nil
 	}
 	state := in.baseState
-	state.Line, state.Offset = line, offset
+	state.importCheckpoint = checkpoint
 	return in.stateFile.save(state)
 }
 

@@ -103,7 +103,7 @@ func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importC
 	}
 	return &importer{
 		env: env, client: c, flags: f, opts: opts, in: in, bar: env.NewProgress("importing", size, true),
-		shardSeed: maphash.MakeSeed(), checkpoint: newCheckpointTracker(in.resumeLine, in.resumeOffset),
+		shardSeed: maphash.MakeSeed(), checkpoint: newCheckpointTracker(in.resume),
 		batchSizer:   newBatchSizer(f.batchSize, f.batchSizeSet, cmp.Or(env.Timeout, importTimeout)),
 		lastSaveTime: time.Now(),
 	}
@@ -197,7 +197,7 @@ func (i *importer) nextRow() (row, error) {
 		for warning := range strings.Lines(read.Warning) {
 			i.warn(strings.TrimSuffix(warning, "\n"))
 		}
-		if read.Number <= i.in.resumeLine {
+		if read.Number <= i.in.resume.Line {
 			continue // completed by an earlier run
 		}
 		r := row{rowNumber: read.Number, endOffset: read.EndOffset, position: rowPosition(read)}
@@ -377,7 +377,7 @@ func (i *importer) finishRow(r row, err error, retryLater bool) {
 	if retryLater {
 		i.checkpoint.markForRetry(r.rowNumber)
 	} else {
-		i.checkpoint.markComplete(r.rowNumber, r.endOffset)
+		i.checkpoint.markComplete(r.rowNumber, completedLine{endOffset: r.endOffset, failed: err != nil})
 	}
 	if err == nil {
 		return
@@ -399,7 +399,7 @@ func (i *importer) recordBatch(stored, deleted, replaced, collapsed int) {
 	i.numDeleted += deleted
 	i.numReplaced += replaced
 	i.numSiblingsDropped += collapsed
-	i.bar.SetRows(i.checkpoint.offset, i.numStored+i.numDeleted)
+	i.bar.SetRows(i.checkpoint.Offset, i.numStored+i.numDeleted)
 	if time.Since(i.lastSaveTime) < checkpointInterval {
 		return
 	}
