@@ -62,6 +62,8 @@ type BackupChangeLog struct {
 	// journalStart is the value of journalStartKey, and numJournaled the number of journal records
 	// that this process has written.
 	journalStart, numJournaled atomic.Uint64
+	// latestRemoved is the result of LatestRemoved.
+	latestRemoved atomic.Uint64
 	// archivedUpTo is the timestamp up to which the backup archive is complete, or NoArchive.
 	// exitedProcesses lists the IDs of the processes that exited before archiving all of their
 	// changes. See SetArchivedUpTo.
@@ -359,6 +361,9 @@ func (sl *BackupChangeLog) addEntry(ch *recordChange, own bool) {
 	if ch.processID == 0 && ch.removedState == nil {
 		return
 	}
+	if ch.removedState != nil {
+		storeMax(&sl.latestRemoved, uint64(storedAtUpperBound(*ch.removedState)))
+	}
 	needsScan := sl.openSegment.needsScan.Load()
 	hash := maphash.Bytes(sl.seed, ch.dbKey)
 	sh := &sl.openSegment.shards[hash%segmentShards]
@@ -400,6 +405,7 @@ func (sl *BackupChangeLog) RecordState(k Key, state causal.State) {
 	if sl.openSegment == nil {
 		return
 	}
+	storeMax(&sl.latestRemoved, uint64(storedAtUpperBound(state)))
 	key := AppendKey(nil, k)
 	sh := sl.openSegment.shardFor(key)
 	sh.mu.Lock()

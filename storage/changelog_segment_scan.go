@@ -42,6 +42,10 @@ func (l *Segment) emitByScan(
 	return emitExtraStates(entries, emit)
 }
 
+// LatestRemoved bounds the time of the changes that a scan cannot find, because this process has removed
+// their items or never stored them (see RecordState).
+func (sl *BackupChangeLog) LatestRemoved() causal.HLC { return causal.HLC(sl.latestRemoved.Load()) }
+
 // storedAtUpperBound returns an upper bound on the time at which s was stored. A linearizable version
 // gets its timestamp before the owners accept it, possibly in a later Paxos round. For such a
 // version, the bound is the later of its timestamp and its ballot's time, plus causal.RetryWindow.

@@ -179,6 +179,8 @@ func (d *rangeDrop) stageQueueRemoval(b *batch, step LeafRange) (staged bool, er
 func (d *rangeDrop) stageRangeDeletions(b *batch, r LeafRange) (err error) {
 	e := d.store.engine
 	e.merkleLeaves.forEachInBlock(r.Bucket, r.First, r.Last, func(number int, l sizedLeaf) {
+		changed, _ := e.lastWrites.of(number)
+		storeMax(&e.segments.latestRemoved, uint64(changed))
 		b.addLeafDelta(leafID{r.Bucket, uint16(number)}, sizedLeaf{}.minus(l))
 	})
 	hasLocks := false

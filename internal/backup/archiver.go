@@ -478,6 +478,11 @@ func (a *Archiver) Drained() bool {
 	if !a.started {
 		return true
 	}
+	// Peers wait for the reports of data holders only. They take over the process of any other node.
+	rescan, _ := a.ledger.ownRescans()
+	if rescan != nil && slices.Contains(a.opts.Metadata.Snapshot().DataHolders(), a.opts.Self) {
+		return false
+	}
 	isOverflowing := a.spoolOverflowEnd > a.spooledUntil // the spool can be empty meanwhile
 	return !isOverflowing && a.spool.PendingBytes() == 0 && a.ledger.lastWrite <= a.ledger.archivedUntil
 }

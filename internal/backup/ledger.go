@@ -83,6 +83,8 @@ type endedProcess struct {
 	// this process.
 	takeoverDone   bool
 	takeoverDoneAt time.Time
+	// isDeferred is set for a rescan that peers do not know of yet. See requestRescan.
+	isDeferred bool
 }
 
 // peerHealth is this node's view of whether a peer is alive.
@@ -152,7 +154,10 @@ func (l *progressLedger) report() *pb.ArchiveReport {
 		r.Log, *r.Uploaded = l.lastHeader.Append(nil), uint64(l.archivedUntil)
 	}
 	for _, process := range slices.Sorted(maps.Keys(l.endedProcesses)) {
-		if e := l.endedProcesses[process]; !e.takeoverDone || e.node == l.self {
+		switch e := l.endedProcesses[process]; {
+		case e.isDeferred:
+			r.Archived = min(r.Archived, uint64(e.archivedUntil))
+		case !e.takeoverDone || e.node == l.self:
 			r.Ended = append(r.Ended, &pb.EndedProcess{
 				Process: process, Archived: uint64(e.archivedUntil), Own: e.node == l.self,
 			})
@@ -216,6 +221,7 @@ func (l *progressLedger) updateLiveness(
 			delete(l.endedProcesses, process)
 		}
 	}
+	l.startDeferredRescan()
 	maps.DeleteFunc(l.members, func(id ring.NodeID, _ *memberProgress) bool { return !slices.Contains(members, id) })
 }
 

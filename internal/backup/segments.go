@@ -51,7 +51,7 @@ func (a *Archiver) spoolPendingSegments(ctx context.Context) error {
 // or the disk is full. In that case, it discards all finished log segments, and extends the open
 // segment back in time to cover their period. The extended segment will lack any data that this
 // node has handed off or dropped meanwhile. handleOverflow therefore also persists the time of the
-// overflow, which later flags the segment as incomplete and triggers a full backup.
+// overflow, which later flags the segment as incomplete and triggers a full backup and, if needed, a rescan.
 func (a *Archiver) handleOverflow(err error) error {
 	if !errors.As(err, new(*spool.FullError)) && !errors.As(err, new(*storage.DiskFullError)) &&
 		!errors.Is(err, syscall.ENOSPC) && !errors.Is(err, errPartNotUploaded) {
@@ -93,6 +93,11 @@ func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) e
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if overflowed && a.opts.Store.BackupChangeLog().LatestRemoved() > a.spooledUntil {
+		if own, added := a.ledger.requestRescan(a.spooledUntil, segment.End); added {
+			a.recordTakeover(own)
+		}
+	}
 	a.spooledUntil = segment.End
 	a.ledger.lastWrite = max(a.ledger.lastWrite, lastWrite)
 	if overflowed {
@@ -155,13 +160,18 @@ func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 		}
 		c.until = until
 		a.mu.Lock()
-		a.takeovers = append(slices.DeleteFunc(a.takeovers, func(o processTakeover) bool {
-			return o.processID == c.processID
-		}), c)
-		a.takeovers = a.takeovers[max(0, len(a.takeovers)-maxTakenOverProcesses):]
+		a.recordTakeover(c)
 		a.mu.Unlock()
 	}
 	return nil
+}
+
+// recordTakeover adds a takeover that has started. The caller holds mu.
+func (a *Archiver) recordTakeover(c processTakeover) {
+	a.takeovers = append(slices.DeleteFunc(a.takeovers, func(o processTakeover) bool {
+		return o.processID == c.processID
+	}), c)
+	a.takeovers = a.takeovers[max(0, len(a.takeovers)-maxTakenOverProcesses):]
 }
 
 // requestTakeover queues a takeover of an ended server process: this node will archive the writes
@@ -183,6 +193,10 @@ func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
 // may not reach back to c.from. In that case, the function also extends the open segment back to
 // c.from to pick up the older writes. It returns the value for c.until.
 func (a *Archiver) takeOverProcess(ctx context.Context, c processTakeover) (until causal.HLC, err error) {
+	if isRescan(c.processID) {
+		from := min(c.from, a.spooledUntil.Boundary()) // only an earlier start makes the open segment scan
+		return a.opts.Store.BackupChangeLog().ExtendBackTo(from).Next(), nil
+	}
 	segments := a.opts.Store.BackupChangeLog().FinishedSegments()
 	until = a.spooledUntil
 	if c.from < a.spooledUntil && (len(segments) == 0 || segments[0].Start > c.from) {

@@ -1,0 +1,54 @@
+package backup
+
+import "github.com/starling-db/starling/causal"
+
+// The segment that ends a spool overflow lacks the writes that the node has handed off or dropped meanwhile.
+// Other members now hold them. The node therefore requests a rescan, in which every member archives all of its
+// items that changed in that period.
+//
+// A rescan is the takeover of a fictitious ended process of the node (see progressLedger). It thus survives
+// restarts, and holds back the archive frontier and the checkpoints of change feeds until it is done.
+
+const (
+	// The process ID of a rescan is rescanIDPrefix followed by rescanIDBits bits.
+	rescanIDPrefix = 0xFFFFFE
+	rescanIDBits   = 40
+)
+
+func isRescan(process uint64) bool { return process>>rescanIDBits == rescanIDPrefix }
+
+// requestRescan asks the members to archive everything that changed during an overflow, which lasted
+// from start to end. The result is this node's own part of the rescan, which the overflow segment
+// completes. added is false if a deferred request covers this one.
+//
+// Only one request of a node runs at a time, so that a stalled member does not let them accumulate.
+func (l *progressLedger) requestRescan(start, end causal.HLC) (own processTakeover, added bool) {
+	running, deferred := l.ownRescans()
+	if deferred != nil {
+		return own, false
+	}
+	id := rescanIDPrefix<<rescanIDBits | (l.processID+uint64(end.Millis()))%(1<<rescanIDBits)
+	l.endedProcesses[id] = &endedProcess{node: l.self, archivedUntil: start, isDeferred: running != nil}
+	return processTakeover{processID: id, from: start, until: end}, true
+}
+
+// ownRescans returns this node's unfinished requests. Either may be nil.
+func (l *progressLedger) ownRescans() (running, deferred *endedProcess) {
+	for process, e := range l.endedProcesses {
+		switch {
+		case !isRescan(process) || e.node != l.self || e.takeoverDone:
+		case e.isDeferred:
+			deferred = e
+		default:
+			running = e
+		}
+	}
+	return running, deferred
+}
+
+// startDeferredRescan includes the deferred request in later reports, if its predecessor is done.
+func (l *progressLedger) startDeferredRescan() {
+	if running, deferred := l.ownRescans(); running == nil && deferred != nil {
+		deferred.isDeferred = false
+	}
+}
