@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -38,15 +39,7 @@ func TestFeedHasWritesThatMovedDuringOverflow(t *testing.T) {
 
 // checkFeedAcrossOverflow writes through node 0 while its spool is full, and calls move to take items from it.
 func checkFeedAcrossOverflow(t *testing.T, move func(*cluster)) *cluster {
-	var archive config.Config
-	configure := newArchiveConfigurer(t)
-	configure(0, &archive)
-	c := newCluster(t, testcluster.Options{Nodes: 4, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
-		configure(i, cfg)
-		cfg.Partitions, cfg.ArchiveSpool = 16, 1<<20
-	}})
-	c.setArchiving(true)
-	c.waitArchived(0)
+	c, archive := newSmallSpools(t)
 	from := time.Now()
 
 	must(t, os.Rename(archive.Archive, archive.Archive+".away"))
@@ -88,15 +81,78 @@ func checkFeedAcrossOverflow(t *testing.T, move func(*cluster)) *cluster {
 	if missing > 0 {
 		t.Errorf("the change feed lacks %d of %d writes before its checkpoint", missing, len(keys))
 	}
-	c.EventuallyWithin(5*time.Minute, "the latest time is restorable", func() bool {
-		time.Sleep(time.Second)
-		_, err := c.Admin(1).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "default", To: "copy"})
-		return err == nil
-	})
+	c.waitLatestRestorable(func() {})
 	for _, p := range verifyArchive(t, archive).Problems {
 		if !strings.Contains(p.Description, "overflowed") {
 			t.Errorf("the intact archive has a problem: %s", p.Description)
 		}
 	}
 	return c
+}
+
+// A rescan reaches back into the finished overflows of other nodes. It must not count as another overflow
+// there, or the nodes would request rescans and full backups from each other forever.
+func TestRescansEndAfterAllSpoolsOverflow(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, archive := newSmallSpools(t)
+		c.createLinearizableBucket("linear")
+		owners, _ := c.Owners("linear", []byte("hot"))
+		for from := range 4 {
+			for to := range 4 {
+				c.SetLinkDelay(from, to, time.Duration(2+from+to)*time.Millisecond)
+			}
+		}
+		// A proposal that its own node rejects is missing from that node's database, so it needs a rescan.
+		contend := func() {
+			var writers sync.WaitGroup
+			for _, i := range owners {
+				kv := c.KV(i)
+				writers.Go(func() { _, _ = kv.Change(t.Context(), linearizablePut("linear", "hot", "v")) })
+			}
+			writers.Wait()
+		}
+
+		must(t, os.Rename(archive.Archive, archive.Archive+".away"))
+		filler := make([]byte, 600<<10)
+		for i := range 24 {
+			_, _ = rand.Read(filler) // it never fails
+			c.put(i%4, &pb.PutRequest{Key: key(rand.Text(), ""), Value: filler})
+			contend()
+			time.Sleep(time.Second)
+		}
+		must(t, os.Rename(archive.Archive+".away", archive.Archive))
+		for range 40 {
+			contend()
+			time.Sleep(time.Second)
+		}
+		c.waitLatestRestorable(contend)
+		if problems := verifyArchive(t, archive).Problems; len(problems) < 2 || len(problems) > 8 {
+			t.Errorf("the archive has %d gaps, want about one overflow per node", len(problems))
+		}
+	})
+}
+
+// newSmallSpools returns four members and a spare with spools of 1 MiB, and the settings of their archive.
+func newSmallSpools(t *testing.T) (*cluster, config.Config) {
+	var archive config.Config
+	configure := newArchiveConfigurer(t)
+	configure(0, &archive)
+	c := newCluster(t, testcluster.Options{Nodes: 4, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
+		configure(i, cfg)
+		cfg.Partitions, cfg.ArchiveSpool = 16, 1<<20
+	}})
+	c.setArchiving(true)
+	c.waitArchived(0)
+	return c, archive
+}
+
+// waitLatestRestorable calls load every second until a restore to the latest time is accepted.
+func (c *cluster) waitLatestRestorable(load func()) {
+	c.t.Helper()
+	c.EventuallyWithin(3*time.Minute, "the latest time is restorable", func() bool {
+		load()
+		time.Sleep(time.Second)
+		_, err := c.Admin(1).RestoreBucket(c.t.Context(), &pb.RestoreBucketRequest{Bucket: "default", To: "copy"})
+		return err == nil
+	})
 }

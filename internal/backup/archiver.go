@@ -270,6 +270,7 @@ func (a *Archiver) stopArchiving(ctx context.Context) error {
 	a.mu.Lock()
 	a.started, a.lastUploadTime = false, time.Time{}
 	clear(a.problems)
+	clear(a.takeoverRequests)
 	a.mu.Unlock()
 	a.opts.Store.BackupChangeLog().SetArchivedUpTo(storage.NoArchive, nil)
 	a.opts.Purger.TriggerPurge()

@@ -58,7 +58,8 @@ func (a *Archiver) replacesDiscardedSegments(segment *storage.Segment) (bool, er
 	if len(b) == 8 {
 		a.spoolOverflowEnd = max(a.spoolOverflowEnd, causal.HLC(binary.BigEndian.Uint64(b)))
 	}
-	return segment.Start < a.spoolOverflowEnd, err
+	// segment.Start would also match a takeover that reaches back into an overflow that has ended.
+	return a.spooledUntil < a.spoolOverflowEnd, err
 }
 
 // requestBackupAfterOverflow asks all members for a full backup if the spool has overflowed and
