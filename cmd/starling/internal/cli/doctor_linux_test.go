@@ -47,7 +47,9 @@ var (
 			provokeNewerFormat, "use the Starling version that wrote the data",
 		},
 		"features of a newer version":  {provokeNewerMetadata, "the same version as the other nodes"},
-		"is a copy of another running": {provokeDuplicateMarker, "delete the file DUPLICATE"},
+		"is a copy of another running": {provokeFence(storage.DuplicateMarker), "delete the file DUPLICATE"},
+		"as permanently lost":          {provokeFence(storage.LostMarker), "empty data directory"},
+		"was created for cluster":      {provokeOtherClustersCA, "--cluster shop"},
 		"restore the whole directory": {
 			provokeDamagedIdentity, "replace the old cluster member with this node",
 		},
@@ -233,11 +235,19 @@ func provokeWrongCluster(t *testing.T) string {
 	return runDoctorNode(t, c)
 }
 
-func provokeDuplicateMarker(t *testing.T) string {
-	c := bootstrappedNodeConfig(t)
-	if err := storage.DuplicateMarker.Write(vfs.Default, c.Dir, time.Minute); err != nil {
-		t.Fatal(err)
+func provokeFence(marker storage.FenceMarker) func(*testing.T) string {
+	return func(t *testing.T) string {
+		c := bootstrappedNodeConfig(t)
+		if err := marker.Write(vfs.Default, c.Dir, time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		return runDoctorNode(t, c)
 	}
+}
+
+func provokeOtherClustersCA(t *testing.T) string {
+	c := shopConfig(t)
+	c.Cluster = "store"
 	return runDoctorNode(t, c)
 }
 
