@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -32,8 +33,13 @@ func TestRestoresEarlierArchives(t *testing.T) {
 	for _, r := range release.All {
 		if r.HasBackups {
 			t.Run(r.Name, func(t *testing.T) {
-				t.Parallel() // a restore mostly waits
-				restoreArchive(t, r, r.Testdata(""))
+				t.Parallel()
+				now := time.Now()
+				// The watchdog of testcluster.Test would tick through every second of the skipped years.
+				synctest.Test(t, func(t *testing.T) {
+					time.Sleep(time.Until(now)) // the fake clock starts before the archive was written
+					restoreArchive(t, r, r.Testdata(""))
+				})
 			})
 		}
 	}
@@ -66,17 +72,11 @@ func restoreArchive(t *testing.T, r release.Release, golden string) {
 		}
 	}
 	for i := range c.Size() {
-		node, err := client.Open(t.Context(), []string{c.ClientAddr(i)})
-		if err != nil {
-			t.Fatal(err)
-		}
+		node := c.ClientAt(i)
 		c.Eventually("the buckets are restored", func() bool {
 			all, err := node.ListBuckets(t.Context())
 			return err == nil && len(all) > len(policies) && !slices.ContainsFunc(all, func(b client.Bucket) bool { return b.Restoring })
 		})
-		if err := node.Close(); err != nil {
-			t.Fatal(err)
-		}
 	}
 	for _, want := range items {
 		if _, restored := policies[want.Bucket]; !restored {
