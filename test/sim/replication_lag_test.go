@@ -119,7 +119,8 @@ func (l *lagCluster) injectFault(rng *rand.Rand, crashes bool) {
 	l.watch(pick(rng, 1, 4, 8, 8, 30))
 }
 
-// lagScenarios each leave writes only in eu, in one way. The other nodes keep answering polls.
+// lagScenarios each leave writes only in eu, in one way. Except in SilentRegion, all nodes keep
+// answering polls.
 var lagScenarios = map[string]func(*lagCluster){
 	"Relay":   func(l *lagCluster) { l.writeWhileBlocked("relay") },
 	"Batch":   func(l *lagCluster) { l.writeWhileBlocked("batch") },
@@ -133,6 +134,11 @@ var lagScenarios = map[string]func(*lagCluster){
 		l.writeWhileBlocked("put")
 		time.Sleep(time.Second)
 		l.blockData(func(m message) bool { return l.crossesRegions(m) && !strings.HasPrefix(m.kind, "Handoff") })
+	},
+	"SilentRegion": func(l *lagCluster) {
+		l.cutOff("us")
+		l.writeSeveral("put")
+		time.Sleep(10 * time.Second) // until the last answers from eu are too old to hold the bound back
 	},
 	"CrashBeforeHint": func(l *lagCluster) {
 		time.Sleep(40 * time.Second) // the first watermark rounds would repair the writes
@@ -175,6 +181,7 @@ func TestReplicationLagPaths(t *testing.T) {
 				if _, numLost := l.check("eu"); numLost == 0 {
 					t.Fatal("the scenario left no write only in eu")
 				}
+				l.cutOff("")
 				l.set(nil)
 				l.awaitHealthyLag()
 			})

@@ -2,7 +2,7 @@ package planted
 
 var lagBugs = []Bug{
 	{
-		Name: "lag-ignores-lost-nodes", DetectingTest: "TestReplicationLagSeeds",
+		Name: "lag-ignores-lost-nodes", DetectingTest: "TestReplicationLagPaths/SilentRegion",
 		Description: "the replication lag omits the writes of nodes that do not respond",
 	},
 	{
