@@ -62,7 +62,7 @@ var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDel
 
 var expiryBugs = []Bug{
 	{
-		Name: "touch-without-value", DetectingTest: "TestLongOutages",
+		Name: "touch-without-value", DetectingTest: "TestTouchRestoresDiscardedValue",
 		Description: "a touch revives a copy that discarded its value, without bringing the value",
 	},
 }
