@@ -18,17 +18,26 @@ import (
 // other owners must reach the change feed too.
 func TestFeedHasWritesThatMovedDuringOverflow(t *testing.T) {
 	t.Parallel()
-	for name, move := range map[string]func(*cluster){
-		"join": func(c *cluster) {
-			c.Start(4)
-			time.Sleep(5 * time.Second) // the others see the node
-			c.applyRingChanges(1, c.ringChange(pb.RingChange_KIND_ADD, 4))
-		},
-		"leave": func(c *cluster) { c.applyRingChanges(1, c.ringChange(pb.RingChange_KIND_LEAVE, 0)) },
+	join := func(c *cluster) {
+		c.Start(4)
+		time.Sleep(5 * time.Second) // the others see the node
+		c.applyRingChanges(1, c.ringChange(pb.RingChange_KIND_ADD, 4))
+	}
+	leave := func(c *cluster) { c.applyRingChanges(1, c.ringChange(pb.RingChange_KIND_LEAVE, 0)) }
+	for name, tc := range map[string]struct{ move, afterMove func(*cluster) }{
+		"join":  {join, func(*cluster) {}},
+		"leave": {leave, func(*cluster) {}},
+		// Only the process that removed the writes knows that they need a rescan.
+		"join and restart": {join, func(c *cluster) { c.Stop(0); c.Start(0) }},
+		"join and crash":   {join, func(c *cluster) { c.Crash(0); c.Start(0) }},
+		"join and removal": {join, func(c *cluster) {
+			c.crashPermanently(0)
+			c.applyRingChanges(1, c.ringChange(pb.RingChange_KIND_REMOVE, 0))
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Test(t, func(t *testing.T) {
-				c := checkFeedAcrossOverflow(t, move)
+				c := checkFeedAcrossOverflow(t, tc.move, tc.afterMove)
 				if name == "leave" {
 					c.Eventually("the node has left", func() bool { return strings.Contains(c.Log(0), "left the cluster") })
 				}
@@ -38,7 +47,8 @@ func TestFeedHasWritesThatMovedDuringOverflow(t *testing.T) {
 }
 
 // checkFeedAcrossOverflow writes through node 0 while its spool is full, and calls move to take items from it.
-func checkFeedAcrossOverflow(t *testing.T, move func(*cluster)) *cluster {
+// It calls afterMove before the archive returns.
+func checkFeedAcrossOverflow(t *testing.T, move, afterMove func(*cluster)) *cluster {
 	c, archive := newSmallSpools(t)
 	from := time.Now()
 
@@ -67,6 +77,7 @@ func checkFeedAcrossOverflow(t *testing.T, move func(*cluster)) *cluster {
 		return false
 	})
 	time.Sleep(5 * time.Second) // the segment that records the drop is discarded
+	afterMove(c)
 	must(t, os.Rename(archive.Archive+".away", archive.Archive))
 
 	feed := c.startWatch(c.ClientAt(1), "default", client.WatchOptions{From: from})
