@@ -14,7 +14,8 @@ var antiEntropyEdits = []edit{
 		`if planted.Is("purge-queue-not-loaded") { return }`),
 	insertBefore("storage/purge_watermarks.go", "return min(causal.PurgeBefore(",
 		`if planted.Is("purge-by-wall-clock") { c.GCThreshold = clock.Peek() }`),
-	insertAfter("antientropy/gc/tombstones.go", "case <-p.wake:", `case <-planted.Timer("purge-by-wall-clock"):`),
+	insertBefore("antientropy/gc/tombstones.go", "err := p.discardExpired(ctx)",
+		`if planted.Is("purge-by-wall-clock") { p.purge(ctx) }`),
 	insertAfter("antientropy/watermark/table.go", "watermarks.Rebuilding = true",
 		`if planted.Is("floor-from-gossip") {
 			watermarks.LowWatermark, watermarks.Rebuilding = watermarks.GCThreshold, false

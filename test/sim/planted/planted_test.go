@@ -24,6 +24,7 @@ var (
 )
 
 const (
+	moduleRoot = "../../.."
 	// maxSeeds is the number of seeds within which a bug must be detected.
 	maxSeeds = 200
 	// seedsPerRun is a number of seeds that fits into runTimeout.
@@ -45,7 +46,7 @@ func TestPlanted(t *testing.T) {
 		printDetectionRates(t, buildSimBinary(t))
 		return
 	}
-	wantCaught(t, unscriptedBugs)
+	wantCaught(t, buildSimBinary(t), unscriptedBugs)
 }
 
 // TestPlantedScripted is like TestPlanted, for the bugs that have a scripted test.
@@ -54,7 +55,7 @@ func TestPlantedScripted(t *testing.T) {
 	if *detectionRateSeeds > 0 {
 		t.Skip("TestPlanted prints the detection rates of all bugs")
 	}
-	wantCaught(t, scriptedBugs)
+	wantCaught(t, buildSimBinary(t), scriptedBugs)
 }
 
 var scriptedBugs, unscriptedBugs = func() (scripted, unscripted []Bug) {
@@ -68,8 +69,7 @@ var scriptedBugs, unscriptedBugs = func() (scripted, unscripted []Bug) {
 	return scripted, unscripted
 }()
 
-func wantCaught(t *testing.T, bugs []Bug) {
-	binary := buildSimBinary(t)
+func wantCaught(t *testing.T, binary testBinary, bugs []Bug) {
 	for _, b := range bugs {
 		if *onlyBug != "" && *onlyBug != b.Name {
 			continue
@@ -88,7 +88,14 @@ func wantCaught(t *testing.T, bugs []Bug) {
 	}
 }
 
-func wantCaughtByTest(t *testing.T, binary string, b Bug) {
+// wantCaughtByTest verifies that the bug fails a test that passes without the bug.
+func wantCaughtByTest(t *testing.T, binary testBinary, b Bug) {
+	if !binary.passesWithoutBug[b.DetectingTest] {
+		if failure := runTest(t, binary, b.DetectingTest, ""); failure != "" {
+			t.Fatalf("%s fails with no bug enabled: %s", b.DetectingTest, failure)
+		}
+		binary.passesWithoutBug[b.DetectingTest] = true
+	}
 	for range maxAttempts {
 		if failure := runTest(t, binary, b.DetectingTest, b.Name); failure != "" {
 			t.Logf("caught by %s: %s", b.DetectingTest, failure)
@@ -98,7 +105,7 @@ func wantCaughtByTest(t *testing.T, binary string, b Bug) {
 	t.Errorf("not caught by %s: %s", b.DetectingTest, b.Description)
 }
 
-func wantCaughtBySeeds(t *testing.T, binary string, b Bug) {
+func wantCaughtBySeeds(t *testing.T, binary testBinary, b Bug) {
 	var d detection
 	for attempt := 0; d.seed == 0 && attempt < maxAttempts; attempt++ {
 		d = runSeeds(t, binary, b, b.seed(), 1)
@@ -112,7 +119,7 @@ func wantCaughtBySeeds(t *testing.T, binary string, b Bug) {
 	t.Logf("caught by %v", d)
 }
 
-func wantCaughtByInvariant(t *testing.T, binary string, b Bug) {
+func wantCaughtByInvariant(t *testing.T, binary testBinary, b Bug) {
 	t.Setenv("STARLING_PLANTED_INVARIANTS", "1")
 	for range maxAttempts {
 		out, err := seedsOutput(binary, b, b.DetectingSeed, 1)
@@ -138,21 +145,16 @@ func TestNothingPlanted(t *testing.T) {
 		t.Errorf("violation with no bug enabled: %v", d)
 	}
 	wantSwarmSeedsPass(t, unscriptedBugs)
+	// A seed passes even if nothing is ever purged.
+	if failure := runTest(t, buildSimBinary(t), deletesTest, ""); failure != "" {
+		t.Errorf("%s fails with no bug enabled: %s", deletesTest, failure)
+	}
 }
 
-// TestNothingPlantedScripted is like TestNothingPlanted, for the seeds and tests of TestPlantedScripted.
+// TestNothingPlantedScripted is like TestNothingPlanted, for the seeds of TestPlantedScripted.
 func TestNothingPlantedScripted(t *testing.T) {
 	long.Test(t)
 	wantSwarmSeedsPass(t, scriptedBugs)
-	for _, test := range []string{
-		restoreTest, deletesTest, watermarksTest, rebalanceTest, fsyncTest, lwwTiesTest, changedHintTest, fullStateTest,
-		dataTypesTest, linearizableTest, formerOwnerTest, batchWriteTest, batchReadTest, guaranteesTest,
-		indexEntriesTest, indexQueriesTest, transactionRulesTest, hotKeysTest, handoverTest, tableSchemaTest,
-	} {
-		if failure := runTest(t, buildSimBinary(t), test, ""); failure != "" {
-			t.Errorf("test failure with no bug enabled: %s", failure)
-		}
-	}
 }
 
 // wantSwarmSeedsPass runs the swarm seeds of the bugs with no bug enabled.
@@ -169,24 +171,10 @@ func wantSwarmSeedsPass(t *testing.T, bugs []Bug) {
 	}
 }
 
-// TestPlantedInDynamoDB verifies that each bug fails a test that passes without the bug.
+// TestPlantedInDynamoDB is like TestPlantedScripted, for the tests of the DynamoDB adapter.
 func TestPlantedInDynamoDB(t *testing.T) {
 	long.Test(t)
-	binary := buildTests(t, "node/dynamodb")
-	passes := map[string]bool{}
-	for _, b := range dynamoDBBugs {
-		if *onlyBug != "" && *onlyBug != b.Name {
-			continue
-		}
-		if !passes[b.DetectingTest] {
-			if failure := runTest(t, binary, b.DetectingTest, ""); failure != "" {
-				t.Errorf("%s fails with no bug enabled: %s", b.DetectingTest, failure)
-				continue
-			}
-			passes[b.DetectingTest] = true
-		}
-		t.Run(b.Name, func(t *testing.T) { wantCaughtByTest(t, binary, b) })
-	}
+	wantCaught(t, buildTests(t, "node/dynamodb"), dynamoDBBugs)
 }
 
 // TestEditAnchorsMatchSource verifies that the text that each edit replaces still occurs exactly
@@ -211,37 +199,54 @@ func TestServerImportsNoPlantedCode(t *testing.T) {
 	}
 }
 
-var cachedBinary string // set by the first call to buildSimBinary
+// testBinary holds the tests of a package, compiled with all bugs planted.
+type testBinary struct {
+	path string
+	// dir is the package's directory, in which the tests find their testdata.
+	dir string
+	// passesWithoutBug has the names of the tests that have passed with no bug enabled.
+	passesWithoutBug map[string]bool
+}
 
-// buildSimBinary compiles the simulation with all bugs planted and returns the path of the test binary.
-func buildSimBinary(t *testing.T) string {
+// command returns a command that runs the tests that match the pattern, with the given bug enabled.
+func (b testBinary) command(ctx context.Context, pattern, bug string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, b.path, "-test.run", pattern, "-test.timeout", runTimeout.String())
+	cmd.Args = append(cmd.Args, args...)
+	cmd.Dir, cmd.Env = b.dir, append(os.Environ(), "STARLING_PLANTED_BUG="+bug)
+	return cmd
+}
+
+var cachedBinary testBinary // set by the first call to buildSimBinary
+
+// buildSimBinary compiles the simulation with all bugs planted.
+func buildSimBinary(t *testing.T) testBinary {
 	t.Helper()
-	if cachedBinary == "" {
+	if cachedBinary.path == "" {
 		cachedBinary = buildTests(t, "test/sim")
 	}
 	return cachedBinary
 }
 
-// buildTests compiles the tests of a package with the overlay, and returns the path of the binary.
-func buildTests(t *testing.T, dir string) string {
+// buildTests compiles the tests of a package with the overlay.
+func buildTests(t *testing.T, dir string) testBinary {
 	t.Helper()
 	overlayPath, err := writeOverlay()
 	if err != nil {
 		t.Fatal(err)
 	}
-	binary := filepath.Join(tempDir, filepath.Base(dir)+".test")
+	path := filepath.Join(tempDir, filepath.Base(dir)+".test")
 	cmd := exec.Command("go", "test", "-c", "-vet=off", "-tags", invariants.BuildTag,
-		"-overlay", overlayPath, "-o", binary, module+"/"+dir)
+		"-overlay", overlayPath, "-o", path, module+"/"+dir)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // share the build cache with other tests
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("failed to build %s with the overlay: %v\n%s", dir, err, out)
 	}
-	return binary
+	return testBinary{path: path, dir: filepath.Join(moduleRoot, dir), passesWithoutBug: map[string]bool{}}
 }
 
 // writeOverlay calls Overlay for this module.
 func writeOverlay() (string, error) {
-	root, err := filepath.Abs("../../..")
+	root, err := filepath.Abs(moduleRoot)
 	if err != nil {
 		return "", err
 	}
@@ -277,25 +282,23 @@ func (d detection) String() string {
 var detectionPattern = regexp.MustCompile(`(?m)^caught: seed (\d+): (\w+):(.*)$`)
 
 // seedsOutput runs consecutive seeds until one detects the bug, and returns the simulation's output.
-func seedsOutput(binary string, b Bug, first uint64, seeds int) ([]byte, error) {
+func seedsOutput(binary testBinary, b Bug, first uint64, seeds int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), runTimeout+killDelay)
 	defer cancel()
 	test := "^TestSeeds$"
 	if b.HealingSeed > 0 {
 		test = "^TestHealingSeeds$"
 	}
-	cmd := exec.CommandContext(ctx, binary, "-test.run", test, "-test.timeout", runTimeout.String(),
+	cmd := binary.command(ctx, test, b.Name,
 		"-until", "-checker", b.Checker, "-first", strconv.FormatUint(first, 10), "-seeds", strconv.Itoa(seeds))
 	if b.SwarmSeed == 0 {
 		cmd.Args = append(cmd.Args, "-swarm=false", "-repair=false")
 	}
-	cmd.Dir = ".." // backups need the simulation's testdata
-	cmd.Env = append(os.Environ(), "STARLING_PLANTED_BUG="+b.Name)
 	return cmd.CombinedOutput()
 }
 
 // runSeeds returns the first detection in consecutive seeds, or the zero detection if there is none.
-func runSeeds(t *testing.T, binary string, b Bug, first uint64, seeds int) detection {
+func runSeeds(t *testing.T, binary testBinary, b Bug, first uint64, seeds int) detection {
 	t.Helper()
 	out, err := seedsOutput(binary, b, first, seeds)
 	match := detectionPattern.FindStringSubmatch(string(out))
@@ -315,17 +318,15 @@ var failurePattern = regexp.MustCompile(`(?m)_test\.go:\d+: (.*)$`)
 
 // runTest runs one simulation test with bug enabled. It returns the first failure message, or "" if
 // the test passes.
-func runTest(t *testing.T, binary, test, bug string) string {
+func runTest(t *testing.T, binary testBinary, test, bug string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), runTimeout+killDelay)
 	defer cancel()
 	pattern := "^" + strings.ReplaceAll(test, "/", "$/^") + "$" // each level is matched separately
-	cmd := exec.CommandContext(ctx, binary, "-test.run", pattern, "-test.failfast",
-		"-test.timeout", runTimeout.String())
-	if binary == cachedBinary { // only the simulation has this flag
+	cmd := binary.command(ctx, pattern, bug, "-test.failfast")
+	if binary.path == cachedBinary.path { // only the simulation has this flag
 		cmd.Args = append(cmd.Args, "-deletes", "200")
 	}
-	cmd.Env = append(os.Environ(), "STARLING_PLANTED_BUG="+bug)
 	out, err := cmd.CombinedOutput()
 	match := failurePattern.FindStringSubmatch(string(out))
 	if (err == nil) != (match == nil) {
@@ -339,7 +340,7 @@ func runTest(t *testing.T, binary, test, bug string) string {
 
 // printDetectionRates runs the same seeds for each bug that TestSeeds must detect, and prints a
 // Markdown table of the results.
-func printDetectionRates(t *testing.T, binary string) {
+func printDetectionRates(t *testing.T, binary testBinary) {
 	fmt.Printf("| Bug | Description | First seed | Detections in %d seeds | Caught by |\n", *detectionRateSeeds)
 	fmt.Println("| --- | --- | --- | --- | --- |")
 	for _, b := range Bugs {
