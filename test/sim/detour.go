@@ -120,13 +120,13 @@ func beginStall(count *atomic.Int32) (heal func()) {
 }
 
 // insertIdlePeriod pauses the clients at clientPauseStart, and postpones later faults and topology changes.
-func insertIdlePeriod(p *Plan) {
+func insertIdlePeriod(p *Plan, pause time.Duration) {
 	postpone := func(at *time.Duration) {
 		if *at > clientPauseStart {
-			*at += clientPauseDuration
+			*at += pause
 		}
 	}
-	p.ClientPause = clientPauseDuration
+	p.ClientPause = pause
 	postpone(&p.Duration)
 	for i := range p.Faults {
 		postpone(&p.Faults[i].At)

@@ -19,6 +19,9 @@ const (
 	// One in longOutageOneIn of the suitable plans has a long outage.
 	longOutageOneIn = 5
 	longOutageStart = clientPauseStart - 4*time.Second
+	// longOutagePause is the length of the clients' pause. The outage must last until the isolated nodes
+	// have discarded the values, about two minutes after these expire.
+	longOutagePause = 140 * time.Second
 	expiringBucket  = "load-expiring"
 )
 
@@ -31,13 +34,13 @@ func (p *Plan) maybeAddLongOutage(rng *rand.Rand) {
 	p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool {
 		return f.Kind == DiskWiped || f.Kind == DiskReverted || f.isCorruption()
 	})
-	insertIdlePeriod(p)
+	insertIdlePeriod(p, longOutagePause)
 	kind, numNodes := pick(rng, MinorityPartition, MinorityPartition, MinorityPartition, Crash), 1
 	if kind == MinorityPartition {
 		numNodes += rng.IntN(2)
 	}
 	p.Faults = append(p.Faults, Fault{
-		Kind: kind, At: longOutageStart, Duration: clientPauseStart + clientPauseDuration - longOutageStart,
+		Kind: kind, At: longOutageStart, Duration: clientPauseStart + longOutagePause - longOutageStart,
 		Nodes: rng.Perm(p.Nodes)[:numNodes],
 	})
 	p.reverseLargeClockJumps()

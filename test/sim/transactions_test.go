@@ -20,7 +20,7 @@ func useTransactions(p *Plan) {
 	}
 	if p.Seed%purgeSeedOneIn == 0 && p.ClientPause == 0 &&
 		p.RepairInterval > 0 && !slices.ContainsFunc(p.Faults, blocksPurge) {
-		insertIdlePeriod(p)
+		insertIdlePeriod(p, clientPauseDuration)
 	}
 }
 

@@ -62,7 +62,7 @@ var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDel
 
 var expiryBugs = []Bug{
 	{
-		Name: "touch-without-value", DetectingTest: "TestTouchRestoresDiscardedValue",
+		Name: "touch-without-value", SwarmSeed: 20, DetectingTest: "TestTouchRestoresDiscardedValue",
 		Description: "a touch revives a copy that discarded its value, without bringing the value",
 	},
 }
