@@ -95,7 +95,7 @@ func lateWrite(r *scriptedCluster, w *switchableTap) {
 }
 
 // failedAntiEntropy stores a write on a single owner, and fails every anti-entropy exchange with that
-// owner by partitioning the pair until the request times out.
+// owner. The other steps of the watermark rounds succeed.
 func failedAntiEntropy(r *scriptedCluster, w *switchableTap) {
 	k := r.keys[0]
 	soleHolder := hostID(r.owners(k)[1])
@@ -104,12 +104,14 @@ func failedAntiEntropy(r *scriptedCluster, w *switchableTap) {
 	w.set(func(m message) tapAction {
 		if slices.Contains(m.request.GetCompareRoots().GetPartitions(), partition) &&
 			(m.from == soleHolder || m.to == soleHolder) {
-			r.setPartitioned(m.from, m.to, true)
-			time.AfterFunc(r.c.members[0].cfg.RequestTimeout*6/5, func() { r.setPartitioned(m.from, m.to, false) })
+			return failRequest
 		}
 		return deliver
 	})
 	r.checkDuringRounds(4)
+	if r.checkConverged() == nil {
+		r.Error("anti-entropy replicated the write although its requests failed")
+	}
 }
 
 func (r *scriptedCluster) setPartitioned(a, b hostID, cut bool) {
