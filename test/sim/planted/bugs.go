@@ -366,7 +366,7 @@ var singleItemBugs = []Bug{
 		Description: "old owners delete their replicas before all new replicas are complete",
 	},
 	{
-		Name: "drop-without-handover", SwarmSeed: 16,
+		Name: "drop-without-handover", SwarmSeed: 6,
 		Description: "a former owner deletes writes that it has not sent to the current owners",
 	},
 	{
