@@ -132,7 +132,8 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	}
 	l := newProgressLedger(a.opts.Self, a.opts.Store.ProcessID())
 	from := archiveStartTime(snap, a.opts.Self)
-	if l.archivedUntil = from; state != nil {
+	l.logStart, l.archivedUntil = from, from
+	if state != nil {
 		from = a.resumeFromSavedState(l, state, s)
 	}
 	// Observe fails if the wall clock was set far back. That is harmless: whatever the clock says,

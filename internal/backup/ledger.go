@@ -40,6 +40,8 @@ const (
 type progressLedger struct {
 	self      ring.NodeID
 	processID uint64 // ID of this node's current server process
+	// logStart is the time from which this node must archive its changes. See archiveStartTime.
+	logStart causal.HLC
 	// archivedUntil is the time up to which this node has archived its changes, not counting any
 	// that its earlier processes left unarchived. lastWrite is the end time of the last log segment
 	// that holds a write of this node. idleUntil is a time up to which the current process
@@ -150,8 +152,14 @@ func (l *progressLedger) report() *pb.ArchiveReport {
 	r := &pb.ArchiveReport{
 		Archived: uint64(max(l.archivedUntil, l.idleUntil)), Wrote: uint64(l.lastWrite), Covered: l.takenOverProcesses,
 	}
-	if r.Uploaded = new(uint64); l.lastHeader.ArchivedUntil > 0 {
-		r.Log, *r.Uploaded = l.lastHeader.Append(nil), uint64(l.archivedUntil)
+	r.Uploaded = new(uint64)
+	if l.lastHeader.ArchivedUntil > 0 {
+		r.Log = l.lastHeader.Append(nil)
+		// No segment ends at logStart, and a takeover can extend the first segment to before it. A restore
+		// would take a report of that time for a lost object (see history/rollback.go).
+		if l.archivedUntil > l.logStart {
+			*r.Uploaded = uint64(l.archivedUntil)
+		}
 	}
 	for _, process := range slices.Sorted(maps.Keys(l.endedProcesses)) {
 		switch e := l.endedProcesses[process]; {

@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/test/fake/memarchive"
 )
@@ -85,82 +86,126 @@ func TestHeaderReportsOnlyUploadedObjectsOfRemovedMember(t *testing.T) {
 	}
 }
 
+// twoNodeArchive is an archive to which the ledgers of two nodes upload log objects without items.
+type twoNodeArchive struct {
+	t        *testing.T
+	ids      []ring.NodeID
+	key      archive.Key
+	store    *store.Store
+	metadata archive.MetadataName
+}
+
+func endOfSecond(n int64) causal.HLC { return archive.BoundaryBefore(time.Unix(1777896000+n, 0)) }
+
+func newTwoNodeArchive(t *testing.T) *twoNodeArchive {
+	a := &twoNodeArchive{
+		t: t, ids: []ring.NodeID{{1}, {2}}, key: archive.Key{7}, store: memarchive.New().Store(),
+		metadata: archive.MetadataName{At: endOfSecond(0), Fingerprint: 1},
+	}
+	a.create(plaintextObject{name: a.metadata.String()})
+	return a
+}
+
+func (a *twoNodeArchive) create(o plaintextObject) {
+	sealed, size, err := o.seal(a.key, rand.Reader)
+	if err == nil {
+		err = a.store.Create(a.t.Context(), o.name, sealed, size)
+	}
+	if err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+// start returns the ledger of a new process, whose node has archived up to the given second.
+func (a *twoNodeArchive) start(node int, process uint64, archived int64) *progressLedger {
+	l := newProgressLedger(a.ids[node], process)
+	l.archivedUntil, l.metadataName = endOfSecond(archived), a.metadata
+	return l
+}
+
+// upload creates a log object. It has one segment, unless its period is empty.
+func (a *twoNodeArchive) upload(l *progressLedger, number uint64, from, until int64) archive.Name {
+	name := archive.Name{
+		Kind: archive.KindLog, Node: l.self, ProcessID: l.processID, SeqNum: number,
+		From: endOfSecond(from), End: endOfSecond(until),
+	}
+	header := l.nextLogHeader(a.ids, name.End)
+	if name.From < name.End {
+		header.Segments = []archive.Segment{{From: name.From, End: name.End, ProcessID: l.processID}}
+	}
+	a.create(plaintextObject{name: name.String(), header: header.Append(nil)})
+	l.archivedUntil, l.lastHeader = name.End, header
+	return name
+}
+
+// gaps returns the gaps after the start of the log.
+func (a *twoNodeArchive) gaps() []history.Gap {
+	h, err := history.Read(a.t.Context(), a.store, a.key)
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	return slices.DeleteFunc(h.Gaps(), func(g history.Gap) bool { return g.Span.End <= endOfSecond(0) })
+}
+
+// A node that has just joined uploads an empty object, and a takeover then extends its first segment to
+// before that object.
+func TestTakeoverByNewNodeCausesNoGap(t *testing.T) {
+	a := newTwoNodeArchive(t)
+	old, joined := a.start(0, 11, 0), a.start(1, 21, 15)
+	joined.logStart = joined.archivedUntil
+	a.upload(joined, 1, 15, 15)
+	old.applyReport(joined.self, joined.processID, joined.report(), time.Now())
+	a.upload(old, 1, 0, 15)
+	a.upload(joined, 2, 13, 18)
+	old.applyReport(joined.self, joined.processID, joined.report(), time.Now())
+	a.upload(old, 2, 15, 19)
+
+	if gaps := a.gaps(); len(gaps) > 0 {
+		t.Errorf("the intact archive has gaps: %v", gaps)
+	}
+	if got := old.lastHeader.Members[1].ArchivedUntil; got != endOfSecond(18) {
+		t.Errorf("the header lists node 2 at %v, want the end of its first segment", got)
+	}
+}
+
 // Node 2 restarts twice, and its second process reports idle progress but uploads nothing. Node 1
 // cannot spool, so it keeps waiting for the takeover of that process, and its objects still end
 // before the restart after the third process has uploaded.
 func TestLaggingPeerCausesNoGapAfterIdleProcess(t *testing.T) {
-	second := func(n int64) causal.HLC { return archive.BoundaryBefore(time.Unix(1777896000+n, 0)) }
-	ids, key, st := []ring.NodeID{{1}, {2}}, archive.Key{7}, memarchive.New().Store()
-	document := archive.MetadataName{At: second(0), Fingerprint: 1}
-	create := func(o plaintextObject) {
-		sealed, size, err := o.seal(key, rand.Reader)
-		if err == nil {
-			err = st.Create(t.Context(), o.name, sealed, size)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	create(plaintextObject{name: document.String()})
-	start := func(id ring.NodeID, process uint64, archived int64) *progressLedger {
-		l := newProgressLedger(id, process)
-		l.archivedUntil, l.metadataName = second(archived), document
-		return l
-	}
-	upload := func(l *progressLedger, number uint64, until int64) archive.Name {
-		name := archive.Name{
-			Kind: archive.KindLog, Node: l.self, ProcessID: l.processID, SeqNum: number,
-			From: l.archivedUntil, End: second(until),
-		}
-		header := l.nextLogHeader(ids, name.End)
-		if name.From < name.End {
-			header.Segments = []archive.Segment{{From: name.From, End: name.End, ProcessID: l.processID}}
-		}
-		create(plaintextObject{name: name.String(), header: header.Append(nil)})
-		l.archivedUntil, l.lastHeader = name.End, header
-		return name
-	}
-	lagging := start(ids[0], 11, 0)
+	a := newTwoNodeArchive(t)
+	lagging := a.start(0, 11, 0)
 	receiveReport := func(l *progressLedger) { lagging.applyReport(l.self, l.processID, l.report(), time.Now()) }
 
-	first := start(ids[1], 21, 0)
-	upload(lagging, 1, 10)
-	upload(first, 1, 2)
-	lastOfFirst := upload(first, 2, 4)
+	first := a.start(1, 21, 0)
+	a.upload(lagging, 1, 0, 10)
+	a.upload(first, 1, 0, 2)
+	lastOfFirst := a.upload(first, 2, 2, 4)
 	receiveReport(first)
 
-	idle := start(ids[1], 22, 4)
-	idle.idleUntil = second(5)
+	idle := a.start(1, 22, 4)
+	idle.idleUntil = endOfSecond(5)
 	receiveReport(idle)
-	lagging.updateLiveness(ids, func(ring.NodeID) peerHealth { return peerHealth{} }, time.Now(), true)
+	lagging.updateLiveness(a.ids, func(ring.NodeID) peerHealth { return peerHealth{} }, time.Now(), true)
 
-	third := start(ids[1], 23, 2) // its disk was rolled back
-	upload(third, 1, 13)
+	third := a.start(1, 23, 2) // its disk was rolled back
+	a.upload(third, 1, 2, 13)
 	receiveReport(third)
-	upload(lagging, 2, 10)
+	a.upload(lagging, 2, 10, 10)
 
-	h, err := history.Read(t.Context(), st, key)
-	if err != nil {
-		t.Fatal(err)
+	if gaps := a.gaps(); len(gaps) > 0 {
+		t.Errorf("the intact archive has gaps: %v", gaps)
 	}
-	for _, gap := range h.Gaps() {
-		if gap.Span.End > second(0) {
-			t.Errorf("the intact archive has a gap: %v", gap)
-		}
-	}
-	if got := lagging.lastHeader.Members[1].ArchivedUntil; got != second(4) {
+	if got := lagging.lastHeader.Members[1].ArchivedUntil; got != endOfSecond(4) {
 		t.Errorf("the header lists node 2 at %v, want the end of its first process", got)
 	}
 
 	// That header is the only evidence of the first process's last object.
-	if err := st.Delete(t.Context(), lastOfFirst.String()); err != nil {
+	if err := a.store.Delete(t.Context(), lastOfFirst.String()); err != nil {
 		t.Fatal(err)
 	}
-	if h, err = history.Read(t.Context(), st, key); err != nil {
-		t.Fatal(err)
-	}
-	if !slices.ContainsFunc(h.Gaps(), func(g history.Gap) bool { return g.Affects(second(2), second(4)) }) {
-		t.Errorf("the gaps %v omit the lost object", h.Gaps())
+	gaps := a.gaps()
+	if !slices.ContainsFunc(gaps, func(g history.Gap) bool { return g.Affects(endOfSecond(2), endOfSecond(4)) }) {
+		t.Errorf("the gaps %v omit the lost object", gaps)
 	}
 }
 
