@@ -34,6 +34,7 @@ func TestEarlyRefusal(t *testing.T) {
 func newWatchCaller(t *testing.T, configure func(*config.Config)) *apiCaller {
 	cluster := testcluster.New(t, testcluster.Options{
 		Nodes: 1, API: New, MemoryLimit: 256 << 20,
+		IgnoreUnrelatedGoroutines: true, // other tests run in parallel
 		Configure: func(_ int, c *config.Config) {
 			useArchive(t, c)
 			configure(c)
