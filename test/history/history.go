@@ -218,6 +218,9 @@ type Run struct {
 	Limits Limits `json:"caps,omitzero"`
 	// Layouts holds each node's view of partition ownership at the end of the run.
 	Layouts []LayoutView `json:"layouts,omitempty"`
+
+	// Coverage, if set, receives the checkers' counts.
+	Coverage *Coverage `json:"-"`
 }
 
 // DisksLostSince returns the number of disks that may have been lost at or after the given time.
