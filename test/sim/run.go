@@ -1,8 +1,3 @@
-// Package sim tests whole clusters under injected faults. It runs real nodes, including gossip,
-// gRPC and storage, in a testing/synctest bubble on a simulated network and disks. NewPlan derives
-// the cluster, workload and faults from a seed; Run executes the plan and checks the recorded
-// history. Go's scheduler is not seeded, so a seed reproduces the plan but not the exact
-// interleaving; see docs/internals/testing.md.
 package sim
 
 import (
