@@ -114,7 +114,7 @@ func TestContextOfRetryReplacesBothAttempts(t *testing.T) {
 	checkAllMergeOrders(t, []State{first, second, successor}, 2)
 }
 
-// The next four tests are riak_test's kv679 scenarios; see docs/internals/failure-catalog.md.
+// The next four tests are riak_test's kv679 scenarios; see test/FAILURES.md.
 
 func TestPutAfterPurgedTombstone(t *testing.T) { // kv679_tombstone
 	a := newReplica()

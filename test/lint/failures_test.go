@@ -15,7 +15,7 @@ import (
 
 // The failure catalog, and the list of planted bugs that it cites.
 const (
-	failuresPage    = "docs/internals/failure-catalog.md"
+	failuresPage    = "test/FAILURES.md"
 	plantedBugsFile = "test/sim/planted/bugs.go"
 )
 
