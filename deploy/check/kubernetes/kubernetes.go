@@ -1,6 +1,7 @@
 // Package kubernetes parses manifests the way Kubernetes does, for the tests of
 // deploy/kubernetes.yaml and of the Helm chart. Its long tests run Helm and kubectl against a real
-// control plane, with a model of the kubelet that runs each pod as a local process.
+// control plane, with a model of the kubelet that runs each pod as a local process. The model needs
+// user namespaces. The first run compiles Kubernetes, which takes about 15 CPU-minutes.
 package kubernetes
 
 import (
