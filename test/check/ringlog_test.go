@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/test/check/historytest"
 	"github.com/starling-db/starling/test/check/ringlog"
 	"github.com/starling-db/starling/test/history"
 )
@@ -77,6 +78,7 @@ func TestOwnerChanges(t *testing.T) {
 				}
 			}
 			run := &history.Run{Buckets: map[string]history.Bucket{"b": {N: 3}}, Ops: []history.Op{{Key: key, End: 10 * time.Second}}}
+			run.Coverage = new(history.Coverage)
 			seconds := func(d time.Duration) int {
 				if d == history.Never {
 					return never
@@ -92,6 +94,13 @@ func TestOwnerChanges(t *testing.T) {
 			if !slices.Equal(got, c.want) {
 				t.Errorf("owner changes %v, want %v", got, c.want)
 			}
+			counts := "1 judged"
+			if len(log) == 0 {
+				counts = "0 judged, 1 excused (ring not observed)"
+			} else if len(c.want) > 0 && c.want[0][2] == never {
+				counts = "0 judged, 1 excused (end of owner change not observed)"
+			}
+			historytest.ExpectCounts(t, run.Coverage, ringlog.Name, counts)
 		})
 	}
 }

@@ -20,17 +20,21 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "causality"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "causality"
 
 // Check reports writes that a version's causal history covers although its writer cannot have seen
-// them, states that are not causally closed, and replicas that cannot be decoded.
+// them, states that are not causally closed, and replicas that cannot be decoded. Each nonempty read
+// or replica is one case, and so is the causal history of each distinct final version.
 func Check(run *history.Run) (out []history.Violation) {
+	tally := run.Coverage.Tally(Name)
 	for _, it := range item.SplitByKey(run) {
 		if it.Bucket.Policy != history.Siblings {
 			continue
 		}
-		out = append(out, checkCausalClosure(it)...)
-		if it.Final == nil {
+		out = append(out, checkCausalClosure(it, tally)...)
+		if it.Final == nil || len(it.Final.Copies) == 0 {
+			tally.Count(cmp.Or(it.FinalStateExcuse(), history.NoReplicas), 1)
 			continue
 		}
 		seen := map[causal.Digest]bool{} // most replicas are identical
@@ -38,33 +42,35 @@ func Check(run *history.Run) (out []history.Violation) {
 			state, err := causal.DecodeState(c.State)
 			if err != nil && len(c.State) > 0 {
 				out = append(out, history.Violation{
-					Checker: checkerName, Key: it.Key, Op: -1,
+					Checker: Name, Key: it.Key, Op: -1,
 					Message: fmt.Sprintf("%s stores a state that cannot be decoded: %v", c.Node, err),
 				})
 				continue
 			}
 			if d := state.Digest(); !seen[d] {
 				seen[d] = true
-				out = append(out, checkState(it, c.Node, state)...)
+				out = append(out, checkState(it, tally, c.Node, state)...)
 			}
 		}
 	}
 	return out
 }
 
-func checkState(it *item.Item, node string, state causal.State) (out []history.Violation) {
+func checkState(it *item.Item, tally history.Tally, node string, state causal.State) (out []history.Violation) {
 	for i := range state.Versions {
 		v := &state.Versions[i]
 		p, known := it.WriteIndex(history.IDOf(v.RequestID))
 		if !known {
 			continue // package phantom reports unrecorded writes
 		}
-		for _, x := range it.Missing([]int{p}, coveredWrites(it, v.Past)) {
+		covered := coveredWrites(it, v.Past)
+		tally.Count(it.MissingExcuse([]int{p}, covered), 1)
+		for _, x := range it.Missing([]int{p}, covered) {
 			if x == p {
 				continue
 			}
 			op := it.Writes[x].Op
-			out = append(out, history.Violation{Checker: checkerName, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
+			out = append(out, history.Violation{Checker: Name, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
 				"%s stores %v of write %s (%q), which covers %s %s (%q), a write that its writer had not seen",
 				node, v.Dot, it.Writes[p].Op.Write, v.Value, op.Kind, op.Write, op.Value)})
 		}
@@ -94,7 +100,7 @@ func coveredWrites(it *item.Item, past causal.Past) (out []int) {
 // checkCausalClosure reports reads and final replicas that are not causally closed. Such a result contains
 // a dot, but an earlier write of the same actor is neither in the result nor possibly superseded by
 // one of its versions.
-func checkCausalClosure(it *item.Item) (out []history.Violation) {
+func checkCausalClosure(it *item.Item, tally history.Tally) (out []history.Violation) {
 	dots := map[causal.Actor]*actorHistory{}
 	for x := range it.Writes {
 		for _, d := range it.Writes[x].Dots {
@@ -108,16 +114,20 @@ func checkCausalClosure(it *item.Item) (out []history.Violation) {
 		slices.SortFunc(a.writes, func(x, y actorWrite) int { return cmp.Compare(x.timestamp, y.timestamp) })
 	}
 	check := func(versions []history.Version, op int) {
+		if len(versions) == 0 {
+			return
+		}
 		var wanted []int
 		for _, v := range versions {
 			if a := dots[v.Dot.Actor]; a != nil {
 				wanted = append(wanted, a.requiredEarlierWrites(v.Dot.HLC)...)
 			}
 		}
-		wanted = slices.DeleteFunc(slices.Clone(wanted), it.MayBePurged)
-		for _, x := range it.Missing(it.WriteIndexes(versions), wanted) {
+		missing, excuse := missingUnlessPurged(it, it.WriteIndexes(versions), wanted)
+		tally.Count(excuse, 1)
+		for _, x := range missing {
 			w := it.Writes[x].Op
-			out = append(out, history.Violation{Checker: checkerName, Key: it.Key, Op: op, Message: fmt.Sprintf(
+			out = append(out, history.Violation{Checker: Name, Key: it.Key, Op: op, Message: fmt.Sprintf(
 				"versions %v are not causally closed: they omit %s %s (%q), an earlier write by one of their actors",
 				versions, w.Kind, w.Write, w.Value)})
 			return
@@ -134,6 +144,19 @@ func checkCausalClosure(it *item.Item) (out []history.Violation) {
 		check(c.Versions, -1)
 	}
 	return out
+}
+
+// missingUnlessPurged returns the wanted writes that neither the present ones nor tombstone GC account
+// for. If there are none, it returns the excuse that was needed.
+func missingUnlessPurged(it *item.Item, present, wanted []int) ([]int, history.Excuse) {
+	missing := it.Missing(present, wanted)
+	if len(missing) == 0 {
+		return nil, it.MissingExcuse(present, wanted)
+	}
+	if missing = slices.DeleteFunc(missing, it.MayBePurged); len(missing) == 0 {
+		return nil, history.Purged
+	}
+	return missing, history.NoExcuse
 }
 
 // actorHistory holds the writes whose dots one actor (a version vector ID) created, oldest first.

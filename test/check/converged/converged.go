@@ -16,49 +16,91 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "converged"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "converged"
 
 // MaxHandoffTime is the time allowed for delivering all hints once all nodes are back.
 const MaxHandoffTime = 60 * time.Second
 
-// Check validates the replicas and hints at the end of the run.
-func Check(run *history.Run) (out []history.Violation) {
-	violated := func(key history.Key, format string, args ...any) {
-		out = append(out, history.Violation{
-			Checker: checkerName, Key: key, Op: -1, Message: fmt.Sprintf(format, args...),
-		})
+const (
+	removedNode      history.Excuse = "removed node"
+	hintsNotMeasured history.Excuse = "hints not measured"
+)
+
+// Check validates the replicas and hints at the end of the run. Each replica other than an item's
+// first owner is one case, and so are each node's hints and the duration of the handoff.
+func Check(run *history.Run) []history.Violation {
+	c := &checker{run: run, tally: run.Coverage.Tally(Name)}
+	if len(run.RemovedNodes) > 0 {
+		c.handoffExcuse = removedNode
 	}
 	for _, f := range run.Finals {
-		var first *history.ReplicaState
-		for i := range f.Copies {
-			c := &f.Copies[i]
-			switch {
-			case !c.Owner:
-				if len(c.State) > 0 && len(run.RemovedNodes) == 0 {
-					violated(f.Key, "%s is not an owner but still has a copy: %s", c.Node, formatVersions(c.Versions))
-				}
-			case first == nil:
-				first = c
-			case !bytes.Equal(afterGC(first.State, run.PurgedBefore), afterGC(c.State, run.PurgedBefore)):
-				violated(f.Key, "owners differ: %s has %d bytes: %s; %s has %d bytes: %s",
-					first.Node, len(first.State), formatVersions(first.Versions), c.Node,
-					len(c.State), formatVersions(c.Versions))
+		c.checkReplicas(f)
+	}
+	c.checkHints()
+	return c.violations
+}
+
+type checker struct {
+	run   *history.Run
+	tally history.Tally
+	// handoffExcuse is the reason why hints and fallback copies may remain.
+	handoffExcuse history.Excuse
+	violations    []history.Violation
+}
+
+func (c *checker) report(key history.Key, format string, args ...any) {
+	c.violations = append(c.violations, history.Violation{
+		Checker: Name, Key: key, Op: -1, Message: fmt.Sprintf(format, args...),
+	})
+}
+
+func (c *checker) checkReplicas(f history.FinalState) {
+	if len(f.Copies) == 0 {
+		c.tally.Count(history.NoReplicas, 1)
+	}
+	var first *history.ReplicaState
+	for i := range f.Copies {
+		replica := &f.Copies[i]
+		switch {
+		case !replica.Owner:
+			c.tally.Count(c.handoffExcuse, 1)
+			if len(replica.State) > 0 && c.handoffExcuse == history.NoExcuse {
+				c.report(f.Key, "%s is not an owner but still has a copy: %s", replica.Node, formatVersions(replica.Versions))
 			}
+		case first == nil:
+			first = replica
+		case bytes.Equal(first.State, replica.State):
+			c.tally.Judge(1)
+		case bytes.Equal(afterGC(first.State, c.run.PurgedBefore), afterGC(replica.State, c.run.PurgedBefore)):
+			c.tally.Count(history.Purged, 1)
+		default:
+			c.tally.Judge(1)
+			c.report(f.Key, "owners differ: %s has %d bytes: %s; %s has %d bytes: %s",
+				first.Node, len(first.State), formatVersions(first.Versions), replica.Node,
+				len(replica.State), formatVersions(replica.Versions))
 		}
 	}
-	if len(run.RemovedNodes) > 0 {
-		return out
+}
+
+func (c *checker) checkHints() {
+	if c.run.HintsLeft == nil && c.run.HandoffDuration == 0 {
+		c.tally.Count(hintsNotMeasured, 1)
+		return
 	}
-	for _, node := range slices.Sorted(maps.Keys(run.HintsLeft)) {
-		if n := run.HintsLeft[node]; n > 0 {
-			violated(history.Key{}, "%s has %d undelivered hints", node, n)
+	c.tally.Count(c.handoffExcuse, len(c.run.HintsLeft)+1)
+	if c.handoffExcuse != history.NoExcuse {
+		return
+	}
+	for _, node := range slices.Sorted(maps.Keys(c.run.HintsLeft)) {
+		if n := c.run.HintsLeft[node]; n > 0 {
+			c.report(history.Key{}, "%s has %d undelivered hints", node, n)
 		}
 	}
-	if run.HandoffDuration > MaxHandoffTime {
-		violated(history.Key{}, "hint delivery took %v after all nodes recovered, limit %v",
-			run.HandoffDuration, MaxHandoffTime)
+	if c.run.HandoffDuration > MaxHandoffTime {
+		c.report(history.Key{}, "hint delivery took %v after all nodes recovered, limit %v",
+			c.run.HandoffDuration, MaxHandoffTime)
 	}
-	return out
 }
 
 // afterGC returns the encoded state b after tombstone GC up to before. Owners run GC independently,

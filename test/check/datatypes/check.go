@@ -58,10 +58,27 @@ func (w *write) isDurable(diskLosses []time.Time) bool {
 	return w.outcome == history.Done && copies > 0
 }
 
+// isRequired reports whether the final value must reflect w, and counts w if it was acknowledged.
+func (w *write) isRequired(diskLosses []time.Time, mayBeDeleted bool, tally history.Tally) bool {
+	switch {
+	case w.outcome != history.Done:
+	case !w.isDurable(diskLosses):
+		tally.Count(history.LostDisk, 1)
+	case mayBeDeleted:
+		tally.Count(history.PossiblyDeleted, 1)
+	default:
+		tally.Judge(1)
+		return true
+	}
+	return false
+}
+
 // checkCounter verifies that no increment counts twice or after a rejection, and that the final value
-// includes the durable increments. If no disk was lost, it also verifies each strict read.
-func checkCounter(it *itemHistory, diskLosses []time.Time) (problems []string) {
+// includes the durable increments. If no disk was lost, it also verifies each strict read. Each
+// read is one case, as are each acknowledged increment and each later strict read of an increment.
+func checkCounter(it *itemHistory, diskLosses []time.Time, tally history.Tally) (problems []string) {
 	for _, read := range it.reads {
+		tally.Judge(1)
 		if read.count>>(2*len(it.adds)) != 0 {
 			return []string{fmt.Sprintf("the value %d is not a sum of increments", read.count)}
 		}
@@ -73,10 +90,10 @@ func checkCounter(it *itemHistory, diskLosses []time.Time) (problems []string) {
 	}
 	final := it.reads[len(it.reads)-1]
 	for i, add := range it.adds {
-		if add.isDurable(diskLosses) && final.timesCounted(i) == 0 && !it.mayBeCanceled(add, final) {
+		if add.isRequired(diskLosses, it.mayBeCanceled(add, final), tally) && final.timesCounted(i) == 0 {
 			problems = append(problems, fmt.Sprintf("acknowledged increment %d is lost", i))
-		} else if len(diskLosses) == 0 {
-			problems = append(problems, it.checkStrictReads(i)...)
+		} else {
+			problems = append(problems, it.checkStrictReads(i, len(diskLosses) > 0, tally)...)
 		}
 	}
 	return problems
@@ -84,7 +101,7 @@ func checkCounter(it *itemHistory, diskLosses []time.Time) (problems []string) {
 
 // checkStrictReads verifies that once increment i is on a majority, strict reads include it until it
 // is deleted, and never afterward.
-func (it *itemHistory) checkStrictReads(i int) []string {
+func (it *itemHistory) checkStrictReads(i int, lostDisk bool, tally history.Tally) []string {
 	since, ok := it.onMajoritySince(i)
 	if !ok {
 		return nil
@@ -96,11 +113,19 @@ func (it *itemHistory) checkStrictReads(i int) []string {
 		canceled := slices.ContainsFunc(it.deletes, func(d *write) bool {
 			return d.strict && d.outcome == history.Done && d.start.After(since) && d.end.Before(read.start)
 		})
-		counted := read.timesCounted(i) == 1
-		switch {
+		if lostDisk {
+			tally.Count(history.LostDisk, 1)
+			continue
+		}
+		if !canceled && it.mayBeCanceled(it.adds[i], read) {
+			tally.Count(history.PossiblyDeleted, 1)
+			continue
+		}
+		tally.Judge(1)
+		switch counted := read.timesCounted(i) == 1; {
 		case counted && canceled:
 			return []string{fmt.Sprintf("increment %d survived a later delete, in the read at %v", i, read.start)}
-		case !counted && !it.mayBeCanceled(it.adds[i], read):
+		case !counted && !canceled:
 			return []string{fmt.Sprintf("the strict read at %v misses increment %d", read.start, i)}
 		}
 	}
@@ -134,28 +159,30 @@ func (it *itemHistory) mayBeCanceled(add *write, read counterRead) bool {
 }
 
 // checkElement verifies that an element's final value was added, that durable adds win over the
-// removes that did not observe them, and that durable removes stay in effect.
-func checkElement(it *itemHistory, diskLosses []time.Time) (problems []string) {
+// removes that did not observe them, and that durable removes stay in effect. The final value is one
+// case, and so is each acknowledged add and remove.
+func checkElement(it *itemHistory, diskLosses []time.Time, tally history.Tally) (problems []string) {
 	if it.finalValue != "" {
+		tally.Judge(1)
 		if !slices.ContainsFunc(it.adds, func(a *write) bool {
 			return a.value == it.finalValue && a.outcome != history.Refused
 		}) {
 			problems = append(problems, fmt.Sprintf("add %s was rejected or never sent", it.finalValue))
 		}
-		if slices.ContainsFunc(it.deletes, func(d *write) bool {
-			return d.value == it.finalValue && d.isDurable(diskLosses)
-		}) {
+	}
+	for _, d := range it.deletes {
+		if d.isRequired(diskLosses, false, tally) && it.finalValue != "" && d.value == it.finalValue {
 			problems = append(problems, fmt.Sprintf("add %s survived its remove", it.finalValue))
 		}
-		return problems
 	}
 	for _, add := range it.adds {
 		// An absent element requires a remove that may have observed each acknowledged add. Reads
 		// return the newest value, so a remove cannot have observed adds newer than the value it
 		// read.
-		if add.isDurable(diskLosses) && !slices.ContainsFunc(it.deletes, func(d *write) bool {
+		mayBeRemoved := slices.ContainsFunc(it.deletes, func(d *write) bool {
 			return d.outcome != history.Refused && d.millis >= add.millis
-		}) {
+		})
+		if add.isRequired(diskLosses, mayBeRemoved, tally) && it.finalValue == "" {
 			problems = append(problems, fmt.Sprintf("add %s is lost, but no remove observed it", add.value))
 		}
 	}

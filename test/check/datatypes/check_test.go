@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/test/check/historytest"
 	"github.com/starling-db/starling/test/history"
 )
 
@@ -56,7 +57,7 @@ func TestCheckers(t *testing.T) {
 		if test.reads != nil {
 			check = checkCounter
 		}
-		got := strings.Join(check(&test.itemHistory, nil), "; ")
+		got := strings.Join(check(&test.itemHistory, nil, history.Tally{}), "; ")
 		if !strings.Contains(got, test.want) || test.want == "" && got != "" {
 			t.Errorf("case %d: got %q, want %q", i, got, test.want)
 		}
@@ -77,10 +78,42 @@ func TestDiskLossExcusesOnlyItsCopies(t *testing.T) {
 	} {
 		add := &write{start: start, end: start, outcome: history.Done, strict: test.strict}
 		it := &itemHistory{adds: []*write{add}, reads: strictReads(0)}
-		for _, got := range [][]string{checkCounter(it, test.losses), checkElement(it, test.losses)} {
+		for _, got := range [][]string{
+			checkCounter(it, test.losses, history.Tally{}), checkElement(it, test.losses, history.Tally{}),
+		} {
 			if len(got) != test.wantProblems {
 				t.Errorf("%+v: got %q", test, got)
 			}
 		}
+	}
+}
+
+func TestCoverage(t *testing.T) {
+	at := func(second int64, outcome history.Outcome) []*write {
+		when := time.Unix(second, 0)
+		return []*write{{start: when, end: when, outcome: outcome, strict: true, value: "a", millis: second}}
+	}
+	add, losses := at(10, history.Done), []time.Time{time.Unix(20, 0), time.Unix(20, 0)}
+	for _, test := range []struct {
+		itemHistory
+		losses []time.Time
+		want   string
+	}{
+		{itemHistory{adds: add, reads: strictReads(1, 1)}, nil, "5 judged"},
+		{itemHistory{adds: add, reads: strictReads(1, 1)}, losses, "2 judged, 3 excused (lost disk)"},
+		{itemHistory{adds: at(10, history.Unknown), reads: strictReads(0)}, nil, "1 judged"},
+		{itemHistory{adds: add, deletes: at(15, history.Done), reads: strictReads(0)}, nil, "2 judged, 1 excused (possibly deleted)"},
+		{itemHistory{adds: add, deletes: at(15, history.Unknown), reads: strictReads(0)}, nil, "1 judged, 2 excused (possibly deleted)"},
+		{itemHistory{adds: add, finalValue: "a"}, nil, "2 judged"},
+		{itemHistory{adds: add, deletes: at(15, history.Done)}, nil, "1 judged, 1 excused (possibly deleted)"},
+		{itemHistory{adds: add, deletes: at(15, history.Done)}, losses, "0 judged, 2 excused (lost disk)"},
+	} {
+		check, name := checkElement, SetName
+		if test.reads != nil {
+			check, name = checkCounter, CounterName
+		}
+		var coverage history.Coverage
+		check(&test.itemHistory, test.losses, coverage.Tally(name))
+		historytest.ExpectCounts(t, &coverage, name, test.want)
 	}
 }

@@ -39,6 +39,12 @@ const (
 	addsPerElement = 3
 )
 
+// The names of the checkers in violations and in history.Coverage.
+const (
+	CounterName = "counter"
+	SetName     = "addwins"
+)
+
 // Options configures the workload.
 type Options struct {
 	Addrs     []string
@@ -49,6 +55,8 @@ type Options struct {
 	// grow alternate with periods in which they are deleted. The workload then uses no long-lived
 	// writers, which would delay the purge of a deleted counter.
 	FrequentDeletes bool
+	// Coverage, if not nil, receives the counts of Check under CounterName and SetName.
+	Coverage *history.Coverage
 }
 
 // Workload holds the clients and the history of a run.
@@ -119,6 +127,9 @@ func (l *Workload) Run(ctx context.Context) {
 // called after Run, once hints are delivered. diskLosses holds, for each disk that lost synced data,
 // a time at or after the loss.
 func (l *Workload) Check(ctx context.Context, diskLosses []time.Time) (violations []history.Violation, acknowledged int) {
+	tallies := map[string]history.Tally{
+		CounterName: l.opts.Coverage.Tally(CounterName), SetName: l.opts.Coverage.Tally(SetName),
+	}
 	for _, it := range l.items {
 		level := client.All
 		err := l.readFinal(ctx, it, level)
@@ -131,11 +142,11 @@ func (l *Workload) Check(ctx context.Context, diskLosses []time.Time) (violation
 		if err != nil {
 			return append(violations, history.Violation{Checker: "readable", Key: it.key, Op: -1, Message: err.Error()}), 0
 		}
-		name, check := "addwins", checkElement
+		name, check := SetName, checkElement
 		if it.key.Bucket == counterBucket {
-			name, check = "counter", checkCounter
+			name, check = CounterName, checkCounter
 		}
-		for _, problem := range check(it, diskLosses) {
+		for _, problem := range check(it, diskLosses, tallies[name]) {
 			violations = append(violations, history.Violation{Checker: name, Key: it.key, Op: -1, Message: problem})
 		}
 		for _, add := range it.adds {

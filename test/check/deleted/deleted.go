@@ -18,11 +18,15 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "deleted"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "deleted"
 
-// Check reports deleted versions that appear in a strict read or in the final state.
+// Check reports deleted versions that appear in a strict read or in the final state. Each
+// acknowledged delete that must supersede a write is one case, and so is each strict read after it.
 func Check(run *history.Run) (out []history.Violation) {
+	tally := run.Coverage.Tally(Name)
 	for _, it := range item.SplitByKey(run) {
+		countCases(it, tally)
 		deletes := durableDeletes(it)
 		if len(deletes) == 0 {
 			continue
@@ -37,6 +41,25 @@ func Check(run *history.Run) (out []history.Violation) {
 		out = append(out, c.violations...)
 	}
 	return out
+}
+
+func countCases(it *item.Item, tally history.Tally) {
+	deletes := map[int]history.Excuse{}
+	overwrites := it.Overwrites()
+	for p, w := range it.Writes {
+		excuse, applies := overwrites[p]
+		if it.Bucket.Policy.SingleVersion() {
+			if excuse, applies = history.NoExcuse, true; w.Op.Dot == (causal.Dot{}) {
+				excuse = history.UnknownDot
+			}
+		}
+		if applies && w.Op.Kind == history.Delete && w.Op.Outcome == history.Done {
+			deletes[p] = excuse
+			tally.Count(cmp.Or(it.FinalStateExcuse(), it.DurabilityExcuse(p), excuse), 1)
+		}
+	}
+	it.CountReadsAfterOverwrites(tally, deletes)
+	it.CountDuplicates(tally, item.DeletedDuplicate)
 }
 
 // durableDeletes returns the indexes of the acknowledged deletes that no fault may have undone,
@@ -70,7 +93,7 @@ func (c *checker) checkVersions(d deleteSet, versions []history.Version, op int,
 		if p, deleted := d.deletedBy(v); deleted {
 			del := c.it.Writes[p].Op
 			c.violations = append(c.violations, history.Violation{
-				Checker: checkerName, Key: c.it.Key, Op: op,
+				Checker: Name, Key: c.it.Key, Op: op,
 				Message: fmt.Sprintf("%s contains %s (%q), which was deleted by %s (operation %d) no later than %v",
 					where, v.Write, v.Value, del.Write, del.Index, del.End),
 			})

@@ -8,31 +8,88 @@
 package durable
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/starling-db/starling/test/check/item"
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "durable"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "durable"
 
-// Check reports writes that are missing from the final read or from an owner's replica.
+// Check reports writes that are missing from the final read or from an owner's replica. Each write
+// that took effect is one case.
 func Check(run *history.Run) (out []history.Violation) {
+	tally := run.Coverage.Tally(Name)
 	for _, it := range item.SplitByKey(run) {
-		if it.Final != nil && it.Bucket.Policy == history.Siblings {
-			out = append(out, checkItem(it)...)
+		if it.Bucket.Policy != history.Siblings {
+			continue
+		}
+		if wanted := requiredWrites(it, tally); len(wanted) > 0 {
+			lost := findLost(it, wanted)
+			countRequired(it, tally, wanted, lost)
+			out = append(out, lost...)
 		}
 	}
 	return out
 }
 
-func checkItem(it *item.Item) (out []history.Violation) {
-	var wanted []int
+// requiredWrites returns the writes that the final state must account for, and counts the others.
+func requiredWrites(it *item.Item, tally history.Tally) (wanted []int) {
 	for p := range it.Writes {
-		if it.MustSurvive(p) {
+		if !it.Writes[p].TookEffect() {
+			continue
+		}
+		if excuse := cmp.Or(it.FinalStateExcuse(), it.SurvivalExcuse(p)); excuse != history.NoExcuse {
+			tally.Count(excuse, 1)
+		} else {
 			wanted = append(wanted, p)
 		}
 	}
+	return wanted
+}
+
+// countRequired counts a write as judged if it is lost, present or certainly superseded. Otherwise the
+// checker has assumed that a delete superseded it.
+func countRequired(it *item.Item, tally history.Tally, wanted []int, lost []history.Violation) {
+	present := it.WriteIndexes(it.Final.Read)
+	for _, c := range it.Final.Copies {
+		if c.Owner {
+			present = append(present, it.WriteIndexes(c.Versions)...)
+		}
+	}
+	if len(present) == 0 { // a read omits lone tombstones
+		for p := range it.Writes {
+			if w := &it.Writes[p]; w.Op.Kind == history.Delete && w.TookEffect() {
+				present = append(present, p)
+			}
+		}
+	}
+	certain := it.NewCertainCoverage()
+	for _, p := range present {
+		certain.Add(p)
+	}
+	var lostButForRetries []history.Violation
+	if view := it.WithoutRepeatedDeletes(); view != nil {
+		lostButForRetries = findLost(view, wanted)
+	}
+	for _, p := range wanted {
+		isAboutWrite := func(v history.Violation) bool { return v.Op == it.Writes[p].Op.Index }
+		_, covered := certain.CoveredBy(p)
+		switch {
+		case covered || slices.Contains(present, p) || slices.ContainsFunc(lost, isAboutWrite):
+			tally.Judge(1)
+		case slices.ContainsFunc(lostButForRetries, isAboutWrite):
+			tally.Count(history.RepeatedDelete, 1)
+		default:
+			tally.Count(history.PossiblyDeleted, 1)
+		}
+	}
+}
+
+func findLost(it *item.Item, wanted []int) (out []history.Violation) {
 	report := func(where string, missing []int) {
 		for _, p := range missing {
 			op := it.Writes[p].Op
@@ -40,7 +97,7 @@ func checkItem(it *item.Item) (out []history.Violation) {
 			if op.Outcome != history.Done {
 				evidence = "was returned by a read"
 			}
-			out = append(out, history.Violation{Checker: checkerName, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
+			out = append(out, history.Violation{Checker: Name, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
 				"%s %s (%q) %s but is lost: %s has neither it nor a successor",
 				op.Kind, op.Write, op.Value, evidence, where)})
 		}

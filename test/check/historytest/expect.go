@@ -33,3 +33,12 @@ func RunCases(t *testing.T, check func(*history.Run) []history.Violation, cases 
 		})
 	}
 }
+
+// ExpectCounts compares a checker's counts with want, which has the form "2 judged, 1 excused (reason)".
+func ExpectCounts(t testing.TB, c *history.Coverage, checker, want string) {
+	t.Helper()
+	_, rest, _ := strings.Cut(c.String(), "checker "+checker+": ")
+	if got, _, _ := strings.Cut(rest, "\n"); got != want {
+		t.Errorf("%s: got %q, want %q", checker, got, want)
+	}
+}

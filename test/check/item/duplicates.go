@@ -10,6 +10,28 @@ import (
 // order to recognize duplicates.
 const minRetainedRequestIDs = 64
 
+// The excuses for a Duplicate. Package siblings counts the first, and package deleted the second.
+const (
+	OverwrittenDuplicate history.Excuse = "duplicate on a hot key"
+	DeletedDuplicate     history.Excuse = "stranded retry outlived a delete"
+)
+
+// Duplicate is one appearance of a superseded version that is allowed to reappear.
+type Duplicate struct {
+	Version history.Version
+	Read    *history.Op // nil for the final read and the final replicas
+	Excuse  history.Excuse
+}
+
+// CountDuplicates counts the item's duplicates that have the given excuse.
+func (it *Item) CountDuplicates(tally history.Tally, excuse history.Excuse) {
+	for _, d := range it.Duplicates {
+		if d.Excuse == excuse {
+			tally.Count(excuse, 1)
+		}
+	}
+}
+
 // dropDuplicates removes from reads and final replicas the superseded versions that are allowed to
 // reappear; see "Hot keys" in docs/concepts/conflicts.md. A write may reappear only if two
 // coordinators each created a version for it, and so many writes followed (minRetainedRequestIDs)
@@ -48,10 +70,17 @@ func (it *Item) withoutDuplicates(versions []history.Version, read *history.Op) 
 			read != nil && HappensBefore(read, it.Writes[evictor].Op) {
 			return false
 		}
-		return it.wasStrandedDuringDelete(p, v, read) || slices.ContainsFunc(present, func(q int) bool {
+		excuse := OverwrittenDuplicate
+		if !slices.ContainsFunc(present, func(q int) bool {
 			_, covers := it.FindCovered([]int{p, q})
 			return q > p && covers
-		})
+		}) {
+			if excuse = DeletedDuplicate; !it.wasStrandedDuringDelete(p, v, read) {
+				return false
+			}
+		}
+		it.Duplicates = append(it.Duplicates, Duplicate{v, read, excuse})
+		return true
 	})
 }
 

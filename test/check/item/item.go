@@ -52,6 +52,8 @@ type Item struct {
 	// Reads holds the successful reads, ordered by start time.
 	Reads []*history.Op
 	Final *history.FinalState // nil if the final state was not recorded
+	// Duplicates holds the versions that were removed from Reads and Final because they may reappear.
+	Duplicates []Duplicate
 
 	indexByID       map[history.WriteID]int
 	hasMemoryWrites bool // the bucket has writes that were acknowledged before fsync
@@ -66,7 +68,9 @@ type Item struct {
 	maxCoverLimit []time.Duration
 	// repeatedDeletes holds the deletes without a context that were acknowledged with two dots, in
 	// start order.
-	repeatedDeletes     []*history.Op
+	repeatedDeletes        []*history.Op
+	withoutRepeatedDeletes *Item // caches WithoutRepeatedDeletes
+
 	walkID              int               // identifies the current graph traversal
 	visited             []int             // for each write, the last traversal that visited it
 	notCertainlyCovered map[coverKey]bool // caches negative results of certainlyCovers
@@ -256,9 +260,6 @@ func (it *Item) ForEachVersion(visit func(v history.Version, read *history.Op)) 
 func HappensBefore(a, b *history.Op) bool {
 	return a.End < b.Start || a.End == b.Start && a.Session == b.Session && a.Index < b.Index
 }
-
-// HasMemoryWrites reports whether any write to the bucket could be acknowledged before sync.
-func (it *Item) HasMemoryWrites() bool { return it.hasMemoryWrites }
 
 // MayBePurged reports whether tombstone GC may have removed all traces of write p. That requires p
 // to be a delete or possibly superseded by one, and both p and that delete to be at or below the GC

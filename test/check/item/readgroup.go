@@ -55,14 +55,18 @@ func (it *Item) ReadGroups() []*ReadGroup {
 // MustSeeWrite reports whether the group's reads that start after write p has ended must return p
 // or a successor.
 func (g *ReadGroup) MustSeeWrite(p int) bool {
-	op := g.it.Writes[p].Op
-	return g.it.intersectsReadQuorum(p, g.R) && (op.Start > g.staleCutoff || !g.it.belowDefaultW(op))
+	return g.it.intersectsReadQuorum(p, g.R) && g.isUnaffectedWrite(g.it.Writes[p].Op)
+}
+
+// isUnaffectedWrite reports whether no owner change can hide a write from the group's reads.
+func (g *ReadGroup) isUnaffectedWrite(op *history.Op) bool {
+	return op.Start > g.staleCutoff || !g.it.belowDefaultW(op)
 }
 
 // MustSeeResultOf reports whether the group's reads that start after an earlier read has ended must
 // return what that read returned, or successors.
 func (g *ReadGroup) MustSeeResultOf(earlier *history.Op) bool {
-	if !earlier.Strict || g.it.minOwnersAfterRead(earlier.Quorum)+g.R <= g.it.Bucket.N {
+	if !g.it.QuorumsOverlap(earlier, g.R) {
 		return false
 	}
 	r, w := g.it.Bucket.DefaultQuorums()
@@ -73,8 +77,7 @@ func (g *ReadGroup) MustSeeResultOf(earlier *history.Op) bool {
 // intersectsReadQuorum reports whether the write quorum of p intersects every strict read quorum of
 // r replicas, provided that the item's owners do not change.
 func (it *Item) intersectsReadQuorum(p, r int) bool {
-	op := it.Writes[p].Op
-	return op.Outcome == history.Done && op.Strict && it.MustSurvive(p) && it.Run.DisksLost == 0 && op.Quorum+r > it.Bucket.N
+	return it.QuorumsOverlap(it.Writes[p].Op, r) && it.Run.DisksLost == 0 && it.MustSurvive(p)
 }
 
 // minOwnersAfterRead returns the minimum number of owners that hold the result of a strict read of

@@ -19,6 +19,7 @@
 package linear
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sort"
@@ -31,13 +32,21 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "linear"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "linear"
 
 // Timeout bounds the search in one segment of one register. It has no effect in a testing/synctest
 // bubble, where time does not advance during the search.
 const Timeout = 10 * time.Second
 
-// Check reports linearizability violations. It ignores registers for which the search gave up.
+const (
+	concurrentWrites   history.Excuse = "concurrent writes"
+	operationLimit     history.Excuse = "operation limit"
+	unexplainedFailure history.Excuse = "condition failed on an unknown state"
+)
+
+// Check reports linearizability violations. It ignores registers for which the search gave up. Each
+// response in a linearizable bucket is one case, and so is each strict quorum read of a register.
 func Check(run *history.Run) []history.Violation {
 	violations, _ := CheckWithTimeout(run, Timeout)
 	return violations
@@ -47,31 +56,50 @@ func Check(run *history.Run) []history.Violation {
 func CheckWithTimeout(
 	run *history.Run, timeout time.Duration,
 ) (violations []history.Violation, undecided []history.Key) {
+	tally := run.Coverage.Tally(Name)
 	for _, it := range item.SplitByKey(run) {
+		var found []history.Violation
+		decided := true
 		if it.Bucket.Policy == history.Linear {
-			found, decided := checkLinearizable(it)
-			if violations = append(violations, found...); !decided {
-				undecided = append(undecided, it.Key)
-			}
-			continue
+			found, decided = checkLinearizable(it, tally)
+		} else if strings.HasPrefix(it.Key.Partition, "register") {
+			found, decided = checkRegister(it, tally, timeout)
 		}
-		if run.DisksLost > 0 || !strings.HasPrefix(it.Key.Partition, "register") || run.Crashes > 0 && it.HasMemoryWrites() {
-			continue
-		}
-		timedOut := false
-		for _, s := range segments(it) {
-			switch s.check(timeout) {
-			case porcupine.Illegal:
-				violations = append(violations, s.violation(it, timeout))
-			case porcupine.Unknown:
-				timedOut = true
-			}
-		}
-		if timedOut {
+		if violations = append(violations, found...); !decided {
 			undecided = append(undecided, it.Key)
 		}
 	}
 	return violations, undecided
+}
+
+// checkRegister checks an item outside a linearizable bucket. decided is false if a search timed out.
+func checkRegister(it *item.Item, tally history.Tally, timeout time.Duration) (out []history.Violation, decided bool) {
+	// excuses holds, for each read, the reason of the last stage that it has reached.
+	excuses := map[*history.Op]history.Excuse{}
+	for _, read := range it.Reads {
+		if it.QuorumsOverlap(read, read.Quorum) {
+			excuses[read] = cmp.Or(it.DataLossExcuse(), history.ChangedOwners)
+		}
+	}
+	decided = true
+	for _, s := range segments(it, excuses) {
+		excuse := history.NoExcuse
+		switch s.check(timeout) {
+		case porcupine.Illegal:
+			out = append(out, s.violation(it, timeout))
+		case porcupine.Unknown:
+			excuse, decided = history.SearchLimit, false
+		}
+		for _, st := range s.steps {
+			if !st.isWrite {
+				excuses[st.op] = excuse
+			}
+		}
+	}
+	for _, excuse := range excuses {
+		tally.Count(excuse, 1)
+	}
+	return out, decided
 }
 
 // noVersion stands for no write. It is the rank or write index of an item that was never written,
@@ -99,11 +127,20 @@ type segment struct {
 	steps       []segmentOp
 }
 
-// segments returns the checkable segments of each read group.
-func segments(it *item.Item) (out []*segment) {
+// segments returns the checkable segments of each read group. It records in excuses why each read of
+// a group may be in no segment.
+func segments(it *item.Item, excuses map[*history.Op]history.Excuse) (out []*segment) {
+	if it.DataLossExcuse() != history.NoExcuse {
+		return nil
+	}
 	for _, g := range it.ReadGroups() {
 		// Keep only reads whose results all later reads of the group must observe.
 		g.Reads = slices.DeleteFunc(g.Reads, func(read *history.Op) bool { return !g.MustSeeResultOf(read) })
+		for _, read := range g.Reads {
+			if excuses[read] = concurrentWrites; it.Bucket.Policy == history.LWW {
+				excuses[read] = history.UnknownDot
+			}
+		}
 		switch {
 		case len(g.Reads) == 0:
 		case it.Bucket.Policy == history.LWW:
@@ -195,7 +232,7 @@ func (s *segment) violation(it *item.Item, timeout time.Duration) history.Violat
 	for _, v := range op.Versions {
 		observed = append(observed, fmt.Sprintf("%s (%q)", v.Write, v.Value))
 	}
-	return history.Violation{Checker: checkerName, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
+	return history.Violation{Checker: Name, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
 		"not linearizable: no order of the writes and earlier reads at R=%d lets this read return %v",
 		s.readQuorum, observed)}
 }

@@ -60,10 +60,10 @@ type registerOp struct {
 }
 
 // checkLinearizable checks one item. decided is false if the search exceeded maxSearchSteps.
-func checkLinearizable(it *item.Item) (out []history.Violation, decided bool) {
+func checkLinearizable(it *item.Item, tally history.Tally) (out []history.Violation, decided bool) {
 	violated := func(op *history.Op, format string, args ...any) {
 		out = append(out, history.Violation{
-			Checker: checkerName, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(format, args...),
+			Checker: Name, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(format, args...),
 		})
 	}
 	for p := range it.Writes {
@@ -76,12 +76,22 @@ func checkLinearizable(it *item.Item) (out []history.Violation, decided bool) {
 	for _, op := range it.Refused {
 		checkRetries(op, violated)
 	}
+	l := newSearch(it)
+	responses := l.responses()
 	if it.Run.DisksLost > (it.Bucket.N-1)/2 {
+		tally.Count(history.LostDisk, len(responses))
 		return out, true // a majority may have lost data
 	}
-	l := newSearch(it)
-	ends := l.responseTimes()
-	if len(ends) == 0 || l.linearizable(ends[len(ends)-1]) {
+	if len(responses) == 0 {
+		return out, true
+	}
+	var ends []time.Duration
+	for _, op := range responses[:min(len(responses), maxCheckedOps)] {
+		ends = append(ends, op.End)
+	}
+	ok := l.linearizable(ends[len(ends)-1])
+	l.count(tally, responses, ends[len(ends)-1])
+	if ok {
 		return out, l.stepsLeft > 0
 	}
 	at := sort.Search(len(ends), func(i int) bool { l.stepsLeft = maxSearchSteps; return !l.linearizable(ends[i]) })
@@ -129,24 +139,41 @@ func newSearch(it *item.Item) *linearizationSearch {
 	return l
 }
 
-// responseTimes returns the first maxCheckedOps response times, in ascending order.
-func (l *linearizationSearch) responseTimes() (out []time.Duration) {
-	add := func(op *history.Op) { out = append(out, op.End) }
-	for _, r := range l.reads {
-		add(r)
-	}
+// responses returns the operations whose response constrains the order, sorted by end time.
+func (l *linearizationSearch) responses() []*history.Op {
+	out := slices.Clone(l.reads)
 	for p := range l.it.Writes {
 		if w := l.it.Writes[p].Op; w.Outcome == history.Done {
-			add(w)
+			out = append(out, w)
 		}
 	}
 	for _, op := range l.it.Refused {
 		if op.ConditionFailed {
-			add(op)
+			out = append(out, op)
 		}
 	}
-	slices.Sort(out)
-	return out[:min(len(out), maxCheckedOps)]
+	slices.SortStableFunc(out, func(a, b *history.Op) int { return cmp.Compare(a.End, b.End) })
+	return out
+}
+
+// count counts the responses after a search of the operations that completed by until.
+func (l *linearizationSearch) count(tally history.Tally, responses []*history.Op, until time.Duration) {
+	modeled := map[*history.Op]bool{}
+	for _, s := range l.modelOps(until) {
+		modeled[s.op] = true
+	}
+	for _, op := range responses {
+		switch {
+		case op.End > until:
+			tally.Count(operationLimit, 1)
+		case !modeled[op]:
+			tally.Count(unexplainedFailure, 1)
+		case l.stepsLeft <= 0:
+			tally.Count(history.SearchLimit, 1)
+		default:
+			tally.Judge(1)
+		}
+	}
 }
 
 // linearizable reports whether the operations completed by until have a linearization. It also

@@ -10,6 +10,7 @@
 package lww
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -18,9 +19,13 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "lww"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "lww"
 
-// Check validates the final state of each item and the dot order of all writes.
+const readsOmitted history.Excuse = "reads not recorded"
+
+// Check validates the final state of each item and the dot order of all writes. Each write that took
+// effect is one case for the final state, and one for each write in its causal context.
 func Check(run *history.Run) []history.Violation { return check(run, true) }
 
 // CheckFinalStates validates only the final state of each item. Use it for a history that omits its
@@ -29,12 +34,11 @@ func Check(run *history.Run) []history.Violation { return check(run, true) }
 func CheckFinalStates(run *history.Run) []history.Violation { return check(run, false) }
 
 func check(run *history.Run, withDotOrder bool) (out []history.Violation) {
+	tally := run.Coverage.Tally(Name)
 	for _, it := range item.SplitByKey(run) {
-		c := &checker{it: it}
-		if withDotOrder {
-			c.checkDotOrder()
-		}
-		if it.Bucket.Policy.SingleVersion() && it.Final != nil {
+		c := &checker{it: it, tally: tally}
+		c.checkDotOrder(withDotOrder)
+		if it.Bucket.Policy.SingleVersion() {
 			c.checkFinalState()
 		}
 		out = append(out, c.violations...)
@@ -44,27 +48,37 @@ func check(run *history.Run, withDotOrder bool) (out []history.Violation) {
 
 type checker struct {
 	it         *item.Item
+	tally      history.Tally
 	violations []history.Violation
 }
 
 func (c *checker) report(op int, format string, args ...any) {
 	c.violations = append(c.violations, history.Violation{
-		Checker: checkerName, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
+		Checker: Name, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
 	})
 }
 
 // checkDotOrder checks that each write's dot exceeds the dots of the writes that it had seen.
-func (c *checker) checkDotOrder() {
+func (c *checker) checkDotOrder(hasReads bool) {
 	for p := range c.it.Writes {
 		w := &c.it.Writes[p]
-		if len(w.Dots) == 0 {
+		if !w.TookEffect() {
+			continue
+		}
+		if !hasReads {
+			c.tally.Count(readsOmitted, len(w.Saw))
 			continue
 		}
 		for _, q := range w.Saw {
 			seen := &c.it.Writes[q]
 			// If the only write that w saw was retried, w's context may come from an attempt whose
 			// dot was not recorded, so the dots cannot be compared.
-			if len(seen.Dots) == 0 || seen.Op.Attempts != 1 && len(w.Saw) == 1 || w.Dots[0].Compare(seen.Dots[0]) > 0 {
+			if len(w.Dots) == 0 || len(seen.Dots) == 0 || seen.Op.Attempts != 1 && len(w.Saw) == 1 {
+				c.tally.Count(history.UnknownDot, 1)
+				continue
+			}
+			c.tally.Judge(1)
+			if w.Dots[0].Compare(seen.Dots[0]) > 0 {
 				continue
 			}
 			c.report(w.Op.Index, "%s %s has dot %v but had seen %s, whose dot %v is not lower",
@@ -74,19 +88,24 @@ func (c *checker) checkDotOrder() {
 }
 
 // newestDurableWrite returns the index and dot of the highest write that must survive, or -1 if
-// there is none.
+// there is none. It counts the writes, none of which must survive without a final state.
 func (c *checker) newestDurableWrite() (writeIndex int, dot causal.Dot) {
 	writeIndex = -1
 	for p := range c.it.Writes {
 		w := &c.it.Writes[p]
-		if !c.it.MustSurvive(p) {
+		if !w.TookEffect() {
 			continue
 		}
 		d := w.Op.Dot
 		if c.it.ObservedIsDurable(p) && len(w.Dots) > 0 {
 			d = w.Dots[len(w.Dots)-1]
 		}
-		if d.Compare(dot) > 0 {
+		excuse := cmp.Or(c.it.FinalStateExcuse(), c.it.SurvivalExcuse(p))
+		if excuse == history.NoExcuse && d == (causal.Dot{}) {
+			excuse = history.UnknownDot
+		}
+		c.tally.Count(excuse, 1)
+		if excuse == history.NoExcuse && d.Compare(dot) > 0 {
 			writeIndex, dot = p, d
 		}
 	}
@@ -96,8 +115,14 @@ func (c *checker) newestDurableWrite() (writeIndex int, dot causal.Dot) {
 func (c *checker) checkFinalState() {
 	f := c.it.Final
 	writeIndex, dot := c.newestDurableWrite()
-	c.checkFinalVersions("the final read", f.Read, writeIndex, dot,
-		len(f.Read) == 0 && (writeIndex < 0 || c.mayBeDeleted(writeIndex, dot)))
+	if f == nil {
+		return
+	}
+	mayBeEmpty := len(f.Read) == 0 && (writeIndex < 0 || c.mayBeDeleted(writeIndex, dot))
+	if mayBeEmpty && writeIndex >= 0 && c.it.Writes[writeIndex].Op.Kind != history.Delete {
+		c.tally.Count(history.PossiblyDeleted, 1)
+	}
+	c.checkFinalVersions("the final read", f.Read, writeIndex, dot, mayBeEmpty)
 	var first *history.ReplicaState
 	for i := range f.Copies {
 		replica := &f.Copies[i]

@@ -14,10 +14,17 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "phantom"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "phantom"
 
-// Check validates every version in every read and final replica.
+const (
+	rejectionTombstone history.Excuse = "tombstone of a rejected write"
+	unknownSum         history.Excuse = "unknown sum"
+)
+
+// Check validates every version in every read and final replica. Each such version is one case.
 func Check(run *history.Run) (out []history.Violation) {
+	tally := run.Coverage.Tally(Name)
 	recorded := map[history.WriteID]*history.Op{}
 	for i := range run.Ops {
 		op := &run.Ops[i]
@@ -25,14 +32,14 @@ func Check(run *history.Run) (out []history.Violation) {
 			continue
 		}
 		if previous := recorded[op.Write]; previous != nil {
-			out = append(out, history.Violation{Checker: checkerName, Key: op.Key, Op: op.Index, Message: fmt.Sprintf(
+			out = append(out, history.Violation{Checker: Name, Key: op.Key, Op: op.Index, Message: fmt.Sprintf(
 				"write %s is recorded twice, first as operation %d; retries must be recorded as one operation",
 				op.Write, previous.Index)})
 		}
 		recorded[op.Write] = op
 	}
 	for _, it := range item.SplitByKey(run) {
-		c := &checker{it: it, writesByID: recorded, writeByDot: map[causal.Dot]history.WriteID{}}
+		c := &checker{it: it, tally: tally, writesByID: recorded, writeByDot: map[causal.Dot]history.WriteID{}}
 		c.check()
 		out = append(out, c.violations...)
 	}
@@ -41,6 +48,7 @@ func Check(run *history.Run) (out []history.Violation) {
 
 type checker struct {
 	it         *item.Item
+	tally      history.Tally
 	writesByID map[history.WriteID]*history.Op
 	writeByDot map[causal.Dot]history.WriteID
 	violations []history.Violation
@@ -48,7 +56,7 @@ type checker struct {
 
 func (c *checker) report(op int, format string, args ...any) {
 	c.violations = append(c.violations, history.Violation{
-		Checker: checkerName, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
+		Checker: Name, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
 	})
 }
 
@@ -65,6 +73,13 @@ func (c *checker) check() {
 	}
 	for _, r := range c.it.Reads {
 		c.checkResponse(r.Versions, r, r.Index, "a read")
+	}
+	for _, d := range c.it.Duplicates {
+		if d.Read != nil {
+			c.checkVersion(d.Version, d.Read, d.Read.Index, "a read")
+		} else {
+			c.checkVersion(d.Version, nil, -1, "the final state")
+		}
 	}
 	if f := c.it.Final; f != nil {
 		c.checkResponse(f.Read, nil, -1, "the final read")
@@ -87,10 +102,18 @@ func (c *checker) checkResponse(versions []history.Version, read *history.Op, in
 }
 
 func (c *checker) checkVersion(v history.Version, read *history.Op, index int, where string) {
-	op := c.writesByID[v.Write]
-	switch {
-	case v.Write == history.NoWrite && v.Tombstone && c.it.Bucket.Policy == history.Linear:
+	if v.Write == history.NoWrite && v.Tombstone && c.it.Bucket.Policy == history.Linear {
+		c.tally.Count(rejectionTombstone, 1)
 		return
+	}
+	op := c.writesByID[v.Write]
+	sumUnknown := op != nil && op.Kind == history.Add && op.Value == "" // the client never learned the sum
+	if sumUnknown {
+		c.tally.Count(unknownSum, 1)
+	} else {
+		c.tally.Judge(1)
+	}
+	switch {
 	case op == nil:
 		c.report(index, "%s contains %s (%q), which was never written", where, v.Write, v.Value)
 		return
@@ -104,7 +127,6 @@ func (c *checker) checkVersion(v history.Version, read *history.Op, index int, w
 		c.report(index, "%s contains %s (%q), whose write started later (operation %d)",
 			where, v.Write, v.Value, op.Index)
 	}
-	sumUnknown := op.Kind == history.Add && op.Value == "" // the client never learned the sum
 	if tombstone := op.Kind == history.Delete; v.Tombstone != tombstone || v.Value != op.Value && !sumUnknown {
 		c.report(index, "%s contains %s as value %q, tombstone %t; the write had %q, tombstone %t (operation %d)",
 			where, v.Write, v.Value, v.Tombstone, op.Value, tombstone, op.Index)

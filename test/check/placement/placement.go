@@ -10,12 +10,19 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "placement"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "placement"
 
-// Check validates the layouts that the nodes report at the end of the run.
+const noLayouts history.Excuse = "no layouts"
+
+// Check validates the layouts that the nodes report at the end of the run. Each is one case.
 func Check(run *history.Run) (out []history.Violation) {
+	tally := run.Coverage.Tally(Name)
+	if tally.Judge(len(run.Layouts)); len(run.Layouts) == 0 {
+		tally.Count(noLayouts, 1)
+	}
 	violated := func(format string, args ...any) {
-		out = append(out, history.Violation{Checker: checkerName, Op: -1, Message: fmt.Sprintf(format, args...)})
+		out = append(out, history.Violation{Checker: Name, Op: -1, Message: fmt.Sprintf(format, args...)})
 	}
 	for i, v := range run.Layouts {
 		if first := run.Layouts[0]; v.Epoch != first.Epoch {

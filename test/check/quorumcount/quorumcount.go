@@ -8,18 +8,28 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "quorumcount"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "quorumcount"
+
+const nodesNotListed history.Excuse = "nodes not listed"
 
 // Check reports responses that count more acknowledgements than replicas, fewer than the requested
-// quorum, or more than the distinct nodes in Op.AckedBy, if that is recorded.
+// quorum, or more than the distinct nodes in Op.AckedBy, if that is recorded. Each acknowledged write
+// is one case for its counts, and one for its list of nodes.
 func Check(run *history.Run) (out []history.Violation) {
+	tally := run.Coverage.Tally(Name)
 	for i := range run.Ops {
 		op := &run.Ops[i]
 		if op.Kind == history.Read || op.Outcome != history.Done {
 			continue
 		}
+		if tally.Judge(1); len(op.AckedBy) == 0 {
+			tally.Count(nodesNotListed, 1)
+		} else {
+			tally.Judge(1)
+		}
 		if fault := ackCountProblem(op, run.Buckets[op.Key.Bucket].N); fault != "" {
-			out = append(out, history.Violation{Checker: checkerName, Key: op.Key, Op: op.Index, Message: fault})
+			out = append(out, history.Violation{Checker: Name, Key: op.Key, Op: op.Index, Message: fault})
 		}
 	}
 	return out

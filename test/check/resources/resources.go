@@ -10,21 +10,32 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "resources"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "resources"
 
 // GoroutineSlack is the number of goroutines by which the final count may exceed 125% of the
 // initial count. Connections to restarted nodes and health checks make the count fluctuate.
 const GoroutineSlack = 50
 
-// Check reports samples that exceed a limit, and resources that leaked by the end of the run.
+const (
+	noSamples history.Excuse = "no samples"
+	noLimit   history.Excuse = "no limit"
+)
+
+// Check reports samples that exceed a limit, and resources that leaked by the end of the run. Each
+// nonzero value of a sample is one case, and so is the last sample of each node.
 func Check(run *history.Run) (out []history.Violation) {
+	tally := run.Coverage.Tally(Name)
+	if len(run.Samples) == 0 {
+		tally.Count(noSamples, 1)
+	}
 	violated := func(s history.Sample, format string, args ...any) {
 		node := s.Node
 		if node == "" {
 			node = "the process"
 		}
 		out = append(out, history.Violation{
-			Checker: checkerName, Op: -1, Message: node + ": " + fmt.Sprintf(format, args...),
+			Checker: Name, Op: -1, Message: node + ": " + fmt.Sprintf(format, args...),
 		})
 	}
 	first, last := map[string]history.Sample{}, map[string]history.Sample{}
@@ -44,11 +55,17 @@ func Check(run *history.Run) (out []history.Violation) {
 			{"repairs", int64(s.Repairs), int64(run.Limits.Repairs)},
 			{"bytes of hints", s.HintBytes, run.Limits.HintBytes},
 		} {
-			if f.cap > 0 && f.used > f.cap {
+			if f.used == 0 { // the value may be unavailable
+				continue
+			}
+			if f.cap <= 0 {
+				tally.Count(noLimit, 1)
+			} else if tally.Judge(1); f.used > f.cap {
 				violated(s, "%d %s at %v, limit %d", f.used, f.what, s.At, f.cap)
 			}
 		}
 	}
+	tally.Judge(len(last))
 	for _, node := range slices.Sorted(maps.Keys(first)) {
 		a, b := first[node], last[node]
 		if limit := a.Goroutines + a.Goroutines/4 + GoroutineSlack; a.Goroutines > 0 && b.Goroutines > limit {

@@ -13,6 +13,14 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
+// Name identifies the log in history.Coverage.
+const Name = "ringlog"
+
+const (
+	notObserved    history.Excuse = "ring not observed"
+	neverConfirmed history.Excuse = "end of owner change not observed"
+)
+
 // Observation is a snapshot of the ring state on all nodes that can serve a request, now or after a
 // restart. An observer that cannot inspect one of those nodes must discard the observation.
 type Observation struct {
@@ -43,6 +51,9 @@ const (
 
 // OwnerChanges returns the owner changes that overlap the operations on each partition key of a run.
 // bucketIDs maps the names of the run's buckets to their ids.
+//
+// It counts each partition key in run.Coverage. A key is excused if the log cannot bound a period,
+// which then weakens the checks of the key's items until the end of the run.
 func (l Log) OwnerChanges(run *history.Run, bucketIDs map[string]uint64) []history.OwnerChange {
 	type span struct{ start, end time.Duration }
 	spans := map[history.Key]span{}
@@ -56,16 +67,24 @@ func (l Log) OwnerChanges(run *history.Run, bucketIDs map[string]uint64) []histo
 		spans[key] = span{min(s.start, op.Start), max(s.end, op.End)}
 	}
 	var out []history.OwnerChange
+	tally := run.Coverage.Tally(Name)
 	for _, key := range slices.SortedFunc(maps.Keys(spans), func(a, b history.Key) int {
 		return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Partition, b.Partition))
 	}) {
-		id := bucketIDs[key.Bucket]
+		id, excuse := bucketIDs[key.Bucket], history.NoExcuse
 		for _, c := range l.changesOf(id, run.Buckets[key.Bucket].N, ring.TokenOf(id, []byte(key.Partition))) {
 			if s := spans[key]; c.Start <= s.end && c.Streamed >= s.start {
 				c.Bucket, c.Partition = key.Bucket, key.Partition
 				out = append(out, c)
+				if c.HintsDrainedAt == history.Never {
+					excuse = neverConfirmed
+				}
 			}
 		}
+		if len(l) == 0 {
+			excuse = notObserved
+		}
+		tally.Count(excuse, 1)
 	}
 	return out
 }

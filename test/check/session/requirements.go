@@ -8,6 +8,9 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
+// PurgedBesideSibling excuses a read that returns a live sibling without a tombstone that was required.
+const PurgedBesideSibling history.Excuse = "tombstone purged beside a sibling"
+
 // siblingRequirements implements requirements for buckets with siblings. It keeps only the maximal required
 // writes, which are those that no other required write may have superseded.
 type siblingRequirements struct {
@@ -15,13 +18,22 @@ type siblingRequirements struct {
 	deletes  *item.EarliestDeleteByWrite
 	coverage *item.PossibleCoverage
 	required []observation
+	// withoutRetries tracks the same requirements for Item.WithoutRepeatedDeletes, if that exists.
+	withoutRetries *siblingRequirements
 }
 
 func newSiblingRequirements(it *item.Item) *siblingRequirements {
-	return &siblingRequirements{it: it, deletes: it.NewEarliestDeleteByWrite(), coverage: it.NewPossibleCoverage()}
+	f := &siblingRequirements{it: it, deletes: it.NewEarliestDeleteByWrite(), coverage: it.NewPossibleCoverage()}
+	if view := it.WithoutRepeatedDeletes(); view != nil {
+		f.withoutRetries = newSiblingRequirements(view)
+	}
+	return f
 }
 
 func (f *siblingRequirements) add(e observation) {
+	if f.withoutRetries != nil {
+		f.withoutRetries.add(e)
+	}
 	if f.coverage.Has(e.writeIndex) {
 		return
 	}
@@ -30,14 +42,22 @@ func (f *siblingRequirements) add(e observation) {
 		func(o observation) bool { return f.coverage.CoveredByOther(o.writeIndex) }), e)
 }
 
-func (f *siblingRequirements) firstUnmet(read *history.Op, own []observation) (observation, bool) {
+func (f *siblingRequirements) firstUnmet(read *history.Op, own []observation) verdict {
+	v := f.check(read, own)
+	if v.unmet == nil && f.withoutRetries != nil && f.withoutRetries.check(read, own).unmet != nil {
+		v.excuse = history.RepeatedDelete
+	}
+	return v
+}
+
+func (f *siblingRequirements) check(read *history.Op, own []observation) (v verdict) {
 	required := slices.Concat(f.required, own)
 	if len(read.Versions) == 0 {
 		i := slices.IndexFunc(required, func(e observation) bool { return !f.deletes.MayBeDeleted(e.writeIndex, read) })
-		if i < 0 {
-			return observation{}, false
+		if i >= 0 {
+			v.unmet = &required[i]
 		}
-		return required[i], true
+		return v
 	}
 	indexes := make([]int, len(required))
 	for i, e := range required {
@@ -46,10 +66,11 @@ func (f *siblingRequirements) firstUnmet(read *history.Op, own []observation) (o
 	returned := f.it.WriteIndexes(read.Versions)
 	for _, p := range f.it.Missing(returned, indexes) {
 		if !f.isPurgedTombstone(p, read, returned) {
-			return required[slices.Index(indexes, p)], true
+			return verdict{unmet: &required[slices.Index(indexes, p)]}
 		}
+		v.excuse = PurgedBesideSibling
 	}
-	return observation{}, false
+	return v
 }
 
 // isPurgedTombstone reports whether write p is a delete whose tombstone may have been purged before a read
@@ -87,7 +108,7 @@ func (n *lwwRequirements) add(e observation) {
 	}
 }
 
-func (n *lwwRequirements) firstUnmet(read *history.Op, own []observation) (observation, bool) {
+func (n *lwwRequirements) firstUnmet(read *history.Op, own []observation) verdict {
 	top := n.highest
 	for _, e := range own {
 		if e.version.Dot.Compare(top.version.Dot) > 0 {
@@ -95,14 +116,17 @@ func (n *lwwRequirements) firstUnmet(read *history.Op, own []observation) (obser
 		}
 	}
 	if top.version.Dot == (causal.Dot{}) {
-		return observation{}, false
+		return verdict{}
 	}
 	for _, v := range read.Versions {
 		if v.Dot.Compare(top.version.Dot) >= 0 {
-			return observation{}, false
+			return verdict{}
 		}
 	}
-	return top, len(read.Versions) > 0 || !n.mayBeDeleted(top, read)
+	if len(read.Versions) == 0 && n.mayBeDeleted(top, read) {
+		return verdict{}
+	}
+	return verdict{unmet: &top}
 }
 
 // mayBeDeleted reports whether an empty read may have found a tombstone no older than e.

@@ -24,22 +24,25 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "session"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "session"
 
-// Check reports strict reads that return stale results.
+// Check reports strict reads that return stale results. Each strict read that follows a write or a
+// nonempty read with an overlapping quorum is one case.
 func Check(run *history.Run) (out []history.Violation) {
-	if run.DisksLost > 0 {
-		return nil
-	}
+	tally := run.Coverage.Tally(Name)
 	for _, it := range item.SplitByKey(run) {
-		for _, g := range it.ReadGroups() {
-			s := &groupChecker{it: it, group: g}
-			if it.Bucket.Policy.SingleVersion() {
-				s.run(newLWWRequirements(it))
-			} else {
-				s.run(newSiblingRequirements(it))
+		earlier := slices.DeleteFunc(slices.Clone(it.Reads), func(r *history.Op) bool { return len(r.Versions) == 0 })
+		cases := it.Obligations(append(earlier, it.WriteOps(func(int) bool { return true })...))
+		if run.DisksLost == 0 {
+			for _, g := range it.ReadGroups() {
+				s := &groupChecker{it: it, group: g, cases: cases}
+				s.run(newRequirements(it))
+				out = append(out, s.violations...)
 			}
-			out = append(out, s.violations...)
+		}
+		for _, c := range cases {
+			tally.Count(c.Excuse, 1)
 		}
 	}
 	return out
@@ -59,13 +62,29 @@ type requirements interface {
 	add(e observation)
 	// firstUnmet returns a requirement that read violates. The second argument holds additional
 	// requirements that apply to this read only.
-	firstUnmet(read *history.Op, own []observation) (observation, bool)
+	firstUnmet(read *history.Op, own []observation) verdict
+}
+
+// verdict is the result of checking one read.
+type verdict struct {
+	// unmet is a requirement that the read violates, or nil.
+	unmet *observation
+	// excuse is set if the read passes only because of an exception.
+	excuse history.Excuse
+}
+
+func newRequirements(it *item.Item) requirements {
+	if it.Bucket.Policy.SingleVersion() {
+		return newLWWRequirements(it)
+	}
+	return newSiblingRequirements(it)
 }
 
 // groupChecker checks the reads of one group in order of their start time.
 type groupChecker struct {
 	it         *item.Item
 	group      *item.ReadGroup
+	cases      map[*history.Op]item.Obligation // by read; run adds the excuses that it uses
 	violations []history.Violation
 }
 
@@ -76,6 +95,10 @@ func (s *groupChecker) run(d requirements) {
 	// only if they belong to the same session.
 	var tied []observation
 	for _, read := range s.group.Reads {
+		if len(s.violations) == item.MaxViolations {
+			s.cases[read] = item.Obligation{Excuse: history.ViolationLimit}
+			continue
+		}
 		for ; next < len(events) && events[next].op.End < read.Start; next++ {
 			d.add(events[next])
 		}
@@ -85,13 +108,12 @@ func (s *groupChecker) run(d requirements) {
 				tied = append(tied, events[i])
 			}
 		}
-		if e, bad := d.firstUnmet(read, tied); bad {
+		if v := d.firstUnmet(read, tied); v.unmet != nil {
 			s.violations = append(s.violations, history.Violation{
-				Checker: checkerName, Key: s.it.Key, Op: read.Index, Message: s.message(e, read),
+				Checker: Name, Key: s.it.Key, Op: read.Index, Message: s.message(*v.unmet, read),
 			})
-		}
-		if len(s.violations) == item.MaxViolations {
-			return
+		} else if v.excuse != history.NoExcuse {
+			s.cases[read] = item.Obligation{Excuse: v.excuse}
 		}
 	}
 }

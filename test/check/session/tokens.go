@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -8,6 +9,11 @@ import (
 	"github.com/starling-db/starling/test/check/item"
 	"github.com/starling-db/starling/test/history"
 )
+
+// TokensName identifies CheckTokens in history.Coverage. Its violations carry Name.
+const TokensName = "session tokens"
+
+const retriedDelete history.Excuse = "delete with several attempts"
 
 // The four session guarantees. Each message of CheckTokens begins with one of them.
 const (
@@ -28,7 +34,9 @@ const (
 //     or their successors.
 //
 // Only the order of timestamps is checked if a lost disk or a crash may have destroyed a dependency.
+// Each comparison of a write or a read with its dependencies is one case.
 func CheckTokens(run *history.Run) []history.Violation {
+	c := tokenChecker{tally: run.Coverage.Tally(TokensName)}
 	sessions := map[int][]*history.Op{}
 	byItem := map[history.Key]map[int][]*history.Op{}
 	for i := range run.Ops {
@@ -45,14 +53,10 @@ func CheckTokens(run *history.Run) []history.Violation {
 	if len(sessions) == 0 {
 		return nil
 	}
-	var c tokenChecker
 	for _, ops := range sessions {
 		c.checkTimestamps(ops)
 	}
 	for _, it := range item.SplitByKey(run) {
-		if run.DisksLost > 0 || run.Crashes > 0 && it.HasMemoryWrites() {
-			continue
-		}
 		for _, ops := range byItem[it.Key] {
 			c.checkDependencies(it, ops)
 			c.checkDeletedValues(it, ops)
@@ -62,7 +66,10 @@ func CheckTokens(run *history.Run) []history.Violation {
 	return c.violations
 }
 
-type tokenChecker struct{ violations []history.Violation }
+type tokenChecker struct {
+	tally      history.Tally
+	violations []history.Violation
+}
 
 // report records that op ignored the result of an earlier operation of its session.
 func (c *tokenChecker) report(earlier, op *history.Op, format string, args ...any) {
@@ -76,7 +83,7 @@ func (c *tokenChecker) report(earlier, op *history.Op, format string, args ...an
 		guarantee = readYourWrites
 	}
 	c.violations = append(c.violations, history.Violation{
-		Checker: checkerName, Key: op.Key, Op: op.Index,
+		Checker: Name, Key: op.Key, Op: op.Index,
 		Message: fmt.Sprintf("%s violated in session %d after operation %d: %s",
 			guarantee, op.Session, earlier.Index, fmt.Sprintf(format, args...)),
 	})
@@ -98,6 +105,13 @@ func (c *tokenChecker) checkTimestamps(ops []*history.Op) {
 	var latest causal.HLC
 	var source *history.Op
 	for _, op := range ops {
+		switch {
+		case source == nil || op.Kind == history.Read || op.Outcome != history.Done:
+		case op.Dot.HLC == 0:
+			c.tally.Count(history.UnknownDot, 1)
+		default:
+			c.tally.Judge(1)
+		}
 		if op.Dot.HLC != 0 && op.Dot.HLC <= latest {
 			c.report(source, op, "the write has timestamp %v, which is not after %v", op.Dot.HLC, latest)
 		}
@@ -111,18 +125,15 @@ func (c *tokenChecker) checkTimestamps(ops []*history.Op) {
 
 // checkDependencies checks one session's reads of an item, and all reads that return its writes.
 func (c *tokenChecker) checkDependencies(it *item.Item, ops []*history.Op) {
-	var required requirements = newSiblingRequirements(it)
-	if it.Bucket.Policy.SingleVersion() {
-		required = newLWWRequirements(it)
-	}
+	required, hasDependencies := newRequirements(it), false
 	for _, op := range ops {
 		for _, read := range it.Reads {
-			if read.Index != op.Index && (op.Kind == history.Read || !returnsWrite(read, op.Write)) {
+			if !hasDependencies || read.Index != op.Index && (op.Kind == history.Read || !returnsWrite(read, op.Write)) {
 				continue
 			}
-			// With siblings, a dependency may be missing because tombstone GC has purged it.
-			e, unmet := required.firstUnmet(read, nil)
-			if unmet && (it.Bucket.Policy.SingleVersion() || !it.MayBePurged(e.writeIndex)) {
+			v := checkTokenRead(it, required, read)
+			c.tally.Count(v.excuse, 1)
+			if e := v.unmet; e != nil {
 				c.report(e.op, op, "operation %d returns neither write %s (%q) nor a successor",
 					read.Index, e.version.Write, e.version.Value)
 				return
@@ -131,9 +142,22 @@ func (c *tokenChecker) checkDependencies(it *item.Item, ops []*history.Op) {
 		for _, v := range observedVersions(op) {
 			if p, ok := it.WriteIndex(v.Write); ok {
 				required.add(observation{p, op, v})
+				hasDependencies = true
 			}
 		}
 	}
+}
+
+func checkTokenRead(it *item.Item, required requirements, read *history.Op) verdict {
+	if excuse := it.DataLossExcuse(); excuse != history.NoExcuse {
+		return verdict{excuse: excuse}
+	}
+	v := required.firstUnmet(read, nil)
+	// With siblings, a dependency may be missing because tombstone GC has purged it.
+	if v.unmet != nil && !it.Bucket.Policy.SingleVersion() && it.MayBePurged(v.unmet.writeIndex) {
+		return verdict{excuse: history.Purged}
+	}
+	return v
 }
 
 func returnsWrite(read *history.Op, id history.WriteID) bool {
@@ -144,16 +168,20 @@ func returnsWrite(read *history.Op, id history.WriteID) bool {
 // the item deleted. checkDependencies cannot detect this, because an empty read returns no
 // tombstone.
 func (c *tokenChecker) checkDeletedValues(it *item.Item, ops []*history.Op) {
+	excuse := it.DataLossExcuse()
 	for p, w := range it.Writes {
 		// Each attempt of a delete without a context reads the item again. The attempt with the
 		// highest dot replaces the others, even if it has read less.
 		if w.Op.DeletesAllVersions && it.MayHaveUnknownDot(p) && !it.Bucket.Policy.SingleVersion() {
-			return
+			excuse = cmp.Or(excuse, retriedDelete)
 		}
 	}
 	var values []causal.Dot
 	foundDeletedBy := map[causal.Dot]*history.Op{}
 	for _, op := range ops {
+		if op.Kind == history.Read && op.Outcome == history.Done && len(foundDeletedBy) > 0 {
+			c.tally.Count(excuse, 1)
+		}
 		if op.Kind == history.Read && op.Outcome == history.Done && len(op.Versions) == 0 {
 			for _, d := range values {
 				foundDeletedBy[d] = op
@@ -161,7 +189,7 @@ func (c *tokenChecker) checkDeletedValues(it *item.Item, ops []*history.Op) {
 			values = nil
 		}
 		for _, v := range observedVersions(op) {
-			if earlier := foundDeletedBy[v.Dot]; earlier != nil {
+			if earlier := foundDeletedBy[v.Dot]; earlier != nil && excuse == history.NoExcuse {
 				c.report(earlier, op, "the deleted write %s (%q) has returned", v.Write, v.Value)
 				return
 			}

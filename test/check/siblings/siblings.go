@@ -10,21 +10,27 @@ package siblings
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/test/check/item"
 	"github.com/starling-db/starling/test/history"
 )
 
-const checkerName = "siblings"
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "siblings"
 
-// Check validates all reads and final replicas in buckets with siblings.
+// Check validates all reads and final replicas in buckets with siblings. A read that follows an
+// overwrite is one case for each rule that applies to it. The final read and each owner are one case.
 func Check(run *history.Run) (out []history.Violation) {
+	tally := run.Coverage.Tally(Name)
 	for _, it := range item.SplitByKey(run) {
 		if it.Bucket.Policy != history.Siblings {
 			continue
 		}
-		c := &checker{it: it}
+		c := &checker{it: it, tally: tally, overwrites: it.Overwrites()}
+		it.CountDuplicates(tally, item.OverwrittenDuplicate)
 		c.checkReads()
 		c.checkStaleReads()
 		c.checkFinalState()
@@ -34,13 +40,16 @@ func Check(run *history.Run) (out []history.Violation) {
 }
 
 type checker struct {
-	it         *item.Item
-	violations []history.Violation
+	it          *item.Item
+	tally       history.Tally
+	overwrites  map[int]history.Excuse
+	finalExcuse history.Excuse
+	violations  []history.Violation
 }
 
 func (c *checker) report(op int, format string, args ...any) {
 	c.violations = append(c.violations, history.Violation{
-		Checker: checkerName, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
+		Checker: Name, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
 	})
 }
 
@@ -52,11 +61,22 @@ func (c *checker) describe(p int) string {
 
 // checkReads checks that no version returned by a read covers another version of the same read.
 func (c *checker) checkReads() {
-	for _, r := range c.it.Reads {
+	firstStart := map[history.Excuse]time.Duration{} // of the overwrites with each excuse
+	for p, excuse := range c.overwrites {
+		if start, ok := firstStart[excuse]; !ok || c.it.Writes[p].Op.Start < start {
+			firstStart[excuse] = c.it.Writes[p].Op.Start
+		}
+	}
+	excuses := slices.Sorted(maps.Keys(firstStart)) // NoExcuse is first
+	for n, r := range c.it.Reads {
+		if i := slices.IndexFunc(excuses, func(e history.Excuse) bool { return firstStart[e] <= r.End }); i >= 0 {
+			c.tally.Count(excuses[i], 1)
+		}
 		if p, found := c.it.FindCovered(c.it.WriteIndexes(r.Versions)); found {
 			c.report(r.Index, "a read returns %s together with a version that covers it", c.describe(p))
 		}
 		if len(c.violations) == item.MaxViolations {
+			c.tally.Count(history.ViolationLimit, len(c.it.Reads)-n-1)
 			return
 		}
 	}
@@ -65,6 +85,7 @@ func (c *checker) checkReads() {
 // checkStaleReads checks that strict reads return no version that was superseded before they began.
 // Each read group is guaranteed to see a different set of writes.
 func (c *checker) checkStaleReads() {
+	c.it.CountReadsAfterOverwrites(c.tally, c.overwrites)
 	for _, g := range c.it.ReadGroups() {
 		var writes []int
 		for p := range c.it.Writes {
@@ -92,12 +113,17 @@ func (c *checker) checkStaleReads() {
 func (c *checker) checkFinalState() {
 	f := c.it.Final
 	if f == nil {
+		c.tally.Count(history.NoFinalState, 1)
 		return
 	}
 	m := c.it.NewCertainCoverage()
 	var wanted []int
 	for p := range c.it.Writes {
-		if c.it.MustSurvive(p) {
+		if !c.it.Writes[p].TookEffect() {
+			continue
+		}
+		// The last write decides whether the final state counts as judged.
+		if c.finalExcuse = c.it.SurvivalExcuse(p); c.finalExcuse == history.NoExcuse {
 			m.Add(p)
 			wanted = append(wanted, p)
 		}
@@ -126,8 +152,10 @@ func (c *checker) checkNoStaleOrLostVersions(sourceName string, versions []histo
 		c.report(-1, "%s has %s together with a version that covers it", sourceName, c.describe(p))
 	}
 	if len(versions) == 0 { // a read omits lone tombstones; package durable checks that case
+		c.tally.Count(c.finalExcuse, 1)
 		return
 	}
+	c.tally.Count(cmp.Or(c.finalExcuse, c.it.MissingExcuse(present, requiredWrites)), 1)
 	for _, p := range c.it.Missing(present, requiredWrites) {
 		c.report(-1, "%s lacks %s, which no write covers", sourceName, c.describe(p))
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/anishathalye/porcupine"
+
+	"github.com/starling-db/starling/test/history"
 )
 
 // maxSearchSteps limits the time and memory of one search. A timeout would never expire in
@@ -13,8 +15,8 @@ import (
 const maxSearchSteps = 2_000_000
 
 // checkHistory describes the violations in the history of one group, which is ordered by end.
-func checkHistory(ops []*operation, maxSteps int) []string {
-	return slices.Concat(checkBalances(ops), checkIdempotency(ops), checkSerializable(ops, maxSteps))
+func checkHistory(ops []*operation, maxSteps int, tally history.Tally) []string {
+	return slices.Concat(checkBalances(ops), checkIdempotency(ops), checkSerializable(ops, maxSteps, tally))
 }
 
 // checkBalances reports the first snapshot of a whole group whose balances do not add up.
@@ -54,7 +56,7 @@ func checkIdempotency(ops []*operation) (problems []string) {
 }
 
 // checkSerializable checks strict serializability, which is linearizability of the whole group.
-func checkSerializable(ops []*operation, stepsLeft int) []string {
+func checkSerializable(ops []*operation, stepsLeft int, tally history.Tally) []string {
 	ordered := map[*operation]bool{}
 	model := porcupine.Model{
 		Init: func() any { return modelState{} },
@@ -72,7 +74,9 @@ func checkSerializable(ops []*operation, stepsLeft int) []string {
 			return true, next
 		},
 	}
-	if porcupine.CheckOperations(model, porcupineHistory(ops)) {
+	ok := porcupine.CheckOperations(model, porcupineHistory(ops))
+	countOperations(ops, !ok && stepsLeft == 0, tally)
+	if ok {
 		return nil
 	}
 	problem := "the history is not strictly serializable"
@@ -88,6 +92,24 @@ func checkSerializable(ops []*operation, stepsLeft int) []string {
 		}
 	}
 	return []string{problem}
+}
+
+// unknownOutcome excuses a write that may take effect at any time or never.
+const unknownOutcome history.Excuse = "unknown outcome"
+
+// countOperations counts the operations of a search. A failed write is judged, because the model
+// rejects every trace of it.
+func countOperations(ops []*operation, gaveUp bool, tally history.Tally) {
+	for _, op := range ops {
+		switch {
+		case gaveUp:
+			tally.Count(history.SearchLimit, 1)
+		case op.outcome == unknown:
+			tally.Count(unknownOutcome, 1)
+		default:
+			tally.Judge(1)
+		}
+	}
 }
 
 // porcupineHistory converts ops, and adds an operation without input that marks their end.

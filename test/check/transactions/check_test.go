@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/starling-db/starling/test/check/historytest"
+	"github.com/starling-db/starling/test/history"
 )
 
 // payment moves 5 from account 0 to account 1, unless account 0 is below -5.
@@ -90,7 +93,7 @@ func TestCheckHistory(t *testing.T) {
 		},
 		"two answers": {sequentialHistory(contradicted), "duplicate of a request was rejected"},
 	} {
-		got := strings.Join(checkHistory(c.ops, maxSearchSteps), "\n")
+		got := strings.Join(checkHistory(c.ops, maxSearchSteps, history.Tally{}), "\n")
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
@@ -98,7 +101,7 @@ func TestCheckHistory(t *testing.T) {
 }
 
 func TestSearchLimitIsAViolation(t *testing.T) {
-	got := checkHistory(sequentialHistory(payment(committed), get(1, "5")), 1)
+	got := checkHistory(sequentialHistory(payment(committed), get(1, "5")), 1, history.Tally{})
 	if len(got) != 1 || !strings.Contains(got[0], "exceeded its limit") {
 		t.Errorf("got %q, want an exceeded limit", got)
 	}
@@ -114,11 +117,23 @@ func TestManyUnknownOutcomes(t *testing.T) {
 			&operation{outcome: unknown, actions: []action{{4, ifEqual, fmt.Sprint(i), set, "lost"}, {5, "", "", set, "lost"}}},
 			get(5, ""))
 	}
-	if got := checkHistory(sequentialHistory(ops...), 10*len(ops)); got != nil {
+	if got := checkHistory(sequentialHistory(ops...), 10*len(ops), history.Tally{}); got != nil {
 		t.Errorf("valid history: got %q", got)
 	}
-	got := checkHistory(sequentialHistory(append(ops, get(4, "0"))...), 10*len(ops))
+	got := checkHistory(sequentialHistory(append(ops, get(4, "0"))...), 10*len(ops), history.Tally{})
 	if len(got) != 1 || !strings.Contains(got[0], "not strictly serializable") {
 		t.Errorf("stale read: got %q", got)
+	}
+}
+
+func TestCoverage(t *testing.T) {
+	for maxSteps, want := range map[int]string{
+		maxSearchSteps: "3 judged, 1 excused (unknown outcome)",
+		1:              "0 judged, 4 excused (search limit)",
+	} {
+		var coverage history.Coverage
+		ops := sequentialHistory(payment(committed), payment(failed), payment(unknown), get(1, "5"))
+		checkHistory(ops, maxSteps, coverage.Tally(Name))
+		historytest.ExpectCounts(t, &coverage, Name, want)
 	}
 }

@@ -28,6 +28,9 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
+// Name identifies the checker in violations and in history.Coverage.
+const Name = "transactions"
+
 // Buckets holds the names of the workload's linearizable buckets. The first has a secondary index.
 var Buckets = [2]string{"ledger-a", "ledger-b"}
 
@@ -52,6 +55,8 @@ type Options struct {
 	GroupRotationInterval time.Duration
 	// Trace, if not nil, receives a description of each finished operation.
 	Trace func(string)
+	// Coverage, if not nil, receives the counts of Check under Name. Each operation is one case.
+	Coverage *history.Coverage
 }
 
 // Workload holds the clients and the history of a run.
@@ -176,16 +181,16 @@ func (l *Workload) record(g *group, op *operation, err error) {
 // Check reads and writes every item, and then checks the history. It must be called after Run, on a
 // healthy cluster. It resolves any remaining locks, so call Inspect first.
 func (l *Workload) Check(ctx context.Context) (violations []history.Violation) {
-	w := l.workers[0]
+	w, tally := l.workers[0], l.opts.Coverage.Tally(Name)
 	for _, id := range slices.Sorted(maps.Keys(l.groups)) {
 		w.group = l.groups[id]
 		var problems []string
 		if err := retry(ctx, func() error { return w.rewriteAll(ctx) }); err != nil {
 			problems = append(problems, fmt.Sprintf("the items are unavailable after the faults: %v", err))
 		}
-		for _, problem := range append(problems, checkHistory(w.group.ops, maxSearchSteps)...) {
+		for _, problem := range append(problems, checkHistory(w.group.ops, maxSearchSteps, tally)...) {
 			violations = append(violations, history.Violation{
-				Checker: "transactions", Op: -1, Message: fmt.Sprintf("group %d: %s", id, problem),
+				Checker: Name, Op: -1, Message: fmt.Sprintf("group %d: %s", id, problem),
 			})
 		}
 	}
