@@ -2,7 +2,6 @@ package item
 
 import (
 	"slices"
-	"time"
 
 	"github.com/starling-db/starling/test/history"
 )
@@ -29,7 +28,7 @@ func (it *Item) Missing(from, wanted []int) []int {
 		}
 		it.visited[p] = it.walkID
 		limit := it.coverLimit(p)
-		remaining = slices.DeleteFunc(remaining, func(q int) bool { return q == p || it.Writes[q].Op.Start <= limit })
+		remaining = slices.DeleteFunc(remaining, func(q int) bool { return q == p || it.isWithin(q, limit) })
 		if len(remaining) == 0 {
 			break
 		}
@@ -68,7 +67,7 @@ func (it *Item) mayCover(from []int, target int) bool {
 		stack = stack[:len(stack)-1]
 		at := coverKey{p, target}
 		switch {
-		case p == target || it.Writes[target].Op.Start <= it.coverLimit(p):
+		case p == target || it.isWithin(target, it.coverLimit(p)):
 			return true
 		case it.visited[p] == it.walkID || it.cannotCover[at]:
 			continue
@@ -218,24 +217,24 @@ type PossibleCoverage struct {
 	added   []bool
 	covered []bool // transitively covered by the context of an added write
 	// maxCoverLimit is the highest Item.coverLimit so far: a delete without a causal context may
-	// cover any write that started by this time.
-	maxCoverLimit time.Duration
+	// cover any write within it.
+	maxCoverLimit coverLimit
 }
 
 // NewPossibleCoverage returns an empty PossibleCoverage.
 func (it *Item) NewPossibleCoverage() *PossibleCoverage {
 	return &PossibleCoverage{it: it, added: make([]bool, len(it.Writes)), covered: make([]bool, len(it.Writes)),
-		maxCoverLimit: -1}
+		maxCoverLimit: coversNothing}
 }
 
 // Has reports whether p was added or may be covered by an added write.
 func (m *PossibleCoverage) Has(p int) bool {
-	return m.added[p] || m.covered[p] || m.it.Writes[p].Op.Start <= m.maxCoverLimit
+	return m.added[p] || m.covered[p] || m.it.isWithin(p, m.maxCoverLimit)
 }
 
 // CoveredByOther reports whether an added write other than p may cover p.
 func (m *PossibleCoverage) CoveredByOther(p int) bool {
-	return m.covered[p] || m.it.Writes[p].Op.Start <= m.maxCoverLimit && m.it.coverLimit(p) < m.maxCoverLimit
+	return m.covered[p] || m.it.isWithin(p, m.maxCoverLimit) && m.it.coverLimit(p).viaRetry < m.maxCoverLimit.viaRetry
 }
 
 // Add adds write p and all writes that it may cover.
@@ -245,7 +244,7 @@ func (m *PossibleCoverage) Add(p int) {
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
-		m.maxCoverLimit = max(m.maxCoverLimit, m.it.coverLimit(p))
+		m.maxCoverLimit = m.maxCoverLimit.join(m.it.coverLimit(p))
 		for _, q := range m.it.Writes[p].Saw {
 			if !m.covered[q] {
 				m.covered[q] = true
@@ -273,7 +272,7 @@ func (it *Item) NewEarliestDeleteByWrite() *EarliestDeleteByWrite {
 			continue
 		}
 		h.markDeleted(d, op)
-		for limit := it.coverLimit(d); next < len(it.Writes) && it.Writes[next].Op.Start <= limit; next++ {
+		for limit := it.coverLimit(d).direct; next < len(it.Writes) && it.Writes[next].Op.Start <= limit; next++ {
 			h.markDeleted(next, op)
 		}
 	}

@@ -66,8 +66,9 @@ type Item struct {
 	// maxCoverLimit[p] is the highest coverLimit among the writes up to index p that certainly took
 	// effect.
 	maxCoverLimit []time.Duration
-	// repeatedDeletes holds the deletes without a context that were acknowledged with two dots, in
-	// start order.
+	// repeatedDeletes holds the deletes that may have been applied twice, in start order, and
+	// exposedToRetry marks the writes that their retries may have superseded.
+	exposedToRetry         []bool
 	repeatedDeletes        []*history.Op
 	withoutRepeatedDeletes *Item // caches WithoutRepeatedDeletes
 
@@ -174,18 +175,13 @@ func (it *Item) resolveSeenWrites(p int) {
 }
 
 func (it *Item) indexDeletes() {
-	for _, w := range it.Writes {
-		hasOtherDot := func(r history.ResendResult) bool { return r.Dot != (causal.Dot{}) && r.Dot != w.Op.Dot }
-		if w.Op.DeletesAllVersions && slices.ContainsFunc(w.Op.Resends, hasOtherDot) {
-			it.repeatedDeletes = append(it.repeatedDeletes, w.Op)
-		}
-	}
+	it.indexRepeatedDeletes()
 	it.maxCoverLimit = make([]time.Duration, len(it.Writes))
 	latest := time.Duration(-1)
 	for p := range it.Writes {
 		w := &it.Writes[p]
 		if w.TookEffect() {
-			latest = max(latest, it.coverLimit(p))
+			latest = max(latest, it.coverLimit(p).viaRetry)
 		}
 		it.maxCoverLimit[p] = latest
 		if it.seenByQuorum(p) {
@@ -195,27 +191,6 @@ func (it *Item) indexDeletes() {
 	slices.SortStableFunc(it.quorumWrites, func(a, b int) int {
 		return cmp.Compare(it.Writes[a].Op.End, it.Writes[b].Op.End)
 	})
-}
-
-// coverLimit bounds what write p may supersede if it is a delete without a causal context. The
-// server reads the item for such a delete, so it may supersede any write that started by the
-// returned time. For all other writes, the result is negative.
-func (it *Item) coverLimit(p int) time.Duration {
-	op := it.Writes[p].Op
-	if !op.DeletesAllVersions {
-		return -1
-	}
-	limit := op.End
-	if op.Outcome != history.Done {
-		limit = op.Start + maxWriteDelay
-	}
-	// Superseding the first attempt of a delete supersedes its retry, which has read the item again.
-	for _, repeated := range it.repeatedDeletes {
-		if repeated.Start <= limit {
-			limit = max(limit, repeated.End)
-		}
-	}
-	return limit
 }
 
 // WriteIndex returns the index of the write with the given ID.

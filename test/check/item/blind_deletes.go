@@ -1,0 +1,91 @@
+package item
+
+import (
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/test/history"
+)
+
+// coverLimit bounds the writes that a delete without a causal context may supersede.
+type coverLimit struct {
+	// direct is the latest start of a write that the delete's own read may have returned.
+	direct time.Duration
+	// viaRetry is the latest start of a write that the retry of another delete may have returned, if
+	// this delete may have superseded that one. It is at least direct.
+	viaRetry time.Duration
+}
+
+var coversNothing = coverLimit{-1, -1}
+
+func (l coverLimit) join(o coverLimit) coverLimit {
+	return coverLimit{max(l.direct, o.direct), max(l.viaRetry, o.viaRetry)}
+}
+
+// isWithin reports whether a delete with the given limit may supersede write q.
+func (it *Item) isWithin(q int, l coverLimit) bool {
+	start := it.Writes[q].Op.Start
+	return start <= l.direct || start <= l.viaRetry && it.exposedToRetry[q]
+}
+
+// coverLimit returns the limit of write p, which is coversNothing unless p is a delete without a context.
+func (it *Item) coverLimit(p int) coverLimit {
+	op := it.Writes[p].Op
+	if !op.DeletesAllVersions {
+		return coversNothing
+	}
+	l := coverLimit{op.End, op.End}
+	if op.Outcome != history.Done {
+		l = coverLimit{op.Start + maxWriteDelay, op.Start + maxWriteDelay}
+	}
+	// A retry that misses its first attempt deletes the writes made since. If p has superseded the first
+	// attempt, a merge drops the retry's tombstone by its request ID, and only p remains.
+	for _, repeated := range it.repeatedDeletes {
+		if repeated.Start <= l.viaRetry {
+			l.viaRetry = max(l.viaRetry, repeated.End)
+		}
+	}
+	return l
+}
+
+// indexRepeatedDeletes finds the deletes that may have been applied twice. That is a fault of the
+// product, which loses acknowledged writes; see "Writes that read first" in docs/concepts/conflicts.md.
+func (it *Item) indexRepeatedDeletes() {
+	it.exposedToRetry = make([]bool, len(it.Writes))
+	for d, w := range it.Writes {
+		hasOtherDot := func(r history.ResendResult) bool { return r.Dot != (causal.Dot{}) && r.Dot != w.Op.Dot }
+		if !w.Op.DeletesAllVersions || !slices.ContainsFunc(w.Op.Resends, hasOtherDot) || it.retryFindsFirstAttempt(w.Op) {
+			continue
+		}
+		it.repeatedDeletes = append(it.repeatedDeletes, w.Op)
+		// A write whose context covers the delete carries its request ID. A retry that reads such a
+		// write recognizes itself and leaves it alone (causal.State.OverwriteContext).
+		knowsDelete := map[int]bool{d: true}
+		for q := d + 1; q < len(it.Writes) && it.Writes[q].Op.Start <= w.Op.End; q++ {
+			knowsDelete[q] = slices.ContainsFunc(it.Writes[q].Saw, func(p int) bool { return knowsDelete[p] })
+			it.exposedToRetry[q] = it.exposedToRetry[q] || !knowsDelete[q]
+		}
+	}
+}
+
+// retryFindsFirstAttempt reports whether the read of every retry of a delete returns its request ID. Such
+// a retry may get a second dot, but supersedes nothing new.
+func (it *Item) retryFindsFirstAttempt(del *history.Op) bool {
+	everyAttemptAcknowledged := del.Attempts == 1+len(del.Resends)
+	return everyAttemptAcknowledged && it.preReadReflects(del)
+}
+
+// preReadReflects reports whether the read for a later strict delete without a context must reflect what
+// op wrote or returned, until that is purged.
+func (it *Item) preReadReflects(op *history.Op) bool {
+	// The read falls back from a majority to the bucket's R.
+	r, _ := it.Bucket.DefaultQuorums()
+	return it.mustReflect(op, min(r, it.Bucket.N/2+1))
+}
+
+// mustReflect reports whether later strict reads of r replicas must reflect what op wrote or returned,
+// until that is purged. It is false if the item ever changes owners.
+func (it *Item) mustReflect(op *history.Op, r int) bool {
+	return it.QuorumsOverlap(op, r) && it.DataLossExcuse() == history.NoExcuse && len(it.ownerChanges) == 0
+}
