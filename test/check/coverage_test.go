@@ -121,7 +121,7 @@ var coverageCases = []struct {
 		"durable":  "1 judged, 1 excused (delete applied twice), 1 excused (possibly deleted)",
 		"siblings": "1 judged, 3 excused (delete applied twice)",
 	}},
-	{name: "stranded retry", build: returnAfterDelete(64, 1, false), want: map[string]string{
+	{name: "stranded retry", build: strandedRetry{}.build, edits: edits{setGCThreshold}, want: map[string]string{
 		"deleted": "1 judged, 4 excused (stranded retry outlived a delete)", "phantom": "4 judged",
 	}},
 	{name: "duplicate beside its successor", build: func(s *historytest.Builder) {

@@ -5,36 +5,91 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/test/check/deleted"
 	"github.com/starling-db/starling/test/check/historytest"
 	"github.com/starling-db/starling/test/history"
 )
 
-// returnAfterDelete overwrites a write repeatedly and deletes the item, whose final state is then that write.
-// otherActors is added to the actor of its dot. If wasRead is set, a read has shown that copy before.
-func returnAfterDelete(overwrites int, otherActors causal.Actor, wasRead bool) func(*historytest.Builder) {
-	return func(s *historytest.Builder) {
-		last := "a"
-		s.Put(last)
-		if wasRead {
-			s.Read(last).Versions[0].Dot.Actor += otherActors
-		}
-		for i := range overwrites {
-			s.Put(strconv.Itoa(i), last)
-			last = strconv.Itoa(i)
-		}
-		s.Delete("d", last)
-		s.SetFinalState("a").Read[0].Dot.Actor += otherActors // the replicas share the slice
+// strandedRetry is a history in which write "a" is overwritten repeatedly and deleted, and then reappears
+// alone. The zero value is the history that the checkers excuse, provided that tombstones are purged.
+type strandedRetry struct {
+	fewerWrites int  // subtracted from 64
+	sameDot     bool // the acknowledged copy reappears
+	blindWrites bool // the later writes overwrite nothing
+	// beforeDelete and afterDelete may add operations. They receive the copy that reappears.
+	beforeDelete, afterDelete func(*historytest.Builder, history.Version)
+	// editLast may modify the write that the delete has seen.
+	editLast func(*history.Op)
+}
+
+func (h strandedRetry) build(s *historytest.Builder) {
+	last := s.Put("a")
+	stranded := s.Versions("a")[0]
+	if !h.sameDot {
+		stranded.Dot.Actor++
 	}
+	for i := range 64 - h.fewerWrites {
+		if h.blindWrites {
+			s.Put(strconv.Itoa(i))
+		} else {
+			last = s.Put(strconv.Itoa(i), string(last.Write))
+		}
+	}
+	if h.editLast != nil {
+		h.editLast(last)
+	}
+	if h.beforeDelete != nil {
+		h.beforeDelete(s, stranded)
+	}
+	s.Delete("d", string(last.Write))
+	if h.afterDelete != nil {
+		h.afterDelete(s, stranded)
+	}
+	s.SetFinalState("a").Read[0] = stranded // the replicas share the slice
+}
+
+// readCopy adds a read that returns v beside the delete.
+func readCopy(s *historytest.Builder, v history.Version) *history.Op {
+	read := s.Read("a", "d")
+	read.Versions[0] = v
+	return read
+}
+
+func TestStrandedRetry(t *testing.T) {
+	const returned = "which was deleted"
+	deleteAgain := func(session int, saw ...string) func(*historytest.Builder, history.Version) {
+		return func(s *historytest.Builder, v history.Version) {
+			readCopy(s, v)
+			s.Delete("e", saw...).Session = session
+		}
+	}
+	readAlone := func(s *historytest.Builder, v history.Version) { s.Read("a").Versions[0] = v }
+	var cases []historytest.Case
+	for _, c := range []struct {
+		name string
+		strandedRetry
+		want string
+	}{
+		{"stranded", strandedRetry{}, ""},
+		{"read after the delete", strandedRetry{afterDelete: func(s *historytest.Builder, v history.Version) { readCopy(s, v) }}, ""},
+		{"deleted again with the writer's old context", strandedRetry{afterDelete: deleteAgain(0, "a")}, ""},
+		{"deleted again by a session that did not read it", strandedRetry{afterDelete: deleteAgain(2, "a")}, ""},
+
+		{"request ID retained", strandedRetry{fewerWrites: 2}, returned},
+		{"acknowledged copy", strandedRetry{sameDot: true}, returned},
+		{"read before the delete", strandedRetry{beforeDelete: readAlone}, returned},
+		{"nothing overwritten", strandedRetry{blindWrites: true}, returned},
+		{"covered by the version vector", strandedRetry{editLast: func(op *history.Op) { op.Dot.Actor++ }}, returned},
+		{"read and deleted again", strandedRetry{afterDelete: deleteAgain(1, "a", "d")}, returned},
+	} {
+		cases = append(cases, historytest.Case{Name: c.name, Build: c.build, Edit: setGCThreshold, Want: c.want})
+	}
+	historytest.RunCases(t, deleted.Check, append(cases,
+		historytest.Case{Name: "tombstone gone without a purge", Build: strandedRetry{}.build, Want: returned}))
 }
 
 func TestDeletedCheck(t *testing.T) {
 	historytest.RunCases(t, deleted.Check, []historytest.Case{
-		{Name: "a stranded duplicate on a hot item", Build: returnAfterDelete(64, 1, false)},
-		{Name: "a duplicate that the item remembers", Build: returnAfterDelete(62, 1, false), Want: "which was deleted"},
-		{Name: "a duplicate that was read", Build: returnAfterDelete(64, 1, true), Want: "which was deleted"},
-		{Name: "a deleted version on a hot item", Build: returnAfterDelete(64, 0, false), Want: "which was deleted"},
 		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read(); s.SetFinalState("d") }},
 		{Name: "recreated", Build: func(s *historytest.Builder) {
 			s.Put("a")

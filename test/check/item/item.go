@@ -259,6 +259,12 @@ func (it *Item) MayBePurged(p int) bool {
 	return false
 }
 
+// MayBePurgedBy is like MayBePurged, but only until the end of a read, which is nil for the final state.
+// The purge cutoff trails the clock by the retry window; see causal.PurgeBefore.
+func (it *Item) MayBePurgedBy(p int, read *history.Op) bool {
+	return (read == nil || read.End-it.Writes[p].Op.Start > causal.RetryWindow) && it.MayBePurged(p)
+}
+
 // highestDot returns the highest known dot of write p, or zero.
 func (it *Item) highestDot(p int) (d causal.Dot) {
 	if dots := it.Writes[p].Dots; len(dots) > 0 {
