@@ -76,8 +76,19 @@ func (it *Item) retryFindsFirstAttempt(del *history.Op) bool {
 	return everyAttemptAcknowledged && it.preReadReflects(del)
 }
 
-// preReadReflects reports whether the read for a later strict delete without a context must reflect what
-// op wrote or returned, until that is purged.
+// DeletedValue reports whether delete d certainly superseded the value v, even if both have been purged.
+func (it *Item) DeletedValue(d int, v history.Version) bool {
+	q, known := it.WriteIndex(v.Write)
+	if !known || v.Tombstone {
+		return false
+	}
+	op := it.Writes[q].Op
+	hasOneCopy := len(it.Writes[q].Dots) == 1 && len(op.Resends) == 0 // see dropDuplicates
+	return it.readsBeforeWrite(d) && hasOneCopy && HappensBefore(op, it.Writes[d].Op) && it.preReadReflects(op)
+}
+
+// preReadReflects reports whether the read for a later strict delete without a context must reflect
+// the write op, until that is purged.
 func (it *Item) preReadReflects(op *history.Op) bool {
 	// The read falls back from a majority to the bucket's R.
 	r, _ := it.Bucket.DefaultQuorums()

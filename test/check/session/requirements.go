@@ -65,8 +65,12 @@ func (f *siblingRequirements) check(read *history.Op, own []observation) (v verd
 	}
 	returned := f.it.WriteIndexes(read.Versions)
 	for _, p := range f.it.Missing(returned, indexes) {
+		e := &required[slices.Index(indexes, p)]
 		if !f.isPurgedTombstone(p, read, returned) {
-			return verdict{unmet: &required[slices.Index(indexes, p)]}
+			return verdict{unmet: e}
+		}
+		if lost := f.lostSibling(e, read, returned); lost != nil {
+			return verdict{unmet: lost}
 		}
 		v.excuse = PurgedBesideSibling
 	}
@@ -76,12 +80,33 @@ func (f *siblingRequirements) check(read *history.Op, own []observation) (v verd
 // isPurgedTombstone reports whether write p is a delete whose tombstone may have been purged before a read
 // ended, and the read returned nothing that p has deleted.
 func (f *siblingRequirements) isPurgedTombstone(p int, read *history.Op, returned []int) bool {
-	op := f.it.Writes[p].Op
-	if op.Kind != history.Delete || !f.it.MayBePurged(p) || read.End-op.Start <= causal.RetryWindow {
+	if f.it.Writes[p].Op.Kind != history.Delete || !f.it.MayBePurgedBy(p, read) {
 		return false
 	}
 	_, returnsDeleted := f.it.FindCovered(append(slices.Clip(returned), p))
-	return !returnsDeleted
+	return !returnsDeleted && !slices.ContainsFunc(read.Versions, func(v history.Version) bool { return f.it.DeletedValue(p, v) })
+}
+
+// lostSibling returns a value that an earlier read returned beside a purged tombstone, and that read
+// lacks. The requirements may omit that value, because a delete without a context may cover any earlier
+// write. A delete has not covered its own sibling, however, unless another attempt read the item again.
+func (f *siblingRequirements) lostSibling(tombstone *observation, read *history.Op, returned []int) *observation {
+	if d := tombstone.writeIndex; f.it.MayHaveUnknownDot(d) || len(f.it.Writes[d].Dots) > 1 {
+		return nil
+	}
+	successors := slices.Clone(returned)
+	for d, w := range f.it.Writes {
+		// The tombstone of a resent delete can vanish without a purge; see history.RepeatedDelete.
+		if d != tombstone.writeIndex && w.Op.Kind == history.Delete && (len(w.Op.Resends) > 0 || f.it.MayBePurgedBy(d, read)) {
+			successors = append(successors, d)
+		}
+	}
+	for _, v := range tombstone.op.Versions {
+		if p, ok := f.it.WriteIndex(v.Write); ok && !v.Tombstone && len(f.it.Missing(successors, []int{p})) > 0 {
+			return &observation{p, tombstone.op, v}
+		}
+	}
+	return nil
 }
 
 // lwwRequirements implements requirements for single-version buckets: a read must return a dot that is

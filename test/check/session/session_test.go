@@ -40,6 +40,41 @@ func readAfterSiblingDelete(delay time.Duration, ids ...string) func(*historytes
 	}
 }
 
+// readAfterBlindDelete deletes "a" without a context, while "b" is written. It reads the tombstone beside
+// "b", and adds "c". Much later, a read returns ids. edit may modify the delete or add operations.
+func readAfterBlindDelete(edit func(*historytest.Builder, *history.Op), ids ...string) func(*historytest.Builder) {
+	return func(s *historytest.Builder) {
+		s.Put("a")
+		b, d := s.Put("b"), s.Delete("d")
+		b.End = d.End
+		s.Read("b", "d")
+		s.Put("c")
+		edit(s, d)
+		read := s.Read(ids...)
+		read.Start, read.End = time.Hour, time.Hour
+	}
+}
+
+func TestPurgedDeleteWithoutContext(t *testing.T) {
+	unchanged := func(*historytest.Builder, *history.Op) {}
+	sloppy := func(_ *historytest.Builder, d *history.Op) { d.Strict = false }
+	retried := func(_ *historytest.Builder, d *history.Op) { d.Attempts = 2 }
+	deleteSibling := func(s *historytest.Builder, _ *history.Op) { s.Delete("e", "b") }
+	cases := []historytest.Case{
+		{Name: "only the tombstone is gone", Build: readAfterBlindDelete(unchanged, "b", "c")},
+		{Name: "the sibling was deleted and purged", Build: readAfterBlindDelete(deleteSibling, "c")},
+		{Name: "a retry may have deleted the sibling", Build: readAfterBlindDelete(retried, "c")},
+		{Name: "a sloppy delete may have missed the value", Build: readAfterBlindDelete(sloppy, "a", "b", "c")},
+
+		{Name: "the sibling is gone too", Build: readAfterBlindDelete(unchanged, "c"), Want: "misses put b"},
+		{Name: "the deleted value is back", Build: readAfterBlindDelete(unchanged, "a", "b", "c"), Want: "misses delete d"},
+	}
+	for i := range cases {
+		cases[i].Edit = markPurged
+	}
+	historytest.RunCases(t, session.Check, cases)
+}
+
 func TestCheck(t *testing.T) {
 	historytest.RunCases(t, session.Check, []historytest.Case{
 		{Name: "fresh", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.Put("b", "a"); s.Read("b") }},
