@@ -1,0 +1,243 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
+	"github.com/starling-db/starling/test/check"
+	"github.com/starling-db/starling/test/check/deleted"
+	"github.com/starling-db/starling/test/check/durable"
+	"github.com/starling-db/starling/test/check/item"
+	sessioncheck "github.com/starling-db/starling/test/check/session"
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/long"
+)
+
+// excuseScenario makes real nodes produce a history of one item that a checker excuses. If the product
+// stops producing such a history, remove the excuse together with its test.
+type excuseScenario struct {
+	*sessionScenario
+	item history.Key
+	// ownerA, ownerB, ownerC and fallback are the item's preference list.
+	ownerA, ownerB, ownerC, fallback int
+}
+
+// newExcuseScenario starts four nodes. A repair interval of zero disables anti-entropy and tombstone GC.
+func newExcuseScenario(t *testing.T, repairInterval time.Duration) *excuseScenario {
+	peerTap, start := new(switchableTap), time.Now()
+	r := newScriptedCluster(t, 0, peerTap.dispatch, func(c *cluster) {
+		for _, m := range c.members {
+			m.cfg.RepairInterval = repairInterval
+		}
+	})
+	recorder := history.NewRecorder(func() time.Duration { return time.Since(start) })
+	log := &historyLog{recorder, start, r.c.trace, new(injector)}
+	s := &excuseScenario{sessionScenario: &sessionScenario{scriptedCluster: r, peerTap: peerTap, log: log}}
+	key, nodes := s.keyAndPreferenceList("item")
+	s.item, s.ownerA, s.ownerB, s.ownerC, s.fallback = key, nodes[0], nodes[1], nodes[2], nodes[3]
+	return s
+}
+
+// client returns a session that sends quorum requests to one node. It first lets time pass, so that the
+// history orders the session's operations after the earlier ones.
+func (s *excuseScenario) client(node int, strict bool) *session {
+	time.Sleep(10 * time.Millisecond)
+	sess := s.newSession(false).pinToNode(node)
+	sess.R, sess.W, sess.Strict = 2, 2, strict
+	return sess
+}
+
+// setSplit cuts or restores the links between the given nodes and the others.
+func (s *excuseScenario) setSplit(cut bool, side ...int) {
+	for _, from := range side {
+		for _, to := range nodesExcept(4, side) {
+			s.setPartitioned(hostID(from), hostID(to), cut)
+		}
+	}
+}
+
+// heal ends a network partition and waits for hinted handoff.
+func (s *excuseScenario) heal(side ...int) {
+	s.setSplit(false, side...)
+	s.must(s.c.awaitReady(healTimeout, s.activeNodes()))
+	time.Sleep(10 * time.Second)
+}
+
+// lastOp returns the latest operation, which must have the given outcome.
+func (s *excuseScenario) lastOp(want history.Outcome) history.Op {
+	s.Helper()
+	ops := s.log.Ops()
+	op := ops[len(ops)-1]
+	if op.Outcome != want {
+		s.Fatalf("want the outcome %s: %s", want, formatOp(&op))
+	}
+	return op
+}
+
+// expectVersions reads the item from all owners, and expects the versions of the given writes.
+func (s *excuseScenario) expectVersions(writes ...history.Op) []history.Version {
+	s.Helper()
+	reader := s.client(s.ownerB, true)
+	reader.R = 3
+	reader.get(s.item)
+	read := s.lastOp(history.Done)
+	if !slices.EqualFunc(read.Versions, writes, func(v history.Version, w history.Op) bool { return v.Write == w.Write }) {
+		s.Fatalf("want the versions of %+v: %s", writes, formatOp(&read))
+	}
+	return read.Versions
+}
+
+// expectExcuses runs all checkers on the history so far, which must end with a read of all owners. It
+// expects no violation, and the given number of cases of one excuse.
+func (s *excuseScenario) expectExcuses(checker string, excuse history.Excuse, want int) {
+	s.Helper()
+	final := history.FinalState{Key: s.item, Read: s.lastOp(history.Done).Versions}
+	run := &history.Run{
+		Buckets: map[string]history.Bucket{"default": {Policy: history.Siblings, N: 3}},
+		Ops:     mergeAttempts(s.log.Ops()), Coverage: new(history.Coverage),
+	}
+	time.Sleep(time.Second) // wait for read repair
+	for _, node := range []int{s.ownerA, s.ownerB, s.ownerC} {
+		final.Copies = append(final.Copies, s.replica(node))
+		for _, w := range s.store(node).WatermarkStore().All() {
+			run.PurgedBefore = max(run.PurgedBefore, causal.PurgeBefore(w.GCThreshold, 0))
+		}
+	}
+	run.Finals = []history.FinalState{final}
+	for _, v := range check.All(run) {
+		s.Error(v)
+	}
+	if got := run.Coverage.Excused[checker][excuse]; got != want {
+		s.Errorf("%s excused %d cases as %q, want %d:\n%v", checker, got, excuse, want, run.Coverage)
+	}
+}
+
+// awaitPurge waits until every owner stores only one version of the item.
+func (s *excuseScenario) awaitPurge() {
+	s.await("the purge", 5*time.Minute, func() error {
+		for _, node := range []int{s.ownerA, s.ownerB, s.ownerC} {
+			if got := s.replica(node).Versions; len(got) != 1 {
+				return fmt.Errorf("%s stores %v", nodeName(node), got)
+			}
+		}
+		return nil
+	})
+}
+
+func (s *excuseScenario) replica(node int) history.ReplicaState {
+	replica := history.ReplicaState{Node: nodeName(node), Owner: true}
+	state := s.state(node, s.key(s.item.Partition)).WithoutWatermarks()
+	for _, v := range state.Versions {
+		replica.State = causal.AppendState(nil, state)
+		replica.Versions = append(replica.Versions, history.Version{
+			Write: history.IDOf(v.RequestID), Dot: v.Dot, Value: string(v.Value), Tombstone: v.Tombstone,
+		})
+	}
+	return replica
+}
+
+// TestExcusedDeleteAppliedTwice reproduces a fault of the product. A sloppy delete without a context is
+// acknowledged and superseded on one side of a network partition. Its retry on the other side deletes a
+// put that began later, and no trace of either the put or the retry remains.
+func TestExcusedDeleteAppliedTwice(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newExcuseScenario(t, 0)
+		s.setSplit(true, s.ownerA, s.fallback)
+		time.Sleep(15 * time.Second) // each side detects the failure of the other
+		first, second, _, retry := s.retryDeleteAfterPut(s.ownerA, s.ownerB, false)
+		if retry.Repeated || retry.Dot == first.Dot {
+			t.Fatalf("the retry was recognized: %s", formatOp(&retry))
+		}
+		s.heal(s.ownerA, s.fallback)
+		s.expectVersions()
+		s.expectExcuses(durable.Name, history.RepeatedDelete, 1)
+		if got := s.replica(s.ownerB).Versions; len(got) != 1 || got[0].Write != second.Write {
+			t.Errorf("an owner stores %v, want only the second delete", got)
+		}
+	})
+}
+
+// TestStrictDeleteIsAppliedOnce shows why the checkers do not excuse a strict delete. Its retry spares
+// the put, even on a coordinator that has missed all three writes.
+func TestStrictDeleteIsAppliedOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newExcuseScenario(t, 0)
+		s.rejectWritesAt(s.ownerC)
+		_, second, put, _ := s.retryDeleteAfterPut(s.ownerA, s.ownerC, true)
+		s.peerTap.set(nil)
+		s.expectVersions(second, put)
+		s.expectExcuses(durable.Name, history.RepeatedDelete, 0)
+	})
+}
+
+// retryDeleteAfterPut deletes the item twice through one node, puts a value through ownerB, and resends
+// the first delete through another node.
+func (s *excuseScenario) retryDeleteAfterPut(firstNode, retryNode int, strict bool) (first, second, put, retry history.Op) {
+	deleter := s.client(firstNode, strict)
+	deleter.delete(s.item, causalContext{})
+	first = s.lastOp(history.Done)
+	s.client(firstNode, strict).delete(s.item, causalContext{})
+	second = s.lastOp(history.Done)
+	s.client(s.ownerB, strict).put(s.item, causalContext{})
+	put = s.lastOp(history.Done)
+	time.Sleep(10 * time.Millisecond)
+	deleter.pinToNode(retryNode).resendOldWrite()
+	return first, second, put, s.lastOp(history.Done)
+}
+
+// TestExcusedStrandedRetry reproduces a fault of the product at strict quorums. An isolated owner stores
+// the first attempt of a put. The retry is overwritten until the item evicts its request ID, and the item
+// is deleted. The value returns with the owner, outlives the tombstone, and stays until a delete that has
+// read it.
+func TestExcusedStrandedRetry(t *testing.T) {
+	long.Test(t)
+	bubble.Test(t, func(t *testing.T) {
+		s := newExcuseScenario(t, roundInterval)
+		writer := s.client(s.ownerA, true)
+		s.setSplit(true, s.ownerA)
+		writer.put(s.item, causalContext{})
+		s.lastOp(history.Unknown)
+		writer.pinToNode(s.ownerB).resendOldWrite()
+		retry := s.lastOp(history.Done)
+		for range 130 {
+			time.Sleep(time.Millisecond) // request IDs are ordered by their milliseconds
+			writer.put(s.item, writer.lastWriteContext[s.item])
+		}
+		writer.delete(s.item, writer.lastWriteContext[s.item])
+		del := s.lastOp(history.Done)
+		s.heal(s.ownerA)
+		if got := s.expectVersions(retry, del); got[0].Dot == retry.Dot {
+			t.Fatalf("the acknowledged copy %v has returned, want the first attempt", retry.Dot)
+		}
+		s.awaitPurge()
+		s.expectVersions(retry)
+		s.expectExcuses(deleted.Name, item.DeletedDuplicate, 5) // the read, the final read and three owners
+
+		s.client(s.ownerC, true).delete(s.item, causalContext{})
+		s.expectVersions()
+		s.expectExcuses(deleted.Name, item.DeletedDuplicate, 1)
+	})
+}
+
+// TestExcusedPurgeBesideSibling shows correct behavior. Tombstone GC removes a tombstone although the
+// item has a live sibling, so a later read lacks a version that an earlier one returned.
+func TestExcusedPurgeBesideSibling(t *testing.T) {
+	long.Test(t)
+	bubble.Test(t, func(t *testing.T) {
+		s := newExcuseScenario(t, roundInterval)
+		writer := s.client(s.ownerA, true)
+		writer.put(s.item, causalContext{})
+		from := writer.lastWriteContext[s.item]
+		s.client(s.ownerA, true).put(s.item, causalContext{})
+		sibling := s.lastOp(history.Done)
+		writer.delete(s.item, from)
+		s.expectVersions(sibling, s.lastOp(history.Done))
+		s.awaitPurge()
+		s.expectVersions(sibling)
+		s.expectExcuses(sessioncheck.Name, sessioncheck.PurgedBesideSibling, 1)
+	})
+}
