@@ -2,7 +2,11 @@
 // those that ci.txt lists, and ./scripts/test --rest runs all others.
 package long
 
-import "testing"
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
 
 // SkipReason is the message of a test that -short skips.
 const SkipReason = "long test: run it without -short"
@@ -21,4 +25,13 @@ func Rounds(n int) int {
 		return max(n/10, 1)
 	}
 	return n
+}
+
+// NotePrefix begins the lines that ./scripts/test shows although their test has passed.
+const NotePrefix = "note: "
+
+// Notef prints a result that matters even if the test passes.
+func Notef(format string, args ...any) {
+	text := strings.TrimSuffix(fmt.Sprintf(format, args...), "\n")
+	fmt.Println(NotePrefix + strings.ReplaceAll(text, "\n", "\n"+NotePrefix))
 }

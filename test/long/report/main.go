@@ -1,6 +1,6 @@
 // Command report condenses the output of go test -json for ./scripts/test --rest. It prints the
-// output of packages and of failed tests, and a line for each skipped test, which go test shows only
-// with -v. The exit code of go test decides whether the tests passed.
+// output of packages and of failed tests, notes (long.Notef), and a line for each skipped test, which go
+// test shows only with -v. The exit code of go test decides whether the tests passed.
 package main
 
 import (
@@ -62,6 +62,9 @@ func (r runningTests) handle(e event) string {
 	output := r[name]
 	switch e.Action {
 	case "output":
+		if strings.HasPrefix(e.Output, long.NotePrefix) {
+			return e.Output
+		}
 		r[name] = append(output, e.Output)
 	case "pass":
 		delete(r, name)

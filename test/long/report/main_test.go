@@ -10,6 +10,7 @@ func TestReport(t *testing.T) {
 {"Action":"build-output","Output":"syntax error\n"}
 {"Action":"output","Package":"p/q","Test":"TestHangs","Output":"interrupted\n"}
 {"Action":"output","Package":"p","Test":"TestPasses","Output":"noise\n"}
+{"Action":"output","Package":"p","Test":"TestPasses","Output":"note: 12 seeds\n"}
 {"Action":"output","Package":"p","Test":"TestFails","Output":"got 1, want 2\n"}
 {"Action":"pass","Package":"p","Test":"TestPasses"}
 {"Action":"fail","Package":"p","Test":"TestFails"}
@@ -26,6 +27,7 @@ func TestReport(t *testing.T) {
 `
 	const want = `not JSON
 syntax error
+note: 12 seeds
 got 1, want 2
 skipped: p TestSkips: a_test.go:2: no Docker: not found
 panic: test timed out
