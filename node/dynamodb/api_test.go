@@ -20,9 +20,9 @@ import (
 // adapter and its node. The module test/dynamodb checks each operation's parameters with real
 // clients.
 func TestAPI(t *testing.T) {
-	startCluster(t, 3, "").runSubtests(map[string]func(apiCaller){
+	runInFakeTime(t, 3, map[string]func(apiCaller){
 		"items": testItems, "tables": testTables, "batches": testBatches, "transactions": testTransactions,
-		"invalid": testInvalidRequests, "oversized": testOversizedRequests, "ttl": testTTL,
+		"invalid": testInvalidRequests, "ttl": testTTL,
 		"paging": testPaging, "page size": testPageSize, "contention": testContention,
 		"unknown outcome": testUnknownOutcome, "failed group": testFailedGroupCommit, "index race": testIndexRace,
 	})
@@ -191,7 +191,9 @@ func testInvalidRequests(c apiCaller) {
 		wantError(accessDenied)
 }
 
-func testOversizedRequests(c apiCaller) {
+// TestOversizedRequests is not parallel, because it measures the allocations of the whole process.
+func TestOversizedRequests(t *testing.T) {
+	c := startCluster(t, 1, "")
 	for _, item := range []string{
 		strings.Repeat(`{"a":{"M":`, 1<<18), `{"a":{"L":[` + strings.Repeat("{},", 1<<20),
 		`{"a":{"S":"` + strings.Repeat("x", 3<<20) + `"}}`,

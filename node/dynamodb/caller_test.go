@@ -88,18 +88,6 @@ func runInFakeTime(t *testing.T, nodes int, tests map[string]func(apiCaller)) {
 	}
 }
 
-// runSubtests runs the tests in turn on c's cluster, which must run in real time.
-func (c apiCaller) runSubtests(tests map[string]func(apiCaller)) {
-	for name, test := range tests {
-		c.Run(name, func(t *testing.T) {
-			sub := c
-			sub.T, sub.cluster = t, c.cluster.ForSubtest(t)
-			defer c.interceptor.Store(nil)
-			test(sub)
-		})
-	}
-}
-
 func (c apiCaller) onNode(node int) apiCaller {
 	c.node = node
 	return c

@@ -162,15 +162,15 @@ func (w *streamWorkload) checkPartitionKeys(c apiCaller, events []streamEvent) {
 // TestCompetingPublishers runs several publishers on each shard, and delays and fails their calls.
 func TestCompetingPublishers(t *testing.T) {
 	long.Test(t)
-	t.Run("ordered", func(t *testing.T) {
-		c := startCluster(t, 1, "")
-		table, arn := c.createEventTable("raced", bothImages)
-		testCompetingPublishers(c, &streamWorkload{table: table}, arn)
-	})
-	t.Run("unordered", func(t *testing.T) {
-		c := startCluster(t, 1, "")
-		table, _ := c.createEventTable("raced", "")
-		testCompetingPublishers(c, &streamWorkload{table: table, isUnordered: true}, c.enableUnorderedStream("raced"))
+	runInFakeTime(t, 1, map[string]func(apiCaller){
+		"ordered": func(c apiCaller) {
+			table, arn := c.createEventTable("raced", bothImages)
+			testCompetingPublishers(c, &streamWorkload{table: table}, arn)
+		},
+		"unordered": func(c apiCaller) {
+			table, _ := c.createEventTable("raced", "")
+			testCompetingPublishers(c, &streamWorkload{table: table, isUnordered: true}, c.enableUnorderedStream("raced"))
+		},
 	})
 }
 

@@ -10,13 +10,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node"
@@ -43,7 +43,7 @@ func withFakeTime(t *testing.T, configure func(int, *config.Config), test func(*
 
 // withClockSkew is like withFakeTime. Each node's clock is ahead of the previous node's by skew.
 func withClockSkew(t *testing.T, skew time.Duration, configure func(int, *config.Config), test func(*fakeTimeCluster)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := &fakeTimeCluster{
 			network: memnet.New(memnet.Options{MinLatency: time.Millisecond / 2, MaxLatency: time.Millisecond}), skew: skew,
 		}

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
@@ -102,6 +103,10 @@ func testFailedGroupCommit(c apiCaller) {
 
 func TestIsolatedNodeRejectsRequests(t *testing.T) {
 	long.Test(t)
+	testcluster.Test(t, testIsolatedNode)
+}
+
+func testIsolatedNode(t *testing.T) {
 	c := startCluster(t, 3, "")
 	table := c.createTable("isolated")
 	c.do("UpdateItem", "%s,%s,%s", table, keyA, incrementParams).wantOK()
