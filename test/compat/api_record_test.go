@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 	"time"
 
@@ -27,6 +28,10 @@ const (
 	// snapshotVars holds the script's variables, the user's credentials and the time of the snapshot.
 	snapshotVars = "vars.json"
 )
+
+// snapshotShards is the number of shards of the streams in snapshotFile, from release 0.5. It differs from
+// the default.
+const snapshotShards = 3
 
 // snapshotZone returns the zone of the node in the release's snapshotFile.
 func snapshotZone(r release.Release) string {
@@ -53,7 +58,7 @@ func recordAPI(t *testing.T, r release.Release) {
 	record := func(script string) {
 		must(t, os.WriteFile(transcriptFile(r, script), []byte(s.runScript(r, script)), 0o644))
 	}
-	createUser(t, c.Node(0).Client, dir, s.vars)
+	createUsers(t, r, c.Node(0).Client, dir, s.vars)
 	setBucketDefaults(t, r, c.Client())
 	record("write")
 	record("read")
@@ -86,10 +91,14 @@ func startRecordedNode(t *testing.T, r release.Release, dir string) (_ *proctest
 			t.Fatal(got.stderr)
 		}
 	}
-	c, addrs := proctest.StartWithAPI(t, proctest.Options{Name: "test", Nodes: 1, Binary: binary, Args: []string{
+	args := []string{
 		"--dir", filepath.Join(dir, snapshotData), "--partitions", "16", "--certs", certs, "--client-tls", "accept",
 		"--archive", archive, "--archive-key", key, "--zone", snapshotZone(r),
-	}})
+	}
+	if r.HasQuotas {
+		args = append(args, "--stream-shards", strconv.Itoa(snapshotShards))
+	}
+	c, addrs := proctest.StartWithAPI(t, proctest.Options{Name: "test", Nodes: 1, Binary: binary, Args: args})
 	c.WaitReady()
 	enableBackups(t, c, binary)
 	return c, addrs[0]

@@ -18,8 +18,8 @@ var recordedHeaders = strings.Fields(`Allow Content-Type Etag Starling-Context S
 // volatileNames lists the headers and JSON fields whose values differ between runs or are meant for
 // people. Only their types are compared.
 var volatileNames = strings.Fields(`Etag Starling-Context Starling-Expires Starling-Explain Starling-Session
-	X-Amz-Crc32 X-Amzn-Requestid context detail expires next_page_token request_id since time title token
-	valid_for_ms version message Message Address CreationDateTime EarliestRestorableDateTime ItemCount
+	X-Amz-Crc32 X-Amzn-Requestid context detail expires next_page_token request_id since size time title
+	token valid_for_ms version message Message Address CreationDateTime EarliestRestorableDateTime ItemCount
 	LatestRestorableDateTime TableId TableSizeBytes ApproximateCreationDateTime CreationRequestDateTime
 	EndingSequenceNumber eventID LatestStreamArn LatestStreamLabel NextShardIterator SequenceNumber ShardId
 	ShardIterator StreamArn StreamLabel LastUpdateToPayPerRequestDateTime`)

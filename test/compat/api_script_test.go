@@ -4,6 +4,7 @@ package compat
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -27,11 +28,13 @@ import (
 //
 // A relative PATH starts at /v1/buckets/. Two headers instruct the test: Await:TEXT repeats the
 // request until the response contains TEXT, and Save:NAME stores a header or a JSON string of the
-// response as $NAME.
+// response as $NAME. Save:NAME=VARIABLE stores it as $VARIABLE.
 var apiLinePattern = regexp.MustCompile(`^(\S+) (\S+)((?: [A-Z][\w-]+:\S+)*) ?(.*)$`)
 
-// fourthReleaseHeading starts the part of a script that releases before 0.4 skip.
-const fourthReleaseHeading = "# From release 0.4."
+// endsScript reports whether line is a heading from which r skips the rest of a script.
+func endsScript(r release.Release, line string) bool {
+	return line == "# From release 0.4." && !r.HasPlacements || line == "# From release 0.5." && !r.HasQuotas
+}
 
 // targetPrefixes maps the methods of a script to the prefixes of their X-Amz-Target headers.
 var targetPrefixes = map[string]string{"DDB": "DynamoDB_20120810.", "STREAMS": "DynamoDBStreams_20120810."}
@@ -50,7 +53,7 @@ func (s *apiSession) runScript(r release.Release, name string) string {
 	var transcript strings.Builder
 	for line := range strings.Lines(readFile(s.t, filepath.Join("testdata", "api", name+".txt"))) {
 		line = strings.TrimSpace(line)
-		if strings.HasPrefix(line, fourthReleaseHeading) && !r.HasPlacements {
+		if endsScript(r, line) {
 			break
 		}
 		if line != "" && !strings.HasPrefix(line, "#") {
@@ -132,11 +135,13 @@ func (s *apiSession) save(name string, header http.Header, body string) {
 	if name == "" {
 		return
 	}
-	s.vars[name] = header.Get(name)
+	name, variable, _ := strings.Cut(name, "=")
+	variable = cmp.Or(variable, name)
+	s.vars[variable] = header.Get(name)
 	if found := regexp.MustCompile(`"` + name + `":"([^"]*)"`).FindStringSubmatch(body); found != nil {
-		s.vars[name] = found[1]
+		s.vars[variable] = found[1]
 	}
-	if s.vars[name] == "" {
+	if s.vars[variable] == "" {
 		s.t.Fatalf("the response has no %s: %s", name, body)
 	}
 }

@@ -52,7 +52,12 @@ func TestAPIsAreCompatible(t *testing.T) {
 			}
 			n.compare(r, "read", "update")
 		})
-		run("users", apiNodeOptions{oldData: true, requireTLS: true}, checkUser)
+		run("users", apiNodeOptions{oldData: true, requireTLS: true}, func(t *testing.T, n *apiNode) {
+			checkUser(t, n)
+			if r.HasQuotas {
+				checkUserQuota(t, n)
+			}
+		})
 		run("archive", apiNodeOptions{}, func(t *testing.T, n *apiNode) {
 			_, err := n.admin.RestoreCluster(t.Context(), client.ClusterRestoreRequest{Apply: true})
 			must(t, err)
@@ -65,7 +70,7 @@ func TestAPIsAreCompatible(t *testing.T) {
 }
 
 // snapshotFormats holds the format of the data directory in each release's snapshotFile.
-var snapshotFormats = map[release.Release]uint64{release.Third: 4, release.Fourth: 5}
+var snapshotFormats = map[release.Release]uint64{release.Third: 4, release.Fourth: 5, release.Fifth: 5}
 
 func transcriptFile(r release.Release, script string) string {
 	return r.Testdata("api-" + script + ".txt")
@@ -116,6 +121,8 @@ func startAPINode(t *testing.T, r release.Release, opts apiNodeOptions) *apiNode
 			o.FS = vfs.NewMem()
 			_, err := vfs.Clone(vfs.Default, o.FS, filepath.Join(dir, snapshotData), o.Config.Dir)
 			must(t, err)
+		} else if r.HasQuotas {
+			o.Config.StreamShards = snapshotShards // an existing stream must keep its shards without the setting
 		}
 	}, snapshotZone(r))
 	n.format = c.Nodes[0].Real().Store().Identity().Format

@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/test/compat/release"
 )
 
 const (
@@ -20,8 +22,12 @@ const (
 	userPassword = "a password for tests"
 )
 
-// createUser creates a user who may only read, and stores the user's credentials in vars.
-func createUser(t *testing.T, addr, snapshotDir string, vars map[string]string) {
+// userQuota is the quota of a second user.
+var userQuota = client.UserQuota{User: "bob", RequestsPerSecond: 2, BytesPerSecond: 1 << 20}
+
+// createUsers creates a user who may only read and, if r supports it, one with userQuota. It stores their
+// credentials in vars.
+func createUsers(t *testing.T, r release.Release, addr, snapshotDir string, vars map[string]string) {
 	ctx := t.Context()
 	tlsConfig, err := client.LoadTLS(filepath.Join(snapshotDir, snapshotCerts))
 	must(t, err)
@@ -41,9 +47,19 @@ func createUser(t *testing.T, addr, snapshotDir string, vars map[string]string) 
 	vars["revoked token"] = issue().Text()
 	_, err = admin.RevokeToken(ctx, vars["revoked token"])
 	must(t, err)
+	if !r.HasQuotas {
+		return
+	}
+	must(t, admin.GrantRights(ctx, []client.Grant{{To: userQuota.User, Role: "readers"}}))
+	_, err = admin.SetUserQuota(ctx, userQuota.User,
+		client.UserQuotaChange{RequestsPerSecond: userQuota.RequestsPerSecond, BytesPerSecond: userQuota.BytesPerSecond})
+	must(t, err)
+	token, err := admin.CreateToken(ctx, userQuota.User, 24*time.Hour)
+	must(t, err)
+	vars["token with a quota"] = token.Text()
 }
 
-// checkUser checks the password, tokens, access key and permissions of the user from createUser.
+// checkUser checks the password, tokens, access key and permissions of the first user from createUsers.
 func checkUser(t *testing.T, n *apiNode) {
 	login, err := n.admin.Login(t.Context(), userName, userPassword)
 	must(t, err)
@@ -64,6 +80,30 @@ func checkUser(t *testing.T, n *apiNode) {
 		request.Header.Set("X-Amz-Date", signingTime())
 		if response, body := n.send(request); response.StatusCode != c.want {
 			t.Errorf("%s: status %d, want %d: %s", c.name, response.StatusCode, c.want, body)
+		}
+	}
+}
+
+// checkUserQuota checks that userQuota is listed, and that it throttles only its user.
+func checkUserQuota(t *testing.T, n *apiNode) {
+	quotas, err := n.admin.ListUserQuotas(t.Context())
+	must(t, err)
+	if !slices.Equal(quotas, []client.UserQuota{userQuota}) {
+		t.Errorf("the quotas are %+v, want %+v", quotas, userQuota)
+	}
+	for token, want := range map[string][]int{
+		"token with a quota": {http.StatusOK, http.StatusTooManyRequests},
+		"valid token":        {http.StatusOK},
+	} {
+		var statuses []int
+		for range 5 * userQuota.RequestsPerSecond { // no fake time passes
+			request := n.newRequest("GET last/items/a")
+			request.Header.Set("Authorization", "Bearer "+n.vars[token])
+			response, _ := n.send(request)
+			statuses = append(statuses, response.StatusCode)
+		}
+		if got := slices.Compact(statuses); !slices.Equal(got, want) {
+			t.Errorf("a burst with the %s has the statuses %v, want %v", token, got, want)
 		}
 	}
 }

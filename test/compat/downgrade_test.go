@@ -16,7 +16,8 @@ import (
 
 // TestDowngradeAndUpgrade downgrades a node to the latest release and upgrades it again. That
 // release must accept writes and read all values, including those in blob files (value separation),
-// although it never creates such files itself. Its writes must not leave a stale bucket size behind.
+// even if it never creates such files itself. Its writes must not leave a stale bucket size behind,
+// although releases before 0.5 do not count sizes.
 func TestDowngradeAndUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()

@@ -112,8 +112,8 @@ func TestScriptsCoverAllCommands(t *testing.T) {
 		}
 	}
 	for name := range flagsByCommand(t, currentBinary) {
-		begins := func(line string) bool { return line == name || strings.HasPrefix(line, name+" ") }
 		// flagsByCommand turns hyphens into spaces
+		begins := func(line string) bool { return strings.HasPrefix(strings.ReplaceAll(line, "-", " ")+" ", name+" ") }
 		matchesName := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name }
 		if !slices.Contains(commandsWithoutJSON, name) && !slices.ContainsFunc(exemptCommands, matchesName) &&
 			!slices.ContainsFunc(scriptLines, begins) {

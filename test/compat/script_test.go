@@ -43,6 +43,23 @@ var scripts = []script{
 	{name: "transactions", releases: release.All[1:], nodes: 1, phases: transactionPhases},
 	{name: "indexes", releases: release.All[1:], nodes: 1, phases: indexPhases},
 	{name: "ranges", releases: release.All[3:], nodes: 1, phases: rangePhases},
+	{name: "quotas", releases: release.All[4:], nodes: 1, phases: quotaPhases},
+}
+
+// quotaPhases runs the commands and flags that the fifth release added.
+var quotaPhases = []scriptPhase{
+	{"one node", func(*scriptCluster) {}, []string{
+		"bucket create reports --max-bytes 1MiB",
+		"bucket alter reports --max-bytes 2MiB",
+		"set march total -b reports",
+		"bucket show reports",
+		"top",
+		"cluster self-healing on --delay 1h --max-per-day 2",
+		"cluster self-healing suspend 4h",
+		"cluster self-healing",
+		"cluster self-healing resume",
+		"cluster self-healing off",
+	}},
 }
 
 // rangePhases runs the commands and flags that the fourth release added.
@@ -215,10 +232,7 @@ var exemptCommands = []string{
 	"backup list", "backup now", "cluster evacuate", "undo",
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",
-	"user revoke", "user revoke-token", "user token", "watch",
-	"top", "user quota", // no published release has these or the following
-	"cluster self-healing", "cluster self-healing off", "cluster self-healing on", "cluster self-healing resume",
-	"cluster self-healing suspend",
+	"user quota", "user revoke", "user revoke-token", "user token", "watch",
 }
 
 // scriptCluster is the cluster on which a script runs.

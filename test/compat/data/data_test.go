@@ -27,8 +27,9 @@ var openTime = time.Date(2028, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 
-// newCluster returns a cluster of stopped nodes whose data directories are in dir.
-func newCluster(t *testing.T, r release.Release, dir string) *testcluster.Cluster {
+// newCluster returns a cluster of stopped nodes, with their data directories in dir and their clocks set
+// to now.
+func newCluster(t *testing.T, r release.Release, dir string, now time.Time) *testcluster.Cluster {
 	t.Helper()
 	c := testcluster.New(t, testcluster.Options{
 		Nodes: numNodes, RealDisk: true, SkipWaitReady: true,
@@ -41,7 +42,7 @@ func newCluster(t *testing.T, r release.Release, dir string) *testcluster.Cluste
 		},
 	})
 	for i := range numNodes {
-		c.SetClockOffset(i, time.Until(openTime))
+		c.SetClockOffset(i, time.Until(now))
 	}
 	return c
 }
@@ -83,6 +84,9 @@ func TestRegeneratedData(t *testing.T) {
 		if r.HasBackups {
 			restoreArchive(t, r, golden)
 		}
+		if r.HasQuotas {
+			resumeCluster(t, r, golden)
+		}
 	})
 }
 
@@ -103,8 +107,11 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 	case release.Fourth:
 		checkFormat(t, dir, 5)
 		checkQueues(t, dir)
+	case release.Fifth:
+		checkFormat(t, dir, 6)
+		checkQueues(t, dir)
 	}
-	c := newCluster(t, r, dir)
+	c := newCluster(t, r, dir, openTime)
 	for i := range numNodes {
 		c.Start(i)
 	}

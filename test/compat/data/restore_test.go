@@ -2,6 +2,7 @@ package data
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -65,19 +66,18 @@ func restoreArchive(t *testing.T, r release.Release, golden string) {
 	if r.HasPlacements {
 		policies[placedBucket] = client.ConflictSiblings
 	}
+	if r.HasQuotas {
+		policies[fullBucket] = client.ConflictSiblings
+		policies[expiredBucket] = client.ConflictSiblings
+		policies[expiredLinearBucket] = client.ConflictLinear
+	}
 	for name, policy := range policies {
 		request := client.RestoreRequest{Bucket: name, To: name, Apply: true}
 		if got, err := cl.RestoreBucket(t.Context(), request, client.Timeout(time.Minute)); err != nil || got.Bucket.Conflict != policy {
 			t.Fatalf("restore %s: %+v, %v", name, got, err)
 		}
 	}
-	for i := range c.Size() {
-		node := c.ClientAt(i)
-		c.Eventually("the buckets are restored", func() bool {
-			all, err := node.ListBuckets(t.Context())
-			return err == nil && len(all) > len(policies) && !slices.ContainsFunc(all, func(b client.Bucket) bool { return b.Restoring })
-		})
-	}
+	awaitRestored(t, c, slices.Collect(maps.Keys(policies))...)
 	for _, want := range items {
 		if _, restored := policies[want.Bucket]; !restored {
 			continue
@@ -90,6 +90,25 @@ func restoreArchive(t *testing.T, r release.Release, golden string) {
 	checkLinearizableItems(t, cl, linearBucket)
 	if r.HasPlacements {
 		checkPlacedBucket(t, cl)
+	}
+	if r.HasQuotas {
+		checkQuota(t, c)
+		checkArchivedDiscards(t, dir)
+		checkDiscardedItems(t, cl)
+		checkRestoreAcrossLoss(t, c, loadLoss(t, dir))
+	}
+}
+
+// awaitRestored waits until all nodes know the buckets, and have finished restoring them.
+func awaitRestored(t *testing.T, c *testcluster.Cluster, buckets ...string) {
+	t.Helper()
+	for i := range c.Size() {
+		node := c.ClientAt(i)
+		c.Eventually("the buckets are restored", func() bool {
+			all, err := node.ListBuckets(t.Context())
+			restored := slices.DeleteFunc(all, func(b client.Bucket) bool { return b.Restoring || !slices.Contains(buckets, b.Name) })
+			return err == nil && len(restored) == len(buckets)
+		})
 	}
 }
 

@@ -29,6 +29,9 @@ type Release struct {
 	// HasPlacements reports whether the release supports placement at bucket creation, bucket defaults,
 	// array indexes, range deletes and DynamoDB Streams.
 	HasPlacements bool
+	// HasQuotas reports whether the release supports quotas, self-healing, loss records, discarded values
+	// and ordered streams.
+	HasQuotas bool
 }
 
 var (
@@ -48,8 +51,13 @@ var (
 		Name: "dbc9d3c5", Commit: "dbc9d3c58f7bfeca69ac806e89f18e3b96c6adaf", HasLinearizable: true, HasBackups: true,
 		HasDataTypes: true, HasAPIPort: true, HasPlacements: true,
 	}
+	// Fifth adds data directory format 6.
+	Fifth = Release{
+		Name: "eec294f3", Commit: "eec294f366397e31365a821adc2a12cc6841b008", HasLinearizable: true, HasBackups: true,
+		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true,
+	}
 	// All lists the releases, oldest first.
-	All = []Release{First, Second, Third, Fourth}
+	All = []Release{First, Second, Third, Fourth, Fifth}
 )
 
 // Each runs test as a subtest for each release.

@@ -1,4 +1,4 @@
-//go:build release_dbc9d3c5
+//go:build !release_3473b90 && !release_29c39ac && !release_4c0d286
 
 package writer
 
@@ -14,7 +14,7 @@ var zones = [nodes]string{"eu/a", "eu/b", "us/a", "us/b"}
 // configureRegions puts the nodes into two datacenters. The second node has room for few hints, so it
 // stores an overflow hint.
 func configureRegions(i int, o *config.Config) {
-	o.Zone = zones[i]
+	o.Zone = zones[i%nodes] // a spare shares the zone of a member
 	if i == 1 {
 		o.HintBytesPerTarget = 1
 	}

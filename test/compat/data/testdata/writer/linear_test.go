@@ -34,6 +34,7 @@ func (w *writer) writeLinearAndArchive() []client.Bucket {
 	if err := errors.Join(fencedErr, deletedErr, numberErr, w.cl.SetArchiving(ctx, true)); err != nil {
 		w.t.Fatal(err)
 	}
+	w.repeatFullBackup()
 	w.awaitArchive()
 	w.put(b.Name, "replaced", "", "new", client.IfValue([]byte("old")))
 	w.put("last", "after the full backup", "", "value")

@@ -73,6 +73,8 @@ func versionText(v causal.Version) string {
 	text := fmt.Sprintf("%v request %v expires %d", v.Dot, v.RequestID, v.ExpiresAt)
 	if v.Tombstone {
 		text += " deleted"
+	} else if isDiscarded(v) {
+		text += " value discarded"
 	} else {
 		text += fmt.Sprintf(" value of %d bytes, CRC %08x", len(v.Value), crc32.ChecksumIEEE(v.Value))
 	}

@@ -1,4 +1,4 @@
-//go:build release_4c0d286 || release_dbc9d3c5
+//go:build !release_3473b90 && !release_29c39ac
 
 package writer
 

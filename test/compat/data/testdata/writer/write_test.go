@@ -42,13 +42,14 @@ func start(t *testing.T, dir string, now time.Time) *testcluster.Cluster {
 	opts := stoppedCluster
 	opts.Nodes = nodes
 	opts.RealDisk = true
+	addSpares(&opts)
 	opts.Configure = func(i int, o *config.Config) {
 		o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
 		configureArchive(dir, o)
 		configureRegions(i, o)
 	}
 	c := testcluster.New(t, opts)
-	for i := range nodes {
+	for i := range nodes + spares {
 		setClockOffset(c, i, time.Until(now))
 	}
 	return c
@@ -66,14 +67,18 @@ func TestWrite(t *testing.T) {
 		c.Start(i)
 	}
 	c.WaitReady()
-	w := &writer{t: t, c: c, cl: c.Client(), keys: map[string][]client.Key{}}
+	w := &writer{t: t, c: c, cl: c.Client(), dir: dir, keys: map[string][]client.Key{}}
+	w.heal()
 	w.buckets()
+	w.loseNode()
 	for _, b := range buckets {
 		w.items(b.Name)
 	}
 	w.touch("grown")
 	w.resize("grown", 3)
 	placed := w.writePlaced()
+	w.moreBuckets()
+	w.discardValues()
 	linear := w.writeLinearAndArchive()
 	// Restart the nodes to flush the earlier writes to SSTables. Later writes stay in the WAL.
 	for i := range nodes {
@@ -84,6 +89,8 @@ func TestWrite(t *testing.T) {
 	items := w.read(slices.Concat(buckets[1:], linear, placed)...)
 	c.Stop(away)
 	w.miss()
+	w.overflow()
+	w.raiseW()
 	items = append(items, w.read(buckets[0])...)
 	settings := listBuckets(t, w.cl)
 	for i := range nodes {
@@ -130,6 +137,8 @@ type writer struct {
 	t  *testing.T
 	c  *testcluster.Cluster
 	cl *client.Client
+	// dir holds the data directories and the archive.
+	dir string
 	// keys lists the keys written so far, by bucket.
 	keys map[string][]client.Key
 }
