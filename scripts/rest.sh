@@ -1,7 +1,7 @@
 # Sourced by scripts/test: the parts of --rest, which together run exactly what CI leaves out.
 
 all_parts=(
-  node cli processes containers other sim sim-datatypes sim-transactions sim-healing seeds
+  node cli processes containers other sim sim-datatypes sim-transactions sim-healing sim-replay seeds seeds-preempted
   dynamodb deploy kubernetes race-slow race-other chaos soak fuzz:{1..4}/4
 )
 parts=("${all_parts[@]}")
@@ -15,11 +15,18 @@ run_part() {
     long_tests_of processes | long_tests
     step 'recovery point objective' tests -run '^TestRestoreAfterClusterLoss$' ./test/proctest -strict-figures
     ;;
-  sim) long_tests_of sim | long_tests -skip '^Test(DataTypes|Transactions|HealingSeeds)$' ;;
-  sim-datatypes) step 'counters and sets' tests -run '^TestDataTypes$' ./test/sim ;;
-  sim-transactions) step 'transactions' tests -run '^TestTransactions$' ./test/sim ;;
-  sim-healing) step 'self-healing' tests -run '^TestHealingSeeds$' ./test/sim ;;
-  seeds) step 'more seeds' tests -run '^TestSeeds$' ./test/sim -first $((ci_seeds + 1)) -seeds 200 ;;
+  sim)
+    long_tests_of sim | long_tests -skip '^Test(DataTypes|Transactions|HealingSeeds|EachFamilyReplays)$'
+    simulate 'quick simulations, replayed' 'Test.*' -short -replay
+    ;;
+  sim-datatypes) simulate 'counters and sets' TestDataTypes ;;
+  sim-transactions) simulate 'transactions' TestTransactions ;;
+  sim-healing) simulate 'self-healing' TestHealingSeeds ;;
+  sim-replay) simulate 'replay of each family' TestEachFamilyReplays ;;
+  seeds) simulate 'more seeds' TestSeeds -first $((ci_seeds + 1)) -seeds 200 ;;
+  seeds-preempted) # a replay has no preemption
+    simulate 'seeds with preemption' 'Test(Seeds|DataTypes|Transactions|HealingSeeds)' -replay=false -first 301 -seeds 25
+    ;;
   dynamodb) step 'test/dynamodb, other tests' module_tests test/dynamodb -skip "$ci_dynamodb" ./... ;;
   deploy)
     packages=$(go list -C deploy/check ./... | grep -v '/kubernetes$')

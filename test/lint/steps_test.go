@@ -69,11 +69,13 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 		{[]string{".ci/run"}, []string{
 			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./cmd/starling/internal/cli",
 			"-run CI ./node", "-run CI ./test/proctest", "--duration 20s",
-			"-run CI ./test/compat", "-run CI ./test/sim -seeds 12", "-cpu 1 -skip", "-cpu 1 -run ^$",
+			"-run CI ./test/compat", "-C ./test/sim -run CI -seeds 12", "-replay=false -seeds 3",
+			"-cpu 1 -skip", "-cpu 1 -run ^$",
 			"-C test/dynamodb -run",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
-			"list rest", "-run Rest ./node/kv", "./test/sim -first 13", "test -C deploy/check check/helm",
+			"list rest", "-run Rest ./node/kv", "^TestSeeds$ -first 13", "-replay=false -first 301", "-short -replay",
+			"test -C deploy/check check/helm",
 			"test -C deploy/check ./kubernetes", "list fuzz 2/4", "-fuzz ^Fuzz3/4$", "-C test/dynamodb -skip",
 			"-cpu 1 -run ^Test", "-cpu 1 ./ring", "--duration 2m --purge --target processes", "-strict-figures",
 		}},
@@ -103,7 +105,7 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 func TestCIContinuesPastFailures(t *testing.T) {
 	long.Test(t)
 	for fail, parts := range map[string][]string{
-		"vet ./...": {"lint"}, "CI ./test/sim": {"simulation"}, "CI ./node": {"long"},
+		"vet ./...": {"lint"}, "./test/sim -run CI": {"simulation"}, "CI ./node": {"long"},
 		"list ci": {"long", "processes", "compat", "simulation"},
 	} {
 		commands, output, err := runScript(t, fail, ".ci/run")

@@ -83,8 +83,7 @@ type recorder struct {
 
 // recordArchive writes an archive with packs and several full backups, while nodes restart, crash, join and
 // are removed, and buckets are restored and recreated. If pause is set, backups are also disabled
-// and enabled again while a node is down. The seed fixes only the workload: goroutine scheduling
-// changes the timing and the archived objects from run to run.
+// and enabled again while a node is down.
 func recordArchive(t *testing.T, seed uint64, pause bool) (out recording) {
 	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(9 * time.Minute) // nodes write packs at multiples of ten minutes

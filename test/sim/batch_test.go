@@ -8,14 +8,6 @@ import (
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 )
 
-// checkBatchesSent fails the test if the batch sessions never reached the coordinator's batch path.
-func checkBatchesSent(t *testing.T, s Stats) {
-	t.Helper()
-	if s.WriteBatches == 0 || s.DigestBatches == 0 {
-		t.Errorf("nodes sent %d WriteBatch and %d ReadDigests requests, want both", s.WriteBatches, s.DigestBatches)
-	}
-}
-
 // rejectWrites returns a tap that counts batches, and makes the given nodes reject replicated
 // writes. It also blocks anti-entropy and hinted handoff.
 func rejectWrites(counts *batchCounts, nodes ...int) tap {

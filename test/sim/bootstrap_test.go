@@ -31,7 +31,7 @@ func bootstrapAndPut(t *testing.T, seed uint64, loss float64) {
 	c, err := newCluster(&Plan{
 		Seed: seed, Nodes: nodes, Partitions: 64, MemTableBytes: 1 << 20,
 		MaxSiblings: 100, Clocks: make([]ClockSkew, nodes), GossipLoss: loss,
-	}, newTrace())
+	}, newTestTrace(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func TestJoinIsPlannedWithoutGossipPackets(t *testing.T) {
 		c, err := newCluster(&Plan{
 			Nodes: nodes, SpareNodes: 1, Partitions: 64, MemTableBytes: 1 << 20,
 			MaxSiblings: 100, Clocks: make([]ClockSkew, nodes+1), GossipLoss: 1,
-		}, newTrace())
+		}, newTestTrace(t))
 		if err != nil {
 			t.Fatal(err)
 		}

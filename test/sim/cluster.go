@@ -24,6 +24,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/test/fake/memarchive"
+	"github.com/starling-db/starling/test/history"
 )
 
 // cluster holds the nodes, network and disks of a run. Its methods may be called from any goroutine
@@ -52,10 +53,8 @@ type cluster struct {
 	clone           atomic.Pointer[runningClone]
 	numCloneChoices atomic.Uint64
 
-	// The metrics of the instances that have closed.
-	metricsMu  sync.Mutex
-	groups     GroupStats
-	leafHashes LeafHashStats
+	// coverage, if set, receives the metrics of the instances that have closed.
+	coverage *history.Coverage
 }
 
 // member holds the state of one node that persists across restarts.

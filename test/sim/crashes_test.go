@@ -16,6 +16,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/sim/replay"
 )
 
 // topologyOp is a topology change under test.
@@ -132,7 +133,8 @@ func TestCrashAtEachRebalanceStep(t *testing.T) {
 					_, left := op.run(t, at...)
 					for _, one := range left { // an earlier crash may have changed the step counts
 						unreached := []crashPoint{one}
-						for tries := 0; len(unreached) > 0 && tries < 5; tries++ { // progress before an abort varies
+						// On the ordinary runtime, the progress before an abort varies.
+						for tries := 0; len(unreached) > 0 && tries < 5; tries++ {
 							_, unreached = op.run(t, one)
 						}
 						if len(unreached) > 0 {
@@ -175,12 +177,16 @@ func (op topologyOp) crashPoints(t *testing.T, seen []crashPoint) (out []crashPo
 // run performs the operation with crashes at the given steps. It returns all steps that occurred
 // and the crash points that were not reached.
 func (op topologyOp) run(t *testing.T, at ...crashPoint) (seen, left []crashPoint) {
-	bubble.Test(t, func(t *testing.T) {
-		m := newRebalanceObserver(t, false, slices.Clone(at)...)
-		m.runOperation(op)
-		seen, left = m.seenSteps, m.unreachedCrashes()
+	type result struct{ Seen, Left []crashPoint }
+	out := replay.Call(t, at, func(t *testing.T, at []crashPoint) (out result) {
+		bubble.Test(t, func(t *testing.T) {
+			m := newRebalanceObserver(t, false, slices.Clone(at)...)
+			m.runOperation(op)
+			out = result{m.seenSteps, m.unreachedCrashes()}
+		})
+		return out
 	})
-	return seen, left
+	return out.Seen, out.Left
 }
 
 // runOperation writes items and performs the topology change while tracking their replica counts.

@@ -11,7 +11,7 @@ import (
 func (r *run) openDataTypes() (err error) {
 	o := datatypes.Options{
 		Dial: r.c.dialClient, Seed: r.plan.Seed, ThinkTime: 200 * time.Millisecond,
-		FrequentDeletes: r.plan.FrequentCounterDeletes,
+		FrequentDeletes: r.plan.FrequentCounterDeletes, Coverage: r.coverage,
 	}
 	for _, m := range r.c.members {
 		o.Addrs = append(o.Addrs, m.cfg.ClientAddr)
@@ -41,10 +41,7 @@ func (r *run) checkDataTypes() {
 	}
 	defer r.dataTypes.Close()
 	violations, acknowledged := r.dataTypes.Check(context.Background(), r.diskLossTimes())
-	for _, v := range violations {
-		r.trace.add(clientHost, "VIOLATION %v", v)
-	}
-	r.result.Violations = append(r.result.Violations, violations...)
+	r.report(violations...)
 	if acknowledged == 0 {
 		r.addViolation("no write to a counter or set was checked")
 	}

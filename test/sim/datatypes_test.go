@@ -31,10 +31,14 @@ func repeatFaultsDuringGC(p *Plan) {
 // TestDataTypes runs counters and sets under the faults and topology changes of each seed.
 func TestDataTypes(t *testing.T) {
 	long.Test(t)
-	runSeeds(t, *numSeedsFlag, func(*Plan) bool { return true }, func(p *Plan) {
-		useDataTypes(p)
-		repeatFaultsDuringGC(p)
-	})
+	dataTypeMinimums.check(t, runPlans(t, plansOf(*numSeedsFlag, newDataTypePlan)))
+}
+
+func newDataTypePlan(seed uint64) *Plan {
+	p := withRepairFlag(NewPlan(seed))
+	useDataTypes(p)
+	repeatFaultsDuringGC(p)
+	return p
 }
 
 // TestDataTypesInPartitions runs counters and sets under repeated network partitions.
@@ -42,8 +46,6 @@ func TestDataTypesInPartitions(t *testing.T) {
 	long.Test(t)
 	p := NewPlan(repeatedPartitionOneIn - 1)
 	useDataTypes(p)
-	p.RepairInterval = 0 // rely on hints; also disables backups, whose key file TestPlanted lacks
-	for _, v := range simulate(t, p).Violations {
-		t.Error(v)
-	}
+	p.RepairInterval = 0 // rely on hints
+	checkPlan(t, p)
 }

@@ -63,7 +63,7 @@ func deletedStaysDeleted(t *testing.T, bucket string) {
 			Seed: 1, Nodes: 5, Partitions: 16, MemTableBytes: 1 << 20, MaxSiblings: 100,
 			Clocks: make([]ClockSkew, 5), RepairInterval: deletesRepairInterval,
 		}
-		trace := newTrace()
+		trace := newTestTrace(t)
 		c, err := newCluster(p, trace)
 		if err != nil {
 			t.Fatal(err)
@@ -72,9 +72,6 @@ func deletedStaysDeleted(t *testing.T, bucket string) {
 		defer func() {
 			c.close()
 			time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
-			if t.Failed() && testing.Verbose() {
-				t.Log(trace.String())
-			}
 		}()
 		d.runScenario()
 	})

@@ -26,9 +26,10 @@
 //
 // After the faults end, the checkers validate the recorded operations. If no node went down and the
 // ring is fixed, the replicas must converge through hinted handoff alone. A run with backups also
-// restores buckets from the archive and checks their contents. The simulation inspects the causal
-// histories, Merkle trees and watermarks on disk too, because errors in these structures would
-// become visible to clients only much later.
+// restores each bucket that is not linearizable to a random second, or to the next exact one, and
+// checks its contents. It then undoes the later writes to one bucket, which must equal its restored
+// copy. The simulation inspects the causal histories, Merkle trees and watermarks on disk too,
+// because errors in these structures would become visible to clients only much later.
 //
 // A synced write may be missing only if at least as many disks were lost after it began as replicas
 // acknowledged it. If a lost node stays in the ring, earlier losses count too. A deleted value must
@@ -40,8 +41,7 @@
 // Every seed of TestSeeds therefore has sessions that send several puts and deletes in one [Frame]:
 // one session for a bucket with siblings, and one for the last-write-wins bucket if there is one. A
 // frame repeats keys, and may include a retry. A session sends 20 frames at random times, and one
-// within 2 ms of the start of each fault, before the coordinator has noticed the fault. [GroupStats]
-// sums the metrics of group commit over all nodes and restarts.
+// within 2 ms of the start of each fault, before the coordinator has noticed the fault.
 //
 // A seed fails if a replica logs that it cannot decode the state in a write, or stores a partition
 // key under the token of another. Both are symptoms of a buffer that was recycled too early. The
@@ -143,8 +143,10 @@
 // TestRebalanceGuarantees, TestLowWatermarkInvariant, TestPaxosRules, TestHotKeys and
 // TestFormerOwnerReturns. TestCrashAtEachWatermarkRoundStep and TestCrashAtEachRebalanceStep crash a
 // node at each step of a protocol. They watch network messages, so the server needs no test hooks.
-// In the rules of a scripted test, the kind "Write" includes a group's message, and "WriteBatch"
-// matches only clients' batches.
+//
+// Each bubble runs in a process of its own, so a test starts one bubble and makes its assertions
+// inside it; see package replay. In the rules of a scripted test, the kind "Write" includes a
+// group's message, and "WriteBatch" matches only clients' batches.
 //
 // # Limits of the simulated faults
 //

@@ -19,7 +19,7 @@ func TestNamesOfDroppedBucketsAreForgotten(t *testing.T) {
 		c, err := newCluster(&Plan{
 			Seed: 1, Nodes: nodes, Partitions: 64, MemTableBytes: 1 << 20, MaxSiblings: 100,
 			Clocks: make([]ClockSkew, nodes),
-		}, newTrace())
+		}, newTestTrace(t))
 		if err != nil {
 			t.Fatal(err)
 		}

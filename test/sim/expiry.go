@@ -142,17 +142,20 @@ func (r *run) checkExpiry() {
 		return
 	}
 	for _, at := range r.in.survivingNodes() {
-		if n := r.c.runningNode(at); n != nil {
-			r.result.Stats.DiscardedBytes += int(n.Store().Purger().DiscardedBytes())
-		}
 		for _, it := range w.items {
 			got, err := r.readFinal(at, &pb.GetRequest{
 				Bucket: expiringBucket, Key: it.itemKey(), Options: &pb.ReadOptions{R: replicaCountLevel(3), Mode: quorumMode(true)},
 			})
 			w.checkValues(it, got)
+			mustLive := it.extended && !it.shortened
+			if mustLive || len(got.GetVersions()) > 0 {
+				r.coverage.Judge(expiryChecker, 1)
+			} else {
+				r.coverage.Excuse(expiryChecker, "may have expired", 1)
+			}
 			if err != nil {
 				r.addViolation("the last read of %s: %v", it.key, err)
-			} else if it.extended && !it.shortened && len(got.GetVersions()) == 0 {
+			} else if mustLive && len(got.GetVersions()) == 0 {
 				r.addViolation("%s has expired despite an acknowledged touch", it.key)
 			}
 		}

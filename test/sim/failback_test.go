@@ -120,12 +120,14 @@ func TestFailback(t *testing.T) {
 
 func TestRemovedDatacenterStopsWhenPartitionHeals(t *testing.T) {
 	for _, euNodes := range []int{2, 3} {
-		bubble.Test(t, func(t *testing.T) {
-			s := newLossScenario(t, euNodes)
-			s.setCut(true)
-			s.removeUS()
-			s.setCut(false)
-			s.awaitFenced(true)
+		t.Run(fmt.Sprint(euNodes, " nodes remain"), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				s := newLossScenario(t, euNodes)
+				s.setCut(true)
+				s.removeUS()
+				s.setCut(false)
+				s.awaitFenced(true)
+			})
 		})
 	}
 }

@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/starling-db/starling/node"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -211,30 +210,4 @@ func (r *run) checkStoredKeys(s *storage.Store) error {
 		}
 	}
 	return nil
-}
-
-// GroupStats holds the metrics of group commit.
-type GroupStats struct {
-	// Grouped is starling_grouped_writes_total, and Ungrouped is starling_ungrouped_writes_total by reason.
-	Grouped   int
-	Ungrouped map[string]int
-}
-
-func (s *GroupStats) add(o GroupStats) {
-	if s.Ungrouped == nil {
-		s.Ungrouped = map[string]int{}
-	}
-	s.Grouped += o.Grouped
-	for reason, n := range o.Ungrouped {
-		s.Ungrouped[reason] += n
-	}
-}
-
-// collectMetrics adds the metrics of an instance of a node, which has closed, to the cluster's totals.
-func (c *cluster) collectMetrics(n *node.Node) {
-	grouped, ungrouped := n.Metrics().GroupTotals()
-	c.metricsMu.Lock()
-	defer c.metricsMu.Unlock()
-	c.groups.add(GroupStats{Grouped: grouped, Ungrouped: ungrouped})
-	c.leafHashes.add(n.Metrics().LeafHashTotals())
 }

@@ -217,7 +217,7 @@ func (h *healingRun) awaitHealed(ctx context.Context) {
 			}
 		}
 		if time.Since(since) > healingTimeout || sleep(ctx, 2*time.Second) != nil {
-			h.violated("liveness", "the cluster has not healed after %v: %s; %s", time.Since(since), why, h.describeStatus())
+			h.violated(livenessChecker, "the cluster has not healed after %v: %s; %s", time.Since(since), why, h.describeStatus())
 		}
 	}
 }
@@ -402,6 +402,7 @@ func (h *healingRun) finish() bool {
 
 // checkGCAdvances checks that the tombstone GC threshold of every replica passes the end of the workload.
 func (h *healingRun) checkGCAdvances() {
+	h.coverage.Judge(livenessChecker, 1)
 	err := h.await("the GC thresholds to advance", healingTimeout, func(context.Context) error {
 		e := h.newestEpoch()
 		for _, b := range h.truth.buckets {
@@ -420,7 +421,7 @@ func (h *healingRun) checkGCAdvances() {
 		return nil
 	})
 	if err != nil {
-		h.violated("liveness", "%v", err)
+		h.violated(livenessChecker, "%v", err)
 	}
 }
 

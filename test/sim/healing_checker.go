@@ -17,8 +17,6 @@ import (
 // This file checks each epoch that self-healing proposes against the simulation's own record of what
 // happened. It shares no code with the rules in node/topology/healing.
 
-const healingChecker = "healing"
-
 const (
 	observeTruthEvery = 100 * time.Millisecond
 	// noticeTime is how long the cluster may take to notice that a node has returned or failed.
@@ -228,13 +226,16 @@ func (h *healingRun) checkProposal(encoded []byte) {
 	var problems []string
 	switch {
 	case t.isOperators(e):
+		h.coverage.Excuse(healingChecker, "operator's proposal", 1)
 	case e.Joint():
+		h.coverage.Judge(healingChecker, 1)
 		h.trace.add(clientHost, "proposal of epoch %d: remove %v, add %v", e.Number, t.names(e.Leaving()), t.names(e.Joining()))
 		problems = t.checkRebalance(e, h.firstEpoch.Load())
 		if slices.ContainsFunc(e.Leaving(), t.wasJustReachable) {
 			h.count("proposed to remove a node that had just returned")
 		}
 	case e.Number == current.Number+1 && e.Base.Equal(current.Base): // an abort
+		h.coverage.Judge(healingChecker, 1)
 		problems = []string{t.checkSuspension()}
 	}
 	for _, problem := range problems {
@@ -451,6 +452,7 @@ func (h *healingRun) checkRingHistory(ctx context.Context) {
 		case pb.RingEvent_KIND_COMMITTED:
 			if begun.GetAutomatic() {
 				h.count("action: " + describeAction(begun))
+				h.coverage.Reach(pathHealing, 1)
 			}
 		}
 	}

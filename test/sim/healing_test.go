@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"os"
 	"testing"
 
 	"github.com/starling-db/starling/test/long"
@@ -10,19 +9,11 @@ import (
 // TestHealingSeeds checks safety and recovery while self-healing reacts to failed members.
 func TestHealingSeeds(t *testing.T) {
 	long.Test(t)
-	if *liveTraceFlag {
-		LiveTraceOutput = os.Stderr
+	all := runPlans(t, plansOf(*numSeedsFlag, NewHealingPlan))
+	if all.Runs >= minSeedsToPrint {
+		long.Notef("seeds with each event:\n%v", all.Healing)
 	}
-	if *untilFailureFlag {
-		runUntilViolation(t, NewHealingPlan)
-		return
-	}
-	var plans []*Plan
-	for i := range uint64(*numSeedsFlag) {
-		plans = append(plans, NewHealingPlan(*firstSeedFlag+i**seedStrideFlag))
-	}
-	all := runPlans(t, plans)
-	t.Logf("seeds with each event:\n%v", all.Healing)
+	healingMinimums.check(t, all)
 	if all.Runs >= 200 {
 		wantHealingActions(t, all, 5)
 	}
@@ -40,7 +31,7 @@ func wantHealingActions(t *testing.T, all Stats, seeds int) {
 func TestHealingSample(t *testing.T) {
 	long.Test(t)
 	all := runPlans(t, []*Plan{NewHealingPlan(11), NewHealingPlan(7), NewHealingPlan(35)})
-	if all.Healing["action: rejoin"] == 0 {
+	if all.Runs == 3 && all.Healing["action: rejoin"] == 0 {
 		t.Errorf("no node was removed and readmitted:\n%v", all.Healing)
 	}
 }

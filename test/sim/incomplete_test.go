@@ -19,6 +19,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/sim/replay"
 )
 
 // The outcomes of a restore from a damaged archive.
@@ -39,27 +40,29 @@ func TestIncompleteArchives(t *testing.T) {
 	for seed, pause := range []bool{false, true} {
 		t.Run(fmt.Sprintf("backups paused=%t", pause), func(t *testing.T) {
 			t.Parallel()
-			rec := recordArchive(t, uint64(seed), pause)
-			bubble.Test(t, func(t *testing.T) {
-				d := newArchiveDamager(t, rec)
-				d.checkIntact()
-				d.checkBoundaries()
-				d.checkFallbackAcrossDrop()
-				outcomes := map[string]int{}
-				for i := 0; i < cases && !t.Failed(); i++ {
-					d.rng = rand.New(rand.NewPCG(uint64(seed), uint64(i)))
-					d.caseLog = []string{fmt.Sprint("case ", i)}
-					outcomes[d.runRandomCase()]++
-					d.resetArchive()
-				}
-				t.Log(outcomes)
-				for _, o := range []string{
-					outcomeExact, outcomeFallback, outcomeEarlier, outcomeRefused, outcomeFailedMidway,
-				} {
-					if outcomes[o] < cases/50 {
-						t.Errorf("only %d restores were %s", outcomes[o], o)
+			replay.Isolate(t, func() {
+				rec := recordArchive(t, uint64(seed), pause)
+				bubble.Test(t, func(t *testing.T) {
+					d := newArchiveDamager(t, rec)
+					d.checkIntact()
+					d.checkBoundaries()
+					d.checkFallbackAcrossDrop()
+					outcomes := map[string]int{}
+					for i := 0; i < cases && !t.Failed(); i++ {
+						d.rng = rand.New(rand.NewPCG(uint64(seed), uint64(i)))
+						d.caseLog = []string{fmt.Sprint("case ", i)}
+						outcomes[d.runRandomCase()]++
+						d.resetArchive()
 					}
-				}
+					t.Log(outcomes)
+					for _, o := range []string{
+						outcomeExact, outcomeFallback, outcomeEarlier, outcomeRefused, outcomeFailedMidway,
+					} {
+						if outcomes[o] < cases/50 {
+							t.Errorf("only %d restores were %s", outcomes[o], o)
+						}
+					}
+				})
 			})
 		})
 	}

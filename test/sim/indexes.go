@@ -9,17 +9,19 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/test/check/indexcheck"
+	"github.com/starling-db/starling/test/history"
 )
 
 const indexedBucket = "load-indexed"
 
 // indexWorkload alternates strict writes and paged index queries, and builds new indexes meanwhile.
 type indexWorkload struct {
-	policy     client.Conflict
-	arrays     bool              // values are arrays of digits instead of single digits
-	values     map[string]string // the acknowledged value of each item without a failed write
-	mismatches []string
-	numEntries int // verified on disk
+	policy                       client.Conflict
+	arrays                       bool              // values are arrays of digits instead of single digits
+	values                       map[string]string // the acknowledged value of each item without a failed write
+	mismatches                   []string
+	numEntries                   int // verified on disk
+	numQueries, numFailedQueries int
 }
 
 // indexesArrays reports whether the plan's index workload uses array indexes.
@@ -94,11 +96,16 @@ func (r *run) runIndexes(ctx context.Context) {
 // query checks that a paged query returns exactly once each item that has a digit of at least from.
 func (w *indexWorkload) query(ctx context.Context, c *client.Client, name string, from int) {
 	got, err := queryFrom(ctx, c.Indexes(indexedBucket), name, fmt.Sprint(from))
+	if err != nil {
+		w.numFailedQueries++
+		return
+	}
+	w.numQueries++
 	for key, want := range w.values {
 		if !strings.ContainsAny(want, "0123456789"[from:]) {
 			want = ""
 		}
-		if err == nil && got[key] != want {
+		if got[key] != want {
 			w.mismatches = append(w.mismatches, fmt.Sprintf("from %d: item %s is %q, want %q", from, key, got[key], want))
 		}
 	}
@@ -125,10 +132,14 @@ func (r *run) checkIndexes() {
 	if w == nil {
 		return
 	}
+	r.coverage.Excuse(indexChecker, "query failed", w.numFailedQueries)
 	if r.in.disksLost == 0 || r.in.disksLost == 1 && w.policy == client.ConflictLinear {
+		r.coverage.Judge(indexChecker, w.numQueries)
 		for _, m := range w.mismatches {
 			r.addViolation("index query %s", m)
 		}
+	} else {
+		r.coverage.Excuse(indexChecker, history.LostDisk, w.numQueries)
 	}
 	if w.numEntries == 0 && r.in.disksLost < 2 {
 		r.addViolation("no index entry was checked")

@@ -46,6 +46,7 @@ type injector struct {
 // faultSpan is the interval in which a fault was active. until is zero while it is active.
 type faultSpan struct {
 	kind        FaultKind
+	nodes       []int
 	from, until time.Time
 }
 
@@ -113,7 +114,7 @@ func (in *injector) runFault(ctx context.Context, f Fault) {
 	in.trace.add(clientHost, "fault: %v", f)
 	in.mu.Lock()
 	at := len(in.faultSpans)
-	in.faultSpans = append(in.faultSpans, faultSpan{kind: f.Kind, from: time.Now()})
+	in.faultSpans = append(in.faultSpans, faultSpan{kind: f.Kind, nodes: f.Nodes, from: time.Now()})
 	in.mu.Unlock()
 	heal := in.startFault(ctx, f)
 	_ = sleep(ctx, f.Duration) // on cancellation, heal early

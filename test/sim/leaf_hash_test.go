@@ -12,14 +12,6 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// checkLeafHashCoverage fails the test unless leaf hashes both confirmed reads and led to second rounds.
-func checkLeafHashCoverage(t *testing.T, s Stats) {
-	t.Helper()
-	if s.LeafHashes.Matches < s.Runs || s.LeafHashes.Mismatches < s.Runs {
-		t.Errorf("too few reads compared leaf hashes in %d runs: %+v", s.Runs, s.LeafHashes)
-	}
-}
-
 // leafRace is a quorum read of an uncached item whose first owner coordinates the read and loads the
 // state. In the build with planted bugs, that owner pauses for leafRacePause before and after the load.
 type leafRace struct {

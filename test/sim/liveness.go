@@ -33,11 +33,10 @@ func (r *run) checkLiveness() bool {
 	if r.plan.Scarcity.LinkBytesPerSecond > 0 {
 		check = r.checkThinLink
 	}
+	r.coverage.Judge(livenessChecker, 1)
 	err := check()
 	if err != nil {
-		v := history.Violation{Checker: "liveness", Op: -1, Message: fmt.Sprintf("%v; the plan has %v", err, r.plan.Scarcity)}
-		r.trace.add(clientHost, "VIOLATION %v", v)
-		r.result.Violations = append(r.result.Violations, v)
+		r.violate(livenessChecker, "%v; the plan has %v", err, r.plan.Scarcity)
 	}
 	return err == nil
 }
@@ -74,9 +73,8 @@ func (r *run) await(what string, limit time.Duration, conditions ...func(context
 // checkSmallDisks checks that full disks serve reads, let the cluster grow and accept removals, and
 // that the cluster then returns to normal.
 func (r *run) checkSmallDisks() error {
-	r.result.Stats.SmallDiskRuns = 1
 	if strings.Contains(r.trace.String(), "disk is nearly full") {
-		r.result.Stats.FilledDiskRuns = 1
+		r.coverage.Reach(pathDiskFilled, 1)
 	}
 	if err := r.await("the nodes to be ready", healTimeout, r.nodesAreReady); err != nil {
 		return err
@@ -237,6 +235,10 @@ func (r *run) writesAreAccepted(ctx context.Context) error {
 // checkLoad checks that the recovery has neither lost an item of the load nor brought one back.
 func (r *run) checkLoad() {
 	for _, it := range r.load.items {
+		excuse := r.load.excuse(it)
+		if r.coverage.Tally(loadChecker).Count(excuse, 1); excuse != history.NoExcuse {
+			continue
+		}
 		verify := func(ctx context.Context) error { return r.load.verify(ctx, it) }
 		if err := r.await(fmt.Sprintf("a correct read of %v", it), 0, verify); err != nil {
 			r.addViolation("%v", err)

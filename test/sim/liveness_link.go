@@ -56,7 +56,6 @@ func (r *run) holds(node int, it loadItem) bool {
 
 // checkThinLink checks that the second region catches up and that a node can join it.
 func (r *run) checkThinLink() error {
-	r.result.Stats.ThinLinkRuns = 1
 	err := r.await("the second region to catch up", livenessTimeout, r.hintsAreDelivered, r.ownersHaveLoad)
 	if err = errors.Join(err, r.checkTraffic("hints and repair", r.linkBeforeBacklog)); err != nil {
 		return err
@@ -102,8 +101,7 @@ func (r *run) checkTraffic(work string, before linkReading) error {
 	sent, elapsed := after.bytesSent-before.bytesSent, after.at.Sub(before.at)
 	summary := fmt.Sprintf("%s sent %d KiB in %v to deliver %d KiB", work, sent>>10, elapsed.Round(time.Second), delivered>>10)
 	r.trace.add(clientHost, "%s", summary)
-	r.result.Stats.BulkBytesSent += sent
-	r.result.Stats.BulkBytesDelivered += delivered
+	r.coverage.Reach(pathThinLinkMiB, int(delivered>>20))
 	if sent > maxSentPerDelivered*delivered+int64(elapsed.Seconds()*backgroundBytesPerSecond) {
 		return errors.New(summary)
 	}

@@ -33,7 +33,7 @@ func runInRegions(t *testing.T, regions Regions, script func(*testing.T, *cluste
 			{Name: linearBucket, Policy: history.Linear, N: p.Nodes},
 			{Name: "home", Policy: history.Linear, N: 5, Datacenters: map[string]uint32{"dc1": 3, "dc2": 2}},
 		}
-		c, err := newCluster(p, newTrace())
+		c, err := newCluster(p, newTestTrace(t))
 		must(err)
 		defer time.Sleep(time.Minute) // lets memberlist's last probe time out
 		defer c.close()

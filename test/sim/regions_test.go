@@ -13,10 +13,7 @@ var numRegionSeedsFlag = flag.Int("region-seeds", 4, "how many seeds TestRegionS
 // TestRegionSeeds checks the safety guarantees while regions are cut off and their clocks jump.
 func TestRegionSeeds(t *testing.T) {
 	long.Test(t)
-	var plans []*Plan
-	for i := range uint64(min(*numSeedsFlag, *numRegionSeedsFlag)) {
-		seed := *firstSeedFlag + i**seedStrideFlag
-		plans = append(plans, withRepairFlag(NewRegionPlan(seed)))
-	}
-	runPlans(t, plans)
+	runPlans(t, plansOf(min(*numSeedsFlag, *numRegionSeedsFlag), func(seed uint64) *Plan {
+		return withRepairFlag(NewRegionPlan(seed))
+	}))
 }

@@ -26,8 +26,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// At the end of a run, each non-linearizable bucket is restored to a random second. The checkers
-// validate the result against the history up to that time, as if it were the final read of a run
+// At the end of a run, each non-linearizable bucket is restored to a random second, or to the next one
+// that the archive has exactly. The checkers validate the result against the history up to that time, as if it were the final read of a run
 // that ended there.
 
 // archiveKey is the file with the key of all simulated archives.
@@ -38,6 +38,8 @@ const (
 	// restoreTimeout limits a restore.
 	archiveTimeout = 60 * time.Second
 	restoreTimeout = 60 * time.Second
+	// idleUploadInterval is how long the nodes of an idle cluster wait before they advance the archive.
+	idleUploadInterval = time.Minute
 )
 
 // retryAdminCall calls f on the nodes round-robin until it succeeds or the timeout expires.
@@ -99,104 +101,161 @@ func (r *run) scheduleArchiveOutage() {
 }
 
 // awaitArchive ends the faults of the archive, and waits until it covers the whole workload.
-func (r *run) awaitArchive() (_ *pb.DescribeArchiveResponse, ok bool) {
+func (r *run) awaitArchive() (ok bool) {
 	r.c.archive.SetFailureHook(nil)
 	if len(r.in.survivingNodes()) == 1 { // no peer can upload on behalf of a disconnected node
 		r.restoreArchiveLinks()
 	}
-	now := r.workloadEnd.UnixMilli()
-	last, err := retryAdminCall(r, archiveTimeout,
+	ok = r.awaitArchived(r.workloadEnd, archiveTimeout)
+	r.restoreArchiveLinks() // each node reads the archive during a restore
+	return ok
+}
+
+// awaitArchived waits until the archive is complete beyond the given time, and verifies it.
+func (r *run) awaitArchived(at time.Time, timeout time.Duration) (ok bool) {
+	if r.archivedUntil.After(at) {
+		return true
+	}
+	last, err := retryAdminCall(r, timeout,
 		func(ctx context.Context, admin pb.ClusterClient) (*pb.DescribeArchiveResponse, error) {
 			a, err := admin.DescribeArchive(ctx, &pb.DescribeArchiveRequest{})
-			if err == nil && a.GetUntilMs() <= now {
+			if err == nil && a.GetUntilMs() <= at.UnixMilli() {
 				err = fmt.Errorf("archive is complete only up to %v: %v", time.UnixMilli(a.GetUntilMs()), a)
 			}
 			return a, err
 		})
 	if err != nil {
-		r.addViolation("%v after the last fault the archive is behind: %v", archiveTimeout, err)
-		return nil, false
+		r.addViolation("%v after the last fault the archive is behind: %v", timeout, err)
+		return false
 	}
-	r.restoreArchiveLinks() // each node reads the archive during a restore
-	return last, true
+	r.archivedUntil = time.UnixMilli(last.GetUntilMs())
+	r.trace.add(clientHost, "the archive has everything up to %v", r.archivedUntil)
+	r.restorable = r.verifyArchive()
+	return true
 }
 
-// restoreAll waits for the archive to catch up, restores every bucket to a random second, and
-// stores the result in r.restored.
+// noExactTime excuses a restore or an undo for which nextExactSecond has found no time.
+const noExactTime history.Excuse = "no exact time"
+
+// nextExactSecond returns the first second, from the given one on, to which all the buckets can be restored
+// exactly. It looks up to archiveTimeout ahead, because faults delay full backups.
+func (r *run) nextExactSecond(buckets []string, at time.Time) (_ time.Time, ok bool) {
+	limit := time.Now().Add(archiveTimeout)
+	for !at.After(limit) && r.awaitArchived(at, time.Until(at)+idleUploadInterval+archiveTimeout) {
+		next := at
+		for _, bucket := range buckets {
+			var err error
+			if next, err = r.planRestore(bucket, at); err != nil {
+				r.addViolation("plan the restore of bucket %s at %v: %v", bucket, at, err)
+				return at, false
+			}
+			if next.After(at) {
+				break
+			}
+		}
+		if next.Equal(at) {
+			return at, true
+		}
+		at = next
+	}
+	return at, false
+}
+
+// planRestore returns at if a bucket can be restored to that time exactly, and otherwise the next second
+// to try.
+func (r *run) planRestore(bucket string, at time.Time) (time.Time, error) {
+	// If a node's backup spool overflowed, a restore may be rejected, but only at the times that
+	// verification has reported.
+	boundary := archive.BoundaryBefore(at)
+	if times, overflowed := r.restorable[bucket]; overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary}) {
+		return at.Add(time.Second), nil
+	}
+	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at.UnixMilli(), To: "planned-" + bucket}
+	return retryAdminCall(r, restoreTimeout, func(ctx context.Context, admin pb.ClusterClient) (time.Time, error) {
+		plan, err := admin.RestoreBucket(ctx, req)
+		switch {
+		case err != nil && bucket == "default" && strings.Contains(err.Error(), "before the first full backup"):
+			return at.Add(time.Second), nil // only this bucket is older than the archive
+		case plan.GetExactMs() != 0:
+			return time.UnixMilli(max(plan.GetExactMs(), at.UnixMilli()+1) + 999).Truncate(time.Second), nil
+		}
+		return at, err
+	})
+}
+
+// restoreAll waits for the archive to catch up, and restores each bucket into r.restored.
 func (r *run) restoreAll() {
-	last, ok := r.awaitArchive()
-	if !ok {
+	if !r.awaitArchive() {
 		return
 	}
-	now := r.workloadEnd.UnixMilli()
-	restorable := r.verifyArchive()
-	first := r.log.start.UnixMilli()/1000 + 1
-	at := (first + r.plan.rng("restore").Int64N(now/1000-first)) * 1000
-	r.trace.add(clientHost, "the archive has everything up to %v; restore %v", time.UnixMilli(last.GetUntilMs()),
-		time.UnixMilli(at))
-	boundary := archive.BoundaryBefore(time.UnixMilli(at))
-	h := &history.Run{
-		Buckets: r.result.History.Buckets, Ops: historyUpTo(mergeAttempts(r.log.Ops()), r.log.start, boundary),
-		Crashes: r.in.crashes, DisksLost: r.in.disksLost,
-		PurgedBefore: causal.NewHLC(at-causal.RetryWindow.Milliseconds(), 0), // lowered by checkRestored
-	}
-	h.OwnerChanges = r.ownerChanges(h)
+	first := r.log.start.Unix() + 1
+	chosen := time.Unix(first+r.plan.rng("restore").Int64N(r.workloadEnd.Unix()-first), 0)
 	for _, b := range r.plan.Buckets {
 		if b.Policy == history.Linear {
 			continue // the tests of package node restore these
 		}
-		got, inexact, err := r.restoreBucket(b.Name, at)
-		if b.Name == "default" && err != nil && strings.Contains(err.Error(), "before the first full backup") {
-			r.trace.add(clientHost,
-				"bucket %s is older than the archive, which has no full backup for that time", b.Name)
+		at, ok := r.nextExactSecond([]string{b.Name}, chosen)
+		if !ok {
+			r.trace.add(clientHost, "bucket %s has no exact time since %v", b.Name, chosen)
+			r.coverage.Excuse(restoreChecker, noExactTime, 1)
 			continue
 		}
-		// If a node's backup spool overflowed, the restore may be rejected, but only if
-		// verification reported this time as not restorable for this bucket.
-		times, overflowed := restorable[b.Name]
-		inOverflow := overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary})
-		if inOverflow && err != nil && strings.Contains(err.Error(), overflowMessage) {
-			r.trace.add(clientHost, "bucket %s is not restorable at that time because a spool overflowed", b.Name)
-			continue
-		}
+		r.trace.add(clientHost, "restore bucket %s to %v, the first exact time since %v", b.Name, at, chosen)
+		restored, err := r.restoreBucket(b.Name, at)
 		if err != nil {
-			r.addViolation("restore bucket %s at %v: %v", b.Name, time.UnixMilli(at), err)
+			r.addViolation("restore bucket %s at %v: %v", b.Name, at, err)
 			return
 		}
-		if inexact {
-			r.trace.add(clientHost, "bucket %s is not exact at that time", b.Name)
-			r.result.Stats.InexactRestores++
-			return
-		}
-		for _, f := range r.result.History.Finals {
-			if f.Key.Bucket != b.Name {
-				continue
-			}
-			read := mapRestoredVersionsToWrites(f.Key, got)
-			r.trace.add(clientHost, "restored %v: %v", f.Key, read)
-			h.Finals = append(h.Finals, history.FinalState{Key: f.Key, Read: read})
+		r.restored = append(r.restored, restored)
+		if at.After(chosen) {
+			r.coverage.Reach(pathRestoreMoved, 1)
 		}
 	}
-	r.restored = h
 }
 
 // checkRestored runs the checkers on the buckets that restoreAll restored. A full backup lacks the
 // tombstones that were purged before it was taken, so the nodes' disks must have been read first.
 func (r *run) checkRestored() {
-	h := r.restored
-	if h == nil {
-		return
-	}
-	h.PurgedBefore = min(h.PurgedBefore, r.result.History.PurgedBefore)
-	for _, check := range []func(*history.Run) []history.Violation{phantom.Check, durable.Check, siblings.Check,
-		lww.CheckFinalStates, deleted.Check} {
-		for _, v := range check(h) {
-			v.Checker = "restored: " + v.Checker
-			r.trace.add(clientHost, "VIOLATION %v", v)
-			r.result.Violations = append(r.result.Violations, v)
+	for _, b := range r.restored {
+		h := r.restoredHistory(b)
+		for _, check := range []func(*history.Run) []history.Violation{
+			phantom.Check, durable.Check, siblings.Check, lww.CheckFinalStates, deleted.Check,
+		} {
+			for _, v := range check(h) {
+				v.Checker = restoredPrefix + v.Checker
+				r.report(v)
+			}
+		}
+		r.coverage.Add(restoredPrefix, h.Coverage)
+		r.coverage.Judge(restoreChecker, 1)
+		if b.at.Before(r.workloadEnd) {
+			r.coverage.Reach(pathRestoreMidRun, 1)
 		}
 	}
-	r.result.Stats.CheckedRestores++
+}
+
+// restoredHistory returns the history of a bucket up to its restore time, with the restored items as the
+// final states.
+func (r *run) restoredHistory(b restoredBucket) *history.Run {
+	ops := slices.DeleteFunc(mergeAttempts(r.log.Ops()), func(op history.Op) bool { return op.Key.Bucket != b.source })
+	h := &history.Run{
+		Buckets: r.result.History.Buckets, Ops: historyUpTo(ops, r.log.start, archive.BoundaryBefore(b.at)),
+		Crashes: r.in.crashes, DisksLost: r.in.disksLost,
+		PurgedBefore: min(r.result.History.PurgedBefore, causal.NewHLC(b.at.Add(-causal.RetryWindow).UnixMilli(), 0)),
+	}
+	h.OwnerChanges = r.ownerChanges(h)
+	h.Coverage = new(history.Coverage)
+	for _, key := range r.keysOf(b.source) {
+		read := mapRestoredVersionsToWrites(key, b)
+		r.trace.add(clientHost, "restored %v: %v", key, read)
+		h.Finals = append(h.Finals, history.FinalState{Key: key, Read: read})
+	}
+	return h
+}
+
+// keysOf returns the keys of a bucket that were read or written.
+func (r *run) keysOf(bucket string) []history.Key {
+	return slices.DeleteFunc(r.keys(), func(k history.Key) bool { return k.Bucket != bucket })
 }
 
 // historyUpTo returns the writes of a history as of time at. Writes that began later, allowing for
@@ -251,15 +310,17 @@ func mapRestoredVersionsToWrites(key history.Key, restored restoredBucket) (out 
 // restoredBucket is a restored bucket and its items.
 type restoredBucket struct {
 	*pb.Bucket
-	items map[history.Key][]*pb.Version
+	source string    // the name of the original bucket
+	at     time.Time // the restore time
+	items  map[history.Key][]*pb.Version
 	// writeByDot maps the dot of each version in the archive to its write.
 	writeByDot map[causal.Dot]history.WriteID
 }
 
-// restoreBucket restores a bucket and returns its contents. The boolean is true if the archive
-// could not restore the exact time.
-func (r *run) restoreBucket(bucket string, at int64) (out restoredBucket, inexact bool, err error) {
-	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at, To: "restored-" + bucket, Apply: true}
+// restoreBucket restores a bucket to a time that nextExactSecond has returned, and returns its contents.
+func (r *run) restoreBucket(bucket string, at time.Time) (out restoredBucket, err error) {
+	out.source, out.at = bucket, at
+	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at.UnixMilli(), To: "restored-" + bucket, Apply: true}
 	resp, err := retryAdminCall(r, restoreTimeout,
 		func(ctx context.Context, admin pb.ClusterClient) (*pb.RestoreBucketResponse, error) {
 			resp, err := admin.RestoreBucket(ctx, req)
@@ -269,7 +330,7 @@ func (r *run) restoreBucket(bucket string, at int64) (out restoredBucket, inexac
 			return resp, err
 		})
 	if err != nil {
-		return out, false, err
+		return out, err
 	}
 	_, err = retryAdminCall(r, restoreTimeout,
 		func(ctx context.Context, admin pb.ClusterClient) (*pb.DescribeArchiveResponse, error) {
@@ -287,26 +348,30 @@ func (r *run) restoreBucket(bucket string, at int64) (out restoredBucket, inexac
 			return nil, err
 		})
 	if err != nil {
-		return out, false, err
+		return out, err
 	}
 	time.Sleep(2 * time.Second) // wait for gossip to propagate the bucket
-	out.items = map[history.Key][]*pb.Version{}
-	for _, f := range r.result.History.Finals {
-		if f.Key.Bucket != bucket {
-			continue
-		}
-		get := &pb.GetRequest{
-			Bucket: req.GetTo(), Key: keyOf(f.Key),
-			Options: &pb.ReadOptions{
-				R: &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}}, Mode: quorumMode(true),
-			},
-		}
-		got, err := r.readFinal(r.in.survivingNodes()[0], get)
-		if err != nil {
-			return out, false, err
-		}
-		out.items[f.Key] = got.GetVersions()
+	if out.items, err = r.readItems(req.GetTo(), r.keysOf(bucket)); err != nil {
+		return out, err
+	}
+	if resp.GetExactMs() != 0 {
+		return out, errors.New("the time was exact in a dry run, but no longer is")
 	}
 	out.writeByDot, err = archivedWrites(r.c.archive)
-	return out, resp.GetExactMs() != 0, err
+	return out, err
+}
+
+// readItems reads the items with the given partition and sort keys from a strict quorum.
+func (r *run) readItems(bucket string, keys []history.Key) (map[history.Key][]*pb.Version, error) {
+	items := map[history.Key][]*pb.Version{}
+	for _, key := range keys {
+		got, err := r.readFinal(r.in.survivingNodes()[0], &pb.GetRequest{
+			Bucket: bucket, Key: keyOf(key), Options: &pb.ReadOptions{R: quorum(), Mode: quorumMode(true)},
+		})
+		if err != nil {
+			return nil, err
+		}
+		items[key] = got.GetVersions()
+	}
+	return items, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/sim/replay"
 )
 
 // crashPoint identifies a crash point: just before the nth event with the given kind and victim.
@@ -24,6 +25,16 @@ type crashPoint struct {
 }
 
 func (s crashPoint) String() string { return fmt.Sprintf("%s/%s/%d", s.kind, s.victim, s.occurrence) }
+
+// MarshalText and UnmarshalText let a crash point travel to and from a replay's process.
+func (s crashPoint) MarshalText() ([]byte, error) {
+	return fmt.Appendf(nil, "%q %q %d", s.kind, s.victim, s.occurrence), nil
+}
+
+func (s *crashPoint) UnmarshalText(text []byte) error {
+	_, err := fmt.Sscanf(string(text), "%q %q %d", &s.kind, &s.victim, &s.occurrence)
+	return err
+}
 
 const (
 	requester = "asks"
@@ -112,8 +123,8 @@ func TestCrashAtEachWatermarkRoundStep(t *testing.T) {
 			for _, at := range selectCrashPoints(counted, rebuilt) {
 				t.Run(at.String(), func(t *testing.T) {
 					t.Parallel()
-					// Step counts vary between runs. If a run ends before this step, retry with an
-					// earlier one.
+					// On the ordinary runtime, step counts vary between runs. If a run ends before this
+					// step, retry with an earlier one.
 					for crashed := false; !crashed; at.occurrence /= 2 {
 						if at.occurrence == 0 {
 							t.Fatal("no run reached a step of this kind")
@@ -144,47 +155,58 @@ func selectCrashPoints(counted map[crashPoint]int, rebuilt bool) (all []crashPoi
 // roundWithCrash runs the scenario once. It returns the count of each kind of step, and whether the
 // crash point was reached.
 func roundWithCrash(t *testing.T, at crashPoint, rebuilt bool) (counted map[crashPoint]int, crashed bool) {
-	bubble.Test(t, func(t *testing.T) {
-		s := &roundCrasher{crashAt: at, stepCounts: map[crashPoint]int{}, victim: -1}
-		r := newScriptedCluster(t, 0, s.onMessage, func(c *cluster) {
-			s.c = c
-			for _, m := range c.members {
-				m.disk.onSync = func() {
-					s.recordStep(crashPoint{kind: "sync", victim: nodeName(int(m.host))}, int(m.host))
-				}
-			}
-		})
-		image := r.divergeReplicas()
-		if rebuilt {
-			time.Sleep(2 * time.Second) // let peers record a timestamp newer than the snapshot
-			r.c.crash(rollbackNode, 0)
-			r.c.members[rollbackNode].disk.replace(image)
-			time.Sleep(3 * time.Second)
-			r.must(r.c.start(rollbackNode))
-		}
-		s.setArmed(true)
-		r.advanceClocks(purgeableAge)
-		noticed := false
-		for deadline := time.Now().Add(2 * roundInterval); time.Now().Before(deadline) && s.crashedNode() < 0; {
-			time.Sleep(100 * time.Millisecond)
-			if n := r.c.runningNode(rollbackNode); n != nil {
-				noticed = noticed || slices.ContainsFunc(n.Store().WatermarkStore().All(), func(c storage.Watermarks) bool { return c.Rebuilding })
-			}
-		}
-		s.setArmed(false)
-		if i := s.crashedNode(); i >= 0 {
-			crashed = true
-			time.Sleep(3 * time.Second)
-			r.must(r.c.start(i))
-			r.must(r.c.awaitReady(healTimeout, r.activeNodes()))
-		} else if noticed != rebuilt {
-			t.Errorf("a copy was rebuilt: %v, want %v", noticed, rebuilt)
-		}
-		r.await("replicas converge and all tombstones are purged", twoRoundsTimeout, r.checkConverged)
-		r.checkWatermarks("at the end")
-		counted = s.stepCounts
+	out := replay.Call(t, at, func(t *testing.T, at crashPoint) (out roundResult) {
+		bubble.Test(t, func(t *testing.T) { out = runRoundWithCrash(t, at, rebuilt) })
+		return out
 	})
-	return counted, crashed
+	return out.Counted, out.Crashed
+}
+
+type roundResult struct {
+	Counted map[crashPoint]int
+	Crashed bool
+}
+
+func runRoundWithCrash(t *testing.T, at crashPoint, rebuilt bool) (out roundResult) {
+	s := &roundCrasher{crashAt: at, stepCounts: map[crashPoint]int{}, victim: -1}
+	r := newScriptedCluster(t, 0, s.onMessage, func(c *cluster) {
+		s.c = c
+		for _, m := range c.members {
+			m.disk.onSync = func() {
+				s.recordStep(crashPoint{kind: "sync", victim: nodeName(int(m.host))}, int(m.host))
+			}
+		}
+	})
+	image := r.divergeReplicas()
+	if rebuilt {
+		time.Sleep(2 * time.Second) // let peers record a timestamp newer than the snapshot
+		r.c.crash(rollbackNode, 0)
+		r.c.members[rollbackNode].disk.replace(image)
+		time.Sleep(3 * time.Second)
+		r.must(r.c.start(rollbackNode))
+	}
+	s.setArmed(true)
+	r.advanceClocks(purgeableAge)
+	noticed := false
+	for deadline := time.Now().Add(2 * roundInterval); time.Now().Before(deadline) && s.crashedNode() < 0; {
+		time.Sleep(100 * time.Millisecond)
+		if n := r.c.runningNode(rollbackNode); n != nil {
+			noticed = noticed || slices.ContainsFunc(n.Store().WatermarkStore().All(), func(c storage.Watermarks) bool { return c.Rebuilding })
+		}
+	}
+	s.setArmed(false)
+	if i := s.crashedNode(); i >= 0 {
+		out.Crashed = true
+		time.Sleep(3 * time.Second)
+		r.must(r.c.start(i))
+		r.must(r.c.awaitReady(healTimeout, r.activeNodes()))
+	} else if noticed != rebuilt {
+		t.Errorf("a copy was rebuilt: %v, want %v", noticed, rebuilt)
+	}
+	r.await("replicas converge and all tombstones are purged", twoRoundsTimeout, r.checkConverged)
+	r.checkWatermarks("at the end")
+	out.Counted = s.stepCounts
+	return out
 }
 
 // divergeReplicas creates items and makes their replicas diverge: some are deleted, some are lost by one

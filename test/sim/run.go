@@ -15,12 +15,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/archive"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/check"
 	"github.com/starling-db/starling/test/check/datatypes"
 	"github.com/starling-db/starling/test/check/indexcheck"
+	"github.com/starling-db/starling/test/check/item"
 	"github.com/starling-db/starling/test/check/transactions"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/lines"
@@ -53,8 +55,6 @@ func (r *Result) Trace() string { return r.trace.String() }
 
 // run is the state of a running simulation.
 type run struct {
-	restored *history.Run // the history and contents of the restored buckets, or nil
-
 	plan  *Plan
 	trace *trace
 	c     *cluster
@@ -64,6 +64,13 @@ type run struct {
 	ringWatcher *ringWatcher // nil if the plan has no moves
 	log         *historyLog
 	result      *Result
+	coverage    *history.Coverage // that of result
+
+	// archivedUntil and restorable describe the archive as awaitArchived last saw it; see verifyArchive.
+	archivedUntil time.Time
+	restorable    map[string]archive.Spans
+	restored      []restoredBucket
+
 	// dataTypes is nil unless Plan.DataTypes is set.
 	dataTypes *datatypes.Workload
 	indexes   *indexWorkload  // nil unless the plan has an index workload
@@ -80,6 +87,7 @@ type run struct {
 	workloadEnd     time.Time // when the last session finished
 	handoffDuration time.Duration
 	samples         []history.Sample
+	numPurged       map[int]int // by node, the most items that one of its instances has purged
 	touches         []touch
 }
 
@@ -87,7 +95,8 @@ type run struct {
 // behind.
 func Run(p *Plan) *Result {
 	t := newTrace()
-	r := &run{plan: p, trace: t, result: &Result{Plan: p, trace: t}}
+	r := &run{plan: p, trace: t, numPurged: map[int]int{}, result: &Result{Plan: p, Stats: newStats(), trace: t}}
+	r.coverage = r.result.Stats.Coverage
 	r.execute()
 	// memberlist does not wait for an in-flight probe, so wait for the probe to time out.
 	time.Sleep(time.Minute)
@@ -95,10 +104,18 @@ func Run(p *Plan) *Result {
 	return r.result
 }
 
-func (r *run) addViolation(format string, args ...any) {
-	v := history.Violation{Checker: "simulation", Op: -1, Message: fmt.Sprintf(format, args...)}
-	r.trace.add(clientHost, "VIOLATION %v", v)
-	r.result.Violations = append(r.result.Violations, v)
+// addViolation reports a violation that belongs to no particular checker.
+func (r *run) addViolation(format string, args ...any) { r.violate("simulation", format, args...) }
+
+func (r *run) violate(checker, format string, args ...any) {
+	r.report(history.Violation{Checker: checker, Op: -1, Message: fmt.Sprintf(format, args...)})
+}
+
+func (r *run) report(violations ...history.Violation) {
+	for _, v := range violations {
+		r.trace.add(clientHost, "VIOLATION %v", v)
+	}
+	r.result.Violations = append(r.result.Violations, violations...)
 }
 
 func (r *run) execute() {
@@ -108,6 +125,7 @@ func (r *run) execute() {
 		return
 	}
 	defer r.c.close()
+	r.c.coverage = r.coverage
 	if r.plan.Healing != nil {
 		r.healing = newHealingRun(r)
 		defer func() { r.healing.stopObserving() }()
@@ -196,9 +214,10 @@ func (r *run) execute() {
 	}
 	r.initHistory()
 	owners := r.owners()
-	handedOff := r.hintsSuffice()
+	needsRepair := r.repairReason()
+	r.coverage.Tally(handoffChecker).Count(needsRepair, 1)
+	handedOff := needsRepair == history.NoExcuse
 	if handedOff {
-		r.result.Stats.HandoffOnlyRuns = 1
 		// Writes to memory buckets may not be on disk yet.
 		r.readDisks(owners, func(d *disk) vfs.FS { return d.snapshot(100) },
 			func(k history.Key) bool { return !r.inMemoryBucket(k) && r.mustConverge(k) })
@@ -222,6 +241,7 @@ func (r *run) execute() {
 	r.checkRestored()
 	r.checkIndexes()
 	r.checkTouches()
+	r.checkUndo() // last, because it changes the items
 }
 
 // mustConverge reports whether an item's replicas must be identical at the end. Without
@@ -235,11 +255,20 @@ func (r *run) inMemoryBucket(k history.Key) bool {
 	return slices.ContainsFunc(r.plan.Buckets, func(b Bucket) bool { return b.Name == k.Bucket && b.MemoryDurability })
 }
 
-// hintsSuffice reports whether hinted handoff alone must have made the replicas converge. Read
-// repair is also needed if a node crashed during a write or could not store a hint.
-func (r *run) hintsSuffice() bool {
-	full := r.plan.mayFillDisks()
-	return !r.plan.changesRing() && r.in.crashes == 0 && r.in.disksLost == 0 && !full
+// repairReason returns the reason why the replicas may need read repair to converge, or NoExcuse if hinted
+// handoff alone must suffice.
+func (r *run) repairReason() history.Excuse {
+	switch {
+	case r.plan.changesRing():
+		return history.ChangedOwners
+	case r.in.disksLost > 0:
+		return history.LostDisk
+	case r.in.crashes > 0:
+		return "crash during a write"
+	case r.plan.mayFillDisks():
+		return "no space for hints"
+	}
+	return history.NoExcuse
 }
 
 // makeBuckets creates the non-default buckets and waits for them to propagate.
@@ -350,7 +379,7 @@ func (r *run) runWorkload() error {
 		r.ringWatcher.observe() // the last operations outlast the watcher
 	}
 	for _, sess := range sessions {
-		r.result.Stats.ClientCoordinatedReads += sess.clientCoordinatedReads
+		r.coverage.Reach(pathClientRead, sess.clientCoordinatedReads)
 		r.touches = append(r.touches, sess.touches...)
 	}
 	return nil
@@ -430,7 +459,7 @@ func (r *run) keys() []history.Key {
 
 // initHistory initializes the history with the keys to check at the end and each node's layout.
 func (r *run) initHistory() {
-	r.result.History = &history.Run{Buckets: map[string]history.Bucket{}}
+	r.result.History = &history.Run{Buckets: map[string]history.Bucket{}, Coverage: r.coverage}
 	for _, b := range r.plan.Buckets {
 		r.result.History.Buckets[b.Name] = history.Bucket{Policy: b.Policy, N: b.N}
 	}
@@ -602,8 +631,10 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 		final.Copies = append(final.Copies, c)
 	}
 	if !slices.Contains(r.in.survivingNodes(), i) {
-		return nil // a departed node no longer repairs its Merkle trees
+		r.coverage.Excuse(diskChecker, "departed node", 1) // it no longer repairs its Merkle trees
+		return nil
 	}
+	r.coverage.Judge(diskChecker, 1)
 	if err := r.checkStoredKeys(s); err != nil {
 		return err
 	}
@@ -614,6 +645,7 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	if err := indexcheck.VerifyCounts(s, r.in.corruptedKeys(i)); err != nil {
 		return err
 	}
+	r.coverage.Reach(pathIndexEntry, numEntries)
 	if r.indexes != nil {
 		r.indexes.numEntries += numEntries
 	}
@@ -639,7 +671,6 @@ func (r *run) storageKey(k history.Key) storage.Key {
 func (r *run) checkAndSummarize() {
 	st := &r.result.Stats
 	st.Runs, st.SimulatedTime = 1, r.trace.elapsed()
-	st.Outcomes, st.Faults = map[history.Outcome]int{}, map[FaultKind]int{}
 	if r.healing != nil {
 		st.Healing = r.healing.stats
 		r.result.Violations = append(r.result.Violations, r.healing.violations...)
@@ -647,32 +678,10 @@ func (r *run) checkAndSummarize() {
 	if r.log == nil {
 		return
 	}
-	st.Groups, st.LeafHashes = r.c.groups, r.c.leafHashes
 	if strings.Contains(r.trace.String(), undecodableLogMessage) {
 		r.addViolation("a replica %s", undecodableLogMessage)
 	}
-	for _, op := range r.log.Ops() {
-		st.Ops++
-		st.Outcomes[op.Outcome]++
-		if op.HasToken {
-			st.TokenOps++
-			if op.Outcome == history.Done {
-				st.TokenOpsDone++
-			}
-		}
-		if op.DuringFault {
-			st.OpsDuringFault++
-		}
-	}
-	for _, s := range r.in.faultSpans {
-		st.Faults[s.kind]++
-	}
-	st.Crashes, st.SelfStops, st.DisksLost, st.SkippedFaults =
-		r.in.crashes, r.in.numSelfStops, r.in.disksLost, r.in.numSkippedFaults
-	st.TopologyChanges, st.DepartedNodes = r.in.numRebalances, r.in.numDeparted
-	if r.plan.hasBatches() {
-		st.BatchRuns, st.WriteBatches, st.DigestBatches = 1, int(r.c.batches.writes.Load()), int(r.c.batches.reads.Load())
-	}
+	r.countWorkloadPaths()
 	h := r.result.History
 	if h == nil {
 		return
@@ -682,10 +691,8 @@ func (r *run) checkAndSummarize() {
 		h.DiskLossTimes = append(h.DiskLossTimes, at.Sub(r.log.start))
 	}
 	h.OwnerChanges = r.ownerChanges(h)
-	for _, v := range check.All(h) {
-		r.trace.add(clientHost, "VIOLATION %v", v)
-		r.result.Violations = append(r.result.Violations, v)
-	}
+	r.report(check.All(h)...)
+	r.countItemPaths(h)
 }
 
 // mergeAttempts merges operations that share a request ID. They are attempts of one write, however
@@ -702,7 +709,7 @@ func mergeAttempts(ops []history.Op) []history.Op {
 		}
 		joined := &out[at]
 		joined.Attempts += op.Attempts
-		if op.DeletesAllVersions && op.Outcome != history.Refused {
+		if op.DeletesAllVersions && op.Outcome != history.Refused && !wasRecognized(op, joined) {
 			// A retry of this delete reads the item again and may delete newer versions than the
 			// first attempt saw. The merged operation therefore lasts until the retry ends.
 			joined.End = op.End
@@ -721,4 +728,11 @@ func mergeAttempts(ops []history.Op) []history.Op {
 	}
 	slices.SortStableFunc(out, func(a, b history.Op) int { return cmp.Compare(a.End, b.End) })
 	return out
+}
+
+// wasRecognized reports whether a resend certainly had no effect, because its only coordinator found the
+// version of the first attempt.
+func wasRecognized(resend history.Op, first *history.Op) bool {
+	return first.Outcome == history.Done && resend.Outcome == history.Done && resend.Repeated &&
+		resend.Dot == first.Dot && resend.Attempts == 1 && resend.End-resend.Start < item.HedgeDelay
 }

@@ -88,6 +88,9 @@ func (r *run) sampleNode(ctx context.Context, i int) (history.Sample, error) {
 	s.InFlight, s.PeerCallsInFlight =
 		int(sum("starling_requests_in_flight")), int(sum("starling_peer_requests_in_flight"))
 	s.HintBytes = int64(sum("starling_hint_bytes"))
+	if purged := families["starling_purged_items_removed_total"].GetMetric(); len(purged) > 0 {
+		r.numPurged[i] = max(r.numPurged[i], int(purged[0].GetCounter().GetValue()))
+	}
 	if families["starling_requests_in_flight"] == nil || families["starling_peer_requests_in_flight"] == nil {
 		return s, fmt.Errorf("%s does not export in-flight request metrics", nodeName(i))
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/test/history"
 )
 
 const (
@@ -172,12 +173,20 @@ func (l *largeLoad) keptBytes() (total int64) {
 	return total
 }
 
-// verify reads an item from all its owners. An acknowledged item must be there unless it was removed.
+// excuse returns the reason why an item cannot be verified, if any.
+func (l *largeLoad) excuse(it loadItem) history.Excuse {
+	switch {
+	case !it.acknowledged:
+		return "not acknowledged"
+	case it.bucket == loadBucket && l.Removal == BucketDrop:
+		return "dropped bucket"
+	}
+	return history.NoExcuse
+}
+
+// verify reads an acknowledged item from all its owners. It must be there unless it was removed.
 func (l *largeLoad) verify(ctx context.Context, it loadItem) error {
 	removed := l.Removal != "" && it.bucket == loadBucket
-	if !it.acknowledged || removed && l.Removal == BucketDrop {
-		return nil
-	}
 	var options []client.CallOption
 	if l.Bucket.Conflict != client.ConflictLinearizable {
 		options = append(options, client.R(client.All), client.Strict())

@@ -2,148 +2,169 @@ package sim
 
 import (
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/test/check/item"
 	"github.com/starling-db/starling/test/history"
 )
 
-// The operation outcomes and fault kinds that Stats.String prints.
-var (
-	allOutcomes   = []history.Outcome{history.Done, history.Refused, history.Unknown}
-	allFaultKinds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(corruptionFaults, []FaultKind{
-		DiskWiped, DiskReverted, Clone, StalledRangeDrop, StalledTransfer,
-	}, commonFaults))))
+// The checkers of this package, as Stats.Coverage names them. Package check has the others.
+const (
+	diskChecker     = "disks"
+	expiryChecker   = "expiry"
+	handoffChecker  = "hinted handoff"
+	healingChecker  = "healing"
+	indexChecker    = "index queries"
+	livenessChecker = "liveness"
+	loadChecker     = "large values"
+	restoreChecker  = "restore"
+	touchChecker    = "touches"
+	undoChecker     = "undo"
+	// restoredPrefix precedes the name of a checker that examines a restored bucket.
+	restoredPrefix = "restored "
 )
+
+// The paths that Stats.Coverage counts, besides the outcomes of operations and the kinds of faults.
+const (
+	pathBatchRead       = "batch: ReadDigests request"
+	pathBatchWrite      = "batch: WriteBatch request"
+	pathClientRead      = "read coordinated by a client"
+	pathCrash           = "node crashed"
+	pathDeparture       = "node left the ring"
+	pathDiscard         = "byte of an expired value discarded"
+	pathDiskFilled      = "small disk filled"
+	pathDiskLost        = "disk lost"
+	pathDuringFault     = "operation during a fault"
+	pathFaultNoTarget   = "fault without a target"
+	pathGrouped         = "write in a group"
+	pathHealing         = "healing committed"
+	pathIndexEntry      = "index entry verified"
+	pathLeafMatch       = "read confirmed by a leaf hash"
+	pathLeafMismatch    = "read with differing leaf hashes"
+	pathManyWrites      = "item with over 128 writes during an owner's outage"
+	pathPurge           = "item purged"
+	pathRestoreMoved    = "restore moved to the next exact time"
+	pathRestoreMidRun   = "restore to a time during the workload"
+	pathReverted        = "item reverted by an undo"
+	pathSelfStop        = "node stopped by itself"
+	pathThinLinkMiB     = "MiB delivered over a thin link"
+	pathTokenDone       = "operation done with a session token"
+	pathTopologyChange  = "topology change"
+	pathTwoCoordinators = "write retried on another coordinator"
+)
+
+func pathOutcome(o history.Outcome) string { return "operation " + string(o) }
+func pathFault(k FaultKind) string         { return "fault: " + string(k) }
+func pathUngrouped(reason string) string   { return "write outside a group: " + reason }
 
 // Stats holds counters for one or more runs.
 type Stats struct {
-	Runs, Ops int
-	// OpsDuringFault counts the operations that overlapped a fault.
-	OpsDuringFault int
-	Outcomes       map[history.Outcome]int
-	// The number of faults of each kind, and the number that had no target.
-	Faults        map[FaultKind]int
-	SkippedFaults int
-	// The number of crashes (losses of unsynced data), the subset of them in which the node stopped
-	// on its own, and the number of losses of synced data.
-	Crashes, SelfStops, DisksLost int
-	// The number of topology changes started, and of nodes that left the cluster and stopped.
-	TopologyChanges, DepartedNodes int
-	// HandoffOnlyRuns counts the runs in which hinted handoff alone had to make replicas converge.
-	HandoffOnlyRuns int
-	// The number of runs with a checked point-in-time restore, and of runs in which the archive
-	// could not restore the exact time.
-	CheckedRestores, InexactRestores int
-	// ClientCoordinatedReads counts client-coordinated reads.
-	ClientCoordinatedReads int
+	Runs          int
+	SimulatedTime time.Duration
+	Coverage      *history.Coverage
 	// Transactions is zero unless Plan.Transactions is set.
 	Transactions TransactionStats
 	// Healing is empty unless Plan.Healing is set.
 	Healing HealingStats
-	// TokenOps counts the operations with a session token, and TokenOpsDone the successful ones.
-	TokenOps, TokenOpsDone int
-	// Touches counts the acknowledged touches.
-	Touches int
-	// DiscardedBytes is the size of the expired values that nodes discarded during long outages.
-	DiscardedBytes int
-	// BatchRuns counts the runs with batch sessions. WriteBatches and DigestBatches count their
-	// WriteBatch and ReadDigests peer requests.
-	BatchRuns, WriteBatches, DigestBatches int
-	// Groups sums the metrics of all nodes, across their restarts.
-	Groups GroupStats
-	// LeafHashes counts the Merkle leaf hashes that coordinators compared.
-	LeafHashes LeafHashStats
-	// The number of runs with small disks, of those among them in which a disk filled, and of runs
-	// with a thin link.
-	SmallDiskRuns, FilledDiskRuns, ThinLinkRuns int
-	// The bytes that crossed thin links during bulk work, and the bytes that it delivered.
-	BulkBytesSent, BulkBytesDelivered int64
-	SimulatedTime                     time.Duration
 }
+
+func newStats() Stats { return Stats{Coverage: new(history.Coverage), Healing: HealingStats{}} }
 
 // Add adds the counters of o to s.
 func (s *Stats) Add(o Stats) {
-	if s.Outcomes == nil {
-		s.Outcomes, s.Faults, s.Healing = map[history.Outcome]int{}, map[FaultKind]int{}, HealingStats{}
-	}
 	s.Runs += o.Runs
-	s.Ops += o.Ops
-	s.OpsDuringFault += o.OpsDuringFault
-	s.SkippedFaults += o.SkippedFaults
-	s.Crashes += o.Crashes
-	s.SelfStops += o.SelfStops
-	s.DisksLost += o.DisksLost
-	s.HandoffOnlyRuns += o.HandoffOnlyRuns
-	s.CheckedRestores += o.CheckedRestores
-	s.InexactRestores += o.InexactRestores
-	s.Transactions.add(o.Transactions)
-	s.ClientCoordinatedReads += o.ClientCoordinatedReads
-	s.TokenOps += o.TokenOps
-	s.Touches += o.Touches
-	s.DiscardedBytes += o.DiscardedBytes
-	s.TokenOpsDone += o.TokenOpsDone
-	s.BatchRuns += o.BatchRuns
-	s.WriteBatches += o.WriteBatches
-	s.DigestBatches += o.DigestBatches
-	s.Groups.add(o.Groups)
-	s.LeafHashes.add(o.LeafHashes.Matches, o.LeafHashes.Mismatches)
-	s.TopologyChanges += o.TopologyChanges
-	s.DepartedNodes += o.DepartedNodes
-	s.SmallDiskRuns += o.SmallDiskRuns
-	s.FilledDiskRuns += o.FilledDiskRuns
-	s.ThinLinkRuns += o.ThinLinkRuns
-	s.BulkBytesSent += o.BulkBytesSent
-	s.BulkBytesDelivered += o.BulkBytesDelivered
 	s.SimulatedTime += o.SimulatedTime
-	for k, n := range o.Outcomes {
-		s.Outcomes[k] += n
-	}
-	for k, n := range o.Healing {
-		s.Healing[k] += n
-	}
-	for k, n := range o.Faults {
-		s.Faults[k] += n
+	s.Coverage.Add("", o.Coverage)
+	s.Transactions.add(o.Transactions)
+	for event, n := range o.Healing {
+		s.Healing[event] += n
 	}
 }
 
 func (s Stats) String() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d seeds, %v of simulated time, %d operations", s.Runs, s.SimulatedTime.Round(time.Second), s.Ops)
-	if s.Ops > 0 {
-		fmt.Fprintf(&b, ", %.0f %% of them during a fault", 100*float64(s.OpsDuringFault)/float64(s.Ops))
-	}
-	for _, o := range allOutcomes {
-		fmt.Fprintf(&b, ", %d %s", s.Outcomes[o], o)
-	}
-	fmt.Fprintf(&b, ", %d reads compared by clients", s.ClientCoordinatedReads)
-	fmt.Fprintf(&b, ", %d touches, %d expired bytes discarded", s.Touches, s.DiscardedBytes)
-	fmt.Fprintf(&b, "\nsession tokens: %d operations, %d done", s.TokenOps, s.TokenOpsDone)
-	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
-		s.BatchRuns, s.WriteBatches, s.DigestBatches)
-	fmt.Fprintf(&b, "\nleaf hashes: %d matched, %d differed", s.LeafHashes.Matches, s.LeafHashes.Mismatches)
-	fmt.Fprintf(&b, "\nsingle writes: %d grouped; ungrouped:", s.Groups.Grouped)
-	for _, reason := range slices.Sorted(maps.Keys(s.Groups.Ungrouped)) {
-		fmt.Fprintf(&b, " %s %d", reason, s.Groups.Ungrouped[reason])
-	}
-	fmt.Fprintf(&b, "\nscarcity: %d runs with small disks, %d filled one; %d thin links carried %d MiB to deliver %d MiB",
-		s.SmallDiskRuns, s.FilledDiskRuns, s.ThinLinkRuns, s.BulkBytesSent>>20, s.BulkBytesDelivered>>20)
-	fmt.Fprintf(&b, "\nnodes: %d crashes, %d of them stopped by themselves, %d disks lost; %d runs in which hints alone made replicas converge\nring: %d moves, %d nodes left\narchive: %d runs restored at some second, %d with an inexact restore time\nfaults:",
-		s.Crashes, s.SelfStops, s.DisksLost, s.HandoffOnlyRuns,
-		s.TopologyChanges, s.DepartedNodes, s.CheckedRestores, s.InexactRestores)
-	for _, k := range allFaultKinds {
-		fmt.Fprintf(&b, " %s %d", k, s.Faults[k])
-	}
-	fmt.Fprintf(&b, " (%d had no target)", s.SkippedFaults)
-	return b.String()
+	return fmt.Sprintf("%d seeds, %v of simulated time\n%v", s.Runs, s.SimulatedTime.Round(time.Second), s.Coverage)
 }
 
-// LeafHashStats holds the metrics of reads that compare Merkle leaf hashes.
-type LeafHashStats struct{ Matches, Mismatches int }
+// collectMetrics counts the paths that an instance of a node has taken, after it has closed.
+func (c *cluster) collectMetrics(n *node.Node) {
+	grouped, ungrouped := n.Metrics().GroupTotals()
+	c.coverage.Reach(pathGrouped, grouped)
+	for reason, count := range ungrouped {
+		c.coverage.Reach(pathUngrouped(reason), count)
+	}
+	matches, mismatches := n.Metrics().LeafHashTotals()
+	c.coverage.Reach(pathLeafMatch, matches)
+	c.coverage.Reach(pathLeafMismatch, mismatches)
+	c.coverage.Reach(pathDiscard, int(n.Store().Purger().DiscardedBytes()))
+}
 
-func (s *LeafHashStats) add(matches, mismatches int) {
-	s.Matches += matches
-	s.Mismatches += mismatches
+// countWorkloadPaths counts the operations and faults of a run.
+func (r *run) countWorkloadPaths() {
+	c := r.coverage
+	for _, op := range r.log.Ops() {
+		c.Reach(pathOutcome(op.Outcome), 1)
+		if op.HasToken && op.Outcome == history.Done {
+			c.Reach(pathTokenDone, 1)
+		}
+		if op.DuringFault {
+			c.Reach(pathDuringFault, 1)
+		}
+	}
+	for _, s := range r.in.faultSpans {
+		c.Reach(pathFault(s.kind), 1)
+	}
+	for _, n := range r.numPurged {
+		c.Reach(pathPurge, n)
+	}
+	c.Reach(pathFaultNoTarget, r.in.numSkippedFaults)
+	c.Reach(pathCrash, r.in.crashes)
+	c.Reach(pathSelfStop, r.in.numSelfStops)
+	c.Reach(pathDiskLost, r.in.disksLost)
+	c.Reach(pathTopologyChange, r.in.numRebalances)
+	c.Reach(pathDeparture, r.in.numDeparted)
+	c.Reach(pathBatchWrite, int(r.c.batches.writes.Load()))
+	c.Reach(pathBatchRead, int(r.c.batches.reads.Load()))
+}
+
+// countItemPaths counts the rare histories of single items.
+func (r *run) countItemPaths(h *history.Run) {
+	for _, it := range item.SplitByKey(h) {
+		if it.Bucket.Policy == history.Linear {
+			continue
+		}
+		for _, w := range it.Writes {
+			// Each coordinator that does not know of an earlier attempt creates a version with its own actor.
+			if w.Op.Attempts > 1 && len(w.Dots) > 1 && w.Dots[0].Actor != w.Dots[1].Actor {
+				r.coverage.Reach(pathTwoCoordinators, 1)
+			}
+		}
+		if slices.ContainsFunc(r.in.faultSpans, func(s faultSpan) bool { return r.writesMissed(it, s) > maxRetainedRequestIDs }) {
+			r.coverage.Reach(pathManyWrites, 1)
+		}
+	}
+}
+
+// maxRetainedRequestIDs is the number of writes after which an item has certainly forgotten a request ID.
+const maxRetainedRequestIDs = 128
+
+// outageFaults keep a node from receiving writes.
+var outageFaults = []FaultKind{Isolate, MinorityPartition, DropInbound, Crash, CrashMany, Restart, Pause}
+
+// writesMissed counts an item's acknowledged writes during a fault, if that was an outage of one of its
+// final owners.
+func (r *run) writesMissed(it *item.Item, s faultSpan) (n int) {
+	if !slices.Contains(outageFaults, s.kind) || it.Final == nil ||
+		!slices.ContainsFunc(it.Final.Copies, func(c history.ReplicaState) bool {
+			return c.Owner && slices.Contains(s.nodes, nodeIndex(c.Node))
+		}) {
+		return 0
+	}
+	for _, w := range it.Writes {
+		if w.Op.Outcome == history.Done && w.Op.Start >= s.from.Sub(r.log.start) && w.Op.End <= s.until.Sub(r.log.start) {
+			n++
+		}
+	}
+	return n
 }

@@ -38,7 +38,7 @@ func runSchemaRounds(t *testing.T, seed uint64, rounds int) {
 	plan := &Plan{
 		Seed: seed, Nodes: nodes, Partitions: 16, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, nodes),
 	}
-	c, err := newCluster(plan, newTrace())
+	c, err := newCluster(plan, newTestTrace(t))
 	if err != nil {
 		t.Fatal(err)
 	}

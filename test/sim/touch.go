@@ -54,32 +54,36 @@ func (s *session) touch(key history.Key) {
 // checkTouches checks that each owner that still has a touched version also has that touch or a
 // later one. All touches set the same TTL, so a later touch never shortens a version's life.
 func (r *run) checkTouches() {
-	r.result.Stats.Touches = len(r.touches)
-	if r.in.disksLost > 0 {
-		return
-	}
+	tally := r.coverage.Tally(touchChecker)
 	copies := map[history.Key][]history.ReplicaState{}
 	for _, final := range r.result.History.Finals {
 		copies[final.Key] = final.Copies
 	}
 	for _, t := range r.touches {
-		if r.inMemoryBucket(t.key) && r.in.crashes > 0 {
-			continue
-		}
 		for _, c := range copies[t.key] {
-			if c.Owner && t.isMissingFrom(c) {
+			if !c.Owner {
+				continue
+			}
+			expiresAtMs, excuse := t.expiryAt(c)
+			if r.in.disksLost > 0 {
+				excuse = history.LostDisk
+			} else if r.inMemoryBucket(t.key) && r.in.crashes > 0 {
+				excuse = history.MemoryCrash
+			}
+			if tally.Count(excuse, 1); excuse == history.NoExcuse && expiresAtMs < t.expiresAtMs {
 				r.addViolation("%s has version %v of %v without its acknowledged touch", c.Node, t.dot, t.key)
 			}
 		}
 	}
 }
 
-func (t touch) isMissingFrom(c history.ReplicaState) bool {
+// expiryAt returns the time at which the touched version expires on a replica, unless it is gone.
+func (t touch) expiryAt(c history.ReplicaState) (ms int64, _ history.Excuse) {
 	state, _ := causal.DecodeState(c.State) // fails only for a replica without versions
 	for _, v := range state.Versions {
 		if v.Dot == t.dot {
-			return v.ExpiresAt.Millis() < t.expiresAtMs
+			return v.ExpiresAt.Millis(), history.NoExcuse
 		}
 	}
-	return false
+	return 0, "version replaced"
 }

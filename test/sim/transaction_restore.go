@@ -8,26 +8,25 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/check/transactions"
 )
 
 // restoreTransactions restores both transaction buckets to the same random second, among those that
 // can be restored exactly. The restored balances must add up to zero.
 func (r *run) restoreTransactions() {
-	if _, ok := r.awaitArchive(); !ok {
+	if !r.awaitArchive() {
 		return
 	}
 	locks := r.readLockHistory()
 	at, ok := r.firstExactSecond(r.restoreCandidates(locks))
 	if !ok {
-		r.result.Stats.InexactRestores++
+		r.coverage.Excuse(restoreChecker, noExactTime, 1)
 		return
 	}
 	r.trace.add(clientHost, "restore the transactions to %v", at)
 	hasLaterState := false
 	for _, name := range transactions.Buckets {
-		restored, _, err := r.restoreBucket(name, at.UnixMilli())
+		restored, err := r.restoreBucket(name, at)
 		if err != nil {
 			r.addViolation("restore bucket %s at %v: %v", name, at, err)
 			return
@@ -40,10 +39,17 @@ func (r *run) restoreTransactions() {
 		r.addViolation("read the restored accounts: %v", err)
 	case total != 0 && hasLaterState:
 		stats.PartialRestores++
+		r.coverage.Excuse(restoreChecker, "partial transaction reported", 1)
 	case total != 0:
 		r.addViolation("the balances restored to %v add up to %d, want 0", at, total)
-	case accounts > 0:
+	case accounts == 0:
+		r.coverage.Excuse(restoreChecker, "no account yet", 1)
+	default:
 		stats.CheckedRestores++
+		r.coverage.Judge(restoreChecker, 1)
+		if at.Before(r.workloadEnd) {
+			r.coverage.Reach(pathRestoreMidRun, 1)
+		}
 		kind := locks.classify(at)
 		if kind == halfApplied {
 			stats.RestoredHalfApplied++
@@ -75,36 +81,16 @@ func (r *run) restoreCandidates(locks lockHistory) []time.Time {
 	return slices.Concat(byKind[:]...)
 }
 
-// firstExactSecond returns the first candidate to which both buckets can be restored exactly.
+// firstExactSecond returns the first candidate to which both buckets can be restored exactly, or else the
+// first such time after the workload.
 func (r *run) firstExactSecond(candidates []time.Time) (at time.Time, ok bool) {
-	restorable := r.verifyArchive()
 	for _, at = range candidates {
-		ok = true
-		for _, name := range transactions.Buckets {
-			ok = ok && r.canRestoreExactly(name, at, restorable)
-		}
-		if ok || len(r.result.Violations) > 0 {
-			break
+		if next, ok := r.nextExactSecond(transactions.Buckets[:], at); !ok || next.Equal(at) {
+			return at, ok
 		}
 	}
-	return at, ok
-}
-
-func (r *run) canRestoreExactly(bucket string, at time.Time, restorable map[string]archive.Spans) bool {
-	boundary := archive.BoundaryBefore(at)
-	times, overflowed := restorable[bucket]
-	if overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary}) {
-		return false
-	}
-	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at.UnixMilli(), To: "restored-" + bucket}
-	plan, err := retryAdminCall(r, restoreTimeout,
-		func(ctx context.Context, admin pb.ClusterClient) (*pb.RestoreBucketResponse, error) {
-			return admin.RestoreBucket(ctx, req)
-		})
-	if err != nil {
-		r.addViolation("plan the restore of bucket %s at %v: %v", bucket, at, err)
-	}
-	return err == nil && plan.GetExactMs() == 0
+	r.coverage.Reach(pathRestoreMoved, 1)
+	return r.nextExactSecond(transactions.Buckets[:], r.workloadEnd.Truncate(time.Second))
 }
 
 // lockHistory holds the archived states of each item.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/test/check/transactions"
+	"github.com/starling-db/starling/test/history"
 )
 
 // TransactionStats measures the coverage of the transaction workload.
@@ -50,7 +51,7 @@ func (s *TransactionStats) add(o TransactionStats) {
 // openTransactions prepares the transaction workload, on a single group of items.
 func (r *run) openTransactions() (err error) {
 	o := transactions.Options{
-		Dial: r.c.dialClient, Seed: r.plan.Seed,
+		Dial: r.c.dialClient, Seed: r.plan.Seed, Coverage: r.coverage,
 		ThinkTime: (r.plan.Duration - r.plan.ClientPause) / 150, GroupRotationInterval: time.Hour,
 		Trace: func(op string) { r.trace.add(clientHost, "%s", op) },
 	}
@@ -121,16 +122,18 @@ func (r *run) checkTransactions() {
 	defer r.transactions.Close()
 	if r.in.disksLost > (transactions.Replicas-1)/2 {
 		r.result.Stats.Transactions.UncheckedRuns++
+		stats := r.transactions.Stats()
+		r.coverage.Excuse(transactions.Name, history.LostDisk, stats.Committed+stats.Snapshots+stats.SingleItemOps)
+		if r.plan.hasBackups() {
+			r.coverage.Excuse(restoreChecker, history.LostDisk, 1)
+		}
 		return
 	}
 	if r.plan.hasBackups() {
 		r.restoreTransactions() // first, so that its duration overlaps the wait for recovery
 	}
 	r.awaitTransactionRecovery()
-	for _, v := range r.transactions.Check(context.Background()) {
-		r.trace.add(clientHost, "VIOLATION %v", v)
-		r.result.Violations = append(r.result.Violations, v)
-	}
+	r.report(r.transactions.Check(context.Background())...)
 }
 
 // awaitTransactionRecovery waits until no member has a lock or an unfinished record.

@@ -24,12 +24,20 @@ func useTransactions(p *Plan) {
 	}
 }
 
+func newTransactionPlan(seed uint64) *Plan {
+	p := withRepairFlag(NewPlan(seed))
+	useTransactions(p)
+	return p
+}
+
 // TestTransactions runs transactions under the faults and topology changes of each seed, and crashes
 // their coordinators.
 func TestTransactions(t *testing.T) {
 	long.Test(t)
-	all := runSeeds(t, *numSeedsFlag, func(*Plan) bool { return true }, useTransactions)
-	t.Logf("transactions: %+v", all.Transactions)
+	all := runPlans(t, plansOf(*numSeedsFlag, newTransactionPlan))
+	if all.Runs >= minSeedsToPrint {
+		long.Notef("transactions: %+v", all.Transactions)
+	}
 	if all.Transactions.Committed == 0 {
 		t.Error("no transaction committed")
 	}
@@ -74,6 +82,7 @@ func checkTransactionCoverage(t *testing.T, all Stats) {
 			t.Errorf("%s: got %d, want at least %d", what, got, want)
 		}
 	}
+	atLeast("operations judged", all.Coverage.Judged[transactions.Name], 100*runs)
 	atLeast("commits", s.Committed, 30*runs)
 	atLeast("snapshots", s.Snapshots, 30*runs)
 	atLeast("single-item calls", s.SingleItemOps, 30*runs)
@@ -82,7 +91,7 @@ func checkTransactionCoverage(t *testing.T, all Stats) {
 	atLeast("unknown outcomes", s.Unknown, runs)
 	atLeast("checked runs", runs-s.UncheckedRuns, runs*9/10)
 	atLeast("runs that needed recovery", s.RunsNeedingRecovery, runs/4)
-	atLeast("topology changes", all.TopologyChanges, runs/10)
+	atLeast("topology changes", all.Coverage.Reached[pathTopologyChange], runs/10)
 	for _, step := range transactions.Steps {
 		atLeast("crashes after step "+string(step), s.Crashes[step], runs/10)
 	}

@@ -51,7 +51,7 @@ func newScriptedClusterOfSize(
 		Seed: 1, Nodes: nodes, SpareNodes: spare, Partitions: 8, MemTableBytes: 1 << 20,
 		MaxSiblings: 100, Clocks: make([]ClockSkew, nodes+spare), RepairInterval: roundInterval,
 	}
-	c, err := newCluster(p, newTrace())
+	c, err := newCluster(p, newTestTrace(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,13 +83,10 @@ func (r *scriptedCluster) reloadPlacement() {
 	r.must(err)
 }
 
-// shutdown stops the cluster, and logs the trace if the test failed in verbose mode.
+// shutdown stops the cluster.
 func (r *scriptedCluster) shutdown() {
 	r.c.close()
 	time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
-	if r.Failed() && testing.Verbose() {
-		r.Log(r.c.trace.String())
-	}
 }
 
 func (r *scriptedCluster) must(err error) {

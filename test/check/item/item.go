@@ -302,17 +302,17 @@ func (it *Item) ObservedIsDurable(p int) bool {
 	return it.Run.DisksLost == 0 && !(it.Run.Crashes > 0 && (it.hasMemoryWrites || it.Writes[p].Op.MemoryDurability))
 }
 
-// hedgeDelay is the duration after which a single attempt of a write may have reached a second
+// HedgeDelay is the duration after which a single attempt of a write may have reached a second
 // coordinator, which creates another dot. The client may hedge to another node after 100 ms, and
 // does not report the hedge if that node responds. The node that receives the request may do the
 // same after 500 ms. The first coordinator, if it was paused, may still create its version when it
 // resumes.
-const hedgeDelay = 90 * time.Millisecond
+const HedgeDelay = 90 * time.Millisecond
 
 // MayHaveUnknownDot reports whether write p may also exist under a dot that no client saw.
 func (it *Item) MayHaveUnknownDot(p int) bool {
 	op := it.Writes[p].Op
-	return op.Outcome != history.Done || op.Attempts != 1 || op.Repeated || op.End-op.Start >= hedgeDelay
+	return op.Outcome != history.Done || op.Attempts != 1 || op.Repeated || op.End-op.Start >= HedgeDelay
 }
 
 // MayHaveDotAtLeast reports whether write p may have a dot greater than or equal to d.

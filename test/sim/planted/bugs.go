@@ -16,8 +16,8 @@ type Bug struct {
 	Name string
 	// Description states how the database misbehaves when the bug is enabled.
 	Description string
-	// DetectingSeed is set if TestSeeds must detect the bug with its basic plans and without
-	// anti-entropy. This seed is known to detect it, and is tried first to save time.
+	// DetectingSeed is a seed of TestSeeds, with its basic plans and without anti-entropy, that fails with
+	// the bug and passes without it.
 	DetectingSeed uint64
 	// SwarmSeed is like DetectingSeed, but for TestSeeds with its default flags.
 	SwarmSeed uint64
@@ -29,6 +29,8 @@ type Bug struct {
 	ViolatesInvariant bool
 	// DetectingTest names a scripted test that must detect the bug, if any.
 	DetectingTest string
+	// SeedSchedule and TestSchedule are the values of -schedule for the seed and the test. Zero means 1.
+	SeedSchedule, TestSchedule uint64
 }
 
 // seed returns the seed that is known to detect the bug, or 0.
@@ -420,6 +422,10 @@ var singleItemBugs = []Bug{
 	{
 		Name: "restore-ignores-records", DetectingTest: restoreTest,
 		Description: "a restore drops the locks of committed transactions",
+	},
+	{
+		Name: "undo-drops-siblings", SwarmSeed: 10, Checker: "undo",
+		Description: "an undo writes back only one of an item's siblings",
 	},
 	{
 		Name: "restore-ignores-lost-batch", DetectingTest: "TestRestoreShares/LostBatch",

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-var enabled = os.Getenv("STARLING_PLANTED_BUG")
+var enabled = os.Getenv("` + BugVariable + `")
 
 // Is reports whether the named bug is enabled.
 func Is(name string) bool { return enabled == name }
