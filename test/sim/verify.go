@@ -29,6 +29,7 @@ func (r *run) verifyArchive() (restorable map[string]archive.Spans) {
 	}
 	diskFull := r.plan.mayFillDisks()
 	for _, p := range report.Problems {
+		r.trace.add(clientHost, "verify: %s", p.Description)
 		switch {
 		case strings.Contains(p.Description, "has not been taken yet"): // faults can delay full backups
 		case diskFull && strings.Contains(p.Description, overflowMessage):
