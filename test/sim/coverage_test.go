@@ -68,13 +68,14 @@ var swarmMinimums = minimums{
 
 var healingMinimums = minimums{
 	seeds:   100,
-	judged:  map[string]int{healingChecker: 1, livenessChecker: 1},
-	reached: map[string]int{pathHealing: 1},
+	judged:  map[string]int{healingChecker: 75, livenessChecker: 100},
+	reached: map[string]int{pathHealing: 70, pathDiskLost: 25, pathPurge: 500},
 }
 
 var dataTypeMinimums = minimums{
-	seeds:  40,
-	judged: map[string]int{datatypes.CounterName: 1, datatypes.SetName: 1},
+	seeds:   40,
+	judged:  map[string]int{datatypes.CounterName: 55_000, datatypes.SetName: 14_000},
+	reached: map[string]int{pathPurge: 2500},
 }
 
 // withEachFault adds a minimum for each kind of fault.
