@@ -128,7 +128,7 @@ var singleItemBugs = []Bug{
 		Description: "a node's counter writer sends only its last increment",
 	},
 	{
-		Name: "count-rejected-increment", DetectingTest: dataTypesTest,
+		Name: "count-rejected-increment", DetectingTest: dataTypesTest, TestSchedule: 2,
 		Description: "a node's counter writer keeps a rejected increment in its total",
 	},
 	{
@@ -136,7 +136,7 @@ var singleItemBugs = []Bug{
 		Description: "a newer tombstone hides a concurrent add",
 	},
 	{
-		Name: "remove-unobserved", SwarmSeed: 7, DetectingTest: dataTypesTest,
+		Name: "remove-unobserved", SwarmSeed: 7, DetectingTest: dataTypesTest, SeedSchedule: 2,
 		Description: "a remove covers adds that it has not read",
 	},
 	{
@@ -200,11 +200,11 @@ var singleItemBugs = []Bug{
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
-		Name: "keep-actor-over-restart", DetectingSeed: 56,
+		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 12,
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
-		Name: "keep-actor-after-drop", DetectingSeed: 23,
+		Name: "keep-actor-after-drop", DetectingSeed: 23, SeedSchedule: 2,
 		Description: "an item reuses its actor after hinted handoff deleted its record",
 	},
 	{
@@ -264,7 +264,7 @@ var singleItemBugs = []Bug{
 		Description: "a session token does not record writes, which breaks read-your-writes",
 	},
 	{
-		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest,
+		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 2,
 		Description: "a session token does not record reads, which breaks monotonic reads",
 	},
 	{
@@ -272,7 +272,7 @@ var singleItemBugs = []Bug{
 		Description: "a coordinator does not fetch the session's versions, which breaks monotonic writes",
 	},
 	{
-		Name: "clock-ignores-token", SwarmSeed: 7, DetectingTest: guaranteesTest,
+		Name: "clock-ignores-token", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 10,
 		Description: "a write's timestamp may precede the session's reads, which breaks writes-follow-reads",
 	},
 	{
@@ -388,11 +388,11 @@ var singleItemBugs = []Bug{
 		Description: "an owner's Merkle hashes let a handover omit writes that are not on its disk",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 7,
+		Name: "keep-lead", DetectingSeed: 7, SeedSchedule: 2,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
-		Name: "refuse-without-note", DetectingSeed: 8,
+		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 5,
 		Description: "a rejection is not recorded although an earlier attempt may still take effect",
 	},
 	{

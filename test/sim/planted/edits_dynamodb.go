@@ -67,7 +67,7 @@ var dynamoDBBugs = []Bug{
 		Description: "a publisher takes another's batch for its own",
 	},
 	{
-		Name: "stream-late-head", DetectingTest: "TestCompetingPublishers",
+		Name: "stream-late-head", DetectingTest: "TestCompetingPublishers", TestSchedule: 6,
 		Description: "a publisher reads the head after the items",
 	},
 	{
@@ -79,7 +79,7 @@ var dynamoDBBugs = []Bug{
 		Description: "a batch has the records of a partition key item by item",
 	},
 	{
-		Name: "stream-one-query", DetectingTest: "TestOrderOfWritesDuringPass/new_item",
+		Name: "stream-one-query", DetectingTest: "TestOrderOfWritesDuringPass/new_item", TestSchedule: 2,
 		Description: "a record is published before a second query has looked for earlier ones",
 	},
 	{
