@@ -176,6 +176,10 @@ func TestCompetingPublishers(t *testing.T) {
 
 func testCompetingPublishers(c apiCaller, w *streamWorkload, arn string) {
 	w.isEnabled.Store(true)
+	c.intercept(func(_ any, send func() error) error {
+		time.Sleep(rand.N(4 * time.Millisecond)) // otherwise, writes take no fake time and never form a group
+		return send()
+	})
 	unreliable := interceptor(func(_ any, send func() error) error {
 		time.Sleep(rand.N(1 + rand.N(60*time.Millisecond)))
 		switch rand.N(12) {
