@@ -26,22 +26,24 @@ func TestUndoOfItemLockedThroughout(t *testing.T) {
 		transaction.StepAllLocked: {"[x reverted true y reverted true]", "map[x:100]"},
 		transaction.StepCommitted: {"[]", "map[x:70 y:30]"},
 	} {
-		withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
-			b.add("a", "x", 100)
-			finish := b.startStalledTxn(step, b.item("a", "x").Add(-30), b.item("a", "y").Add(30))
-			r := client.UndoRequest{Bucket: "a", From: b.awaitNextSecond(), Apply: true}
-			if next := transaction.StepCommitted; step != next {
-				b.stallAfterStep.Store(&next)
-				b.resume <- struct{}{}
-				time.Sleep(100 * time.Millisecond)
-			}
-			b.must(b.c.Get(b.Context(), "a", client.NewKey("x", ""))) // unlocks only x
-			r.To = b.awaitNextSecond()
-			finish()
-			time.Sleep(10 * time.Second)
-			_, items := b.undo(r)
-			b.checkEqual(items, want.items)
-			b.checkEqual(b.contents("a"), want.contents)
+		t.Run(string(step), func(t *testing.T) {
+			withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
+				b.add("a", "x", 100)
+				finish := b.startStalledTxn(step, b.item("a", "x").Add(-30), b.item("a", "y").Add(30))
+				r := client.UndoRequest{Bucket: "a", From: b.awaitNextSecond(), Apply: true}
+				if next := transaction.StepCommitted; step != next {
+					b.stallAfterStep.Store(&next)
+					b.resume <- struct{}{}
+					time.Sleep(100 * time.Millisecond)
+				}
+				b.must(b.c.Get(b.Context(), "a", client.NewKey("x", ""))) // unlocks only x
+				r.To = b.awaitNextSecond()
+				finish()
+				time.Sleep(10 * time.Second)
+				_, items := b.undo(r)
+				b.checkEqual(items, want.items)
+				b.checkEqual(b.contents("a"), want.contents)
+			})
 		})
 	}
 }

@@ -126,26 +126,28 @@ func TestUndoOfTransactions(t *testing.T) {
 			"[hidden reverted true plain reverted false start reverted true]", "map[end:1 released:1 since:2]",
 		},
 	} {
-		withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
-			b.add("a", "released", 1)
-			finish := b.startStalledTxn(step, b.item("a", "start").Add(1))
-			r := client.UndoRequest{Bucket: "a", From: b.awaitNextSecond(), Apply: true}
-			finish()
-			b.runRejectedTxn("released", "absent")
-			b.add("a", "plain", 1)
-			b.startStalledTxn(step, b.item("a", "hidden").Add(1))()
-			b.add("a", "hidden", 1)
-			finish = b.startStalledTxn(step, b.item("a", "end").Add(1), b.item("a", "since").Add(1))
-			r.To = b.awaitNextSecond()
-			finish()
-			b.add("a", "since", 1)
-			b.runRejectedTxn("plain")
-			time.Sleep(10 * time.Second)
+		t.Run(string(step), func(t *testing.T) {
+			withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
+				b.add("a", "released", 1)
+				finish := b.startStalledTxn(step, b.item("a", "start").Add(1))
+				r := client.UndoRequest{Bucket: "a", From: b.awaitNextSecond(), Apply: true}
+				finish()
+				b.runRejectedTxn("released", "absent")
+				b.add("a", "plain", 1)
+				b.startStalledTxn(step, b.item("a", "hidden").Add(1))()
+				b.add("a", "hidden", 1)
+				finish = b.startStalledTxn(step, b.item("a", "end").Add(1), b.item("a", "since").Add(1))
+				r.To = b.awaitNextSecond()
+				finish()
+				b.add("a", "since", 1)
+				b.runRejectedTxn("plain")
+				time.Sleep(10 * time.Second)
 
-			task, items := b.undo(r)
-			b.checkEqual(items, want.items)
-			b.checkEqual(task.Counter("transactional").Done, fmt.Sprint(len(items)-1))
-			b.checkEqual(b.contents("a"), want.contents)
+				task, items := b.undo(r)
+				b.checkEqual(items, want.items)
+				b.checkEqual(task.Counter("transactional").Done, fmt.Sprint(len(items)-1))
+				b.checkEqual(b.contents("a"), want.contents)
+			})
 		})
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/test/check/ringlog"
 	"github.com/starling-db/starling/test/check/transactions"
 	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/long"
 )
 
 // minimums are the counts below which a seed family has not tested what it claims to. They are about half
@@ -40,6 +41,15 @@ var sampleMinimums = minimums{
 		pathBatchRead: 500, pathBatchWrite: 500, pathGrouped: 1000, pathUngrouped("slow_replica"): 10,
 		pathUngrouped("replica_error"): 10, pathLeafMatch: 5000, pathLeafMismatch: 1000, pathPurge: 500,
 		pathDiscard: 1, pathRestoreMidRun: 2, pathReverted: 20, pathTwoCoordinators: 1,
+	},
+}
+
+// anySwarmMinimums hold for any twelve seeds of TestSeeds, also on the ordinary runtime.
+var anySwarmMinimums = minimums{
+	seeds: numSampleSeeds,
+	reached: map[string]int{
+		pathGrouped: 300, pathUngrouped("slow_replica"): 1, pathUngrouped("replica_error"): 1,
+		pathLeafMatch: 12, pathLeafMismatch: 12,
 	},
 }
 
@@ -90,7 +100,11 @@ func withEachFault(reached map[string]int) map[string]int {
 // check fails the test if a run of consecutive, complete plans falls below the minimums.
 func (m minimums) check(t *testing.T, s Stats) {
 	t.Helper()
-	if s.Runs < m.seeds || *seedStrideFlag != 1 || *faultsFlag != "" || !*repairFlag {
+	if s.Runs < m.seeds {
+		return
+	}
+	if *seedStrideFlag != 1 || *faultsFlag != "" || !*repairFlag || !*swarmFlag {
+		long.Notef("the minimums for %d seeds do not apply with -every, -faults, -repair=false or -swarm=false", m.seeds)
 		return
 	}
 	for _, problem := range m.shortfalls(s) {
@@ -101,7 +115,7 @@ func (m minimums) check(t *testing.T, s Stats) {
 func (m minimums) shortfalls(s Stats) (problems []string) {
 	compare := func(what string, got, want map[string]int) {
 		for _, name := range slices.Sorted(maps.Keys(want)) {
-			if least := want[name] * (s.Runs / m.seeds); got[name] < least {
+			if least := want[name] * s.Runs / m.seeds; got[name] < least {
 				problems = append(problems, fmt.Sprintf("%s %q has a count of %d in %d seeds, want at least %d",
 					what, name, got[name], s.Runs, least))
 			}
@@ -125,7 +139,11 @@ func checkSwarmCoverage(t *testing.T, s Stats) {
 	if s.Runs == numSampleSeeds && *firstSeedFlag == 1 {
 		sampleMinimums.check(t, s)
 	}
+	anySwarmMinimums.check(t, s)
 	swarmMinimums.check(t, s)
+	if reached := s.Coverage.Reached; reached[pathBatchRun] > 0 && min(reached[pathBatchWrite], reached[pathBatchRead]) == 0 {
+		t.Errorf("nodes sent %d WriteBatch and %d ReadDigests requests, want both", reached[pathBatchWrite], reached[pathBatchRead])
+	}
 	for checker := range s.Coverage.Judged {
 		if swarmMinimums.judged[checker] == 0 {
 			t.Errorf("checker %q has no minimum in swarmMinimums", checker)

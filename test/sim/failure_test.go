@@ -55,7 +55,7 @@ func simulate(t *testing.T, p *Plan, faults []int) outcome {
 }
 
 // checkPlan simulates a plan. If that finds violations, it fails the test and shows how to repeat the run.
-func checkPlan(t *testing.T, p *Plan) Stats {
+func checkPlan(t *testing.T, p *Plan) outcome {
 	if *shrinkRunsFlag > 0 && !replay.Enabled() {
 		t.Fatal("-shrink needs runs that replay")
 	}
@@ -66,34 +66,41 @@ func checkPlan(t *testing.T, p *Plan) Stats {
 	}
 	saveTrace(t, fmt.Sprint("seed-", p.Seed), o.Trace)
 	if len(o.Violations) == 0 {
-		return o.Stats
+		return o
 	}
 	t.Logf("seed %d has %d violations, reported by: %s", p.Seed, len(o.Violations), strings.Join(o.checkers(), ", "))
 	if !replay.Enabled() {
 		t.Logf("this run cannot be repeated exactly; to run its plan again: %s", replay.Command(t))
-		return o.Stats
+		return o
 	}
 	t.Logf("to repeat the failure: %s", replay.Command(t))
-	if *shrinkRunsFlag > 0 {
+	if *shrinkRunsFlag > 0 && len(faults) == 0 {
+		t.Log("the plan has no faults to remove")
+	} else if *shrinkRunsFlag > 0 {
 		shrink(t, p, faults, o.Violations[0].Checker)
 	}
-	return o.Stats
+	return o
 }
 
-// shrink logs a smallest set of faults with which the checker still reports a violation.
+// shrink logs a small set of faults with which the checker still reports a violation.
 func shrink(t *testing.T, p *Plan, faults []int, checker string) {
 	needed := Shrink(faults, *shrinkRunsFlag, func(faults []int) bool {
+		t.Logf("trying -faults=%s", formatFaults(faults)) // a panic in this run ends the test
 		return slices.Contains(simulate(t, p, faults).checkers(), checker)
 	})
-	list := "none"
-	if len(needed) > 0 {
-		list = strings.Trim(strings.ReplaceAll(fmt.Sprint(needed), " ", ","), "[]")
-	}
-	t.Logf("checker %s needs %d of the %d faults:", checker, len(needed), len(faults))
+	t.Logf("checker %s still fails with %d of the %d faults:", checker, len(needed), len(faults))
 	for _, i := range needed {
 		t.Logf("  %d: %v", i, p.Faults[i])
 	}
-	t.Logf("to repeat the smaller failure: %s -shrink=0 -faults=%s", replay.Command(t), list)
+	t.Logf("to repeat the smaller failure: %s -shrink=0 -faults=%s", replay.Command(t), formatFaults(needed))
+}
+
+// formatFaults returns the value of -faults that keeps the given faults.
+func formatFaults(indexes []int) string {
+	if len(indexes) == 0 {
+		return "none"
+	}
+	return strings.Trim(strings.ReplaceAll(fmt.Sprint(indexes), " ", ","), "[]")
 }
 
 // selectedFaults returns the indexes of the faults that -faults keeps.
@@ -118,8 +125,11 @@ func selectedFaults(t *testing.T, p *Plan) (indexes []int) {
 
 // newTestTrace returns the trace of a scripted test, which saves it at the end.
 func newTestTrace(t *testing.T) *trace {
+	if *faultsFlag != "" || *shrinkRunsFlag > 0 {
+		t.Fatal("-faults and -shrink need a plan, and this test is scripted")
+	}
 	tr := newTrace()
-	t.Cleanup(func() { saveTrace(t, strings.ReplaceAll(t.Name(), "/", "-"), []byte(tr.String())) })
+	t.Cleanup(func() { saveTrace(t, strings.ReplaceAll(replay.TestName(t), "/", "-"), []byte(tr.String())) })
 	return tr
 }
 

@@ -15,6 +15,10 @@ var bugFlag = flag.String("bug", "", "run the tests with this planted bug")
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	if *numSeedsFlag < 1 || *seedStrideFlag < 1 || *shrinkRunsFlag < 0 {
+		fmt.Fprintln(os.Stderr, "-seeds and -every must be positive, and -shrink must not be negative")
+		os.Exit(2)
+	}
 	if *liveTraceFlag {
 		LiveTraceOutput = os.Stderr
 	}

@@ -12,10 +12,13 @@ import (
 	"github.com/starling-db/starling/test/sim/replay"
 )
 
-// TestSeedsReplay runs three seeds twice. Between them, they have crashes, ring changes, a restore and an undo.
+// TestSeedsReplay runs three seeds twice.
 func TestSeedsReplay(t *testing.T) {
 	long.Test(t)
-	wantEqualTraces(t, []*Plan{NewSwarmPlan(6), NewSwarmPlan(7), NewSwarmPlan(23)}, func() func() { return func() {} })
+	all := wantEqualTraces(t, []*Plan{NewSwarmPlan(7), NewSwarmPlan(10), NewSwarmPlan(23)}, func() func() { return func() {} })
+	if all.Runs == 3 && (all.Coverage.Reached[pathCrash] == 0 || all.Coverage.Judged[undoChecker] == 0) {
+		t.Errorf("choose seeds with a crash and an undo; these have:\n%v", all)
+	}
 }
 
 // TestEachFamilyReplays runs twenty seeds of each family twice, the second time on a busy machine.
@@ -29,39 +32,32 @@ func TestEachFamilyReplays(t *testing.T) {
 	}
 }
 
-// wantEqualTraces runs each plan twice, and compares the traces. disturb lasts for the second runs.
-func wantEqualTraces(t *testing.T, plans []*Plan, disturb func() (stop func())) {
+// wantEqualTraces checks each plan, runs it again, and compares the traces. disturb lasts for the second runs.
+func wantEqualTraces(t *testing.T, plans []*Plan, disturb func() (stop func())) Stats {
 	if !replay.Enabled() {
 		t.Skip("the simulation cannot replay")
 	}
-	first := make([][]byte, len(plans))
-	forEachTrace(t, "first", plans, func(_ *testing.T, i int, trace []byte) { first[i] = trace })
-	if first[len(first)-1] != nil { // not in a child process, which omits the first runs
+	first := make([]outcome, len(plans))
+	forEachPlan(t, "first", plans, func(t *testing.T, i int) { first[i] = checkPlan(t, plans[i]) })
+	all := newStats()
+	for _, o := range first {
+		all.Add(o.Stats)
+	}
+	if all.Runs > 0 { // a child process omits the first runs
 		defer disturb()()
 	}
-	forEachTrace(t, "second", plans, func(t *testing.T, i int, trace []byte) {
-		if first[i] == nil || bytes.Equal(first[i], trace) { // -run may have omitted the first run
-			return
+	forEachPlan(t, "second", plans, func(t *testing.T, i int) {
+		second := simulate(t, plans[i], selectedFaults(t, plans[i]))
+		if first[i].Trace == nil {
+			t.Skip("the first run was omitted or did not finish")
 		}
-		t.Error("two runs wrote different traces")
-		saveTrace(t, fmt.Sprint("seed-", plans[i].Seed, "-first"), first[i])
-		saveTrace(t, fmt.Sprint("seed-", plans[i].Seed, "-second"), trace)
-	})
-}
-
-func forEachTrace(t *testing.T, name string, plans []*Plan, visit func(t *testing.T, i int, trace []byte)) {
-	t.Run(name, func(t *testing.T) {
-		for i, p := range plans {
-			t.Run(fmt.Sprint(p.Seed), func(t *testing.T) {
-				t.Parallel()
-				o := simulate(t, p, selectedFaults(t, p))
-				if o.Stats.Coverage.Reached[pathOutcome("done")]+o.Stats.Transactions.Committed == 0 {
-					t.Fatalf("no operation succeeded: %v", o.Violations)
-				}
-				visit(t, i, o.Trace)
-			})
+		if !bytes.Equal(first[i].Trace, second.Trace) {
+			t.Error("two runs wrote different traces")
+			saveTrace(t, fmt.Sprint("seed-", plans[i].Seed, "-first"), first[i].Trace)
+			saveTrace(t, fmt.Sprint("seed-", plans[i].Seed, "-second"), second.Trace)
 		}
 	})
+	return all
 }
 
 // occupyEachCore runs a busy loop on each core of the parent process.

@@ -142,16 +142,9 @@ const noExactTime history.Excuse = "no exact time"
 func (r *run) nextExactSecond(buckets []string, at time.Time) (_ time.Time, ok bool) {
 	limit := time.Now().Add(archiveTimeout)
 	for !at.After(limit) && r.awaitArchived(at, time.Until(at)+idleUploadInterval+archiveTimeout) {
-		next := at
-		for _, bucket := range buckets {
-			var err error
-			if next, err = r.planRestore(bucket, at); err != nil {
-				r.addViolation("plan the restore of bucket %s at %v: %v", bucket, at, err)
-				return at, false
-			}
-			if next.After(at) {
-				break
-			}
+		next, ok := r.planRestores(buckets, at)
+		if !ok {
+			break
 		}
 		if next.Equal(at) {
 			return at, true
@@ -161,21 +154,35 @@ func (r *run) nextExactSecond(buckets []string, at time.Time) (_ time.Time, ok b
 	return at, false
 }
 
-// planRestore returns at if a bucket can be restored to that time exactly, and otherwise the next second
-// to try.
+// planRestores returns at if all the buckets can be restored to that time exactly, and otherwise the next
+// second to try.
+func (r *run) planRestores(buckets []string, at time.Time) (next time.Time, ok bool) {
+	for _, bucket := range buckets {
+		next, err := r.planRestore(bucket, at)
+		if err != nil {
+			r.addViolation("plan the restore of bucket %s at %v: %v", bucket, at, err)
+		}
+		if err != nil || next.After(at) {
+			return next, err == nil
+		}
+	}
+	return at, true
+}
+
 func (r *run) planRestore(bucket string, at time.Time) (time.Time, error) {
 	// If a node's backup spool overflowed, a restore may be rejected, but only at the times that
-	// verification has reported.
+	// verification has reported. One that is accepted must be correct.
 	boundary := archive.BoundaryBefore(at)
-	if times, overflowed := r.restorable[bucket]; overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary}) {
-		return at.Add(time.Second), nil
-	}
+	times, overflowed := r.restorable[bucket]
+	inOverflow := overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary})
 	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at.UnixMilli(), To: "planned-" + bucket}
 	return retryAdminCall(r, restoreTimeout, func(ctx context.Context, admin pb.ClusterClient) (time.Time, error) {
 		plan, err := admin.RestoreBucket(ctx, req)
 		switch {
 		case err != nil && bucket == "default" && strings.Contains(err.Error(), "before the first full backup"):
 			return at.Add(time.Second), nil // only this bucket is older than the archive
+		case err != nil && inOverflow && strings.Contains(err.Error(), overflowMessage):
+			return at.Add(time.Second), nil
 		case plan.GetExactMs() != 0:
 			return time.UnixMilli(max(plan.GetExactMs(), at.UnixMilli()+1) + 999).Truncate(time.Second), nil
 		}

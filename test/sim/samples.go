@@ -3,7 +3,7 @@ package sim
 import (
 	"bytes"
 	"context"
-	"fmt"
+	"errors"
 	"io"
 	"net/http"
 	"runtime"
@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
+	"github.com/starling-db/starling/test/check/resources"
 	"github.com/starling-db/starling/test/history"
 )
 
@@ -27,6 +28,8 @@ const (
 	// maxMetricsBytes limits the size of a metrics response in bytes.
 	maxMetricsBytes = 1 << 20
 )
+
+var errNoMetrics = errors.New("does not export in-flight request metrics")
 
 // sampleLoop samples resource usage periodically until ctx is done.
 func (r *run) sampleLoop(ctx context.Context) {
@@ -53,8 +56,13 @@ func (r *run) sampleNodes(ctx context.Context) {
 		if r.c.runningNode(i) == nil {
 			continue
 		}
-		if s, err := r.sampleNode(ctx, i); err == nil {
+		switch s, err := r.sampleNode(ctx, i); {
+		case err == nil:
 			r.samples = append(r.samples, s)
+		case errors.Is(err, errNoMetrics):
+			r.addViolation("%s %v", nodeName(i), err)
+		default:
+			r.coverage.Excuse(resources.Name, "node did not respond", 1)
 		}
 	}
 }
@@ -74,6 +82,9 @@ func (r *run) sampleNode(ctx context.Context, i int) (history.Sample, error) {
 		return s, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode != http.StatusOK {
+		return s, errors.New(resp.Status)
+	}
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(io.LimitReader(resp.Body, maxMetricsBytes))
 	if err != nil {
@@ -92,7 +103,7 @@ func (r *run) sampleNode(ctx context.Context, i int) (history.Sample, error) {
 		r.numPurged[i] = max(r.numPurged[i], int(purged[0].GetCounter().GetValue()))
 	}
 	if families["starling_requests_in_flight"] == nil || families["starling_peer_requests_in_flight"] == nil {
-		return s, fmt.Errorf("%s does not export in-flight request metrics", nodeName(i))
+		return s, errNoMetrics
 	}
 	return s, nil
 }

@@ -24,9 +24,7 @@ func TestSeeds(t *testing.T) {
 		n = min(n, 1)
 	}
 	all := runPlans(t, plansOf(n, planForSeed))
-	if *swarmFlag {
-		checkSwarmCoverage(t, all)
-	}
+	checkSwarmCoverage(t, all)
 }
 
 // planForSeed returns the plan that TestSeeds runs for a seed.
@@ -74,16 +72,11 @@ const minSeedsToPrint = 10
 func runPlans(t *testing.T, plans []*Plan) Stats {
 	all := newStats()
 	var mu sync.Mutex
-	t.Run("seed", func(t *testing.T) {
-		for _, p := range plans {
-			t.Run(fmt.Sprint(p.Seed), func(t *testing.T) {
-				t.Parallel()
-				stats := checkPlan(t, p)
-				mu.Lock()
-				defer mu.Unlock()
-				all.Add(stats)
-			})
-		}
+	forEachPlan(t, "seed", plans, func(t *testing.T, i int) {
+		stats := checkPlan(t, plans[i]).Stats
+		mu.Lock()
+		defer mu.Unlock()
+		all.Add(stats)
 	})
 	if all.Runs >= minSeedsToPrint {
 		long.Notef("%s: %v", t.Name(), all)
@@ -91,4 +84,16 @@ func runPlans(t *testing.T, plans []*Plan) Stats {
 		t.Log(all)
 	}
 	return all
+}
+
+// forEachPlan calls run in a parallel subtest for each plan, and waits for all of them.
+func forEachPlan(t *testing.T, name string, plans []*Plan, run func(t *testing.T, i int)) {
+	t.Run(name, func(t *testing.T) {
+		for i, p := range plans {
+			t.Run(fmt.Sprint(p.Seed), func(t *testing.T) {
+				t.Parallel()
+				run(t, i)
+			})
+		}
+	})
 }

@@ -29,6 +29,7 @@ const (
 // The paths that Stats.Coverage counts, besides the outcomes of operations and the kinds of faults.
 const (
 	pathBatchRead       = "batch: ReadDigests request"
+	pathBatchRun        = "batch: run with batch sessions"
 	pathBatchWrite      = "batch: WriteBatch request"
 	pathClientRead      = "read coordinated by a client"
 	pathCrash           = "node crashed"
@@ -124,8 +125,11 @@ func (r *run) countWorkloadPaths() {
 	c.Reach(pathDiskLost, r.in.disksLost)
 	c.Reach(pathTopologyChange, r.in.numRebalances)
 	c.Reach(pathDeparture, r.in.numDeparted)
-	c.Reach(pathBatchWrite, int(r.c.batches.writes.Load()))
-	c.Reach(pathBatchRead, int(r.c.batches.reads.Load()))
+	if r.plan.hasBatches() {
+		c.Reach(pathBatchRun, 1)
+		c.Reach(pathBatchWrite, int(r.c.batches.writes.Load()))
+		c.Reach(pathBatchRead, int(r.c.batches.reads.Load()))
+	}
 }
 
 // countItemPaths counts the rare histories of single items.

@@ -85,12 +85,12 @@ func (r *run) restoreCandidates(locks lockHistory) []time.Time {
 // first such time after the workload.
 func (r *run) firstExactSecond(candidates []time.Time) (at time.Time, ok bool) {
 	for _, at = range candidates {
-		if next, ok := r.nextExactSecond(transactions.Buckets[:], at); !ok || next.Equal(at) {
+		if next, ok := r.planRestores(transactions.Buckets[:], at); !ok || next.Equal(at) {
 			return at, ok
 		}
 	}
 	r.coverage.Reach(pathRestoreMoved, 1)
-	return r.nextExactSecond(transactions.Buckets[:], r.workloadEnd.Truncate(time.Second))
+	return r.nextExactSecond(transactions.Buckets[:], r.workloadEnd.Truncate(time.Second).Add(time.Second))
 }
 
 // lockHistory holds the archived states of each item.

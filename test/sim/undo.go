@@ -23,12 +23,12 @@ func (r *run) checkUndo() {
 	})
 	excuse := history.NoExcuse
 	switch {
-	case len(r.restored) == 0:
+	case !r.plan.hasBackups() || r.plan.Transactions:
 		return
 	case r.in.disksLost > 0:
 		excuse = history.LostDisk
 	case len(midRun) == 0:
-		excuse = noExactTime
+		excuse = "no restore during the workload"
 	case len(candidates) == 0:
 		excuse = history.MemoryCrash
 	default:

@@ -95,6 +95,9 @@ var repeatPattern = regexp.MustCompile(`to repeat the failure: (.*)`)
 // TestPrintedCommandRepeatsFailure runs the commands that two failing seeds and a failing script print.
 func TestPrintedCommandRepeatsFailure(t *testing.T) {
 	long.Test(t)
+	if *onlyBug != "" {
+		t.Skip("-bug selects one bug")
+	}
 	simBinary.build(t)
 	if simBinary.Unavailable != nil {
 		t.Skipf("the simulation cannot replay: %v", simBinary.Unavailable)
@@ -140,6 +143,9 @@ func readTrace(t *testing.T, output string) []byte {
 // control runs of seeds would not notice that.
 func TestPatchedBuildPurges(t *testing.T) {
 	long.Test(t)
+	if *onlyBug != "" {
+		t.Skip("-bug selects one bug")
+	}
 	simBinary.build(t)
 	if failure := simBinary.runControl(t, Bug{DetectingTest: deletesTest}.testTrials()[0]); failure != "" {
 		t.Errorf("%s fails with no bug enabled:\n%.5000s", deletesTest, failure)

@@ -14,6 +14,7 @@
 package replay
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -23,7 +24,9 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/starling-db/starling/test/sim/overlay"
 	"github.com/starling-db/starling/test/sim/replay/patched"
@@ -68,16 +71,29 @@ func Main(m *testing.M, edit func(moduleRoot string) (overlay.Files, error)) int
 	if *replayFlag && !Enabled() {
 		fmt.Printf("These tests cannot replay, and run on the ordinary runtime: %s\n", unavailable)
 	}
-	for n := uint64(1); ; n++ {
+	return runSchedules(m)
+}
+
+// runSchedules runs the tests once for each schedule, until they fail.
+func runSchedules(m *testing.M) int {
+	start, last := time.Now(), *scheduleFlag+*schedulesFlag-1
+	timeout := flag.Lookup("test.timeout").Value.(flag.Getter).Get().(time.Duration) // each m.Run restarts it
+	for {
 		code := m.Run()
-		if code != 0 && !*replayFlag {
+		switch {
+		case code != 0 && !*replayFlag:
 			fmt.Println("The tests ran on the ordinary runtime. To look for a schedule that repeats a failure, run:")
-			fmt.Printf("  go test %s -run TEST -args -replay -schedules 100\n", packageDir())
+			fmt.Printf("  go test %s -run TEST -args -schedules 100\n", packageDir())
+		case code != 0 && Enabled() && !isChild():
+			fmt.Printf("The tests failed with -schedule=%d.\n", *scheduleFlag)
 		}
-		if code != 0 || n >= *schedulesFlag || isChild() {
+		if code != 0 || *scheduleFlag == last || isChild() {
 			return code
 		}
-		*scheduleFlag++
+		if *scheduleFlag++; timeout > 0 && time.Since(start) > timeout {
+			fmt.Printf("The timeout has passed; continue with -schedule=%d.\n", *scheduleFlag)
+			return 1
+		}
 	}
 }
 
@@ -93,6 +109,8 @@ func resolveFlags(hasEdits bool) error {
 		*replayFlag = needsReplay || !isInstrumented && flagValue("test.short") != "true"
 	}
 	switch {
+	case *schedulesFlag == 0:
+		return errors.New("-schedules must be positive")
 	case isInstrumented && (*replayFlag || hasEdits):
 		return errors.New("replays and planted bugs cannot be combined with -race, -cover or a profile")
 	case needsReplay && !*replayFlag:
@@ -118,7 +136,9 @@ func runRebuilt(edit func(moduleRoot string) (overlay.Files, error)) (code int, 
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	signal.Notify(make(chan os.Signal, 1), os.Interrupt) // Ctrl-C ends the child, and this process cleans up
+	// A signal ends the rebuilt tests, and this process then cleans up.
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGQUIT)
+	defer stop()
 	var b patched.Binary
 	args := os.Args[1:]
 	if *replayFlag {
@@ -130,7 +150,7 @@ func runRebuilt(edit func(moduleRoot string) (overlay.Files, error)) (code int, 
 	if err != nil {
 		return 0, err
 	}
-	cmd := exec.Command(b.Path, args...)
+	cmd := exec.CommandContext(ctx, b.Path, args...)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	err = cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {

@@ -2,6 +2,7 @@ package replay
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -32,6 +33,7 @@ func isChild() bool { return os.Getenv(callVariable) != "" }
 type call[In, Out any] struct {
 	// Name identifies the function that the child must reach first.
 	Name string
+	Test string // the name of the parent's test
 	In   In
 	// The child sets these fields.
 	Out                   Out
@@ -46,7 +48,7 @@ var isolated sync.Map
 // its subtests. As in synctest.Test, a failure ends the test.
 func Isolate(t *testing.T, f func()) {
 	t.Helper()
-	if !isInCall && Enabled() {
+	if servedTest == "" && Enabled() {
 		if _, again := isolated.LoadOrStore(t, true); again {
 			t.Fatal("the test starts a second bubble; use a subtest for each, replay.Isolate or replay.Call")
 		}
@@ -61,19 +63,23 @@ func Call[In, Out any](t *testing.T, in In, f func(*testing.T, In) Out) Out {
 	return run(t, runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name(), in, f)
 }
 
-// isInCall is set in a child process once it has reached its call.
-var isInCall bool
+// servedTest is set in a child process once it has reached its call.
+var servedTest string
+
+// TestName returns the name of the test on whose behalf a bubble runs. That is t, unless a child process has
+// reached its Call in an ancestor of that test.
+func TestName(t *testing.T) string { return cmp.Or(servedTest, t.Name()) }
 
 func run[In, Out any](t *testing.T, name string, in In, f func(*testing.T, In) Out) Out {
 	t.Helper()
-	if !Enabled() || isInCall {
+	if !Enabled() || servedTest != "" {
 		return f(t, in)
 	}
 	if isChild() {
 		serve(t, name, f)
 	}
 	path := filepath.Join(t.TempDir(), "call")
-	c := call[In, Out]{Name: name, In: in}
+	c := call[In, Out]{Name: name, Test: t.Name(), In: in}
 	must(t, save(path, c))
 	log, exit := runChild(t, path)
 	_, _ = t.Output().Write(log) // never fails
@@ -99,12 +105,12 @@ func howToRepeat(t *testing.T) string {
 
 // serve makes the call that the parent process has asked for, and exits.
 func serve[In, Out any](t *testing.T, name string, f func(*testing.T, In) Out) {
-	isInCall = true
 	path := os.Getenv(callVariable)
 	var c call[In, Out]
 	if err := load(path, &c); err != nil || c.Name != name {
 		t.Fatalf("the child process reached %s before %s (%v)", name, c.Name, err)
 	}
+	servedTest = c.Test
 	defer func() { // also after t.FailNow
 		if r := recover(); r != nil {
 			panic(r)
