@@ -67,7 +67,7 @@ var dynamoDBBugs = []Bug{
 		Description: "a publisher takes another's batch for its own",
 	},
 	{
-		Name: "stream-late-head", DetectingTest: "TestCompetingPublishers",
+		Name: "stream-late-head", DetectingTest: "TestCompetingPublishers", TestSchedule: 2,
 		Description: "a publisher reads the head after the items",
 	},
 	{
