@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
+	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/long"
 )
 
@@ -22,11 +22,7 @@ var numRangeSeedsFlag = flag.Int("range-seeds", 5, "how many seeds TestRangeDele
 // Exactly the items outside a range and the later writes must remain. Seeds cycle through the policies.
 func TestRangeDeleteSeeds(t *testing.T) {
 	long.Test(t)
-	for seed := range uint64(*numRangeSeedsFlag) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { runRangeDeletes(t, seed) })
-		})
-	}
+	runScriptedSeeds(t, *numRangeSeedsFlag, "range deletes", 2, runRangeDeletes)
 }
 
 type rangeDeleteRun struct {
@@ -37,7 +33,7 @@ type rangeDeleteRun struct {
 	numItems int
 }
 
-func runRangeDeletes(t *testing.T, seed uint64) {
+func runRangeDeletes(t *testing.T, seed uint64, tally history.Tally) {
 	r := &rangeDeleteRun{rng: rand.New(rand.NewPCG(seed, 0)), numItems: 1200}
 	r.scriptedCluster = newScriptedClusterOfSize(t, 4, 0, nil, func(c *cluster) {
 		for _, m := range c.members {
@@ -57,6 +53,7 @@ func runRangeDeletes(t *testing.T, seed uint64) {
 	for round := range 2 {
 		time.Sleep(15 * time.Second) // lets the cluster recover
 		r.round(fmt.Sprint("p", round))
+		tally.Judge(1)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/history"
 )
 
 // healthyLag is the highest replication lag that a healthy cluster may report.
@@ -26,6 +27,7 @@ type lagCluster struct {
 	regions []string // of each node
 	buckets map[string]*pb.Bucket
 	numKeys atomic.Int64
+	tally   history.Tally // counts the writes that a bound covers, once for each lost region
 
 	ackedMu sync.Mutex
 	acked   []*lagWrite
@@ -184,10 +186,14 @@ func (l *lagCluster) check(lost string) (lag time.Duration, numLost int) {
 	l.ackedMu.Unlock()
 	for _, w := range acked {
 		covered := w.at.Before(bounds[w.bucket])
-		switch {
-		case w.survives[lost]:
-		case l.maySurvive(epoch, w, lost):
-			w.survives[lost] = covered
+		if w.survives[lost] {
+			continue
+		}
+		switch survives, excuse := l.maySurvive(epoch, w, lost); {
+		case survives:
+			if w.survives[lost] = covered; covered {
+				l.tally.Count(excuse, 1)
+			}
 		case covered:
 			l.Fatalf("the loss of %s destroys %s/%s, which was acknowledged %v before the reported bound",
 				lost, w.bucket, w.key.Partition, bounds[w.bucket].Sub(w.at))
@@ -214,17 +220,19 @@ func (l *lagCluster) currentEpoch() *ring.Epoch {
 }
 
 // maySurvive reports whether an owner outside a region has the write, or is down and cannot be read.
-func (l *lagCluster) maySurvive(e *ring.Epoch, w *lagWrite, lost string) bool {
+func (l *lagCluster) maySurvive(e *ring.Epoch, w *lagWrite, lost string) (survives bool, excuse history.Excuse) {
 	group := e.Column(w.key.Bucket, int(l.buckets[w.bucket].GetN()))
 	for i, m := range l.c.members {
 		if l.regions[i] == lost || !e.IsOwner(e.PartitionOf(ring.Token(w.key.Token)), group, m.id) {
 			continue
 		}
-		if l.c.runningNode(i) == nil || l.state(i, w.key).Live() {
-			return true
+		if l.c.runningNode(i) == nil {
+			survives, excuse = true, "owner down"
+		} else if l.state(i, w.key).Live() {
+			return true, history.NoExcuse
 		}
 	}
-	return false
+	return survives, excuse
 }
 
 // watch checks the loss of eu and of us once a second, and returns the highest lag.

@@ -15,10 +15,11 @@ import (
 
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/long"
 )
 
-var lagSeedsFlag = flag.Uint64("lag-seeds", 3, "how many seeds TestReplicationLagSeeds runs")
+var lagSeedsFlag = flag.Int("lag-seeds", 3, "how many seeds TestReplicationLagSeeds runs")
 
 var lagLayouts = [][]string{
 	{"eu", "us", "eu", "us"}, {"eu", "us", "eu", "us", "eu", "us"}, {"eu", "us", "eu", "us", "ap"},
@@ -28,15 +29,10 @@ var lagLayouts = [][]string{
 // older than the reported bound. Each seed must also report a low lag while healthy, and lose writes.
 func TestReplicationLagSeeds(t *testing.T) {
 	long.Test(t)
-	for i := range *lagSeedsFlag {
-		seed := *firstSeedFlag + i
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { runLagSeed(t, seed) })
-		})
-	}
+	runScriptedSeeds(t, *lagSeedsFlag, "replication lag", 100, runLagSeed)
 }
 
-func runLagSeed(t *testing.T, seed uint64) {
+func runLagSeed(t *testing.T, seed uint64, tally history.Tally) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	regions := lagLayouts[seed%uint64(len(lagLayouts))]
 	smallQuota := rng.IntN(4) == 0
@@ -48,6 +44,7 @@ func runLagSeed(t *testing.T, seed uint64) {
 			m.clock.jump(time.Duration(rng.IntN(200)-100) * time.Millisecond)
 		}
 	})
+	l.tally = tally
 	// A crash can destroy an unsynced write without the loss of a region.
 	crashes := rng.IntN(2) == 0
 	kinds := slices.DeleteFunc(slices.Clone(lagWriteKinds), func(k string) bool { return crashes && k == "memory" })

@@ -5,8 +5,12 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
+	"github.com/starling-db/starling/internal/testcluster/bubble"
+	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/sim/replay"
 )
 
 var (
@@ -65,15 +69,36 @@ func runSeeds(t *testing.T, n int, include func(*Plan) bool, change func(*Plan))
 	}))
 }
 
-// minSeedsToPrint is the number of seeds from which runPlans prints their counts even without -v.
+// minSeedsToPrint is the number of seeds from which a test prints their counts even without -v.
 const minSeedsToPrint = 10
 
 // runPlans simulates plans in parallel, and returns the combined statistics.
 func runPlans(t *testing.T, plans []*Plan) Stats {
+	return sumStats(t, plans, func(t *testing.T, p *Plan) Stats { return checkPlan(t, p).Stats })
+}
+
+// runScriptedSeeds runs a script for n seeds. Its checker must judge minJudged cases for each seed.
+func runScriptedSeeds(t *testing.T, n int, checker string, minJudged int, script func(*testing.T, uint64, history.Tally)) {
+	seeds := plansOf(n, func(seed uint64) *Plan { return &Plan{Seed: seed} })
+	all := sumStats(t, seeds, func(t *testing.T, p *Plan) Stats {
+		return replay.Call(t, p.Seed, func(t *testing.T, seed uint64) Stats {
+			s := newStats()
+			bubble.Test(t, func(t *testing.T) {
+				start := time.Now()
+				script(t, seed, s.Coverage.Tally(checker))
+				s.Runs, s.SimulatedTime = 1, time.Since(start)
+			})
+			return s
+		})
+	})
+	minimums{seeds: 1, judged: map[string]int{checker: minJudged}}.check(t, all)
+}
+
+func sumStats(t *testing.T, plans []*Plan, run func(*testing.T, *Plan) Stats) Stats {
 	all := newStats()
 	var mu sync.Mutex
 	forEachPlan(t, "seed", plans, func(t *testing.T, i int) {
-		stats := checkPlan(t, plans[i]).Stats
+		stats := run(t, plans[i])
 		mu.Lock()
 		defer mu.Unlock()
 		all.Add(stats)

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -11,29 +12,28 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/dynamodb"
+	"github.com/starling-db/starling/test/history"
 )
+
+var numSchemaSeedsFlag = flag.Int("schema-seeds", 3, "how many seeds TestTableSchemaChanges runs")
 
 // TestTableSchemaChanges changes the tags, TTL and indexes of one DynamoDB table through all nodes at
 // once, while nodes crash and links fail. Acknowledged changes must last, the nodes must agree, and a
 // failed request must not block later ones.
 func TestTableSchemaChanges(t *testing.T) {
-	seeds, rounds := uint64(3), 8
+	seeds, rounds := *numSchemaSeedsFlag, 8
 	if testing.Short() {
 		seeds, rounds = 1, 2
 	}
-	for i := range seeds {
-		seed := *firstSeedFlag + i
-		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { runSchemaRounds(t, seed, rounds) })
-		})
-	}
+	runScriptedSeeds(t, seeds, "table schema", 50*rounds, func(t *testing.T, seed uint64, tally history.Tally) {
+		runSchemaRounds(t, seed, rounds, tally)
+	})
 }
 
-func runSchemaRounds(t *testing.T, seed uint64, rounds int) {
+func runSchemaRounds(t *testing.T, seed uint64, rounds int, tally history.Tally) {
 	nodes := 5 - 2*int(seed%2)
 	plan := &Plan{
 		Seed: seed, Nodes: nodes, Partitions: 16, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, nodes),
@@ -51,7 +51,7 @@ func runSchemaRounds(t *testing.T, seed uint64, rounds int) {
 	}
 	acknowledged, failed := 0, 0
 	for i := 0; i < rounds && !t.Failed(); i++ {
-		r := &schemaRound{T: t, c: c, table: fmt.Sprint("table", i)}
+		r := &schemaRound{T: t, c: c, table: fmt.Sprint("table", i), tally: tally}
 		r.run(plan.rng("schema", i))
 		acknowledged += len(r.facts)
 		failed += r.numUnavailable
@@ -67,6 +67,7 @@ type schemaRound struct {
 	*testing.T
 	c     *cluster
 	table string
+	tally history.Tally // counts the facts that checkFacts compares
 
 	mu             sync.Mutex
 	facts          []schemaFact
@@ -201,8 +202,13 @@ func (r *schemaRound) checkFacts(i int) string {
 	facts := r.facts
 	r.mu.Unlock()
 	description := r.describe(i)
+	if description == "" {
+		r.tally.Count("node unavailable", len(facts))
+		return ""
+	}
+	r.tally.Judge(len(facts))
 	for _, f := range facts {
-		if description != "" && strings.Contains(description, f.line+"\n") != f.present {
+		if strings.Contains(description, f.line+"\n") != f.present {
 			r.Errorf("%s lost the acknowledged change %+v of %s: %q", nodeName(i), f, r.table, description)
 		}
 	}

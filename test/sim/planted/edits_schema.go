@@ -1,6 +1,6 @@
 package planted
 
-const tableSchemaTest = "TestTableSchemaChanges/seed1"
+const tableSchemaTest = "TestTableSchemaChanges/seed/1"
 
 var schemaBugs = []Bug{
 	{
