@@ -211,7 +211,12 @@ func checkValuesFileOf(t *testing.T, r release.Release) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := renderObjects(t, string(values)), renderObjects(t, ""); !reflect.DeepEqual(got, want) {
+	got, want := renderObjects(t, string(values)), renderObjects(t, "")
+	// This annotation hashes the values themselves, from which Helm removes a key that a file sets to null.
+	for _, objects := range []map[string]any{got, want} {
+		delete(objects["Deployment starling-controller"].(*appsv1.Deployment).Spec.Template.Annotations, "checksum/release")
+	}
+	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got\n%v\nwant\n%v", got, want)
 	}
 }
