@@ -87,8 +87,11 @@ const (
 	// FeatureQuotas allows size quotas for buckets and rate quotas for users.
 	FeatureQuotas = FeatureLossRecords
 
+	// FeatureRetryMarks means that nodes can read states with the marks of retried writes.
+	FeatureRetryMarks uint32 = 13
+
 	// CurrentFeatureLevel is the feature level of this release.
-	CurrentFeatureLevel = FeatureLossRecords
+	CurrentFeatureLevel = FeatureRetryMarks
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.
@@ -162,6 +165,15 @@ func (m *Manager) EnableTokenRevocation(ctx context.Context) error {
 // without their values. After it has succeeded once, older nodes can no longer join.
 func (m *Manager) EnableDiscardedValues(ctx context.Context) error {
 	return m.enableFeature(ctx, FeatureDiscardedValues)
+}
+
+// EnableRetryMarks returns an *UnsupportedFeatureError unless all nodes can read the marks of retried
+// writes. After it has succeeded once, older nodes can no longer join.
+func (m *Manager) EnableRetryMarks(ctx context.Context) error {
+	if m.Snapshot().requiredFeatureLevel >= FeatureRetryMarks {
+		return nil
+	}
+	return m.enableFeature(ctx, FeatureRetryMarks)
 }
 
 // CheckCompatible returns an *UnsupportedFeatureError if node n lacks a feature that the cluster
