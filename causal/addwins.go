@@ -21,12 +21,8 @@ func (s State) addWinsContext(id RequestID) Past {
 		return s.OverwriteContext(id)
 	}
 	values := slices.DeleteFunc(slices.Clone(s.Versions), func(v Version) bool { return v.Tombstone })
-	// A version vector entry covers all earlier dots of its writer, so it cannot skip a value. The
-	// context therefore ends before the first value that must be omitted.
-	if i := slices.IndexFunc(values, func(v Version) bool { return v.RequestID.Millis() > id.Millis() }); i >= 0 {
-		values = values[:max(i, len(values)-maxNewerSiblingsKept)]
-	}
-	return State{Versions: values}.Context()
+	numCovered := max(len(State{Versions: values}.RequestedBy(id).Versions), len(values)-maxNewerSiblingsKept)
+	return State{Versions: values[:numCovered]}.Context()
 }
 
 // forAddWinsTombstones derives a second writer ID from a, to be used for tombstones under the

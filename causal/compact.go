@@ -109,20 +109,22 @@ func (s State) BoundedContext() Past {
 
 // Shortened returns p with only the newest request IDs, which every history keeps. The result covers
 // the same dots, and its [Past.EvictionHorizon] accounts for the removed IDs.
-func (p Past) Shortened() Past {
-	return p.evictRequestIDs(0, func(RequestID) bool { return false })
+func (p Past) Shortened() Past { return p.ShortenedKeeping(nil) }
+
+// ShortenedKeeping is like [Past.Shortened], but also keeps the given IDs. A context must keep those of the
+// versions that were read, or another attempt of their writes could outlive them.
+func (p Past) ShortenedKeeping(ids []RequestID) Past {
+	return p.evictRequestIDs(0, func(id RequestID) bool { return slices.Contains(ids, id) })
 }
 
 // compact limits the size of p, the causal history of a new version. s is the item's state before
 // the write, and h is the new version's timestamp.
 func (p Past) compact(s State, h HLC) Past {
 	p = p.pruneByCheckpoint(s).addCheckpoint(s, h)
-	// p may replace a stored version by request ID alone, without covering its dot. This happens
-	// for expired versions and for duplicates of a retried write. The ID is then the only evidence
-	// that the version was replaced, so it is never evicted.
-	p = p.evictRequestIDs(maxHistoryEntries, func(id RequestID) bool {
-		return slices.ContainsFunc(s.Versions, func(v Version) bool { return v.RequestID == id && !p.Covers(v.Dot) })
-	})
+	// An ID must reach a stored history before it is evicted. Otherwise, a replica that has marked it would
+	// never learn that its write was replaced. The ID may also be the only evidence against a stored version,
+	// such as an expired one, whose dot p does not cover.
+	p = p.evictRequestIDs(maxHistoryEntries, func(id RequestID) bool { return !s.hasReplaced(id) })
 	if p.EvictionHorizon() < retryWindowStart(h) {
 		p = p.withVectorEntry(evictionHorizonActor, 0) // the evicted IDs can no longer be retried
 	}

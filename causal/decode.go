@@ -41,13 +41,14 @@ func DecodePast(b []byte) (p Past, rest []byte, err error) {
 // [AppendState] for a canonical state with at most [MaxVersions] versions.
 func DecodeState(b []byte) (State, error) {
 	d := decoder{errLabel: "state", b: b}
+	marks := d.marks()
 	format := d.byte()
 	if d.err == nil && format != stateFormat && format != stateFormatWithGCThreshold {
-		d.pos = 0
+		d.pos--
 		d.fail(fmt.Sprintf("unsupported format %d (expected %d or %d)",
 			format, stateFormat, stateFormatWithGCThreshold))
 	}
-	s := State{Floor: HLC(d.uvarint())}
+	s := State{Marks: marks, Floor: HLC(d.uvarint())}
 	if format == stateFormatWithGCThreshold {
 		delta := HLC(d.uvarint())
 		if d.err == nil && delta >= s.Floor {
@@ -63,6 +64,29 @@ func DecodeState(b []byte) (State, error) {
 		return State{}, d.err
 	}
 	return s, nil
+}
+
+// TrimMarks returns the encoding of a state without its marks, which is a suffix of encoded. It returns
+// malformed input unchanged.
+func TrimMarks(encoded []byte) []byte {
+	d := decoder{b: encoded}
+	if d.marks(); d.err != nil {
+		return encoded
+	}
+	return encoded[d.pos:]
+}
+
+// marks decodes the marks at the start of a state, if there are any.
+func (d *decoder) marks() []RequestID {
+	if len(d.b) == 0 || d.b[0] != marksFormat {
+		return nil
+	}
+	d.pos++
+	marks := d.requestIDs()
+	if len(marks) == 0 {
+		d.fail("the list of marks is empty")
+	}
+	return marks
 }
 
 // decoder reads b starting at pos. Its error is sticky: after the first failure, all reads return

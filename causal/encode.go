@@ -9,7 +9,8 @@ import (
 // States use the following encoding, with sizes in bytes. Fixed-size integers are big-endian, and
 // counts and lengths are minimal unsigned varints.
 //
-//	state   = format(1) low watermark(varint) [GC threshold delta(varint)] count version*
+//	state   = [marks] format(1) low watermark(varint) [GC threshold delta(varint)] count version*
+//	marks   = 3(1) count request ID(16)*
 //	version = flags(1) dot(16) [request ID(16)] [expiry(8)] [mustTouch(8)] [past] [paxos]
 //	          [transactionMeta] [length value]
 //	past    = count dot(16)* count request ID(16)*
@@ -25,6 +26,7 @@ import (
 const (
 	stateFormat                = 1 // format byte of a state whose tombstone GC threshold is zero
 	stateFormatWithGCThreshold = 2 // format byte of a state that stores a tombstone GC threshold
+	marksFormat                = 3 // format byte of the marks that precede a state
 	dotSize                    = 16
 	requestIDSize              = 16
 	hlcSize                    = 8
@@ -94,6 +96,9 @@ func (p Past) Size() int {
 // Size returns the encoded size of s in bytes.
 func (s State) Size() int {
 	n := 1 + uvarintSize(uint64(s.Floor)) + uvarintSize(uint64(len(s.Versions)))
+	if len(s.Marks) > 0 {
+		n += 1 + uvarintSize(uint64(len(s.Marks))) + requestIDSize*len(s.Marks)
+	}
 	if s.PurgeLevel != 0 {
 		n += uvarintSize(uint64(s.Floor - s.PurgeLevel))
 	}
@@ -140,9 +145,13 @@ func AppendPast(dst []byte, p Past) []byte {
 	for _, d := range p.vector {
 		dst = appendDot(dst, d)
 	}
-	dst = binary.AppendUvarint(dst, uint64(len(p.requestIDs)))
-	for i := range p.requestIDs {
-		dst = append(dst, p.requestIDs[i][:]...)
+	return appendRequestIDs(dst, p.requestIDs)
+}
+
+func appendRequestIDs(dst []byte, ids []RequestID) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(ids)))
+	for i := range ids {
+		dst = append(dst, ids[i][:]...)
 	}
 	return dst
 }
@@ -150,6 +159,9 @@ func AppendPast(dst []byte, p Past) []byte {
 // AppendState appends the encoding of s, which must be canonical, to dst.
 func AppendState(dst []byte, s State) []byte {
 	dst = slices.Grow(dst, s.Size())
+	if len(s.Marks) > 0 {
+		dst = appendRequestIDs(append(dst, marksFormat), s.Marks)
+	}
 	if s.PurgeLevel == 0 {
 		dst = binary.AppendUvarint(append(dst, stateFormat), uint64(s.Floor))
 	} else {
@@ -193,10 +205,7 @@ func appendPaxosMeta(dst []byte, o *PaxosMeta) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(o.FencingToken))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(o.NewestEvictedMillis))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(o.NewestRetriedMillis))
-	dst = binary.AppendUvarint(dst, uint64(len(o.RejectedIDs)))
-	for i := range o.RejectedIDs {
-		dst = append(dst, o.RejectedIDs[i][:]...)
-	}
+	dst = appendRequestIDs(dst, o.RejectedIDs)
 	if o.Transaction != nil {
 		dst = appendTransactionMeta(dst, o.Transaction)
 	}

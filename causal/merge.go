@@ -50,7 +50,8 @@ func (p Policy) String() string {
 // Merge joins two states of one item. The result is canonical (see [State]), and has the higher low
 // watermark and the higher GC threshold. If both states have a version with the same dot, the two
 // copies are combined: their histories are joined, the later TTL update wins (see [Touch]), the
-// value survives unless both have discarded it, and all other fields come from a.
+// value survives unless both have discarded it, and all other fields come from a. The result has the
+// marks of both states.
 //
 // Suppose that state a has a version that state b lacks, and that the version is at or below b's GC
 // threshold. There are two cases, which also apply with a and b swapped:
@@ -74,6 +75,9 @@ func Merge(p Policy, a, b State) State {
 		out.Versions = mergeKeepingHighest(a, b, compareBallots)
 	default:
 		out.Versions = mergeSiblings(a, b)
+		if out.Marks = unionOfIDs(a.Marks, b.Marks); len(out.Marks) > 0 {
+			out.Versions = inheritMarkedIDs(out, a, b)
+		}
 	}
 	if invariants.Enabled {
 		assertCanonical(out.Versions)

@@ -22,6 +22,11 @@ type Write struct {
 	// [Past.EvictionHorizon]. If a request ID were evicted, that coordinator could apply a retry of
 	// the request as a new write.
 	KeepFullHistory bool
+	// Attempt says whether the write needs a [Lookup] before it creates a version. Mint ignores it.
+	Attempt Attempt
+	// UnseenUntilMillis, if not zero, is the wall time after which the write needs a new Lookup, because
+	// another attempt may have overtaken this one. Mint ignores it.
+	UnseenUntilMillis int64
 	// Counter is set for a write to a counter, which requires [WriteCounter] instead of Mint.
 	Counter *CounterWrite
 }
@@ -84,9 +89,8 @@ func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
 }
 
 // maxLWWRequestIDs limits the request IDs in a last-write-wins history, because every copy of the
-// version carries 16 bytes per ID. A retry counts as a new write if the original has been
-// overwritten more often than this.
-const maxLWWRequestIDs = 64
+// version carries 16 bytes per ID.
+const maxLWWRequestIDs = minHistoryRequestIDs
 
 // lwwHistory returns the causal history of a new version under LastWriteWins. The highest dot
 // always wins, so no version vector is needed. The history serves only to recognize a retry of a

@@ -91,13 +91,7 @@ func (p Past) Join(o Past) Past {
 	default:
 		p.vector = normalizePast(slices.Concat(p.vector, o.vector), nil).vector
 	}
-	switch {
-	case requestIDsInclude(p.requestIDs, o.requestIDs):
-	case requestIDsInclude(o.requestIDs, p.requestIDs):
-		p.requestIDs = o.requestIDs
-	default:
-		p.requestIDs = normalizePast(nil, slices.Concat(p.requestIDs, o.requestIDs)).requestIDs
-	}
+	p.requestIDs = unionOfIDs(p.requestIDs, o.requestIDs)
 	return p
 }
 

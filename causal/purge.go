@@ -23,14 +23,16 @@ func PurgeBefore(gcThreshold HLC, offset time.Duration) HLC {
 // Purge garbage-collects the versions of s with timestamps up to cutoff, which must come from
 // [PurgeBefore]. It removes such a version if the version is a tombstone or had expired by
 // gcThreshold. Otherwise it removes only the version's causal history. Purge returns s and false if
-// there is nothing to remove.
+// there is nothing to remove. It also releases the marks up to cutoff.
 //
 // A partly removed history would no longer cover all the replaced versions. Purge therefore removes
 // a history as a whole, once the version that holds it is old enough.
 func Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
+	numMarks := len(s.Marks)
+	s.Marks = marksAfter(s.Marks, cutoff)
 	if cutoff == 0 ||
 		!slices.ContainsFunc(s.Versions, func(v Version) bool { return v.hasGarbage(gcThreshold, cutoff) }) {
-		return s, false
+		return s, len(s.Marks) < numMarks
 	}
 	retained := make([]Version, 0, len(s.Versions))
 	for _, v := range s.Versions {
@@ -83,6 +85,9 @@ func (v *Version) isRemovable(gcThreshold, cutoff HLC) bool {
 // has nothing to purge.
 func (s State) PurgeableAt() HLC {
 	var earliest HLC
+	if len(s.Marks) > 0 {
+		earliest = markTimestamp(s.Marks[0])
+	}
 	for i := range s.Versions {
 		v := &s.Versions[i]
 		at := v.gcTimestamp()

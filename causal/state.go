@@ -63,6 +63,9 @@ func (v *Version) Replaces(o *Version) bool {
 // was never written.
 type State struct {
 	Versions []Version // the item's concurrent versions (siblings)
+	// Marks holds the sorted request IDs of retried writes, which may have several dots. Merges never
+	// evict these IDs from the histories. A state can have marks and no versions.
+	Marks []RequestID
 	// Floor is the low watermark: every write up to this timestamp is in Versions or has been
 	// replaced. Zero guarantees nothing.
 	Floor HLC
@@ -74,7 +77,7 @@ type State struct {
 
 // WithoutWatermarks returns s without its low watermark and GC threshold, which describe a replica
 // rather than the item.
-func (s State) WithoutWatermarks() State { return State{Versions: s.Versions} }
+func (s State) WithoutWatermarks() State { return State{Versions: s.Versions, Marks: s.Marks} }
 
 // WithWatermarksFrom returns s with the low watermark and GC threshold of src.
 func (s State) WithWatermarksFrom(src State) State {
@@ -129,12 +132,7 @@ func (s State) FindRequest(id RequestID) (v *Version, known bool) {
 			return &s.Versions[i], true
 		}
 	}
-	for i := range s.Versions {
-		if s.Versions[i].Past.HasRequestID(id) {
-			return nil, true
-		}
-	}
-	return nil, false
+	return nil, s.hasReplaced(id)
 }
 
 // OverwriteContext returns the context for a write that should replace all versions in s. s is the
@@ -200,12 +198,15 @@ func (d Digest) Salted(replicaID [16]byte) Digest {
 	return d
 }
 
-// Digest returns the murmur3-128 hash of the versions' dots, ballots and TTL updates, or zero if s
-// has no versions. It excludes histories and watermarks, because replicas update those at different
+// HasVersions reports whether d is the digest of a state with versions.
+func (d Digest) HasVersions() bool { return [8]byte(d[:8]) != [8]byte{} }
+
+// Digest returns the murmur3-128 hash of the versions' dots, ballots and TTL updates and of the marks,
+// or zero if s is empty. It excludes histories and watermarks, because replicas update those at different
 // times and would otherwise repair healthy items forever.
 func (s State) Digest() Digest {
 	var d Digest
-	if len(s.Versions) == 0 {
+	if s.IsEmpty() {
 		return d
 	}
 	b := make([]byte, 0, 4*dotSize) // stays on the stack unless there are many siblings
@@ -219,8 +220,16 @@ func (s State) Digest() Digest {
 			b = binary.BigEndian.AppendUint64(b, uint64(v.ExpiresAt))
 		}
 	}
+	for _, id := range s.Marks {
+		// Replicas must also agree on whether the write was replaced, because they inherit that separately.
+		if b = append(append(b, id[:]...), 0); s.hasReplaced(id) {
+			b[len(b)-1] = 1
+		}
+	}
 	h1, h2 := murmur3.Sum128(b)
-	binary.BigEndian.PutUint64(d[:8], h1)
+	if len(s.Versions) > 0 {
+		binary.BigEndian.PutUint64(d[:8], h1)
+	}
 	binary.BigEndian.PutUint64(d[8:], h2)
 	return d
 }

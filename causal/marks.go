@@ -1,0 +1,151 @@
+package causal
+
+import "slices"
+
+// A retry on another coordinator can give one write a second dot. Later histories may cover only one
+// of the dots, so only the request ID shows that the other copy was replaced too. Histories evict IDs by
+// count, which would bring that copy back. A retry therefore marks its ID on a quorum before it creates
+// a version, and a state never loses a marked ID from its histories. See docs/internals/retries.md.
+
+// MaxMarks is the number of marks at which a replica adds no more to an item. A merge never drops a
+// mark, so an item can have this many for each replica that was cut off from the others.
+const MaxMarks = 256
+
+// UsesMarks reports whether retries mark their request IDs under the policy.
+func (p Policy) UsesMarks() bool { return p == Siblings || p == AddWins }
+
+// IsEmpty reports whether s has neither versions nor marks, and therefore needs no record.
+func (s State) IsEmpty() bool { return len(s.Versions) == 0 && len(s.Marks) == 0 }
+
+// IsMarked reports whether s has a mark for id.
+func (s State) IsMarked(id RequestID) bool { return Past{requestIDs: s.Marks}.HasRequestID(id) }
+
+// WithMarks returns s with additional marks, which may be in any order.
+func (s State) WithMarks(ids ...RequestID) State {
+	s.Marks = unionOfIDs(s.Marks, NewPast(nil, ids).requestIDs)
+	return s
+}
+
+// MarksMissingFrom returns the marks of s that sent lacks although it has replaced their writes. A causal
+// context must not be made from sent until a quorum has these marks, because it may evict their IDs.
+func (s State) MarksMissingFrom(sent State) (missing []RequestID) {
+	for _, id := range marksAfter(s.Marks, PurgeBefore(sent.PurgeLevel, 0)) {
+		if !sent.IsMarked(id) && sent.hasReplaced(id) {
+			missing = append(missing, id)
+		}
+	}
+	return missing
+}
+
+// hasReplaced reports whether a causal history in s holds id.
+func (s State) hasReplaced(id RequestID) bool {
+	for i := range s.Versions {
+		if s.Versions[i].Past.HasRequestID(id) {
+			return true
+		}
+	}
+	return false
+}
+
+// markTimestamp returns the purge cutoff from which a mark is released. The GC threshold has then passed
+// the end of the ID's retry window, so every owner has merged every copy of the write.
+func markTimestamp(id RequestID) HLC { return NewHLC(id.Millis()+1, 0) }
+
+// marksAfter returns the marks that a purge up to cutoff keeps.
+func marksAfter(marks []RequestID, cutoff HLC) []RequestID {
+	for i, id := range marks {
+		if markTimestamp(id) > cutoff {
+			return marks[i:]
+		}
+	}
+	return nil
+}
+
+// inheritMarkedIDs completes the merge of a and b, whose surviving versions and marks are in merged. A
+// survivor inherits the marked IDs from the history of each version that it replaces, as if its writer's
+// context had not evicted them. It then replaces the remaining copies of those writes.
+//
+// A separate set of replaced IDs would be simpler, but could drop both of two writes whose attempts have
+// read each other. Here, a version disappears only in favor of one that stays.
+func inheritMarkedIDs(merged, a, b State) []Version {
+	dropped := slices.Concat(droppedVersions(a, merged), droppedVersions(b, merged))
+	survivors := merged.Versions
+	for i := len(survivors) - 1; i >= 0; i-- {
+		heir, inherited := survivors[i], false
+		for heir.inheritFrom(dropped) {
+			inherited = true
+		}
+		if !inherited {
+			continue
+		}
+		before := State{Versions: survivors, Marks: merged.Marks}
+		survivors = slices.Clone(survivors)
+		survivors[i] = heir
+		survivors = slices.DeleteFunc(survivors, func(v Version) bool { return heir.Replaces(&v) })
+		if len(survivors) < len(before.Versions) {
+			dropped = append(dropped, droppedVersions(before, State{Versions: survivors, Marks: merged.Marks})...)
+			i = len(survivors) // start over, because there is more to inherit
+		}
+	}
+	return survivors
+}
+
+// droppedVersion is a version that a merge has dropped, with the marked IDs among its own and its history's.
+type droppedVersion struct {
+	*Version
+	markedIDs []RequestID
+}
+
+// droppedVersions returns the versions of s that merged lacks and that have IDs to pass on.
+func droppedVersions(s, merged State) (out []droppedVersion) {
+	for i := range s.Versions {
+		if v := &s.Versions[i]; !merged.Has(v.Dot) {
+			ids := intersectionOfIDs(v.Past.requestIDs, merged.Marks)
+			if merged.IsMarked(v.RequestID) { // a shortened context may have only the dot
+				ids = unionOfIDs(ids, []RequestID{v.RequestID})
+			}
+			if len(ids) > 0 {
+				out = append(out, droppedVersion{v, ids})
+			}
+		}
+	}
+	return out
+}
+
+// inheritFrom adds the marked IDs of the versions that v replaces to its history, and reports whether
+// any was new.
+func (v *Version) inheritFrom(dropped []droppedVersion) bool {
+	before := len(v.Past.requestIDs)
+	for _, d := range dropped {
+		if v.Replaces(d.Version) {
+			v.Past = v.Past.Join(Past{requestIDs: d.markedIDs}.excluding(v.Dot, v.RequestID))
+		}
+	}
+	return len(v.Past.requestIDs) > before
+}
+
+// unionOfIDs joins two sorted lists. If one includes the other, the result shares its memory.
+func unionOfIDs(a, b []RequestID) []RequestID {
+	switch {
+	case requestIDsInclude(a, b):
+		return a
+	case requestIDsInclude(b, a):
+		return b
+	}
+	return normalizePast(nil, slices.Concat(a, b)).requestIDs
+}
+
+// intersectionOfIDs returns the IDs that are in both sorted lists.
+func intersectionOfIDs(a, b []RequestID) (out []RequestID) {
+	for len(a) > 0 && len(b) > 0 {
+		switch order := a[0].Compare(b[0]); {
+		case order < 0:
+			a = a[1:]
+		case order > 0:
+			b = b[1:]
+		default:
+			out, a, b = append(out, a[0]), a[1:], b[1:]
+		}
+	}
+	return out
+}
