@@ -99,6 +99,9 @@ func decodeRequest(b []byte, loans *Loans) (m *pb.PeerRequest) {
 		in.boolField(4, &read.Rebuilding)
 		readVarintField(&in, 5, &read.MostBytes)
 		in.boolField(6, &read.WantsLeafHash)
+		in.bytesField(7, &read.LookupId)
+		in.boolField(8, &read.DeclaredRetry)
+		readVarintField(&in, 9, &read.Conflict)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, read
 	case r.consumeVoteTag():
@@ -152,6 +155,7 @@ func decodeReply(b []byte) (m *pb.PeerReply) {
 		in.bytesField(2, &alloc.read.Digest)
 		in.boolField(3, &alloc.read.Incomplete)
 		in.bytesField(4, &alloc.read.LeafHash)
+		readVarintField(&in, 5, &alloc.read.Lookup)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, &alloc.read
 	case r.consumeVoteTag():

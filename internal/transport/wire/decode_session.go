@@ -41,6 +41,7 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 		in.bytesField(5, &put.RequestId)
 		put.Options = decodeSlowPath(&in, 6, &alloc.options)
 		put.Ttl = decodeSlowPath(&in, 7, &alloc.ttl)
+		readVarintField(&in, 8, &put.Attempt)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Put = &alloc.m, &alloc.body, put
 	case r.consumeTag(6, wireBytes):

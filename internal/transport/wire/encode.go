@@ -80,6 +80,7 @@ func (w *writer) encodePutRequest(m *pb.PutRequest) {
 		return
 	}
 	w.prependRaw(m.Unknown())
+	w.varintField(8, uint64(m.Attempt))
 	writeNested(w, 7, m.Ttl)
 	writeNested(w, 6, m.Options)
 	w.bytesField(5, m.RequestId)
@@ -164,6 +165,9 @@ func (w *writer) encodePeerRequest(m *pb.PeerRequest) {
 		w.prependHeader(10, end)
 	default:
 		w.prependRaw(read.Unknown())
+		w.varintField(9, uint64(read.Conflict))
+		w.boolField(8, read.DeclaredRetry)
+		w.bytesField(7, read.LookupId)
 		w.boolField(6, read.WantsLeafHash)
 		w.varintField(5, read.MostBytes)
 		w.boolField(4, read.Rebuilding)
@@ -192,7 +196,7 @@ func (w *writer) encodeItemAddress(m *pb.ItemAddress) {
 
 func (w *writer) encodePeerReply(m *pb.PeerReply) {
 	write, read, vote := m.GetWrite(), m.GetRead(), m.GetVote()
-	if m.GetError() != nil || write == nil && read == nil && vote == nil {
+	if m.GetError() != nil || len(write.GetMissingMarks()) > 0 || write == nil && read == nil && vote == nil {
 		w.encodeSlowPath(m)
 		return
 	}
@@ -206,6 +210,7 @@ func (w *writer) encodePeerReply(m *pb.PeerReply) {
 		w.prependHeader(10, end)
 	default:
 		w.prependRaw(read.Unknown())
+		w.varintField(5, uint64(read.Lookup))
 		w.bytesField(4, read.LeafHash)
 		w.boolField(3, read.Incomplete)
 		w.bytesField(2, read.Digest)
