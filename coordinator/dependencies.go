@@ -129,6 +129,7 @@ type Metrics interface {
 	RecordAsyncReadRepair()    // a state was sent to a stale replica after the reply
 	RecordHedgedRead()         // a hedged read was sent
 	RecordFallbackWrite()      // a write was sent to a fallback instead of an owner
+	RecordRefusedRetry()       // the replicas refused the lookup of a retry
 	// RecordLeafHash is called for each Merkle leaf hash that a replica returned instead of a digest.
 	RecordLeafHash(confirmed bool)
 	// RecordWriteGroup is called for each group of single writes, with its number of writes.

@@ -174,6 +174,7 @@ type noopMetrics struct{}
 func (noopMetrics) RecordBlockingReadRepair()   {}
 func (noopMetrics) RecordAsyncReadRepair()      {}
 func (noopMetrics) RecordLeafHash(bool)         {}
+func (noopMetrics) RecordRefusedRetry()         {}
 func (noopMetrics) RecordHedgedRead()           {}
 func (noopMetrics) RecordFallbackWrite()        {}
 func (noopMetrics) RecordWriteGroup(int)        {}

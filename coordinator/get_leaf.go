@@ -30,7 +30,8 @@ type heldLeafHash struct {
 
 // mayUseLeafHashes reports whether the first messages of a read should ask for leaf hashes.
 func (r *inflightGet) mayUseLeafHashes(actions []quorum.Action) bool {
-	if len(actions) < 2 || r.req.Explain || r.req.Policy == causal.Linear || r.pl.layoutOwnerSets != nil {
+	if len(actions) < 2 || r.req.Explain || r.req.lookup != nil || r.req.Policy == causal.Linear ||
+		r.pl.layoutOwnerSets != nil {
 		return false
 	}
 	for _, a := range actions {

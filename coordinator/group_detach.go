@@ -97,6 +97,6 @@ func (g *putGroup) forwardAnswer(m *groupMessage, waiter answerWaiter) {
 	s, settings := m.writes[waiter.position].state, &g.req.settings
 	g.c.replicas.Write(g.msgCtx, m.to, WriteRequest{
 		Item: s.Item, Group: settings.Group, Policy: settings.Policy, State: s.State, Sync: settings.Sync,
-		Epoch: settings.Epoch, NewVersionHLC: s.Version.Dot.HLC,
+		Epoch: settings.Epoch, NewVersionHLC: s.Version.Dot.HLC, WantsMissingMarks: true,
 	}, waiter.done)
 }

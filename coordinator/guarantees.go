@@ -218,6 +218,7 @@ func (c *Coordinator) writeBackOnce(ctx context.Context, req GetRequest, state c
 	}
 	write := WriteRequest{
 		Item: req.Item, Group: pl.group, Policy: req.Policy, State: state, Sync: req.Sync, Epoch: pl.epoch.Number,
+		WantsMissingMarks: req.Strict,
 	}
 	answers, acked := make(chan writeResult, pl.numOwners), make([]bool, pl.numOwners)
 	failed := &QuorumError{Op: "get", Kind: ErrWriteBackFailed}
@@ -258,7 +259,7 @@ func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, don
 		req.W, req.Strict = atLeastMajority(req.W, pl.n), true
 	}
 	var err error
-	if req.sessionVersions, err = c.fetchSessionVersions(ctx, req, pl, token); err != nil {
+	if req.baseState, err = c.fetchSessionVersions(ctx, req, pl, token); err != nil {
 		done(PutResult{}, err)
 		return
 	}

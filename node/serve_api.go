@@ -145,8 +145,8 @@ func (b *APIBackend) ConflictPolicy(ctx context.Context, bucket string) (_ pb.Co
 
 // ShortenContext returns a causal context that replaces the same versions of an item as token does,
 // and is shorter if possible. The result may be token itself.
-func (b *APIBackend) ShortenContext(bucket string, partitionKey, sortKey, token []byte) []byte {
-	return b.node.kv.ShortenContext(bucket, partitionKey, sortKey, token)
+func (b *APIBackend) ShortenContext(bucket string, partitionKey, sortKey, token []byte, keep ...causal.RequestID) []byte {
+	return b.node.kv.ShortenContext(bucket, partitionKey, sortKey, token, keep)
 }
 
 // APIJob is implemented by a handler of the API port that also does background work.

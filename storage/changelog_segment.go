@@ -564,8 +564,7 @@ func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []
 func emitExtraStates(entries []*segmentEntry, emit func(uint64, []byte, []byte) error) error {
 	for _, n := range entries {
 		if n.extraState != nil {
-			if err := emit(binary.BigEndian.Uint64(n.key[1:]), n.key[9:],
-				causal.AppendState(nil, *n.extraState)); err != nil {
+			if err := emitState(n.key, causal.AppendState(nil, *n.extraState), emit); err != nil {
 				return err
 			}
 		}
@@ -589,7 +588,17 @@ func (sl *BackupChangeLog) emitRecord(key, value []byte, emit func(uint64, []byt
 		sl.engine.corruptKeys.add(key)
 		return nil
 	}
-	return emit(binary.BigEndian.Uint64(key[1:]), key[9:], b)
+	return emitState(key, b, emit)
+}
+
+// emitState emits an encoded state without its marks. The histories already hold the marked IDs that a restore
+// needs, and archives stay readable by every release.
+func emitState(key, state []byte, emit func(uint64, []byte, []byte) error) error {
+	unmarked := causal.TrimMarks(state)
+	if len(unmarked) < len(state) && len(unmarked) == (causal.State{}).Size() {
+		return nil // the item has only marks
+	}
+	return emit(binary.BigEndian.Uint64(key[1:]), key[9:], unmarked)
 }
 
 // sortedEntries returns the entries sorted by token and key. The entries of one item stay in

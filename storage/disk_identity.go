@@ -11,7 +11,7 @@ import (
 
 // MaxDirFormat is the newest data directory format that this package supports. Open rejects a
 // directory with a higher format.
-const MaxDirFormat = discardedValueDirFormat
+const MaxDirFormat = retryMarkDirFormat
 
 const (
 	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
@@ -29,6 +29,8 @@ const (
 	extendedIndexDirFormat = overflowHintDirFormat
 	// discardedValueDirFormat adds expired versions without their values. See Purger.Discard.
 	discardedValueDirFormat = 6
+	// retryMarkDirFormat adds the marks of retried writes. See Store.Lookup.
+	retryMarkDirFormat = 7
 )
 
 // Identity identifies the node that owns a data directory.

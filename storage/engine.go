@@ -77,6 +77,8 @@ type engine struct {
 	syncQueue      chan *inFlightCommit
 	syncLoopDone   chan struct{}
 	watchSpaceDone chan struct{}
+
+	requests requestLog // recent request IDs that their items no longer hold
 }
 
 // openEngine locks the directory, opens the database and starts the engine's goroutines. The caller
@@ -285,6 +287,8 @@ func (e *engine) lockStripes(ctx context.Context, indexes ...int) error {
 // as corrupt, so they must refuse the directory instead.
 func (e *engine) upgradeFormatForState(state causal.State) error {
 	switch {
+	case len(state.Marks) > 0:
+		return e.upgradeFormat(retryMarkDirFormat)
 	case state.HasDiscardedValue():
 		return e.upgradeFormat(discardedValueDirFormat)
 	case state.LastTouched() != 0:

@@ -176,7 +176,8 @@ func (e *ItemLimitError) Error() string {
 // history of a frequently overwritten item. The store cannot determine whether such a request was
 // already applied.
 var ErrRequestIDEvicted = fmt.Errorf(
-	"%w: the item has been overwritten too many times, so the node cannot determine whether an earlier attempt took effect",
+	"%w: the item has been overwritten too many times, so the node cannot determine whether an earlier attempt took effect; "+
+		"read the item, and if the write is still needed, send it with a new request ID",
 	ErrRequestIDTooOld)
 
 // RequestIDTooOldError indicates that a request ID is older than the retry window, so the store

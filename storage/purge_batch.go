@@ -48,7 +48,7 @@ func (p *Purger) stagePurge(b *batch, it *itemUpdate, rule purgeRule) error {
 		return nil
 	}
 	it.new.state = remaining
-	remove := len(remaining.Versions) == 0
+	remove := remaining.IsEmpty()
 	if err := p.items.stage(b, it, nil, remove); err != nil {
 		return err
 	}

@@ -43,6 +43,7 @@ func (r *record) purgeDue() (due causal.HLC) {
 	if r.quarantined || len(r.hintTargets) > 0 {
 		return 0
 	}
+	due = causal.State{Marks: r.state.Marks}.PurgeableAt()
 	for i := range r.state.Versions {
 		v := &r.state.Versions[i]
 		largeHistory := hasLargeHistory(v)

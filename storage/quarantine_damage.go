@@ -224,6 +224,7 @@ func (q *Quarantine) applyRepair(m *RepairRequest) (*inFlightCommit, error) {
 		return nil, err
 	}
 	it.new.state, it.new.quarantined = causal.Merge(m.Policy, it.old.state, m.State).WithoutWatermarks(), false
+	q.engine.requests.restart(q.engine.clock.Load()) // the corrupt record had request IDs
 	// Attribute the change to this process, so that continuous backup archives the item. Backups
 	// omitted it while it was quarantined.
 	it.processID = q.engine.processID
@@ -238,7 +239,7 @@ func (q *Quarantine) applyRepair(m *RepairRequest) (*inFlightCommit, error) {
 	if n := len(it.new.state.Versions); n > causal.MaxVersions {
 		return nil, &ItemLimitError{LimitName: "siblings", Value: int64(n), Limit: causal.MaxVersions}
 	}
-	remove := len(it.new.hintTargets) == 0 && (m.DropIfHandedOff || len(it.new.state.Versions) == 0)
+	remove := len(it.new.hintTargets) == 0 && (m.DropIfHandedOff || it.new.state.IsEmpty())
 	if !remove {
 		if err := q.engine.space.admit(ClassRecovery, it.newSize(), 0); err != nil {
 			return nil, err

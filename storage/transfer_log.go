@@ -96,6 +96,7 @@ func decodeTransferKey(key []byte) (Transfer, error) {
 // records follow all earlier merges in the write-ahead log, so if a record survives a crash, the
 // transfer's items do too.
 func (tl *TransferLog) MarkComplete(ctx context.Context, completed ...CompletedTransfer) error {
+	tl.engine.requests.restart(tl.engine.clock.Load())
 	return tl.engine.commitMeta(ctx, true, func(b *batch) error {
 		for _, c := range completed {
 			if err := c.Validate(); err != nil {

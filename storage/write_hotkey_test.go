@@ -28,7 +28,7 @@ func TestEvictedRequestID(t *testing.T) {
 		t.Fatal("the item has not evicted the first request id")
 	}
 
-	// As the item's only coordinator, the store can distinguish a retry from a delayed first
+	// The store has received every write, so it can distinguish a retry from a delayed first
 	// attempt.
 	if r := s.put(t, k, applied); !r.AlreadyApplied {
 		t.Error("a retry created a second version")
@@ -50,12 +50,17 @@ func TestEvictedRequestID(t *testing.T) {
 		}
 	}
 	s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "foreign")})
-	wantEvicted(s, other, "after a write of another coordinator")
+	if r := s.put(t, k, other); r.AlreadyApplied {
+		t.Error("a first attempt was taken for a retry after a write of another coordinator")
+	}
+	missed := openTestStore(t, vfs.NewMem())
+	missed.time.ms.Store(s.time.ms.Load())
+	missed.merge(t, MergeRequest{Key: k, State: s.get(t, k)})
+	wantEvicted(missed, applied, "on a replica that has received only the last write")
 
 	now := s.time.ms.Load()
 	mustClose(t, s)
-	s = openTestStore(t, fs)
-	s.time.ms.Store(now)
+	s = openTestStoreAt(t, fs, now)
 	wantEvicted(s, applied, "after a restart")
 	s.overwrite(t, k, "again")
 	wantEvicted(s, applied, "after a restart and a write")
@@ -70,25 +75,28 @@ func TestEvictedRequestID(t *testing.T) {
 
 func TestRequestLogIsBounded(t *testing.T) {
 	s, k := openTestStore(t, vfs.NewMem()), testKey("hot", "")
+	first, log := s.newWrite("first"), &s.engine.requests
+	s.put(t, k, first)
 	s.evictRequestIDs(t, k)
-	state := s.get(t, k)
-	v := state.Versions[0]
-	first := causal.Write{RequestID: v.Past.Replaced()[0]}
-	for i := range maxLoggedRequests {
-		v.RequestID[13], v.RequestID[14], v.RequestID[15] = byte(i>>16), byte(i>>8), byte(i)
-		s.requests.add(state, &v)
-	}
-	if n := len(s.requests.queue); n != maxLoggedRequests {
-		t.Errorf("the log has %d entries, want %d", n, maxLoggedRequests)
+	later := s.newWrite("later").RequestID
+	for i := range loggedItem(maxLoggedRequests) {
+		log.addLocked(i.request(later))
+		log.addGapLocked(i, 1)
 	}
 	s.evictRequestIDs(t, k)
-	if got := s.requests.lookup(s.get(t, k), v.Dot.Actor, &first); got != causal.RequestEvicted {
-		t.Errorf("lookup of an evicted request = %v, want RequestEvicted", got)
+	if len(log.queue) != maxLoggedRequests || len(log.ids) != maxLoggedRequests {
+		t.Errorf("the log has %d entries and %d IDs, want %d", len(log.queue), len(log.ids), maxLoggedRequests)
+	}
+	if len(log.gaps) > maxLoggedGaps {
+		t.Errorf("the log has %d gaps, want at most %d", len(log.gaps), maxLoggedGaps)
+	}
+	if _, _, err := s.Put(t.Context(), PutRequest{Key: k, Write: first}); !errors.Is(err, ErrRequestIDEvicted) {
+		t.Errorf("the retry of a write that has left the log: got %v, want ErrRequestIDEvicted", err)
 	}
 	s.time.advance(2 * causal.RetryWindow)
-	s.overwrite(t, testKey("other", ""), "v")
-	if len(s.requests.queue) > 0 || len(s.requests.items) > 0 {
-		t.Errorf("%d entries of %d items outlive the retry window", len(s.requests.queue), len(s.requests.items))
+	s.evictRequestIDs(t, k)
+	if len(log.ids) > 200 {
+		t.Errorf("the log has %d entries, although only 200 writes can be retried", len(log.ids))
 	}
 }
 

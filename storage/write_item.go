@@ -250,10 +250,11 @@ func (it *itemUpdate) hintValue(key []byte, t hintTarget, s causal.State) []byte
 	return appendHintValue(nil, key, t.kind, t.epoch, hintQuotaBytes(t.kind, it.dbKey, s.Size()))
 }
 
-// sameState reports whether a and b share the same Versions slice. This is a cheap test for a merge
+// sameState reports whether a and b share the same Versions slice and have the same marks.
+// This is a cheap test for a merge
 // that changed nothing, because causal.Merge then returns its input.
 func sameState(a, b causal.State) bool {
-	if len(a.Versions) != len(b.Versions) {
+	if len(a.Versions) != len(b.Versions) || !slices.Equal(a.Marks, b.Marks) {
 		return false
 	}
 	return len(a.Versions) == 0 || &a.Versions[0] == &b.Versions[0]

@@ -46,6 +46,8 @@ type MergeRequest struct {
 	FromClientBatch bool
 	// FromHint is set if hinted handoff delivered State. It affects only the ConflictLog.
 	FromHint bool
+	// MissingMarks is an output that a successful merge sets. See causal.State.MarksMissingFrom.
+	MissingMarks []causal.RequestID
 	// IsSoleVersion is an output that a successful merge sets. It is true if State has exactly one
 	// version, the local record now holds only that version, and the record is not quarantined.
 	IsSoleVersion bool
@@ -254,6 +256,7 @@ func (s *Store) merge(
 	}
 	m.IsSoleVersion = !it.old.quarantined && len(merged.Versions) == 1 && len(m.State.Versions) == 1 &&
 		merged.Versions[0].Dot == m.State.Versions[0].Dot
+	m.MissingMarks = merged.MarksMissingFrom(m.State)
 	before := it.new
 	it.new.state = merged
 	if m.Policy == causal.Linear && !it.old.quarantined && !sameState(merged, it.old.state) {
@@ -266,20 +269,20 @@ func (s *Store) merge(
 		changed = changed || !sameState(merged, it.old.state)
 		if !changed {
 			s.recordConflict(&before, m)
-			s.requests.addMerge(m, before.state)
+			s.engine.requests.record(it, m.Policy, before.state, m.State)
 			return it.dirty, nil
 		}
 		err = s.items.admitItem(it, s.classOfMerge(m), b.Len())
 	}
 	if err == nil {
-		err = s.items.stage(b, it, []NodeID{m.FallbackFor}, len(merged.Versions) == 0 && !it.new.quarantined)
+		err = s.items.stage(b, it, []NodeID{m.FallbackFor}, merged.IsEmpty() && !it.new.quarantined)
 	}
 	if err != nil {
 		it.new = before
 		return false, err
 	}
 	s.recordConflict(&before, m)
-	s.requests.addMerge(m, before.state)
+	s.engine.requests.record(it, m.Policy, before.state, m.State)
 	it.dirty = true
 	return true, nil
 }
@@ -330,7 +333,7 @@ func (s *Store) mergeAndPurge(it *itemUpdate, m *MergeRequest) causal.State {
 // addMergeHint adds a hint to the item if this node stores it as a fallback for the owner
 // m.FallbackFor. It reports whether the item's hints changed.
 func (s *Store) addMergeHint(it *itemUpdate, m *MergeRequest) (bool, error) {
-	if m.FallbackFor == (NodeID{}) || len(it.new.state.Versions) == 0 {
+	if m.FallbackFor == (NodeID{}) || it.new.state.IsEmpty() {
 		return false, nil
 	}
 	clock := s.engine.clock.Load()

@@ -38,6 +38,9 @@ func (s *Store) predecessorHashes(it *itemUpdate, p *PutRequest) []byte {
 	if stored := (record{state: it.old.state}); stored.purgeDue() != 0 {
 		return nil // replicas need the old record to find its entry in the purge queue
 	}
+	if hasEvictions(p.Policy, it.new.state) {
+		return nil // replicas need the old record to log the request IDs that the write evicts
+	}
 	leaf := s.engine.merkleLeaves.get(leafIDForItem(it.dbKey))
 	hashes := append(merkle.AppendHashes(make([]byte, 0, predecessorHashesSize), leaf.Hash), it.oldDigest[:]...)
 	return binary.BigEndian.AppendUint32(hashes, uint32(it.old.logicalBytes(it.dbKey)))

@@ -95,7 +95,7 @@ func TestPredecessorsDoNotChangeResults(t *testing.T) {
 	inferred := 0
 	for step := range 2000 {
 		for _, c := range coordinators {
-			c.time.advance(time.Millisecond)
+			c.time.advance(450 * time.Millisecond) // the writes of a hot item have no predecessors
 		}
 		k := keyInSameLeaf("p", rng.IntN(3))
 		m := coordinators[rng.IntN(2)].coordinatePut(t, k, causal.LastWriteWins, fmt.Sprint(step))

@@ -23,6 +23,10 @@ type PutRequest struct {
 	// such as the earlier writes that a client's session guarantees require. It must be nil for a
 	// touch and in a batch.
 	BaseState *causal.State
+	// Lookup is the replicas' answer about the request ID, if they were asked. Their states must be in BaseState.
+	Lookup causal.Lookup
+	// MayMark lets a new version mark its request ID. See LookupRequest.MayMark.
+	MayMark bool
 	// ReplicaMayBeStale is set if this node may have missed deletes that the owners have purged. A
 	// write to a counter, or a put that keeps the expiration time, can then fail with ErrStaleReplica.
 	ReplicaMayBeStale bool
@@ -89,7 +93,7 @@ type PutResult struct {
 // Put creates no version for a request ID that the item has already seen. Put has no effect if it
 // fails with ErrRequestIDTooOld or *causal.OffsetError (the request ID's time is out of bounds),
 // *causal.BoundError (the clock has reached the limit set by SetHLCBound), *ItemLimitError,
-// *HintQuotaError, ErrMustShrink, ErrMustNotGrow or *DiskFullError.
+// causal.ErrLookupNeeded, *HintQuotaError, ErrMustShrink, ErrMustNotGrow or *DiskFullError.
 func (s *Store) Put(ctx context.Context, p PutRequest) (PutResult, Commit, error) {
 	result, c, err := s.put(ctx, p)
 	if err == nil && result.syncBeforeReplicating {
@@ -169,21 +173,19 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
-	s.afterPutApplied(&p, before, &result)
+	s.afterPutApplied(it, &p, before, &result)
 	return result, Commit{engine: s.engine, c: c}, nil
 }
 
-// afterPutApplied runs after a put has been applied. It remembers the request ID to detect retries (see
+// afterPutApplied runs after a put has been applied. It logs the request IDs that it evicted (see
 // requestLog), and attaches the replica's watermarks to the result. The argument before is the
 // item's previous state. The caller must still hold the item's latch.
-func (s *Store) afterPutApplied(p *PutRequest, before causal.State, result *PutResult) {
-	switch {
-	case result.AlreadyApplied || p.TTLUpdate.IsTouch():
-	case p.Policy == causal.Siblings:
-		s.requests.add(before, &result.Version)
-	case p.Policy == causal.AddWins:
-		s.requests.addElement(&p.Key, before, result.State)
+func (s *Store) afterPutApplied(it *itemUpdate, p *PutRequest, before causal.State, result *PutResult) {
+	var received causal.State
+	if p.BaseState != nil {
+		received = *p.BaseState
 	}
+	s.engine.requests.record(it, p.Policy, before, received)
 	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).stateForSending())
 }
 
@@ -196,21 +198,15 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 		return s.writeCounter(clock, it, p)
 	}
 	state := s.mergeWithBaseState(it, &p)
+	found := causal.LookupNone
 	switch v, known := state.FindRequest(p.Write.RequestID); {
 	case known && v == nil:
 		return PutResult{State: state, AlreadyApplied: true}, nil
 	case known && v.Dot.HLC > p.TimestampAbove:
 		return PutResult{State: state, Version: *v, AlreadyApplied: true}, nil
-	case !known && p.Policy == causal.AddWins:
-		if s.requests.hasElementRequest(&p.Key, state, p.Write.RequestID) {
-			return PutResult{State: state, AlreadyApplied: true}, nil
-		}
 	case !known:
-		switch s.requests.lookup(state, it.new.actor, &p.Write) {
-		case causal.RequestApplied:
+		if found = s.findUnknownRequest(it, &p, state); found == causal.LookupApplied {
 			return PutResult{State: state, AlreadyApplied: true}, nil
-		case causal.RequestEvicted:
-			return PutResult{}, ErrRequestIDEvicted
 		}
 	}
 	// The low watermark (Floor) asserts that the state reflects every write up to that time.
@@ -223,6 +219,10 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	if err != nil {
 		return PutResult{}, err
 	}
+	if err := p.checkAttempt(clock, found); err != nil {
+		return PutResult{}, err
+	}
+	state = p.withOwnMark(state)
 	if p.TTLUpdate != nil {
 		current := s.mergeReadState(it, p)
 		if err := s.watermarks.checkDerivable(clock, it, &p, current); err != nil {

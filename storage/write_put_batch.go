@@ -207,14 +207,16 @@ func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []
 	results := make([]BatchPutResult, len(puts))
 	for {
 		boundary := s.segments.lastBoundary.Load()
-		previous := -1 // the last put that created a version
+		previous := -1                // the last put that created a version
+		var oldestID causal.RequestID // among the item's puts so far
 		for i, it := range items {
 			if it == nil {
 				continue
 			}
 			if i == 0 || it != items[i-1] {
-				it.new.state = it.old.state
+				it.new.state, oldestID = it.old.state, causal.RequestID{}
 			}
+			chained := it.new.state
 			result, err := s.createVersion(clock, it, puts[i])
 			if _, atBound := errors.AsType[*causal.BoundError](err); atBound {
 				return nil, err
@@ -222,6 +224,14 @@ func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []
 			results[i] = BatchPutResult{}
 			if err != nil || result.AlreadyApplied || it.needsOldValues(result.State) {
 				continue
+			}
+			// Replicas receive only the last state, and must learn the ID of every write that they acknowledge.
+			if _, known := result.State.FindRequest(oldestID); !known && !oldestID.IsZero() {
+				it.new.state = chained
+				continue
+			}
+			if id := puts[i].Write.RequestID; oldestID.IsZero() || id.Compare(oldestID) < 0 {
+				oldestID = id
 			}
 			results[i] = BatchPutResult{PutResult: result, Written: true}
 			if previous >= 0 && items[previous] == it {
@@ -251,7 +261,11 @@ func (s *Store) applyPutBatch(
 	before := make([]causal.State, len(puts))
 	for i, it := range items {
 		r := &results[i]
-		if !r.Written || r.Superseded {
+		if !r.Written {
+			continue
+		}
+		if before[i] = it.old.state; r.Superseded {
+			before[i] = it.new.state // the last put of the item accounts for the change
 			continue
 		}
 		if s.items.admitPut(it, &puts[i], b.Len()) != nil {
@@ -260,7 +274,6 @@ func (s *Store) applyPutBatch(
 			}
 			continue
 		}
-		before[i] = it.old.state
 		if err := s.items.stage(b, it, nil, false); err != nil {
 			return nil, errors.Join(err, b.Close())
 		}
@@ -274,7 +287,7 @@ func (s *Store) applyPutBatch(
 	}
 	for i := range results {
 		if results[i].Written {
-			s.afterPutApplied(&puts[i], before[i], &results[i].PutResult)
+			s.afterPutApplied(items[i], &puts[i], before[i], &results[i].PutResult)
 		}
 	}
 	return c, nil

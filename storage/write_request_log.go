@@ -1,127 +1,166 @@
 package storage
 
 import (
+	"encoding/binary"
+	"hash/maphash"
 	"sync"
 
 	"github.com/starling-db/starling/causal"
 )
 
-// maxLoggedRequests is the maximum number of request IDs in the requestLog. At 4,000 writes per
-// second, that covers about 65 seconds, which is more than causal.RetryWindow.
-const maxLoggedRequests = 1 << 18
+const (
+	// maxLoggedRequests is the maximum number of request IDs in the requestLog. At 4,000 writes per
+	// second, that covers about 65 seconds, which is more than causal.RetryWindow.
+	maxLoggedRequests = 1 << 18
+	// maxLoggedGaps is the maximum number of items with a gap in the requestLog.
+	maxLoggedGaps = 4096
+)
 
-// requestLog remembers, in memory, the request ids that this process applied to hot items. Retries
-// are normally detected from the request IDs in an item's causal history, but a hot item evicts
-// those IDs within milliseconds. Without the log, the store could not distinguish a slightly
-// delayed first attempt from a retry, and would have to reject it.
+// requestLog remembers, in memory, the request IDs that this replica has received and that their items
+// no longer hold. A hot item evicts an ID within milliseconds. Without the log, the replica could not tell
+// whether it has applied a write, and most retries would have to be refused.
 //
-// An item is identified by its record's actor (writer ID), which is generated randomly for each
-// item, or else by elementLogKey. The zero value is ready, and safe for concurrent use.
+// The log also tracks what it lacks, so a restart or an overflow causes refusals and not wrong answers.
+// The zero value is ready, and safe for concurrent use.
 type requestLog struct {
 	mu    sync.Mutex
-	items map[causal.Actor]*itemRequestIDs
+	clock *causal.Clock // set by restart
+	ids   map[loggedRequest]struct{}
 	queue []loggedRequest // in the order of insertion, which is the order of eviction
+	// completeFromMillis is the Unix time before which the IDs of any item may be missing.
+	completeFromMillis int64
+	// gaps holds, for an item whose writes this replica has missed, the time up to which its IDs may be missing.
+	gaps map[loggedItem]int64
 }
 
-// itemRequestIDs holds the request IDs that the requestLog remembers for one item.
-type itemRequestIDs struct {
-	actor causal.Actor // this replica's writer ID for the item, and the key in requestLog.items
-	ids   map[causal.RequestID]struct{}
-	// evictedUpToMillis is the Unix time in milliseconds up to which request IDs may be missing
-	// from ids. Every later request ID that this actor applied is in ids.
-	evictedUpToMillis int64
+// loggedItem is the hash of an item's key.
+type loggedItem uint64
+
+// loggedRequest is a request ID whose random half is combined with its loggedItem.
+type loggedRequest causal.RequestID
+
+var loggedItemSeed = maphash.MakeSeed()
+
+func loggedItemOf(it *itemUpdate) loggedItem {
+	return loggedItem(maphash.Bytes(loggedItemSeed, it.dbKey))
 }
 
-// loggedRequest is an entry in the eviction queue: a request ID and the item that the request
-// wrote.
-type loggedRequest struct {
-	item *itemRequestIDs
-	id   causal.RequestID
+func (item loggedItem) request(id causal.RequestID) loggedRequest {
+	binary.BigEndian.PutUint64(id[8:], binary.BigEndian.Uint64(id[8:])^uint64(item))
+	return loggedRequest(id)
 }
 
-// add records the request ID of the new version v. The argument before is the item's previous
-// state. An item enters the log when its causal history starts to evict request IDs.
-func (l *requestLog) add(before causal.State, v *causal.Version) {
+func (r loggedRequest) millis() int64 { return causal.RequestID(r).Millis() }
+
+// record logs the IDs that an item lost when the state before, merged with received, became it.new. The
+// caller must hold the item's latch.
+func (l *requestLog) record(it *itemUpdate, policy causal.Policy, before, received causal.State) {
+	after := it.new.state
+	if policy != causal.LastWriteWins && (!policy.UsesMarks() || after.EvictionHorizon() == 0) {
+		return
+	}
+	var buf [4]causal.RequestID
+	forgotten := after.AppendForgotten(after.AppendForgotten(buf[:0], before), received)
+	if len(forgotten) == 0 && !hasEvictions(policy, after) {
+		return
+	}
+	item := loggedItemOf(it)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	item := l.items[v.Dot.Actor]
-	if item == nil && v.Past.EvictionHorizon() != 0 {
-		item = l.track(v.Dot.Actor, before)
+	if gap := l.gapLocked(item, policy, before, after); gap > l.gaps[item] {
+		l.addGapLocked(item, gap)
 	}
-	if item != nil {
-		// Log the request IDs of the previous versions too, even those of other writers. The lookup
-		// method normally learns of other writers from the version vector. However, replacing an
-		// expired version can leave no vector entry, so lookup would mistake a retry of that
-		// version's request for a new request. See causal.State.historyReplacingExpired.
-		for i := range before.Versions {
-			l.push(item, before.Versions[i].RequestID)
+	for _, id := range forgotten {
+		l.addLocked(item.request(id))
+	}
+	l.trimLocked(after.MaxHLC().Millis() - causal.RetryWindow.Milliseconds())
+}
+
+func hasEvictions(policy causal.Policy, s causal.State) bool {
+	for i := range s.Versions {
+		if upTo, _ := policy.Evictions(s.Versions[i].Past); upTo != 0 {
+			return true
 		}
-		l.push(item, v.RequestID)
 	}
-	l.trim(v.Dot.HLC.Millis() - causal.RetryWindow.Milliseconds())
+	return false
 }
 
-// track adds an item to the log if necessary, and records all request IDs in its state.
-func (l *requestLog) track(actor causal.Actor, state causal.State) *itemRequestIDs {
-	item := l.items[actor]
-	if item == nil {
-		item = &itemRequestIDs{actor: actor, ids: map[causal.RequestID]struct{}{},
-			evictedUpToMillis: state.EvictionHorizon()}
-		if l.items == nil {
-			l.items = map[causal.Actor]*itemRequestIDs{}
+// gapLocked returns the time up to which the histories in next may have evicted IDs that never reached this
+// replica, or zero. A quorum that overlaps the write's quorum does not need this, because one of its replicas
+// has received the write itself. It protects the writes that were made at weaker levels.
+func (l *requestLog) gapLocked(item loggedItem, policy causal.Policy, stored, next causal.State) (gap int64) {
+	for i := range next.Versions {
+		upTo, oldestKept := policy.Evictions(next.Versions[i].Past)
+		if _, known := stored.FindRequest(oldestKept); upTo > gap && !known && !l.hasLocked(item.request(oldestKept)) {
+			gap = upTo
 		}
-		l.items[actor] = item
 	}
-	for _, id := range state.Context().Replaced() {
-		l.push(item, id)
-	}
-	return item
+	return gap
 }
 
-func (l *requestLog) push(item *itemRequestIDs, id causal.RequestID) {
-	if _, logged := item.ids[id]; !logged {
-		item.ids[id] = struct{}{}
-		l.queue = append(l.queue, loggedRequest{item, id})
+func (l *requestLog) addGapLocked(item loggedItem, upToMillis int64) {
+	if l.gaps == nil || len(l.gaps) == maxLoggedGaps {
+		for _, gap := range l.gaps {
+			l.completeFromMillis = max(l.completeFromMillis, gap+1)
+		}
+		l.gaps = map[loggedItem]int64{}
+	}
+	l.gaps[item] = upToMillis
+}
+
+func (l *requestLog) hasLocked(r loggedRequest) bool {
+	_, logged := l.ids[r]
+	return logged
+}
+
+func (l *requestLog) addLocked(r loggedRequest) {
+	if l.ids == nil {
+		l.ids = map[loggedRequest]struct{}{}
+	}
+	if !l.hasLocked(r) {
+		l.ids[r] = struct{}{}
+		l.queue = append(l.queue, r)
 	}
 }
 
-// trim evicts request IDs from the front of the queue. It stops when the log holds at most
+// trimLocked evicts request IDs from the front of the queue. It stops when the log holds at most
 // maxLoggedRequests and the first ID is no older than oldestRetryableMillis, a Unix time.
-func (l *requestLog) trim(oldestRetryableMillis int64) {
-	for len(l.queue) > maxLoggedRequests || len(l.queue) > 0 && l.queue[0].id.Millis() < oldestRetryableMillis {
-		r := l.queue[0]
-		l.queue[0], l.queue = loggedRequest{}, l.queue[1:]
-		delete(r.item.ids, r.id)
-		r.item.evictedUpToMillis = max(r.item.evictedUpToMillis, r.id.Millis())
-		if len(r.item.ids) == 0 {
-			delete(l.items, r.item.actor)
-		}
+func (l *requestLog) trimLocked(oldestRetryableMillis int64) {
+	for len(l.queue) > maxLoggedRequests || len(l.queue) > 0 && l.queue[0].millis() < oldestRetryableMillis {
+		delete(l.ids, l.queue[0])
+		l.completeFromMillis = max(l.completeFromMillis, l.queue[0].millis()+1)
+		l.queue = l.queue[1:]
 	}
 }
 
-// lookup determines whether the write w was already applied. Call it if w's request ID was not
-// found in the item's state. The result is causal.RequestApplied, causal.RequestUnseen, or
-// causal.RequestEvicted if the outcome is unknown. actor is this replica's writer ID for the item.
-func (l *requestLog) lookup(state causal.State, actor causal.Actor, w *causal.Write) causal.RequestStatus {
-	ms := w.RequestID.Millis()
-	if w.RequestID.IsZero() || ms > max(state.EvictionHorizon(), w.Context.EvictionHorizon()) {
-		return causal.RequestUnseen
+// restart notes that the replica now answers for earlier writes that this process did not receive.
+func (l *requestLog) restart(clock *causal.Clock) {
+	if clock == nil {
+		return // UseClock will call it again
 	}
-	// The log covers only this replica's writes, so check whether another writer could have applied
-	// the request. A version is never older than its request ID. If every other writer's last write
-	// predates the ID, none of them applied it.
-	others := state.Context().Join(w.Context).LatestExcept(actor).Millis()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	item := l.items[actor]
-	if item == nil {
-		return causal.RequestEvicted
+	l.clock, l.completeFromMillis = clock, max(l.completeFromMillis, clock.Peek().Millis())
+}
+
+// lookup reports whether a write has reached this replica. state is the item's stored state or a later one, and
+// must not hold id.
+func (l *requestLog) lookup(it *itemUpdate, policy causal.Policy, state causal.State, id causal.RequestID) causal.Lookup {
+	if !policy.MayHaveForgotten(state, id) {
+		return causal.LookupUnseen
 	}
-	if _, applied := item.ids[w.RequestID]; applied {
-		return causal.RequestApplied
+	item := loggedItemOf(it)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.clock != nil { // the node may have started with a clock that was far ahead
+		l.completeFromMillis = min(l.completeFromMillis, l.clock.Peek().Millis()+1)
 	}
-	if ms <= max(item.evictedUpToMillis, others) {
-		return causal.RequestEvicted
+	switch {
+	case l.hasLocked(item.request(id)) && policy.MayHaveForgotten(it.old.state, id):
+		return causal.LookupApplied
+	case id.Millis() < l.completeFromMillis,
+		id.Millis() <= max(l.gaps[item], l.gapLocked(item, policy, it.old.state, state)):
+		return causal.LookupInconclusive
 	}
-	return causal.RequestUnseen
+	return causal.LookupUnseen
 }

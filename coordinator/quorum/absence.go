@@ -2,7 +2,7 @@ package quorum
 
 import "github.com/starling-db/starling/causal"
 
-// emptyDigest is the digest of a state without versions.
+// emptyDigest is the digest of an empty state.
 var emptyDigest causal.Digest
 
 // MarkStillStreaming marks a replica as an owner that is still receiving its data and may lack any
@@ -33,8 +33,8 @@ func (g *Get) hasUnconfirmedQuorum() bool {
 // future owner may not have received the data yet, and a former owner may not know that the
 // rebalance has ended.
 func (g *Get) isConfirmedBy(selected func(*replicaRead) bool) bool {
-	found := g.anyReplica(func(p *replicaRead) bool { return p.digest != emptyDigest && selected(p) })
-	if found && !g.plan.Composite {
+	found := g.anyReplica(func(p *replicaRead) bool { return p.digest.HasVersions() && selected(p) })
+	if found && !g.plan.Composite || g.plan.TrustsAbsence {
 		return true
 	}
 	best := unconfirmed

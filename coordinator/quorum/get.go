@@ -50,6 +50,8 @@ type GetPlan struct {
 	// counter's total. A fallback or an incomplete owner may hold only the latest parts, so owners
 	// must confirm every result, as they confirm absence.
 	Composite bool
+	// TrustsAbsence lets any R replicas decide that the item is absent.
+	TrustsAbsence bool
 }
 
 // ShouldReject returns the quorum counts and reports whether the get must be rejected because there

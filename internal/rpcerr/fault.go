@@ -132,7 +132,8 @@ func From(err error) *Fault {
 	case errors.Is(err, causal.ErrInvalidContext):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT
 		f.Message = TrimPackagePrefix(err) + "; use a causal context that was returned for this item"
-	case errors.Is(err, storage.ErrRequestIDEvicted):
+	case errors.Is(err, storage.ErrRequestIDEvicted), errors.Is(err, coordinator.ErrRetryUnverifiable),
+		errors.Is(err, coordinator.ErrTooManyRetries):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 		f.Metadata = map[string]string{requestIDEvictedKey: "true"}
 	case errors.Is(err, storage.ErrRequestIDTooOld):

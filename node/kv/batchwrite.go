@@ -34,12 +34,13 @@ func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.Ba
 		return &pb.Forward{Request: &pb.Forward_Put{Put: &pb.PutRequest{
 			Bucket: req.GetBucket(), Key: items[i].GetKey(), Value: items[i].GetValue(), Context: items[i].GetContext(),
 			RequestId: items[i].GetRequestId(), Options: req.GetOptions(), Ttl: items[i].GetTtl(),
+			Attempt: b.attemptOf(items[i]),
 		}}}
 	}
 	order := b.orderPuts(ctx, items, put)
 	for i, item := range items {
 		if b.outcomes[i].isReady() {
-			b.addPut(i, item)
+			b.addPut(ctx, i, item)
 		}
 	}
 	b.run(ctx)
@@ -86,13 +87,13 @@ func (s *Service) deleteBatch(ctx context.Context, req *pb.BatchDeleteRequest) (
 		if len(token) == 0 {
 			token = wildcardContext
 		}
-		b.add(i, item.GetKey(), token, item.GetRequestId(), causal.Write{Tombstone: true})
+		b.add(ctx, i, item, token, causal.Write{Tombstone: true})
 	}
 	b.run(ctx)
 	b.runRemaining(ctx, func(i int) *pb.Forward {
 		return &pb.Forward{Request: &pb.Forward_Delete{Delete: &pb.DeleteRequest{
 			Bucket: req.GetBucket(), Key: items[i].GetKey(), Context: items[i].GetContext(),
-			RequestId: items[i].GetRequestId(), Options: req.GetOptions(),
+			RequestId: items[i].GetRequestId(), Options: req.GetOptions(), Attempt: b.attemptOf(items[i]),
 		}}}
 	})
 	return b.outcomes, nil
@@ -107,7 +108,8 @@ func itemStatus(err error, nodeName func(ring.NodeID) string) *spb.Status {
 // to Coordinator.PutBatch. The other items, and any writes that PutBatch does not complete, take
 // the same path as a single Put or Delete. That path also reports the errors of invalid items.
 type writeBatch struct {
-	s *Service
+	s       *Service
+	arrival time.Time
 	// sharedSettings holds the settings that all items share. It is nil if the request's bucket or options
 	// rule out PutBatch.
 	sharedSettings *write
@@ -141,7 +143,7 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 			"too many items in the batch: %d (maximum %d)", n, maxBatchItems)
 	}
 	b := &writeBatch{
-		s: s, outcomes: make([]writeOutcome, n),
+		s: s, arrival: s.clock.WallTime(), outcomes: make([]writeOutcome, n),
 		writes: make([]coordinator.BatchWrite, 0, n), requestIndexes: make([]int, 0, n),
 	}
 	if n == 0 || o.GetExplain() {
@@ -155,21 +157,32 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 	return b, nil
 }
 
+// batchItem is a put or a delete in a batch request.
+type batchItem interface {
+	GetKey() *pb.ItemKey
+	GetRequestId() []byte
+	GetAttempt() pb.Attempt
+}
+
+func (b *writeBatch) attemptOf(item batchItem) pb.Attempt {
+	return attemptInBatch(item.GetAttempt(), item.GetRequestId(), b.arrival)
+}
+
 // addPut queues the put at index i of the request for PutBatch. It skips a put that is invalid or
 // that keeps the item's current TTL. runRemaining later executes the skipped puts individually.
-func (b *writeBatch) addPut(i int, item *pb.BatchPutItem) {
+func (b *writeBatch) addPut(ctx context.Context, i int, item *pb.BatchPutItem) {
 	if b.sharedSettings == nil || b.s.checkValueSize(len(item.GetValue())) != nil {
 		return
 	}
 	if ttl, keep, err := resolveWriteTTL(b.sharedSettings.bucket, item.GetTtl()); err == nil && !keep {
-		b.add(i, item.GetKey(), item.GetContext(), item.GetRequestId(), causal.Write{Value: item.GetValue(), TTL: ttl})
+		b.add(ctx, i, item, item.GetContext(), causal.Write{Value: item.GetValue(), TTL: ttl})
 	}
 }
 
 // add queues the put or delete at index i of the request for PutBatch. It leaves an invalid write
 // to the single-item path. token is the causal context. content holds the value and TTL, or marks a
 // tombstone.
-func (b *writeBatch) add(i int, key *pb.ItemKey, token, requestID []byte, content causal.Write) {
+func (b *writeBatch) add(ctx context.Context, i int, item batchItem, token []byte, content causal.Write) {
 	if b.sharedSettings == nil {
 		return
 	}
@@ -177,17 +190,23 @@ func (b *writeBatch) add(i int, key *pb.ItemKey, token, requestID []byte, conten
 	if w.KeepFullHistory = b.sharedSettings.KeepFullHistory; wildcard {
 		token = nil
 	}
-	requestID, err := b.s.ensureRequestID(requestID)
+	attempt, err := checkAttempt(b.attemptOf(item), item.GetRequestId())
+	if err != nil {
+		return
+	}
+	requestID, err := b.s.ensureRequestID(item.GetRequestId())
 	if err == nil {
-		w.key, err = ParseItemKey(b.sharedSettings.bucket, key)
+		w.key, err = ParseItemKey(b.sharedSettings.bucket, item.GetKey())
 	}
 	if err != nil || b.s.parseContextAndRequestID(&w, token, requestID) != nil {
 		return
 	}
-	// The read that resolves a wildcard also serves as the lookup of a retry: the write stays in the
-	// batch only if a quorum agrees with the local replica. That read would replace a given context.
-	needsLookup := needsRetryLookup(b.s.cluster, b.s.clock, b.sharedSettings.bucket.Policy, &w.Write)
-	if needsLookup && len(token) > 0 {
+	policy := b.sharedSettings.bucket.Policy
+	b.s.classifyAttempt(ctx, policy, &w.Write, attempt)
+	// Last-write-wins needs no marks, so the read that resolves a wildcard can also serve as the lookup: the write
+	// stays in the batch if a quorum agrees on an older version. That read would replace a given context.
+	needsLookup := w.Attempt != causal.FirstAttempt || w.UnseenUntilMillis != 0 && w.UnseenUntilMillis < b.arrival.UnixMilli()
+	if needsLookup && (len(token) > 0 || policy != causal.LastWriteWins) {
 		return
 	}
 	if wildcard || needsLookup {
@@ -245,6 +264,7 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 	for _, at := range b.overwriteIndexes {
 		req.Items = append(req.Items, b.writes[at].Item)
 	}
+	began := b.s.clock.WallTime()
 	reads := make([]coordinator.GetBatchResult, len(req.Items))
 	if levels, err := b.s.preReadLevels(b.sharedSettings, b.sharedSettings.options); err == nil {
 		req.R = levels[0]
@@ -252,8 +272,11 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 	}
 	unread := make([]bool, len(b.writes))
 	for i, at := range b.overwriteIndexes {
-		w := write{Write: b.writes[at].Write}
+		w := write{bucket: bucket, Write: b.writes[at].Write}
 		w.setOverwriteContext(reads[i].State)
+		if bucket.Policy == causal.LastWriteWins && !bucket.Policy.MayHaveForgotten(reads[i].State, w.RequestID) {
+			w.Attempt, w.UnseenUntilMillis = causal.FirstAttempt, began.Add(maxFreshBatchAge).UnixMilli()
+		}
 		b.writes[at].Write, unread[at] = w.Write, !reads[i].OK
 	}
 	kept := 0

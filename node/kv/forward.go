@@ -61,8 +61,12 @@ type putForwarder struct {
 	sessionToken *sessiontoken.Token // nil without session guarantees; updated when Forward succeeds
 }
 
-func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, _ bool) error {
-	reply, err := f.forwardWithToken(ctx, to, withExplainIfTraced(ctx, f.request), timeout, f.sessionToken)
+func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
+	request := withExplainIfTraced(ctx, f.request)
+	if isRetry {
+		request = asRetry(request)
+	}
+	reply, err := f.forwardWithToken(ctx, to, request, timeout, f.sessionToken)
 	if err != nil {
 		return err
 	}

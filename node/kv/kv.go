@@ -106,8 +106,8 @@ func visibleVersionsAt(s causal.State, now causal.HLC) []*pb.Version {
 }
 
 // ShortenContext returns a context token that replaces the same versions as token, but has fewer
-// request IDs (see [causal.Past.Shortened]). It returns token itself if that is not possible.
-func (s *Service) ShortenContext(bucket string, partitionKey, sortKey, token []byte) []byte {
+// request IDs (see [causal.Past.ShortenedKeeping]). It returns token itself if that is not possible.
+func (s *Service) ShortenContext(bucket string, partitionKey, sortKey, token []byte, keep []causal.RequestID) []byte {
 	b, known := s.clusterMetadata.Snapshot().Bucket(bucket)
 	if !known || !b.Policy.UsesVersionVectors() || !s.canEvictRequestIDs() {
 		return token
@@ -118,7 +118,7 @@ func (s *Service) ShortenContext(bucket string, partitionKey, sortKey, token []b
 	if err != nil { // the bucket was recreated after the read
 		return token
 	}
-	return sealer.Seal(item, past.Shortened())
+	return sealer.Seal(item, past.ShortenedKeeping(keep))
 }
 
 // encodeContextToken returns the causal context of state as an authenticated token for the client.

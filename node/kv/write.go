@@ -58,6 +58,11 @@ func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*p
 func (s *Service) startPutWithToken(
 	ctx context.Context, req *pb.PutRequest, session *sessiontoken.Token, done func(*pb.PutResponse, error),
 ) {
+	var err error
+	if req.Attempt, err = checkAttempt(req.GetAttempt(), req.GetRequestId()); err != nil {
+		done(nil, err)
+		return
+	}
 	if s.isLinearizable(ctx, req.GetBucket()) {
 		s.startLinearizableWrite(ctx, &pb.ChangeRequest{
 			Bucket: req.GetBucket(), Key: req.GetKey(),
@@ -122,7 +127,12 @@ func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.Wr
 // setOverwriteContext sets w's causal context so that w replaces the versions that a read found.
 // state is the result of that read.
 func (w *write) setOverwriteContext(state causal.State) {
-	if _, retry := state.FindRequest(w.RequestID); retry || w.KeepFullHistory {
+	_, retry := state.FindRequest(w.RequestID)
+	if !retry && w.mayMissEarlierAttempt() {
+		// That attempt may have been acknowledged before the later writes began, so they must survive.
+		state = state.RequestedBy(w.RequestID)
+	}
+	if retry || w.KeepFullHistory {
 		w.Context = state.OverwriteContext(w.RequestID)
 	} else {
 		w.Context = state.BoundedContext()
@@ -143,6 +153,11 @@ func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done f
 func (s *Service) startDeleteWithToken(
 	ctx context.Context, req *pb.DeleteRequest, session *sessiontoken.Token, done func(*pb.DeleteResponse, error),
 ) {
+	var err error
+	if req.Attempt, err = checkAttempt(req.GetAttempt(), req.GetRequestId()); err != nil {
+		done(nil, err)
+		return
+	}
 	if s.isLinearizable(ctx, req.GetBucket()) {
 		s.startLinearizableWrite(ctx, &pb.ChangeRequest{
 			Bucket: req.GetBucket(), Key: req.GetKey(), Action: &pb.ChangeRequest_Delete{Delete: true},
@@ -233,6 +248,7 @@ func (s *Service) parsePut(ctx context.Context, req *pb.PutRequest, session *ses
 		return nil, err
 	}
 	w.Value = req.GetValue()
+	s.classifyAttempt(ctx, w.bucket.Policy, &w.Write, req.GetAttempt())
 	keep := false
 	if w.TTL, keep, err = resolveWriteTTL(w.bucket, req.GetTtl()); keep {
 		w.ttlUpdate = &causal.TTLUpdate{}
@@ -276,6 +292,7 @@ func (s *Service) parseDelete(ctx context.Context, req *pb.DeleteRequest, sessio
 		return nil, err
 	}
 	w.Tombstone = true
+	s.classifyAttempt(ctx, w.bucket.Policy, &w.Write, req.GetAttempt())
 	return w, w.prepareCounterReset(req.GetContext())
 }
 
@@ -400,8 +417,6 @@ func (s *Service) putRequest(w *write) coordinator.PutRequest {
 	}
 	if w.ttlUpdate != nil || w.Counter != nil && w.Counter.Reset {
 		req.PreRead = preReader{s, w}
-	} else if needsRetryLookup(s.cluster, s.clock, w.bucket.Policy, &w.Write) {
-		req.PreRead = retryLookup{preReader{s, w}}
 	}
 	return req
 }

@@ -195,6 +195,10 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 	req.ReleaseBody() // the store keeps no keys or values
 	for i := range merges {
 		pending[i].onlyVersion = pending[i].onlyVersion && merges[i].IsSoleVersion
+		if merges[i].MissingMarks != nil && merges[i].NewWriteTimestamp != 0 {
+			// The coordinator sends a failed write again by itself, and that reply lists the marks.
+			errs[i] = new(coordinator.MissingMarksError)
+		}
 	}
 	commit.OnDone(func(err error) {
 		if err != nil {

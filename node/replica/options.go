@@ -28,6 +28,7 @@ type Options struct {
 	Restores         RestoreTracker
 	ChangeWaiters    ChangeWaiters   // calls that wait for a linearizable item to change
 	WatermarkRounds  WatermarkRounds // schedules anti-entropy passes
+	Features         Features
 	Logger           *slog.Logger
 }
 

@@ -137,8 +137,11 @@ func (s *Service) ServeRelay(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 		Item: w.GetItem(), State: w.GetState(), Conflict: w.GetConflict(),
 		Durability: w.GetDurability(), N: w.GetN(), Fresh: w.GetFresh(), Predecessor: w.GetPredecessor(),
 	}
-	_, err = s.peers.Call(ctx, to, &pb.PeerRequest{
+	reply, err := s.peers.Call(ctx, to, &pb.PeerRequest{
 		Epoch: request.GetEpoch(), Body: &pb.PeerRequest_Write{Write: write},
 	})
+	if err == nil && decodeMissingMarks(reply) != nil {
+		err = rpcerr.NotReady("the write must be sent directly, because the replica has seen a concurrent retry")
+	}
 	return &pb.PeerReply{Body: &pb.PeerReply_Relay{Relay: &pb.RelayStateReply{}}}, err
 }

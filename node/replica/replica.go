@@ -27,6 +27,7 @@ import (
 type replica struct {
 	self             ring.NodeID
 	cluster          Cluster
+	features         Features
 	store            *storage.Store
 	clock            *causal.Clock
 	clockGuard       *clockguard.Guard // persists the upper bound on the clock's timestamps
@@ -76,6 +77,12 @@ func (r *replica) CreateVersion(
 		put.HintTargets = append(put.HintTargets, storage.NodeID(id))
 	}
 	put.MaySkipHints = len(put.HintTargets) > 0 && r.maySkipHints(put.Key)
+	if put.Lookup = req.Lookup; put.Lookup == causal.LookupUnseen {
+		var err error
+		if put.MayMark, err = r.mayMark(ctx, req.Policy); err != nil {
+			return coordinator.CreatedVersion{}, err
+		}
+	}
 	res, commit, err := r.store.Put(ctx, put)
 	for r.raiseClockBound(ctx, &err) {
 		res, commit, err = r.store.Put(ctx, put)
@@ -103,7 +110,7 @@ func (r *replica) CreateVersion(
 	if err != nil {
 		return coordinator.CreatedVersion{}, err
 	}
-	if res.AlreadyApplied {
+	if res.AlreadyApplied && !req.Write.RequestID.IsZero() {
 		r.metrics.RecordDuplicatePut()
 	}
 	durable := func(_ context.Context, done func(error)) {
@@ -272,6 +279,9 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 					ring.TokenOf(req.Item.Bucket, req.Item.Partition), req.Item.Bucket, req.Group)
 			}
 			out[reqIndex[i]] = rpcerr.ConvertLateWriteError(errs[i])
+			if missing := merges[i].MissingMarks; errs[i] == nil && missing != nil && reqs[reqIndex[i]].WantsMissingMarks {
+				out[reqIndex[i]] = &coordinator.MissingMarksError{Marks: missing}
+			}
 			if errs[i] == nil && reqs[reqIndex[i]].Policy == causal.Linear {
 				r.changeWaiters.OnAccepted(reqs[reqIndex[i]].Item)
 			}

@@ -53,7 +53,7 @@ func New(o Options) *Replicas {
 	local := &replica{
 		self: o.Cluster.Self(), cluster: o.Cluster, store: o.Store, clock: o.Clock, clockGuard: o.ClockGuard,
 		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, streamingTracker: o.StreamingTracker,
-		restores: o.Restores, changeWaiters: o.ChangeWaiters, watermarkRounds: o.WatermarkRounds,
+		restores: o.Restores, changeWaiters: o.ChangeWaiters, watermarkRounds: o.WatermarkRounds, features: o.Features,
 	}
 	return &Replicas{replica: local, gate: o.Gate, relays: newRelayBuffer(), log: o.Logger}
 }
@@ -88,7 +88,11 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 		}
 		req.EncodedState = causal.AppendState(nil, req.State)
 	}
-	p.peers.StartCall(ctx, id, newPeerWriteRequest(&req), func(_ *pb.PeerReply, err error) {
+	wantsMissingMarks := req.WantsMissingMarks
+	p.peers.StartCall(ctx, id, newPeerWriteRequest(&req), func(reply *pb.PeerReply, err error) {
+		if err == nil && wantsMissingMarks {
+			err = decodeMissingMarks(reply)
+		}
 		done(rpcerr.ConvertLateWriteError(err))
 	})
 }
@@ -169,11 +173,14 @@ func (p *Replicas) readReplica(
 	ctx context.Context, id ring.NodeID, req coordinator.ReadRequest,
 	done func(coordinator.ReadReply, error),
 ) {
-	if id == p.self {
+	switch {
+	case id != p.self:
+		p.ReadRemote(ctx, id, req, false, done)
+	case req.Lookup != nil:
+		p.workers.Go(func() { p.readWithLookup(ctx, req, done) })
+	default:
 		p.ReadLocal(req, done)
-		return
 	}
-	p.ReadRemote(ctx, id, req, false, done)
 }
 
 // StoredBytes returns the size of the local replica of an item, or 0 if there is none. Without a memory
@@ -215,10 +222,13 @@ func (p *Replicas) ReadRemote(
 	ctx context.Context, id ring.NodeID, req coordinator.ReadRequest, allowRebuilding bool,
 	done func(coordinator.ReadReply, error),
 ) {
-	p.peers.StartCall(ctx, id, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Read{Read: &pb.ReadState{
+	m := &pb.ReadState{
 		Item: ItemAddress(req.Item), DigestOnly: req.DigestOnly, N: uint32(req.Group),
 		Rebuilding: allowRebuilding, MostBytes: uint64(req.MaxBytes), WantsLeafHash: req.WantsLeafHash,
-	}}}, func(reply *pb.PeerReply, err error) {
+	}
+	encodeLookup(m, req.Lookup)
+	read := &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Read{Read: m}}
+	p.peers.StartCall(ctx, id, read, func(reply *pb.PeerReply, err error) {
 		if err != nil {
 			done(coordinator.ReadReply{}, err)
 			return
@@ -231,6 +241,7 @@ func (p *Replicas) decodeReadReply(
 	id ring.NodeID, req coordinator.ReadRequest, reply *pb.PeerReply,
 ) (coordinator.ReadReply, error) {
 	out := coordinator.ReadReply{StillStreaming: reply.GetRead().GetIncomplete()}
+	out.Lookup = causal.Lookup(reply.GetRead().GetLookup())
 	if req.WantsLeafHash {
 		out.LeafHash = leafhash.FromBytes(reply.GetRead().GetLeafHash())
 	}

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"math"
 	"sync/atomic"
 	"time"
@@ -51,7 +52,9 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 			if writes[i].NewVersionHLC == 0 {
 				s.arrivals.end(writes[i].Item)
 			}
-			switch {
+			switch missing, lacksMarks := errors.AsType[*coordinator.MissingMarksError](err); {
+			case lacksMarks:
+				pending[i].Reply(missingMarksReply(missing))
 			case err != nil:
 				pending[i].Fail(rpcerr.ToPeer(err))
 			case pending[i].Message.GetHandoff() != nil:
@@ -76,6 +79,7 @@ func (s *Service) decodeWrite(m *pb.PeerRequest) (coordinator.WriteRequest, erro
 		out.Group, out.Policy, out.Sync = int(w.GetN()), metadata.PolicyFromProto(w.GetConflict()),
 			w.GetDurability() != pb.Durability_DURABILITY_MEMORY
 		out.NewVersionHLC, out.PredecessorHashes = causal.HLC(w.GetFresh()), w.GetPredecessor()
+		out.WantsMissingMarks = true // the sender decides whether they matter
 		if n := len(w.GetHintFor()); n != 0 && n != len(out.HintFor) {
 			return out, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 				"a node id must be %d bytes, got %d", len(out.HintFor), n)
@@ -139,7 +143,14 @@ func (s *Service) ServeCachedRead(req *transport.Request) bool { return s.read(r
 func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 	m := req.Message.GetRead()
 	item, err := s.parseReadKey(m)
-	if err == nil && !cachedOnly && !m.GetDigestOnly() && m.GetMostBytes() == 0 {
+	var lookup *coordinator.LookupRequest
+	if err == nil {
+		lookup, err = decodeLookup(m)
+	}
+	if cachedOnly && lookup != nil {
+		return false
+	}
+	if err == nil && !cachedOnly && (lookup != nil || !m.GetDigestOnly() && m.GetMostBytes() == 0) {
 		err = s.reserveReadMemory(req, item)
 	}
 	if err != nil {
@@ -150,23 +161,28 @@ func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 	}
 	readReq := coordinator.ReadRequest{
 		Item: item, Group: int(m.GetN()), DigestOnly: m.GetDigestOnly(), Epoch: req.Message.GetEpoch(),
-		MaxBytes: int(min(m.GetMostBytes(), math.MaxInt32)), WantsLeafHash: m.GetWantsLeafHash(),
+		MaxBytes: int(min(m.GetMostBytes(), math.MaxInt32)), WantsLeafHash: m.GetWantsLeafHash(), Lookup: lookup,
 	}
 	var replied atomic.Bool
-	handled := s.replica.read(readReq, readOptions{m.GetRebuilding(), cachedOnly},
-		func(got coordinator.ReadReply, err error) {
-			replied.Store(true)
-			switch {
-			case err != nil:
-				req.Fail(rpcerr.ToPeer(err))
-			case got.State.Size() > admission.MaxSmallValueBytes:
-				// Encode large states on a worker, because other replies are waiting for this
-				// goroutine.
-				s.workers.Go(func() { sendReadReply(req, m, got) })
-			default:
-				sendReadReply(req, m, got)
-			}
-		})
+	reply := func(got coordinator.ReadReply, err error) {
+		replied.Store(true)
+		switch {
+		case err != nil:
+			req.Fail(rpcerr.ToPeer(err))
+		case got.State.Size() > admission.MaxSmallValueBytes:
+			// Encode large states on a worker, because other replies are waiting for this
+			// goroutine.
+			s.workers.Go(func() { sendReadReply(req, m, got) })
+		default:
+			sendReadReply(req, m, got)
+		}
+	}
+	handled := true
+	if lookup != nil {
+		s.readWithLookup(req.Context(), readReq, reply)
+	} else {
+		handled = s.replica.read(readReq, readOptions{m.GetRebuilding(), cachedOnly}, reply)
+	}
 	if handled && !replied.Load() {
 		// The read is waiting for the disk. Fail it when the sender stops waiting, so that it no
 		// longer counts against the limit on peer requests in flight.
@@ -186,7 +202,7 @@ func (s *Service) reserveReadMemory(req *transport.Request, item causal.ItemKey)
 
 // sendReadReply answers a peer's read with the item's digest or leaf hash and, if requested, its state.
 func sendReadReply(req *transport.Request, m *pb.ReadState, got coordinator.ReadReply) {
-	reply := &pb.ReadStateReply{LeafHash: got.LeafHash.Bytes(), Incomplete: got.StillStreaming}
+	reply := &pb.ReadStateReply{LeafHash: got.LeafHash.Bytes(), Incomplete: got.StillStreaming, Lookup: uint32(got.Lookup)}
 	if !got.IsLeafHashOnly {
 		reply.Digest = got.Digest[:]
 	}

@@ -1,0 +1,198 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/ring"
+)
+
+// Before a write that may be a retry creates a version, its coordinator makes a lookup: a quorum read in which
+// each replica says whether it has received the request ID, and marks it. See docs/internals/retries.md.
+
+const (
+	// maxQuorumLookupTime limits how long a sloppy or weak write waits for a lookup at a strict quorum.
+	maxQuorumLookupTime = time.Second
+	// minLookupValidity is how long after its start a lookup lets a last-write-wins write take a timestamp.
+	minLookupValidity = 100 * time.Millisecond
+)
+
+const refusedRetryAdvice = "; read the item, and if the write is still needed, send it with a new request ID"
+
+// Reasons for refusing a retry. The refused attempt had no effect, but an earlier one may have had one.
+var (
+	// ErrRetryUnverifiable means that too many replicas may have forgotten the request ID.
+	ErrRetryUnverifiable = errors.New("the item has newer writes, and its replicas cannot determine " +
+		"whether another attempt of this write took effect" + refusedRetryAdvice)
+	// ErrTooManyRetries means that too many replicas cannot mark another request ID.
+	ErrTooManyRetries = errors.New("the item has had too many retried writes since its last " +
+		"tombstone garbage collection" + refusedRetryAdvice)
+)
+
+// MissingMarksError is returned by Replicas.Write if WriteRequest.WantsMissingMarks is set. The replica has
+// stored the state, but has marks that the state needs (see causal.State.MarksMissingFrom).
+type MissingMarksError struct{ Marks []causal.RequestID }
+
+// Error implements the error interface.
+func (e *MissingMarksError) Error() string { return "the replica has seen a concurrent retry" }
+
+// LookupRequest is the part of a read that asks about a write.
+type LookupRequest struct {
+	ID      causal.RequestID
+	Attempt causal.Attempt
+	Policy  causal.Policy
+}
+
+// attemptWithLookup is attemptPut, preceded by a lookup if the local replica asks for one. It may block.
+func (c *Coordinator) attemptWithLookup(
+	ctx context.Context, req PutRequest, reuseAbove causal.HLC, done func(PutResult, error),
+) {
+	validity := minLookupValidity
+	for c.attemptPut(ctx, req, reuseAbove, done) {
+		got, began, err := c.lookUp(ctx, &req)
+		if err != nil {
+			done(PutResult{}, err)
+			return
+		}
+		if req.baseState != nil {
+			got.State = causal.Merge(req.Policy, *req.baseState, got.State)
+		}
+		req.baseState, req.lookup, req.cachedPlacement = &got.State, got.lookup, nil
+		if req.Policy == causal.LastWriteWins {
+			// The highest timestamp wins, so no mark could stop this attempt if another overtook it while this
+			// node was paused. The answer expires instead. If the network is merely slow, the next one lasts longer.
+			req.Write.UnseenUntilMillis = began.Add(validity + got.allowance).UnixMilli()
+			validity = 2 * max(validity, c.clock.WallTime().Sub(began))
+		}
+	}
+}
+
+// lookUp asks a strict quorum about a write. If none answers, it asks only the replicas that the write itself
+// needs, so that a retry is as available as a first attempt. began is the wall time before the last read.
+func (c *Coordinator) lookUp(ctx context.Context, req *PutRequest) (got GetResult, began time.Time, err error) {
+	quorumLevel, writeLevel := lookupLevels(req.W, req.N)
+	read := GetRequest{
+		Item: req.Item, Group: req.Group, R: quorumLevel, Policy: req.Policy, Strict: true, Sync: req.Sync,
+		lookup: &LookupRequest{req.Write.RequestID, req.Write.Attempt, req.Policy},
+	}
+	hasSecondChoice := !req.Strict || writeLevel != quorumLevel
+	firstCtx := ctx
+	if hasSecondChoice {
+		timeout := maxQuorumLookupTime
+		if deadline, ok := ctx.Deadline(); ok {
+			timeout = min(timeout, time.Until(deadline)/2)
+		}
+		var cancel context.CancelFunc
+		firstCtx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	began = c.clock.WallTime()
+	got, err = c.Get(firstCtx, read)
+	if hasSecondChoice && errors.Is(err, ErrQuorum) && refusalIn(err) == nil && ctx.Err() == nil {
+		read.R, read.Strict, read.avoid = writeLevel, req.Strict, got.silentNodes
+		began = c.clock.WallTime()
+		got, err = c.Get(ctx, read)
+	}
+	if refusal := refusalIn(err); refusal != nil {
+		c.metrics.RecordRefusedRetry()
+		return got, began, refusal
+	}
+	return got, began, err
+}
+
+// lookupLevels returns the quorum at which a write at level w looks up its ID, and the lower of that and w.
+func lookupLevels(w, n int) (quorumLevel, writeLevel int) {
+	switch {
+	case ring.IsLocal(w):
+		return ring.LocalQuorum, w
+	case ring.IsPerDatacenter(w):
+		return w, w
+	case includesMajority(w, n):
+		return ring.Majority, ring.Majority
+	}
+	return ring.Majority, w
+}
+
+// refusalIn returns the reason for which a replica refused a failed lookup, or nil.
+func refusalIn(err error) error {
+	if q, ok := errors.AsType[*QuorumError](err); ok {
+		for _, cause := range q.Causes {
+			if cause.Err == ErrRetryUnverifiable || cause.Err == ErrTooManyRetries {
+				return cause.Err
+			}
+		}
+	}
+	return nil
+}
+
+// lookupResult is the part of a GetResult that only a lookup has.
+type lookupResult struct {
+	lookup      causal.Lookup
+	silentNodes []ring.NodeID // were asked, but failed or have not answered
+	allowance   time.Duration // two round trips to the most distant replica that has answered
+}
+
+// recordLookup notes a replica's answer to a lookup. A refusal becomes a failure, so the read asks another replica.
+func (r *inflightGet) recordLookup(ev *event) {
+	switch ev.reply.Lookup {
+	case causal.LookupInconclusive:
+		ev.err = ErrRetryUnverifiable
+	case causal.LookupTooManyMarks:
+		ev.err = ErrTooManyRetries
+	default:
+		r.lookups[ev.replica] = ev.reply.Lookup
+	}
+}
+
+// combineLookups returns the answer of the replicas whose states are in the result.
+func (r *inflightGet) combineLookups() (out lookupResult) {
+	var answers []causal.Lookup
+	for replica, answer := range r.lookups {
+		node := r.candidates[replica].node
+		if r.tally.IsPartOfResult(replica) {
+			answers = append(answers, answer)
+			out.allowance = max(out.allowance, 2*r.c.crossDCAllowance(r.pl.epoch, node))
+		} else if node != r.c.self {
+			out.silentNodes = append(out.silentNodes, node)
+		}
+	}
+	switch {
+	case slices.Contains(answers, causal.LookupApplied):
+		out.lookup = causal.LookupApplied
+	case slices.Contains(answers, causal.LookupNone):
+		out.lookup = causal.LookupInconclusive // release 0.5 returns only its state, so the local replica decides
+	case len(answers) > 0:
+		out.lookup = causal.LookupUnseen
+	}
+	return out
+}
+
+// markSlow makes a sloppy quorum prefer fallbacks to the given nodes.
+func (pl *placement) markSlow(nodes []ring.NodeID) {
+	for _, node := range nodes {
+		if i := slices.Index(pl.nodes, node); i >= 0 {
+			pl.health[i] = max(pl.health[i], Slow)
+		}
+	}
+}
+
+// spreadMarks completes a write whose replicas have reported missing marks, by sending its state again with them.
+// The context in the reply may evict their IDs, so every later quorum must include a replica that keeps them.
+func (c *Coordinator) spreadMarks(ctx context.Context, req PutRequest, written PutResult, done func(PutResult, error)) {
+	again := PutRequest{
+		Item: req.Item, Group: req.Group, N: req.N, W: req.W, Policy: req.Policy, Strict: req.Strict, Sync: req.Sync,
+		UnreachableNodes: req.UnreachableNodes, Write: causal.Write{Tombstone: true},
+		baseState: new(written.State.WithMarks(written.missingMarks...)),
+		lookup:    causal.LookupApplied, // no version is created
+	}
+	c.attemptPut(ctx, again, 0, func(_ PutResult, err error) {
+		if err != nil {
+			// Hide the cause's type. A replanned attempt would not know that this one has taken effect.
+			err = &QuorumError{Op: req.Op(), Kind: ErrOutcomeUnknown, Count: written.Count, Err: errors.New(err.Error())}
+		}
+		done(written, err)
+	})
+}

@@ -1,0 +1,90 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/causal"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+const (
+	// maxFreshIDAge is the age up to which a request ID counts as a first attempt if the client does not say.
+	// It is below the shortest timeout of the Go client.
+	maxFreshIDAge = 50 * time.Millisecond
+	// maxFreshBatchAge is the equivalent for a batch, which takes longer to build and send. It also limits the
+	// time for which a declared first attempt is assumed to be the only one.
+	maxFreshBatchAge = time.Second
+)
+
+// checkAttempt validates the attempt field of a client's write. It returns the value to use.
+func checkAttempt(attempt pb.Attempt, requestID []byte) (pb.Attempt, error) {
+	switch {
+	case attempt < 0 || attempt > pb.Attempt_ATTEMPT_RETRY:
+		return attempt, invalidArgument("invalid attempt %d: must be ATTEMPT_FIRST or ATTEMPT_RETRY", attempt)
+	case len(requestID) > 0:
+		return attempt, nil
+	case attempt == pb.Attempt_ATTEMPT_RETRY:
+		return attempt, invalidArgument("a retry needs the request ID of its first attempt")
+	}
+	return pb.Attempt_ATTEMPT_FIRST, nil // this node generates the ID
+}
+
+// attemptInBatch returns the attempt field for an item of a batch that arrived at the given time.
+func attemptInBatch(attempt pb.Attempt, requestID []byte, arrival time.Time) pb.Attempt {
+	if attempt == pb.Attempt_ATTEMPT_UNSPECIFIED && len(requestID) > 0 {
+		if id, err := causal.ParseRequestID(requestID); err == nil && idAge(id, arrival) <= maxFreshBatchAge {
+			return pb.Attempt_ATTEMPT_FIRST
+		}
+	}
+	return attempt
+}
+
+func idAge(id causal.RequestID, now time.Time) time.Duration {
+	return now.Sub(time.UnixMilli(id.Millis()))
+}
+
+// classifyAttempt decides whether w needs a lookup of its request ID, now or after a delay.
+func (s *Service) classifyAttempt(ctx context.Context, policy causal.Policy, w *causal.Write, attempt pb.Attempt) {
+	now := s.clock.WallTime()
+	age := idAge(w.RequestID, now)
+	switch {
+	case attempt == pb.Attempt_ATTEMPT_RETRY:
+		w.Attempt = causal.DeclaredRetry
+	case attempt != pb.Attempt_ATTEMPT_FIRST && age > maxFreshIDAge:
+		w.Attempt = causal.SuspectedRetry
+	case policy != causal.LastWriteWins:
+	case age > s.cluster.SinceOutage() || w.Context.HasRequestID(w.RequestID):
+		w.Attempt = causal.SuspectedRetry
+	default:
+		// Even a first attempt would overwrite newer writes if its retry had overtaken it. The client sends that
+		// when its timeout ends, which the deadline does not show if the request has waited in a socket.
+		patience := maxFreshIDAge
+		if deadline, ok := ctx.Deadline(); ok && attempt == pb.Attempt_ATTEMPT_FIRST {
+			patience = min(max(time.Until(deadline), patience), maxFreshBatchAge)
+		}
+		w.UnseenUntilMillis = now.Add(patience - max(age, 0)).UnixMilli()
+	}
+}
+
+// mayMissEarlierAttempt reports whether w is a retry whose reads may miss an acknowledged attempt.
+func (w *write) mayMissEarlierAttempt() bool {
+	if w.Attempt != causal.DeclaredRetry || !w.bucket.Policy.UsesMarks() || w.writeLevel == ring.EachQuorum {
+		return false
+	}
+	return !w.strictQuorum || ring.IsLocal(w.writeLevel) || isWeakerLevel(w.writeLevel, ring.Majority, w.bucket.N)
+}
+
+// asRetry returns a copy of a forwarded write that says that it is a retry.
+func asRetry(m *pb.Forward) *pb.Forward {
+	m = proto.CloneOf(m) // an earlier attempt may still be reading it
+	if put := m.GetPut(); put != nil {
+		put.Attempt = pb.Attempt_ATTEMPT_RETRY
+	} else if deleted := m.GetDelete(); deleted != nil {
+		deleted.Attempt = pb.Attempt_ATTEMPT_RETRY
+	}
+	return m
+}

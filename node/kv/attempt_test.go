@@ -1,0 +1,58 @@
+package kv
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+func (*ringChangeNode) SinceOutage() time.Duration { return 10 * time.Second }
+
+func TestClassifyAttempt(t *testing.T) {
+	const lww, first, ms = causal.LastWriteWins, pb.Attempt_ATTEMPT_FIRST, time.Millisecond
+	for name, tc := range map[string]struct {
+		policy       causal.Policy
+		says         pb.Attempt
+		age, timeout time.Duration
+		inContext    bool
+		want         causal.Attempt
+		wantPatience time.Duration // from now; zero for no limit
+	}{
+		"fresh":                   {age: 50 * ms},
+		"old":                     {age: 51 * ms, want: causal.SuspectedRetry},
+		"old first attempt":       {says: first, age: 11 * time.Second},
+		"fresh retry":             {says: pb.Attempt_ATTEMPT_RETRY, want: causal.DeclaredRetry},
+		"lww, fresh":              {policy: lww, age: 10 * ms, timeout: time.Minute, wantPatience: 40 * ms},
+		"lww, ID from the future": {policy: lww, age: -400 * ms, wantPatience: 50 * ms},
+		"lww, first":              {policy: lww, says: first, age: 60 * ms, timeout: 100 * ms, wantPatience: 40 * ms},
+		"lww, first, abandoned":   {policy: lww, says: first, age: 300 * ms, timeout: 100 * ms, wantPatience: -200 * ms},
+		"lww, long timeout":       {policy: lww, says: first, timeout: time.Minute, wantPatience: time.Second},
+		"lww, before an outage":   {policy: lww, says: first, age: 11 * time.Second, want: causal.SuspectedRetry},
+		"lww, in its own context": {policy: lww, inContext: true, want: causal.SuspectedRetry},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &Service{cluster: new(ringChangeNode), clock: causal.NewClock(time.Now, time.Second, 0)}
+			w := causal.Write{RequestID: causal.RequestID{}.WithMillis(time.Now().Add(-tc.age).UnixMilli())}
+			if tc.inContext {
+				w.Context = causal.NewPast(nil, []causal.RequestID{w.RequestID})
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), tc.timeout)
+			defer cancel()
+			s.classifyAttempt(ctx, tc.policy, &w, tc.says)
+			if w.Attempt != tc.want {
+				t.Errorf("%s: got attempt %d, want %d", name, w.Attempt, tc.want)
+			}
+			var patience time.Duration
+			if w.UnseenUntilMillis != 0 {
+				patience = time.Until(time.UnixMilli(w.UnseenUntilMillis))
+			}
+			if patience != tc.wantPatience {
+				t.Errorf("%s: the write needs a lookup in %v, want %v", name, patience, tc.wantPatience)
+			}
+		})
+	}
+}

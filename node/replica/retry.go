@@ -1,0 +1,114 @@
+package replica
+
+import (
+	"context"
+	"errors"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/rpcerr"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// Features enables the formats that earlier releases cannot read.
+type Features interface {
+	// EnableRetryMarks returns a *metadata.UnsupportedFeatureError unless all nodes can read marks.
+	EnableRetryMarks(context.Context) error
+}
+
+// mayMark reports whether a retry may leave a mark in a bucket with the given policy.
+func (r *replica) mayMark(ctx context.Context, policy causal.Policy) (bool, error) {
+	if !policy.UsesMarks() {
+		return false, nil
+	}
+	err := r.features.EnableRetryMarks(ctx)
+	if _, upgrading := errors.AsType[*metadata.UnsupportedFeatureError](err); upgrading {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// readWithLookup answers req.Lookup, and then reads the item. The read waits until the mark is durable, and
+// checks the ring epoch afterward. readWithLookup may block.
+func (r *replica) readWithLookup(ctx context.Context, req coordinator.ReadRequest, done func(coordinator.ReadReply, error)) {
+	answer, err := r.lookUp(ctx, req)
+	if err != nil {
+		done(coordinator.ReadReply{}, err)
+		return
+	}
+	r.read(req, readOptions{}, func(reply coordinator.ReadReply, err error) {
+		reply.Lookup = answer
+		done(reply, err)
+	})
+}
+
+func (r *replica) lookUp(ctx context.Context, req coordinator.ReadRequest) (_ causal.Lookup, err error) {
+	epoch, key := r.cluster.Epoch(), StorageKey(req.Item)
+	partition := epoch.PartitionOf(ring.Token(key.Token))
+	if err := r.checkEpoch(epoch, req.Epoch, partition, key.Bucket, req.Group); err != nil {
+		return causal.LookupNone, err
+	}
+	lookup := storage.LookupRequest{Key: key, Policy: req.Lookup.Policy, ID: req.Lookup.ID, Attempt: req.Lookup.Attempt}
+	// A fallback would keep a record without a hint forever. It gets the mark with the version.
+	if epoch.IsOwner(partition, req.Group, r.self) {
+		if lookup.MayMark, err = r.mayMark(ctx, lookup.Policy); err != nil {
+			return causal.LookupNone, err
+		}
+	}
+	answer, err := r.store.Lookup(ctx, lookup)
+	if answer == causal.LookupTooManyMarks {
+		r.watermarkRounds.RequestUrgent(req.Group, partition)
+	}
+	return answer, err
+}
+
+func encodeLookup(m *pb.ReadState, lookup *coordinator.LookupRequest) {
+	if lookup != nil {
+		m.LookupId, m.Conflict = lookup.ID[:], metadata.PolicyToProto(lookup.Policy)
+		m.DeclaredRetry = lookup.Attempt == causal.DeclaredRetry
+	}
+}
+
+// decodeLookup returns nil for a read without a lookup.
+func decodeLookup(m *pb.ReadState) (*coordinator.LookupRequest, error) {
+	if len(m.GetLookupId()) == 0 {
+		return nil, nil
+	}
+	id, err := causal.ParseRequestID(m.GetLookupId())
+	if err != nil {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%s", rpcerr.TrimPackagePrefix(err))
+	}
+	lookup := &coordinator.LookupRequest{ID: id, Attempt: causal.SuspectedRetry, Policy: metadata.PolicyFromProto(m.GetConflict())}
+	if m.GetDeclaredRetry() {
+		lookup.Attempt = causal.DeclaredRetry
+	}
+	return lookup, nil
+}
+
+// missingMarksReply acknowledges a write that lacks marks.
+func missingMarksReply(missing *coordinator.MissingMarksError) *pb.PeerReply {
+	reply := new(pb.WriteStateReply)
+	for _, id := range missing.Marks {
+		reply.MissingMarks = append(reply.MissingMarks, id[:])
+	}
+	return &pb.PeerReply{Body: &pb.PeerReply_Write{Write: reply}}
+}
+
+// decodeMissingMarks returns a *coordinator.MissingMarksError if the reply to a write lists marks.
+func decodeMissingMarks(reply *pb.PeerReply) error {
+	var marks []causal.RequestID
+	for _, encoded := range reply.GetWrite().GetMissingMarks() {
+		id, err := causal.ParseRequestID(encoded)
+		if err != nil {
+			return err
+		}
+		marks = append(marks, id)
+	}
+	if marks == nil {
+		return nil
+	}
+	return &coordinator.MissingMarksError{Marks: marks}
+}
