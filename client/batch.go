@@ -135,6 +135,7 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 			requestBytes: len(key.Partition) + len(key.Sort) + len(items[i].Value) +
 				len(items[i].Context.token) + 64,
 			hasCallerRequestID:    !items[i].RequestID.IsZero(),
+			attempt:               o.initialAttempt(items[i].RequestID),
 			overwritesAllVersions: items[i].effectiveContext(o) == overwriteAllContext,
 		})
 	}
@@ -148,7 +149,7 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 			item := &items[w.index]
 			request.Items[i] = &pb.BatchPutItem{
 				Key: item.Key.proto(), Value: item.Value, Context: item.effectiveContext(o).Bytes(),
-				RequestId: ids[w.index][:], Ttl: item.effectiveTTL(o),
+				RequestId: ids[w.index][:], Ttl: item.effectiveTTL(o), Attempt: w.attempt,
 			}
 		}
 		reply, err := e.kv.BatchPut(ctx, request, opts...)
@@ -252,6 +253,8 @@ type batchItem struct {
 	hasCallerRequestID bool
 	// overwritesAllVersions is true if the write replaces all existing versions, as Set does.
 	overwritesAllVersions bool
+	// attempt is what the next request says about the request ID of a write.
+	attempt pb.Attempt
 	// repeatedKey numbers the keys that a batch puts several times, from 1. It is 0 for other keys.
 	repeatedKey int
 }
@@ -341,6 +344,11 @@ func sendGroupWithRetries[R any](ctx context.Context, c *Client, op callSpec, gr
 		onItemDone: done}
 	for {
 		sent := g.pendingItems
+		for i := range sent {
+			if g.maybeApplied[sent[i].index] {
+				sent[i].attempt = pb.Attempt_ATTEMPT_RETRY
+			}
+		}
 		replies, failed := sendAttempt(ctx, g.retry,
 			func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) ([]batchReply[R], error) {
 				replies, err := send(ctx, e, sent, opts...)

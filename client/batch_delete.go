@@ -61,6 +61,7 @@ func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *c
 		if ids[i], outcomes[i].Err = c.requestIDs.generate(); outcomes[i].Err == nil {
 			work = append(work, batchItem{
 				index: i, partitionKey: key.Partition, requestBytes: len(key.Partition) + len(key.Sort) + 32,
+				attempt: pb.Attempt_ATTEMPT_FIRST,
 			})
 		}
 	}
@@ -69,7 +70,7 @@ func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *c
 	) ([]batchReply[*pb.DeleteResponse], error) {
 		request := &pb.BatchDeleteRequest{Bucket: bucket, Options: o.writeOptionsProto(c.opts.datacenter)}
 		for _, w := range group {
-			item := &pb.BatchDeleteItem{Key: keys[w.index].proto(), RequestId: ids[w.index][:]}
+			item := &pb.BatchDeleteItem{Key: keys[w.index].proto(), RequestId: ids[w.index][:], Attempt: w.attempt}
 			request.Items = append(request.Items, item)
 		}
 		return e.sendBatchDelete(ctx, request, !c.isGateway, opts...)
@@ -96,6 +97,7 @@ func (e *endpoint) sendBatchDelete(
 		item := r.GetItems()[i]
 		response, err := e.sendDelete(ctx, &pb.DeleteRequest{
 			Bucket: r.GetBucket(), Key: item.GetKey(), RequestId: item.GetRequestId(), Options: r.GetOptions(),
+			Attempt: item.GetAttempt(),
 		})
 		if replies[i].response = response; err != nil {
 			replies[i].err = status.Convert(err).Proto()

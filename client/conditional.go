@@ -88,7 +88,7 @@ type Added struct {
 // Add supports the options of [Client.Put], including conditions such as [IfAtLeast]. It rejects
 // [InSession], which a linearizable write does not need.
 func (c *Client) Add(ctx context.Context, bucket string, key Key, n int64, opts ...CallOption) (*Added, error) {
-	o := putOptions.parse(opts)
+	o := (putOptions &^ optAttempt).parse(opts)
 	reply, written, err := c.conditionalWrite(ctx, "add", bucket, key, &o, &pb.ChangeRequest{
 		Action: &pb.ChangeRequest_Add{Add: n}, Ttl: o.ttl,
 	})

@@ -61,8 +61,8 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 		return n.addThroughNode(ctx, op, delta, &o)
 	}
 	if op.optionErr != nil || op.hasCallerRequestID || o.explain || o.session != nil {
-		reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.IncrementResponse] {
-			return o.incrementAttempt(n.request(id, delta, &o))
+		reply, id, err := invokeWrite(ctx, c, op, &o, func(w *writeIdentity) attemptFunc[*pb.IncrementResponse] {
+			return o.incrementAttempt(n.request(w.id, delta, &o))
 		})
 		if err != nil {
 			return nil, err

@@ -35,8 +35,8 @@ var overwriteAllContext = Context{token: "*"}
 // existing versions; use [Client.Set] to replace them instead.
 //
 // Supported options: [W], [Consistency], [Sloppy], [Strict], [WithDurability], [TTL], [NoTTL],
-// [KeepTTL], [Timeout], [WithContext], [WithRequestID], [InSession] and [WithExplain]. Linearizable
-// buckets also support [WithFence] and one condition, such as [IfAbsent] or [IfVersion].
+// [KeepTTL], [Timeout], [WithContext], [WithRequestID], [WithAttempt], [InSession] and [WithExplain].
+// Linearizable buckets also support [WithFence] and one condition, such as [IfAbsent] or [IfVersion].
 func (c *Client) Put(ctx context.Context, bucket string, key Key, value []byte, opts ...CallOption) (*Written, error) {
 	o := (putOptions | optSession).parse(opts)
 	return c.put(ctx, "put", bucket, key, value, &o)
@@ -54,14 +54,15 @@ func (c *Client) put(
 	op := newWriteCall(name, bucket, key, len(value), o)
 	op.overwritesAllVersions = o.causalContext == overwriteAllContext
 	op.optionErr = cmp.Or(op.optionErr, validateTTL(o.ttl))
-	reply, id, err := invokeWrite(ctx, c, op, o, func(id RequestID) attemptFunc[*pb.PutResponse] {
+	reply, id, err := invokeWrite(ctx, c, op, o, func(w *writeIdentity) attemptFunc[*pb.PutResponse] {
 		s := o.session // if the closure below captured o, o would escape to the heap
 		request := &pb.PutRequest{
 			Bucket: bucket, Key: key.proto(), Value: value,
-			Context: o.causalContext.Bytes(), RequestId: id[:],
+			Context: o.causalContext.Bytes(), RequestId: w.id[:],
 			Options: o.writeOptionsProto(c.opts.datacenter), Ttl: o.ttl,
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
+			request.Attempt = w.beginAttempt()
 			if s != nil {
 				reply, err := s.send(ctx, e, request, opts)
 				return reply.GetPut(), err
@@ -90,13 +91,14 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 		return written, err
 	}
 	op := newWriteCall("delete", bucket, key, 0, &o)
-	reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.DeleteResponse] {
+	reply, id, err := invokeWrite(ctx, c, op, &o, func(w *writeIdentity) attemptFunc[*pb.DeleteResponse] {
 		s := o.session
 		request := &pb.DeleteRequest{
 			Bucket: bucket, Key: key.proto(),
-			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeOptionsProto(c.opts.datacenter),
+			Context: o.causalContext.Bytes(), RequestId: w.id[:], Options: o.writeOptionsProto(c.opts.datacenter),
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.DeleteResponse, error) {
+			request.Attempt = w.beginAttempt()
 			if s != nil {
 				reply, err := s.send(ctx, e, request, opts)
 				return reply.GetDelete(), err

@@ -32,6 +32,7 @@ const (
 	optOnlyBucket
 	optEvacuating
 	optIgnoreDiskSpace
+	optAttempt
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -41,12 +42,12 @@ const (
 
 	getOptions      = readOptions | optResolver | optExplain
 	scanOptions     = readOptions | optResolver
-	putOptions      = writeOptions | optTTL | optCondition | optCausalContext | optRequestID
+	putOptions      = writeOptions | optTTL | optCondition | optCausalContext | optRequestID | optAttempt
 	setOptions      = putOptions | optR
 	deleteOptions   = setOptions &^ optTTL
 	batchPutOptions = putOptions &^ (optCausalContext | optRequestID)
-	updateOptions   = getOptions | writeOptions | optTTL | optRequestID
-	touchOptions    = updateOptions &^ optTTL
+	updateOptions   = getOptions | writeOptions | optTTL | optRequestID | optAttempt
+	touchOptions    = updateOptions &^ (optTTL | optAttempt)
 
 	rangeDeleteOptions = readOptions | optW | optDurability
 	incrementOptions   = writeOptions&^optFencingToken | optRequestID | optSession
@@ -81,6 +82,7 @@ var optionKinds = []struct {
 	{optTimeout, "Timeout", func(o *callOptions) bool { return o.timeout != 0 }},
 	{optCausalContext, "WithContext", func(o *callOptions) bool { return !o.causalContext.IsZero() }},
 	{optRequestID, "WithRequestID", func(o *callOptions) bool { return !o.requestID.IsZero() }},
+	{optAttempt, "WithAttempt", func(o *callOptions) bool { return o.attempt != 0 }},
 	{optCondition, "IfAbsent, IfPresent, IfVersion, IfValue, IfAtLeast",
 		func(o *callOptions) bool { return o.condition != nil }},
 	{optFencingToken, "WithFence", func(o *callOptions) bool { return o.fencingToken != 0 }},
@@ -108,9 +110,10 @@ func (s optionSet) parse(opts []CallOption) callOptions {
 		if s&k.kind == 0 && k.given(&o) {
 			o.optionErr = invalidOptionError(reasonInvalidArgument,
 				"unsupported option (%s): this call supports %v", k.names, s)
-			break
+			return o
 		}
 	}
+	o.optionErr = o.validateAttempt(!o.requestID.IsZero() || s&optRequestID == 0) // a batch has IDs in its items
 	return o
 }
 

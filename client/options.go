@@ -163,6 +163,8 @@ type callOptions struct {
 	// optionErr is set if an option is invalid or unsupported. The call then returns this error
 	// without sending a request.
 	optionErr *Error
+
+	attempt Attempt
 }
 
 // newCallOptions applies opts without checking that the call supports them. optionSet.parse

@@ -68,10 +68,10 @@ func (g *requestIDGenerator) regenerateIDs(work []batchItem, ids []RequestID, ou
 }
 
 // invokeWrite executes a put or delete like invoke, and resends it with a new request ID if
-// canRetryWithNewID allows that. send(id) returns a function that makes one attempt with that
+// canRetryWithNewID allows that. send returns a function that makes one attempt with the given
 // request ID. The result includes the ID of the attempt that succeeded.
 func invokeWrite[T any](
-	ctx context.Context, c *Client, op callSpec, o *callOptions, send func(RequestID) attemptFunc[T],
+	ctx context.Context, c *Client, op callSpec, o *callOptions, send func(*writeIdentity) attemptFunc[T],
 ) (reply T, id RequestID, err error) {
 	if op.requestID, err = c.requestIDs.forCall(o); err != nil {
 		return reply, id, err
@@ -80,7 +80,12 @@ func invokeWrite[T any](
 	defer func() { w.end(ctx, err) }()
 	deadline := c.opts.callDeadline(ctx, op.timeout, time.Now())
 	for numIDs := 1; ; numIDs++ {
-		reply, err = invokeWithRetries(ctx, c, op, send(op.requestID))
+		op.identity = &writeIdentity{id: op.requestID, attempt: o.initialAttempt(o.requestID)}
+		if o.requestID.IsZero() {
+			op.identity.clock = c.requestIDs.clock
+		}
+		reply, err = invokeWithRetries(ctx, c, op, send(op.identity))
+		op.requestID = op.identity.id
 		if err == nil || !canRetryWithNewID(err) || numIDs >= c.opts.maxAttempts {
 			return reply, op.requestID, err
 		}

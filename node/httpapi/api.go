@@ -48,6 +48,8 @@ type request struct {
 	http      *http.Request
 	route     *route               // nil until the request is routed
 	bodyQuota inflight.Reservation // memory reserved for a large request body or scan response
+	// contextWrites identifies the versions that the context in the response was made from.
+	contextWrites []client.RequestID
 }
 
 // ServeHTTP implements http.Handler.

@@ -75,12 +75,16 @@ func headerBytes(h http.Header) int {
 	return size
 }
 
-func (r *request) shortenContext(value string, _ int) string {
+func (r *request) shortenContext(value string, size int) string {
 	seen, err := parseContext(value)
 	if err != nil || seen.IsZero() {
 		return value
 	}
-	token := r.node.ShortenContext(r.bucket, r.key.Partition, r.key.Sort, seen.Bytes())
+	token := r.node.ShortenContext(r.bucket, r.key.Partition, r.key.Sort, seen.Bytes(), r.contextWrites...)
+	if base64.RawURLEncoding.EncodedLen(len(token)) > size {
+		// The replicas still recognize a retried sibling by the dot that was read.
+		token = r.node.ShortenContext(r.bucket, r.key.Partition, r.key.Sort, token)
+	}
 	return base64.RawURLEncoding.EncodeToString(token)
 }
 

@@ -22,6 +22,9 @@ func (r *request) getItem(ctx context.Context) error {
 		return err
 	}
 	r.setCausalContextHeader(result.Context)
+	for _, v := range result.Versions {
+		r.contextWrites = append(r.contextWrites, v.RequestID)
+	}
 	r.setExplainHeader(result.Explain)
 	if !result.Found() {
 		return newProblem(http.StatusNotFound, reasonNotFound, "the item has no value")

@@ -213,6 +213,13 @@ components:
       description: >-
         The request ID, a UUIDv7. The write is safe to repeat for 60 seconds from its timestamp.
         An increment of a counter also accepts the request_id of its earlier response.
+    attempt: &attempt
+      name: Starling-Attempt
+      in: header
+      schema: {type: string, enum: [first, retry]}
+      description: >-
+        Send retry if an earlier request with the same ID may have taken effect, and otherwise first. By
+        default, an ID counts as a retry once it is 50 ms old, or 1 s in a batch.
     session: &session
       name: Starling-Session
       in: header
@@ -455,7 +462,7 @@ paths:
       summary: Write an item. Without a context, the value replaces all existing versions.
       x-permissions: [write]
       parameters:
-        [*w, *durability, *ttl, *keep_ttl, *siblings, *fence, *context, *id, *session,
+        [*w, *durability, *ttl, *keep_ttl, *siblings, *fence, *context, *id, *attempt, *session,
         *if_match, *if_none_match, *if_value, *if_at_least]
       requestBody: *value_body
       responses: &written {"200": {$ref: "#/components/responses/Written"}, default: *problem}
@@ -464,7 +471,7 @@ paths:
       summary: Delete an item.
       x-permissions: [delete]
       parameters:
-        [*w, *durability, *fence, *context, *id, *session, *if_match, *if_none_match, *if_value, *if_at_least]
+        [*w, *durability, *fence, *context, *id, *attempt, *session, *if_match, *if_none_match, *if_value, *if_at_least]
       responses: *written
 
   /v1/buckets/{bucket}/touch/{key}:
@@ -677,7 +684,7 @@ paths:
       operationId: batchPut
       summary: Write many items.
       x-permissions: [write]
-      parameters: [*bucket, *r, *w, *strict, *durability, *ttl, *keep_ttl, *siblings, *timeout]
+      parameters: [*bucket, *r, *w, *strict, *durability, *ttl, *keep_ttl, *siblings, *timeout, *attempt]
       requestBody:
         required: true
         content:
@@ -791,13 +798,13 @@ paths:
       operationId: putElement
       summary: Add an element.
       x-permissions: [write]
-      parameters: [*w, *durability, *ttl, *keep_ttl, *id]
+      parameters: [*w, *durability, *ttl, *keep_ttl, *id, *attempt]
       responses: *written
     delete:
       operationId: removeElement
       summary: Remove the element. A concurrent write survives.
       x-permissions: [delete]
-      parameters: [*r, *w, *durability, *id]
+      parameters: [*r, *w, *durability, *id, *attempt]
       responses: *written
 
   /v1/buckets/{bucket}/maps/{key}:
@@ -833,14 +840,14 @@ paths:
       operationId: putField
       summary: Write a field.
       x-permissions: [write]
-      parameters: [*w, *durability, *ttl, *keep_ttl, *id]
+      parameters: [*w, *durability, *ttl, *keep_ttl, *id, *attempt]
       requestBody: *value_body
       responses: *written
     delete:
       operationId: removeField
       summary: Remove the field. A concurrent write survives.
       x-permissions: [delete]
-      parameters: [*r, *w, *durability, *id]
+      parameters: [*r, *w, *durability, *id, *attempt]
       responses: *written
 
   /v1/buckets/{bucket}/leases/{key}:

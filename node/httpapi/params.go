@@ -38,7 +38,7 @@ const (
 // route rejects those that it does not support.
 var optionHeaders = []string{
 	"Starling-Context", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-Id",
-	"If-Unmodified-Since", "Content-Encoding", "Content-Range", "Starling-Session",
+	"If-Unmodified-Since", "Content-Encoding", "Content-Range", "Starling-Session", "Starling-Attempt",
 }
 
 // params holds the parsed path, query parameters and option headers of a request.
@@ -244,6 +244,9 @@ func (p *params) parseCallOption(name, text string) (_ client.CallOption, err er
 		seen, err := parseContext(text)
 		p.causalContext = &seen
 		return client.WithContext(seen), err
+	case "Starling-Attempt":
+		attempt, ok := map[string]client.Attempt{"first": client.FirstAttempt, "retry": client.RetryAttempt}[text]
+		return client.WithAttempt(attempt), require(ok, "must be first or retry")
 	case "Idempotency-Key":
 		p.requestID, err = parseIdempotencyKey(strings.Trim(text, `"`))
 		return client.WithRequestID(p.requestID), err

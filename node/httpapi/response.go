@@ -57,6 +57,7 @@ func (r *request) sendWriteResult(w *client.Written, err error) error {
 func (r *request) setWriteResultHeaders(w *client.Written) {
 	if !w.Context.IsZero() {
 		r.setCausalContextHeader(w.Context)
+		r.contextWrites = []client.RequestID{w.RequestID}
 	}
 	r.setExplainHeader(w.Explain)
 }

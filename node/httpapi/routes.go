@@ -43,13 +43,14 @@ const (
 	etagHeaders     = " If-Match If-None-Match "
 	conditionParams = etagHeaders + " if_value if_at_least fence Starling-Context "
 	ttlParams       = " ttl keep_ttl "
-	itemWriteParams = keyParams + writeParams + conditionParams + " r explain Starling-Session Idempotency-Key "
+	itemWriteParams = keyParams + writeParams + conditionParams + " r explain Starling-Session Idempotency-Key Starling-Attempt "
 
 	selectionParams   = " prefix from to page_token encoding "
 	rangeDeleteParams = selectionParams + writeParams + " r all "
 
-	entryReadParams  = readParams + " encoding explain Starling-Session "
-	entryWriteParams = writeParams + " encoding explain Starling-Session Idempotency-Key "
+	entryReadParams    = readParams + " encoding explain Starling-Session "
+	entryWriteParams   = writeParams + " encoding explain Starling-Session Idempotency-Key "
+	elementWriteParams = entryWriteParams + "Starling-Attempt "
 )
 
 const bucketPath = "/v1/buckets/{bucket}"
@@ -79,7 +80,7 @@ var routes = []*route{
 		"equal prefix from after to before keys_only reverse limit page_token r timeout"),
 
 	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+"body"),
-	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+ttlParams+"r siblings body"),
+	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+ttlParams+"r siblings Starling-Attempt body"),
 	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+"r body"),
 
 	newRoute("GET", bucketPath+"/counters/{key}", readRoute, requireCounterBucket((*request).getCounter),
@@ -95,9 +96,9 @@ var routes = []*route{
 	newRoute("GET", bucketPath+"/sets/{key}/{element}", readRoute, requireMergeBucket((*request).getItem),
 		entryReadParams),
 	newRoute("PUT", bucketPath+"/sets/{key}/{element}", writeRoute, requireMergeBucket((*request).putCollectionEntry),
-		entryWriteParams+ttlParams),
+		elementWriteParams+ttlParams),
 	newRoute("DELETE", bucketPath+"/sets/{key}/{element}", writeRoute, requireMergeBucket((*request).deleteItem),
-		entryWriteParams+"r"),
+		elementWriteParams+"r"),
 
 	newRoute("GET", bucketPath+"/maps/{key}", readRoute, requireMergeBucket((*request).listMapFields),
 		rangeParams+readParams+"explain keys_only"),
@@ -105,9 +106,9 @@ var routes = []*route{
 	newRoute("GET", bucketPath+"/maps/{key}/{field}", readRoute, requireMergeBucket((*request).getItem),
 		entryReadParams),
 	newRoute("PUT", bucketPath+"/maps/{key}/{field}", writeRoute, requireMergeBucket((*request).putCollectionEntry),
-		entryWriteParams+ttlParams+"body"),
+		elementWriteParams+ttlParams+"body"),
 	newRoute("DELETE", bucketPath+"/maps/{key}/{field}", writeRoute, requireMergeBucket((*request).deleteItem),
-		entryWriteParams+"r"),
+		elementWriteParams+"r"),
 
 	newRoute("GET", bucketPath+"/leases/{key}", readRoute, (*request).getLease, "encoding timeout"),
 	newRoute("POST", bucketPath+"/leases/{key}", writeRoute, (*request).acquireLease, "encoding timeout ttl label"),

@@ -41,6 +41,7 @@ const (
 	conditionOptions   = "IfAbsent IfPresent IfVersion IfValue IfAtLeast "
 	ttlOptions         = "TTL NoTTL KeepTTL "
 	inSession          = "InSession "
+	withAttempt        = "WithAttempt "
 	getOptions         = commonReadOptions + "WithResolver WithExplain "
 	singleWriteOptions = commonWriteOptions + conditionOptions + "WithContext WithRequestID "
 	txnActionOptions   = conditionOptions + "WithContext WithFence "
@@ -65,14 +66,14 @@ var dataMethodOptions = map[string]string{
 	"Scan":        commonReadOptions + "WithResolver",
 	"Watch":       commonReadOptions, // with WatchOptions.Beginning
 	"WaitChange":  "~Sloppy ~Strict",
-	"Put":         inSession + singleWriteOptions + ttlOptions,
+	"Put":         withAttempt + inSession + singleWriteOptions + ttlOptions,
 	"Add":         singleWriteOptions + ttlOptions,
-	"Set":         inSession + singleWriteOptions + ttlOptions + "R",
-	"Delete":      inSession + singleWriteOptions + "R",
-	"BatchDelete": singleWriteOptions + "R",
-	"BatchPut":    commonWriteOptions + conditionOptions + ttlOptions,
-	"BatchSet":    commonWriteOptions + conditionOptions + ttlOptions + "R",
-	"Update":      inSession + getOptions + commonWriteOptions + ttlOptions + "WithRequestID",
+	"Set":         withAttempt + inSession + singleWriteOptions + ttlOptions + "R",
+	"Delete":      withAttempt + inSession + singleWriteOptions + "R",
+	"BatchDelete": withAttempt + singleWriteOptions + "R",
+	"BatchPut":    withAttempt + commonWriteOptions + conditionOptions + ttlOptions,
+	"BatchSet":    withAttempt + commonWriteOptions + conditionOptions + ttlOptions + "R",
+	"Update":      inSession + getOptions + commonWriteOptions + ttlOptions + "WithRequestID WithAttempt",
 	"Touch":       getOptions + commonWriteOptions + "WithRequestID",
 	"Persist":     getOptions + commonWriteOptions + "WithRequestID",
 
@@ -160,6 +161,7 @@ func (m *matrix) samples() map[string]optionSample {
 		"KeepTTL":        {client.KeepTTL(), `"keep":{}`},
 		"WithContext":    {client.WithContext(seen), `"context":` + jsonBytes(seen.Bytes())},
 		"WithRequestID":  {client.WithRequestID(id), `"requestId":` + jsonBytes(id[:])},
+		"WithAttempt":    {client.WithAttempt(client.FirstAttempt), `ATTEMPT_FIRST`}, // see also TestAttemptOnTheWire
 		"WithExplain":    {client.WithExplain(), `"explain":true`},
 		"WithFence":      {client.WithFence(5), `"fence":"5"`},
 		"IfAbsent":       {client.IfAbsent(), `"condition":{"absent":true}`},

@@ -119,7 +119,8 @@ func (b *benchRun) loadBatch(ctx context.Context, from, to uint64) error {
 
 // putBatch writes a batch once. It returns the items that failed and the last error.
 func (b *benchRun) putBatch(ctx context.Context, batch []client.PutItem) (failed []client.PutItem, err error) {
-	for k, o := range b.clients[0].BatchPut(ctx, b.bucket.Name, batch, b.writeOpts...) {
+	opts := append([]client.CallOption{client.WithAttempt(client.FirstAttempt)}, b.writeOpts...)
+	for k, o := range b.clients[0].BatchPut(ctx, b.bucket.Name, batch, opts...) {
 		if o.Err != nil {
 			failed, err = append(failed, batch[k]), o.Err
 		}

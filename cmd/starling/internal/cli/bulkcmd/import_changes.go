@@ -82,12 +82,7 @@ func (i *importer) deleteWithRetry(ctx context.Context, items []client.PutItem) 
 	outcomes := make([]client.PutOutcome, len(items))
 	ids := make([]client.RequestID, len(items))
 	record := func(n int, o client.PutOutcome) {
-		outcomes[n] = o
-		if errors.Is(o.Err, client.ErrTooOld) {
-			ids[n] = client.RequestID{}
-		} else if e, ok := errors.AsType[*client.Error](o.Err); ok && ids[n].IsZero() {
-			ids[n] = e.RequestID
-		}
+		outcomes[n], ids[n] = o, idForRetry(ids[n], o.Err)
 	}
 	i.retry(ctx, len(items), func(indexes []int) {
 		// All retries of a chunk run at once, so that an attempt takes one timeout at most.
@@ -99,7 +94,7 @@ func (i *importer) deleteWithRetry(ctx context.Context, items []client.PutItem) 
 				fresh, keys = append(fresh, n), append(keys, items[n].Key)
 				continue
 			}
-			opts := append(slices.Clone(i.opts.delete), client.WithRequestID(ids[n]))
+			opts := append(slices.Clone(i.opts.delete), client.WithRequestID(ids[n]), client.WithAttempt(client.RetryAttempt))
 			retries.Go(func() {
 				written, err := i.client.Delete(ctx, i.flags.bucket, items[n].Key, opts...)
 				record(n, client.PutOutcome{Written: written, Err: err})

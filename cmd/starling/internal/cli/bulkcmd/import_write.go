@@ -124,20 +124,17 @@ func (i *importer) putWithRetry(
 ) []client.PutOutcome {
 	outcomes := make([]client.PutOutcome, len(items))
 	for n := range items {
-		if err := i.assignRequestID(&items[n]); err != nil {
-			return slices.Repeat([]client.PutOutcome{{Err: err}}, len(items))
-		}
+		items[n].RequestID = client.RequestID{}
 	}
+	opts := append(slices.Clone(i.opts.write), client.WithAttempt(client.RetryAttempt))
 	i.retry(ctx, len(items), func(indexes []int) {
 		pending := make([]client.PutItem, len(indexes))
 		for k, n := range indexes {
 			pending[k] = items[n]
 		}
-		for k, o := range i.client.BatchPut(ctx, i.flags.bucket, pending, i.opts.write...) {
+		for k, o := range i.client.BatchPut(ctx, i.flags.bucket, pending, opts...) {
 			outcomes[indexes[k]] = o
-			if errors.Is(o.Err, client.ErrTooOld) {
-				_ = i.assignRequestID(&items[indexes[k]]) // retrying with the expired ID would fail
-			}
+			items[indexes[k]].RequestID = idForRetry(pending[k].RequestID, o.Err)
 		}
 	}, func(n int) error {
 		if stopAtSiblingLimit && errors.Is(outcomes[n].Err, client.ErrTooManySiblings) {
@@ -197,11 +194,16 @@ func (i *importer) retry(ctx context.Context, n int, attempt func(indexes []int)
 	}
 }
 
-// assignRequestID gives item a new request ID. Servers use the ID to deduplicate retries, so
-// putWithRetry keeps it until a server rejects it as too old.
-func (i *importer) assignRequestID(item *client.PutItem) (err error) {
-	item.RequestID, err = i.client.NewRequestID()
-	return err
+// idForRetry returns the request ID with which to repeat a write that was sent with id, or zero if the client
+// should generate one. Only a write that may have taken effect keeps its ID, because retries cost more.
+func idForRetry(id client.RequestID, err error) client.RequestID {
+	if errors.Is(err, client.ErrTooOld) {
+		return client.RequestID{} // the same ID would fail again
+	}
+	if e, ok := errors.AsType[*client.Error](err); ok && id.IsZero() && e.Is(client.ErrOutcomeUnknown) {
+		return e.RequestID
+	}
+	return id
 }
 
 // replaceSiblings makes the imported value the only version of each stored item, and returns the
