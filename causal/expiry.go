@@ -41,22 +41,24 @@ func (v *Version) ttlEndedBy(now HLC) bool {
 	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone && v.transactionMeta().Lock == nil
 }
 
-// historyReplacingExpired returns a causal history that replaces the versions that have expired at
-// the given time, and no others. It skips versions without a request ID.
+// historyReplacingUnread returns a causal history for the versions that a write replaces although its
+// context does not cover their dots. They have expired at the given time, or are other attempts of
+// writes that the client has read. It skips versions without a request ID.
 //
-// The history normally includes an expired version's dot as well as its request ID, because request
+// The history normally includes such a version's dot as well as its request ID, because request
 // IDs can be evicted later. However, a dot also covers all earlier versions from the same writer
 // (Actor). If such an earlier sibling must survive, the history includes only the request ID.
-func (s State) historyReplacingExpired(now HLC) Past {
+func (s State) historyReplacingUnread(now HLC, context Past) Past {
 	var history Past
 	for i := range s.Versions {
 		v := &s.Versions[i]
-		if !v.Expired(now) || v.RequestID.IsZero() {
+		isOtherAttempt := !context.Covers(v.Dot) && context.HasRequestID(v.RequestID)
+		if !v.Expired(now) && !isOtherAttempt || v.RequestID.IsZero() {
 			continue
 		}
 		var dots []Dot
 		if !slices.ContainsFunc(s.Versions[:i], func(o Version) bool {
-			return o.Dot.Actor == v.Dot.Actor && !history.Covers(o.Dot)
+			return o.Dot.Actor == v.Dot.Actor && !history.Covers(o.Dot) && !context.Covers(o.Dot)
 		}) {
 			dots = []Dot{v.Dot}
 		}

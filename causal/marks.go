@@ -61,13 +61,14 @@ func marksAfter(marks []RequestID, cutoff HLC) []RequestID {
 	return nil
 }
 
-// inheritMarkedIDs completes the merge of a and b, whose surviving versions and marks are in merged. A
+// inheritHistories completes the merge of a and b, whose surviving versions and marks are in merged. A
 // survivor inherits the marked IDs from the history of each version that it replaces, as if its writer's
-// context had not evicted them. It then replaces the remaining copies of those writes.
+// context had not evicted them. It then replaces the remaining copies of those writes. It also inherits the
+// version vector, because the attempts of a write without a context can replace different versions.
 //
 // A separate set of replaced IDs would be simpler, but could drop both of two writes whose attempts have
 // read each other. Here, a version disappears only in favor of one that stays.
-func inheritMarkedIDs(merged, a, b State) []Version {
+func inheritHistories(merged, a, b State) []Version {
 	dropped := slices.Concat(droppedVersions(a, merged), droppedVersions(b, merged))
 	survivors := merged.Versions
 	for i := len(survivors) - 1; i >= 0; i-- {
@@ -90,38 +91,42 @@ func inheritMarkedIDs(merged, a, b State) []Version {
 	return survivors
 }
 
-// droppedVersion is a version that a merge has dropped, with the marked IDs among its own and its history's.
+// droppedVersion is a version that a merge has dropped, with the part of its history that it passes on.
 type droppedVersion struct {
 	*Version
-	markedIDs []RequestID
+	legacy Past
 }
 
-// droppedVersions returns the versions of s that merged lacks and that have IDs to pass on.
+// droppedVersions returns the versions of s that merged lacks.
+//
+// A version does not pass on its own ID. A vector entry can cover its dot by accident, if the writer had
+// another attempt of the same write in its place, and that one must survive.
 func droppedVersions(s, merged State) (out []droppedVersion) {
 	for i := range s.Versions {
-		if v := &s.Versions[i]; !merged.Has(v.Dot) {
-			ids := intersectionOfIDs(v.Past.requestIDs, merged.Marks)
-			if merged.IsMarked(v.RequestID) { // a shortened context may have only the dot
-				ids = unionOfIDs(ids, []RequestID{v.RequestID})
-			}
-			if len(ids) > 0 {
-				out = append(out, droppedVersion{v, ids})
-			}
+		v := &s.Versions[i]
+		if merged.Has(v.Dot) {
+			continue
 		}
+		prunable := v.Past.vectorEntry(checkpointCutoffActor) // inheriting these entries would undo their pruning
+		out = append(out, droppedVersion{v, Past{
+			vector: slices.DeleteFunc(slices.Clone(v.Past.vector), func(d Dot) bool {
+				return d.Actor.Reserved() || d.HLC <= prunable
+			}),
+			requestIDs: intersectionOfIDs(v.Past.requestIDs, merged.Marks),
+		}})
 	}
 	return out
 }
 
-// inheritFrom adds the marked IDs of the versions that v replaces to its history, and reports whether
-// any was new.
+// inheritFrom adds the legacies of the versions that v replaces to its history, and reports whether that grew.
 func (v *Version) inheritFrom(dropped []droppedVersion) bool {
-	before := len(v.Past.requestIDs)
+	before := v.Past
 	for _, d := range dropped {
 		if v.Replaces(d.Version) {
-			v.Past = v.Past.Join(Past{requestIDs: d.markedIDs}.excluding(v.Dot, v.RequestID))
+			v.Past = v.Past.Join(d.legacy.excluding(v.Dot, v.RequestID))
 		}
 	}
-	return len(v.Past.requestIDs) > before
+	return !before.includes(v.Past)
 }
 
 // unionOfIDs joins two sorted lists. If one includes the other, the result shares its memory.

@@ -76,7 +76,7 @@ func Merge(p Policy, a, b State) State {
 	default:
 		out.Versions = mergeSiblings(a, b)
 		if out.Marks = unionOfIDs(a.Marks, b.Marks); len(out.Marks) > 0 {
-			out.Versions = inheritMarkedIDs(out, a, b)
+			out.Versions = inheritHistories(out, a, b)
 		}
 	}
 	if invariants.Enabled {

@@ -77,7 +77,7 @@ func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
 	if p == LastWriteWins {
 		v.Past = lwwHistory(s, w.Context, h, v.RequestID)
 	} else {
-		v.Past = w.Context.Join(s.historyReplacingExpired(h)).excluding(v.Dot, v.RequestID)
+		v.Past = w.Context.Join(s.historyReplacingUnread(h, w.Context)).excluding(v.Dot, v.RequestID)
 		if !w.KeepFullHistory {
 			v.Past = v.Past.compact(s, h)
 		}

@@ -82,7 +82,7 @@ func (r *request) shortenContext(value string, size int) string {
 	}
 	token := r.node.ShortenContext(r.bucket, r.key.Partition, r.key.Sort, seen.Bytes(), r.contextWrites...)
 	if base64.RawURLEncoding.EncodedLen(len(token)) > size {
-		// The replicas still recognize a retried sibling by the dot that was read.
+		// Only the dots then identify the oldest siblings, which is enough unless they were retried.
 		token = r.node.ShortenContext(r.bucket, r.key.Partition, r.key.Sort, token)
 	}
 	return base64.RawURLEncoding.EncodeToString(token)
