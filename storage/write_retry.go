@@ -42,8 +42,8 @@ func (s *Store) Lookup(ctx context.Context, r LookupRequest) (causal.Lookup, err
 		return answer, nil
 	}
 	it.new.state = it.old.state.WithMarks(r.ID)
-	// The write may be a delete that is meant to free a full disk.
-	if err := s.items.admitItem(it, ClassShrinking, 0); err != nil {
+	// The write may be a delete that is meant to free a full disk, but the mark itself frees nothing.
+	if err := s.items.admitItem(it, ClassRecovery, 0); err != nil {
 		return causal.LookupNone, err
 	}
 	_, err = s.items.writeItem(it, nil, false, true)
