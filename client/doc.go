@@ -74,7 +74,7 @@
 // # Retries and request IDs
 //
 // Every put and delete carries a request ID that stays the same across attempts, so a retried write
-// is applied only once. See docs/concepts/conflicts.md#hot-keys for the limits of this
+// is applied only once. See docs/reference/edge-cases.md#retries for the limits of this
 // deduplication. The client retries automatically, on another node if possible, but only when a
 // retry is safe and may succeed. Retries are bounded by the call's deadline, by [MaxTries], and by
 // a retry budget that limits them to a small fraction of the traffic. [Client.DropBucket] has no
