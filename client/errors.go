@@ -29,7 +29,8 @@ var (
 	// ErrInvalidArgument indicates an invalid request. Errors that match [ErrValueTooLarge],
 	// [ErrInvalidConsistency], [ErrInvalidContext] or [ErrInvalidPageToken] also match it.
 	ErrInvalidArgument = errors.New("invalid argument")
-	// ErrValueTooLarge indicates that the value exceeds the server's --max-value-bytes setting.
+	// ErrValueTooLarge indicates that the value exceeds the server's --max-value-bytes setting, or
+	// that the whole request exceeds the size limit of a message.
 	ErrValueTooLarge = errors.New("value too large")
 	// ErrInvalidConsistency indicates that R or W is not a valid level or exceeds the bucket's
 	// replication factor.
@@ -199,8 +200,8 @@ type Error struct {
 	Addr string
 	// Reason is a starling.v1.Reason name without its prefix, such as "UNKNOWN_BUCKET". It is
 	// normally empty if the error did not come from a Starling server. However, if the Client
-	// rejects an invalid option without sending the request, Reason is the one that a server would
-	// have returned, and Tries is 0.
+	// rejects a request without sending it, Reason is the one that a server would have returned.
+	// For an invalid option, Tries is then 0.
 	Reason string
 	// Code is the gRPC status code.
 	Code codes.Code

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/internal/workers"
@@ -132,11 +133,12 @@ func (t touchCall) send(ctx context.Context, versions []*pb.Dot, o *callOptions,
 	request.Options.R = o.r.proto() // the coordinator also reads the item
 	unsupported := false
 	once := func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
-		reply, err := e.kv.Touch(ctx, request, opts...)
+		var to peer.Peer
+		reply, err := e.kv.Touch(ctx, request, append(slices.Clip(opts), grpc.Peer(&to))...)
 		request.Again, unsupported = true, status.Code(err) == codes.Unimplemented
-		if err != nil && !unsupported &&
-			!(failedAttempt{err: newError(t.opName, e.addr, status.Convert(err)), maybeSent: true}).hadNoEffect() {
-			*uncertain = true
+		if err != nil && !unsupported {
+			failed := failedAttempt{err: newError(t.opName, e.addr, status.Convert(err)), maybeSent: to.Addr != nil}
+			*uncertain = *uncertain || !failed.hadNoEffect()
 		}
 		return reply, err
 	}

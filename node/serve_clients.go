@@ -40,7 +40,8 @@ type clientServer struct {
 	kv     *kv.Service
 }
 
-// clientMessageLimit returns the maximum size of a client's message.
+// clientMessageLimit returns the maximum size of a client's message. The Go client's maxRequestBytes
+// must be at least the largest result.
 func clientMessageLimit(cfg config.Config) int {
 	return max(maxClientMessageBytes, 2*int(cfg.MaxValueBytes))
 }
