@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -116,10 +117,20 @@ func decodeRequest(dst any, request proto.Message) error {
 	codec := frames.NewCodec()
 	data, err := codec.Marshal(request)
 	if err != nil {
-		return err
+		return unencodableError(err)
 	}
 	defer data.Free()
 	return codec.Unmarshal(data, dst)
+}
+
+// unencodableError rejects a request that cannot be encoded, as when a string is not UTF-8. The reason
+// tells the Starling client that the request had no effect.
+func unencodableError(cause error) error {
+	st := status.Newf(codes.InvalidArgument, "failed to encode the request: %v", cause)
+	if detailed, err := st.WithDetails(&errdetails.ErrorInfo{Domain: "starling", Reason: "INVALID_ARGUMENT"}); err == nil {
+		st = detailed
+	}
+	return st.Err()
 }
 
 var localAddr net.Addr = &net.UnixAddr{Net: "inprocess", Name: "this process"}
