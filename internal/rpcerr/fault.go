@@ -128,7 +128,10 @@ func From(err error) *Fault {
 	f := &Fault{Code: codes.Internal, Reason: pb.Reason_REASON_INTERNAL, Message: err.Error()}
 	_, limit := errors.AsType[*storage.ItemLimitError](err)
 	_, budget := errors.AsType[*storage.HintQuotaError](err)
+	_, oversized := errors.AsType[*transport.RequestTooLargeError](err)
 	switch {
+	case oversized:
+		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_VALUE_TOO_LARGE
 	case errors.Is(err, causal.ErrInvalidContext):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT
 		f.Message = TrimPackagePrefix(err) + "; use a causal context that was returned for this item"

@@ -157,3 +157,18 @@ func TestRetryableBucketErrorsAreNotInternal(t *testing.T) {
 		}
 	}
 }
+
+func TestOversizedForwardIsRejected(t *testing.T) {
+	err := &transport.RequestTooLargeError{Size: 2, Limit: 1}
+	if got := From(err).Reason; got != pb.Reason_REASON_VALUE_TOO_LARGE {
+		t.Errorf("the reason is %v, want VALUE_TOO_LARGE", got)
+	}
+	if got := ClassifyCoordinatorError(err); got != (coordinator.FailureClass{}) {
+		t.Errorf("got %+v, want a final rejection", got)
+	}
+	// The coordinator has stored a write that it then fails to replicate.
+	unreplicated := &coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown, Err: err}
+	if got := From(unreplicated).Reason; got != pb.Reason_REASON_OUTCOME_UNKNOWN {
+		t.Errorf("the reason of a quorum error is %v, want OUTCOME_UNKNOWN", got)
+	}
+}
