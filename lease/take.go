@@ -3,6 +3,7 @@ package lease
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/workers"
@@ -12,8 +13,8 @@ import (
 // before [Info.Until], and [Release] when finished. Use [Acquire] for automatic renewal.
 //
 // Take blocks until the lease is free or ctx is done. Waiters are not served in any particular
-// order. If ctx is canceled during the acquiring write, the lease may remain held until its TTL
-// expires.
+// order. If ctx is canceled during the acquiring write, or if the error matches
+// [client.ErrOutcomeUnknown], the lease may remain held until its TTL expires.
 //
 // Supported options: [TTL], [Label], [Bucket], [NoWait] and [OnExtended].
 func Take(ctx context.Context, c *client.Client, name string, opts ...Option) (Info, error) {
@@ -35,12 +36,14 @@ func (s *leaseStore) acquire(ctx context.Context) (Info, error) {
 	}
 	wanted, created := Info{Name: s.name, Holder: id.String(), Label: s.label, TTL: s.ttl}, false
 	var lastHolder *Info // the most recently observed holder
+	mayHold := false     // a write of this call may have acquired the lease
 	for {
 		got, err := s.put(ctx, wanted, client.IfAbsent())
 		holder, conflict := s.holderFromConflict(err)
 		if conflict {
 			lastHolder = holder
 		}
+		mayHold = mayHold || errors.Is(err, client.ErrOutcomeUnknown) || holder != nil && holder.Holder == wanted.Holder
 		switch {
 		case err == nil:
 			return got, nil
@@ -61,6 +64,9 @@ func (s *leaseStore) acquire(ctx context.Context) (Info, error) {
 		if err != nil && (s.noWait || !isTransient(err) || !workers.Sleep(ctx, retryDelay)) {
 			if ctx.Err() != nil && lastHolder != nil {
 				err = &HeldError{Info: *lastHolder, Err: ctx.Err()}
+			} else if mayHold && !errors.Is(err, client.ErrOutcomeUnknown) {
+				err = fmt.Errorf("%w: an earlier attempt may have acquired the lease; the retry failed: %w",
+					client.ErrOutcomeUnknown, err)
 			}
 			return Info{}, err
 		}

@@ -74,6 +74,8 @@ var exitCodesByError = []struct {
 	// ErrLost can wrap a client error, so it must precede the client errors in order to match
 	// first.
 	{lease.ErrLost, ExitPrecondition},
+	// The unknown outcome of a lease operation can wrap the rejection of its retry.
+	{client.ErrOutcomeUnknown, ExitOutcomeUnknown},
 	{client.ErrConnect, ExitConnect},
 	{client.ErrPermission, ExitPermission},
 	{client.ErrNotFound, ExitNotFound},
@@ -89,7 +91,6 @@ var exitCodesByError = []struct {
 	{client.ErrRestoring, ExitPrecondition},
 	{client.ErrArchive, ExitPrecondition},
 	{client.ErrDrill, ExitPrecondition},
-	{client.ErrOutcomeUnknown, ExitOutcomeUnknown},
 	{client.ErrQuorum, ExitNoQuorum},
 	{client.ErrSessionBehind, ExitNoQuorum},
 	{client.ErrTransactionConflict, ExitPrecondition},

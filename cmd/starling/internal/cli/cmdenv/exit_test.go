@@ -21,6 +21,8 @@ func TestExitCodes(t *testing.T) {
 		client.ErrQuorum: ExitNoQuorum, client.ErrOutcomeUnknown: ExitOutcomeUnknown,
 		client.ErrTooOld: ExitPrecondition,
 		errors.Join(client.ErrQuorum, client.ErrOutcomeUnknown):       ExitOutcomeUnknown,
+		errors.Join(client.ErrOutcomeUnknown, client.ErrConnect):      ExitOutcomeUnknown,
+		errors.Join(client.ErrOutcomeUnknown, client.ErrPermission):   ExitOutcomeUnknown,
 		errors.Join(client.ErrUnsupported, client.ErrInvalidArgument): ExitUsage,
 		Usagef("x"): ExitUsage, io.EOF: ExitFailed, &SilentError{Code: 5}: ExitNotFound,
 	} {
