@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/lease"
 )
 
@@ -87,12 +88,9 @@ func leaseWriteProblem(err error) *problem {
 		return newProblem(http.StatusConflict, reasonLeaseHeld, "%v", err)
 	case errors.Is(err, lease.ErrLost):
 		return newProblem(http.StatusConflict, reasonLeaseLost, "%v", err)
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		// err may also wrap the rejection of a later write, which toProblem could report instead.
+		return newProblem(http.StatusGatewayTimeout, reasonOutcomeUnknown, "%v", err)
 	}
-	// Package lease can make several writes in one call and returns only the error of the last, so a
-	// transient error does not prove that nothing was written.
-	p := toProblem(err)
-	if p.Status >= http.StatusInternalServerError || p.Status == http.StatusTooManyRequests {
-		return newProblem(http.StatusGatewayTimeout, reasonOutcomeUnknown, "%s", p.Detail)
-	}
-	return p
+	return toProblem(err)
 }
