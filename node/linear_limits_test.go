@@ -2,10 +2,12 @@ package node_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
 
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -34,7 +36,7 @@ func (c *cluster) checkLinearizableRead(at int, bucket, k string, want ...string
 // have full disks. A single full disk is tolerated.
 func TestLinearizableBucketLimits(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
-		const reserve, freeBytes, maxBytes = 64 << 20, 1 << 30, 16 << 20
+		const reserve, freeBytes, maxBytes = 64 << 20, 1 << 30, 1 << 20
 		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
 			cfg.DiskReserve, cfg.MaxStateBytes, cfg.MaxValueBytes = reserve, maxBytes, maxBytes
 		}})
@@ -45,13 +47,21 @@ func TestLinearizableBucketLimits(t *testing.T) {
 		c.startAndWaitReady(indexesBelow(3)...)
 		c.createLinearizableBucket("line")
 		c.mustChange(0, linearizablePut("line", "k", "small"))
-		_, err := c.tryChange(1, linearizablePut("line", "k", string(bytes.Repeat([]byte("x"), maxBytes))))
+		_, err := c.tryChange(1, linearizablePut("line", "k", string(bytes.Repeat([]byte("x"), maxBytes+1))))
 		wantReason(t, "an item that gets too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
 		_, err = c.tryPut(1, &pb.PutRequest{
-			Bucket: "line", Key: key("k", ""), Value: bytes.Repeat([]byte("x"), maxBytes), RequestId: requestID(),
+			Bucket: "line", Key: key("k", ""), Value: bytes.Repeat([]byte("x"), maxBytes+1), RequestId: requestID(),
 		})
 		wantReason(t, "a put that makes it too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
 		c.checkLinearizableRead(2, "line", "k", "small")
+		// A locked item holds both its value and the transaction's.
+		largest := bytes.Repeat([]byte("x"), maxBytes)
+		c.mustChange(0, linearizablePut("line", "large", string(largest)))
+		item := client.ItemRef{Bucket: "line", Key: client.NewKey("large", "")}
+		_, err = c.Client().Transactions().Write(t.Context(), []client.Action{item.Put(largest)})
+		if !errors.Is(err, client.ErrValueTooLarge) {
+			t.Errorf("a transaction that makes the item too large: got %v, want ErrValueTooLarge", err)
+		}
 
 		full := func(i int) func() bool {
 			return func() bool { return c.metricValue(i, "disk_full") > 0 }

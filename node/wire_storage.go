@@ -22,7 +22,7 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 		ItemCacheBytes:     toItemCacheSizeOption(n.cfg.ItemCacheBytes),
 		HintBytesPerTarget: int64(n.cfg.HintBytesPerTarget), HintBytesTotal: int64(n.cfg.HintBytes),
 		MaxChunkItems: n.opts.MaxChunkItems, MinCachedDeadItems: n.opts.MinCachedDeadItems,
-		MaxSiblings: n.cfg.MaxSiblings, MaxStateBytes: int64(n.cfg.MaxStateBytes),
+		MaxSiblings: n.cfg.MaxSiblings, MaxStateBytes: itemSizeLimit(n.cfg),
 		DiskReserve: int64(n.cfg.DiskReserve), LargeReadMemoryBytes: int64(n.memory.RecordLoads),
 		MaxOpenFiles: databaseFileLimit(n.opts.FileLimit, n.memory.Limit),
 	})
@@ -78,4 +78,11 @@ func checkDataDirCluster(c config.Config, id storage.Identity) error {
 	return fmt.Errorf("data directory %s belongs to cluster %q, not %q; "+
 		"use a different directory (--dir) or the matching cluster name (--cluster)",
 		c.Dir, id.Cluster, c.Cluster)
+}
+
+// itemSizeLimit returns the maximum encoded size of an item. That size includes version metadata, so
+// the limit is raised if --max-state-bytes leaves no space for the metadata of one maximum value.
+func itemSizeLimit(cfg config.Config) int64 {
+	const metadataBytes = 128 << 10 // several times the request IDs that a hot linearizable item retains
+	return int64(max(cfg.MaxStateBytes, cfg.MaxValueBytes+min(cfg.MaxValueBytes, metadataBytes)))
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // maxRowBytes limits the size of a row. A larger row could not be imported anyway, because it would
-// exceed the largest message that a node accepts.
+// exceed the largest value that a node accepts.
 const maxRowBytes = 64 << 20
 
 var errNotUTF8 = errors.New("not UTF-8: save the file as UTF-8, or convert it with iconv")
