@@ -252,7 +252,7 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 
 // foundSiblings reports whether a put found other versions of its item.
 func foundSiblings(o client.PutOutcome) bool {
-	return o.Written.Versions > 1 || errors.Is(o.Err, client.ErrTooManySiblings)
+	return errors.Is(o.Err, client.ErrTooManySiblings) || o.Written.Versions > 1
 }
 
 // maxConcurrentOverwrites limits the concurrent Set requests of one overwriteWithoutReading call.
