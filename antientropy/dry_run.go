@@ -31,7 +31,7 @@ func hashAfterPurge(
 	}
 	policy, _ := shared.policy(k.Bucket)
 	state, _ = policy.Purge(state, threshold, causal.PurgeBefore(threshold, 0))
-	return storage.ItemHash(item.Key, state.Digest()).A, len(state.Versions) > 0, err
+	return storage.ItemHash(item.Key, state.Digest()).A, !state.IsEmpty(), err
 }
 
 // matchesAfterPurge reports whether a local item differs from the initiator's only in garbage. It

@@ -206,7 +206,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 		return PutResult{State: state, Version: *v, AlreadyApplied: true}, nil
 	case !known:
 		if found = s.findUnknownRequest(it, &p, state); found == causal.LookupApplied {
-			return PutResult{State: state, AlreadyApplied: true}, nil
+			return PutResult{State: p.Policy.WithOverwritten(state, p.Write.RequestID), AlreadyApplied: true}, nil
 		}
 	}
 	// The low watermark (Floor) asserts that the state reflects every write up to that time.

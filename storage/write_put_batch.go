@@ -226,7 +226,9 @@ func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []
 				continue
 			}
 			// Replicas receive only the last state, and must learn the ID of every write that they acknowledge.
-			if _, known := result.State.FindRequest(oldestID); !known && !oldestID.IsZero() {
+			// Its history must also reach back to the stored state, or they would assume a gap (see requestLog).
+			if _, oldestKept := puts[i].Policy.Evictions(result.Version.Past); !oldestID.IsZero() &&
+				oldestID.Compare(oldestKept) <= 0 {
 				it.new.state = chained
 				continue
 			}

@@ -110,7 +110,8 @@ func (r *replica) CreateVersion(
 	if err != nil {
 		return coordinator.CreatedVersion{}, err
 	}
-	if res.AlreadyApplied && !req.Write.RequestID.IsZero() {
+	onlySpreadsMarks := req.Lookup == causal.LookupApplied && req.Write.RequestID.IsZero()
+	if res.AlreadyApplied && !onlySpreadsMarks {
 		r.metrics.RecordDuplicatePut()
 	}
 	durable := func(_ context.Context, done func(error)) {
