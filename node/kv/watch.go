@@ -57,6 +57,7 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return err
 	}
+	w.start = since
 	watch := s.changeFeed.Watch(b.ID, req.GetPrefix(), since, w)
 	for lastSent := causal.HLC(0); ; {
 		if now := max(watch.Checkpoint(), first); now != lastSent {
@@ -196,6 +197,7 @@ type watcher struct {
 	ctx    context.Context
 	bucket *metadata.Bucket
 	stream grpc.ServerStream
+	start  causal.HLC // the time after which the client asked for changes
 	// lossAtStart is the bucket's latest accepted loss when the call began, or 0.
 	lossAtStart causal.HLC
 	// call holds the memory quota of the next response and of the reads that produce it. They share
@@ -228,7 +230,7 @@ func (w *watcher) Send(entries []*pb.RangeItem) error {
 	case w.bucket.Policy == causal.Linear:
 		return w.sendLinearizableChanges(items)
 	}
-	return w.sendChanges(items)
+	return w.sendCommitted(items)
 }
 
 // sendChanges sends the items as change events in one response. If the response is large, it first

@@ -51,11 +51,19 @@ func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 			undecided = append(undecided, item)
 		}
 	}
-	if err := w.sendChanges(chosen); err != nil {
+	if err := w.sendCommitted(chosen); err != nil {
 		return err
 	}
-	for batch := range slices.Chunk(undecided, maxConcurrentQuorumReads) {
-		if err := w.sendChosenStates(batch); err != nil {
+	return w.readAndSend(undecided, w.readChosenState)
+}
+
+// stateReader reads from a quorum the state to send in place of a log entry.
+type stateReader func(context.Context, archivedItem) (causal.State, error)
+
+// readAndSend sends the result of read for each item.
+func (w *watcher) readAndSend(items []archivedItem, read stateReader) error {
+	for batch := range slices.Chunk(items, maxConcurrentQuorumReads) {
+		if err := w.readAndSendBatch(batch, read); err != nil {
 			return err
 		}
 		clear(batch)
@@ -63,16 +71,16 @@ func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 	return nil
 }
 
-// sendChosenStates reads the items of proposals from a quorum and sends them. Large items are read
+// readAndSendBatch reads items concurrently and sends them. Large items are read
 // afterward, one at a time, because the memory quota covers only one.
-func (w *watcher) sendChosenStates(proposals []archivedItem) error {
-	chosen := make([]archivedItem, len(proposals))
-	large := make([]bool, len(proposals))
+func (w *watcher) readAndSendBatch(items []archivedItem, read stateReader) error {
+	results := make([]archivedItem, len(items))
+	large := make([]bool, len(items))
 	reads, ctx := errgroup.WithContext(admission.WithoutLargeReads(w.call))
-	for i, proposal := range proposals {
+	for i, item := range items {
 		reads.Go(func() error {
-			state, err := w.readChosenState(ctx, proposal)
-			chosen[i] = archivedItem{proposal.key, state}
+			state, err := read(ctx, item)
+			results[i] = archivedItem{item.key, state}
 			large[i] = admission.IsLargeReadRejection(err)
 			if large[i] {
 				return nil
@@ -83,18 +91,18 @@ func (w *watcher) sendChosenStates(proposals []archivedItem) error {
 	if err := reads.Wait(); err != nil {
 		return err
 	}
-	if err := w.sendChanges(chosen); err != nil { // skips the large items, whose states are empty
+	if err := w.sendChanges(results); err != nil { // skips the large items, whose states are empty
 		return err
 	}
-	for i, proposal := range proposals {
+	for i, item := range items {
 		if !large[i] {
 			continue
 		}
-		state, err := w.readChosenState(w.call, proposal)
+		state, err := read(w.call, item)
 		if err != nil {
 			return err
 		}
-		if err := w.sendChanges([]archivedItem{{proposal.key, state}}); err != nil {
+		if err := w.sendChanges([]archivedItem{{item.key, state}}); err != nil {
 			return err
 		}
 	}
