@@ -65,8 +65,9 @@ func (e Event) Last() Dot {
 type Changes struct {
 	// Events holds the events and may be empty. The caller may retain and modify them.
 	Events []Event
-	// Until is a checkpoint: all changes before this time have been delivered. Pass it as
-	// [WatchOptions.From] to resume the feed. It is zero if the batch carries no checkpoint.
+	// Until is a checkpoint: all changes before this time have been delivered, except those on
+	// unreachable nodes, which arrive later, even in a resumed feed. Pass it as [WatchOptions.From]
+	// to resume the feed. It is zero if the batch carries no checkpoint.
 	Until time.Time
 	// Resume is a token for [WatchOptions.Resume]. Only batches of existing items have one.
 	Resume []byte `json:",omitempty"`

@@ -135,6 +135,10 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	l.logStart, l.archivedUntil = from, from
 	if state != nil {
 		from = a.resumeFromSavedState(l, state, s)
+		l.savedAbsences = a.loadAbsences()
+		l.absences = l.savedAbsences
+	} else if from == snap.Archiving.LogStart { // a node that joins later takes the log from its peers
+		l.absences.frontier = from
 	}
 	// Observe fails if the wall clock was set far back. That is harmless: whatever the clock says,
 	// the first log segment ends no earlier than the time passed to BackupChangeLog.Start below.
@@ -276,7 +280,7 @@ func (a *Archiver) stopArchiving(ctx context.Context) error {
 	a.opts.Store.BackupChangeLog().SetArchivedUpTo(storage.NoArchive, nil)
 	a.opts.Purger.TriggerPurge()
 	return errors.Join(a.opts.Store.BackupChangeLog().Disable(ctx), a.opts.Store.SetMeta(archiverStateKey, nil),
-		a.opts.Store.SetMeta(fullBackupRecordsKey, nil),
+		a.opts.Store.SetMeta(fullBackupRecordsKey, nil), a.opts.Store.SetMeta(absenceMetaKey, nil),
 		a.opts.FS.RemoveAll(a.opts.FS.PathJoin(a.opts.Config.DataDir, "spool")))
 }
 
@@ -289,6 +293,7 @@ func (a *Archiver) tickLoop(ctx context.Context) {
 			return
 		}
 		a.setProblem("failed to write changes to the archive spool", a.tick(ctx))
+		a.setProblem("failed to save the change feed's list of absent nodes", a.saveAbsences())
 	}
 }
 
@@ -427,6 +432,9 @@ func (a *Archiver) Report() *pb.ArchiveReport {
 			a.ledger.idleUntil = max(a.ledger.idleUntil, latest)
 		}
 		r = a.ledger.report()
+		if sharesAbsences(a.opts.Metadata.Snapshot()) { // release 0.5 rejects a header with trailing bytes
+			r.Log = a.ledger.savedAbsences.append(a.ledger.lastHeader.Append(nil))
+		}
 		r.WaitingBytes, r.FullBackup = uint64(a.spool.PendingBytes()), a.fullBackupReport.Load()
 	}
 	r.Problem, r.Restores = a.firstProblem(), a.restores.reports()

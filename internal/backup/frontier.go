@@ -94,18 +94,3 @@ func (a *Archiver) reportedArchivedUntil(id ring.NodeID) causal.HLC {
 	}
 	return 0
 }
-
-// changeFeedFrontier returns the time up to which all writes are archived.
-//
-// It returns zero if this node considers a member failed, but a live peer still expects that member
-// to archive its own writes. The member may have restarted where this node cannot reach it, and may
-// have unarchived writes. A zero result keeps change feed checkpoints from passing those writes.
-func (a *Archiver) changeFeedFrontier(snap *metadata.Snapshot) causal.HLC {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if len(a.ledger.peerSightings(a.opts.Members.Responsive)) > 0 {
-		return 0
-	}
-	h, _ := a.ledger.frontier(snap.DataHolders())
-	return h
-}

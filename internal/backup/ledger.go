@@ -55,6 +55,9 @@ type progressLedger struct {
 	lastHeader archive.LogHeader
 	// metadataName names the latest cluster metadata that this node knows to be in the archive.
 	metadataName archive.MetadataName
+	// absences holds the periods that the frontier crossed without a node's log. savedAbsences is the
+	// version on this node's disk, which reports carry.
+	absences, savedAbsences absenceLog
 }
 
 // memberProgress is the reported progress and the observed health of a peer.
@@ -67,6 +70,7 @@ type memberProgress struct {
 	takenOverProcesses       []uint64          // ended processes whose writes the peer has archived
 	endedProcesses           []uint64          // the peer's earlier processes that still have unarchived writes
 	lastHeader               archive.LogHeader // header of the peer's latest uploaded log object
+	savedAbsences            absenceLog        // the absences on the peer's disk
 	firstReportAt            time.Time         // when the first report of the process arrived
 	lastSeen                 time.Time         // when the peer last responded
 	dead                     bool              // the peer does not respond and is presumed to have failed
@@ -124,7 +128,11 @@ func (l *progressLedger) applyReport(
 	}
 	changed = !slices.Equal(m.takenOverProcesses, r.GetCovered())
 	m.takenOverProcesses = r.GetCovered()
-	if log, err := archive.DecodeLogHeader(r.GetLog()); err == nil && log.ArchivedUntil >= m.lastHeader.ArchivedUntil {
+	log, rest, err := archive.DecodeLogHeader(r.GetLog())
+	if absences, err := decodeAbsenceLog(rest); err == nil {
+		m.savedAbsences, l.absences = absences, l.absences.merge(absences)
+	}
+	if err == nil && log.ArchivedUntil >= m.lastHeader.ArchivedUntil {
 		m.lastHeader = log
 		// Until this node has confirmed which cluster metadata object is in the archive, use the
 		// object name from the peer's header in this node's own log headers. A restore assumes that

@@ -37,6 +37,9 @@ type ChangeFeed struct {
 // members archived on behalf of a failed peer. Once all members have replied, every change up to
 // that frontier has therefore been emitted. The changes of an unresponsive or departed node are
 // read from the archive, which is also complete up to the frontier.
+//
+// The exception is a node that was cut off, and that the frontier passed as if it had failed. Its
+// changes are emitted late, from the start of its absence, and before any checkpoint after its end.
 type Watch struct {
 	feed *ChangeFeed
 	itemFilter
@@ -44,7 +47,10 @@ type Watch struct {
 	emitSem    chan struct{}                // held while consumer is in use
 	checkpoint causal.HLC                   // all changes up to this time have been emitted
 	sources    map[ring.NodeID]*watchSource // read position in each node's changes
-	// departureEpochs maps each departed node that addDepartedSources has handled to the epoch of
+	// frontier and absences are the result of changeFeedFrontier for the current poll.
+	frontier causal.HLC
+	absences absenceLog
+	// departureEpochs maps each departed node that addDepartedSources has added to the epoch of
 	// its departure.
 	departureEpochs map[ring.NodeID]uint64
 }
@@ -77,9 +83,11 @@ func (w *Watch) addDepartedSources(snap *metadata.Snapshot) {
 			if !d.HandedOffOrDead || w.departureEpochs[id] == d.Epoch {
 				continue
 			}
-			w.departureEpochs[id] = d.Epoch
-			if w.sources[id] == nil && mayHaveWrittenAfter(snap.History, d, w.checkpoint) {
+			if w.sources[id] == nil && mayHaveWrittenAfter(snap.History, d, w.absences.rewind(id, w.checkpoint)) {
 				w.sources[id] = &watchSource{emittedUntil: w.checkpoint}
+			}
+			if w.sources[id] != nil {
+				w.departureEpochs[id] = d.Epoch
 			}
 		}
 	}
@@ -115,8 +123,8 @@ func (w *Watch) Poll(ctx context.Context) error {
 	if err := w.feed.archiver.checkNotPartitioned(snap); err != nil {
 		return err
 	}
+	w.frontier, w.absences = w.feed.archiver.changeFeedFrontier(snap)
 	w.addDepartedSources(snap)
-	frontier := w.feed.archiver.changeFeedFrontier(snap)
 	members := make(map[ring.NodeID]bool)
 	for _, id := range snap.DataHolders() {
 		if members[id] = true; w.sources[id] == nil {
@@ -130,7 +138,8 @@ func (w *Watch) Poll(ctx context.Context) error {
 		readers.Go(func() error {
 			complete, err := w.emitNodeChanges(ctx, id, s, members[id])
 			if complete {
-				s.emittedUntil, s.drained = max(s.emittedUntil, frontier), !members[id]
+				s.drained = !members[id] && w.frontier >= s.emittedUntil && !w.absences.isAbsent(id, w.frontier)
+				s.emittedUntil = max(s.emittedUntil, w.frontier)
 			} else {
 				incomplete.Store(true)
 			}
@@ -140,7 +149,7 @@ func (w *Watch) Poll(ctx context.Context) error {
 	err := readers.Wait()
 	maps.DeleteFunc(w.sources, func(_ ring.NodeID, s *watchSource) bool { return s.drained })
 	if err == nil && !incomplete.Load() {
-		w.checkpoint = max(w.checkpoint, frontier)
+		w.checkpoint = max(w.checkpoint, w.frontier)
 	}
 	return err
 }

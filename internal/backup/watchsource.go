@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -33,8 +34,10 @@ const (
 
 // watchSource is the read position and health of one node in a change feed.
 type watchSource struct {
-	emittedUntil causal.HLC        // all changes up to this time have been emitted
+	emittedUntil causal.HLC        // the checkpoint that this node permits
 	nextPosition *pb.SpoolPosition // the next position to read in the node's spool
+	// spoolReadFrom is the time after which the watch began to read the spool.
+	spoolReadFrom causal.HLC
 	// spoolHasGap is set if the node deleted log segments from its disk before the watch read them.
 	spoolHasGap bool
 	// unresponsiveSince is when the node stopped responding, or zero if it answered the last
@@ -44,6 +47,8 @@ type watchSource struct {
 	// nothing new. It holds the node's reported archiving progress as of the watch's last archive
 	// read. It is reset to nil when the node responds.
 	archivedAtLastRead *causal.HLC
+	// readAfterDeparture is set if the node had departed before the last archive read.
+	readAfterDeparture bool
 	// drained is set when the node has departed and all of its changes have been read.
 	drained bool
 	// failingSince is the time of the first failed read since the last progress, or zero.
@@ -84,6 +89,9 @@ func (w *Watch) emitNodeChanges(
 	}
 	now := w.feed.opts.Now()
 	reported := w.feed.archiver.reportedArchivedUntil(id)
+	reported = max(reported, w.absences.rewind(id, w.frontier)) // a peer may have had a later report
+	// A node that returns can bring writes that another absent node coordinated and archived.
+	lateChangesDue := w.absences.anyEndsBetween(s.emittedUntil, w.frontier)
 	switch {
 	case responded:
 		if s.unresponsiveSince, s.archivedAtLastRead = (time.Time{}), nil; !s.spoolHasGap {
@@ -94,22 +102,39 @@ func (w *Watch) emitNodeChanges(
 		return false, nil
 	case now.Sub(s.unresponsiveSince) < archiveFallbackDelay:
 		return false, nil
-	case member && s.archivedAtLastRead != nil && reported <= *s.archivedAtLastRead:
+	case lateChangesDue:
+	case (member || s.readAfterDeparture) && s.archivedAtLastRead != nil && reported <= *s.archivedAtLastRead:
 		s.failingSince = time.Time{}
 		return true, nil
 	}
-	if complete, err = w.fallBackToArchive(ctx, id, s); complete {
+	since := s.emittedUntil
+	if s.spoolHasGap || lateChangesDue {
+		since = w.lateChangesStart(id, s, member)
+	}
+	if complete, err = w.fallBackToArchive(ctx, id, s, since); complete {
+		s.readAfterDeparture = !member
 		s.spoolHasGap, s.archivedAtLastRead, s.failingSince = false, &reported, time.Time{}
 	}
 	return complete, err
+}
+
+// lateChangesStart returns the time after which the consumer may lack changes of a node.
+func (w *Watch) lateChangesStart(id ring.NodeID, s *watchSource, member bool) causal.HLC {
+	since := w.absences.rewind(id, s.emittedUntil)
+	if !member { // its log has the writes that an accepted loss gave up
+		since = max(since, w.feed.opts.Metadata.Snapshot().LatestLoss(w.bucket))
+	}
+	return min(since, s.emittedUntil)
 }
 
 // fallBackToArchive reads a node's changes from the archive when the node cannot supply them. If
 // the archive is unreadable and the node has already deleted the changes, the watch fails at once.
 // If the node may still have them, the watch retries for maxSourceFailureDuration and meanwhile
 // emits the other nodes' changes.
-func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchSource) (complete bool, err error) {
-	err = w.readArchive(ctx, id, s)
+func (w *Watch) fallBackToArchive(
+	ctx context.Context, id ring.NodeID, s *watchSource, since causal.HLC,
+) (complete bool, err error) {
+	err = w.readArchive(ctx, id, s, since)
 	switch {
 	case errors.Is(err, errArchiveUnreadable) && (s.spoolHasGap || s.recordFailure(w.feed.opts.Now())):
 		return false, &rpcerr.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_ARCHIVE, Message: err.Error()}
@@ -125,6 +150,10 @@ func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchS
 // end position in the first reply, and leaves later changes for the next poll. Otherwise a poll
 // would never end if the client is slower than the writers.
 func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) error {
+	// This node may learn of an absence only after the watch has begun.
+	if since := w.absences.rewind(id, s.emittedUntil); s.nextPosition == nil || since < s.spoolReadFrom {
+		s.nextPosition, s.spoolReadFrom = nil, since
+	}
 	var nextItemBytes uint64
 	for end := uint64(0); ; {
 		reply, err := w.emitPage(ctx, id, s, nextItemBytes)
@@ -152,8 +181,8 @@ func (w *Watch) emitPage(
 ) (reply *pb.ReadChangesReply, err error) {
 	err = w.emitItems(ctx, int(nextItemBytes), func() ([]*pb.RangeItem, error) {
 		reply, err = w.requestChanges(ctx, id, &pb.ReadChanges{
-			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(s.emittedUntil), Next: s.nextPosition,
-			MaxItemBytes: max(nextItemBytes, maxUnreservedItemBytes),
+			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(w.absences.rewind(id, s.emittedUntil)),
+			Next: s.nextPosition, MaxItemBytes: max(nextItemBytes, maxUnreservedItemBytes),
 		})
 		return reply.GetItems(), err
 	})
@@ -211,8 +240,8 @@ func (w *Watch) emitItems(ctx context.Context, size int, read func() ([]*pb.Rang
 	return nil
 }
 
-// readArchive emits a node's changes from the archive.
-func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource) error {
+// readArchive emits a node's changes after since from the archive.
+func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource, since causal.HLC) error {
 	snap := w.feed.opts.Metadata.Snapshot()
 	if err := checkRetained(snap.Archiving, s.emittedUntil, w.feed.opts.Now()); err != nil {
 		return err
@@ -221,6 +250,10 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource)
 	if err != nil {
 		return w.wrapArchiveError(id, err)
 	}
+	st = st.Sub(ClusterFolder(snap.ClusterID))
+	if err := w.checkNotPruned(ctx, st, key, id, archive.Span{From: since, End: s.emittedUntil}); err != nil {
+		return err
+	}
 	var page []*pb.RangeItem
 	size := 0
 	flush := func() error {
@@ -228,7 +261,7 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource)
 		page, size = nil, 0
 		return err
 	}
-	err = history.ForEachChange(ctx, st.Sub(ClusterFolder(snap.ClusterID)), key, id, w.bucket, s.emittedUntil,
+	err = history.ForEachChange(ctx, st, key, id, w.bucket, since,
 		func(i archive.Item) error {
 			if !w.matches(i) {
 				return nil
@@ -254,6 +287,24 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource)
 		return emitErr.error
 	}
 	return w.wrapArchiveError(id, err)
+}
+
+// checkNotPruned returns an error if the archive may no longer have a node's late changes of a period.
+func (w *Watch) checkNotPruned(
+	ctx context.Context, st *store.Store, key archive.Key, id ring.NodeID, late archive.Span,
+) error {
+	if w.feed.opts.Now().Sub(late.From.Time()) < watchRetention {
+		return nil
+	}
+	retained, err := history.ReadCoverage(ctx, st, key)
+	if err != nil || retained.Contains(late) {
+		return w.wrapArchiveError(id, err)
+	}
+	return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
+		"the change feed cannot continue because node %s became unreachable at %s, and its later changes "+
+			"may have been pruned; "+
+			"start again with --from beginning, which reads all existing items and then streams new changes",
+		w.feed.opts.Members.Name(id), archive.FormatBoundary(late.From))}
 }
 
 // errArchiveUnreadable is wrapped by the error for changes that currently can be read neither from

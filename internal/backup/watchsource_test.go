@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -129,5 +131,31 @@ func TestWatchReadsLocalChangesFromArchive(t *testing.T) {
 	s := &watchSource{emittedUntil: read, unresponsiveSince: now.Add(-archiveFallbackDelay), archivedAtLastRead: &read}
 	if caughtUp, _ := feed.Watch(1, nil, read, nil).emitNodeChanges(t.Context(), feed.opts.Self, s, true); caughtUp {
 		t.Error("the source counts as fully read, although it has unread changes")
+	}
+}
+
+func TestWatchFailsIfLateChangesWerePruned(t *testing.T) {
+	now := atSecond(200_000).Time()
+	w := serviceWithoutArchive(t, &now).Feed.Watch(1, nil, 0, nil)
+	st, err := store.Open(t.TempDir(), store.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, err := archive.NewKey(rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	retained := archive.AppendCoverage(nil, archive.Spans{{From: atSecond(10), End: atSecond(200_000)}})
+	if err := history.WriteNote(t.Context(), st, key, rand.Reader, archive.CoveragePrefix+"1", retained); err != nil {
+		t.Fatal(err)
+	}
+	check := func(from int) error {
+		return w.checkNotPruned(t.Context(), st, key, testNodeID(2), archive.Span{From: atSecond(from), End: atSecond(199_000)})
+	}
+	if err := check(10); err != nil {
+		t.Errorf("an absence of two days with a complete log: %v", err)
+	}
+	if err := check(9); err == nil || rpcerr.From(err).Reason != pb.Reason_REASON_WATCH_TOO_OLD {
+		t.Errorf("an absence whose start was pruned: %v, want WATCH_TOO_OLD", err)
 	}
 }

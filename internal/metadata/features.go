@@ -90,6 +90,9 @@ const (
 	// FeatureRetryMarks means that nodes can read states with the marks of retried writes.
 	FeatureRetryMarks uint32 = 13
 
+	// FeatureFeedAbsences means that nodes can read the list of absent nodes in an archive report.
+	FeatureFeedAbsences = FeatureRetryMarks
+
 	// CurrentFeatureLevel is the feature level of this release.
 	CurrentFeatureLevel = FeatureRetryMarks
 )
