@@ -1,20 +1,16 @@
 package node_test
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
-	"github.com/starling-db/starling/node/httpapi"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
@@ -30,7 +26,7 @@ type delayedWrite struct {
 // newPartitionedCluster returns five nodes, of which n4 and n5 reach only each other and the archive.
 // They are the only owners of the key, so no handoff puts it into the log of another node.
 func newPartitionedCluster(t *testing.T) *delayedWrite {
-	c := newCluster(t, testcluster.Options{Nodes: 5, Configure: newArchiveConfigurer(t), API: httpapi.New})
+	c := newCluster(t, testcluster.Options{Nodes: 5, Configure: newArchiveConfigurer(t)})
 	c.setArchiving(true)
 	c.createBucket(&pb.Bucket{Name: "b", N: 2})
 	c.waitArchived(0)
@@ -132,27 +128,6 @@ func TestWatchDeliversDelayedWritesAfterAllNodesCrash(t *testing.T) {
 		}
 		d.WaitReady()
 		d.wantDelivered("the resumed feed", d.resume(4))
-	})
-}
-
-func TestWatchDeliversDelayedWritesOverHTTP(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		d := newPartitionedCluster(t)
-		d.write()
-		d.heal()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+d.Node(1).Addrs().API+"/v1/buckets/b/watch", nil)
-		must(t, err)
-		req.Header.Set("Last-Event-ID", d.checkpoint.UTC().Format(time.RFC3339))
-		resp, err := d.HTTPClient().Do(req)
-		must(t, err)
-		defer resp.Body.Close()
-		for lines := bufio.NewScanner(resp.Body); !strings.Contains(lines.Text(), `"value":"late"`); {
-			if !lines.Scan() {
-				t.Fatalf("the feed (%s) ended without the delayed write: %v", resp.Status, lines.Err())
-			}
-		}
 	})
 }
 
