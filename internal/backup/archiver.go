@@ -432,9 +432,7 @@ func (a *Archiver) Report() *pb.ArchiveReport {
 			a.ledger.idleUntil = max(a.ledger.idleUntil, latest)
 		}
 		r = a.ledger.report()
-		if sharesAbsences(a.opts.Metadata.Snapshot()) { // release 0.5 rejects a header with trailing bytes
-			r.Log = a.ledger.savedAbsences.append(a.ledger.lastHeader.Append(nil))
-		}
+		r.Absences = a.ledger.savedAbsences.append(nil)
 		r.WaitingBytes, r.FullBackup = uint64(a.spool.PendingBytes()), a.fullBackupReport.Load()
 	}
 	r.Problem, r.Restores = a.firstProblem(), a.restores.reports()

@@ -128,11 +128,10 @@ func (l *progressLedger) applyReport(
 	}
 	changed = !slices.Equal(m.takenOverProcesses, r.GetCovered())
 	m.takenOverProcesses = r.GetCovered()
-	log, rest, err := archive.DecodeLogHeader(r.GetLog())
-	if absences, err := decodeAbsenceLog(rest); err == nil {
+	if absences, err := decodeAbsenceLog(r.GetAbsences()); err == nil {
 		m.savedAbsences, l.absences = absences, l.absences.merge(absences)
 	}
-	if err == nil && log.ArchivedUntil >= m.lastHeader.ArchivedUntil {
+	if log, err := archive.DecodeLogHeader(r.GetLog()); err == nil && log.ArchivedUntil >= m.lastHeader.ArchivedUntil {
 		m.lastHeader = log
 		// Until this node has confirmed which cluster metadata object is in the archive, use the
 		// object name from the peer's header in this node's own log headers. A restore assumes that

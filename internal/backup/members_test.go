@@ -39,7 +39,7 @@ func TestTruncatedHeadersCoverAllMembers(t *testing.T) {
 	for _, id := range ids {
 		l := newProgressLedger(id, 1)
 		l.metadataName = archive.MetadataName{At: 5, Fingerprint: 6}
-		head, _, err := archive.DecodeLogHeader(l.nextLogHeader(ids, 10).Append(nil))
+		head, err := archive.DecodeLogHeader(l.nextLogHeader(ids, 10).Append(nil))
 		if err != nil || !head.MembersTruncated || head.Metadata != l.metadataName {
 			t.Fatalf("%+v, %v", head, err)
 		}

@@ -29,8 +29,8 @@ func (a *Archiver) changeFeedFrontier(snap *metadata.Snapshot) (causal.HLC, abse
 	return l.limitToSavedAbsences(frontier, members, sharesAbsences(snap)), l.absences
 }
 
-// sharesAbsences reports whether reports carry absence logs. Otherwise, each node knows only the
-// absences that it has seen itself.
+// sharesAbsences reports whether all members save absences. Otherwise, checkpoints must not wait
+// for them to do so.
 func sharesAbsences(snap *metadata.Snapshot) bool {
 	return snap.MembersSupport(metadata.FeatureFeedAbsences)
 }

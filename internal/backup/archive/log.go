@@ -164,12 +164,14 @@ func (d *decoder) logHeaderPrefix() (l LogHeader) {
 	return l
 }
 
-// DecodeLogHeader decodes a log header that has no segments. rest is the part of b that follows it.
-func DecodeLogHeader(b []byte) (l LogHeader, rest []byte, err error) {
+// DecodeLogHeader decodes a log header that has no segments.
+func DecodeLogHeader(b []byte) (LogHeader, error) {
 	d := decoder{b: b}
-	l = d.logHeaderPrefix()
-	d.uvarint(0) // the number of segments
-	return l, d.b, d.err
+	l := d.logHeaderPrefix()
+	if d.listLen(minSegmentSize); d.err == nil && len(d.b) > 0 {
+		d.fail("%d unexpected trailing bytes", len(d.b))
+	}
+	return l, d.err
 }
 
 // checkDecodedHeader returns a *DamagedError if d failed or has trailing bytes, or if the decoded
