@@ -47,6 +47,17 @@ func (s State) hasReplaced(id RequestID) bool {
 	return false
 }
 
+// appendMarksForDigest appends the marks, and the part of each history that a version can inherit. What a version
+// has inherited depends on the states that its replica has merged, so only a repair makes the replicas agree.
+func (s State) appendMarksForDigest(b []byte) []byte {
+	b = appendRequestIDs(b, s.Marks)
+	for i := range s.Versions {
+		past := s.Versions[i].Past
+		b = AppendPast(b, Past{vector: past.vector, requestIDs: intersectionOfIDs(past.requestIDs, s.Marks)})
+	}
+	return b
+}
+
 // markTimestamp returns the purge cutoff from which a mark is released. The GC threshold has then passed
 // the end of the ID's retry window, so every owner has merged every copy of the write.
 func markTimestamp(id RequestID) HLC { return NewHLC(id.Millis()+1, 0) }

@@ -202,8 +202,8 @@ func (d Digest) Salted(replicaID [16]byte) Digest {
 func (d Digest) HasVersions() bool { return [8]byte(d[:8]) != [8]byte{} }
 
 // Digest returns the murmur3-128 hash of the versions' dots, ballots and TTL updates and of the marks,
-// or zero if s is empty. It excludes histories and watermarks, because replicas update those at different
-// times and would otherwise repair healthy items forever.
+// or zero if s is empty. It excludes watermarks, and the histories of an item without marks, because replicas
+// update those at different times and would otherwise repair healthy items forever.
 func (s State) Digest() Digest {
 	var d Digest
 	if s.IsEmpty() {
@@ -220,11 +220,8 @@ func (s State) Digest() Digest {
 			b = binary.BigEndian.AppendUint64(b, uint64(v.ExpiresAt))
 		}
 	}
-	for _, id := range s.Marks {
-		// Replicas must also agree on whether the write was replaced, because they inherit that separately.
-		if b = append(append(b, id[:]...), 0); s.hasReplaced(id) {
-			b[len(b)-1] = 1
-		}
+	if len(s.Marks) > 0 {
+		b = s.appendMarksForDigest(b)
 	}
 	h1, h2 := murmur3.Sum128(b)
 	if len(s.Versions) > 0 {
