@@ -99,6 +99,10 @@ type Op struct {
 	// holds the item's current version, unless VersionsOmitted is set.
 	ConditionFailed bool `json:"judged,omitempty"`
 	VersionsOmitted bool `json:"vague,omitempty"`
+	// DeclaresRetries reports that every attempt said whether it was a retry, to nodes that understand that.
+	DeclaresRetries bool `json:"declaresRetries,omitempty"`
+	// FirstAckAt is the time of the first acknowledgement if End is that of a resend, and zero otherwise.
+	FirstAckAt time.Duration `json:"firstAckAt,omitempty"`
 	// Resends holds the results of later calls with the same request ID, in order.
 	Resends []ResendResult `json:"again,omitempty"`
 	// The following fields apply to writes that are Done.
@@ -179,6 +183,8 @@ type FinalState struct {
 	// with a value.
 	Read   []Version      `json:"read,omitempty"`
 	Copies []ReplicaState `json:"copies,omitempty"` // nil if the disks cannot be inspected
+	// CopiesPrecedeRead reports that Copies show the result of hinted handoff, without the repairs of Read.
+	CopiesPrecedeRead bool `json:"copiesPrecedeRead,omitempty"`
 }
 
 // Run is the complete history of a test run.
@@ -198,6 +204,8 @@ type Run struct {
 	// Crashes is the number of crashes that lost unsynced data. If it is zero, even writes with
 	// memory durability must survive.
 	Crashes int `json:"crashes,omitempty"`
+	// MaxClockSkew bounds the difference between any two clocks, including those of the clients.
+	MaxClockSkew time.Duration `json:"maxClockSkew,omitempty"`
 	// OwnerChanges are the periods in which items changed owners.
 	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
 	// HasUntimedRebalance reports that the topology changed at times that were not recorded, as in

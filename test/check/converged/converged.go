@@ -2,7 +2,7 @@
 // item must hold identical bytes, including causal histories. Other nodes must hold no copy,
 // because fallbacks delete theirs after hinted handoff. All hints must be delivered within
 // [MaxHandoffTime]. A node that never returned excuses remaining hints and fallback copies, but not
-// differences between owners.
+// differences between owners. Only the marks of retries may need a repair in addition to the hints.
 package converged
 
 import (
@@ -21,6 +21,9 @@ const Name = "converged"
 
 // MaxHandoffTime is the time allowed for delivering all hints once all nodes are back.
 const MaxHandoffTime = 60 * time.Second
+
+// UnhintedMark means that a lookup has marked only some owners. A mark gets no hint, and waits for a repair.
+const UnhintedMark history.Excuse = "mark without a hint"
 
 const (
 	removedNode      history.Excuse = "removed node"
@@ -74,11 +77,13 @@ func (c *checker) checkReplicas(f history.FinalState) {
 			c.tally.Judge(1)
 		case bytes.Equal(afterGC(first.State, c.run.PurgedBefore), afterGC(replica.State, c.run.PurgedBefore)):
 			c.tally.Count(history.Purged, 1)
+		case f.CopiesPrecedeRead && differOnlyInMarks(afterGC(first.State, c.run.PurgedBefore), afterGC(replica.State, c.run.PurgedBefore)):
+			c.tally.Count(UnhintedMark, 1)
 		default:
 			c.tally.Judge(1)
-			c.report(f.Key, "owners differ: %s has %d bytes: %s; %s has %d bytes: %s",
+			c.report(f.Key, "owners differ: %s has %d bytes: %s; %s has %d bytes: %s%s",
 				first.Node, len(first.State), formatVersions(first.Versions), replica.Node,
-				len(replica.State), formatVersions(replica.Versions))
+				len(replica.State), formatVersions(replica.Versions), formatExtras(first, replica)+formatExtras(replica, first))
 		}
 	}
 }
@@ -114,11 +119,27 @@ func afterGC(b []byte, before causal.HLC) []byte {
 	switch {
 	case !purged:
 		return b
-	case len(state.Versions) == 0:
+	case state.IsEmpty():
 		return nil
 	default:
 		return causal.AppendState(nil, state)
 	}
+}
+
+// differOnlyInMarks reports whether two encoded states are equal but for their marks, and the marked request IDs
+// that their versions have inherited.
+func differOnlyInMarks(a, b []byte) bool {
+	x, _ := causal.DecodeState(a) // another checker reports undecodable states
+	y, _ := causal.DecodeState(b)
+	marked := x.WithMarks(y.Marks...)
+	withoutMarks := func(s causal.State) []byte {
+		for i, v := range s.Versions {
+			s.Versions[i].Past = causal.NewPast(v.Past.Vector(), slices.DeleteFunc(slices.Clone(v.Past.Replaced()), marked.IsMarked))
+		}
+		s.Marks = nil
+		return causal.AppendState(nil, s)
+	}
+	return len(marked.Marks) > 0 && bytes.Equal(withoutMarks(x), withoutMarks(y))
 }
 
 func formatVersions(versions []history.Version) string {
@@ -130,6 +151,25 @@ func formatVersions(versions []history.Version) string {
 			out += ", "
 		}
 		out += fmt.Sprintf("%s %q %v", v.Write, v.Value, v.Dot)
+	}
+	return out
+}
+
+// formatExtras lists the marks and the history entries that only replica a has.
+func formatExtras(a, b *history.ReplicaState) (out string) {
+	ours, _ := causal.DecodeState(a.State) // another checker reports undecodable states
+	theirs, _ := causal.DecodeState(b.State)
+	if marks := slices.DeleteFunc(ours.Marks, theirs.IsMarked); len(marks) > 0 {
+		out += fmt.Sprintf("; only %s has the marks %v", a.Node, marks)
+	}
+	for _, v := range ours.Versions {
+		for _, other := range theirs.Versions {
+			dots := slices.DeleteFunc(slices.Clone(v.Past.Vector()), other.Past.Covers)
+			ids := slices.DeleteFunc(slices.Clone(v.Past.Replaced()), other.Past.HasRequestID)
+			if v.Dot == other.Dot && len(dots)+len(ids) > 0 {
+				out += fmt.Sprintf("; only on %s, %v covers %v and %v", a.Node, v.Dot, dots, ids)
+			}
+		}
 	}
 	return out
 }

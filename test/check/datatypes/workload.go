@@ -246,6 +246,14 @@ func (w *write) options(more ...client.CallOption) []client.CallOption {
 	return append(more, client.Timeout(callTimeout), client.W(client.One))
 }
 
+// nextAttempt returns what the next call says about the earlier ones.
+func (w *write) nextAttempt() client.Attempt {
+	if w.outcome == history.Refused {
+		return client.FirstAttempt
+	}
+	return client.RetryAttempt
+}
+
 // recordAttempt updates the write's outcome with the result of an attempt.
 func (w *write) recordAttempt(_ *client.Written, err error) {
 	switch {
@@ -310,7 +318,7 @@ func (w *worker) increment(slot int) {
 func (w *worker) addElement(slot int) {
 	ctx := context.Background()
 	add, id := w.newWrite()
-	it, _ := w.recordAdd(&w.elements[slot], setBucket, addsPerElement, add)
+	it, index := w.recordAdd(&w.elements[slot], setBucket, addsPerElement, add)
 	var seen *client.Result
 	read := func(now bool) {
 		if now {
@@ -322,6 +330,9 @@ func (w *worker) addElement(slot int) {
 	read(when == 0)
 	w.sendAndSaveForResend(func() {
 		opts := add.options(client.WithRequestID(id))
+		if index%4 != 3 { // the other adds are like those of a program for release 0.5
+			opts = append(opts, client.WithAttempt(add.nextAttempt()))
+		}
 		add.recordAttempt(w.randomPinnedClient().Put(ctx, setBucket, it.clientKey(), []byte(add.value), opts...))
 	})
 	read(when == 1)

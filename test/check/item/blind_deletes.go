@@ -35,9 +35,9 @@ func (it *Item) coverLimit(p int) coverLimit {
 	if !op.DeletesAllVersions {
 		return coversNothing
 	}
-	l := coverLimit{op.End, op.End}
-	if op.Outcome != history.Done {
-		l = coverLimit{op.Start + maxWriteDelay, op.Start + maxWriteDelay}
+	l := coverLimit{latestEffect(op), latestEffect(op)}
+	if op.FirstAckAt != 0 && it.LooksUpRetries(op) { // the resends have found the acknowledged attempt
+		l = coverLimit{op.FirstAckAt, op.FirstAckAt}
 	}
 	// A retry that misses its first attempt deletes the writes made since. If p has superseded the first
 	// attempt, a merge drops the retry's tombstone by its request ID, and only p remains.
@@ -49,24 +49,34 @@ func (it *Item) coverLimit(p int) coverLimit {
 	return l
 }
 
-// indexRepeatedDeletes finds the deletes that may have been applied twice. That is a fault of the
-// product, which loses acknowledged writes; see "Writes that read first" in docs/concepts/conflicts.md.
+// indexRepeatedDeletes finds the deletes that may have been applied twice. That takes a retry that did
+// not say so, a weak quorum or lost data; see "Writes that read first" in docs/concepts/conflicts.md.
 func (it *Item) indexRepeatedDeletes() {
 	it.exposedToRetry = make([]bool, len(it.Writes))
 	for d, w := range it.Writes {
 		hasOtherDot := func(r history.ResendResult) bool { return r.Dot != (causal.Dot{}) && r.Dot != w.Op.Dot }
-		if !w.Op.DeletesAllVersions || !slices.ContainsFunc(w.Op.Resends, hasOtherDot) || it.retryFindsFirstAttempt(w.Op) {
+		if !w.Op.DeletesAllVersions || !slices.ContainsFunc(w.Op.Resends, hasOtherDot) || it.retryFindsFirstAttempt(w.Op) ||
+			it.staysReplaced(d, w.Op.End) {
 			continue
 		}
 		it.repeatedDeletes = append(it.repeatedDeletes, w.Op)
 		// A write whose context covers the delete carries its request ID. A retry that reads such a
 		// write recognizes itself and leaves it alone (causal.State.OverwriteContext).
 		knowsDelete := map[int]bool{d: true}
-		for q := d + 1; q < len(it.Writes) && it.Writes[q].Op.Start <= w.Op.End; q++ {
+		for q := d + 1; q < len(it.Writes) && it.Writes[q].Op.Start <= it.retryLimit(w.Op); q++ {
 			knowsDelete[q] = slices.ContainsFunc(it.Writes[q].Saw, func(p int) bool { return knowsDelete[p] })
 			it.exposedToRetry[q] = it.exposedToRetry[q] || !knowsDelete[q]
 		}
 	}
+}
+
+// retryLimit returns the latest start of a write that the retry of a delete may supersede.
+func (it *Item) retryLimit(del *history.Op) time.Duration {
+	if del.DeclaresRetries && !it.IsStrictMajority(del) {
+		// Such a retry spares the versions with later request IDs, which count milliseconds.
+		return min(del.End, del.Start+time.Millisecond)
+	}
+	return del.End
 }
 
 // retryFindsFirstAttempt reports whether the read of every retry of a delete returns its request ID. Such

@@ -34,8 +34,8 @@ func (it *Item) CountDuplicates(tally history.Tally, excuse history.Excuse) {
 }
 
 // dropDuplicates removes from reads and final replicas the superseded versions that are allowed to
-// reappear. This excuses a fault of the product: an overwritten or deleted value returns, even at strict
-// quorums. See "Hot keys" in docs/concepts/conflicts.md.
+// reappear. That takes a weak or sloppy quorum, a retry that did not say so, or lost data; see
+// docs/internals/retries.md.
 //
 // A write may reappear only if two coordinators each created a version for it, and so many writes
 // followed (minRetainedRequestIDs) that its request ID was forgotten. A version is removed only if the
@@ -93,10 +93,18 @@ func (it *Item) duplicateExcuse(v history.Version, present []int, read *history.
 		}
 		excuse = DeletedDuplicate
 	}
-	if it.wasSupersededByDot(p, v.Dot, read) {
+	if it.wasSupersededByDot(p, v.Dot, read) || it.mustStayReplacedIn(p, read) {
 		return history.NoExcuse
 	}
 	return excuse
+}
+
+// mustStayReplacedIn reports whether the marks of write p keep its copies out of a read, or the final state.
+func (it *Item) mustStayReplacedIn(p int, read *history.Op) bool {
+	if read == nil {
+		return it.staysReplaced(p, history.Never)
+	}
+	return it.IsStrictMajority(read) && it.staysReplaced(p, read.End)
 }
 
 // wasStrandedDuringDelete reports whether a delete superseded write p before the given read, while p's copy
@@ -174,15 +182,10 @@ func (it *Item) wasSupersededByDot(p int, dot causal.Dot, read *history.Op) bool
 // the request ID can drop the copy from its read.
 func (it *Item) hasSeenDot(q, p int, dot causal.Dot) bool {
 	op := it.Writes[q].Op
-	// The history does not name the read that issued a context. A session uses that of its latest read,
-	// or that of its own write, which may cover only the acknowledged copy.
+	// The context of the session's own write may cover only the acknowledged copy.
 	if !slices.Contains(it.Writes[q].Saw, p) || op.Session == it.Writes[p].Op.Session {
 		return false
 	}
-	for _, r := range slices.Backward(it.Reads) {
-		if r.Session == op.Session && HappensBefore(r, op) {
-			return returnsDot(r, dot) && slices.Equal(it.WriteIndexes(r.Versions), it.Writes[q].Saw)
-		}
-	}
-	return false
+	read := it.contextRead(q)
+	return read != nil && returnsDot(read, dot)
 }

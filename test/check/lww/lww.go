@@ -5,8 +5,8 @@
 //
 // In every bucket, the dot of a write must exceed the dots that its causal context was issued for.
 //
-// The winning dot may belong to a write that was acknowledged long ago, because a retry that is not
-// recognized as a duplicate takes effect again.
+// At strict majorities, a write that declares its retries never gets a new dot above that of a write that began
+// after it was acknowledged. Any other retry may go unrecognized, and then takes effect again.
 package lww
 
 import (
@@ -25,7 +25,8 @@ const Name = "lww"
 const readsOmitted history.Excuse = "reads not recorded"
 
 // Check validates the final state of each item and the dot order of all writes. Each write that took
-// effect is one case for the final state, and one for each write in its causal context.
+// effect is one case for the final state, and one for each write in its causal context. So is each
+// acknowledged write to which the rule for retries applies.
 func Check(run *history.Run) []history.Violation { return check(run, true) }
 
 // CheckFinalStates validates only the final state of each item. Use it for a history that omits its
@@ -40,6 +41,9 @@ func check(run *history.Run, withDotOrder bool) (out []history.Violation) {
 		c.checkDotOrder(withDotOrder)
 		if it.Bucket.Policy.SingleVersion() {
 			c.checkFinalState()
+		}
+		if withDotOrder && it.Bucket.Policy == history.LWW {
+			c.checkOldAttempts()
 		}
 		out = append(out, c.violations...)
 	}

@@ -1,0 +1,72 @@
+package item
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/test/history"
+)
+
+// IsStrictMajority reports whether op required a majority of the owners.
+func (it *Item) IsStrictMajority(op *history.Op) bool { return op.Strict && op.Quorum > it.Bucket.N/2 }
+
+// AcknowledgedAt returns the time at which a write that is Done was first acknowledged.
+func AcknowledgedAt(op *history.Op) time.Duration { return cmp.Or(op.FirstAckAt, op.End) }
+
+// LooksUpRetries reports whether every retry of a write asks a majority of the owners about its request ID, and
+// whether their answers and marks last. A change of owners is no exception.
+func (it *Item) LooksUpRetries(op *history.Op) bool {
+	return op.DeclaresRetries && it.IsStrictMajority(op) && it.DataLossExcuse() == history.NoExcuse
+}
+
+// staysReplaced reports whether a write that replaces one copy of write p, and begins by the given time, must
+// replace all of them. Otherwise, that write may never have met a replica that has marked p's request ID.
+func (it *Item) staysReplaced(p int, until time.Duration) bool {
+	if !it.LooksUpRetries(it.Writes[p].Op) {
+		return false
+	}
+	for q, w := range it.Writes {
+		if w.Op.Start > until {
+			break
+		}
+		mayReplace := q > p && !w.Op.Blind || w.Op.DeletesAllVersions && latestEffect(w.Op) >= it.Writes[p].Op.Start
+		if mayReplace && !it.usesStrictMajorities(q) {
+			return false
+		}
+	}
+	return true
+}
+
+// usesStrictMajorities reports whether write q, and the read that issued its context, required majorities.
+func (it *Item) usesStrictMajorities(q int) bool {
+	op := it.Writes[q].Op
+	if r, _ := it.Bucket.DefaultQuorums(); !it.IsStrictMajority(op) || op.DeletesAllVersions && r <= it.Bucket.N/2 {
+		return false
+	}
+	read := it.contextRead(q)
+	return read == nil || it.IsStrictMajority(read)
+}
+
+// contextRead returns the read that may have issued the context of write q, or nil. The history does not name
+// it, but a session uses the context of its latest read or of its own write.
+func (it *Item) contextRead(q int) *history.Op {
+	w := &it.Writes[q]
+	for _, r := range slices.Backward(it.Reads) {
+		if r.Session == w.Op.Session && HappensBefore(r, w.Op) {
+			if len(w.Saw) > 0 && slices.Equal(it.WriteIndexes(r.Versions), w.Saw) {
+				return r
+			}
+			break
+		}
+	}
+	return nil
+}
+
+// latestEffect returns the time until which an attempt of a write may have read or written the item.
+func latestEffect(op *history.Op) time.Duration {
+	if op.Outcome == history.Done {
+		return op.End
+	}
+	return op.Start + maxWriteDelay
+}
