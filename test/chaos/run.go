@@ -121,6 +121,7 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	l, err := workload.Start(ctx, c.ClientAddrs(), workload.Options{
 		Sessions: o.Sessions, Profiles: workloadProfiles, ThinkTime: o.ThinkTime, Seed: o.Seed, Timeout: callTimeout,
 		MaxAttempts: callAttempts, OnOpEnd: t.add,
+		FirstAttempt: client.WithAttempt(client.FirstAttempt), RetryAttempt: client.WithAttempt(client.RetryAttempt),
 	})
 	if err != nil {
 		return nil, nil, err

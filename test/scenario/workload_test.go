@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/test/check"
 	"github.com/starling-db/starling/test/history"
@@ -23,6 +24,7 @@ func TestWorkload(t *testing.T) {
 	l, err := workload.Start(t.Context(), addrs, workload.Options{
 		Sessions: len(workload.Profiles), Profiles: workload.Profiles,
 		ThinkTime: time.Millisecond, Seed: 1, Timeout: time.Minute, MaxAttempts: 2,
+		FirstAttempt: client.WithAttempt(client.FirstAttempt), RetryAttempt: client.WithAttempt(client.RetryAttempt),
 		OnOpEnd:       func(*history.Op) { done.Add(1) },
 		OnCallFailure: func(*history.Op, error) { failed.Add(1) },
 	})

@@ -107,7 +107,7 @@ func (s *session) batchPut(ctx context.Context, keys []history.Key, from []causa
 		op.Write, op.ContextWrites, op.Blind =
 			history.IDOf(items[i].RequestID), from[i].coveredWrites, from[i].context.IsZero()
 	}
-	for i, done := range s.client.BatchPut(ctx, s.Bucket, items, s.options()...) {
+	for i, done := range s.client.BatchPut(ctx, s.Bucket, items, s.withAttempt(s.options(), history.Refused)...) {
 		s.finishBatchedWrite(ctx, ops[i], done, items[i].RequestID, items[i].Context)
 	}
 }

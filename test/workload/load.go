@@ -74,6 +74,9 @@ type Options struct {
 	// it reaches the attempt limit or retryTimeout.
 	Timeout     time.Duration
 	MaxAttempts int
+	// FirstAttempt and RetryAttempt, if set, are the two forms of client.WithAttempt, which the oldest
+	// supported client lacks. Three sessions in four use them. Set them only if all nodes have feature level 13.
+	FirstAttempt, RetryAttempt client.CallOption
 	// ClientOptions holds the options for opening each client.
 	ClientOptions []client.Option
 	// Optional callbacks that run after each failed call and after each operation. They must be

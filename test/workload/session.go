@@ -199,7 +199,7 @@ func (s *session) beginOp(kind history.Kind, key history.Key) *history.Op {
 	op := &history.Op{
 		Session: s.historyID, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Outcome: history.Refused,
 	}
-	op.HasToken = s.token != nil
+	op.HasToken, op.DeclaresRetries = s.token != nil, kind != history.Read && s.declaresRetries()
 	switch kind {
 	case history.Read:
 		op.Quorum = s.R
@@ -244,6 +244,7 @@ func (s *session) send(
 	}
 	var w *client.Written
 	once := func() (err error) {
+		options := s.withAttempt(options, op.Outcome)
 		if op.Kind == history.Put {
 			w, err = s.client.Put(ctx, op.Key.Bucket, keyOf(op.Key), []byte(op.Value), options...)
 		} else {
@@ -293,6 +294,19 @@ func (s *session) options() []client.CallOption {
 		o = append(o, client.Strict())
 	}
 	return o
+}
+
+func (s *session) declaresRetries() bool { return s.load.opts.RetryAttempt != nil && s.index%4 != 1 }
+
+// withAttempt adds the option that says whether a write is a retry, given the outcome of its earlier calls.
+func (s *session) withAttempt(o []client.CallOption, soFar history.Outcome) []client.CallOption {
+	switch {
+	case !s.declaresRetries():
+		return o
+	case soFar == history.Refused:
+		return append(o, s.load.opts.FirstAttempt)
+	}
+	return append(o, s.load.opts.RetryAttempt)
 }
 
 // retry calls do until it succeeds or the attempts or time are exhausted, and sets op's outcome.
