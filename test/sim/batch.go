@@ -134,6 +134,7 @@ func (s *session) batchPut(keys []history.Key, contexts map[history.Key]causalCo
 		w := s.beginBatched(s.newPut(key), contexts[key])
 		writes, req.Items = append(writes, w), append(req.Items, &pb.BatchPutItem{
 			Key: keyOf(key), Value: []byte(w.op.Value), Context: w.context, RequestId: w.id[:],
+			Attempt: s.nextAttempt(&w.op),
 		})
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.Timeout)
@@ -158,6 +159,7 @@ func (s *session) batchDelete(keys []history.Key, contexts map[history.Key]causa
 		w := s.beginBatched(op, from)
 		writes, req.Items = append(writes, w), append(req.Items, &pb.BatchDeleteItem{
 			Key: keyOf(key), Context: w.context, RequestId: w.id[:],
+			Attempt: s.nextAttempt(&w.op),
 		})
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.Timeout)

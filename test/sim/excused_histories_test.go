@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/test/check"
+	"github.com/starling-db/starling/test/check/converged"
 	"github.com/starling-db/starling/test/check/deleted"
 	"github.com/starling-db/starling/test/check/durable"
 	"github.com/starling-db/starling/test/check/item"
@@ -24,6 +26,8 @@ type excuseScenario struct {
 	item history.Key
 	// ownerA, ownerB, ownerC and fallback are the item's preference list.
 	ownerA, ownerB, ownerC, fallback int
+	// omitsAttempt sets Session.OmitsAttempt in new sessions.
+	omitsAttempt bool
 }
 
 // newExcuseScenario starts four nodes. A repair interval of zero disables anti-entropy and tombstone GC.
@@ -47,7 +51,7 @@ func newExcuseScenario(t *testing.T, repairInterval time.Duration) *excuseScenar
 func (s *excuseScenario) client(node int, strict bool) *session {
 	time.Sleep(10 * time.Millisecond)
 	sess := s.newSession(false).pinToNode(node)
-	sess.R, sess.W, sess.Strict = 2, 2, strict
+	sess.R, sess.W, sess.Strict, sess.OmitsAttempt = 2, 2, strict, s.omitsAttempt
 	return sess
 }
 
@@ -131,8 +135,10 @@ func (s *excuseScenario) awaitPurge() {
 func (s *excuseScenario) replica(node int) history.ReplicaState {
 	replica := history.ReplicaState{Node: nodeName(node), Owner: true}
 	state := s.state(node, s.key(s.item.Partition)).WithoutWatermarks()
-	for _, v := range state.Versions {
+	if !state.IsEmpty() {
 		replica.State = causal.AppendState(nil, state)
+	}
+	for _, v := range state.Versions {
 		replica.Versions = append(replica.Versions, history.Version{
 			Write: history.IDOf(v.RequestID), Dot: v.Dot, Value: string(v.Value), Tombstone: v.Tombstone,
 		})
@@ -140,12 +146,13 @@ func (s *excuseScenario) replica(node int) history.ReplicaState {
 	return replica
 }
 
-// TestExcusedDeleteAppliedTwice reproduces a fault of the product. A sloppy delete without a context is
-// acknowledged and superseded on one side of a network partition. Its retry on the other side deletes a
-// put that began later, and no trace of either the put or the retry remains.
+// TestExcusedDeleteAppliedTwice shows why a retry should say that it is one. A sloppy delete without a context
+// is acknowledged and superseded on one side of a network partition. Its undeclared retry on the other side
+// deletes a put that began later, and no trace of either the put or the retry remains.
 func TestExcusedDeleteAppliedTwice(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newExcuseScenario(t, 0)
+		s.omitsAttempt = true
 		s.setSplit(true, s.ownerA, s.fallback)
 		time.Sleep(15 * time.Second) // each side detects the failure of the other
 		first, second, _, retry := s.retryDeleteAfterPut(s.ownerA, s.ownerB, false)
@@ -158,6 +165,19 @@ func TestExcusedDeleteAppliedTwice(t *testing.T) {
 		if got := s.replica(s.ownerB).Versions; len(got) != 1 || got[0].Write != second.Write {
 			t.Errorf("an owner stores %v, want only the second delete", got)
 		}
+	})
+}
+
+// TestDeclaredDeleteSparesLaterPut is TestExcusedDeleteAppliedTwice with a retry that says that it is one.
+func TestDeclaredDeleteSparesLaterPut(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newExcuseScenario(t, 0)
+		s.setSplit(true, s.ownerA, s.fallback)
+		time.Sleep(15 * time.Second) // each side detects the failure of the other
+		_, second, put, _ := s.retryDeleteAfterPut(s.ownerA, s.ownerB, false)
+		s.heal(s.ownerA, s.fallback)
+		s.expectVersions(second, put)
+		s.expectExcuses(durable.Name, history.RepeatedDelete, 0)
 	})
 }
 
@@ -189,27 +209,45 @@ func (s *excuseScenario) retryDeleteAfterPut(firstNode, retryNode int, strict bo
 	return first, second, put, s.lastOp(history.Done)
 }
 
-// TestExcusedStrandedRetry reproduces a fault of the product at strict quorums. An isolated owner stores
-// the first attempt of a put. The retry is overwritten until the item evicts its request ID, and the item
-// is deleted. The value returns with the owner, outlives the tombstone, and stays until a delete that has
-// read it.
+// strandAndDelete leaves the first attempt of a put on an isolated owner, and retries it after 20 ms. It overwrites
+// the item until that evicts the request ID, deletes the item, and lets the owner return. All quorums are strict.
+func (s *excuseScenario) strandAndDelete() (retry, del history.Op) {
+	writer := s.client(s.ownerA, true)
+	s.setSplit(true, s.ownerA)
+	writer.Timeout = 20 * time.Millisecond
+	writer.put(s.item, causalContext{})
+	s.lastOp(history.Unknown)
+	writer.Timeout = time.Second
+	writer.pinToNode(s.ownerB).resendOldWrite()
+	retry = s.lastOp(history.Done)
+	for range 130 {
+		time.Sleep(time.Millisecond) // request IDs are ordered by their milliseconds
+		writer.put(s.item, writer.lastWriteContext[s.item])
+	}
+	writer.delete(s.item, writer.lastWriteContext[s.item])
+	del = s.lastOp(history.Done)
+	s.heal(s.ownerA)
+	return retry, del
+}
+
+// TestDeclaredStrandedRetry shows why the checkers do not excuse a retry that says that it is one.
+func TestDeclaredStrandedRetry(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newExcuseScenario(t, 0)
+		s.strandAndDelete()
+		s.expectVersions()
+		s.expectExcuses(deleted.Name, item.DeletedDuplicate, 0)
+	})
+}
+
+// TestExcusedStrandedRetry sends an undeclared retry so early that it passes for a first attempt. The value
+// returns with the isolated owner, outlives the tombstone, and stays until a delete that has read it.
 func TestExcusedStrandedRetry(t *testing.T) {
 	long.Test(t)
 	bubble.Test(t, func(t *testing.T) {
 		s := newExcuseScenario(t, roundInterval)
-		writer := s.client(s.ownerA, true)
-		s.setSplit(true, s.ownerA)
-		writer.put(s.item, causalContext{})
-		s.lastOp(history.Unknown)
-		writer.pinToNode(s.ownerB).resendOldWrite()
-		retry := s.lastOp(history.Done)
-		for range 130 {
-			time.Sleep(time.Millisecond) // request IDs are ordered by their milliseconds
-			writer.put(s.item, writer.lastWriteContext[s.item])
-		}
-		writer.delete(s.item, writer.lastWriteContext[s.item])
-		del := s.lastOp(history.Done)
-		s.heal(s.ownerA)
+		s.omitsAttempt = true
+		retry, del := s.strandAndDelete()
 		if got := s.expectVersions(retry, del); got[0].Dot == retry.Dot {
 			t.Fatalf("the acknowledged copy %v has returned, want the first attempt", retry.Dot)
 		}
@@ -239,5 +277,35 @@ func TestExcusedPurgeBesideSibling(t *testing.T) {
 		s.awaitPurge()
 		s.expectVersions(sibling)
 		s.expectExcuses(sessioncheck.Name, sessioncheck.PurgedBesideSibling, 1)
+	})
+}
+
+// TestExcusedMarkWithoutHint shows correct behavior. A lookup that fails has marked one owner. It creates no
+// version, so the others do not need the mark, and get it only from a repair.
+func TestExcusedMarkWithoutHint(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newExcuseScenario(t, 0)
+		s.peerTap.set(func(m message) tapAction {
+			if matchRequests(s.ownerA, -1, "Read", "Forward")(m) {
+				return failRequest
+			}
+			return deliver
+		})
+		writer := s.client(s.ownerA, true)
+		put := writer.newPut(s.item)
+		id := writer.prepareWrite(put, causalContext{})
+		writer.recordAttempt(put, context.DeadlineExceeded) // the first attempt never arrives
+		writer.send(put, id, nil)
+		s.peerTap.set(nil)
+		s.heal()
+		final := history.FinalState{Copies: []history.ReplicaState{s.replica(s.ownerA), s.replica(s.ownerB)}}
+		for _, final.CopiesPrecedeRead = range []bool{true, false} {
+			got := converged.Check(&history.Run{Finals: []history.FinalState{final}})
+			if (len(got) == 0) != final.CopiesPrecedeRead {
+				t.Errorf("with CopiesPrecedeRead = %t, the violations are %v", final.CopiesPrecedeRead, got)
+			}
+		}
+		s.expectVersions()
+		s.expectExcuses(converged.Name, converged.UnhintedMark, 0)
 	})
 }

@@ -177,10 +177,12 @@ func (s *session) sessionRequest(id uint64, w *batchedWrite) *pb.SessionRequest 
 		req.Body = &pb.SessionRequest_Put{Put: &pb.PutRequest{
 			Bucket: s.Bucket, Key: keyOf(w.op.Key), Value: []byte(w.op.Value), Context: w.context, RequestId: w.id[:],
 			Options: options,
+			Attempt: s.nextAttempt(&w.op),
 		}}
 	} else {
 		req.Body = &pb.SessionRequest_Delete{Delete: &pb.DeleteRequest{
 			Bucket: s.Bucket, Key: keyOf(w.op.Key), Context: w.context, RequestId: w.id[:], Options: options,
+			Attempt: s.nextAttempt(&w.op),
 		}}
 	}
 	return req

@@ -98,8 +98,14 @@ func lateRetry(h hotKey) {
 	if !h.send(0, first).GetRepeated() {
 		h.Error("the coordinator did not recognize the retry")
 	}
+	if !h.send(1, first).GetRepeated() {
+		h.Error("another owner did not recognize the retry")
+	}
+	for _, node := range h.activeNodes() { // empties the request logs
+		h.restart(node, h.activeNodes()...)
+	}
 	if _, err := h.c.kv(1).Put(context.Background(), first); reasonOf(err) != "REQUEST_TOO_OLD" {
-		h.Errorf("a retry on another node: got %v, want REQUEST_TOO_OLD", err)
+		h.Errorf("a retry after restarts: got %v, want REQUEST_TOO_OLD", err)
 	}
 	h.wantValues("hot")
 }

@@ -22,6 +22,7 @@ type lwwRetryCase struct {
 	batch       bool
 	laterWrites int
 	want        string
+	wantReason  string // of the retry's error, if it is refused
 }
 
 // TestLateLWWRetry also pins the exceptions in docs/reference/edge-cases.md.
@@ -31,7 +32,7 @@ func TestLateLWWRetry(t *testing.T) {
 		"after a partition":  {partition: true, laterWrites: 1, want: "new"},
 		"in a batch":         {batch: true, laterWrites: 1, want: "new"},
 		"after 64 writes":    {laterWrites: 64, want: "new"},
-		"after 65 writes":    {laterWrites: 65, want: "old"},
+		"after 65 writes":    {laterWrites: 65, want: "new", wantReason: "REQUEST_TOO_OLD"},
 		"during a partition": {partition: true, stillCutOff: true, laterWrites: 1, want: "old"},
 	} {
 		t.Run(name, func(t *testing.T) { bubble.Test(t, tc.run) })
@@ -61,7 +62,9 @@ func (tc lwwRetryCase) run(t *testing.T) {
 		tc.setOutage(r, false)
 	} else {
 		tc.setOutage(r, false)
-		r.must(tc.retry(r, old))
+		if err := tc.retry(r, old); reasonOf(err) != tc.wantReason || (err == nil) != (tc.wantReason == "") {
+			t.Errorf("the retry returned %v, want the reason %q", err, tc.wantReason)
+		}
 	}
 	got, err := r.c.kv(0).Get(t.Context(), &pb.GetRequest{Bucket: "last", Key: key})
 	r.must(err)

@@ -100,6 +100,8 @@ type Session struct {
 	// Timeout applies to each attempt of an operation.
 	Timeout     time.Duration
 	MaxAttempts int
+	// OmitsAttempt keeps the session from saying which attempts are retries, like a program for release 0.5.
+	OmitsAttempt bool
 	// Nodes lists the nodes that the session calls directly. Nil means all.
 	Nodes []int
 	// From and Until limit the session to a part of the workload, unless Until is zero.
@@ -245,7 +247,32 @@ func newPlan(seed uint64, shape planShape) *Plan {
 	if shape.batches {
 		p.addBatchSessions(p.rng("batches"))
 	}
+	p.chooseSessionsWithoutAttempt()
 	return p
+}
+
+// chooseSessionsWithoutAttempt sets OmitsAttempt in a quarter of the sessions. A later call makes the same
+// choices for the same sessions.
+func (p *Plan) chooseSessionsWithoutAttempt() {
+	for i := range p.Sessions {
+		p.Sessions[i].OmitsAttempt = oneIn(p.rng("omits attempt", i), 4)
+	}
+}
+
+// maxClockSkew bounds the difference between any two clocks during the run. The clients' clock is exact.
+func (p *Plan) maxClockSkew() time.Duration {
+	var behind, ahead, jumps time.Duration
+	for _, c := range p.Clocks {
+		if c != (ClockSkew{}) {
+			behind, ahead = min(behind, c.Offset-maxDrift), max(ahead, c.Offset+maxDrift)
+		}
+	}
+	for _, f := range p.Faults {
+		if f.Kind == ClockJump {
+			jumps += f.Amount.Abs()
+		}
+	}
+	return ahead - behind + jumps
 }
 
 // bucket returns the plan's bucket with the given name, which must exist.

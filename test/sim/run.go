@@ -221,6 +221,9 @@ func (r *run) execute() {
 		// Writes to memory buckets may not be on disk yet.
 		r.readDisks(owners, func(d *disk) vfs.FS { return d.snapshot(100) },
 			func(k history.Key) bool { return !r.inMemoryBucket(k) && r.mustConverge(k) })
+		for i, f := range r.result.History.Finals {
+			r.result.History.Finals[i].CopiesPrecedeRead = len(f.Copies) > 0
+		}
 	}
 	r.readFinals(owners)
 	r.checkDataTypes()
@@ -619,7 +622,7 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 		if err != nil {
 			return err
 		}
-		if len(state.Versions) > 0 {
+		if !state.IsEmpty() {
 			c.State = causal.AppendState(nil, state)
 			for _, v := range state.Versions {
 				c.Versions = append(c.Versions,
@@ -690,7 +693,7 @@ func (r *run) checkAndSummarize() {
 	for _, at := range r.diskLossTimes() {
 		h.DiskLossTimes = append(h.DiskLossTimes, at.Sub(r.log.start))
 	}
-	h.OwnerChanges = r.ownerChanges(h)
+	h.OwnerChanges, h.MaxClockSkew = r.ownerChanges(h), r.plan.maxClockSkew()
 	r.report(check.All(h)...)
 	r.countItemPaths(h)
 }
@@ -712,6 +715,9 @@ func mergeAttempts(ops []history.Op) []history.Op {
 		if op.DeletesAllVersions && op.Outcome != history.Refused && !wasRecognized(op, joined) {
 			// A retry of this delete reads the item again and may delete newer versions than the
 			// first attempt saw. The merged operation therefore lasts until the retry ends.
+			if joined.Outcome == history.Done {
+				joined.FirstAckAt = cmp.Or(joined.FirstAckAt, joined.End)
+			}
 			joined.End = op.End
 		}
 		answered := func(op *history.Op) bool { return op.Outcome == history.Done || op.ConditionFailed }

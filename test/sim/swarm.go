@@ -50,6 +50,7 @@ func NewSwarmPlan(seed uint64) *Plan {
 		p.maybeAddLongOutage(p.rng("long outage"))
 	}
 	p.addFrameSessions(p.rng("frames"))
+	p.chooseSessionsWithoutAttempt()
 	return p
 }
 

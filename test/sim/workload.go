@@ -88,6 +88,9 @@ type session struct {
 	savedWrites            []oldWrite                    // writes that may be repeated
 	increments             *lines.IncrementGenerator     // shared by all sessions
 
+	// mayHaveApplied holds the writes of which an attempt was not rejected. It may be nil.
+	mayHaveApplied map[history.WriteID]bool
+
 	touches      []touch
 	mayBeResized bool // the plan changes replication factors
 	// token and libraryToken hold the session token of direct calls and of the library.
@@ -290,12 +293,34 @@ func (s *session) write(op *history.Op, from causalContext) {
 // prepareWrite generates a request ID for op, and records it in op together with the context.
 func (s *session) prepareWrite(op *history.Op, from causalContext) causal.RequestID {
 	id := s.requestID()
+	op.DeclaresRetries = !s.OmitsAttempt
 	op.Write, op.ContextWrites, op.Blind =
 		history.IDOf(id), from.coveredWrites, len(from.token) == 0 && !op.DeletesAllVersions
 	if s.bucket.Policy == history.Linear && len(from.coveredWrites) > 0 {
 		op.If.LastWrite = from.coveredWrites[0] // the context acts as a condition on the last write
 	}
 	return id
+}
+
+// nextAttempt returns what the next request of a write says about its earlier ones.
+func (s *session) nextAttempt(op *history.Op) pb.Attempt {
+	switch {
+	case !op.DeclaresRetries:
+		return pb.Attempt_ATTEMPT_UNSPECIFIED
+	case s.mayHaveApplied[op.Write]:
+		return pb.Attempt_ATTEMPT_RETRY
+	}
+	return pb.Attempt_ATTEMPT_FIRST
+}
+
+// recordAttempt notes the result of an attempt for nextAttempt.
+func (s *session) recordAttempt(op *history.Op, err error) {
+	if s.mayHaveApplied == nil {
+		s.mayHaveApplied = map[history.WriteID]bool{}
+	}
+	if err == nil || !isDefiniteFailure(err) {
+		s.mayHaveApplied[op.Write] = true
+	}
 }
 
 func (s *session) requestID() causal.RequestID {
@@ -387,10 +412,12 @@ func (s *session) sendOnce(
 	if op.Kind == history.Put {
 		return kv.Put(ctx, &pb.PutRequest{
 			Bucket: s.Bucket, Key: key, Value: []byte(op.Value), Context: token, RequestId: id[:], Options: o,
+			Attempt: s.nextAttempt(op),
 		})
 	}
 	d, err := kv.Delete(ctx, &pb.DeleteRequest{
 		Bucket: s.Bucket, Key: key, Context: token, RequestId: id[:], Options: o,
+		Attempt: s.nextAttempt(op),
 	})
 	return asPutResponse(d), err
 }
@@ -427,6 +454,7 @@ func (s *session) retry(
 		ctx, cancel := context.WithTimeout(context.Background(), s.Timeout)
 		resp, err := do(ctx)
 		cancel()
+		s.recordAttempt(op, err)
 		if err == nil {
 			op.Outcome, op.Error = history.Done, ""
 			return resp, nil
@@ -552,6 +580,9 @@ func (s *session) sendByLibrary(
 ) (*pb.PutResponse, error) {
 	o := []client.CallOption{
 		client.W(client.Replicas(op.Quorum)), client.WithRequestID(id), client.InSession(s.libraryToken),
+	}
+	if op.DeclaresRetries {
+		o = append(o, client.WithAttempt(client.Attempt(s.nextAttempt(op))))
 	}
 	if op.Strict {
 		o = append(o, client.Strict())

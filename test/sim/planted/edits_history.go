@@ -12,7 +12,7 @@ var historyEdits = []edit{
 		defer func() { planted.SaveActor(a, string(it.dbKey), uint64(it.new.actor)) }()`),
 	extendExpr("storage/write_actor.go", "vectorLen >= vectorLenToUseDurableActor",
 		`&& !planted.Is("actor-for-each-restart")`),
-	extendExpr("storage/write_request_log.go", "if w.RequestID.IsZero() ||", `planted.Is("ignore-horizon") ||`),
+	extendExpr("storage/write_request_log.go", "if !policy.MayHaveForgotten(state, id)", `|| planted.Is("ignore-horizon")`),
 	extendExpr("causal/compact.go", "if excess <= 0", `|| planted.Is("unbounded-history")`),
 	insertBefore("causal/compact.go", "checkpoint := p.vectorEntry(checkpointTimeActor)\n",
 		`if len(p.vector) > 32 && planted.Is("truncate-vector") {
