@@ -23,7 +23,10 @@ run_part() {
   sim-transactions) simulate 'transactions' TestTransactions ;;
   sim-healing) simulate 'self-healing' TestHealingSeeds ;;
   sim-replay) simulate 'replay of each family' TestEachFamilyReplays ;;
-  seeds) simulate 'more seeds' TestSeeds -first $((ci_seeds + 1)) -seeds 200 ;;
+  seeds)
+    simulate 'more seeds' TestSeeds -first $((ci_seeds + 1)) -seeds 200
+    simulate 'more seeds with retries' TestRetrySeeds -first $((ci_seeds + 1)) -seeds 200
+    ;;
   seeds-preempted) # a replay has no preemption
     simulate 'seeds with preemption' 'Test(Seeds|DataTypes|Transactions|HealingSeeds)' -replay=false -first 301 -seeds 25
     ;;

@@ -137,6 +137,16 @@
 // TestDataTypes runs the workload and checkers of test/check/datatypes in every seed, and extends
 // each run until counters are folded.
 //
+// # Retries
+//
+// Three sessions in four say which attempts are retries. But random faults rarely strand an attempt for as
+// many writes as it takes to evict its request ID, so each seed of TestRetrySeeds follows one of twelve
+// scenarios at strict majorities. They strand or delay a first attempt, a forwarded write, a retry or a
+// lookup. The seed chooses the conflict policy, N, the roles of the owners, the kind of outage, and single
+// writes or batches. Reads must then return only the latest write.
+//
+// TestItemsStayDeletedAfterOutages checks deletes with the Go client and its default, sloppy quorums.
+//
 // # Scripted tests
 //
 // Scripted tests cover edge cases that random faults rarely trigger. Examples are

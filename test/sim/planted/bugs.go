@@ -23,6 +23,8 @@ type Bug struct {
 	SwarmSeed uint64
 	// HealingSeed is like DetectingSeed, but for TestHealingSeeds.
 	HealingSeed uint64
+	// RetrySeed is like DetectingSeed, but for TestRetrySeeds.
+	RetrySeed uint64
 	// Checker, if set, names the checker that must report the bug in a seed.
 	Checker string
 	// ViolatesInvariant is set if an invariant check must also detect the bug in DetectingSeed.
@@ -34,7 +36,7 @@ type Bug struct {
 }
 
 // seed returns the seed that is known to detect the bug, or 0.
-func (b Bug) seed() uint64 { return cmp.Or(b.HealingSeed, b.SwarmSeed, b.DetectingSeed) }
+func (b Bug) seed() uint64 { return cmp.Or(b.RetrySeed, b.HealingSeed, b.SwarmSeed, b.DetectingSeed) }
 
 // These simulation tests detect bugs that the random schedules of TestSeeds rarely trigger.
 const (
@@ -60,7 +62,7 @@ const (
 
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs,
-	expiryBugs, scarcityBugs, healingBugs, groupBugs, leafHashBugs)
+	expiryBugs, scarcityBugs, healingBugs, groupBugs, leafHashBugs, retryBugs)
 
 var expiryBugs = []Bug{
 	{

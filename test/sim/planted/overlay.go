@@ -44,7 +44,8 @@ func Overlay(root string) (overlay.Files, error) {
 	err := files.Apply(root, slices.Concat(
 		replicationEdits, dataTypeEdits, antiEntropyEdits, rebalanceEdits, paxosEdits, historyEdits, guaranteeEdits,
 		indexEdits, spanEdits, lagEdits, regionEdits, rangeDeleteEdits, backupEdits, commitEdits, schemaEdits,
-		cloneEdits, expiryEdits, scarcityEdits, healingEdits, groupEdits, leafHashEdits, dynamoDBEdits, invariantEdits,
+		cloneEdits, expiryEdits, scarcityEdits, healingEdits, groupEdits, leafHashEdits, dynamoDBEdits, retryEdits,
+		invariantEdits,
 	))
 	if err != nil {
 		return nil, fmt.Errorf("update the anchor in test/sim/planted: %w", err)

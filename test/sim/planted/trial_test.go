@@ -74,6 +74,8 @@ func (b Bug) seedTrial(seed, schedule uint64) trial {
 	test, field, args := "TestSeeds", "SwarmSeed", fmt.Sprint("-seeds=1 -first=", seed)
 	if b.HealingSeed > 0 {
 		test, field = "TestHealingSeeds", "HealingSeed"
+	} else if b.RetrySeed > 0 {
+		test, field = "TestRetrySeeds", "RetrySeed"
 	} else if b.SwarmSeed == 0 {
 		field, args = "DetectingSeed", args+" -swarm=false -repair=false"
 	}
@@ -90,7 +92,7 @@ func (b Bug) invariantTrials() []trial {
 
 var (
 	invariantPattern = regexp.MustCompile(`panic: (` + regexp.QuoteMeta(invariants.MessagePrefix) + `.*)`)
-	checkersPattern  = regexp.MustCompile(`violations, reported by: (.*)`)
+	checkersPattern  = regexp.MustCompile(`violations?, reported by: (.*)`)
 	assertionPattern = regexp.MustCompile(`_test\.go:\d+: (.*)`)
 	abortPattern     = regexp.MustCompile(`(?m)^(panic: |fatal error: )|\(hung\)|ended without a result`)
 )
