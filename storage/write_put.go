@@ -165,8 +165,9 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	changed := !result.AlreadyApplied || p.Policy == causal.Counter
 	// A retry creates no version, so there is normally nothing to store. However, this replica may
 	// have just received the earlier attempt's version through the merge with p.BaseState, and must
-	// then store it.
-	if !changed && p.BaseState != nil && len(result.State.Versions) > 0 {
+	// then store it. It must also store the request ID that WithOverwritten has added, or its hints would omit it.
+	mayHaveGrown := p.BaseState != nil || p.Policy == causal.LastWriteWins && !p.TTLUpdate.IsTouch()
+	if !changed && mayHaveGrown && len(result.State.Versions) > 0 {
 		it.new.state, changed = result.State, !sameState(before, result.State)
 	}
 	c, err := s.applyPut(it, p, changed, clock.Latest())

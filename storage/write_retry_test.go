@@ -76,6 +76,9 @@ func TestAcknowledgedLWWLoserIsKnownToQuorum(t *testing.T) {
 	b.merge(t, a.replicateLWW(t, k, loser))
 	wantValues(t, b.get(t, k), "winner")
 	b.wantLookup(t, k, loser, causal.LookupApplied)
+	if got, want := a.get(t, k).Context(), b.get(t, k).Context(); !got.Equal(want) {
+		t.Errorf("the coordinator stores the history %v, but its replica stores %v", got, want)
+	}
 }
 
 func TestExpiredLookupCreatesNoVersion(t *testing.T) {
