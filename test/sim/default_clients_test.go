@@ -34,7 +34,7 @@ type outageRun struct {
 func runOutages(t *testing.T, seed uint64, tally history.Tally) {
 	r := &outageRun{scriptedCluster: newScriptedClusterOfSize(t, 3, 0, nil, func(c *cluster) {
 		for _, m := range c.members {
-			m.cfg.RepairInterval, m.cfg.MemTableBytes = 10*time.Minute, 16<<20 // saves rounds and flushes
+			m.cfg.RepairInterval, m.cfg.ItemCacheBytes = 10*time.Minute, 32<<20 // saves CPU time
 		}
 	})}
 	r.in = newInjector(r.c, r.plan, r.c.trace, r.itemPlacement)

@@ -145,6 +145,7 @@
 // lookup. The seed chooses the conflict policy, N, the roles of the owners, the kind of outage, and single
 // writes or batches. Reads must then return only the latest write.
 //
+// TestStrictRetries runs random faults against hot items whose sessions leave the checkers no excuse.
 // TestItemsStayDeletedAfterOutages checks deletes with the Go client and its default, sloppy quorums.
 //
 // # Scripted tests
