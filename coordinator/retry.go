@@ -16,8 +16,8 @@ import (
 const (
 	// maxQuorumLookupTime limits how long a sloppy or weak write waits for a lookup at a strict quorum.
 	maxQuorumLookupTime = time.Second
-	// minLookupValidity is how long after its start a lookup lets a last-write-wins write take a timestamp.
-	minLookupValidity = 100 * time.Millisecond
+	// MinLookupValidity is how long after its start a lookup lets a last-write-wins write take a timestamp.
+	MinLookupValidity = 100 * time.Millisecond
 )
 
 const refusedRetryAdvice = "; read the item, and if the write is still needed, send it with a new request ID"
@@ -50,7 +50,7 @@ type LookupRequest struct {
 func (c *Coordinator) attemptWithLookup(
 	ctx context.Context, req PutRequest, reuseAbove causal.HLC, done func(PutResult, error),
 ) {
-	validity := minLookupValidity
+	validity := MinLookupValidity
 	for c.attemptPut(ctx, req, reuseAbove, done) {
 		got, began, err := c.lookUp(ctx, &req)
 		if err != nil {

@@ -275,7 +275,11 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 		w := write{bucket: bucket, Write: b.writes[at].Write}
 		w.setOverwriteContext(reads[i].State)
 		if bucket.Policy == causal.LastWriteWins && !bucket.Policy.MayHaveForgotten(reads[i].State, w.RequestID) {
-			w.Attempt, w.UnseenUntilMillis = causal.FirstAttempt, began.Add(maxFreshBatchAge).UnixMilli()
+			validity := maxFreshBatchAge
+			if w.Attempt == causal.DeclaredRetry { // another attempt may be running
+				validity = coordinator.MinLookupValidity
+			}
+			w.Attempt, w.UnseenUntilMillis = causal.FirstAttempt, began.Add(validity).UnixMilli()
 		}
 		b.writes[at].Write, unread[at] = w.Write, !reads[i].OK
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/history"
 )
 
 // lwwRetryCase describes how a node misses a write and its successors, and then receives a retry of
@@ -121,4 +122,13 @@ func (tc lwwRetryCase) retry(r *scriptedCluster, put *pb.PutRequest) error {
 		err = cmp.Or(err, status.ErrorProto(result.GetError()))
 	}
 	return err
+}
+
+// TestBatchLookupExpires delays the read that serves as the lookup of a retried batch.
+func TestBatchLookupExpires(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRetryRun(t, 1, lwwPolicy, history.Tally{})
+		r.usesBatches = true
+		r.delayLookup(100 * time.Millisecond)
+	})
 }

@@ -6,9 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/long"
@@ -248,16 +250,23 @@ func (r *retryRun) delayedFirstAttempt() {
 
 // delayedLookup holds back the answers to one retry's lookup while another retry succeeds and is replaced.
 func (r *retryRun) delayedLookup() {
+	r.delayLookup(between(r.rng, 10*time.Millisecond, 600*time.Millisecond))
+}
+
+func (r *retryRun) delayLookup(untilNextRetry time.Duration) {
 	r.peerTap.set(rejecting(func(m message) bool { return slices.Contains(r.left, int(m.to)) }))
 	restore := r.in.cutLinks(oneWayLinks(slices.Concat(r.middle, r.right), r.left[:1]))
 	put := r.newPut()
 	var delayed sync.WaitGroup
 	defer delayed.Wait()
 	delayed.Go(func() { _, _ = r.send(r.left[0], put, retryAttempt) }) // the client stops waiting
-	time.Sleep(between(r.rng, 300*time.Millisecond, 600*time.Millisecond))
+	synctest.Wait()
+	r.usesBatches = false // a batch would wait for the cut links
+	time.Sleep(untilNextRetry)
 	r.must(r.apply(r.middle[0], put, retryAttempt))
 	r.overwrite(r.middle[0])
 	r.replaceLatest(r.middle[0])
+	time.Sleep(coordinator.MinLookupValidity) // under last-write-wins, a more recent lookup is trusted
 	restore()
 	delayed.Wait()
 	r.checkEachMajority()
