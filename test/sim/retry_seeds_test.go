@@ -71,7 +71,7 @@ func (r *retryRun) beginOutage() (end func()) {
 	r.Cleanup(heal) // a paused node cannot stop
 	return func() {
 		heal()
-		r.must(r.c.awaitReady(healTimeout, r.activeNodes()))
+		r.must(r.c.awaitReady(healTimeout, nodesExcept(r.plan.Nodes, r.middle))) // that node may be leaving the ring
 		time.Sleep(5 * time.Second) // lets the peers reconnect
 	}
 }
@@ -118,7 +118,6 @@ func (r *retryRun) ringChange() {
 	time.Sleep(between(r.rng, 0, 10*time.Second))
 	r.overwrite(r.right[0], r.nonOwner)
 	r.replaceLatest(r.nonOwner)
-	r.in.restartStoppedNodes() // notes whether the owner has left
 	end()
 	members, err := o.stabilize()
 	r.must(err)
