@@ -42,6 +42,7 @@ var optionCells = map[string]cells{
 	"WithFence":      {"fence", "fence"},
 	"WithContext":    {"context", "Starling-Context"},
 	"WithRequestID":  {"no: a command makes its own retries", "Idempotency-Key"},
+	"WithAttempt":    {"no: a command makes its own retries", "Starling-Attempt"},
 	"WithResolver":   neither("it is a Go function; the caller receives the siblings instead"),
 	"InSession":      {"session", "Starling-Session"},
 	"IfAbsent":       {"if-absent", "If-None-Match"},
@@ -64,7 +65,7 @@ var optionCells = map[string]cells{
 
 var (
 	perItem = map[string]cells{
-		conditionOptions + "WithFence WithExplain WithContext WithRequestID": {
+		conditionOptions + "WithFence WithExplain WithContext WithRequestID WithAttempt": {
 			http: "no: Go sends one request per item for it, as an HTTP caller can",
 		},
 	}

@@ -72,7 +72,7 @@ func (r *retryRun) beginOutage() (end func()) {
 	return func() {
 		heal()
 		r.must(r.c.awaitReady(healTimeout, nodesExcept(r.plan.Nodes, r.middle))) // that node may be leaving the ring
-		time.Sleep(5 * time.Second) // lets the peers reconnect
+		time.Sleep(5 * time.Second)                                              // lets the peers reconnect
 	}
 }
 
