@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -171,5 +172,36 @@ func TestRetriedDeleteOnFullDisks(t *testing.T) {
 		_, err = db.Delete(t.Context(), "default", k, attemptOptions(t, db, client.RetryAttempt)...)
 		must(t, err)
 		c.checkValues(0, "default", key("k", ""))
+	})
+}
+
+// A first attempt reaches a node that has missed its retry and a newer write. It must lose once its own timeout
+// has passed. Before that, it still wins, which docs/reference/edge-cases.md lists as an exception.
+func TestOvertakenLWWAttempt(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3})
+		c.createBucket(&pb.Bucket{Name: "last", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
+		db := c.Client()
+		for delay, want := range map[time.Duration]string{600 * time.Millisecond: "new", 100 * time.Millisecond: "old"} {
+			time.Sleep(30 * time.Second)
+			id, err := db.NewRequestID()
+			must(t, err)
+			k := key(want, "")
+			attempt := func(a pb.Attempt) *pb.PutRequest {
+				return &pb.PutRequest{Bucket: "last", Key: k, Value: []byte("old"), RequestId: id[:], Attempt: a}
+			}
+			c.Isolate(0)
+			c.put(1, attempt(pb.Attempt_ATTEMPT_RETRY))
+			c.put(1, &pb.PutRequest{Bucket: "last", Key: k, Value: []byte("new")})
+			time.Sleep(delay)
+			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+			if _, err := c.KV(0).Put(ctx, attempt(pb.Attempt_ATTEMPT_FIRST)); err == nil {
+				t.Error("the isolated node has acknowledged a write")
+			}
+			cancel()
+			c.Heal()
+			time.Sleep(30 * time.Second)
+			c.checkValues(0, "last", k, want)
+		}
 	})
 }

@@ -70,6 +70,12 @@ func (s *Service) classifyAttempt(ctx context.Context, policy causal.Policy, w *
 	}
 }
 
+// expiresSoon reports whether w has used up half of the time in which it needs no lookup. One read for a whole
+// batch is then cheaper than a lookup for each item that expires while it waits.
+func expiresSoon(w *causal.Write, now time.Time) bool {
+	return w.UnseenUntilMillis != 0 && time.UnixMilli(w.UnseenUntilMillis).Sub(now) < idAge(w.RequestID, now)
+}
+
 // mayMissEarlierAttempt reports whether w is a retry whose reads may miss an acknowledged attempt.
 func (w *write) mayMissEarlierAttempt() bool {
 	if w.Attempt != causal.DeclaredRetry || !w.bucket.Policy.UsesMarks() || w.writeLevel == ring.EachQuorum {

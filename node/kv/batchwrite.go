@@ -205,7 +205,7 @@ func (b *writeBatch) add(ctx context.Context, i int, item batchItem, token []byt
 	b.s.classifyAttempt(ctx, policy, &w.Write, attempt)
 	// Last-write-wins needs no marks, so the read that resolves a wildcard can also serve as the lookup: the write
 	// stays in the batch if a quorum agrees on an older version. That read would replace a given context.
-	needsLookup := w.Attempt != causal.FirstAttempt || w.UnseenUntilMillis != 0 && w.UnseenUntilMillis < b.arrival.UnixMilli()
+	needsLookup := w.Attempt != causal.FirstAttempt || expiresSoon(&w.Write, b.arrival)
 	if needsLookup && (len(token) > 0 || policy != causal.LastWriteWins) {
 		return
 	}
