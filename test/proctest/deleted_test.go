@@ -34,7 +34,7 @@ func TestDeletedItemsStayDeleted(t *testing.T) {
 			running.Go(func() { errs[i] = updateAndDelete(t, db, keyOf(i), hasBegun) })
 		}
 		time.Sleep(100 * time.Millisecond) // the fault must meet requests in flight
-		end := beginFault(c, clients[0], fault%3, fault/3%3)
+		end := beginFault(c, fault%3, fault/3%3)
 		close(hasBegun)
 		running.Wait()
 		end()
@@ -74,7 +74,7 @@ func updateAndDelete(t *testing.T, db *client.Client, key client.Key, hasBegun <
 	return err
 }
 
-func beginFault(c *Cluster, admin *client.Client, kind, node int) (end func()) {
+func beginFault(c *Cluster, kind, node int) (end func()) {
 	switch kind {
 	case 0:
 		c.Suspend(node)
@@ -83,6 +83,7 @@ func beginFault(c *Cluster, admin *client.Client, kind, node int) (end func()) {
 		c.Kill9(node)
 		return func() { c.Restart(node) }
 	}
+	admin := c.ClientFor([]string{c.Node(node).Client})
 	const length = 15 * time.Second
 	c.Within(WaitTimeout, "the cluster tolerates a partition", func() bool {
 		return admin.Disturb(c.t.Context(), c.Node(node).Name, client.Isolate, length) == nil
