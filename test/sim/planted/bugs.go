@@ -206,7 +206,7 @@ var singleItemBugs = []Bug{
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
-		Name: "keep-actor-after-drop", DetectingSeed: 23, SeedSchedule: 2,
+		Name: "keep-actor-after-drop", DetectingSeed: 23, SeedSchedule: 4,
 		Description: "an item reuses its actor after hinted handoff deleted its record",
 	},
 	{
@@ -390,7 +390,7 @@ var singleItemBugs = []Bug{
 		Description: "an owner's Merkle hashes let a handover omit writes that are not on its disk",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 7, SeedSchedule: 2,
+		Name: "keep-lead", DetectingSeed: 7, SeedSchedule: 3,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
