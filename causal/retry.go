@@ -120,10 +120,12 @@ func (s State) RequestedBy(id RequestID) State {
 // WithOverwritten returns the state that acknowledges a write which was applied and has left no trace in s. Under
 // LastWriteWins, it may have lost a merge on one replica only. The quorum must then learn its ID, or a lookup
 // could miss it and let another attempt overwrite later writes.
-func (p Policy) WithOverwritten(s State, id RequestID) State {
-	if p == LastWriteWins && len(s.Versions) == 1 && len(s.Versions[0].Past.requestIDs) < maxLWWRequestIDs+MaxMarks {
-		v := s.Versions[0]
-		v.Past = v.Past.Join(NewPast(nil, []RequestID{id}))
+func (p Policy) WithOverwritten(s State, ids ...RequestID) State {
+	if p != LastWriteWins || len(s.Versions) != 1 || len(s.Versions[0].Past.requestIDs) >= maxLWWRequestIDs+MaxMarks {
+		return s
+	}
+	if v := s.Versions[0]; slices.ContainsFunc(ids, func(id RequestID) bool { return !v.Past.HasRequestID(id) }) {
+		v.Past = v.Past.Join(NewPast(nil, ids))
 		s.Versions = []Version{v}
 	}
 	return s

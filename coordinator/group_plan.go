@@ -30,6 +30,10 @@ const (
 	reasonReplicaError = "replica_error"
 )
 
+// maxChainedWrites limits the writes of one item in a group. The local replica would decline more than
+// storage.MaxChainedPuts, and those would each take the single path.
+const maxChainedWrites = 48
+
 // groupRequest is a list of writes with the same settings, to be run in as few groups as possible.
 type groupRequest struct {
 	settings BatchSettings
@@ -67,7 +71,7 @@ func (c *Coordinator) startGroups(req *groupRequest) {
 		// The single path sends a large value to each remote datacenter only once (see planRelays).
 		req.limits.valueBytes = minRelayBytes
 	}
-	for pending := sortedWrites(req.writes); len(pending) > 0; {
+	for pending := req.sortedWrites(); len(pending) > 0; {
 		g := &putGroup{requestLoop: requestLoop{c: c}, req: req, epoch: epoch}
 		if pending = g.fill(pending); len(g.writes) > 0 {
 			g.run()
@@ -76,19 +80,21 @@ func (c *Coordinator) startGroups(req *groupRequest) {
 }
 
 // sortedWrites returns the writes in storage order. Those of one item keep their order.
-func sortedWrites(writes []*BatchWrite) []groupedWrite {
-	sorted := make([]groupedWrite, len(writes))
-	for i, w := range writes {
+func (req *groupRequest) sortedWrites() []groupedWrite {
+	sorted := make([]groupedWrite, len(req.writes))
+	for i, w := range req.writes {
 		sorted[i] = groupedWrite{token: ring.TokenOf(w.Item.Bucket, w.Item.Partition), index: i}
 	}
-	slices.SortFunc(sorted, func(a, b groupedWrite) int {
-		if a.token != b.token {
-			return cmp.Compare(a.token, b.token)
-		}
-		x, y := &writes[a.index].Item, &writes[b.index].Item
-		return cmp.Or(bytes.Compare(x.Partition, y.Partition), bytes.Compare(x.Sort, y.Sort), a.index-b.index)
-	})
+	slices.SortFunc(sorted, func(a, b groupedWrite) int { return cmp.Or(req.compareItems(a, b), a.index-b.index) })
 	return sorted
+}
+
+func (req *groupRequest) compareItems(a, b groupedWrite) int {
+	if a.token != b.token {
+		return cmp.Compare(a.token, b.token)
+	}
+	x, y := &req.writes[a.index].Item, &req.writes[b.index].Item
+	return cmp.Or(bytes.Compare(x.Partition, y.Partition), bytes.Compare(x.Sort, y.Sort))
 }
 
 // fill moves a prefix of pending into the group, whose memory it takes over, and returns the rest.
@@ -96,6 +102,9 @@ func (g *putGroup) fill(pending []groupedWrite) []groupedWrite {
 	g.writes = pending[:0]
 	for size := 0; len(pending) > 0 && len(g.writes) < g.req.limits.writes && size < g.req.limits.bytes; {
 		w := pending[0]
+		if n := len(g.writes) - maxChainedWrites; n >= 0 && g.req.compareItems(g.writes[n], w) == 0 {
+			break
+		}
 		pending = pending[1:]
 		w.owners = g.tallyFor(w.token)
 		write := g.req.writes[w.index]

@@ -16,6 +16,9 @@ const (
 	// MaxBatchPuts is the maximum number of puts in one call of PutBatch. It bounds the number of
 	// latches that the call holds, and thus the share of other writes that it delays.
 	MaxBatchPuts = 512
+	// MaxChainedPuts is the number of puts of one key that PutBatch accepts. The 64 newest IDs in the resulting
+	// history must reach back to the stored state, or replicas would assume a gap (see requestLog).
+	MaxChainedPuts = 48
 	// maxBatchReadBytes limits the total size of the existing items that one call of PutBatch
 	// reads. Once the limit is reached, the remaining puts are skipped.
 	maxBatchReadBytes = 4 << 20
@@ -207,34 +210,28 @@ func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []
 	results := make([]BatchPutResult, len(puts))
 	for {
 		boundary := s.segments.lastBoundary.Load()
-		previous := -1                // the last put that created a version
-		var oldestID causal.RequestID // among the item's puts so far
+		previous := -1 // the last put that created a version
+		chain := make([]causal.RequestID, 0, MaxChainedPuts)
 		for i, it := range items {
 			if it == nil {
 				continue
 			}
 			if i == 0 || it != items[i-1] {
-				it.new.state, oldestID = it.old.state, causal.RequestID{}
+				it.new.state, chain = it.old.state, chain[:0]
 			}
-			chained := it.new.state
+			if results[i] = (BatchPutResult{}); len(chain) == MaxChainedPuts {
+				continue
+			}
 			result, err := s.createVersion(clock, it, puts[i])
 			if _, atBound := errors.AsType[*causal.BoundError](err); atBound {
 				return nil, err
 			}
-			results[i] = BatchPutResult{}
 			if err != nil || result.AlreadyApplied || it.needsOldValues(result.State) {
 				continue
 			}
 			// Replicas receive only the last state, and must learn the ID of every write that they acknowledge.
-			// Its history must also reach back to the stored state, or they would assume a gap (see requestLog).
-			if _, oldestKept := puts[i].Policy.Evictions(result.Version.Past); !oldestID.IsZero() &&
-				oldestID.Compare(oldestKept) <= 0 {
-				it.new.state = chained
-				continue
-			}
-			if id := puts[i].Write.RequestID; oldestID.IsZero() || id.Compare(oldestID) < 0 {
-				oldestID = id
-			}
+			result.State = puts[i].Policy.WithOverwritten(result.State, chain...)
+			it.new.state, chain = result.State, append(chain, puts[i].Write.RequestID)
 			results[i] = BatchPutResult{PutResult: result, Written: true}
 			if previous >= 0 && items[previous] == it {
 				results[previous].Superseded = true

@@ -54,11 +54,15 @@ func TestReplicaLearnsEveryIDOfAGroup(t *testing.T) {
 		coordinator.time.advance(time.Millisecond)
 		puts[i] = PutRequest{Key: k, Policy: causal.LastWriteWins, Write: coordinator.newWrite("v")}
 	}
+	for range 64 { // these overtake the group, and fill the history with newer IDs
+		coordinator.time.advance(time.Millisecond)
+		replica.merge(t, coordinator.replicateLWW(t, k, coordinator.newWrite("newer")))
+	}
 	results, _, err := coordinator.PutBatch(t.Context(), puts)
 	must(t, err)
 	replica.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins, State: coordinator.get(t, k)})
 	for i, r := range results {
-		if r.Written != (i < 64) {
+		if r.Written != (i < MaxChainedPuts) {
 			t.Errorf("put %d: written is %t", i, r.Written)
 		} else if r.Written {
 			replica.wantLookup(t, k, puts[i].Write, causal.LookupApplied)
