@@ -1,6 +1,7 @@
 package causal
 
 import (
+	"encoding/binary"
 	"math"
 	"slices"
 )
@@ -44,6 +45,12 @@ const (
 // vector entries of reserved IDs hold the state of history compaction. No version may be created
 // with such an ID.
 func (a Actor) Reserved() bool { return a >= checkpointCutoffActor }
+
+// pinActor returns a writer ID whose vector entry keeps id from being evicted. The entry stands for the dot of a
+// version that only its request ID can replace, and is pruned when an entry for that dot would be.
+func pinActor(id RequestID) Actor {
+	return Actor((binary.BigEndian.Uint64(id[:8]) ^ binary.BigEndian.Uint64(id[8:])) &^ (1 << 62)) // never reserved
+}
 
 // vectorEntry returns the timestamp of writer a in p's version vector, or zero if a has no entry.
 func (p Past) vectorEntry(a Actor) HLC {
@@ -146,7 +153,7 @@ func (p Past) evictRequestIDs(maxEntries int, pinned func(RequestID) bool) Past 
 	var retained []RequestID
 	horizon := p.EvictionHorizon()
 	for _, id := range p.requestIDs[:excess] {
-		if pinned(id) {
+		if pinned(id) || p.vectorEntry(pinActor(id)) != 0 {
 			retained = append(retained, id)
 		} else {
 			horizon = max(horizon, id.Millis())

@@ -61,6 +61,8 @@ func (s State) historyReplacingUnread(now HLC, context Past) Past {
 			return o.Dot.Actor == v.Dot.Actor && !history.Covers(o.Dot) && !context.Covers(o.Dot)
 		}) {
 			dots = []Dot{v.Dot}
+		} else if isOtherAttempt { // its mark may have been released
+			dots = []Dot{{pinActor(v.RequestID), v.Dot.HLC}}
 		}
 		history = history.Join(v.Past).Join(NewPast(dots, []RequestID{v.RequestID}))
 	}

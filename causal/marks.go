@@ -135,9 +135,25 @@ func (v *Version) inheritFrom(dropped []droppedVersion) bool {
 	for _, d := range dropped {
 		if v.Replaces(d.Version) {
 			v.Past = v.Past.Join(d.legacy.excluding(v.Dot, v.RequestID))
+			v.inheritHorizon(d.Past)
 		}
 	}
 	return !before.includes(v.Past)
+}
+
+// inheritHorizon raises v's eviction horizon above the IDs that are lost with the history of a version that
+// v replaces. Otherwise, a lookup would rule out a write that only that version had replaced.
+func (v *Version) inheritHorizon(lost Past) {
+	horizon := lost.EvictionHorizon()
+	for _, id := range slices.Backward(lost.requestIDs) {
+		if id != v.RequestID && !v.Past.HasRequestID(id) {
+			horizon = max(horizon, id.Millis())
+			break
+		}
+	}
+	if horizon > v.Past.EvictionHorizon() && horizon >= retryWindowStart(v.Dot.HLC) {
+		v.Past = v.Past.withVectorEntry(evictionHorizonActor, NewHLC(horizon, 0))
+	}
 }
 
 // unionOfIDs joins two sorted lists. If one includes the other, the result shares its memory.

@@ -333,6 +333,14 @@ func TestRetryModel(t *testing.T) {
 	}
 }
 
+func TestRetryModelRareRuns(t *testing.T) {
+	for _, seed := range []int{73695, 88045} { // these need inheritHorizon and pinActor
+		if err := runRetryModel(seed, ""); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 func TestRetryModelNeedsEveryRule(t *testing.T) {
 	// Each search starts near a seed that is known to fail.
 	for removed, first := range map[removedRule]int{withoutMarks: 0, withoutMarkQuorum: 0, withoutRefusal: 736} {

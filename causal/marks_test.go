@@ -59,6 +59,21 @@ func TestOldContextCoversWinningAttempt(t *testing.T) {
 	wantWrites(t, Merge(Siblings, winner, overwriteOften(winner, loser.Context())), 299)
 }
 
+func TestOldContextThatMissesSibling(t *testing.T) {
+	loser, winner := attemptOf(2, State{}, 1, Past{}), attemptOf(2, attemptOf(1, State{}, 2, Past{}), 2, Past{})
+	replaced := attemptOf(3, winner, 3, loser.Context())
+	wantWrites(t, replaced, 1, 3)
+	wantWrites(t, Merge(Siblings, winner, overwriteOften(replaced, replaced.BoundedContext())), 299)
+}
+
+func TestWinningAttemptAdmitsLostIDs(t *testing.T) {
+	old := attemptOf(1, State{}, 1, Past{})
+	retry, delayed := attemptOf(2, old.WithMarks(markID(2)), 2, old.Context()), attemptOf(2, State{}, 3, Past{})
+	if got := Merge(Siblings, retry, delayed).EvictionHorizon(); got != markID(1).Millis() {
+		t.Errorf("the eviction horizon is %d, want the time of the write that only the loser has replaced", got)
+	}
+}
+
 func TestWinningAttemptKeepsWhatLoserReplaced(t *testing.T) {
 	old := attemptOf(1, State{}, 1, Past{})
 	retry, delayed := attemptOf(2, old.WithMarks(markID(2)), 2, old.Context()), attemptOf(2, State{}, 3, Past{})
