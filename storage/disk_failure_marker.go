@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -47,7 +48,7 @@ func ConsumeFailureMarker(fsys vfs.FS, dir string) (failedAt time.Time, err erro
 	case err != nil:
 		return time.Time{}, err
 	default:
-		failedAt = info.ModTime()
+		failedAt = cmp.Or(info.ModTime(), time.Unix(0, 0)) // a file system may keep no times
 	}
 	return failedAt, errors.Join(fsys.Remove(path), syncDir(fsys, dir))
 }

@@ -1,8 +1,6 @@
 package storage
 
 import (
-	"errors"
-	"io/fs"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -17,6 +15,8 @@ const (
 	LostMarker FenceMarker = "LOST"
 	// DuplicateMarker records that another process was running on a copy of the directory.
 	DuplicateMarker FenceMarker = "DUPLICATE"
+	// DamagedMarker records that self-healing has removed the node, and that its storage keeps failing.
+	DamagedMarker FenceMarker = "DAMAGED"
 )
 
 // Write durably creates the marker in dir. See WriteFailureMarker for the timeout.
@@ -26,9 +26,5 @@ func (m FenceMarker) Write(fsys vfs.FS, dir string, timeout time.Duration) error
 
 // Exists reports whether dir contains the marker.
 func (m FenceMarker) Exists(fsys vfs.FS, dir string) (bool, error) {
-	_, err := fsys.Stat(fsys.PathJoin(dir, string(m)))
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	return err == nil, err
+	return (&directory{fs: fsys, path: dir}).has(string(m))
 }

@@ -59,6 +59,9 @@ func (d *directory) finishWipe() error {
 		}
 		return err
 	}
+	if err := d.finishSetAside(); err != nil {
+		return fmt.Errorf("storage: failed to set the data in %s aside: %w", d.path, err)
+	}
 	err := errors.Join(d.fs.RemoveAll(d.fs.PathJoin(d.path, databaseDir)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, ballastFile)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, failureMarkerFile)))

@@ -36,9 +36,21 @@ func TestCrashDuringWipe(t *testing.T) {
 			return WipeKeeping(fs, path, id, map[string][]byte{"kept": []byte("value")})
 		}, "value")
 	})
+	t.Run("SetAside", func(t *testing.T) {
+		for _, fs := range checkCrashesDuringWipe(t, func(fs vfs.FS, path string, id NodeID) error {
+			return SetAside(fs, path, id, map[string][]byte{"kept": []byte("value")})
+		}, "value") {
+			old, err := Open(Options{FS: fs, Dir: "/data/node/" + SetAsideDir})
+			must(t, err)
+			state, err := old.Get(t.Context(), testKey("cart", "1"))
+			must(t, err)
+			wantValues(t, state, "book")
+			must(t, old.Close())
+		}
+	})
 }
 
-func checkCrashesDuringWipe(t *testing.T, wipe func(vfs.FS, string, NodeID) error, kept string) {
+func checkCrashesDuringWipe(t *testing.T, wipe func(vfs.FS, string, NodeID) error, kept string) (renewed []vfs.FS) {
 	mem := vfs.NewCrashableMem()
 	id := createPopulatedDir(t, mem)
 	var mu sync.Mutex
@@ -70,6 +82,8 @@ func checkCrashesDuringWipe(t *testing.T, wipe func(vfs.FS, string, NodeID) erro
 			wantValues(t, s.get(t, testKey("cart", "1")), "book")
 		} else if len(s.get(t, testKey("cart", "1")).Versions) > 0 || now.HasCluster() {
 			t.Errorf("crash %d: the new node has data of the old one: %+v", i, now)
+		} else {
+			renewed = append(renewed, fs)
 		}
 		if got, err := s.Meta("kept"); string(got) != want || err != nil {
 			t.Errorf("crash %d: the kept record is %q (%v), want %q", i, got, err, want)
@@ -88,6 +102,7 @@ func checkCrashesDuringWipe(t *testing.T, wipe func(vfs.FS, string, NodeID) erro
 	if old == 0 || old == len(images) {
 		t.Errorf("the old node is there after %d of %d crashes", old, len(images))
 	}
+	return renewed
 }
 
 // Wipe does not modify a directory that belongs to another node or is in use.

@@ -87,7 +87,7 @@ type IdentityError struct {
 
 func (e *IdentityError) Error() string {
 	return fmt.Sprintf(
-		"storage: %s: %s; restore the whole directory, or start the node with an empty directory and then replace the old cluster member with this node",
+		"storage: %s: %s; put the original file back, or start the node with an empty directory and then replace the old cluster member with this node",
 		e.Path, e.Detail)
 }
 
@@ -107,7 +107,7 @@ type CorruptFileError struct {
 
 func (e *CorruptFileError) Error() string {
 	return fmt.Sprintf(
-		"storage: %s: %s; this node has lost acknowledged writes; restore the whole directory, or start the node with an empty directory and then replace the old cluster member with this node",
+		"storage: %s: %s; this node has lost acknowledged writes; check the disk, start the node with an empty directory and then replace the old cluster member with this node",
 		e.Path, e.Detail)
 }
 

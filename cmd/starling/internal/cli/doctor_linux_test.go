@@ -50,7 +50,7 @@ var (
 		"is a copy of another running": {provokeFence(storage.DuplicateMarker), "delete the file DUPLICATE"},
 		"as permanently lost":          {provokeFence(storage.LostMarker), "empty data directory"},
 		"was created for cluster":      {provokeOtherClustersCA, "--cluster shop"},
-		"restore the whole directory": {
+		"replace the old cluster member": {
 			provokeDamagedIdentity, "replace the old cluster member with this node",
 		},
 		"no space left on":                         {provokeDiskFull, "free up space"},
