@@ -135,6 +135,12 @@ type NodeStatus struct {
 	// Security holds the node's security settings. It is nil if the node did not respond or runs a
 	// version that does not report them.
 	Security *NodeSecurity
+	// RecentFailures is the length of the node's current series of crashes and storage failures, as seen by
+	// its peers.
+	RecentFailures int
+	// Flapping is true if that series has at least three failures. StorageFailed is true if the last one was
+	// a storage failure.
+	Flapping, StorageFailed bool
 }
 
 // NodeSecurity describes a node's effective security settings and its certificates.
@@ -193,6 +199,8 @@ type NodeTroubles struct {
 	DuplicateAgo                                        time.Duration `json:",omitempty"`
 	// DiskForecast is nil unless the node's disk is filling up. It is also nil once the disk is full.
 	DiskForecast *DiskForecast `json:",omitempty"`
+	// DataSetAside is true if the node keeps the data of a damaged predecessor in the directory "set-aside".
+	DataSetAside bool
 }
 
 // Ring is one node's view of the consistent hashing ring.
@@ -315,6 +323,7 @@ func nodeStatusFromProto(n *pb.NodeStatus) NodeStatus {
 		Latency: time.Duration(n.LatencyUs) * time.Microsecond,
 		Lag:     lagFromProto(n.Lag), Troubles: healthCountersFromProto(n.Troubles),
 		MissingRanges: int(n.MissingRanges), Security: nodeSecurityFromProto(n.Security),
+		RecentFailures: int(n.RecentFailures), Flapping: n.Flapping, StorageFailed: n.StorageFailed,
 	}
 }
 
@@ -340,7 +349,8 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		return nil
 	}
 	return &NodeTroubles{
-		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
+		DataSetAside: t.DataSetAside,
+		Shed:         t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords, UDPBlocked: t.UdpBlocked,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
 		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,

@@ -78,6 +78,7 @@ func (r *eventRouter) onMetadataChange() {
 
 // onGossipUpdate is called whenever gossip reports a change to a node.
 func (r *eventRouter) onGossipUpdate(peer membership.Node) {
+	r.view.RecordGossipedState(peer)
 	if peer.State != membership.Alive {
 		if peer.Meta.GetStorageFailed() {
 			r.log.Warn("peer stopped after a storage failure", "node", r.view.Name(peer.ID))

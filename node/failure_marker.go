@@ -30,6 +30,7 @@ func (n *Node) consumeFailureMarker() {
 	if failedAt.IsZero() {
 		return
 	}
+	n.wipeState.storageFailedBefore = true
 	n.log.Warn("the previous process of this node stopped after a storage failure; check the disk",
 		"dir", n.cfg.Dir, "failed_at", failedAt)
 	n.view.RecordStorageFailure(n.id, max(0, n.opts.Now().Sub(failedAt)))

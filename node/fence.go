@@ -28,7 +28,7 @@ var ErrDuplicate = errors.New("this data directory is a copy of another running 
 var fenceMarkers = []struct {
 	marker storage.FenceMarker
 	err    error
-}{{storage.LostMarker, ErrRemoved}, {storage.DuplicateMarker, ErrDuplicate}}
+}{{storage.LostMarker, ErrRemoved}, {storage.DuplicateMarker, ErrDuplicate}, {storage.DamagedMarker, ErrDamaged}}
 
 // fence stops a node that returns after its removal (docs/internals/topology.md) or that duplicates a
 // running node (docs/internals/membership.md). It implements transport.Removals and

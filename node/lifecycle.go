@@ -105,6 +105,9 @@ func (n *Node) stopComponents(ctx context.Context) {
 			n.audit.Info("audit", "event", "SelfHeal", "target", "hand off the data of "+n.cfg.Name+" to wipe it", "outcome", "done")
 		}
 	}
+	if errors.Is(n.err, ErrRebuild) {
+		n.audit.Info("audit", "event", "SelfHeal", "target", "stop "+n.cfg.Name+" to set its data aside", "outcome", "done")
+	}
 	n.metadataManager.Close()
 	n.writeFailureMarker()
 	errs = append(errs, n.membership.Close(), n.httpSrv.Close(ctx), n.store.Close(), n.closeTracing(), n.audit.Close())

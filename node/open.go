@@ -107,7 +107,9 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 	// Wiping the data is allowed only if the node had left the cluster before this process started.
 	// No peer has been contacted yet, so the metadata here is still what was on disk. cfg.Renew is
 	// the --wipe-and-rejoin setting.
-	n.wipeState.wipeAllowed = n.cfg.Renew && leftPermanently(n.metadataManager.Snapshot(), n.id)
+	stored := n.metadataManager.Snapshot()
+	n.wipeState.wipeAllowed = n.cfg.Renew && leftPermanently(stored, n.id)
+	n.wipeState.wasHealedBefore = stored.Departed[n.id].Automatic && !stored.IsMember(n.id)
 	// The backup service records changes for the archive, so it must start before the first write.
 	if err := n.openBackup(ctx); err != nil {
 		return err

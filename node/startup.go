@@ -35,6 +35,9 @@ func (n *Node) becomeReady(ctx context.Context) {
 	n.status.SetNotServing("updating cluster metadata")
 	n.catchUpMetadata(ctx)
 	n.prober.ProbeLivePeers(ctx)
+	if n.stopIfDamaged(ctx) {
+		return
+	}
 	n.status.SetNotServing("comparing this node's clock with the clocks of other nodes")
 	start := n.opts.Elapsed()
 	for !n.prober.HasMajorityOfClockReadings() && n.opts.Elapsed()-start < metadataCatchUpTimeout &&

@@ -26,6 +26,12 @@ type wipeState struct {
 	// writers have stopped.
 	pendingHandoffReason string
 	handoffChecked       bool
+
+	// storageFailedBefore is true if the previous process stopped after a storage failure, and wasHealedBefore if
+	// it knew that self-healing had removed the node.
+	storageFailedBefore, wasHealedBefore bool
+	// rebuildRecords is like rejoinRecords, for a node that stops with ErrRebuild.
+	rebuildRecords map[string][]byte
 }
 
 // leftPermanently reports whether snap lists id as a former member that has handed off its data. It
@@ -45,18 +51,26 @@ func (n *Node) prepareRejoin() {
 		replaced && n.view.Alive(successor) {
 		return
 	}
+	records, err := n.readRejoinRecords()
+	if err != nil {
+		n.log.Warn("the node cannot rejoin automatically", "error", err)
+		return
+	}
+	n.wipeState.wipeAllowed, n.wipeState.rejoinRecords = true, records
+}
+
+func (n *Node) readRejoinRecords() (map[string][]byte, error) {
 	records := make(map[string][]byte)
 	for _, name := range []string{metadata.DocumentMetaKey, certs.TicketMetaKey, auth.DocumentMetaKey} {
 		value, err := n.store.Meta(name)
 		if err != nil {
-			n.log.Warn("the node cannot rejoin automatically", "error", err)
-			return
+			return nil, err
 		}
 		if value != nil {
 			records[name] = value
 		}
 	}
-	n.wipeState.wipeAllowed, n.wipeState.rejoinRecords = true, records
+	return records, nil
 }
 
 // pendingHandoffReason describes the local data that other nodes may still need at the current
@@ -74,7 +88,16 @@ func (n *Node) pendingHandoffReason() string {
 // node. Either self-healing must have removed the node, or wipe-and-rejoin must be enabled and the
 // node must already have been a former member when this process started. If Renew returns true, a new
 // node can start in the directory. An error explains what prevented the wipe.
+//
+// After ErrRebuild, Renew sets the data aside instead of deleting it.
 func (n *Node) Renew() (renewed bool, err error) {
+	if errors.Is(n.Err(), ErrRebuild) {
+		// The other owners archive the changes in the spool, as they do for a dead node.
+		if err = backup.RemoveLocalFiles(n.opts.FS, n.cfg.Dir); err == nil {
+			err = storage.SetAside(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id), n.wipeState.rebuildRecords)
+		}
+		return err == nil, err
+	}
 	if !n.wipeState.wipeAllowed || !errors.Is(n.Err(), ErrDeparted) ||
 		!leftPermanently(n.metadataManager.Snapshot(), n.id) {
 		return false, nil

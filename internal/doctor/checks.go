@@ -48,10 +48,15 @@ func checkNodes(s *clusterState) (findings []Finding) {
 		if n.Member && n.Liveness != client.Alive {
 			numDown++
 		}
+		if n.Troubles != nil && n.Troubles.DataSetAside {
+			findings = append(findings, setAsideFinding(n))
+		}
 		switch {
 		case !n.Member && n.Liveness == client.Alive:
 			findings = append(findings, nonmemberFindings(s, n)...)
 		case !n.Member:
+		case n.Flapping || n.StorageFailed && n.Liveness != client.Alive:
+			findings = append(findings, sickNodeFinding(s, n))
 		case n.Liveness == client.Dead:
 			state := " is dead"
 			if n.Silent > 0 {

@@ -21,10 +21,18 @@ func Liveness(l client.Liveness) string {
 // NodeState summarizes a node's liveness and readiness.
 func NodeState(n client.NodeStatus) string {
 	state := Liveness(n.Liveness)
-	switch {
-	case n.Liveness == client.Dead && n.Silent > 0:
+	if n.Liveness == client.Dead && n.Silent > 0 {
 		state += " for " + Duration(n.Silent)
-	case n.Liveness == client.Alive:
+	}
+	switch {
+	case n.Flapping && n.StorageFailed:
+		state += ", flapping (" + Plural(n.RecentFailures, "storage failure", "storage failures") + ")"
+	case n.Flapping:
+		state += ", flapping (" + Plural(n.RecentFailures, "crash", "crashes") + ")"
+	case n.StorageFailed && n.Liveness != client.Alive:
+		state += " after a storage failure"
+	}
+	if n.Liveness == client.Alive {
 		if !n.Ready {
 			state += ", not ready"
 		}

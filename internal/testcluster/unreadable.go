@@ -6,6 +6,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/starling-db/starling/internal/testcluster/memdisk"
 )
 
 // readErrorInjector fails all reads of sstables and blob files while it is enabled.
@@ -25,3 +27,11 @@ func (u *readErrorInjector) MaybeError(op errorfs.Op) error {
 
 // FailDiskReads makes all reads of a node's sstables and blob files fail from now on.
 func (c *Cluster) FailDiskReads(i int) { c.members[i].readErrors.enabled.Store(true) }
+
+// CorruptValue puts a bad sector into a stopped node's copy of an incompressible value.
+func (c *Cluster) CorruptValue(i int, value []byte) {
+	c.t.Helper()
+	if found, err := memdisk.CorruptValue(c.members[i].fs, c.members[i].cfg.Dir, value); !found || err != nil {
+		c.t.Fatalf("failed to corrupt a value of %s: found: %t, error: %v", c.Name(i), found, err)
+	}
+}

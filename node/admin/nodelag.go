@@ -153,6 +153,7 @@ func (s *statusHandler) LocalNodeReport(m *pb.ListHints) *pb.ListHintsReply {
 	if m.GetLag() {
 		out.Reason, out.Troubles = s.unavailableReason(), s.healthCounters()
 		out.MissingRanges, out.Security = uint32(s.rangeStreamer.MissingRanges().Total), s.securityStatus()
+		out.Sick = s.topologyHandler.topology.SickPeers()
 	}
 	if m.GetLag() && s.metadataManager.Snapshot().Bootstrapped() {
 		out.Lag, out.Setbacks = s.nodeLag(), groupFailureReasons(s.localRepairFailures())

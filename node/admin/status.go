@@ -101,6 +101,9 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 			node.Reason, node.Troubles = reply.GetReason(), reply.GetTroubles()
 			node.MissingRanges, node.Security = reply.GetMissingRanges(), reply.GetSecurity()
 		}
+		if sick := reports.addSickness(node); sick && id == s.self {
+			s.topologyHandler.topology.ExplainOwnSickness(ctx, resp.SelfHealing)
+		}
 		resp.Nodes = append(resp.Nodes, node)
 	}
 	resp.PartitionHealth = s.partitionHealth(snap, reports.replies)
@@ -302,6 +305,7 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 		RejectedNodes: gossip.RefusedNodes,
 		StuckLocks:    uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
 		DiskForecast:       s.diskForecast(),
+		DataSetAside:       s.store.HasSetAside(),
 		ForeignGossipAgoMs: gossip.ForeignClusterTrafficAgo.Milliseconds(),
 		RejectedNodesAgoMs: gossip.RefusedNodesAgo.Milliseconds(),
 	}

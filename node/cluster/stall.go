@@ -26,17 +26,7 @@ func (s *ServingStatus) DiskProblem() string {
 // down all nodes, although they can still serve reads.
 func (s *ServingStatus) WithdrawIfStalled(v *View) {
 	canTakeOver := func(id ring.NodeID) bool {
-		_, stalled := v.stalledPeers.Load(id)
-		return id != v.self && !stalled && v.Health(id) != coordinator.Down
+		return id != v.self && !v.isDiskStalled(id) && v.Health(id) != coordinator.Down
 	}
 	s.withdrawn.Store(s.DiskProblem() != "" && v.isMajority(canTakeOver))
-}
-
-// RecordDiskStall records whether a peer reported a stalled disk in its reply to a ping.
-func (v *View) RecordDiskStall(id ring.NodeID, stalled bool) {
-	if stalled {
-		v.stalledPeers.Store(id, nil)
-	} else {
-		v.stalledPeers.Delete(id)
-	}
 }

@@ -42,7 +42,7 @@ type View struct {
 	remoteAllowanceNanos atomic.Int64 // see RemoteAllowance
 
 	peerReadiness   peerReadiness
-	stalledPeers    sync.Map // the set of peers (ring.NodeID) that last reported a stalled disk
+	failures        failureRecords
 	storageFailures storageFailures
 	fullDisks       fullDisks
 	// connectedJoiners is the set of joining nodes that have answered a ping from ProbeJoinersLoop,
@@ -57,6 +57,7 @@ func NewView(o Options) *View {
 		self: o.Self, meta: o.Metadata, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge,
 		monotonicNow:  o.MonotonicNow,
 		peerReadiness: peerReadiness{verifyCh: make(chan struct{}, 1)}, probeJoinersCh: make(chan struct{}, 1),
+		failures:        failureRecords{byPeer: make(map[ring.NodeID]*failureRecord)},
 		storageFailures: storageFailures{failedAt: make(map[ring.NodeID]time.Duration)},
 	}
 }

@@ -78,7 +78,7 @@ func certificateExpiry(expires, now time.Time) measurement {
 func stateBadge(n *client.NodeStatus) badge {
 	b := badge{classOK, humanize.NodeState(*n)}
 	switch {
-	case n.Liveness == client.Dead:
+	case n.Liveness == client.Dead || n.Flapping:
 		b.Class = classCritical
 	case n.Liveness != client.Alive:
 		b.Class = classWarning

@@ -120,6 +120,7 @@ func (p *Prober) SetPiggybackSources(
 func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	if ping.GetProcess() != 0 { // a ping without a process ID only tests the connection
 		p.access.RecordFingerprint(from, ping.GetAccess())
+		p.view.RecordProcess(from, ping.GetProcess())
 		p.view.RecordDiskReport(from, diskReportOf(ping))
 		p.demand.RecordDemand(from, ping.GetDemand())
 	}
@@ -177,6 +178,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 		p.detector.RecordPing(id, took)
 		p.view.UpdateRemoteAllowance()
 		p.view.RecordReadiness(id, reply.GetPing().GetReady(), sentAt)
+		p.view.RecordProcess(id, reply.GetPing().GetProcess())
 		p.view.RecordDiskStall(id, reply.GetPing().GetDiskStalled())
 		p.view.RecordDiskReport(id, diskReportOf(reply.GetPing()))
 		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took, reply.GetPing().GetClockSuspect())

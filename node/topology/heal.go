@@ -131,7 +131,7 @@ func (m *Manager) announceHealing(ctx context.Context, snap *metadata.Snapshot, 
 	}
 	latest := m.opts.Metadata.Snapshot()
 	if latest.Epoch.Number != snap.Epoch.Number || latest.SelfHealing != snap.SelfHealing || len(latest.StagedChanges) > 0 ||
-		!slices.Equal(latest.DistinctQuorums(), snap.DistinctQuorums()) || slices.ContainsFunc(joint.Leaving(), m.opts.View.Alive) {
+		!slices.Equal(latest.DistinctQuorums(), snap.DistinctQuorums()) || slices.ContainsFunc(joint.Leaving(), m.isWell) {
 		return errClusterChanged
 	}
 	return nil

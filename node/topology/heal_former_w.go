@@ -44,7 +44,7 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 	f.seen = snap
 	for entry, lastDown := range f.lastDown {
 		_, exists := snap.BucketByID(entry.Bucket)
-		alive := m.opts.View.Alive(entry.Member)
+		alive := m.isWell(entry.Member)
 		if !exists || !snap.IsMember(entry.Member) || alive && now-lastDown >= snap.SelfHealing.Delay {
 			delete(f.lastDown, entry)
 			f.unsaved = true
@@ -74,7 +74,7 @@ func (m *Manager) raisedWhileDown(before, after *metadata.Snapshot) (entries []h
 			continue
 		}
 		for _, member := range after.Members() {
-			if !m.opts.View.Alive(member.ID) {
+			if !m.isWell(member.ID) {
 				entries = append(entries, healing.FormerW{Member: member.ID, Bucket: b.ID, W: old.W})
 			}
 		}

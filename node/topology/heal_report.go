@@ -73,7 +73,7 @@ func (m *Manager) sampleMembers(snap *metadata.Snapshot) map[ring.NodeID]healing
 	for _, id := range ids {
 		if id != m.opts.Self {
 			peer, known := m.opts.View.Node(id)
-			members[id] = healing.Liveness{Dead: !known || peer.State != membership.Alive, Since: peer.StateSince}
+			members[id] = healing.Liveness{Dead: !known || peer.State != membership.Alive, Since: peer.StateSince, Sick: m.opts.View.IsSick(id)}
 		}
 	}
 	return members
@@ -82,13 +82,15 @@ func (m *Manager) sampleMembers(snap *metadata.Snapshot) map[ring.NodeID]healing
 // healingReport returns this node's contribution to a decision of self-healing.
 func (m *Manager) healingReport() *pb.HealingReport {
 	timers := m.timers.Load()
-	report := &pb.HealingReport{SettledMs: timers.Settled().Milliseconds(), Impairment: m.impairment()}
+	report := &pb.HealingReport{SettledMs: timers.Settled().Milliseconds(), Impairment: m.impairment(), Sick: m.SickPeers()}
 	dead := timers.DeadFor()
 	for id, elapsed := range dead {
 		report.Dead = append(report.Dead, &pb.DeadMember{Id: id[:], ForMs: elapsed.Milliseconds()})
 	}
+	// While another member is dead, a sick one is a survivor, and must get its hints.
+	isGivenUp := func(id ring.NodeID) bool { return len(dead) == 0 && m.opts.View.IsSick(id) }
 	for _, h := range m.opts.Store.HintStore().Stats() {
-		if _, isDead := dead[ring.NodeID(h.Target)]; !isDead && h.Items > 0 {
+		if _, isDead := dead[ring.NodeID(h.Target)]; !isDead && h.Items > 0 && !isGivenUp(ring.NodeID(h.Target)) {
 			report.OldestHintMs = max(report.OldestHintMs, m.opts.Clock.WallTime().UnixMilli()-h.OldestCreatedAt.Millis())
 			report.HintBuckets = append(report.HintBuckets, m.opts.Store.HintStore().Buckets(h.Target)...)
 		}
@@ -125,9 +127,9 @@ func (m *Manager) impairment() string {
 	return ""
 }
 
-// needsHealing reports whether this node knows of a member that is down or of a node that may return.
+// needsHealing reports whether this node knows of a member that is down or sick, or of a node that may return.
 func (m *Manager) needsHealing(snap *metadata.Snapshot) bool {
-	return slices.ContainsFunc(snap.Members(), func(member ring.Member) bool { return !m.opts.View.Alive(member.ID) }) ||
+	return slices.ContainsFunc(snap.Members(), func(member ring.Member) bool { return !m.isWell(member.ID) }) ||
 		slices.ContainsFunc(m.opts.View.Nodes(), func(peer membership.Node) bool {
 			if peer.State != membership.Alive || snap.IsMember(peer.ID) {
 				return false
@@ -197,7 +199,7 @@ func reportFromProto(reply *pb.TellMoveReply, version string) healing.Report {
 	report := healing.Report{
 		Epoch: reply.GetProgress().GetEpoch(), Version: version, DeadFor: make(map[ring.NodeID]time.Duration),
 		Settled: duration(h.GetSettledMs()), Impairment: h.GetImpairment(), OldestHint: duration(h.GetOldestHintMs()),
-		HintBuckets: h.GetHintBuckets(),
+		HintBuckets: h.GetHintBuckets(), Sick: sicknessFromProto(h.GetSick()),
 	}
 	for _, d := range h.GetDead() {
 		if len(d.GetId()) == len(ring.NodeID{}) {

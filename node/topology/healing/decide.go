@@ -20,6 +20,8 @@ type Decision struct {
 	Detail string
 	// Dead lists the dead members.
 	Dead []ring.NodeID
+	// Sick is the member of Dead that is only flapping or stalled, or the zero ID.
+	Sick ring.NodeID
 	// Invite lists the nodes that must adopt the cluster metadata before they can be chosen.
 	Invite []ring.NodeID
 	// Options lists the changes to try, best first. It is set only in STATE_HEALING.
@@ -37,16 +39,19 @@ func blockf(format string, args ...any) *Decision {
 // Decide returns what self-healing should do next. Self-healing must be on.
 func Decide(in *Input) Decision {
 	dead := in.deadMembers()
+	if in.sick = in.chooseSickMember(dead); in.sick != (ring.NodeID{}) {
+		dead = []ring.NodeID{in.sick}
+	}
 	if len(dead) == 0 && len(in.returners()) == 0 {
 		return Decision{State: pb.SelfHealingStatus_STATE_IDLE}
 	}
 	// Obstacles that need an operator come before the delay, so that they are reported early.
 	for _, rule := range []func([]ring.NodeID) *Decision{
-		in.checkMajority, in.checkOtherChanges, in.checkOutage, in.checkLoss, in.checkSuspension, in.checkDelay,
-		in.checkSurvivors, in.checkUpgrade, in.checkSettled, in.checkDailyLimit, in.chooseOptions,
+		in.checkMajority, in.checkOtherChanges, in.checkSharedCause, in.checkOutage, in.checkLoss, in.checkSuspension,
+		in.checkDelay, in.checkSurvivors, in.checkUpgrade, in.checkSettled, in.checkDailyLimit, in.chooseOptions,
 	} {
 		if d := rule(dead); d != nil {
-			d.Dead = dead
+			d.Dead, d.Sick = dead, in.sick
 			return *d
 		}
 	}
@@ -122,7 +127,8 @@ func (in *Input) checkDelay(dead []ring.NodeID) *Decision {
 			delay, action = in.shortDelay(), "the new node with its name replaces it"
 		}
 		if elapsed := in.deadFor(id); elapsed < delay {
-			return waitf("%s has been dead for %v; %s after %v", in.node(id).Name, elapsed.Truncate(time.Second), action, delay)
+			return waitf("%s has been %s for %v; %s after %v",
+				in.node(id).Name, in.condition(id), elapsed.Truncate(time.Second), action, delay)
 		}
 	}
 	return nil
@@ -131,7 +137,7 @@ func (in *Input) checkDelay(dead []ring.NodeID) *Decision {
 // checkSurvivors requires all other members to hold their data and to be able to stream it.
 func (in *Input) checkSurvivors(dead []ring.NodeID) *Decision {
 	predatesFailure := func(age time.Duration) bool {
-		return slices.ContainsFunc(dead, func(id ring.NodeID) bool { return age >= in.deadFor(id) })
+		return slices.ContainsFunc(dead, func(id ring.NodeID) bool { return age > 0 && age >= in.downFor(id) })
 	}
 	for _, m := range in.members() {
 		r, answered := in.Reports[m.ID]

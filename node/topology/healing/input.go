@@ -25,6 +25,7 @@ type Report struct {
 	Impairment  string
 	OldestHint  time.Duration
 	HintBuckets []uint64
+	Sick        map[ring.NodeID]Sickness
 }
 
 // Outsider is a live node that has never been a member.
@@ -69,6 +70,8 @@ type Input struct {
 	// KnownRemovals holds, for each member, an epoch up to which the deciding node knows it to have learned
 	// of all automatic removals.
 	KnownRemovals map[ring.NodeID]uint64
+
+	sick ring.NodeID // set by Decide; see chooseSickMember
 }
 
 func (in *Input) node(id ring.NodeID) planner.Node {
@@ -105,8 +108,16 @@ func (in *Input) agreed(duration func(Report) time.Duration) time.Duration {
 	return all[len(all)-in.majority()]
 }
 
-// deadFor returns how long a majority of the members have seen a member as dead.
+// deadFor returns how long a member has counted as dead.
 func (in *Input) deadFor(id ring.NodeID) time.Duration {
+	if id == in.sick {
+		return max(in.sickFor(id), in.downFor(id))
+	}
+	return in.downFor(id)
+}
+
+// downFor returns how long a majority of the members have seen a member as dead without interruption.
+func (in *Input) downFor(id ring.NodeID) time.Duration {
 	return in.agreed(func(r Report) time.Duration { return r.DeadFor[id] })
 }
 

@@ -83,7 +83,9 @@ func (in *Input) repairOptions(dead []ring.NodeID) (options []Option) {
 		option := Option{dead: dead, removes: true}
 		used := make(map[string]bool)
 		for _, id := range dead {
-			change := &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, NodeId: id[:], Node: in.node(id).Name, Gone: true}
+			change := &pb.RingChange{
+				Kind: pb.RingChange_KIND_REMOVE, NodeId: id[:], Node: in.node(id).Name, Gone: true, Forced: id == in.sick,
+			}
 			spares := slices.DeleteFunc(in.replacements(id), func(o Outsider) bool { return used[o.Name] || !in.isReady(o) })
 			if attempt < min(len(spares), maxSpareAttempts) {
 				spare := spares[attempt]

@@ -74,8 +74,8 @@ func (in *Input) checkLoss(dead []ring.NodeID) *Decision {
 		}
 	}
 	id := dead[recent]
-	return waitf("%s has been dead for %v, and must return before self-healing can act",
-		in.node(id).Name, in.deadFor(id).Truncate(time.Second))
+	return waitf("%s has been %s for %v, and must return before self-healing can act",
+		in.node(id).Name, in.condition(id), in.deadFor(id).Truncate(time.Second))
 }
 
 // refuseLoss refuses to give up nodes that could have acknowledged a write at a bucket's W by themselves,

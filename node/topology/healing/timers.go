@@ -16,12 +16,14 @@ type Liveness struct {
 	// Since identifies the period of death, so that a return between two samples is noticed. It is zero
 	// if gossip does not know the member.
 	Since time.Time
+	// Sick is true if the member is flapping or stalled. Its returns do not mean that an outage is ending.
+	Sick bool
 }
 
 // Timers measures how long this node has seen members as dead. The zero value is ready for use.
 type Timers struct {
-	dead    map[ring.NodeID]deadTimer
-	settled time.Duration
+	dead             map[ring.NodeID]deadTimer
+	settled, running time.Duration
 }
 
 type deadTimer struct {
@@ -32,7 +34,7 @@ type deadTimer struct {
 // Advance returns the timers after a sample of all members, taken elapsed after the previous sample.
 func (t Timers) Advance(elapsed time.Duration, members map[ring.NodeID]Liveness) Timers {
 	elapsed = min(elapsed, maxSampleGap)
-	next := Timers{dead: make(map[ring.NodeID]deadTimer), settled: t.settled + elapsed}
+	next := Timers{dead: make(map[ring.NodeID]deadTimer), settled: t.settled + elapsed, running: t.running + elapsed}
 	returned := false
 	for id, now := range members {
 		last, wasDead := t.dead[id]
@@ -43,7 +45,7 @@ func (t Timers) Advance(elapsed time.Duration, members map[ring.NodeID]Liveness)
 		case now.Dead:
 			next.dead[id] = deadTimer{since: now.Since}
 		}
-		returned = returned || wasDead
+		returned = returned || wasDead && !now.Sick
 	}
 	if returned {
 		next.settled = 0
@@ -62,3 +64,6 @@ func (t Timers) DeadFor() map[ring.NodeID]time.Duration {
 
 // Settled returns the time since a dead member last returned, or since the first sample.
 func (t Timers) Settled() time.Duration { return t.settled }
+
+// Running returns the time since the first sample.
+func (t Timers) Running() time.Duration { return t.running }

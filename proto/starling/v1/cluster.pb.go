@@ -3027,7 +3027,13 @@ type NodeStatus struct {
 	MissingRanges uint32 `protobuf:"varint,22,opt,name=missing_ranges,json=missingRanges,proto3" json:"missing_ranges,omitempty"`
 	// The node's security settings and certificate lifetimes. Unset if the node did not respond or
 	// runs a release that does not report them.
-	Security      *NodeSecurity `protobuf:"bytes,23,opt,name=security,proto3" json:"security,omitempty"`
+	Security *NodeSecurity `protobuf:"bytes,23,opt,name=security,proto3" json:"security,omitempty"`
+	// The length of the node's current series of crashes and storage failures, as seen by its peers.
+	RecentFailures uint32 `protobuf:"varint,24,opt,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"`
+	// True if that series has at least three failures.
+	Flapping bool `protobuf:"varint,25,opt,name=flapping,proto3" json:"flapping,omitempty"`
+	// True if the last of those failures was a storage failure.
+	StorageFailed bool `protobuf:"varint,26,opt,name=storage_failed,json=storageFailed,proto3" json:"storage_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3223,6 +3229,27 @@ func (x *NodeStatus) GetSecurity() *NodeSecurity {
 	return nil
 }
 
+func (x *NodeStatus) GetRecentFailures() uint32 {
+	if x != nil {
+		return x.RecentFailures
+	}
+	return 0
+}
+
+func (x *NodeStatus) GetFlapping() bool {
+	if x != nil {
+		return x.Flapping
+	}
+	return false
+}
+
+func (x *NodeStatus) GetStorageFailed() bool {
+	if x != nil {
+		return x.StorageFailed
+	}
+	return false
+}
+
 // NodeSecurity describes a node's effective security settings and its certificates.
 type NodeSecurity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3390,8 +3417,10 @@ type NodeTroubles struct {
 	ForeignGossipAgoMs int64 `protobuf:"varint,25,opt,name=foreign_gossip_ago_ms,json=foreignGossipAgoMs,proto3" json:"foreign_gossip_ago_ms,omitempty"`
 	// The time since rejected_nodes last increased, in milliseconds.
 	RejectedNodesAgoMs int64 `protobuf:"varint,26,opt,name=rejected_nodes_ago_ms,json=rejectedNodesAgoMs,proto3" json:"rejected_nodes_ago_ms,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// True if the node keeps the data of a damaged predecessor in the directory `set-aside`.
+	DataSetAside  bool `protobuf:"varint,27,opt,name=data_set_aside,json=dataSetAside,proto3" json:"data_set_aside,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeTroubles) Reset() {
@@ -3569,6 +3598,13 @@ func (x *NodeTroubles) GetRejectedNodesAgoMs() int64 {
 		return x.RejectedNodesAgoMs
 	}
 	return 0
+}
+
+func (x *NodeTroubles) GetDataSetAside() bool {
+	if x != nil {
+		return x.DataSetAside
+	}
+	return false
 }
 
 // LinkTrouble is a node's view of another member that it cannot reach, or reaches poorly.
@@ -6196,7 +6232,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0esafe_before_ms\x18\x03 \x01(\x03R\fsafeBeforeMs\x12\"\n" +
 	"\funreplicated\x18\x04 \x01(\bR\funreplicated\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x15\n" +
-	"\x06rpo_ms\x18\x06 \x01(\x03R\x05rpoMs\"\xfb\x05\n" +
+	"\x06rpo_ms\x18\x06 \x01(\x03R\x05rpoMs\"\xe7\x06\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -6227,7 +6263,10 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x03lag\x18\x14 \x01(\v2\x14.starling.v1.NodeLagR\x03lag\x125\n" +
 	"\btroubles\x18\x15 \x01(\v2\x19.starling.v1.NodeTroublesR\btroubles\x12%\n" +
 	"\x0emissing_ranges\x18\x16 \x01(\rR\rmissingRanges\x125\n" +
-	"\bsecurity\x18\x17 \x01(\v2\x19.starling.v1.NodeSecurityR\bsecurity\"\xb7\x02\n" +
+	"\bsecurity\x18\x17 \x01(\v2\x19.starling.v1.NodeSecurityR\bsecurity\x12'\n" +
+	"\x0frecent_failures\x18\x18 \x01(\rR\x0erecentFailures\x12\x1a\n" +
+	"\bflapping\x18\x19 \x01(\bR\bflapping\x12%\n" +
+	"\x0estorage_failed\x18\x1a \x01(\bR\rstorageFailed\"\xb7\x02\n" +
 	"\fNodeSecurity\x12\x10\n" +
 	"\x03tls\x18\x01 \x01(\tR\x03tls\x12\x1d\n" +
 	"\n" +
@@ -6239,7 +6278,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\x90\a\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xb6\a\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
@@ -6264,7 +6303,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vudp_blocked\x18\x18 \x01(\bR\n" +
 	"udpBlocked\x121\n" +
 	"\x15foreign_gossip_ago_ms\x18\x19 \x01(\x03R\x12foreignGossipAgoMs\x121\n" +
-	"\x15rejected_nodes_ago_ms\x18\x1a \x01(\x03R\x12rejectedNodesAgoMs\"\xfa\x01\n" +
+	"\x15rejected_nodes_ago_ms\x18\x1a \x01(\x03R\x12rejectedNodesAgoMs\x12$\n" +
+	"\x0edata_set_aside\x18\x1b \x01(\bR\fdataSetAside\"\xfa\x01\n" +
 	"\vLinkTrouble\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\fR\x06nodeId\x121\n" +
 	"\bliveness\x18\x02 \x01(\x0e2\x15.starling.v1.LivenessR\bliveness\x12\x1b\n" +

@@ -46,13 +46,13 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"reason? rpo_ms?",
 	reflect.TypeFor[client.NodeStatus](): "id name zone liveness ready reason? member client_addr peer_addr " +
 		"gossip_addr http_addr version partitions share hints_waiting hint_bytes_waiting oldest_hint_ms silent_ms " +
-		"latency_us lag? troubles? missing_ranges? security?",
+		"latency_us lag? troubles? missing_ranges? security? recent_failures? flapping? storage_failed?",
 	reflect.TypeFor[client.NodeSecurity](): "tls client_tls auth insecure open_to? trusted_cas? " +
 		"certificate_expires? certificate_renews? ca_expires?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
 		"foreign_gossip_ago_ms? rejected_nodes_ago_ms? " +
 		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? udp_blocked? " +
-		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms? disk_forecast?",
+		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms? disk_forecast? data_set_aside?",
 	reflect.TypeFor[client.DiskForecast](): "full_in_ms bytes_per_hour buckets",
 	reflect.TypeFor[client.BucketGrowth](): "bucket bytes_per_hour",
 	reflect.TypeFor[client.Lag](): "severity findings worst? rebuilding hints oldest_hint_ms " +
