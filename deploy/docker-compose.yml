@@ -35,8 +35,9 @@ x-environment: &environment
   # Docker also restarts a node that exits because it has left the cluster. With this setting, the node
   # then deletes its data directory's contents and waits to be added again, instead of exiting again.
   STARLING_WIPE_AND_REJOIN: "on"
-  # A node that was removed as lost keeps its data and cannot start. It stays idle and unhealthy.
-  STARLING_WAIT_WHEN_REMOVED: "on"
+  # A node that no restart can help keeps its data, and stays idle and unhealthy.
+  WAIT_FOR_OPERATOR: "on"
+  STARLING_WAIT_WHEN_REMOVED: "on" # for images of release 0.5
   STARLING_API_ADDR: ":7404"
   STARLING_CACHE_BYTES: 64MiB
   STARLING_MEMTABLE_BYTES: 16MiB

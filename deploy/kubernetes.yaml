@@ -120,6 +120,8 @@ spec:
             # Lets a node that left the cluster rejoin as a new node if it gets its old volume back.
             - name: STARLING_RENEW # alias of STARLING_WIPE_AND_REJOIN that older images also accept
               value: "on"
+            - name: WAIT_FOR_OPERATOR # a node that no restart can help stays idle and unready
+              value: "on"
           ports:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}

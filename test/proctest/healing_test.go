@@ -73,7 +73,7 @@ func TestSelfHealing(t *testing.T) {
 	must(t, os.Remove(tokenFile))
 	c.Restart(second)
 	c.awaitHealed(cl, "n1 n2 n4 n5")
-	if n := c.Node(second); !n.Running() || !strings.Contains(n.ReadLog(), "has wiped its data; restarting as a new node") {
+	if n := c.Node(second); !n.Running() || !strings.Contains(n.ReadLog(), "has given up its data; restarting as a new node") {
 		t.Errorf("%s did not wipe its data and rejoin in the same process", n.Name)
 	}
 	checkHistory(t, buildHistory(t, cl, records))

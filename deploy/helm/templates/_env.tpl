@@ -17,6 +17,8 @@
 - name: STARLING_RENEW # alias of STARLING_WIPE_AND_REJOIN that older images also accept
   value: "on"
 {{- end }}
+- name: WAIT_FOR_OPERATOR # a node that no restart can help stays idle and unready
+  value: "on"
 {{- if .zone }}
 - name: STARLING_ZONE
   value: {{ .zone | quote }}

@@ -54,6 +54,10 @@ bootstrap a cluster, give each initial node their number in --bootstrap-expect, 
 
 // serve runs one node until ctx is done or the node fails.
 func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
+	waits, err := parseWaitForOperator(env.Getenv(waitForOperatorEnv))
+	if err != nil {
+		return &cmdenv.UsageError{Err: err}
+	}
 	// The node must keep running if its log pipe or its terminal is closed.
 	signal.Ignore(syscall.SIGPIPE)
 	hangup := make(chan os.Signal, 1)
@@ -65,7 +69,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	if err := abortOnCrash(env.Getenv("GOTRACEBACK")); err != nil {
 		log.Warn("failed to disable core dumps; a crash may write data and keys to a core file", "error", err)
 	}
-	c, err := c.SizeCaches(heap.ServerGCPercent(), log)
+	c, err = c.SizeCaches(heap.ServerGCPercent(), log)
 	if err != nil {
 		return wrapStartupError(c, log, err)
 	}
@@ -85,14 +89,16 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	defer systemd.close()
 	for {
 		wiped, err := runNode(ctx, env, c, memoryLimit, log, systemd, hangup)
-		if c.WaitWhenRemoved && errors.Is(err, node.ErrRemoved) {
+		if waits && needsOperator(err) {
+			waitForOperator(ctx, c, log, systemd, err)
+		} else if c.WaitWhenRemoved && errors.Is(err, node.ErrRemoved) {
 			log.Error("node was removed from the cluster; the process stays idle until it is stopped", "error", err)
 			<-ctx.Done()
 		}
 		if !wiped || err != nil {
 			return err
 		}
-		log.Info("node was removed from the cluster and has wiped its data; restarting as a new node", "dir", c.Dir)
+		log.Info("node has given up its data; restarting as a new node", "dir", c.Dir)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -141,8 +147,10 @@ func runNode(
 			return wiped, err
 		}
 	}
-	systemd.notify("STOPPING=1")
 	failure := n.Err()
+	if !needsOperator(failure) { // systemd would kill a process that announces its end and then stays idle
+		systemd.notify("STOPPING=1")
+	}
 	err = errors.Join(failure, CloseNode(n, c.DrainTimeout))
 	if errors.Is(err, node.ErrDeparted) { // the node left the cluster, possibly during this shutdown
 		env.Notef("starling: %v. You can delete the node's data directory, %s.", node.ErrDeparted, c.Dir)
