@@ -56,6 +56,9 @@ func TestDiagnosticsDuringJoin(t *testing.T) {
 		if code, body := c.httpGet(i, "/readyz?settled"); (code == http.StatusOK) != (i != joiner) {
 			t.Errorf("%s: /readyz?settled returned %d: %s", c.Name(i), code, body)
 		}
+		if code, body := c.httpGet(i, "/readyz?complete"); (code == http.StatusOK) != (i != joiner) {
+			t.Errorf("%s: /readyz?complete returned %d: %s", c.Name(i), code, body)
+		}
 	}
 	if code, body := c.httpGet(joiner, "/readyz"); code != http.StatusOK {
 		t.Errorf("/readyz returned %d: %s", code, body)

@@ -56,6 +56,21 @@ func (m metricSource) RebuildingPartitions() (count int) {
 	return count
 }
 
+// RebuildingOwnedPartitions is like RebuildingPartitions, but skips the leftover watermarks of partitions
+// that this node does not own.
+func (m metricSource) RebuildingOwnedPartitions() (count int) {
+	snap := m.n.metadataManager.Snapshot()
+	for _, group := range snap.Groups() {
+		for p := range snap.Epoch.Partitions() {
+			first, _ := snap.Epoch.PartitionRange(p)
+			if slices.Contains(snap.Epoch.Owners(p, group), m.n.id) && m.n.store.WatermarksFor(group, uint64(first)).Rebuilding {
+				count++
+			}
+		}
+	}
+	return count
+}
+
 // Watermarks returns the age of the low watermark for every partition that this node currently
 // owns. It skips leftover watermarks of formerly owned partitions. Repairs no longer advance those
 // watermarks, so their age says nothing about repair lag.

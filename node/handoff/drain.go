@@ -37,8 +37,8 @@ type HintDrainCheck struct {
 }
 
 const (
-	// maxCatchUpWait is the time after which /readyz?settled always passes, so that an undeliverable
-	// hint or a stalled stream cannot block an upgrade forever.
+	// maxCatchUpWait is the time after which /readyz?settled stops waiting for hints and for the ranges
+	// that an existing member has gained, so that neither can keep all nodes out of service.
 	maxCatchUpWait = 10 * time.Minute
 	// checkCacheTTL is how long the result of a readiness check is reused. Caching matters because
 	// anyone can trigger the check without authentication, and a query for hints contacts all

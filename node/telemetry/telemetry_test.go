@@ -77,6 +77,8 @@ func (n *fakeNode) Health() error {
 func (n *fakeNode) Warnings(context.Context) []string   { return n.warnings }
 func (n *fakeNode) CheckCaughtUp(context.Context) error { return nil }
 
+func (n *fakeNode) CheckComplete(context.Context) error { return nil }
+
 func (n *fakeNode) CheckConnected(context.Context) error { return nil }
 func (n *fakeNode) Diagnostics() any                     { return nil }
 

@@ -63,8 +63,8 @@ port. An HTTP address without a host refers to this machine. The command does no
 configuration file, so pass --http-addr if the address is set there.
 
 During a rolling restart, use --settled to find out when it is safe to restart the next node. A node
-is considered settled once it has caught up on the writes that it missed and has streamed or rebuilt
-its replicas. Ten minutes after it starts or joins, the node is considered settled anyway.
+is considered settled once it has joined, reaches most members, has streamed or rebuilt its replicas,
+and has caught up on the writes that it missed. It waits for those writes for at most ten minutes.
 
 For a node that uses TLS, pass --cert-dir, or set STARLING_CERTS to the value that the node uses.`,
 		Example: `  starling health
@@ -238,7 +238,7 @@ func probeReady(ctx context.Context, addr string, tlsConfig *tls.Config) (respon
 // probeCaughtUp is like probeReady, but also requires the node to have caught up on the writes that
 // it missed while it was down.
 func probeCaughtUp(ctx context.Context, addr string, tlsConfig *tls.Config) (response string, err error) {
-	return probeHTTP(ctx, addr, "/readyz?settled", "is not settled", tlsConfig)
+	return probeHTTP(ctx, addr, "/readyz?settled&complete&connected", "is not settled", tlsConfig)
 }
 
 // probeHTTP requests a health endpoint, which responds with 503 and a reason if the check fails.
