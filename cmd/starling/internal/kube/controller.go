@@ -181,7 +181,8 @@ func healthFromPodStatus(p *pod) podHealth {
 // probeHealth probes the node in pod p to correct h, the health derived from the pod's Kubernetes
 // status. podUnready becomes podDown if the node reports that it serves no requests at all.
 // podReady becomes podUnready if the node cannot reach the cluster. This stops a bad configuration,
-// such as the wrong CA, from being rolled out to the next pod.
+// such as the wrong CA, from being rolled out to the next pod. The same applies if the node lacks
+// data, because the kubelet keeps a pod ready until several probes have failed.
 //
 // A node that does not answer counts as podUnready, because it may or may not be serving requests.
 // The error is the reason for a change from podReady to podUnready.
@@ -192,8 +193,10 @@ func (c *Controller) probeHealth(ctx context.Context, p *pod, h podHealth) (podH
 			return podDown, nil
 		}
 	case podReady:
-		if err := c.probe(ctx, p, "/readyz?connected"); err != nil {
-			return podUnready, err
+		for _, path := range []string{"/readyz?connected", "/readyz?settled&complete"} {
+			if err := c.probe(ctx, p, path); err != nil {
+				return podUnready, err
+			}
 		}
 	}
 	return h, nil

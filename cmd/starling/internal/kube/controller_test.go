@@ -31,6 +31,7 @@ type fakePod struct {
 type fakeHelmRelease struct {
 	pods        []fakePod
 	otherSets   string // JSON of further StatefulSets, each preceded by a comma
+	failedCheck string // a parameter of /readyz that fails on the pods of the new revision
 	denySecrets atomic.Bool
 	podRequests []string // the requests that delete or evict pods
 }
@@ -43,6 +44,9 @@ func (f *fakeHelmRelease) RoundTrip(r *http.Request) (*http.Response, error) {
 		ordinal, _ := strconv.Atoi(r.URL.Port())
 		if w.Code = f.pods[ordinal].probeStatus; w.Code == statusUnreachable {
 			return nil, errors.New("no route to host")
+		}
+		if f.pods[ordinal].revision == "new" && r.URL.Query().Has(f.failedCheck) {
+			w.Code = http.StatusServiceUnavailable
 		}
 	case resource == "statefulsets":
 		fmt.Fprintf(w, `{"items": [{"metadata": {"name": "s"}, "status": {"updateRevision": "new"},
@@ -102,6 +106,20 @@ func TestRolloutProbes(t *testing.T) {
 		pending, err := f.controller(nil).reconcilePods(t.Context())
 		if err != nil || strings.Join(f.podRequests, ",") != c.change || !strings.Contains(pending, c.pending) {
 			t.Errorf("%s: got %q, %q, error %v; want %q, %q", c.name, f.podRequests, pending, err, c.change, c.pending)
+		}
+	}
+}
+
+// Kubernetes can consider a pod ready although its node lacks data.
+func TestRolloutRechecksData(t *testing.T) {
+	for _, check := range []string{"settled", "complete"} {
+		f := &fakeHelmRelease{pods: []fakePod{{"old", "True", 200}, {"new", "True", 200}}, failedCheck: check}
+		pending, err := f.controller(nil).reconcilePods(t.Context())
+		if len(f.podRequests) > 0 {
+			t.Errorf("s-1 is not %s, but the controller sent %q", check, f.podRequests)
+		}
+		if !strings.Contains(pending, "waiting for pod s-1") {
+			t.Errorf("s-1 is not %s: got %q, error %v; want a wait", check, pending, err)
 		}
 	}
 }

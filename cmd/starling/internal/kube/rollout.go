@@ -23,7 +23,7 @@ type rolloutPod struct {
 	// outdated is set if the pod was created from an older template than the current one.
 	outdated bool
 	// probeErr is set if Kubernetes considers the pod ready, but the node has not confirmed that it
-	// reaches the cluster. The pod's health is then podUnready.
+	// has its data and reaches the cluster. The pod's health is then podUnready.
 	probeErr error
 }
 
