@@ -19,7 +19,7 @@ import (
 
 var (
 	// ErrInvalidSession indicates that a session token is corrupt, belongs to another cluster, or may
-	// include writes that an operator gave up. Start a new session. It also matches [ErrInvalidArgument].
+	// include writes that the cluster gave up. Start a new session. It also matches [ErrInvalidArgument].
 	ErrInvalidSession = errors.New("invalid session token")
 	// ErrSessionBehind indicates that no reachable replica is known to have the session's earlier
 	// reads and writes. Retry later, or start a new session to accept older data. The error also

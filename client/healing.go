@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -59,6 +60,9 @@ type SelfHealing struct {
 	// BlockingBuckets holds the sorted names of the buckets whose default R or W is met by one replica.
 	// Self-healing never gives up a node that holds their data. It is set even if self-healing is off.
 	BlockingBuckets []string
+	// ExpendableBuckets holds the sorted names of the buckets that [Client.SetExpendable] has marked. They
+	// are not among BlockingBuckets.
+	ExpendableBuckets []string
 }
 
 // SelfHealingChange lists the settings that [Client.SetSelfHealing] changes. Zero values leave a setting
@@ -86,6 +90,34 @@ func (c *Client) SetSelfHealing(ctx context.Context, change SelfHealingChange, o
 	op := newAdminCall("set self-healing", kindIdempotentWrite, opts)
 	op.feature = selfHealingFeature
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.SetSelfHealing, change.proto())
+	if err != nil {
+		return nil, err
+	}
+	return selfHealingFromProto(reply.GetStatus()), nil
+}
+
+// SetExpendable marks a bucket as expendable, or removes the mark. An expendable bucket does not keep
+// self-healing from removing dead members, so it can lose the writes that only they hold.
+// [RingDescription.Losses] lists each such loss. The mark ends when the bucket is dropped.
+//
+// The call requires [PermissionAdmin], and rejects linearizable buckets. It returns [ErrUnsupported] until
+// all members support the mark.
+//
+// Supported options: [Timeout].
+func (c *Client) SetExpendable(ctx context.Context, bucket string, expendable bool, opts ...CallOption) (*SelfHealing, error) {
+	op := newAdminCall("set expendable", kindIdempotentWrite, opts)
+	op.feature = "expendable buckets"
+	req := &pb.SetSelfHealingRequest{ProtectedBuckets: []string{bucket}}
+	if expendable {
+		req = &pb.SetSelfHealingRequest{ExpendableBuckets: []string{bucket}}
+	}
+	ignored := func(reply *pb.SetSelfHealingResponse) string {
+		if expendable && !slices.Contains(reply.GetStatus().GetExpendableBuckets(), bucket) {
+			return op.feature
+		}
+		return ""
+	}
+	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.SetSelfHealing, req, ignored)
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +184,7 @@ func selfHealingFromProto(h *pb.SelfHealingStatus) *SelfHealing {
 	out := &SelfHealing{
 		On: h.State != pb.SelfHealingStatus_STATE_OFF, State: SelfHealingState(h.State), Detail: h.Detail, Dead: h.Dead,
 		Delay: durationFromMillis(h.DelayMs), MaxPerDay: int(h.MaxPerDay), ActionsLastDay: int(h.ActionsLastDay),
-		BlockingBuckets: h.BlockingBuckets,
+		BlockingBuckets: h.BlockingBuckets, ExpendableBuckets: h.ExpendableBuckets,
 	}
 	if h.SuspendedUntilMs != 0 {
 		out.SuspendedUntil = time.UnixMilli(h.SuspendedUntilMs)

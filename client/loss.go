@@ -10,7 +10,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// LossKind is the operation with which an operator accepted a loss of data.
+// LossKind is the operation that accepted a loss of data.
 type LossKind uint8
 
 // Operations that accept a loss.
@@ -22,10 +22,14 @@ const (
 	LossByRecovery
 	// LossByEvacuation is either of them with the option [Evacuating].
 	LossByEvacuation
+	// LossBySelfHealing is an automatic replacement or removal; see [Client.SetExpendable].
+	LossBySelfHealing
 )
 
-// String returns "skip", "recover", "evacuate" or "unknown".
-func (k LossKind) String() string { return enumName(k, "unknown", "skip", "recover", "evacuate") }
+// String returns "skip", "recover", "evacuate", "self_healing" or "unknown".
+func (k LossKind) String() string {
+	return enumName(k, "unknown", "skip", "recover", "evacuate", "self_healing")
+}
 
 // LossExtent classifies the acknowledged writes that a bucket may have lost.
 type LossExtent uint8
@@ -50,7 +54,7 @@ func (e LossExtent) String() string {
 	return enumName(e, "unknown", "weak_writes", "transactions", "recent_writes", "partitions", "all_items")
 }
 
-// AcceptedLoss records that an operator gave up the data of some nodes.
+// AcceptedLoss records that an operator or self-healing gave up the data of some nodes.
 type AcceptedLoss struct {
 	// Time is when the loss was accepted.
 	Time time.Time

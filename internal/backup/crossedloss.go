@@ -153,6 +153,8 @@ func describeLoss(loss *pb.AcceptedLoss, effect *pb.AffectedBuckets) string {
 	switch loss.GetKind() {
 	case pb.AcceptedLoss_KIND_RECOVER:
 		event = "the recovery from a lost majority"
+	case pb.AcceptedLoss_KIND_SELF_HEALING:
+		event = "self-healing"
 	case pb.AcceptedLoss_KIND_EVACUATE:
 		event = fmt.Sprintf("the evacuation of datacenter %q", loss.GetDatacenter())
 	}

@@ -108,6 +108,7 @@ var checks = []struct {
 	{"failures", checkPlacements, "there are no buckets"},
 	{"ring", checkRing, "no topology change is staged or in progress"},
 	{"healing", checkSelfHealing, ""},
+	{"losses", checkHealingLosses, ""},
 	{"data", checkReplicaSync, "no responding node reports missing data or overdue repair"},
 	{"gc", checkGC, "no responding node reports deleted or expired data to purge"},
 	{"quotas", checkQuotas, ""},

@@ -26,6 +26,7 @@ func checkSelfHealing(s *clusterState) (findings []Finding) {
 			Message: "self-healing cannot replace or remove a node that holds data of " +
 				joinBucketNames(humanize.PrintableNames(h.BlockingBuckets)) + ", because one replica meets the default R or W",
 			Help: "raise both to at least 2 replicas, for example with starling bucket alter -r quorum -w quorum " +
+				quoteArgs(h.BlockingBuckets[0]) + "; if the bucket may lose writes, run starling cluster self-healing expendable " +
 				quoteArgs(h.BlockingBuckets[0]),
 		})
 	}

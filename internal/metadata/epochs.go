@@ -86,7 +86,7 @@ func (d *Document) withEpoch(e *ring.Epoch, at uint64) (*Document, error) {
 	out.wire.BucketDefaults = d.defaultsAfter(e)
 	out.wire.Departed = mergeDepartures(d.wire.GetDeparted(), d.departuresAt(e))
 	out.wire.Staged = dropObsoleteStaged(d.wire.GetStaged(), e.Base.Version())
-	out.wire.SelfHealing = mergeHealing(d.wire.GetSelfHealing(), nil, e)
+	out.wire.SelfHealing = mergeHealing(d.wire.GetSelfHealing(), nil, out)
 	return out, out.computeEncoding(d)
 }
 

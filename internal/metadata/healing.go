@@ -60,12 +60,15 @@ func healingFromProto(h *pb.SelfHealing) SelfHealing {
 }
 
 // SetSelfHealing applies a request on this node; see SyncWithMajority. Errors include ErrInvalidHealing,
-// ErrHealingOff, ErrNotBootstrapped and *UnsupportedFeatureError.
+// ErrHealingOff, ErrUnknownBucket, ErrNotBootstrapped and *UnsupportedFeatureError.
 func (m *Manager) SetSelfHealing(ctx context.Context, req *pb.SetSelfHealingRequest) error {
 	if err := validateHealingRequest(req); err != nil {
 		return err
 	}
 	return m.updateHealing(ctx, func(_ *Document, h *pb.SelfHealing) error {
+		if err := m.markExpendable(h, req); err != nil {
+			return err
+		}
 		settings := cmp.Or(proto.CloneOf(h.Settings), new(pb.SelfHealingSettings))
 		if req.On != nil {
 			settings.On = req.GetOn()
@@ -149,22 +152,26 @@ func (m *Manager) updateHealing(ctx context.Context, change func(*Document, *pb.
 		}
 		return cur.withChange(func(w *pb.ClusterDocument) {
 			w.SelfHealing, w.Needs = h, max(w.GetNeeds(), FeatureSelfHealing)
+			if len(h.Expendable) > 0 {
+				w.Needs = max(w.Needs, FeatureExpendableBuckets)
+			}
 		})
 	})
 	return err
 }
 
-// mergeHealing merges two states of self-healing, and drops the intents for epochs before e.
-func mergeHealing(a, b *pb.SelfHealing, e *ring.Epoch) *pb.SelfHealing {
+// mergeHealing merges two states of self-healing for a document whose epoch and buckets are already
+// merged. It drops the intents for earlier epochs.
+func mergeHealing(a, b *pb.SelfHealing, d *Document) *pb.SelfHealing {
 	if a == nil && b == nil {
 		return nil
 	}
 	out := &pb.SelfHealing{
 		Settings: changedLater(a.GetSettings(), b.GetSettings()), Suspension: changedLater(a.GetSuspension(), b.GetSuspension()),
-		AbortEpoch: max(a.GetAbortEpoch(), b.GetAbortEpoch()),
+		AbortEpoch: max(a.GetAbortEpoch(), b.GetAbortEpoch()), Expendable: mergeExpendable(a, b, d.wire),
 	}
 	out.Intents = filterOut(mergeMaps(a.GetIntents(), b.GetIntents(), compareIntents),
-		func(_ string, i *pb.HealingIntent) bool { return e == nil || i.GetEpoch() < e.Number })
+		func(_ string, i *pb.HealingIntent) bool { return d.epoch == nil || i.GetEpoch() < d.epoch.Number })
 	return out
 }
 

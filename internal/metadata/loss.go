@@ -16,12 +16,13 @@ import (
 // A cluster proceeds without a node's data only once the node's departure is marked as lost. The
 // update that sets this mark also adds a record of the loss, and metadata always travels as a whole
 // document. A node therefore knows the record no later than the mark, or any epoch that depends on
-// the mark. The mark is permanent, so a repeated command adds no record.
+// the mark. The mark is permanent, so a repeated command adds no record. For the losses of
+// self-healing, see expendable.go.
 
 // maxLosses is the number of loss records that the cluster metadata retains.
 const maxLosses = 16
 
-// LatestLoss returns the time at which an operator last accepted a loss that may have removed
+// LatestLoss returns the time at which the cluster last accepted a loss that may have removed
 // acknowledged writes from a bucket, or 0 if there is none. For a bucket that exists, the result
 // never decreases, and each later loss raises it, so callers can use it as a generation number.
 //
@@ -86,15 +87,19 @@ func mergeLosses(out, a, b *pb.ClusterDocument) {
 		losses = filterOut(losses, func(at uint64, _ *pb.AcceptedLoss) bool { return at < first })
 	}
 	out.Losses = losses
-	out.LatestLoss = mergeMaps(a.GetLatestLoss(), b.GetLatestLoss(), cmp.Compare[uint64])
-	if len(out.LatestLoss) == 0 {
-		return
+	out.LatestLoss = onlyExistingBuckets(mergeMaps(a.GetLatestLoss(), b.GetLatestLoss(), cmp.Compare[uint64]), out)
+}
+
+// onlyExistingBuckets returns the entries whose keys are the IDs of buckets that exist in w.
+func onlyExistingBuckets[V any](byBucket map[uint64]V, w *pb.ClusterDocument) map[uint64]V {
+	if len(byBucket) == 0 {
+		return byBucket
 	}
-	exists := make(map[uint64]bool, len(out.GetBuckets()))
-	for _, e := range out.GetBuckets() {
+	exists := make(map[uint64]bool, len(w.GetBuckets()))
+	for _, e := range w.GetBuckets() {
 		exists[e.GetBucket().GetId()] = !e.GetDropped()
 	}
-	out.LatestLoss = filterOut(out.LatestLoss, func(id, _ uint64) bool { return !exists[id] })
+	return filterOut(byBucket, func(id uint64, _ V) bool { return !exists[id] })
 }
 
 // checkLosses validates the document's loss records.

@@ -76,7 +76,7 @@ func (m *Manager) newLoss(
 	}
 	loss := &pb.AcceptedLoss{
 		AcceptedHlc: uint64(now), Kind: kind, Datacenter: facts.EvacuatedDatacenter,
-		Affected: a.affectedBuckets(),
+		Affected: a.affectedBuckets(snap.Buckets()),
 	}
 	for _, id := range nodes {
 		loss.NodeIds = append(loss.NodeIds, id[:])
@@ -121,8 +121,8 @@ func newLossAssessment(snap *Snapshot, nodes []ring.NodeID, facts LossContext) *
 }
 
 // affectedBuckets groups the affected buckets by extent and bound.
-func (a *lossAssessment) affectedBuckets() (out []*pb.AffectedBuckets) {
-	for _, b := range a.snap.Buckets() {
+func (a *lossAssessment) affectedBuckets(candidates []*Bucket) (out []*pb.AffectedBuckets) {
+	for _, b := range candidates {
 		extent := a.bucketExtent(b)
 		if extent == pb.LossExtent_LOSS_EXTENT_UNSPECIFIED {
 			continue

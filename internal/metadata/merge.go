@@ -41,7 +41,7 @@ func Merge(a, b *Document) (*Document, error) {
 	mergeLosses(out.wire, a.wire, b.wire)
 	out.wire.Archiving = mergeArchiving(a.wire.GetArchiving(), b.wire.GetArchiving())
 	out.wire.BucketDefaults = changedLater(a.wire.GetBucketDefaults(), b.wire.GetBucketDefaults())
-	out.wire.SelfHealing = mergeHealing(a.wire.GetSelfHealing(), b.wire.GetSelfHealing(), out.epoch)
+	out.wire.SelfHealing = mergeHealing(a.wire.GetSelfHealing(), b.wire.GetSelfHealing(), out)
 	out.wire.AccessCopy = max(a.wire.GetAccessCopy(), b.wire.GetAccessCopy())
 	out.wire.Nodes = mergeMaps(a.wire.GetNodes(), b.wire.GetNodes(), compareNodes)
 	out.wire.Departed = mergeDepartures(a.wire.GetDeparted(), b.wire.GetDeparted())

@@ -96,6 +96,7 @@ type Snapshot struct {
 	losses                []*pb.AcceptedLoss // oldest first
 	latestLoss            map[uint64]uint64  // by bucket ID
 	healingIntents        map[string]*pb.HealingIntent
+	expendable            map[uint64]*pb.ExpendableMark // by bucket ID
 }
 
 // newSnapshot builds the snapshot of d. It reuses unchanged buckets from prev, which may be nil.
@@ -124,6 +125,7 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		SelfHealing:          healingFromProto(d.wire.GetSelfHealing()),
 		Healing:              d.epoch != nil && isAutomatic(d.wire, d.epoch),
 		healingIntents:       d.wire.GetSelfHealing().GetIntents(),
+		expendable:           d.wire.GetSelfHealing().GetExpendable(),
 	}
 	copy(s.ClusterID[:], d.wire.GetClusterId())
 	s.RequiresTLS = bytes.HasSuffix(s.ClusterID[:], []byte(tlsRequiredClusterIDSuffix))

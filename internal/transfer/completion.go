@@ -27,7 +27,7 @@ func (mv *Mover) PollCommitBlockers(ctx context.Context, tracker *CompletionTrac
 			tracker.StopWaitingForEpoch(id)
 		}
 	}
-	return tracker.CommitBlockers()
+	return tracker.commitBlockers(mv.opts.Metadata.Snapshot().WaivedQuorums(tracker.epoch))
 }
 
 // queryCompletion asks nodes which ranges they have finished streaming, and records the replies in

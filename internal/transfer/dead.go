@@ -34,3 +34,8 @@ func MarkOptionalSources(tasks []Task, e *ring.Epoch, quorums []ring.Quorums, de
 		}
 	}
 }
+
+// WithoutWaived returns the quorums whose writes must survive; see metadata.Snapshot.WaivedQuorums.
+func WithoutWaived(quorums []ring.Quorums, waived map[ring.Quorums]bool) []ring.Quorums {
+	return slices.DeleteFunc(slices.Clone(quorums), func(q ring.Quorums) bool { return waived[q] })
+}

@@ -125,8 +125,10 @@ func (mv *Mover) pendingTasks(
 		return nil, err
 	}
 	tasks := Plan(e, mv.opts.Self, quorums, markers, func(id ring.NodeID) bool { return lost[id] }, rotation)
-	dead := mv.opts.Metadata.Snapshot().DeclaredDead(e)
-	MarkOptionalSources(tasks, e, quorums, func(id ring.NodeID) bool { return dead[id] })
+	snap := mv.opts.Metadata.Snapshot()
+	dead := snap.DeclaredDead(e)
+	// Waived quorums still set the number of sources above, so their surviving copies are all read.
+	MarkOptionalSources(tasks, e, WithoutWaived(quorums, snap.WaivedQuorums(e)), func(id ring.NodeID) bool { return dead[id] })
 	return tasks, nil
 }
 

@@ -132,9 +132,22 @@ func (t *CompletionTracker) Facts() ring.Facts {
 
 // CommitBlockers returns the known obstacles to committing the current rebalance, for all quorum
 // settings.
-func (t *CompletionTracker) CommitBlockers() (blockers []ring.Block) {
-	facts := t.Facts()
+func (t *CompletionTracker) CommitBlockers() []ring.Block { return t.commitBlockers(nil) }
+
+// commitBlockers is like CommitBlockers, but the waived quorums do not wait for the leaving members to
+// learn the epoch. Behind a network partition, those members can keep serving such buckets.
+func (t *CompletionTracker) commitBlockers(waived map[ring.Quorums]bool) (blockers []ring.Block) {
 	for _, q := range t.quorums {
+		facts := t.Facts()
+		if waived[q] {
+			reported, leaving := facts.Epoch, t.epoch.Leaving()
+			facts.Epoch = func(id ring.NodeID) uint64 {
+				if slices.Contains(leaving, id) {
+					return t.epoch.Number
+				}
+				return reported(id)
+			}
+		}
 		blockers = append(blockers, t.epoch.MayCommit(q, facts)...)
 	}
 	return blockers

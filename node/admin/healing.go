@@ -37,6 +37,8 @@ func (s *topologyHandler) changeSelfHealing(ctx context.Context, req *pb.SetSelf
 		return rpcerr.Unimplemented(err)
 	case errors.Is(err, metadata.ErrInvalidHealing):
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
+	case errors.Is(err, metadata.ErrUnknownBucket):
+		return rpcerr.Rejected(codes.NotFound, pb.Reason_REASON_UNKNOWN_BUCKET, err)
 	case errors.Is(err, metadata.ErrHealingOff):
 		return rpcerr.Rejected(codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE, err)
 	case err != nil:

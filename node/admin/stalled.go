@@ -20,7 +20,7 @@ func (s *topologyHandler) adviceForBlockers(
 ) []string {
 	o := planner.Outage{
 		Epoch: e, Quorums: quorums, Down: map[ring.NodeID]bool{}, DeclaredDead: snap.DeclaredDead(e),
-		Departed: snap.Departed,
+		Departed: snap.Departed, Waived: snap.WaivedQuorums(e),
 	}
 	for _, m := range slices.Concat(e.Base.Members(), e.Next.Members()) {
 		o.Down[m.ID] = m.ID != s.self && s.detector.State(m.ID) != membership.Alive

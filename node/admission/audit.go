@@ -105,6 +105,8 @@ func formatSelfHealing(r *pb.SetSelfHealingRequest) string {
 	add(r.DelayMs != nil, "delay", time.Duration(r.GetDelayMs())*time.Millisecond)
 	add(r.MaxPerDay != nil, "max_per_day", r.GetMaxPerDay())
 	add(r.SuspendMs != nil, "suspend", time.Duration(r.GetSuspendMs())*time.Millisecond)
+	add(len(r.ExpendableBuckets) > 0, "expendable", strings.Join(r.ExpendableBuckets, ","))
+	add(len(r.ProtectedBuckets) > 0, "protected", strings.Join(r.ProtectedBuckets, ","))
 	return strings.Join(changes, " ")
 }
 

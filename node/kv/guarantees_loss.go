@@ -25,7 +25,7 @@ func carrySessionAcrossLosses(snap *metadata.Snapshot, token *sessiontoken.Token
 		began := observedUntil != 0
 		if began && observedUntil < at {
 			if b := bucketWithLostVersions(snap, loss, token); b != nil {
-				return fmt.Errorf("%w: it may have seen writes to bucket %q that an operator gave up at %s",
+				return fmt.Errorf("%w: it may have seen writes to bucket %q that the cluster gave up at %s",
 					sessiontoken.ErrInvalid, b.Name, at.Time().UTC().Format(time.RFC3339))
 			}
 		}

@@ -186,7 +186,7 @@ func bucketRestoredError(b *metadata.Bucket) error {
 // have received writes that the bucket no longer has, or have missed writes that it does have.
 func bucketLostWritesError(b *metadata.Bucket, at causal.HLC) error {
 	return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
-		"the change feed cannot continue because bucket %s may have lost writes that an operator gave up at %s; "+
+		"the change feed cannot continue because bucket %s may have lost writes that the cluster gave up at %s; "+
 			"start again with --from beginning, which reads all existing items and then streams new changes",
 		rpcerr.QuoteTruncated(b.Name), at.Time().Format(time.RFC3339))}
 }

@@ -134,7 +134,7 @@ func (m *Manager) announceHealing(ctx context.Context, snap *metadata.Snapshot, 
 		!slices.Equal(latest.DistinctQuorums(), snap.DistinctQuorums()) || slices.ContainsFunc(joint.Leaving(), m.isWell) {
 		return errClusterChanged
 	}
-	return nil
+	return m.acceptExpendableLoss(ctx, snap, joint)
 }
 
 // abortIfStuck aborts an automatic rebalance that dead nodes keep from committing, so that it does not
@@ -147,7 +147,7 @@ func (m *Manager) abortIfStuck(ctx context.Context, e *ring.Epoch, blocked []rin
 	}
 	outage := planner.Outage{
 		Epoch: e, Quorums: snap.DistinctQuorums(), Down: make(map[ring.NodeID]bool), DeclaredDead: snap.DeclaredDead(e),
-		Departed: snap.Departed,
+		Departed: snap.Departed, Waived: snap.WaivedQuorums(e),
 	}
 	for id, elapsed := range m.timers.Load().DeadFor() {
 		outage.Down[id] = outage.DeclaredDead[id] || elapsed >= snap.SelfHealing.Delay
@@ -218,7 +218,7 @@ func (m *Manager) HealingStatus(ctx context.Context, local bool) *pb.SelfHealing
 	out := &pb.SelfHealingStatus{
 		DelayMs: settings.Delay.Milliseconds(), MaxPerDay: uint32(settings.MaxPerDay),
 		ActionsLastDay:  uint32(recentHealings(snap, now)),
-		BlockingBuckets: healing.BlockingBuckets(snap.Epoch, plannerBuckets(snap)),
+		BlockingBuckets: healing.BlockingBuckets(snap.Epoch, plannerBuckets(snap)), ExpendableBuckets: snap.ExpendableBuckets(),
 	}
 	if settings.On && !settings.Active(now) {
 		out.SuspendedUntilMs = settings.SuspendedUntil.UnixMilli()

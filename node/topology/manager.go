@@ -146,7 +146,7 @@ func (m *Manager) awaitChange(ctx context.Context, snap *metadata.Snapshot) {
 		latest := m.opts.Metadata.Snapshot()
 		if latest.Epoch.Number != e.Number || latest.Departed[m.opts.Self].HandedOffOrDead != snap.Departed[m.opts.Self].HandedOffOrDead ||
 			!slices.Equal(latest.DistinctQuorums(), quorums) || !maps.Equal(latest.LostNodes(), lost) ||
-			!maps.Equal(latest.DeclaredDead(e), snap.DeclaredDead(e)) {
+			!maps.Equal(latest.DeclaredDead(e), snap.DeclaredDead(e)) || !maps.Equal(latest.WaivedQuorums(e), snap.WaivedQuorums(e)) {
 			return
 		}
 	}

@@ -46,7 +46,9 @@ func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) 
 
 func plannerBuckets(snap *metadata.Snapshot) (buckets []planner.Bucket) {
 	for _, b := range snap.Buckets() {
-		buckets = append(buckets, planner.Bucket{ID: b.ID, Name: b.Name, N: b.N, Group: b.ReplicationGroup, R: b.R, W: b.W})
+		buckets = append(buckets, planner.Bucket{
+			ID: b.ID, Name: b.Name, N: b.N, Group: b.ReplicationGroup, R: b.R, W: b.W, Expendable: snap.IsExpendable(b.ID),
+		})
 	}
 	return buckets
 }

@@ -120,7 +120,7 @@ var adminMethodOptions = map[string]string{
 	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "",
 	"RestoreBucket": "", "RestoreCluster": "", "RevokeRights": "", "Ring": "", "SetArchiving": "", "SetPassword": "",
 	"RevokeToken": "", "SetBucketDefaults": "", "DisturbDatacenter": "", "SetUserQuota": "", "ListUserQuotas": "",
-	"CheckArchive": "", "StartFullBackup": "", "SetSelfHealing": "", "DescribeSelfHealing": "",
+	"CheckArchive": "", "StartFullBackup": "", "SetSelfHealing": "", "DescribeSelfHealing": "", "SetExpendable": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
 	"StartUndo": "", "UndoItems": "", "Activity": "", "Top": "",
 }

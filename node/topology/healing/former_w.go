@@ -26,7 +26,7 @@ func (in *Input) checkFormerWs(dead []ring.NodeID) *Decision {
 	e := in.View.Epoch
 	for _, former := range in.FormerWs {
 		i := slices.IndexFunc(in.View.Buckets, func(b planner.Bucket) bool { return b.ID == former.Bucket })
-		if i < 0 || !slices.Contains(dead, former.Member) {
+		if i < 0 || in.View.Buckets[i].Expendable || !slices.Contains(dead, former.Member) {
 			continue
 		}
 		b := in.View.Buckets[i]

@@ -21,7 +21,7 @@ const (
 )
 
 // BlockingBuckets returns the names of the buckets that self-healing cannot repair, because one replica
-// satisfies their default R or W.
+// satisfies their default R or W and they are not expendable.
 func BlockingBuckets(e *ring.Epoch, buckets []planner.Bucket) (names []string) {
 	blocks := make(map[ring.Quorums]bool)
 	for _, b := range buckets {
@@ -29,7 +29,7 @@ func BlockingBuckets(e *ring.Epoch, buckets []planner.Bucket) (names []string) {
 		if _, known := blocks[q]; !known {
 			blocks[q] = min(e.SmallestQuorum(q.N, q.R), e.SmallestQuorum(q.N, q.W)) == 1
 		}
-		if blocks[q] {
+		if blocks[q] && !b.Expendable {
 			names = append(names, b.Name)
 		}
 	}
@@ -40,10 +40,15 @@ func quorumsOf(e *ring.Epoch, b planner.Bucket) ring.Quorums {
 	return ring.Quorums{N: e.Column(b.ID, b.Group), R: b.R, W: b.W}
 }
 
-// distinctBuckets returns the first bucket with each combination of replication group, R and W.
-func (in *Input) distinctBuckets(e *ring.Epoch) (out []planner.Bucket) {
+// distinctBuckets returns the buckets that stand for all those that are not expendable.
+func (in *Input) distinctBuckets(e *ring.Epoch) []planner.Bucket {
+	return distinctByQuorums(e, slices.DeleteFunc(slices.Clone(in.View.Buckets), func(b planner.Bucket) bool { return b.Expendable }))
+}
+
+// distinctByQuorums returns the first bucket with each combination of replication group, R and W.
+func distinctByQuorums(e *ring.Epoch, buckets []planner.Bucket) (out []planner.Bucket) {
 	seen := make(map[ring.Quorums]bool)
-	for _, b := range in.View.Buckets {
+	for _, b := range buckets {
 		if q := quorumsOf(e, b); !seen[q] {
 			seen[q], out = true, append(out, b)
 		}
@@ -150,7 +155,11 @@ func (in *Input) Plan(o Option) (*ring.Epoch, error) {
 
 // checkFinishes returns an error if the rebalance would wait for an operator.
 func (in *Input) checkFinishes(joint *ring.Epoch, dead []ring.NodeID) error {
-	for _, b := range in.distinctBuckets(joint) {
+	buckets := in.distinctBuckets(joint)
+	if len(joint.Leaving()) == 0 { // even an expendable bucket waits for a dead node that stays a member
+		buckets = distinctByQuorums(joint, in.View.Buckets)
+	}
+	for _, b := range buckets {
 		outage := planner.Outage{
 			Epoch: joint, Quorums: []ring.Quorums{quorumsOf(joint, b)}, Down: setOf(dead), DeclaredDead: setOf(joint.Leaving()),
 		}
@@ -236,12 +245,15 @@ func (o Option) CheckSpace(space planner.Space) error {
 	if !o.removes {
 		return space.Check()
 	}
+	// If all remaining members have reported, a partition of unknown size has only dead owners. Its buckets
+	// are expendable, and it has nothing to stream.
+	lacksReport := slices.ContainsFunc(space, func(n planner.NodeSpace) bool { return n.Sizes == nil })
 	for _, n := range space {
 		incoming := n.IncomingBytes + n.BacklogBytes
 		need := int64(incoming + (n.StoredBytes()+incoming)/growthDivisor)
 		switch {
 		case !n.Gains:
-		case n.Sizes == nil || n.SizeUnknown:
+		case n.Sizes == nil || n.SizeUnknown && lacksReport:
 			return fmt.Errorf("the disk space that %s has or needs is unknown", n.Name)
 		case n.FreeKnown && n.AvailableBytes < need:
 			return fmt.Errorf("%s needs %s more free disk space to take over the data with room to spare; "+

@@ -70,6 +70,8 @@ type Bucket struct {
 	// R and W are the default read and write consistency: a replica count or a level such as
 	// ring.Majority.
 	R, W int
+	// Expendable is true if self-healing may give up writes to the bucket.
+	Expendable bool
 }
 
 // View is the cluster state against which changes are validated.

@@ -33,6 +33,8 @@ type Outage struct {
 	// Down is the set of unreachable members, and DeclaredDead is the set that was declared dead.
 	Down, DeclaredDead map[ring.NodeID]bool
 	Departed           map[ring.NodeID]metadata.Departure // nodes that are out of the ring
+	// Waived holds the Quorums whose buckets may lose the writes of the DeclaredDead members.
+	Waived map[ring.Quorums]bool
 }
 
 // Remedies returns the operator action for each unreachable node that blocks the rebalance. blocked
@@ -86,7 +88,7 @@ func (o Outage) downStreamSources(p, group int) ([]ring.NodeID, Remedy) {
 		return nil, NoRemedy
 	}
 	leaving := func(id ring.NodeID) bool { return o.DeclaredDead[id] || o.Down[id] && !o.remainsMember(id) }
-	if transfer.CanStreamWithoutDead(o.Epoch, p, group, o.Quorums, leaving) {
+	if transfer.CanStreamWithoutDead(o.Epoch, p, group, transfer.WithoutWaived(o.Quorums, o.Waived), leaving) {
 		return slices.DeleteFunc(down, func(id ring.NodeID) bool { return o.DeclaredDead[id] }), RemedySkipNode
 	}
 	return down, RemedyAcceptLoss

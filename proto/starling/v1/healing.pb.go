@@ -100,9 +100,14 @@ type SetSelfHealingRequest struct {
 	MaxPerDay *uint32 `protobuf:"varint,3,opt,name=max_per_day,json=maxPerDay,proto3,oneof" json:"max_per_day,omitempty"`
 	// Suspends self-healing for this many milliseconds, at most 30 days. Zero ends a suspension.
 	// Self-healing must be on to be suspended.
-	SuspendMs     *int64 `protobuf:"varint,4,opt,name=suspend_ms,json=suspendMs,proto3,oneof" json:"suspend_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SuspendMs *int64 `protobuf:"varint,4,opt,name=suspend_ms,json=suspendMs,proto3,oneof" json:"suspend_ms,omitempty"`
+	// Marks these buckets as expendable: self-healing may give up the writes that only dead members
+	// hold, and records each such loss. Linearizable buckets cannot be marked.
+	ExpendableBuckets []string `protobuf:"bytes,5,rep,name=expendable_buckets,json=expendableBuckets,proto3" json:"expendable_buckets,omitempty"`
+	// Removes the mark from these buckets. A rebalance that has begun continues.
+	ProtectedBuckets []string `protobuf:"bytes,6,rep,name=protected_buckets,json=protectedBuckets,proto3" json:"protected_buckets,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SetSelfHealingRequest) Reset() {
@@ -161,6 +166,20 @@ func (x *SetSelfHealingRequest) GetSuspendMs() int64 {
 		return *x.SuspendMs
 	}
 	return 0
+}
+
+func (x *SetSelfHealingRequest) GetExpendableBuckets() []string {
+	if x != nil {
+		return x.ExpendableBuckets
+	}
+	return nil
+}
+
+func (x *SetSelfHealingRequest) GetProtectedBuckets() []string {
+	if x != nil {
+		return x.ProtectedBuckets
+	}
+	return nil
 }
 
 // The response message for `Cluster.SetSelfHealing`.
@@ -228,10 +247,12 @@ type SelfHealingStatus struct {
 	// The end of the current suspension, in Unix milliseconds. Zero if there is none.
 	SuspendedUntilMs int64 `protobuf:"varint,7,opt,name=suspended_until_ms,json=suspendedUntilMs,proto3" json:"suspended_until_ms,omitempty"`
 	// The buckets whose default R or W is met by one replica, sorted. Self-healing never gives up a
-	// node that holds their data. The list is set even if self-healing is off.
+	// node that holds their data. The list is set even if self-healing is off, and omits expendable buckets.
 	BlockingBuckets []string `protobuf:"bytes,8,rep,name=blocking_buckets,json=blockingBuckets,proto3" json:"blocking_buckets,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The buckets that are marked as expendable, sorted.
+	ExpendableBuckets []string `protobuf:"bytes,9,rep,name=expendable_buckets,json=expendableBuckets,proto3" json:"expendable_buckets,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *SelfHealingStatus) Reset() {
@@ -320,23 +341,32 @@ func (x *SelfHealingStatus) GetBlockingBuckets() []string {
 	return nil
 }
 
+func (x *SelfHealingStatus) GetExpendableBuckets() []string {
+	if x != nil {
+		return x.ExpendableBuckets
+	}
+	return nil
+}
+
 var File_starling_v1_healing_proto protoreflect.FileDescriptor
 
 const file_starling_v1_healing_proto_rawDesc = "" +
 	"\n" +
-	"\x19starling/v1/healing.proto\x12\vstarling.v1\"\xc8\x01\n" +
+	"\x19starling/v1/healing.proto\x12\vstarling.v1\"\xa4\x02\n" +
 	"\x15SetSelfHealingRequest\x12\x13\n" +
 	"\x02on\x18\x01 \x01(\bH\x00R\x02on\x88\x01\x01\x12\x1e\n" +
 	"\bdelay_ms\x18\x02 \x01(\x03H\x01R\adelayMs\x88\x01\x01\x12#\n" +
 	"\vmax_per_day\x18\x03 \x01(\rH\x02R\tmaxPerDay\x88\x01\x01\x12\"\n" +
 	"\n" +
-	"suspend_ms\x18\x04 \x01(\x03H\x03R\tsuspendMs\x88\x01\x01B\x05\n" +
+	"suspend_ms\x18\x04 \x01(\x03H\x03R\tsuspendMs\x88\x01\x01\x12-\n" +
+	"\x12expendable_buckets\x18\x05 \x03(\tR\x11expendableBuckets\x12+\n" +
+	"\x11protected_buckets\x18\x06 \x03(\tR\x10protectedBucketsB\x05\n" +
 	"\x03_onB\v\n" +
 	"\t_delay_msB\x0e\n" +
 	"\f_max_per_dayB\r\n" +
 	"\v_suspend_ms\"P\n" +
 	"\x16SetSelfHealingResponse\x126\n" +
-	"\x06status\x18\x01 \x01(\v2\x1e.starling.v1.SelfHealingStatusR\x06status\"\xb1\x03\n" +
+	"\x06status\x18\x01 \x01(\v2\x1e.starling.v1.SelfHealingStatusR\x06status\"\xe0\x03\n" +
 	"\x11SelfHealingStatus\x12:\n" +
 	"\x05state\x18\x01 \x01(\x0e2$.starling.v1.SelfHealingStatus.StateR\x05state\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x12\n" +
@@ -345,7 +375,8 @@ const file_starling_v1_healing_proto_rawDesc = "" +
 	"\vmax_per_day\x18\x05 \x01(\rR\tmaxPerDay\x12(\n" +
 	"\x10actions_last_day\x18\x06 \x01(\rR\x0eactionsLastDay\x12,\n" +
 	"\x12suspended_until_ms\x18\a \x01(\x03R\x10suspendedUntilMs\x12)\n" +
-	"\x10blocking_buckets\x18\b \x03(\tR\x0fblockingBuckets\"v\n" +
+	"\x10blocking_buckets\x18\b \x03(\tR\x0fblockingBuckets\x12-\n" +
+	"\x12expendable_buckets\x18\t \x03(\tR\x11expendableBuckets\"v\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATE_OFF\x10\x01\x12\x0e\n" +

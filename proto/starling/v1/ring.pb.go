@@ -180,6 +180,8 @@ const (
 	AcceptedLoss_KIND_RECOVER AcceptedLoss_Kind = 2
 	// Either call as part of an evacuation.
 	AcceptedLoss_KIND_EVACUATE AcceptedLoss_Kind = 3
+	// An automatic replacement or removal. Only expendable buckets are affected.
+	AcceptedLoss_KIND_SELF_HEALING AcceptedLoss_Kind = 4
 )
 
 // Enum value maps for AcceptedLoss_Kind.
@@ -189,12 +191,14 @@ var (
 		1: "KIND_SKIP",
 		2: "KIND_RECOVER",
 		3: "KIND_EVACUATE",
+		4: "KIND_SELF_HEALING",
 	}
 	AcceptedLoss_Kind_value = map[string]int32{
-		"KIND_UNSPECIFIED": 0,
-		"KIND_SKIP":        1,
-		"KIND_RECOVER":     2,
-		"KIND_EVACUATE":    3,
+		"KIND_UNSPECIFIED":  0,
+		"KIND_SKIP":         1,
+		"KIND_RECOVER":      2,
+		"KIND_EVACUATE":     3,
+		"KIND_SELF_HEALING": 4,
 	}
 )
 
@@ -1529,7 +1533,7 @@ func (x *RecoverResponse) GetLoss() *AcceptedLoss {
 	return nil
 }
 
-// AcceptedLoss records that an operator gave up the data of some nodes.
+// AcceptedLoss records that an operator or self-healing gave up the data of some nodes.
 type AcceptedLoss struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// When the loss was accepted, as a hybrid logical clock timestamp. It identifies the record.
@@ -1542,8 +1546,11 @@ type AcceptedLoss struct {
 	NodeIds [][]byte `protobuf:"bytes,4,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
 	// The names of the lost nodes, set only in responses to clients.
 	Nodes []string `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// The buckets that may have lost acknowledged writes. All other buckets lost nothing.
-	Affected      []*AffectedBuckets `protobuf:"bytes,6,rep,name=affected,proto3" json:"affected,omitempty"`
+	// The buckets that may have lost acknowledged writes. All other buckets lost nothing, except
+	// that KIND_SELF_HEALING ignores their writes below the default W.
+	Affected []*AffectedBuckets `protobuf:"bytes,6,rep,name=affected,proto3" json:"affected,omitempty"`
+	// For KIND_SELF_HEALING, the epoch that begins the rebalance.
+	Epoch         uint64 `protobuf:"varint,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1618,6 +1625,13 @@ func (x *AcceptedLoss) GetAffected() []*AffectedBuckets {
 		return x.Affected
 	}
 	return nil
+}
+
+func (x *AcceptedLoss) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
 }
 
 // AffectedBuckets lists the buckets that an accepted loss affects in the same way.
@@ -2689,7 +2703,7 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\bdocument\x18\x01 \x01(\fR\bdocument\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\fR\x06nodeId\x12 \n" +
 	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\x12-\n" +
-	"\x04loss\x18\x04 \x01(\v2\x19.starling.v1.AcceptedLossR\x04loss\"\xc2\x02\n" +
+	"\x04loss\x18\x04 \x01(\v2\x19.starling.v1.AcceptedLossR\x04loss\"\xef\x02\n" +
 	"\fAcceptedLoss\x12!\n" +
 	"\faccepted_hlc\x18\x01 \x01(\x06R\vacceptedHlc\x122\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1e.starling.v1.AcceptedLoss.KindR\x04kind\x12\x1e\n" +
@@ -2698,12 +2712,14 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"datacenter\x12\x19\n" +
 	"\bnode_ids\x18\x04 \x03(\fR\anodeIds\x12\x14\n" +
 	"\x05nodes\x18\x05 \x03(\tR\x05nodes\x128\n" +
-	"\baffected\x18\x06 \x03(\v2\x1c.starling.v1.AffectedBucketsR\baffected\"P\n" +
+	"\baffected\x18\x06 \x03(\v2\x1c.starling.v1.AffectedBucketsR\baffected\x12\x14\n" +
+	"\x05epoch\x18\a \x01(\x04R\x05epoch\"g\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_SKIP\x10\x01\x12\x10\n" +
 	"\fKIND_RECOVER\x10\x02\x12\x11\n" +
-	"\rKIND_EVACUATE\x10\x03\"\xa1\x01\n" +
+	"\rKIND_EVACUATE\x10\x03\x12\x15\n" +
+	"\x11KIND_SELF_HEALING\x10\x04\"\xa1\x01\n" +
 	"\x0fAffectedBuckets\x12/\n" +
 	"\x06extent\x18\x01 \x01(\x0e2\x17.starling.v1.LossExtentR\x06extent\x12$\n" +
 	"\x0esafe_before_ms\x18\x02 \x01(\x03R\fsafeBeforeMs\x12\x1d\n" +

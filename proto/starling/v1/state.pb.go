@@ -73,7 +73,7 @@ func (x EpochChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EpochChange_Kind.Descriptor instead.
 func (EpochChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{8, 0}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{9, 0}
 }
 
 // ClusterDocument is the cluster metadata, a mergeable document that every node persists.
@@ -296,7 +296,10 @@ type SelfHealing struct {
 	// higher epoch wins, and then the earlier time. Entries for past epochs are discarded.
 	Intents map[string]*HealingIntent `protobuf:"bytes,3,rep,name=intents,proto3" json:"intents,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The latest epoch with which self-healing tried to abort a rebalance.
-	AbortEpoch    uint64 `protobuf:"varint,4,opt,name=abort_epoch,json=abortEpoch,proto3" json:"abort_epoch,omitempty"`
+	AbortEpoch uint64 `protobuf:"varint,4,opt,name=abort_epoch,json=abortEpoch,proto3" json:"abort_epoch,omitempty"`
+	// The marks of expendable buckets, keyed by bucket ID. In a merge, the later `changed_hlc` wins.
+	// Entries for dropped buckets are discarded.
+	Expendable    map[uint64]*ExpendableMark `protobuf:"bytes,5,rep,name=expendable,proto3" json:"expendable,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -359,6 +362,66 @@ func (x *SelfHealing) GetAbortEpoch() uint64 {
 	return 0
 }
 
+func (x *SelfHealing) GetExpendable() map[uint64]*ExpendableMark {
+	if x != nil {
+		return x.Expendable
+	}
+	return nil
+}
+
+// ExpendableMark records whether self-healing may give up writes to a bucket.
+type ExpendableMark struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	On            bool                   `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`
+	ChangedHlc    uint64                 `protobuf:"fixed64,2,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpendableMark) Reset() {
+	*x = ExpendableMark{}
+	mi := &file_starling_v1_state_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpendableMark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpendableMark) ProtoMessage() {}
+
+func (x *ExpendableMark) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_state_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpendableMark.ProtoReflect.Descriptor instead.
+func (*ExpendableMark) Descriptor() ([]byte, []int) {
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ExpendableMark) GetOn() bool {
+	if x != nil {
+		return x.On
+	}
+	return false
+}
+
+func (x *ExpendableMark) GetChangedHlc() uint64 {
+	if x != nil {
+		return x.ChangedHlc
+	}
+	return 0
+}
+
 type SelfHealingSettings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	On            bool                   `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`
@@ -371,7 +434,7 @@ type SelfHealingSettings struct {
 
 func (x *SelfHealingSettings) Reset() {
 	*x = SelfHealingSettings{}
-	mi := &file_starling_v1_state_proto_msgTypes[2]
+	mi := &file_starling_v1_state_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -383,7 +446,7 @@ func (x *SelfHealingSettings) String() string {
 func (*SelfHealingSettings) ProtoMessage() {}
 
 func (x *SelfHealingSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[2]
+	mi := &file_starling_v1_state_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -396,7 +459,7 @@ func (x *SelfHealingSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SelfHealingSettings.ProtoReflect.Descriptor instead.
 func (*SelfHealingSettings) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{2}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SelfHealingSettings) GetOn() bool {
@@ -438,7 +501,7 @@ type Suspension struct {
 
 func (x *Suspension) Reset() {
 	*x = Suspension{}
-	mi := &file_starling_v1_state_proto_msgTypes[3]
+	mi := &file_starling_v1_state_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -450,7 +513,7 @@ func (x *Suspension) String() string {
 func (*Suspension) ProtoMessage() {}
 
 func (x *Suspension) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[3]
+	mi := &file_starling_v1_state_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -463,7 +526,7 @@ func (x *Suspension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
 func (*Suspension) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{3}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Suspension) GetUntilMs() int64 {
@@ -493,7 +556,7 @@ type HealingIntent struct {
 
 func (x *HealingIntent) Reset() {
 	*x = HealingIntent{}
-	mi := &file_starling_v1_state_proto_msgTypes[4]
+	mi := &file_starling_v1_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -505,7 +568,7 @@ func (x *HealingIntent) String() string {
 func (*HealingIntent) ProtoMessage() {}
 
 func (x *HealingIntent) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[4]
+	mi := &file_starling_v1_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -518,7 +581,7 @@ func (x *HealingIntent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealingIntent.ProtoReflect.Descriptor instead.
 func (*HealingIntent) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{4}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HealingIntent) GetEpoch() uint64 {
@@ -552,7 +615,7 @@ type Archiving struct {
 
 func (x *Archiving) Reset() {
 	*x = Archiving{}
-	mi := &file_starling_v1_state_proto_msgTypes[5]
+	mi := &file_starling_v1_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -564,7 +627,7 @@ func (x *Archiving) String() string {
 func (*Archiving) ProtoMessage() {}
 
 func (x *Archiving) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[5]
+	mi := &file_starling_v1_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -577,7 +640,7 @@ func (x *Archiving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archiving.ProtoReflect.Descriptor instead.
 func (*Archiving) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{5}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Archiving) GetOn() bool {
@@ -623,7 +686,7 @@ type StagedChange struct {
 
 func (x *StagedChange) Reset() {
 	*x = StagedChange{}
-	mi := &file_starling_v1_state_proto_msgTypes[6]
+	mi := &file_starling_v1_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +698,7 @@ func (x *StagedChange) String() string {
 func (*StagedChange) ProtoMessage() {}
 
 func (x *StagedChange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[6]
+	mi := &file_starling_v1_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +711,7 @@ func (x *StagedChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagedChange.ProtoReflect.Descriptor instead.
 func (*StagedChange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{6}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StagedChange) GetChange() *RingChange {
@@ -708,7 +771,7 @@ type Departure struct {
 
 func (x *Departure) Reset() {
 	*x = Departure{}
-	mi := &file_starling_v1_state_proto_msgTypes[7]
+	mi := &file_starling_v1_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +783,7 @@ func (x *Departure) String() string {
 func (*Departure) ProtoMessage() {}
 
 func (x *Departure) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[7]
+	mi := &file_starling_v1_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +796,7 @@ func (x *Departure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Departure.ProtoReflect.Descriptor instead.
 func (*Departure) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{7}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Departure) GetName() string {
@@ -829,7 +892,7 @@ type EpochChange struct {
 
 func (x *EpochChange) Reset() {
 	*x = EpochChange{}
-	mi := &file_starling_v1_state_proto_msgTypes[8]
+	mi := &file_starling_v1_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +904,7 @@ func (x *EpochChange) String() string {
 func (*EpochChange) ProtoMessage() {}
 
 func (x *EpochChange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[8]
+	mi := &file_starling_v1_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +917,7 @@ func (x *EpochChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochChange.ProtoReflect.Descriptor instead.
 func (*EpochChange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{8}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *EpochChange) GetKind() EpochChange_Kind {
@@ -961,7 +1024,7 @@ type BucketEntry struct {
 
 func (x *BucketEntry) Reset() {
 	*x = BucketEntry{}
-	mi := &file_starling_v1_state_proto_msgTypes[9]
+	mi := &file_starling_v1_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -973,7 +1036,7 @@ func (x *BucketEntry) String() string {
 func (*BucketEntry) ProtoMessage() {}
 
 func (x *BucketEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[9]
+	mi := &file_starling_v1_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -986,7 +1049,7 @@ func (x *BucketEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketEntry.ProtoReflect.Descriptor instead.
 func (*BucketEntry) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{9}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BucketEntry) GetBucket() *Bucket {
@@ -1091,7 +1154,7 @@ type Restore struct {
 
 func (x *Restore) Reset() {
 	*x = Restore{}
-	mi := &file_starling_v1_state_proto_msgTypes[10]
+	mi := &file_starling_v1_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1103,7 +1166,7 @@ func (x *Restore) String() string {
 func (*Restore) ProtoMessage() {}
 
 func (x *Restore) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[10]
+	mi := &file_starling_v1_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1116,7 +1179,7 @@ func (x *Restore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restore.ProtoReflect.Descriptor instead.
 func (*Restore) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{10}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Restore) GetClusterId() []byte {
@@ -1246,7 +1309,7 @@ type NodeAttributes struct {
 
 func (x *NodeAttributes) Reset() {
 	*x = NodeAttributes{}
-	mi := &file_starling_v1_state_proto_msgTypes[11]
+	mi := &file_starling_v1_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1321,7 @@ func (x *NodeAttributes) String() string {
 func (*NodeAttributes) ProtoMessage() {}
 
 func (x *NodeAttributes) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[11]
+	mi := &file_starling_v1_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1334,7 @@ func (x *NodeAttributes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAttributes.ProtoReflect.Descriptor instead.
 func (*NodeAttributes) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{11}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodeAttributes) GetId() []byte {
@@ -1367,7 +1430,7 @@ type GossipMeta struct {
 
 func (x *GossipMeta) Reset() {
 	*x = GossipMeta{}
-	mi := &file_starling_v1_state_proto_msgTypes[12]
+	mi := &file_starling_v1_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1379,7 +1442,7 @@ func (x *GossipMeta) String() string {
 func (*GossipMeta) ProtoMessage() {}
 
 func (x *GossipMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[12]
+	mi := &file_starling_v1_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1392,7 +1455,7 @@ func (x *GossipMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GossipMeta.ProtoReflect.Descriptor instead.
 func (*GossipMeta) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{12}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GossipMeta) GetAttributes() *NodeAttributes {
@@ -1463,7 +1526,7 @@ type Vote struct {
 
 func (x *Vote) Reset() {
 	*x = Vote{}
-	mi := &file_starling_v1_state_proto_msgTypes[13]
+	mi := &file_starling_v1_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1538,7 @@ func (x *Vote) String() string {
 func (*Vote) ProtoMessage() {}
 
 func (x *Vote) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[13]
+	mi := &file_starling_v1_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1551,7 @@ func (x *Vote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Vote.ProtoReflect.Descriptor instead.
 func (*Vote) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{13}
+	return file_starling_v1_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Vote) GetProposalId() []byte {
@@ -1564,7 +1627,7 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x19.starling.v1.AcceptedLossR\x05value:\x028\x01\x1a=\n" +
 	"\x0fLatestLossEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xbe\x02\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xe4\x03\n" +
 	"\vSelfHealing\x12<\n" +
 	"\bsettings\x18\x01 \x01(\v2 .starling.v1.SelfHealingSettingsR\bsettings\x127\n" +
 	"\n" +
@@ -1572,10 +1635,20 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"suspension\x12?\n" +
 	"\aintents\x18\x03 \x03(\v2%.starling.v1.SelfHealing.IntentsEntryR\aintents\x12\x1f\n" +
 	"\vabort_epoch\x18\x04 \x01(\x04R\n" +
-	"abortEpoch\x1aV\n" +
+	"abortEpoch\x12H\n" +
+	"\n" +
+	"expendable\x18\x05 \x03(\v2(.starling.v1.SelfHealing.ExpendableEntryR\n" +
+	"expendable\x1aV\n" +
 	"\fIntentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x120\n" +
-	"\x05value\x18\x02 \x01(\v2\x1a.starling.v1.HealingIntentR\x05value:\x028\x01\"\x81\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.starling.v1.HealingIntentR\x05value:\x028\x01\x1aZ\n" +
+	"\x0fExpendableEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x121\n" +
+	"\x05value\x18\x02 \x01(\v2\x1b.starling.v1.ExpendableMarkR\x05value:\x028\x01\"A\n" +
+	"\x0eExpendableMark\x12\x0e\n" +
+	"\x02on\x18\x01 \x01(\bR\x02on\x12\x1f\n" +
+	"\vchanged_hlc\x18\x02 \x01(\x06R\n" +
+	"changedHlc\"\x81\x01\n" +
 	"\x13SelfHealingSettings\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\x12\x19\n" +
 	"\bdelay_ms\x18\x02 \x01(\x03R\adelayMs\x12\x1e\n" +
@@ -1716,71 +1789,75 @@ func file_starling_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_starling_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_starling_v1_state_proto_goTypes = []any{
 	(EpochChange_Kind)(0),       // 0: starling.v1.EpochChange.Kind
 	(*ClusterDocument)(nil),     // 1: starling.v1.ClusterDocument
 	(*SelfHealing)(nil),         // 2: starling.v1.SelfHealing
-	(*SelfHealingSettings)(nil), // 3: starling.v1.SelfHealingSettings
-	(*Suspension)(nil),          // 4: starling.v1.Suspension
-	(*HealingIntent)(nil),       // 5: starling.v1.HealingIntent
-	(*Archiving)(nil),           // 6: starling.v1.Archiving
-	(*StagedChange)(nil),        // 7: starling.v1.StagedChange
-	(*Departure)(nil),           // 8: starling.v1.Departure
-	(*EpochChange)(nil),         // 9: starling.v1.EpochChange
-	(*BucketEntry)(nil),         // 10: starling.v1.BucketEntry
-	(*Restore)(nil),             // 11: starling.v1.Restore
-	(*NodeAttributes)(nil),      // 12: starling.v1.NodeAttributes
-	(*GossipMeta)(nil),          // 13: starling.v1.GossipMeta
-	(*Vote)(nil),                // 14: starling.v1.Vote
-	nil,                         // 15: starling.v1.ClusterDocument.EpochsEntry
-	nil,                         // 16: starling.v1.ClusterDocument.BucketsEntry
-	nil,                         // 17: starling.v1.ClusterDocument.NodesEntry
-	nil,                         // 18: starling.v1.ClusterDocument.HistoryEntry
-	nil,                         // 19: starling.v1.ClusterDocument.StagedEntry
-	nil,                         // 20: starling.v1.ClusterDocument.DepartedEntry
-	nil,                         // 21: starling.v1.ClusterDocument.LossesEntry
-	nil,                         // 22: starling.v1.ClusterDocument.LatestLossEntry
-	nil,                         // 23: starling.v1.SelfHealing.IntentsEntry
-	(*BucketDefaults)(nil),      // 24: starling.v1.BucketDefaults
-	(*RingChange)(nil),          // 25: starling.v1.RingChange
-	(*ResizedBucket)(nil),       // 26: starling.v1.ResizedBucket
-	(*Bucket)(nil),              // 27: starling.v1.Bucket
-	(*AcceptedLoss)(nil),        // 28: starling.v1.AcceptedLoss
+	(*ExpendableMark)(nil),      // 3: starling.v1.ExpendableMark
+	(*SelfHealingSettings)(nil), // 4: starling.v1.SelfHealingSettings
+	(*Suspension)(nil),          // 5: starling.v1.Suspension
+	(*HealingIntent)(nil),       // 6: starling.v1.HealingIntent
+	(*Archiving)(nil),           // 7: starling.v1.Archiving
+	(*StagedChange)(nil),        // 8: starling.v1.StagedChange
+	(*Departure)(nil),           // 9: starling.v1.Departure
+	(*EpochChange)(nil),         // 10: starling.v1.EpochChange
+	(*BucketEntry)(nil),         // 11: starling.v1.BucketEntry
+	(*Restore)(nil),             // 12: starling.v1.Restore
+	(*NodeAttributes)(nil),      // 13: starling.v1.NodeAttributes
+	(*GossipMeta)(nil),          // 14: starling.v1.GossipMeta
+	(*Vote)(nil),                // 15: starling.v1.Vote
+	nil,                         // 16: starling.v1.ClusterDocument.EpochsEntry
+	nil,                         // 17: starling.v1.ClusterDocument.BucketsEntry
+	nil,                         // 18: starling.v1.ClusterDocument.NodesEntry
+	nil,                         // 19: starling.v1.ClusterDocument.HistoryEntry
+	nil,                         // 20: starling.v1.ClusterDocument.StagedEntry
+	nil,                         // 21: starling.v1.ClusterDocument.DepartedEntry
+	nil,                         // 22: starling.v1.ClusterDocument.LossesEntry
+	nil,                         // 23: starling.v1.ClusterDocument.LatestLossEntry
+	nil,                         // 24: starling.v1.SelfHealing.IntentsEntry
+	nil,                         // 25: starling.v1.SelfHealing.ExpendableEntry
+	(*BucketDefaults)(nil),      // 26: starling.v1.BucketDefaults
+	(*RingChange)(nil),          // 27: starling.v1.RingChange
+	(*ResizedBucket)(nil),       // 28: starling.v1.ResizedBucket
+	(*Bucket)(nil),              // 29: starling.v1.Bucket
+	(*AcceptedLoss)(nil),        // 30: starling.v1.AcceptedLoss
 }
 var file_starling_v1_state_proto_depIdxs = []int32{
-	15, // 0: starling.v1.ClusterDocument.epochs:type_name -> starling.v1.ClusterDocument.EpochsEntry
-	16, // 1: starling.v1.ClusterDocument.buckets:type_name -> starling.v1.ClusterDocument.BucketsEntry
-	17, // 2: starling.v1.ClusterDocument.nodes:type_name -> starling.v1.ClusterDocument.NodesEntry
-	18, // 3: starling.v1.ClusterDocument.history:type_name -> starling.v1.ClusterDocument.HistoryEntry
-	19, // 4: starling.v1.ClusterDocument.staged:type_name -> starling.v1.ClusterDocument.StagedEntry
-	20, // 5: starling.v1.ClusterDocument.departed:type_name -> starling.v1.ClusterDocument.DepartedEntry
-	6,  // 6: starling.v1.ClusterDocument.archiving:type_name -> starling.v1.Archiving
-	24, // 7: starling.v1.ClusterDocument.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	21, // 8: starling.v1.ClusterDocument.losses:type_name -> starling.v1.ClusterDocument.LossesEntry
-	22, // 9: starling.v1.ClusterDocument.latest_loss:type_name -> starling.v1.ClusterDocument.LatestLossEntry
+	16, // 0: starling.v1.ClusterDocument.epochs:type_name -> starling.v1.ClusterDocument.EpochsEntry
+	17, // 1: starling.v1.ClusterDocument.buckets:type_name -> starling.v1.ClusterDocument.BucketsEntry
+	18, // 2: starling.v1.ClusterDocument.nodes:type_name -> starling.v1.ClusterDocument.NodesEntry
+	19, // 3: starling.v1.ClusterDocument.history:type_name -> starling.v1.ClusterDocument.HistoryEntry
+	20, // 4: starling.v1.ClusterDocument.staged:type_name -> starling.v1.ClusterDocument.StagedEntry
+	21, // 5: starling.v1.ClusterDocument.departed:type_name -> starling.v1.ClusterDocument.DepartedEntry
+	7,  // 6: starling.v1.ClusterDocument.archiving:type_name -> starling.v1.Archiving
+	26, // 7: starling.v1.ClusterDocument.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	22, // 8: starling.v1.ClusterDocument.losses:type_name -> starling.v1.ClusterDocument.LossesEntry
+	23, // 9: starling.v1.ClusterDocument.latest_loss:type_name -> starling.v1.ClusterDocument.LatestLossEntry
 	2,  // 10: starling.v1.ClusterDocument.self_healing:type_name -> starling.v1.SelfHealing
-	3,  // 11: starling.v1.SelfHealing.settings:type_name -> starling.v1.SelfHealingSettings
-	4,  // 12: starling.v1.SelfHealing.suspension:type_name -> starling.v1.Suspension
-	23, // 13: starling.v1.SelfHealing.intents:type_name -> starling.v1.SelfHealing.IntentsEntry
-	25, // 14: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
-	0,  // 15: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
-	26, // 16: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
-	27, // 17: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
-	11, // 18: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
-	12, // 19: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
-	10, // 20: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
-	12, // 21: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
-	9,  // 22: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
-	7,  // 23: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
-	8,  // 24: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
-	28, // 25: starling.v1.ClusterDocument.LossesEntry.value:type_name -> starling.v1.AcceptedLoss
-	5,  // 26: starling.v1.SelfHealing.IntentsEntry.value:type_name -> starling.v1.HealingIntent
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	4,  // 11: starling.v1.SelfHealing.settings:type_name -> starling.v1.SelfHealingSettings
+	5,  // 12: starling.v1.SelfHealing.suspension:type_name -> starling.v1.Suspension
+	24, // 13: starling.v1.SelfHealing.intents:type_name -> starling.v1.SelfHealing.IntentsEntry
+	25, // 14: starling.v1.SelfHealing.expendable:type_name -> starling.v1.SelfHealing.ExpendableEntry
+	27, // 15: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
+	0,  // 16: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
+	28, // 17: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
+	29, // 18: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
+	12, // 19: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
+	13, // 20: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
+	11, // 21: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
+	13, // 22: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
+	10, // 23: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
+	8,  // 24: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
+	9,  // 25: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
+	30, // 26: starling.v1.ClusterDocument.LossesEntry.value:type_name -> starling.v1.AcceptedLoss
+	6,  // 27: starling.v1.SelfHealing.IntentsEntry.value:type_name -> starling.v1.HealingIntent
+	3,  // 28: starling.v1.SelfHealing.ExpendableEntry.value:type_name -> starling.v1.ExpendableMark
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_state_proto_init() }
@@ -1796,7 +1873,7 @@ func file_starling_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_state_proto_rawDesc), len(file_starling_v1_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

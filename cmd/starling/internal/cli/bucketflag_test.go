@@ -30,6 +30,9 @@ var bucketCommands = map[string]struct{ args, evidence string }{
 	"index create":     {"i /a", `"bucket":"probe"`},
 	"index drop":       {"i", `"bucket":"probe"`},
 	"index list":       {"", `"bucket":"probe"`},
+
+	"cluster self-healing expendable": {"", `"expendableBuckets":["probe"]`},
+	"cluster self-healing protect":    {"", `"protectedBuckets":["probe"]`},
 }
 
 // TestEveryBucketCommandAcceptsTheFlag checks that every command that takes a bucket accepts

@@ -259,7 +259,11 @@ var flagCases = map[string]flagCase{
 	"cluster self-healing off":     {},
 	"cluster self-healing suspend": {args: "1h"},
 	"cluster self-healing resume":  {},
-	"cluster recover":              {args: "n1 --unsafe", flags: flagProbes{"--unsafe=false": "add --unsafe"}},
+
+	"cluster self-healing expendable": {args: "probe", flags: positionalBucketProbes},
+	"cluster self-healing protect":    {args: "probe", flags: positionalBucketProbes},
+
+	"cluster recover": {args: "n1 --unsafe", flags: flagProbes{"--unsafe=false": "add --unsafe"}},
 	"cluster evacuate": {args: "eu", rejectedFlags: "raw",
 		flags: mergeProbes(testedIn("evacuate_test.go", "--apply", "--accept-loss", "--unsafe", "--to"), forceProbes)},
 	"cluster scale": {args: "s=1 --wait 0s", flags: mergeProbes(flagProbes{

@@ -37,7 +37,7 @@ itself), blocked (until a node returns or you intervene) or healing. -o raw prin
 		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).DescribeSelfHealing, showSelfHealing),
 	}
 	cmd.AddCommand(selfHealingOnCommand(env), selfHealingOffCommand(env), selfHealingSuspendCommand(env),
-		selfHealingResumeCommand(env))
+		selfHealingResumeCommand(env), selfHealingExpendableCommand(env), selfHealingProtectCommand(env))
 	return cmd
 }
 
@@ -162,13 +162,17 @@ func showSelfHealing(env *cmdenv.Env, h *client.SelfHealing) error {
 	if len(h.BlockingBuckets) > 0 {
 		line("blocking buckets", strings.Join(humanize.PrintableNames(h.BlockingBuckets), ", "))
 	}
+	if len(h.ExpendableBuckets) > 0 {
+		line("expendable", strings.Join(humanize.PrintableNames(h.ExpendableBuckets), ", "))
+	}
 	return nil
 }
 
 func warnAboutSettings(env *cmdenv.Env, h *client.SelfHealing) {
 	if len(h.BlockingBuckets) > 0 {
 		env.FlushNotef("Warning: self-healing cannot replace or remove a node that holds data of a bucket whose default "+
-			"R or W is met by one replica: %s. To change that, see starling bucket alter --help.",
+			"R or W is met by one replica: %s. To change that, see starling bucket alter --help "+
+			"or starling cluster self-healing expendable --help.",
 			strings.Join(humanize.PrintableNames(h.BlockingBuckets), ", "))
 	}
 	if h.Delay < minSafeHealingDelay {

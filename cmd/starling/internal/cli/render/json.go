@@ -37,7 +37,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"partition_lags=Lags? open_to? replication? partition_health? links? expiring_tokens? throttled_users? " +
 		"self_healing?",
 	reflect.TypeFor[client.SelfHealing](): "on state detail? dead? delay_ms max_per_day actions_last_day " +
-		"suspended_until? blocking_buckets?",
+		"suspended_until? blocking_buckets? expendable_buckets?",
 	reflect.TypeFor[client.PartitionHealth](): "under_replicated unavailable unavailable_buckets?",
 	reflect.TypeFor[client.LinkTrouble](): "from to liveness silent_ms? loss? round_trip_us? min_round_trip_us? " +
 		"udp_blocked?",
