@@ -30,6 +30,13 @@ var fenceMarkers = []struct {
 	err    error
 }{{storage.LostMarker, ErrRemoved}, {storage.DuplicateMarker, ErrDuplicate}, {storage.DamagedMarker, ErrDamaged}}
 
+// NeedsOperator reports whether every restart would fail with err too. err is from Start or Node.Err.
+func NeedsOperator(err error) bool {
+	// A running node that finds a corrupt file can start again, and may then rebuild its data.
+	cannotOpen := errors.As(err, new(*storage.CorruptFileError)) && !errors.As(err, new(*storage.FailedError))
+	return cannotOpen || errors.Is(err, ErrRemoved) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrDamaged)
+}
+
 // fence stops a node that returns after its removal (docs/internals/topology.md) or that duplicates a
 // running node (docs/internals/membership.md). It implements transport.Removals and
 // transport.ProcessObserver.

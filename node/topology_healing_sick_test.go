@@ -12,7 +12,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/starling-db/starling/internal/humanize"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -74,12 +73,13 @@ func (c *healingCluster) crashLoop(times int, nodes ...int) {
 	}
 }
 
-func (c *healingCluster) checkNodeState(at, of int, want string) {
+func (c *healingCluster) checkFlapping(at, of, failures int, ofStorage bool) {
 	c.t.Helper()
 	status, err := c.ClientAt(at).Status(c.t.Context())
 	must(c.t, err)
-	if got := humanize.NodeState(status.Nodes[of]); !strings.Contains(got, want) {
-		c.t.Errorf("%s reports %s as %q, want %q", c.Name(at), c.Name(of), got, want)
+	if n := status.Nodes[of]; !n.Flapping || n.RecentFailures != failures || n.StorageFailed != ofStorage {
+		c.t.Errorf("flapping: %t, %d failures, of storage: %t; want true, %d, %t",
+			n.Flapping, n.RecentFailures, n.StorageFailed, failures, ofStorage)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestCorruptNodeWithoutHealing(t *testing.T) {
 		c.setHealing(&pb.SetSelfHealingRequest{On: proto.Bool(false)})
 		k, _ := c.damage(2)
 		must(t, c.failOn(2, k, 5))
-		c.checkNodeState(0, 2, "flapping (5 storage failures)")
+		c.checkFlapping(0, 2, 5, true)
 		c.checkHistory()
 	})
 }
@@ -134,7 +134,7 @@ func TestHealingRemovesCrashingNode(t *testing.T) {
 		c := newHealingCluster(t, testcluster.Options{Nodes: 4})
 		time.Sleep(healingDelay)
 		c.crashLoop(3, 3)
-		c.checkNodeState(3, 3, "alive, flapping (3 crashes)")
+		c.checkFlapping(3, 3, 3, false)
 		if s := c.healingStatus(3); !strings.Contains(s.GetDetail(), "n4 has been flapping for") {
 			t.Errorf("the flapping node reports %v", s)
 		}

@@ -3,7 +3,6 @@ package servercmd
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -14,9 +13,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/starling-db/starling/internal/security/identity"
-	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
-	"github.com/starling-db/starling/storage"
 )
 
 // waitForOperatorEnv is set by supervisors that would restart the server forever. It is not a setting, because
@@ -33,13 +30,6 @@ func parseWaitForOperator(value string) (bool, error) {
 		return false, fmt.Errorf("%s: invalid value %q: must be on or off", waitForOperatorEnv, value)
 	}
 	return value == "on", nil
-}
-
-// needsOperator reports whether every restart would fail with err too.
-func needsOperator(err error) bool {
-	// A running node that finds a corrupt file can start again, and may then rebuild its data.
-	cannotOpen := errors.As(err, new(*storage.CorruptFileError)) && !errors.As(err, new(*storage.FailedError))
-	return cannotOpen || errors.Is(err, node.ErrRemoved) || errors.Is(err, node.ErrDuplicate) || errors.Is(err, node.ErrDamaged)
 }
 
 // waitForOperator keeps the supervisor from restarting the server until ctx is done.

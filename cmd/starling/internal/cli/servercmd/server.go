@@ -89,7 +89,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	defer systemd.close()
 	for {
 		wiped, err := runNode(ctx, env, c, memoryLimit, log, systemd, hangup)
-		if waits && needsOperator(err) {
+		if waits && node.NeedsOperator(err) {
 			waitForOperator(ctx, c, log, systemd, err)
 		} else if c.WaitWhenRemoved && errors.Is(err, node.ErrRemoved) {
 			log.Error("node was removed from the cluster; the process stays idle until it is stopped", "error", err)
@@ -148,7 +148,7 @@ func runNode(
 		}
 	}
 	failure := n.Err()
-	if !needsOperator(failure) { // systemd would kill a process that announces its end and then stays idle
+	if !node.NeedsOperator(failure) { // systemd would kill a process that announces its end and then stays idle
 		systemd.notify("STOPPING=1")
 	}
 	err = errors.Join(failure, CloseNode(n, c.DrainTimeout))
