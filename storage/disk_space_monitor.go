@@ -30,6 +30,7 @@ type spaceMonitor struct {
 	countInodes       func(dir string) inodeUsage
 
 	ballast *ballast // placeholder file that is deleted to free space on a full disk
+	quota   *userQuota
 	// level holds the current spaceLevel.
 	level            atomic.Int32
 	freeBytes        atomic.Uint64 // free bytes at the last poll
@@ -57,6 +58,7 @@ func newSpaceMonitor(o Options) *spaceMonitor {
 		fs:          o.FS, dir: o.Dir, logger: o.Logger, configuredReserve: uint64(o.DiskReserve),
 		memTableBytes: uint64(o.MemTableBytes),
 		ballast:       newBallast(o.FS, o.Dir), fullnessChanged: make(chan struct{}, 1),
+		quota: newUserQuota(o.FS, o.Dir),
 	}
 	if vfs.Root(o.FS) != vfs.Default {
 		w.countInodes = func(string) inodeUsage { return inodeUsage{} }
@@ -66,13 +68,17 @@ func newSpaceMonitor(o Options) *spaceMonitor {
 
 // start detects an existing ballast and performs the first poll. It returns false if the file
 // system does not report disk usage.
-func (w *spaceMonitor) start() bool {
+func (w *spaceMonitor) start(isRestart bool) bool {
 	u, err := w.fs.GetDiskUsage(w.dir)
 	if errors.Is(err, vfs.ErrUnsupported) {
 		return false
 	}
 	if err == nil {
 		w.ballast.detectExisting(ballastSize(w.reserveFor(u), w.memTableBytes))
+		if w.ballast.missing() && isRestart {
+			// The last process may have exhausted a quota, and a new ballast would take what is left of it.
+			w.quota.suspect()
+		}
 	}
 	w.poll(0)
 	return true
@@ -105,8 +111,10 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 		return
 	}
 	w.pollFailed = false
-	u.AvailBytes = saturatingSub(u.AvailBytes, buffered)
 	rule := spaceThresholds{reserve: w.reserveFor(u), ballast: w.ballast.size}
+	ample := 3*rule.reserve + rule.ballast // exceeds every threshold
+	// A measurement must not fill the disk itself, which other programs may share.
+	u.AvailBytes = saturatingSub(min(u.AvailBytes, w.quota.available(min(ample, u.AvailBytes*7/8))), buffered)
 	inodes := w.countInodes(w.dir)
 	usable := min(u.AvailBytes, inodes.asBytes(rule.reserve))
 	w.freeBytes.Store(u.AvailBytes)
@@ -148,6 +156,7 @@ func (w *spaceMonitor) setLevel(level spaceLevel) {
 // tick measures free space, and recreates the ballast file (emergency disk space) if it fits. It
 // returns true once each time the disk becomes full.
 func (w *spaceMonitor) tick() (filled bool) {
+	w.quota.isStale.Store(true)
 	w.poll(0)
 	w.lendBallast()
 	switch spaceLevel(w.level.Load()) {
@@ -167,6 +176,7 @@ func (w *spaceMonitor) releaseBallast() bool {
 	if !w.ballast.release() {
 		return false
 	}
+	w.quota.isStale.Store(true)
 	w.usableBytes.Store(0)
 	w.logger.Warn("disk is full; deleting the ballast file to free space", "dir", w.dir)
 	return true
@@ -181,6 +191,7 @@ func (w *spaceMonitor) ensureBallast() {
 		return
 	}
 	if err := w.ballast.ensure(); err != nil {
+		w.noteQuotaError(err)
 		w.logger.Debug("failed to create the ballast file; will retry", "error", err)
 	}
 }

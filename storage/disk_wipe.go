@@ -64,6 +64,7 @@ func (d *directory) finishWipe() error {
 	}
 	err := errors.Join(d.fs.RemoveAll(d.fs.PathJoin(d.path, databaseDir)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, ballastFile)),
+		d.fs.RemoveAll(d.fs.PathJoin(d.path, probeFile)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, failureMarkerFile)))
 	if err == nil {
 		err = syncDir(d.fs, d.path)

@@ -72,7 +72,7 @@ func TestTablesAreWrittenInLargeBlocks(t *testing.T) {
 func newTestFailStopFS(fs vfs.FS) *failStopFS {
 	o := Options{FS: fs, Dir: "/", Logger: slog.New(slog.DiscardHandler), DiskReserve: 64 << 10}
 	space := newSpaceMonitor(o)
-	space.start()
+	space.start(false)
 	return newFailStopFS(fs, newHealth(o.Logger), space, nil, &valueSeparation{})
 }
 

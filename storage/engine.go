@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/starling-db/starling/causal"
@@ -100,7 +99,7 @@ func openEngine(o Options) (*engine, error) {
 	}
 	e.segments, e.logPosition = newBackupChangeLog(e), &LogPosition{engine: e}
 	e.stalls = &StallDetector{engine: e}
-	reportsDiskUsage := e.space.start()
+	reportsDiskUsage := e.space.start(dir.identity.Load().DatabaseCreated)
 	err = e.openDatabase()
 	if err != nil && !dir.identity.Load().DatabaseCreated {
 		err = e.recreateDatabase(err)
@@ -155,8 +154,7 @@ func (e *engine) openDatabase() error {
 		return err
 	}
 	fs, diskHealth := withSlowDiskLogging(e.opts.FS, e.health)
-	// On ENOSPC, delete the ballast and retry the write once. A failed fsync is never retried.
-	fs = vfs.OnDiskFull(fs, func() { e.space.releaseBallast() })
+	fs = &ballastFS{FS: fs, space: e.space}
 	sep := &valueSeparation{policy: e.opts.valueSeparation, space: e.space}
 	failStop := newFailStopFS(fs, e.health, e.space, syncs, sep)
 	po := pebbleOptions(e.opts, failStop, e.health, cache)

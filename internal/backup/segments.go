@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"syscall"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
@@ -54,7 +53,7 @@ func (a *Archiver) spoolPendingSegments(ctx context.Context) error {
 // overflow, which later flags the segment as incomplete and triggers a full backup and, if needed, a rescan.
 func (a *Archiver) handleOverflow(err error) error {
 	if !errors.As(err, new(*spool.FullError)) && !errors.As(err, new(*storage.DiskFullError)) &&
-		!errors.Is(err, syscall.ENOSPC) && !errors.Is(err, errPartNotUploaded) {
+		!storage.IsOutOfSpace(err) && !errors.Is(err, errPartNotUploaded) {
 		return err
 	}
 	err = errors.Join(err, a.opts.Store.BackupChangeLog().DiscardFinishedSegments(a.spooledUntil))

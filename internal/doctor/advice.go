@@ -76,6 +76,10 @@ var adviceByReason = []struct {
 		[]string{"no space left on device"},
 		"free up space on the disk or enlarge it, but never delete files from the data directory",
 	},
+	{
+		[]string{"disk quota exceeded", "disc quota exceeded"},
+		"raise the disk quota of the node's user, but never delete files from the data directory",
+	},
 }
 
 // defaultAdvice is the advice for a reason that matches no entry in adviceByReason.

@@ -17,6 +17,7 @@ type Disk struct {
 	mu          sync.Mutex
 	size        int64
 	fillerBytes int64 // taken by another program
+	quotaBytes  int64 // 0 for none
 	mounted     *mount
 }
 
@@ -44,6 +45,14 @@ func (d *Disk) Resize(size int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.size = size
+}
+
+// SetQuota limits the space of the files as a user's quota does: a write beyond it fails with EDQUOT,
+// although the disk reports free space. Zero removes the quota.
+func (d *Disk) SetQuota(bytes int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.quotaBytes = bytes
 }
 
 // SetFiller sets the number of bytes that another program takes.

@@ -185,6 +185,9 @@ func (f *file) extend(size int64, preallocate bool) error {
 	if d.mounted == f.mount && growth > d.freeBytes() {
 		return &fs.PathError{Op: "write", Path: f.name, Err: syscall.ENOSPC}
 	}
+	if d.mounted == f.mount && d.quotaBytes > 0 && growth > max(0, d.quotaBytes-f.mount.usedBytes) {
+		return &fs.PathError{Op: "write", Path: f.name, Err: syscall.EDQUOT}
+	}
 	f.inode.bytes += growth
 	f.mount.usedBytes += growth
 	if preallocate {
