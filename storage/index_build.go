@@ -140,7 +140,7 @@ func (is *IndexStore) buildChunk(ix *localIndex, chunk itemChunk, latches []int)
 		}
 		entries, count := ix.indexItem(dbKey, r.state)
 		changes.added = append(changes.added, entries...)
-		counted.delta = counted.delta.Plus(count)
+		counted.delta = counted.delta.plus(count)
 	}
 	err := is.applyInBackground(latches, func(b *batch) error {
 		b.addIndexCount(counted)

@@ -74,6 +74,12 @@ func TestIndexIsCountedAgain(t *testing.T) {
 			s.setRaw(t, append(stringIndex.key(indexCountPrefix), 3, 255), []byte("corrupt"))
 			mustClose(t, s)
 		},
+		"a run of release 0.5": func(s *testStore, _ vfs.FS) {
+			must(t, s.engine.commitMeta(t.Context(), true, func(b *batch) error {
+				return b.set(append(stringIndex.key(indexCountPrefix), 0, 0), 1, make([]byte, 6*8))
+			}))
+			mustClose(t, s)
+		},
 		"a run of release 0.3": func(s *testStore, fs vfs.FS) {
 			mustClose(t, s)
 			db, err := pebble.Open("/data/node/db", &pebble.Options{FS: fs, Logger: pebbleLogger{s.engine.health}})

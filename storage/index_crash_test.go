@@ -61,6 +61,9 @@ func (s *testStore) checkIndex(t testing.TB) {
 	if want = slices.CompactFunc(want, bytes.Equal); !slices.EqualFunc(got, want, bytes.Equal) {
 		t.Fatalf("the %d index entries differ from the %d recomputed ones", len(got), len(want))
 	}
+	if got, want := s.Indexes().EntryBytes(stringIndex.Bucket), len(slices.Concat(want...)); got != int64(want) {
+		t.Fatalf("the entries are counted as %d bytes, but have %d", got, want)
+	}
 }
 
 // withAndWithoutIndex runs test with and without a secondary index. test must call setUp on its new

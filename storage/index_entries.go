@@ -37,7 +37,7 @@ func (keys indexEntryKeys) has(key []byte) bool {
 //
 // count is the item's contribution to the counts of the index. The item is indexed if any sibling is, and
 // is not counted if it is deleted or its values were discarded.
-func (ix *localIndex) indexItem(dbKey []byte, s causal.State) (keys indexEntryKeys, count index.Counts) {
+func (ix *localIndex) indexItem(dbKey []byte, s causal.State) (keys indexEntryKeys, count indexTally) {
 	rangeKey := dbKey[bucketPrefixSize:]
 	add := func(value []byte) index.Outcome {
 		terms, outcome := ix.definition.Terms(value, len(rangeKey))
@@ -51,16 +51,20 @@ func (ix *localIndex) indexItem(dbKey []byte, s causal.State) (keys indexEntryKe
 			continue
 		}
 		outcome := add(s.Versions[i].Value)
-		if !s.Versions[i].Tombstone && count[index.Indexed] == 0 {
-			count = index.Counts{}
-			count[outcome] = 1
+		if !s.Versions[i].Tombstone && count.items[index.Indexed] == 0 {
+			count.items = index.Counts{}
+			count.items[outcome] = 1
 		}
 	}
 	if lock := s.Lock(); lock != nil && lock.Pending != nil {
 		add(lock.Pending.Value)
 	}
 	slices.SortFunc(keys, bytes.Compare)
-	return slices.CompactFunc(keys, bytes.Equal), count
+	keys = slices.CompactFunc(keys, bytes.Equal)
+	for _, key := range keys {
+		count.entryBytes += int64(len(key) - len(ix.prefix))
+	}
+	return keys, count
 }
 
 // entryKeysFor is like indexItem, but returns only the keys.
@@ -99,7 +103,7 @@ func (is *IndexStore) changesFor(it *itemUpdate) (*indexEntryChanges, error) {
 		before, oldCount := ix.indexItem(it.dbKey, old.state)
 		after, newCount := ix.indexItem(it.dbKey, it.new.state)
 		if newCount != oldCount && ix.counter.covers(it.dbKey[bucketPrefixSize:]) {
-			c.counts = append(c.counts, indexCountChange{ix, stripeIndex(it.key.Token), newCount.Minus(oldCount)})
+			c.counts = append(c.counts, indexCountChange{ix, stripeIndex(it.key.Token), newCount.minus(oldCount)})
 		}
 		c.deleted, c.added = appendDifference(c.deleted, before, after), appendDifference(c.added, after, before)
 		c.current = append(c.current, after)
