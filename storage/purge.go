@@ -26,6 +26,7 @@ type Purger struct {
 	numPurged, numRemoved atomic.Int64
 	savedCounts           []byte // the body of the record under purgeCountsKey
 	discard               discardState
+	expiredKeys           atomic.Pointer[map[uint64]ExpiredKeys]
 }
 
 // BucketLookup returns a bucket's replication group and conflict policy. The group is zero if the

@@ -27,12 +27,30 @@ var ErrDiscardNotEnabled = errors.New("storage: discarding expired values is not
 type DiscardRule struct {
 	// Cutoff is the latest expiration time to consider. It must come from causal.DiscardBefore.
 	Cutoff causal.HLC
+	// UrgentCutoff replaces Cutoff for the buckets in Urgent. It must not be earlier, and must also come
+	// from causal.DiscardBefore. The store retains the map.
+	UrgentCutoff causal.HLC
+	Urgent       map[uint64]bool
 	// Enabled must be set only if every node, now and in the future, can read a version without its
 	// value.
 	Enabled bool
 	// Policy returns a bucket's conflict policy, or false if the bucket must keep its values. It must
 	// be safe for concurrent use, and is called under item latches.
 	Policy func(bucket uint64) (causal.Policy, bool)
+}
+
+func (r *DiscardRule) cutoffFor(bucket uint64) causal.HLC {
+	if r.Urgent[bucket] {
+		return r.UrgentCutoff
+	}
+	return r.Cutoff
+}
+
+func (r *DiscardRule) latestCutoff() causal.HLC {
+	if len(r.Urgent) > 0 {
+		return r.UrgentCutoff
+	}
+	return r.Cutoff
 }
 
 // discardState is the progress of Discard. Only Discard uses the fields that are not atomic.
@@ -64,19 +82,19 @@ func (p *Purger) Discard(ctx context.Context, rule DiscardRule, throttle func(by
 	defer p.engine.ops.exit()
 	queue := &p.engine.purgeQueue
 	archived := p.engine.segments.ArchivedUpTo()
-	if archived < rule.Cutoff {
+	if archived < rule.latestCutoff() {
 		p.discard.awaitsArchive = true
 	} else if p.discard.awaitsArchive {
 		p.discard.awaitsArchive = false
 		queue.rewindDiscards(p.discard.doneUpTo)
 	}
-	storeMax(&queue.discardHorizon, uint64(rule.Cutoff))
+	storeMax(&queue.discardHorizon, uint64(rule.latestCutoff()))
 	for bucket, schedule := range queue.all {
 		policy, ok := rule.Policy(bucket)
 		if !ok || policy == causal.Counter {
 			continue
 		}
-		pass := discardPass{purger: p, rule: &rule, policy: policy, throttle: throttle}
+		pass := discardPass{purger: p, rule: &rule, cutoff: rule.cutoffFor(bucket), policy: policy, throttle: throttle}
 		err := pass.visitBucket(ctx, bucket, schedule)
 		examined += pass.examined
 		if err != nil {
@@ -110,6 +128,7 @@ func (p *Purger) loadDiscardPosition() error {
 type discardPass struct {
 	purger   *Purger
 	rule     *DiscardRule
+	cutoff   causal.HLC
 	policy   causal.Policy
 	throttle func(int) error
 	examined int
@@ -117,7 +136,7 @@ type discardPass struct {
 
 func (d *discardPass) visitBucket(ctx context.Context, bucket uint64, schedule bucketSchedule) error {
 	for _, index := range slices.Sorted(maps.Keys(schedule.discardHeads)) {
-		if schedule.discardHeads[index] > d.rule.Cutoff {
+		if schedule.discardHeads[index] > d.cutoff {
 			continue
 		}
 		if err := d.visitShard(ctx, purgeShard{bucket, index}); err != nil {
@@ -133,7 +152,7 @@ func (d *discardPass) visitShard(ctx context.Context, shard purgeShard) error {
 	queue := &d.purger.engine.purgeQueue
 	position := queue.takeDiscardHead(shard)
 	defer func() { queue.scheduleDiscard(shard, position) }()
-	for from := shard.appendKey(nil, position); position != 0 && position <= d.rule.Cutoff; {
+	for from := shard.appendKey(nil, position); position != 0 && position <= d.cutoff; {
 		entries, next, err := d.readEntries(from, shard.endKey())
 		if err != nil {
 			return err
@@ -158,7 +177,7 @@ func (d *discardPass) readEntries(lower, upper []byte) (due []purgeEntry, next p
 		if !ok {
 			return true, nil
 		}
-		if e.due > d.rule.Cutoff || len(due) == purgeBatchItems {
+		if e.due > d.cutoff || len(due) == purgeBatchItems {
 			next = e
 			return false, nil
 		}
@@ -175,7 +194,7 @@ func (d *discardPass) stage(b *batch, e purgeEntry, it *itemUpdate) error {
 		return nil
 	}
 	isExtra := !it.old.queueTimes().has(e.due)
-	remaining, freed := d.policy.DiscardValues(it.old.state, d.rule.Cutoff, p.engine.segments.ArchivedUpTo())
+	remaining, freed := d.policy.DiscardValues(it.old.state, d.cutoff, p.engine.segments.ArchivedUpTo())
 	if freed > 0 {
 		if !d.rule.Enabled {
 			return ErrDiscardNotEnabled
@@ -191,7 +210,7 @@ func (d *discardPass) stage(b *batch, e purgeEntry, it *itemUpdate) error {
 		p.discard.numBytes.Add(uint64(freed))
 	}
 	// If a value awaits the archive, the entry must stay for the next visit.
-	if _, waiting := d.policy.DiscardValues(remaining, d.rule.Cutoff, NoArchive); isExtra && waiting == 0 {
+	if _, waiting := d.policy.DiscardValues(remaining, d.cutoff, NoArchive); isExtra && waiting == 0 {
 		b.movePurgeEntry(e.itemKey, e.due, 0)
 	}
 	return nil
@@ -204,7 +223,7 @@ func (p *Purger) withoutDiscardable(m *MergeRequest) causal.State {
 	if rule == nil {
 		return m.State
 	}
-	remaining, freed := m.Policy.DiscardValues(m.State, rule.Cutoff, p.engine.segments.ArchivedUpTo())
+	remaining, freed := m.Policy.DiscardValues(m.State, rule.cutoffFor(m.Key.Bucket), p.engine.segments.ArchivedUpTo())
 	if freed == 0 {
 		return m.State
 	}
