@@ -49,10 +49,13 @@ type Bucket struct {
 	// objective (maximum restore time). They are informational: [Client.DescribeArchive] reports
 	// them next to the measured values. Zero means no objective.
 	RPO, RTO time.Duration
-	// MaxBytes is the size quota. Once Bytes reaches it, writes that add data fail with
+	// MaxBytes is the size quota. Once the bucket reaches it, writes that add data fail with
 	// [ErrBucketQuota]. Zero means no quota. [Client.CreateBucket] then also accepts an existing bucket
 	// that has one.
 	MaxBytes int64 `json:",omitempty"`
+	// MaxBytesCoversAll is true if IndexBytes and StreamBytes count toward MaxBytes, as well as Bytes. It
+	// is false for a quota that was set while a node ran release 0.5. It is set only in responses.
+	MaxBytesCoversAll bool `json:",omitempty"`
 	// Created and Altered are the times at which the bucket was created and last changed, by the
 	// cluster's clock.
 	Created, Altered time.Time
@@ -61,6 +64,12 @@ type Bucket struct {
 	// removed, and Items includes deleted items until they are purged. They are approximate while
 	// replicas differ, and are set only with [WithUsage].
 	Items, Bytes int64
+	// IndexBytes and StreamBytes are like Bytes for the index entries and for the stream logs of a
+	// DynamoDB table.
+	IndexBytes, StreamBytes int64 `json:",omitempty"`
+	// Quota describes MaxBytes or a [BucketLimit], whichever is closest to being reached. It is zero if
+	// neither applies, and is set only with [WithUsage].
+	Quota QuotaUse `json:",omitzero"`
 	// DeletedItems estimates the part of Items that is deleted. It is set only for DynamoDB tables.
 	DeletedItems int64 `json:",omitempty"`
 	// Counted is true if Items and Bytes are set. Older servers do not report them.
@@ -275,6 +284,8 @@ func bucketFromProto(b *pb.Bucket) Bucket {
 		Created: causal.HLC(b.GetCreatedHlc()).Time(), Altered: causal.HLC(b.GetAlteredHlc()).Time(),
 		DeletedItems: int64(b.GetDeletedItems()), MaxBytes: int64(b.GetMaxBytes()),
 		Items: int64(b.GetItems()), Bytes: int64(b.GetBytes()), Counted: b.Items != nil, Restoring: b.GetRestoring(),
+		IndexBytes: int64(b.GetIndexBytes()), StreamBytes: int64(b.GetStreamBytes()),
+		MaxBytesCoversAll: b.GetMaxBytesCoversAll(), Quota: quotaUseFromProto(b),
 		RestoreMissing: b.GetRestoreMissing(), Internal: b.GetInternal(),
 		Schema: string(b.GetSchema()), Indexes: indexesFromProto(b.GetIndexes()),
 	}

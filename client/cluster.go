@@ -221,6 +221,8 @@ type Ring struct {
 	ClusterID []byte
 	// BucketDefaults holds the cluster's defaults for new buckets.
 	BucketDefaults BucketDefaults `json:",omitzero"`
+	// BucketLimits lists the size limits that administrators have set, sorted by pattern.
+	BucketLimits []BucketLimit `json:",omitempty"`
 }
 
 // RingNode holds the information that clients need to route requests to a node.
@@ -374,6 +376,7 @@ func (c *Client) Ring(ctx context.Context, opts ...CallOption) (*Ring, error) {
 	return &Ring{
 		Number: reply.Number, Epoch: t.epoch, Time: time.UnixMilli(reply.ServerTimeMs), ClusterID: reply.ClusterId,
 		Buckets: mapSlice(reply.Buckets, bucketFromProto), BucketDefaults: bucketDefaultsFromProto(reply.BucketDefaults),
+		BucketLimits: mapSlice(reply.BucketLimits, bucketLimitFromProto),
 		Nodes: mapSlice(reply.Nodes, func(n *pb.NodeAddress) RingNode {
 			return RingNode{
 				ID: nodeIDFromBytes(n.Id), Name: n.Name, Zone: n.Zone, ClientAddr: n.ClientAddr,

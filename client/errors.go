@@ -92,7 +92,7 @@ var (
 	// because too many calls were waiting. The call had no effect.
 	ErrOverloaded = errors.New("overloaded")
 	// ErrBucketQuota indicates that the write would add data to a bucket that has reached
-	// [Bucket.MaxBytes]. The Client does not retry it. The call had no effect.
+	// [Bucket.MaxBytes] or a [BucketLimit]. The Client does not retry it. The call had no effect.
 	ErrBucketQuota = errors.New("bucket quota reached")
 	// ErrRateQuota indicates that the user has exceeded its [UserQuota], and that the call's deadline
 	// left no time to wait. The call had no effect.

@@ -448,6 +448,7 @@ func testAdminOnlyMethods(t *testing.T, g *secureNode) {
 		pb.Cluster_RestoreBucket_FullMethodName, pb.Cluster_StageChanges_FullMethodName, pb.Cluster_ApplyChanges_FullMethodName, pb.Cluster_AbortMove_FullMethodName,
 		pb.Cluster_SkipNodes_FullMethodName, pb.Cluster_Recover_FullMethodName, pb.Cluster_ChangeRights_FullMethodName, pb.Cluster_ListRights_FullMethodName,
 		pb.Cluster_ChangeKeys_FullMethodName, pb.Cluster_RestoreCluster_FullMethodName, pb.Cluster_SetBucketDefaults_FullMethodName,
+		pb.Cluster_SetBucketLimit_FullMethodName,
 	} {
 		for name, conn := range users {
 			if err := callWithEmptyRequest(t, conn, method); status.Code(err) != codes.PermissionDenied {

@@ -74,6 +74,11 @@ type Bucket struct {
 	RPO, RTO time.Duration
 	// MaxBytes is the size at which the bucket rejects writes that add data. Zero means no quota.
 	MaxBytes uint64
+	// MaxBytesCoversAll is true if indexes and streams count toward MaxBytes.
+	MaxBytesCoversAll bool
+	// ChargedTo is the name toward whose quota and limits the bucket counts: Name, or for a stream log
+	// the name of its table, which may have been dropped.
+	ChargedTo string
 	// CreatedAt is the bucket's creation time. No data in the bucket is older.
 	CreatedAt causal.HLC
 	// Restore is the restore in progress, or nil if the bucket is open to clients.
@@ -177,6 +182,7 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 	}
 	b.Indexes, _ = compileIndexes(w) // checkEntry has validated them
 	b.deriveTableFields()
+	b.MaxBytesCoversAll, b.ChargedTo = w.GetMaxBytesCoversAll(), b.chargedName()
 	return b
 }
 

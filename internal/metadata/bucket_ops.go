@@ -147,6 +147,9 @@ func (c *Catalog) prepareNewBucket(ctx context.Context, in *pb.Bucket, restored 
 	if err == nil {
 		err = c.checkAndEnableQuota(ctx, want.GetName(), want.GetMaxBytes())
 	}
+	if _, exists := c.meta.Snapshot().Bucket(want.GetName()); err == nil && !exists && want.GetMaxBytes() != 0 {
+		want.MaxBytesCoversAll, err = c.enableCoveringQuota(ctx, !restored || in.GetMaxBytesCoversAll())
+	}
 	if err == nil && want.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
 		err = c.meta.enableFeature(ctx, FeatureLinearizable)
 	}
@@ -230,8 +233,8 @@ func (c *Catalog) tryAlter(ctx context.Context, req *pb.AlterBucketRequest) (*Bu
 	}
 	next.Bucket.TtlMs = ttl.Milliseconds()
 	alterRecoveryObjectives(next.GetBucket(), req)
-	if req.MaxBytes != nil {
-		next.Bucket.MaxBytes = req.GetMaxBytes()
+	if err := c.alterQuota(ctx, next.GetBucket(), req); err != nil {
+		return nil, err
 	}
 	effective, _ := effectiveBucket(existing.GetBucket(), c.meta.Snapshot().Epoch)
 	if err := checkSettings(next.GetBucket(),

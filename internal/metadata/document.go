@@ -141,7 +141,7 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 	case 0:
 		if len(d.GetEpochs()) > 0 || len(d.GetBuckets()) > 0 || d.GetIncarnation() > 0 ||
 			len(d.GetHistory())+len(d.GetStaged())+len(d.GetDeparted())+len(d.GetLosses()) > 0 ||
-			d.GetSelfHealing() != nil {
+			d.GetSelfHealing() != nil || len(d.GetBucketLimits()) > 0 {
 			return malformedErrorf("the metadata contains cluster state (such as epochs or buckets) but no cluster id")
 		}
 	case clusterIDLen:
@@ -154,7 +154,8 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 	default:
 		return malformedErrorf("the cluster id is %d bytes long, expected %d", len(d.GetClusterId()), clusterIDLen)
 	}
-	if err := errors.Join(checkHistory(d), checkStagedChanges(d), checkDepartures(d), checkLosses(d), checkHealing(d)); err != nil {
+	if err := errors.Join(checkHistory(d), checkStagedChanges(d), checkDepartures(d), checkLosses(d),
+		checkHealing(d), checkLimits(d)); err != nil {
 		return err
 	}
 	if len(d.GetNodes()) > maxNodes {

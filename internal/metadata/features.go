@@ -93,6 +93,10 @@ const (
 	// FeatureFeedAbsences means that nodes can read the list of absent nodes in an archive report.
 	FeatureFeedAbsences = FeatureRetryMarks
 
+	// FeatureBucketLimits allows limits for patterns of bucket names, and size quotas that cover indexes
+	// and streams.
+	FeatureBucketLimits = FeatureRetryMarks
+
 	// CurrentFeatureLevel is the feature level of this release.
 	CurrentFeatureLevel = FeatureRetryMarks
 )

@@ -41,6 +41,7 @@ func Merge(a, b *Document) (*Document, error) {
 	mergeLosses(out.wire, a.wire, b.wire)
 	out.wire.Archiving = mergeArchiving(a.wire.GetArchiving(), b.wire.GetArchiving())
 	out.wire.BucketDefaults = changedLater(a.wire.GetBucketDefaults(), b.wire.GetBucketDefaults())
+	out.wire.BucketLimits = mergeMaps(a.wire.GetBucketLimits(), b.wire.GetBucketLimits(), compareLimits)
 	out.wire.SelfHealing = mergeHealing(a.wire.GetSelfHealing(), b.wire.GetSelfHealing(), out)
 	out.wire.AccessCopy = max(a.wire.GetAccessCopy(), b.wire.GetAccessCopy())
 	out.wire.Nodes = mergeMaps(a.wire.GetNodes(), b.wire.GetNodes(), compareNodes)

@@ -104,6 +104,10 @@ func (c *Catalog) BeginRestoreInto(
 	if err := c.checkAndEnableQuota(ctx, target.Name, settings.GetMaxBytes()); err != nil {
 		return nil, err
 	}
+	coversAll, err := c.enableCoveringQuota(ctx, settings.GetMaxBytesCoversAll())
+	if err != nil {
+		return nil, err
+	}
 	restored := proto.CloneOf(target.entry)
 	if err := errors.Join(c.restoreIndexes(restored, settings), c.checkAndEnableIndexes(ctx, settings)); err != nil {
 		return nil, err
@@ -121,6 +125,7 @@ func (c *Catalog) BeginRestoreInto(
 		e.Restore = proto.CloneOf(restore)
 		e.Restore.BegunHlc = uint64(at)
 		copyAlterableSettings(e.GetBucket(), settings)
+		e.Bucket.MaxBytesCoversAll = coversAll
 		e.Bucket.Indexes = withIndexesOf(e, restored).Bucket.Indexes
 		merged := withSchemaOf(e, restored)
 		e.Bucket, e.SchemaPromised, e.SchemaAccepted = merged.Bucket, merged.SchemaPromised, merged.SchemaAccepted
@@ -266,7 +271,7 @@ func SettingsChangedAfter(b *pb.Bucket, at causal.HLC) bool {
 func copyAlterableSettings(to, from *pb.Bucket) {
 	to.R, to.W, to.Durability = levelOrQuorum(from.GetR()), levelOrQuorum(from.GetW()), from.GetDurability()
 	to.TtlMs, to.RpoMs, to.RtoMs = from.GetTtlMs(), from.GetRpoMs(), from.GetRtoMs()
-	to.MaxBytes = from.GetMaxBytes()
+	to.MaxBytes, to.MaxBytesCoversAll = from.GetMaxBytes(), from.GetMaxBytesCoversAll()
 }
 
 // RestoreStartedAt returns the start time of the last restore into the bucket, or 0 if there was

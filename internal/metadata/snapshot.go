@@ -97,6 +97,7 @@ type Snapshot struct {
 	latestLoss            map[uint64]uint64  // by bucket ID
 	healingIntents        map[string]*pb.HealingIntent
 	expendable            map[uint64]*pb.ExpendableMark // by bucket ID
+	limits                map[string]*pb.BucketLimit    // by pattern, without the removed ones
 }
 
 // newSnapshot builds the snapshot of d. It reuses unchanged buckets from prev, which may be nil.
@@ -126,6 +127,7 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		Healing:              d.epoch != nil && isAutomatic(d.wire, d.epoch),
 		healingIntents:       d.wire.GetSelfHealing().GetIntents(),
 		expendable:           d.wire.GetSelfHealing().GetExpendable(),
+		limits:               activeLimits(d.wire),
 	}
 	copy(s.ClusterID[:], d.wire.GetClusterId())
 	s.RequiresTLS = bytes.HasSuffix(s.ClusterID[:], []byte(tlsRequiredClusterIDSuffix))

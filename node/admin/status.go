@@ -196,7 +196,7 @@ func (s *statusHandler) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingRe
 	}
 	resp := &pb.RingResponse{
 		Number: snap.Epoch.Number, ServerTimeMs: s.clock.WallTime().UnixMilli(), ClusterId: snap.ClusterID[:],
-		BucketDefaults: snap.BucketDefaults,
+		BucketDefaults: snap.BucketDefaults, BucketLimits: snap.BucketLimits(),
 	}
 	if req.KnownEpoch == nil || req.GetKnownEpoch() != snap.Epoch.Number {
 		resp.Epoch = ring.AppendEpoch(nil, snap.Epoch.ForClients())

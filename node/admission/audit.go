@@ -55,8 +55,9 @@ var auditTargetByMethod = map[string]func(req any) string{
 	pb.Cluster_Login_FullMethodName:      auditTargetFunc(wholeRequest[*pb.LoginRequest], (*pb.LoginRequest).GetUser),
 	pb.Cluster_CreateToken_FullMethodName: auditTargetFunc(wholeRequest[*pb.CreateTokenRequest],
 		formatCreatedToken),
-	pb.Cluster_RevokeToken_FullMethodName:  auditTargetFunc(wholeRequest[*pb.RevokeTokenRequest], formatRevokedToken),
-	pb.Cluster_SetUserQuota_FullMethodName: auditTargetFunc(wholeRequest[*pb.SetUserQuotaRequest], formatUserQuota),
+	pb.Cluster_RevokeToken_FullMethodName:    auditTargetFunc(wholeRequest[*pb.RevokeTokenRequest], formatRevokedToken),
+	pb.Cluster_SetUserQuota_FullMethodName:   auditTargetFunc(wholeRequest[*pb.SetUserQuotaRequest], formatUserQuota),
+	pb.Cluster_SetBucketLimit_FullMethodName: auditTargetFunc(wholeRequest[*pb.SetBucketLimitRequest], formatBucketLimit),
 	pb.Cluster_SetPassword_FullMethodName: auditTargetFunc(wholeRequest[*pb.SetPasswordRequest],
 		(*pb.SetPasswordRequest).GetUser),
 	pb.Cluster_Sign_FullMethodName: func(any) string { return "node certificate" },
@@ -290,4 +291,15 @@ func formatFaultTarget(req *pb.DisturbRequest) string {
 	default:
 		return "datacenter " + dc.GetName()
 	}
+}
+
+func formatBucketLimit(r *pb.SetBucketLimitRequest) string {
+	text := r.GetPattern()
+	if r.MaxBytes != nil {
+		text += fmt.Sprint(" max_bytes=", r.GetMaxBytes())
+	}
+	if r.TotalBytes != nil {
+		text += fmt.Sprint(" total_bytes=", r.GetTotalBytes())
+	}
+	return text
 }

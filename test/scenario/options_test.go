@@ -122,7 +122,7 @@ var adminMethodOptions = map[string]string{
 	"RevokeToken": "", "SetBucketDefaults": "", "DisturbDatacenter": "", "SetUserQuota": "", "ListUserQuotas": "",
 	"CheckArchive": "", "StartFullBackup": "", "SetSelfHealing": "", "DescribeSelfHealing": "", "SetExpendable": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
-	"StartUndo": "", "UndoItems": "", "Activity": "", "Top": "",
+	"StartUndo": "", "UndoItems": "", "Activity": "", "Top": "", "SetBucketLimit": "",
 }
 
 // optionSample is an option with the JSON that it must add to a request.

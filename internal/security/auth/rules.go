@@ -337,6 +337,7 @@ var rulesByMethod = map[string]rule{
 	pb.Cluster_RestoreCluster_FullMethodName:    clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_StageChanges_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_SetBucketDefaults_FullMethodName: clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_SetBucketLimit_FullMethodName:    clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ApplyChanges_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_AbortMove_FullMethodName:         clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_SkipNodes_FullMethodName:         clusterRule(pb.Right_RIGHT_ADMIN),

@@ -4478,8 +4478,10 @@ type RingResponse struct {
 	ClusterId []byte `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The defaults for new buckets, if they were ever set.
 	BucketDefaults *BucketDefaults `protobuf:"bytes,7,opt,name=bucket_defaults,json=bucketDefaults,proto3" json:"bucket_defaults,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The size limits that administrators have set, sorted by pattern.
+	BucketLimits  []*BucketLimit `protobuf:"bytes,8,rep,name=bucket_limits,json=bucketLimits,proto3" json:"bucket_limits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RingResponse) Reset() {
@@ -4557,6 +4559,13 @@ func (x *RingResponse) GetClusterId() []byte {
 func (x *RingResponse) GetBucketDefaults() *BucketDefaults {
 	if x != nil {
 		return x.BucketDefaults
+	}
+	return nil
+}
+
+func (x *RingResponse) GetBucketLimits() []*BucketLimit {
+	if x != nil {
+		return x.BucketLimits
 	}
 	return nil
 }
@@ -5154,9 +5163,20 @@ type Bucket struct {
 	// Output only. The replication group in which the bucket was created, if it was created with
 	// `datacenters`. Otherwise 0.
 	SharedGroup uint32 `protobuf:"varint,25,opt,name=shared_group,json=sharedGroup,proto3" json:"shared_group,omitempty"`
-	// The size quota: the value of `bytes` at which the bucket rejects writes that add data. Zero means
+	// The size quota: the size at which the bucket rejects writes that add data. Zero means
 	// no quota. It needs feature level 12.
-	MaxBytes      uint64 `protobuf:"varint,27,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxBytes uint64 `protobuf:"varint,27,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// Output only. True if `max_bytes` covers `index_bytes` and `stream_bytes` as well as `bytes`. That
+	// is so if it was set when all nodes supported feature level 13.
+	MaxBytesCoversAll bool `protobuf:"varint,28,opt,name=max_bytes_covers_all,json=maxBytesCoversAll,proto3" json:"max_bytes_covers_all,omitempty"`
+	// Output only. The uncompressed size of the index entries, for one replica. Set together with `items`.
+	IndexBytes uint64 `protobuf:"varint,29,opt,name=index_bytes,json=indexBytes,proto3" json:"index_bytes,omitempty"`
+	// Output only. The size of the stream logs of the DynamoDB tables that have or had this name, for one
+	// replica. Set together with `items`.
+	StreamBytes uint64 `protobuf:"varint,30,opt,name=stream_bytes,json=streamBytes,proto3" json:"stream_bytes,omitempty"`
+	// Output only. The quota or limit that is closest to being reached, if any applies. Set together
+	// with `items`.
+	Quota         *QuotaUse `protobuf:"bytes,31,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5380,6 +5400,290 @@ func (x *Bucket) GetMaxBytes() uint64 {
 	return 0
 }
 
+func (x *Bucket) GetMaxBytesCoversAll() bool {
+	if x != nil {
+		return x.MaxBytesCoversAll
+	}
+	return false
+}
+
+func (x *Bucket) GetIndexBytes() uint64 {
+	if x != nil {
+		return x.IndexBytes
+	}
+	return 0
+}
+
+func (x *Bucket) GetStreamBytes() uint64 {
+	if x != nil {
+		return x.StreamBytes
+	}
+	return 0
+}
+
+func (x *Bucket) GetQuota() *QuotaUse {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+// QuotaUse compares a size with a bucket's quota or with a `BucketLimit`.
+type QuotaUse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The size that counts toward `max_bytes`.
+	UsedBytes uint64 `protobuf:"varint,1,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	// The size at which writes that add data are rejected.
+	MaxBytes uint64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// The pattern of the limit, or empty for the bucket's own quota.
+	Pattern string `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	// True if the sizes are those of all buckets that match the pattern.
+	Total         bool `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuotaUse) Reset() {
+	*x = QuotaUse{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuotaUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuotaUse) ProtoMessage() {}
+
+func (x *QuotaUse) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuotaUse.ProtoReflect.Descriptor instead.
+func (*QuotaUse) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *QuotaUse) GetUsedBytes() uint64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *QuotaUse) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *QuotaUse) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
+func (x *QuotaUse) GetTotal() bool {
+	if x != nil {
+		return x.Total
+	}
+	return false
+}
+
+// BucketLimit limits the size of present and future buckets, including their indexes and streams.
+type BucketLimit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A bucket name, or a prefix followed by `*`.
+	Pattern string `protobuf:"bytes,1,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	// The limit for each matching bucket, or 0. Only the most specific pattern that has one applies.
+	MaxBytes uint64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// The limit for all matching buckets together, or 0.
+	TotalBytes uint64 `protobuf:"varint,3,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// When the limit last changed, as an HLC timestamp.
+	ChangedHlc    uint64 `protobuf:"fixed64,4,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketLimit) Reset() {
+	*x = BucketLimit{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketLimit) ProtoMessage() {}
+
+func (x *BucketLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketLimit.ProtoReflect.Descriptor instead.
+func (*BucketLimit) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *BucketLimit) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
+func (x *BucketLimit) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *BucketLimit) GetTotalBytes() uint64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *BucketLimit) GetChangedHlc() uint64 {
+	if x != nil {
+		return x.ChangedHlc
+	}
+	return 0
+}
+
+// The request message for `Cluster.SetBucketLimit`. An unset limit remains unchanged, and 0 removes it.
+type SetBucketLimitRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// See `BucketLimit.pattern`.
+	Pattern string `protobuf:"bytes,1,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	// See `BucketLimit.max_bytes`.
+	MaxBytes *uint64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	// See `BucketLimit.total_bytes`.
+	TotalBytes    *uint64 `protobuf:"varint,3,opt,name=total_bytes,json=totalBytes,proto3,oneof" json:"total_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBucketLimitRequest) Reset() {
+	*x = SetBucketLimitRequest{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBucketLimitRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBucketLimitRequest) ProtoMessage() {}
+
+func (x *SetBucketLimitRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBucketLimitRequest.ProtoReflect.Descriptor instead.
+func (*SetBucketLimitRequest) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *SetBucketLimitRequest) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
+func (x *SetBucketLimitRequest) GetMaxBytes() uint64 {
+	if x != nil && x.MaxBytes != nil {
+		return *x.MaxBytes
+	}
+	return 0
+}
+
+func (x *SetBucketLimitRequest) GetTotalBytes() uint64 {
+	if x != nil && x.TotalBytes != nil {
+		return *x.TotalBytes
+	}
+	return 0
+}
+
+// The response message for `Cluster.SetBucketLimit`.
+type SetBucketLimitResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The limits of the pattern after the change.
+	Limit         *BucketLimit `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBucketLimitResponse) Reset() {
+	*x = SetBucketLimitResponse{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBucketLimitResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBucketLimitResponse) ProtoMessage() {}
+
+func (x *SetBucketLimitResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBucketLimitResponse.ProtoReflect.Descriptor instead.
+func (*SetBucketLimitResponse) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *SetBucketLimitResponse) GetLimit() *BucketLimit {
+	if x != nil {
+		return x.Limit
+	}
+	return nil
+}
+
 // BucketDefaults holds the settings that a new bucket gets if its creator omits them. Unset fields
 // select the built-in defaults.
 type BucketDefaults struct {
@@ -5400,7 +5704,7 @@ type BucketDefaults struct {
 
 func (x *BucketDefaults) Reset() {
 	*x = BucketDefaults{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5412,7 +5716,7 @@ func (x *BucketDefaults) String() string {
 func (*BucketDefaults) ProtoMessage() {}
 
 func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5425,7 +5729,7 @@ func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketDefaults.ProtoReflect.Descriptor instead.
 func (*BucketDefaults) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *BucketDefaults) GetN() uint32 {
@@ -5474,7 +5778,7 @@ type SetBucketDefaultsRequest struct {
 
 func (x *SetBucketDefaultsRequest) Reset() {
 	*x = SetBucketDefaultsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5486,7 +5790,7 @@ func (x *SetBucketDefaultsRequest) String() string {
 func (*SetBucketDefaultsRequest) ProtoMessage() {}
 
 func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5499,7 +5803,7 @@ func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsRequest.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetBucketDefaultsRequest) GetDefaults() *BucketDefaults {
@@ -5518,7 +5822,7 @@ type SetBucketDefaultsResponse struct {
 
 func (x *SetBucketDefaultsResponse) Reset() {
 	*x = SetBucketDefaultsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5530,7 +5834,7 @@ func (x *SetBucketDefaultsResponse) String() string {
 func (*SetBucketDefaultsResponse) ProtoMessage() {}
 
 func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5543,7 +5847,7 @@ func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsResponse.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{64}
 }
 
 // The request message for `Cluster.CreateBucket`.
@@ -5557,7 +5861,7 @@ type CreateBucketRequest struct {
 
 func (x *CreateBucketRequest) Reset() {
 	*x = CreateBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5569,7 +5873,7 @@ func (x *CreateBucketRequest) String() string {
 func (*CreateBucketRequest) ProtoMessage() {}
 
 func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5582,7 +5886,7 @@ func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketRequest.ProtoReflect.Descriptor instead.
 func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CreateBucketRequest) GetBucket() *Bucket {
@@ -5605,7 +5909,7 @@ type CreateBucketResponse struct {
 
 func (x *CreateBucketResponse) Reset() {
 	*x = CreateBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5617,7 +5921,7 @@ func (x *CreateBucketResponse) String() string {
 func (*CreateBucketResponse) ProtoMessage() {}
 
 func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5630,7 +5934,7 @@ func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketResponse.ProtoReflect.Descriptor instead.
 func (*CreateBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CreateBucketResponse) GetBucket() *Bucket {
@@ -5677,7 +5981,7 @@ type AlterBucketRequest struct {
 
 func (x *AlterBucketRequest) Reset() {
 	*x = AlterBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[63]
+	mi := &file_starling_v1_cluster_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5689,7 +5993,7 @@ func (x *AlterBucketRequest) String() string {
 func (*AlterBucketRequest) ProtoMessage() {}
 
 func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[63]
+	mi := &file_starling_v1_cluster_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5702,7 +6006,7 @@ func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketRequest.ProtoReflect.Descriptor instead.
 func (*AlterBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{63}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AlterBucketRequest) GetName() string {
@@ -5786,7 +6090,7 @@ type AlterBucketResponse struct {
 
 func (x *AlterBucketResponse) Reset() {
 	*x = AlterBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[64]
+	mi := &file_starling_v1_cluster_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5798,7 +6102,7 @@ func (x *AlterBucketResponse) String() string {
 func (*AlterBucketResponse) ProtoMessage() {}
 
 func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[64]
+	mi := &file_starling_v1_cluster_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5811,7 +6115,7 @@ func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketResponse.ProtoReflect.Descriptor instead.
 func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{64}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AlterBucketResponse) GetBucket() *Bucket {
@@ -5836,7 +6140,7 @@ type ListBucketsRequest struct {
 
 func (x *ListBucketsRequest) Reset() {
 	*x = ListBucketsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[65]
+	mi := &file_starling_v1_cluster_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5848,7 +6152,7 @@ func (x *ListBucketsRequest) String() string {
 func (*ListBucketsRequest) ProtoMessage() {}
 
 func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[65]
+	mi := &file_starling_v1_cluster_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5861,7 +6165,7 @@ func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsRequest.ProtoReflect.Descriptor instead.
 func (*ListBucketsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{65}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListBucketsRequest) GetUsage() bool {
@@ -5889,7 +6193,7 @@ type ListBucketsResponse struct {
 
 func (x *ListBucketsResponse) Reset() {
 	*x = ListBucketsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[66]
+	mi := &file_starling_v1_cluster_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5901,7 +6205,7 @@ func (x *ListBucketsResponse) String() string {
 func (*ListBucketsResponse) ProtoMessage() {}
 
 func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[66]
+	mi := &file_starling_v1_cluster_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5914,7 +6218,7 @@ func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsResponse.ProtoReflect.Descriptor instead.
 func (*ListBucketsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{66}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListBucketsResponse) GetBuckets() []*Bucket {
@@ -5935,7 +6239,7 @@ type DropBucketRequest struct {
 
 func (x *DropBucketRequest) Reset() {
 	*x = DropBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[67]
+	mi := &file_starling_v1_cluster_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5947,7 +6251,7 @@ func (x *DropBucketRequest) String() string {
 func (*DropBucketRequest) ProtoMessage() {}
 
 func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[67]
+	mi := &file_starling_v1_cluster_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5960,7 +6264,7 @@ func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketRequest.ProtoReflect.Descriptor instead.
 func (*DropBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{67}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DropBucketRequest) GetName() string {
@@ -5979,7 +6283,7 @@ type DropBucketResponse struct {
 
 func (x *DropBucketResponse) Reset() {
 	*x = DropBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[68]
+	mi := &file_starling_v1_cluster_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5991,7 +6295,7 @@ func (x *DropBucketResponse) String() string {
 func (*DropBucketResponse) ProtoMessage() {}
 
 func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[68]
+	mi := &file_starling_v1_cluster_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6004,7 +6308,7 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{68}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{72}
 }
 
 var File_starling_v1_cluster_proto protoreflect.FileDescriptor
@@ -6383,7 +6687,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vRingRequest\x12$\n" +
 	"\vknown_epoch\x18\x01 \x01(\x04H\x00R\n" +
 	"knownEpoch\x88\x01\x01B\x0e\n" +
-	"\f_known_epoch\"\xa6\x02\n" +
+	"\f_known_epoch\"\xe5\x02\n" +
 	"\fRingResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\fR\x05epoch\x12.\n" +
@@ -6392,7 +6696,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0eserver_time_ms\x18\x05 \x01(\x03R\fserverTimeMs\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x06 \x01(\fR\tclusterId\x12D\n" +
-	"\x0fbucket_defaults\x18\a \x01(\v2\x1b.starling.v1.BucketDefaultsR\x0ebucketDefaults\"\xbd\x01\n" +
+	"\x0fbucket_defaults\x18\a \x01(\v2\x1b.starling.v1.BucketDefaultsR\x0ebucketDefaults\x12=\n" +
+	"\rbucket_limits\x18\b \x03(\v2\x18.starling.v1.BucketLimitR\fbucketLimits\"\xbd\x01\n" +
 	"\vNodeAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -6432,7 +6737,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xf1\b\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\x93\n" +
+	"\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\f\n" +
@@ -6465,7 +6771,12 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06schema\x18\x17 \x01(\fR\x06schema\x12,\n" +
 	"\x12schema_changed_hlc\x18\x18 \x01(\x06R\x10schemaChangedHlc\x12!\n" +
 	"\fshared_group\x18\x19 \x01(\rR\vsharedGroup\x12\x1b\n" +
-	"\tmax_bytes\x18\x1b \x01(\x04R\bmaxBytes\x1a>\n" +
+	"\tmax_bytes\x18\x1b \x01(\x04R\bmaxBytes\x12/\n" +
+	"\x14max_bytes_covers_all\x18\x1c \x01(\bR\x11maxBytesCoversAll\x12\x1f\n" +
+	"\vindex_bytes\x18\x1d \x01(\x04R\n" +
+	"indexBytes\x12!\n" +
+	"\fstream_bytes\x18\x1e \x01(\x04R\vstreamBytes\x12+\n" +
+	"\x05quota\x18\x1f \x01(\v2\x15.starling.v1.QuotaUseR\x05quota\x1a>\n" +
 	"\x10DatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aB\n" +
@@ -6473,7 +6784,30 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\b\n" +
 	"\x06_itemsB\b\n" +
-	"\x06_bytes\"\x9f\x02\n" +
+	"\x06_bytes\"v\n" +
+	"\bQuotaUse\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x01 \x01(\x04R\tusedBytes\x12\x1b\n" +
+	"\tmax_bytes\x18\x02 \x01(\x04R\bmaxBytes\x12\x18\n" +
+	"\apattern\x18\x03 \x01(\tR\apattern\x12\x14\n" +
+	"\x05total\x18\x04 \x01(\bR\x05total\"\x86\x01\n" +
+	"\vBucketLimit\x12\x18\n" +
+	"\apattern\x18\x01 \x01(\tR\apattern\x12\x1b\n" +
+	"\tmax_bytes\x18\x02 \x01(\x04R\bmaxBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\x03 \x01(\x04R\n" +
+	"totalBytes\x12\x1f\n" +
+	"\vchanged_hlc\x18\x04 \x01(\x06R\n" +
+	"changedHlc\"\x97\x01\n" +
+	"\x15SetBucketLimitRequest\x12\x18\n" +
+	"\apattern\x18\x01 \x01(\tR\apattern\x12 \n" +
+	"\tmax_bytes\x18\x02 \x01(\x04H\x00R\bmaxBytes\x88\x01\x01\x12$\n" +
+	"\vtotal_bytes\x18\x03 \x01(\x04H\x01R\n" +
+	"totalBytes\x88\x01\x01B\f\n" +
+	"\n" +
+	"_max_bytesB\x0e\n" +
+	"\f_total_bytes\"H\n" +
+	"\x16SetBucketLimitResponse\x12.\n" +
+	"\x05limit\x18\x01 \x01(\v2\x18.starling.v1.BucketLimitR\x05limit\"\x9f\x02\n" +
 	"\x0eBucketDefaults\x12\f\n" +
 	"\x01n\x18\x01 \x01(\rR\x01n\x12N\n" +
 	"\vdatacenters\x18\x02 \x03(\v2,.starling.v1.BucketDefaults.DatacentersEntryR\vdatacenters\x12&\n" +
@@ -6536,7 +6870,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSEVERITY_GREEN\x10\x01\x12\x13\n" +
 	"\x0fSEVERITY_YELLOW\x10\x02\x12\x10\n" +
-	"\fSEVERITY_RED\x10\x032\x8d\x1c\n" +
+	"\fSEVERITY_RED\x10\x032\xe8\x1c\n" +
 	"\aCluster\x12A\n" +
 	"\x06Status\x12\x1a.starling.v1.StatusRequest\x1a\x1b.starling.v1.StatusResponse\x12;\n" +
 	"\x04Ring\x12\x18.starling.v1.RingRequest\x1a\x19.starling.v1.RingResponse\x12A\n" +
@@ -6544,7 +6878,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05Hints\x12\x19.starling.v1.HintsRequest\x1a\x1a.starling.v1.HintsResponse\x12S\n" +
 	"\fCreateBucket\x12 .starling.v1.CreateBucketRequest\x1a!.starling.v1.CreateBucketResponse\x12P\n" +
 	"\vAlterBucket\x12\x1f.starling.v1.AlterBucketRequest\x1a .starling.v1.AlterBucketResponse\x12b\n" +
-	"\x11SetBucketDefaults\x12%.starling.v1.SetBucketDefaultsRequest\x1a&.starling.v1.SetBucketDefaultsResponse\x12P\n" +
+	"\x11SetBucketDefaults\x12%.starling.v1.SetBucketDefaultsRequest\x1a&.starling.v1.SetBucketDefaultsResponse\x12Y\n" +
+	"\x0eSetBucketLimit\x12\".starling.v1.SetBucketLimitRequest\x1a#.starling.v1.SetBucketLimitResponse\x12P\n" +
 	"\vListBuckets\x12\x1f.starling.v1.ListBucketsRequest\x1a .starling.v1.ListBucketsResponse\x12M\n" +
 	"\n" +
 	"DropBucket\x12\x1e.starling.v1.DropBucketRequest\x1a\x1f.starling.v1.DropBucketResponse\x12D\n" +
@@ -6603,7 +6938,7 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
 var file_starling_v1_cluster_proto_goTypes = []any{
 	(TaskState)(0),                    // 0: starling.v1.TaskState
 	(Liveness)(0),                     // 1: starling.v1.Liveness
@@ -6667,95 +7002,99 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*HintsResponse)(nil),             // 59: starling.v1.HintsResponse
 	(*HintStatus)(nil),                // 60: starling.v1.HintStatus
 	(*Bucket)(nil),                    // 61: starling.v1.Bucket
-	(*BucketDefaults)(nil),            // 62: starling.v1.BucketDefaults
-	(*SetBucketDefaultsRequest)(nil),  // 63: starling.v1.SetBucketDefaultsRequest
-	(*SetBucketDefaultsResponse)(nil), // 64: starling.v1.SetBucketDefaultsResponse
-	(*CreateBucketRequest)(nil),       // 65: starling.v1.CreateBucketRequest
-	(*CreateBucketResponse)(nil),      // 66: starling.v1.CreateBucketResponse
-	(*AlterBucketRequest)(nil),        // 67: starling.v1.AlterBucketRequest
-	(*AlterBucketResponse)(nil),       // 68: starling.v1.AlterBucketResponse
-	(*ListBucketsRequest)(nil),        // 69: starling.v1.ListBucketsRequest
-	(*ListBucketsResponse)(nil),       // 70: starling.v1.ListBucketsResponse
-	(*DropBucketRequest)(nil),         // 71: starling.v1.DropBucketRequest
-	(*DropBucketResponse)(nil),        // 72: starling.v1.DropBucketResponse
-	nil,                               // 73: starling.v1.Bucket.DatacentersEntry
-	nil,                               // 74: starling.v1.Bucket.NextDatacentersEntry
-	nil,                               // 75: starling.v1.BucketDefaults.DatacentersEntry
-	(*Drill)(nil),                     // 76: starling.v1.Drill
-	(*CrossedLoss)(nil),               // 77: starling.v1.CrossedLoss
-	(*ItemAddress)(nil),               // 78: starling.v1.ItemAddress
-	(*SelfHealingStatus)(nil),         // 79: starling.v1.SelfHealingStatus
-	(*Consistency)(nil),               // 80: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 81: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 82: starling.v1.Durability
-	(*Index)(nil),                     // 83: starling.v1.Index
-	(*TimeToLive)(nil),                // 84: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 85: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 86: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 87: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 88: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 89: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 90: starling.v1.RecoverRequest
-	(*SetSelfHealingRequest)(nil),     // 91: starling.v1.SetSelfHealingRequest
-	(*StartUndoRequest)(nil),          // 92: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 93: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 94: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 95: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 96: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 97: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 98: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 99: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 100: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 101: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 102: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 103: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 104: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 105: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 106: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 107: starling.v1.GetActivityRequest
-	(*TopRequest)(nil),                // 108: starling.v1.TopRequest
-	(*SetUserQuotaRequest)(nil),       // 109: starling.v1.SetUserQuotaRequest
-	(*ListUserQuotasRequest)(nil),     // 110: starling.v1.ListUserQuotasRequest
-	(*StageChangesResponse)(nil),      // 111: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 112: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 113: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 114: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 115: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 116: starling.v1.RecoverResponse
-	(*SetSelfHealingResponse)(nil),    // 117: starling.v1.SetSelfHealingResponse
-	(*ListUndoItemsResponse)(nil),     // 118: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 119: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 120: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 121: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 122: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 123: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 124: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 125: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 126: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 127: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 128: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 129: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 130: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 131: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 132: starling.v1.GetActivityResponse
-	(*TopResponse)(nil),               // 133: starling.v1.TopResponse
-	(*SetUserQuotaResponse)(nil),      // 134: starling.v1.SetUserQuotaResponse
-	(*ListUserQuotasResponse)(nil),    // 135: starling.v1.ListUserQuotasResponse
+	(*QuotaUse)(nil),                  // 62: starling.v1.QuotaUse
+	(*BucketLimit)(nil),               // 63: starling.v1.BucketLimit
+	(*SetBucketLimitRequest)(nil),     // 64: starling.v1.SetBucketLimitRequest
+	(*SetBucketLimitResponse)(nil),    // 65: starling.v1.SetBucketLimitResponse
+	(*BucketDefaults)(nil),            // 66: starling.v1.BucketDefaults
+	(*SetBucketDefaultsRequest)(nil),  // 67: starling.v1.SetBucketDefaultsRequest
+	(*SetBucketDefaultsResponse)(nil), // 68: starling.v1.SetBucketDefaultsResponse
+	(*CreateBucketRequest)(nil),       // 69: starling.v1.CreateBucketRequest
+	(*CreateBucketResponse)(nil),      // 70: starling.v1.CreateBucketResponse
+	(*AlterBucketRequest)(nil),        // 71: starling.v1.AlterBucketRequest
+	(*AlterBucketResponse)(nil),       // 72: starling.v1.AlterBucketResponse
+	(*ListBucketsRequest)(nil),        // 73: starling.v1.ListBucketsRequest
+	(*ListBucketsResponse)(nil),       // 74: starling.v1.ListBucketsResponse
+	(*DropBucketRequest)(nil),         // 75: starling.v1.DropBucketRequest
+	(*DropBucketResponse)(nil),        // 76: starling.v1.DropBucketResponse
+	nil,                               // 77: starling.v1.Bucket.DatacentersEntry
+	nil,                               // 78: starling.v1.Bucket.NextDatacentersEntry
+	nil,                               // 79: starling.v1.BucketDefaults.DatacentersEntry
+	(*Drill)(nil),                     // 80: starling.v1.Drill
+	(*CrossedLoss)(nil),               // 81: starling.v1.CrossedLoss
+	(*ItemAddress)(nil),               // 82: starling.v1.ItemAddress
+	(*SelfHealingStatus)(nil),         // 83: starling.v1.SelfHealingStatus
+	(*Consistency)(nil),               // 84: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 85: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 86: starling.v1.Durability
+	(*Index)(nil),                     // 87: starling.v1.Index
+	(*TimeToLive)(nil),                // 88: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 89: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 90: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 91: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 92: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 93: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 94: starling.v1.RecoverRequest
+	(*SetSelfHealingRequest)(nil),     // 95: starling.v1.SetSelfHealingRequest
+	(*StartUndoRequest)(nil),          // 96: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 97: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 98: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 99: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 100: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 101: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 102: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 103: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 104: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 105: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 106: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 107: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 108: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 109: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 110: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 111: starling.v1.GetActivityRequest
+	(*TopRequest)(nil),                // 112: starling.v1.TopRequest
+	(*SetUserQuotaRequest)(nil),       // 113: starling.v1.SetUserQuotaRequest
+	(*ListUserQuotasRequest)(nil),     // 114: starling.v1.ListUserQuotasRequest
+	(*StageChangesResponse)(nil),      // 115: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 116: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 117: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 118: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 119: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 120: starling.v1.RecoverResponse
+	(*SetSelfHealingResponse)(nil),    // 121: starling.v1.SetSelfHealingResponse
+	(*ListUndoItemsResponse)(nil),     // 122: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 123: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 124: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 125: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 126: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 127: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 128: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 129: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 130: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 131: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 132: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 133: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 134: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 135: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 136: starling.v1.GetActivityResponse
+	(*TopResponse)(nil),               // 137: starling.v1.TopResponse
+	(*SetUserQuotaResponse)(nil),      // 138: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasResponse)(nil),    // 139: starling.v1.ListUserQuotasResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
 	14,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
 	13,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	76,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	80,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
 	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
 	61,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
-	77,  // 8: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
+	81,  // 8: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
 	17,  // 9: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
 	29,  // 10: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
 	29,  // 11: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
-	77,  // 12: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
+	81,  // 12: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
 	29,  // 13: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
 	29,  // 14: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
 	29,  // 15: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
@@ -6764,12 +7103,12 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	31,  // 18: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
 	32,  // 19: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
 	31,  // 20: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	78,  // 21: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	82,  // 21: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
 	39,  // 22: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
 	51,  // 23: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
 	38,  // 24: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
 	37,  // 25: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
-	79,  // 26: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
+	83,  // 26: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
 	1,   // 27: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
 	47,  // 28: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
 	41,  // 29: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
@@ -6789,125 +7128,130 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	3,   // 43: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
 	54,  // 44: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
 	61,  // 45: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	62,  // 46: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	1,   // 47: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	57,  // 48: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 49: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	60,  // 50: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	80,  // 51: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	80,  // 52: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	81,  // 53: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	82,  // 54: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	73,  // 55: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	74,  // 56: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	83,  // 57: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	75,  // 58: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	80,  // 59: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	80,  // 60: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	62,  // 61: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	61,  // 62: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	61,  // 63: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	80,  // 64: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	80,  // 65: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	82,  // 66: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	84,  // 67: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	61,  // 68: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	61,  // 69: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 70: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	52,  // 71: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	55,  // 72: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	58,  // 73: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	65,  // 74: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	67,  // 75: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	63,  // 76: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	69,  // 77: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	71,  // 78: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 79: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 80: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 81: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 82: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 83: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	85,  // 84: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	86,  // 85: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	87,  // 86: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	88,  // 87: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	89,  // 88: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	90,  // 89: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	91,  // 90: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
-	4,   // 91: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 92: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 93: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 94: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 95: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	92,  // 96: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	93,  // 97: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	94,  // 98: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	95,  // 99: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	96,  // 100: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	97,  // 101: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	98,  // 102: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	99,  // 103: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	100, // 104: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	101, // 105: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	102, // 106: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	103, // 107: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	104, // 108: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	105, // 109: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	106, // 110: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	107, // 111: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	108, // 112: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
-	109, // 113: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
-	110, // 114: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
-	36,  // 115: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	53,  // 116: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	56,  // 117: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	59,  // 118: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	66,  // 119: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	68,  // 120: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	64,  // 121: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	70,  // 122: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	72,  // 123: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 124: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 125: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 126: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 127: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 128: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	111, // 129: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	112, // 130: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	113, // 131: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	114, // 132: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	115, // 133: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	116, // 134: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	117, // 135: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
-	5,   // 136: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 137: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 138: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 139: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 140: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 141: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	118, // 142: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	119, // 143: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	120, // 144: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	121, // 145: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	122, // 146: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	123, // 147: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	124, // 148: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	125, // 149: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	126, // 150: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	127, // 151: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	128, // 152: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	129, // 153: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	130, // 154: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	131, // 155: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	132, // 156: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	133, // 157: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
-	134, // 158: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
-	135, // 159: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
-	115, // [115:160] is the sub-list for method output_type
-	70,  // [70:115] is the sub-list for method input_type
-	70,  // [70:70] is the sub-list for extension type_name
-	70,  // [70:70] is the sub-list for extension extendee
-	0,   // [0:70] is the sub-list for field type_name
+	66,  // 46: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	63,  // 47: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
+	1,   // 48: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	57,  // 49: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 50: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	60,  // 51: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	84,  // 52: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	84,  // 53: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	85,  // 54: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	86,  // 55: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	77,  // 56: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	78,  // 57: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	87,  // 58: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	62,  // 59: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
+	63,  // 60: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
+	79,  // 61: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	84,  // 62: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	84,  // 63: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	66,  // 64: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	61,  // 65: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	61,  // 66: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	84,  // 67: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	84,  // 68: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	86,  // 69: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	88,  // 70: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	61,  // 71: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	61,  // 72: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 73: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	52,  // 74: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	55,  // 75: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	58,  // 76: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	69,  // 77: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	71,  // 78: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	67,  // 79: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	64,  // 80: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
+	73,  // 81: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	75,  // 82: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 83: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 84: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 85: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 86: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 87: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	89,  // 88: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	90,  // 89: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	91,  // 90: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	92,  // 91: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	93,  // 92: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	94,  // 93: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	95,  // 94: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
+	4,   // 95: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 96: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 97: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 98: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 99: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	96,  // 100: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	97,  // 101: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	98,  // 102: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	99,  // 103: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	100, // 104: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	101, // 105: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	102, // 106: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	103, // 107: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	104, // 108: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	105, // 109: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	106, // 110: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	107, // 111: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	108, // 112: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	109, // 113: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	110, // 114: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	111, // 115: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	112, // 116: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	113, // 117: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	114, // 118: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	36,  // 119: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	53,  // 120: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	56,  // 121: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	59,  // 122: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	70,  // 123: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	72,  // 124: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	68,  // 125: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	65,  // 126: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
+	74,  // 127: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	76,  // 128: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 129: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 130: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 131: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 132: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 133: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	115, // 134: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	116, // 135: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	117, // 136: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	118, // 137: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	119, // 138: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	120, // 139: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	121, // 140: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
+	5,   // 141: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 142: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 143: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 144: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 145: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 146: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	122, // 147: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	123, // 148: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	124, // 149: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	125, // 150: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	126, // 151: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	127, // 152: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	128, // 153: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	129, // 154: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	130, // 155: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	131, // 156: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	132, // 157: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	133, // 158: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	134, // 159: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	135, // 160: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	136, // 161: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	137, // 162: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	138, // 163: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	139, // 164: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	119, // [119:165] is the sub-list for method output_type
+	73,  // [73:119] is the sub-list for method input_type
+	73,  // [73:73] is the sub-list for extension type_name
+	73,  // [73:73] is the sub-list for extension extendee
+	0,   // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -6931,14 +7275,15 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_cluster_proto_msgTypes[43].OneofWrappers = []any{}
 	file_starling_v1_cluster_proto_msgTypes[48].OneofWrappers = []any{}
 	file_starling_v1_cluster_proto_msgTypes[57].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[63].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[60].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[67].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   72,
+			NumMessages:   76,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

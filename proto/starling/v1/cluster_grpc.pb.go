@@ -28,6 +28,7 @@ const (
 	Cluster_CreateBucket_FullMethodName      = "/starling.v1.Cluster/CreateBucket"
 	Cluster_AlterBucket_FullMethodName       = "/starling.v1.Cluster/AlterBucket"
 	Cluster_SetBucketDefaults_FullMethodName = "/starling.v1.Cluster/SetBucketDefaults"
+	Cluster_SetBucketLimit_FullMethodName    = "/starling.v1.Cluster/SetBucketLimit"
 	Cluster_ListBuckets_FullMethodName       = "/starling.v1.Cluster/ListBuckets"
 	Cluster_DropBucket_FullMethodName        = "/starling.v1.Cluster/DropBucket"
 	Cluster_Compare_FullMethodName           = "/starling.v1.Cluster/Compare"
@@ -91,6 +92,9 @@ type ClusterClient interface {
 	// SetBucketDefaults replaces the settings that new buckets get if their creators omit them. `Ring`
 	// reports the current ones. It needs feature level 11.
 	SetBucketDefaults(ctx context.Context, in *SetBucketDefaultsRequest, opts ...grpc.CallOption) (*SetBucketDefaultsResponse, error)
+	// SetBucketLimit sets or removes the size limits for a pattern of bucket names. `Ring` returns the
+	// limits. It needs feature level 13.
+	SetBucketLimit(ctx context.Context, in *SetBucketLimitRequest, opts ...grpc.CallOption) (*SetBucketLimitResponse, error)
 	// ListBuckets lists the buckets and their settings.
 	ListBuckets(ctx context.Context, in *ListBucketsRequest, opts ...grpc.CallOption) (*ListBucketsResponse, error)
 	// DropBucket removes a bucket. Its data is deleted in the background. The bucket "default" cannot
@@ -274,6 +278,16 @@ func (c *clusterClient) SetBucketDefaults(ctx context.Context, in *SetBucketDefa
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetBucketDefaultsResponse)
 	err := c.cc.Invoke(ctx, Cluster_SetBucketDefaults_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) SetBucketLimit(ctx context.Context, in *SetBucketLimitRequest, opts ...grpc.CallOption) (*SetBucketLimitResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetBucketLimitResponse)
+	err := c.cc.Invoke(ctx, Cluster_SetBucketLimit_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -683,6 +697,9 @@ type ClusterServer interface {
 	// SetBucketDefaults replaces the settings that new buckets get if their creators omit them. `Ring`
 	// reports the current ones. It needs feature level 11.
 	SetBucketDefaults(context.Context, *SetBucketDefaultsRequest) (*SetBucketDefaultsResponse, error)
+	// SetBucketLimit sets or removes the size limits for a pattern of bucket names. `Ring` returns the
+	// limits. It needs feature level 13.
+	SetBucketLimit(context.Context, *SetBucketLimitRequest) (*SetBucketLimitResponse, error)
 	// ListBuckets lists the buckets and their settings.
 	ListBuckets(context.Context, *ListBucketsRequest) (*ListBucketsResponse, error)
 	// DropBucket removes a bucket. Its data is deleted in the background. The bucket "default" cannot
@@ -822,6 +839,9 @@ func (UnimplementedClusterServer) AlterBucket(context.Context, *AlterBucketReque
 }
 func (UnimplementedClusterServer) SetBucketDefaults(context.Context, *SetBucketDefaultsRequest) (*SetBucketDefaultsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetBucketDefaults not implemented")
+}
+func (UnimplementedClusterServer) SetBucketLimit(context.Context, *SetBucketLimitRequest) (*SetBucketLimitResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetBucketLimit not implemented")
 }
 func (UnimplementedClusterServer) ListBuckets(context.Context, *ListBucketsRequest) (*ListBucketsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListBuckets not implemented")
@@ -1080,6 +1100,24 @@ func _Cluster_SetBucketDefaults_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServer).SetBucketDefaults(ctx, req.(*SetBucketDefaultsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_SetBucketLimit_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetBucketLimitRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).SetBucketLimit(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_SetBucketLimit_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).SetBucketLimit(ctx, req.(*SetBucketLimitRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1802,6 +1840,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetBucketDefaults",
 			Handler:    _Cluster_SetBucketDefaults_Handler,
+		},
+		{
+			MethodName: "SetBucketLimit",
+			Handler:    _Cluster_SetBucketLimit_Handler,
 		},
 		{
 			MethodName: "ListBuckets",

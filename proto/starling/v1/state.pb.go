@@ -124,7 +124,10 @@ type ClusterDocument struct {
 	// outlives the record in `losses`, until the bucket is dropped. In a merge, the later time wins.
 	LatestLoss map[uint64]uint64 `protobuf:"bytes,23,rep,name=latest_loss,json=latestLoss,proto3" json:"latest_loss,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
 	// The settings and intents of self-healing. Unset if it was never configured.
-	SelfHealing   *SelfHealing `protobuf:"bytes,24,opt,name=self_healing,json=selfHealing,proto3" json:"self_healing,omitempty"`
+	SelfHealing *SelfHealing `protobuf:"bytes,24,opt,name=self_healing,json=selfHealing,proto3" json:"self_healing,omitempty"`
+	// The size limits, keyed by pattern. In a merge, the later `changed_hlc` wins, so a removed limit
+	// keeps its entry.
+	BucketLimits  map[string]*BucketLimit `protobuf:"bytes,25,rep,name=bucket_limits,json=bucketLimits,proto3" json:"bucket_limits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -281,6 +284,13 @@ func (x *ClusterDocument) GetLatestLoss() map[uint64]uint64 {
 func (x *ClusterDocument) GetSelfHealing() *SelfHealing {
 	if x != nil {
 		return x.SelfHealing
+	}
+	return nil
+}
+
+func (x *ClusterDocument) GetBucketLimits() map[string]*BucketLimit {
+	if x != nil {
+		return x.BucketLimits
 	}
 	return nil
 }
@@ -1579,7 +1589,7 @@ var File_starling_v1_state_proto protoreflect.FileDescriptor
 
 const file_starling_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/ring.proto\"\xd2\f\n" +
+	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/ring.proto\"\x82\x0e\n" +
 	"\x0fClusterDocument\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1602,7 +1612,8 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\x06losses\x18\x16 \x03(\v2(.starling.v1.ClusterDocument.LossesEntryR\x06losses\x12M\n" +
 	"\vlatest_loss\x18\x17 \x03(\v2,.starling.v1.ClusterDocument.LatestLossEntryR\n" +
 	"latestLoss\x12;\n" +
-	"\fself_healing\x18\x18 \x01(\v2\x18.starling.v1.SelfHealingR\vselfHealing\x1a9\n" +
+	"\fself_healing\x18\x18 \x01(\v2\x18.starling.v1.SelfHealingR\vselfHealing\x12S\n" +
+	"\rbucket_limits\x18\x19 \x03(\v2..starling.v1.ClusterDocument.BucketLimitsEntryR\fbucketLimits\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aT\n" +
@@ -1627,7 +1638,10 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x19.starling.v1.AcceptedLossR\x05value:\x028\x01\x1a=\n" +
 	"\x0fLatestLossEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xe4\x03\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\x1aY\n" +
+	"\x11BucketLimitsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.starling.v1.BucketLimitR\x05value:\x028\x01\"\xe4\x03\n" +
 	"\vSelfHealing\x12<\n" +
 	"\bsettings\x18\x01 \x01(\v2 .starling.v1.SelfHealingSettingsR\bsettings\x127\n" +
 	"\n" +
@@ -1789,7 +1803,7 @@ func file_starling_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_starling_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_starling_v1_state_proto_goTypes = []any{
 	(EpochChange_Kind)(0),       // 0: starling.v1.EpochChange.Kind
 	(*ClusterDocument)(nil),     // 1: starling.v1.ClusterDocument
@@ -1815,13 +1829,15 @@ var file_starling_v1_state_proto_goTypes = []any{
 	nil,                         // 21: starling.v1.ClusterDocument.DepartedEntry
 	nil,                         // 22: starling.v1.ClusterDocument.LossesEntry
 	nil,                         // 23: starling.v1.ClusterDocument.LatestLossEntry
-	nil,                         // 24: starling.v1.SelfHealing.IntentsEntry
-	nil,                         // 25: starling.v1.SelfHealing.ExpendableEntry
-	(*BucketDefaults)(nil),      // 26: starling.v1.BucketDefaults
-	(*RingChange)(nil),          // 27: starling.v1.RingChange
-	(*ResizedBucket)(nil),       // 28: starling.v1.ResizedBucket
-	(*Bucket)(nil),              // 29: starling.v1.Bucket
-	(*AcceptedLoss)(nil),        // 30: starling.v1.AcceptedLoss
+	nil,                         // 24: starling.v1.ClusterDocument.BucketLimitsEntry
+	nil,                         // 25: starling.v1.SelfHealing.IntentsEntry
+	nil,                         // 26: starling.v1.SelfHealing.ExpendableEntry
+	(*BucketDefaults)(nil),      // 27: starling.v1.BucketDefaults
+	(*RingChange)(nil),          // 28: starling.v1.RingChange
+	(*ResizedBucket)(nil),       // 29: starling.v1.ResizedBucket
+	(*Bucket)(nil),              // 30: starling.v1.Bucket
+	(*AcceptedLoss)(nil),        // 31: starling.v1.AcceptedLoss
+	(*BucketLimit)(nil),         // 32: starling.v1.BucketLimit
 }
 var file_starling_v1_state_proto_depIdxs = []int32{
 	16, // 0: starling.v1.ClusterDocument.epochs:type_name -> starling.v1.ClusterDocument.EpochsEntry
@@ -1831,33 +1847,35 @@ var file_starling_v1_state_proto_depIdxs = []int32{
 	20, // 4: starling.v1.ClusterDocument.staged:type_name -> starling.v1.ClusterDocument.StagedEntry
 	21, // 5: starling.v1.ClusterDocument.departed:type_name -> starling.v1.ClusterDocument.DepartedEntry
 	7,  // 6: starling.v1.ClusterDocument.archiving:type_name -> starling.v1.Archiving
-	26, // 7: starling.v1.ClusterDocument.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	27, // 7: starling.v1.ClusterDocument.bucket_defaults:type_name -> starling.v1.BucketDefaults
 	22, // 8: starling.v1.ClusterDocument.losses:type_name -> starling.v1.ClusterDocument.LossesEntry
 	23, // 9: starling.v1.ClusterDocument.latest_loss:type_name -> starling.v1.ClusterDocument.LatestLossEntry
 	2,  // 10: starling.v1.ClusterDocument.self_healing:type_name -> starling.v1.SelfHealing
-	4,  // 11: starling.v1.SelfHealing.settings:type_name -> starling.v1.SelfHealingSettings
-	5,  // 12: starling.v1.SelfHealing.suspension:type_name -> starling.v1.Suspension
-	24, // 13: starling.v1.SelfHealing.intents:type_name -> starling.v1.SelfHealing.IntentsEntry
-	25, // 14: starling.v1.SelfHealing.expendable:type_name -> starling.v1.SelfHealing.ExpendableEntry
-	27, // 15: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
-	0,  // 16: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
-	28, // 17: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
-	29, // 18: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
-	12, // 19: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
-	13, // 20: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
-	11, // 21: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
-	13, // 22: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
-	10, // 23: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
-	8,  // 24: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
-	9,  // 25: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
-	30, // 26: starling.v1.ClusterDocument.LossesEntry.value:type_name -> starling.v1.AcceptedLoss
-	6,  // 27: starling.v1.SelfHealing.IntentsEntry.value:type_name -> starling.v1.HealingIntent
-	3,  // 28: starling.v1.SelfHealing.ExpendableEntry.value:type_name -> starling.v1.ExpendableMark
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	24, // 11: starling.v1.ClusterDocument.bucket_limits:type_name -> starling.v1.ClusterDocument.BucketLimitsEntry
+	4,  // 12: starling.v1.SelfHealing.settings:type_name -> starling.v1.SelfHealingSettings
+	5,  // 13: starling.v1.SelfHealing.suspension:type_name -> starling.v1.Suspension
+	25, // 14: starling.v1.SelfHealing.intents:type_name -> starling.v1.SelfHealing.IntentsEntry
+	26, // 15: starling.v1.SelfHealing.expendable:type_name -> starling.v1.SelfHealing.ExpendableEntry
+	28, // 16: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
+	0,  // 17: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
+	29, // 18: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
+	30, // 19: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
+	12, // 20: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
+	13, // 21: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
+	11, // 22: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
+	13, // 23: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
+	10, // 24: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
+	8,  // 25: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
+	9,  // 26: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
+	31, // 27: starling.v1.ClusterDocument.LossesEntry.value:type_name -> starling.v1.AcceptedLoss
+	32, // 28: starling.v1.ClusterDocument.BucketLimitsEntry.value:type_name -> starling.v1.BucketLimit
+	6,  // 29: starling.v1.SelfHealing.IntentsEntry.value:type_name -> starling.v1.HealingIntent
+	3,  // 30: starling.v1.SelfHealing.ExpendableEntry.value:type_name -> starling.v1.ExpendableMark
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_state_proto_init() }
@@ -1873,7 +1891,7 @@ func file_starling_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_state_proto_rawDesc), len(file_starling_v1_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

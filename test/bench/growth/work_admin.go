@@ -44,6 +44,10 @@ func adminRequests() []work {
 		{name: "Cluster.AlterBucket", once: true, growsWith: sendsMetadata, run: func(ctx context.Context, f *fixture) error {
 			return errorOf(f.client.AlterBucket(ctx, "lww", client.BucketChange{R: client.Two}))
 		}},
+		{name: "Cluster.SetBucketLimit", once: true, growsWith: sendsMetadata, run: func(ctx context.Context, f *fixture) error {
+			_, err := f.client.SetBucketLimit(ctx, "unused-*", client.BucketLimitChange{NoMaxBytes: true})
+			return err
+		}},
 		{name: "Cluster.SetBucketDefaults", once: true, growsWith: sendsMetadata, run: func(ctx context.Context, f *fixture) error {
 			return f.client.SetBucketDefaults(ctx, client.BucketDefaults{})
 		}},
