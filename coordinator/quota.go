@@ -1,6 +1,9 @@
 package coordinator
 
 import (
+	"bytes"
+	"encoding/json"
+
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/tableitem"
 )
@@ -20,27 +23,61 @@ func (c *Coordinator) checkChangeQuota(w *changeWaiter, base causal.State) error
 		return nil
 	}
 	ch := &w.req.Change
+	stored, next := presentValue(base, w.dot.HLC), presentValue(w.state, w.dot.HLC)
+	hasStream := ch.stream != tableitem.Stream{}
 	switch {
 	case ch.TxnStep.Kind != NoTransactionStep: // CheckSpace has admitted the whole transaction
 		return nil
 	case w.numProposals > 0: // an earlier proposal may still be chosen
 		return nil
-	case ch.IsTouch, ch.Write.Tombstone, ch.stream != tableitem.Stream{} && ch.IsDelete():
+	case ch.IsTouch, ch.Write.Tombstone:
 		return nil
-	case !w.state.Grows(base):
+	case hasStream && c.isStreamFull != nil && c.isStreamFull(w.req.Item.Bucket) && recordsPut(ch, stored):
+		// The item need not grow, because a writer may also remove the records that were published.
+		return err
+	case hasStream && ch.IsDelete(), !w.state.Grows(base):
 		return nil
-	case ch.stream != tableitem.Stream{} && tableItemBytes(w.state, w.dot.HLC) <= tableItemBytes(base, w.dot.HLC):
-		return nil // it adds only stream records, which move to the stream's log
+	case hasStream && tableItemBytes(next) <= tableItemBytes(stored):
+		return nil // it adds only stream records, which this quota does not cover
+	case ch.Write.TTL != 0 && renewsLease(stored, next):
+		return nil
 	}
 	return err
 }
 
-// tableItemBytes returns the size of a table's item without its pending stream records.
-func tableItemBytes(s causal.State, now causal.HLC) int {
-	last, present := lastVersion(s, now)
-	if !present {
-		return 0
+// presentValue returns the value of a linearizable item, or nil if it is absent.
+func presentValue(s causal.State, now causal.HLC) []byte {
+	if last, present := lastVersion(s, now); present {
+		return last.Value
 	}
-	_, item := tableitem.Split(last.Value)
+	return nil
+}
+
+// tableItemBytes returns the size of a table's item without its pending stream records.
+func tableItemBytes(value []byte) int {
+	_, item := tableitem.Split(value)
 	return len(item)
+}
+
+// recordsPut reports whether ch adds a stream record other than that of a delete. One change can combine
+// puts with a final delete.
+func recordsPut(ch *Change, stored []byte) bool {
+	added := tableitem.CountAddedRecords(stored, ch.Write.Value)
+	return added > 1 || added == 1 && !ch.IsDelete()
+}
+
+// maxLeaseBytesWithoutLabel bounds the holder, TTL and fencing token in a value of package lease.
+const maxLeaseBytesWithoutLabel = 128
+
+// renewsLease reports whether both values are leases of the same holder. A renewal grows the item when it
+// adds the fencing token or changes the TTL. The label must not grow, so that a client cannot store data by
+// imitating renewals.
+func renewsLease(stored, next []byte) bool {
+	var before, after struct{ Holder, Label json.RawMessage }
+	if !bytes.HasPrefix(next, []byte(`{"holder":`)) ||
+		json.Unmarshal(stored, &before) != nil || json.Unmarshal(next, &after) != nil {
+		return false
+	}
+	return bytes.Equal(before.Holder, after.Holder) && len(after.Label) <= len(before.Label) &&
+		len(next) <= len(after.Label)+maxLeaseBytesWithoutLabel
 }

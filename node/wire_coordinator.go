@@ -23,7 +23,8 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 			b, ok := n.view.Snapshot().BucketByID(bucket)
 			return ok && b.IsBookkeeping()
 		},
-		CheckQuota: func(item causal.ItemKey) error { return n.bucketSizes.Check(item.Bucket) },
+		CheckQuota:   func(item causal.ItemKey) error { return n.bucketSizes.Check(item.Bucket) },
+		IsStreamFull: n.bucketSizes.IsStreamFull,
 	})
 	undo.add(func() error { n.coordinator.Close(); return nil })
 }

@@ -69,6 +69,8 @@ func (n *Node) openAntiEntropy() {
 	n.tombstonePurger = gc.NewPurger(gc.PurgerOptions{
 		Store: n.store, Metadata: n.metadataManager, Clock: n.clock, ClockGuard: n.clockGuard,
 		ClockCorroborated: n.status.ClockCorroborated, Alive: n.view.Alive, RepairInterval: n.cfg.RepairInterval,
+		NearQuota:      func() map[uint64]bool { return n.bucketSizes.NearlyFull() },
+		HasQuota:       func(bucket uint64) bool { return n.bucketSizes.IsMeasured(bucket) },
 		RequestTimeout: n.cfg.RequestTimeout,
 		Logger:         n.log,
 	})

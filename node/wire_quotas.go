@@ -17,9 +17,9 @@ func (n *Node) openQuotas() {
 // addQuotaStats adds the use of each quota to a sample.
 func (m metricSource) addQuotaStats(s *telemetry.Sample) {
 	for _, b := range m.n.view.Snapshot().Buckets() {
-		if b.MaxBytes != 0 {
+		if use, ok := m.n.bucketSizes.Tightest(b.ID); ok {
 			s.BucketQuotas = append(s.BucketQuotas, telemetry.BucketQuota{
-				Bucket: b.Name, MaxBytes: b.MaxBytes, UsedRatio: float64(m.n.bucketSizes.Size(b.ID)) / float64(b.MaxBytes),
+				Bucket: b.Name, MaxBytes: use.MaxBytes, UsedRatio: use.Ratio(),
 			})
 		}
 	}

@@ -66,6 +66,7 @@ func (p *Purger) discardExpired(ctx context.Context) error {
 	}
 	rule := storage.DiscardRule{
 		Cutoff: causal.DiscardBefore(now, p.opts.Clock.MaxOffset()+delay), Policy: p.discardPolicy,
+		Urgent: p.opts.NearQuota(), UrgentCutoff: causal.DiscardBefore(now, p.opts.Clock.MaxOffset()),
 	}
 	// Most passes find nothing. They must neither write to the disk nor raise the feature level.
 	_, err := p.opts.Store.Purger().Discard(ctx, rule, newPassPacer(ctx))

@@ -5,6 +5,7 @@ package gc
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -28,6 +29,10 @@ type PurgerOptions struct {
 	ClockCorroborated func() bool
 	// Alive reports whether a member is up.
 	Alive func(ring.NodeID) bool
+	// NearQuota returns the IDs of the buckets whose expired values take up a quota that is running out.
+	NearQuota func() map[uint64]bool
+	// HasQuota reports whether a bucket counts toward any quota.
+	HasQuota func(bucket uint64) bool
 	// RepairInterval is the time between watermark rounds, or zero if they are off.
 	RepairInterval time.Duration
 	RequestTimeout time.Duration
@@ -39,6 +44,8 @@ type Purger struct {
 	opts PurgerOptions
 	// outageStart is when Run first found a member down, or zero if all are up.
 	outageStart time.Time
+	// nextKeyCount is the earliest time at which Run counts expired keys again.
+	nextKeyCount time.Time
 	// wake signals Run to start a pass. It has capacity 1.
 	wake chan struct{}
 
@@ -78,8 +85,10 @@ func (p *Purger) Run(ctx context.Context) {
 			return
 		case <-p.wake:
 			p.purge(ctx)
+			p.nextKeyCount = time.Time{}
 		case <-ticker.C:
 			err := p.discardExpired(ctx)
+			err = errors.Join(err, p.countExpiredKeys(ctx))
 			if err != nil && !wasFailing && ctx.Err() == nil {
 				p.opts.Logger.Warn("failed to discard expired values; will retry", "error", err)
 			}

@@ -47,6 +47,8 @@ type Options struct {
 	ManualRebalance bool
 	// MemoryLimit is the memory limit of each node. See node.Options.MemoryLimit.
 	MemoryLimit config.Bytes
+	// FeatureLevel, if set, is read at each start of a node. See node.Options.FeatureLevel.
+	FeatureLevel *uint32
 	// Console, if set, creates each node's web console handler. See node.Options.Console.
 	Console func(node.Inside) http.Handler
 	// API is passed to each node as node.Options.API. Setting it enables the HTTP API. On

@@ -36,6 +36,9 @@ func (c *Cluster) TryStart(i int) error {
 		Listen:      func(_, addr string) (net.Listener, error) { return c.sockets.listen(i, addr) },
 		Dial:        d.dial,
 	}
+	if c.opts.FeatureLevel != nil {
+		o.FeatureLevel = *c.opts.FeatureLevel
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.node != nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
+	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -49,15 +50,15 @@ func (s *securityHandler) ListUserQuotas(
 // maxSeparateUsageRequests is the number of buckets above which one request for all buckets is cheaper.
 const maxSeparateUsageRequests = 4
 
-// MeasurePartitions implements quota.Meter.
-func (s *bucketHandler) MeasurePartitions(ctx context.Context, sizes map[uint64][]uint64) {
+// MeasureBuckets implements quota.Meter.
+func (s *bucketHandler) MeasureBuckets(ctx context.Context, sizes map[uint64]*quota.Measurement) {
 	snap := s.metadataManager.Snapshot()
 	partitions := snap.Epoch.Partitions()
 	var all map[uint64]usageReports
 	if len(sizes) > maxSeparateUsageRequests && partitions*len(snap.Buckets()) <= maxUsageEntries {
 		all = s.collectUsage(ctx, allBuckets, partitions)
 	}
-	for id := range sizes {
+	for id, m := range sizes {
 		b, ok := snap.BucketByID(id)
 		if !ok {
 			continue
@@ -66,11 +67,15 @@ func (s *bucketHandler) MeasurePartitions(ctx context.Context, sizes map[uint64]
 		if all == nil {
 			reports = s.collectUsage(ctx, id, partitions)[id]
 		}
-		if len(sizes[id]) != partitions {
-			sizes[id] = make([]uint64, partitions)
+		if len(m.PartitionBytes) != partitions {
+			m.PartitionBytes = make([]uint64, partitions)
 		}
-		for p, previous := range sizes[id] {
-			sizes[id][p] = reports.partitionBytes(p, snap.Epoch.Owners(p, b.ReplicationGroup), previous)
+		for p, previous := range m.PartitionBytes {
+			m.PartitionBytes[p] = reports.partitionBytes(p, snap.Epoch.Owners(p, b.ReplicationGroup), previous)
+		}
+		// If the responding nodes have no items, the index is as unknown as the items that were kept.
+		if total := reports.sum(); total.bytes > 0 || m.ItemBytes() == 0 {
+			m.IndexBytes = total.indexBytesFor(m.ItemBytes())
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -47,7 +49,12 @@ func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*p
 	if err != nil {
 		return nil, err
 	}
+	expired := s.store.Purger().ExpiredKeys()[b.ID]
+	for _, bytes := range expired {
+		total.Bytes = max(total.Bytes-bytes, 0)
+	}
 	out := &pb.BucketUsage{Id: b.ID, Items: uint64(total.Items), Bytes: uint64(total.Bytes)}
+	out.IndexBytes = uint64(s.store.Indexes().EntryBytes(b.ID))
 	if b.IsTable {
 		deleted, err := s.store.DeletedItems(b.ID)
 		if err != nil {
@@ -61,6 +68,10 @@ func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*p
 	list := &pb.PartitionUsage{}
 	out.ByPartition = list
 	leaves := storage.LeafCount / partitions
+	expiredByPartition := map[int]int64{}
+	for leaf, bytes := range expired {
+		expiredByPartition[leaf/leaves] += bytes
+	}
 	for p := 0; p < partitions && total.Items > 0; p++ {
 		u, err := s.store.RangeUsage(storage.LeafRange{Bucket: b.ID, First: p * leaves, Last: (p+1)*leaves - 1})
 		if err != nil {
@@ -69,7 +80,7 @@ func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*p
 		if u.Items > 0 {
 			list.Partitions = append(list.Partitions, uint32(p))
 			list.Items = append(list.Items, uint64(u.Items))
-			list.Bytes = append(list.Bytes, uint64(u.Bytes))
+			list.Bytes = append(list.Bytes, uint64(max(u.Bytes-expiredByPartition[p], 0)))
 		}
 	}
 	return out, nil
@@ -125,14 +136,21 @@ func (s *bucketHandler) bucketSizes(ctx context.Context, ids ...uint64) map[uint
 	if len(ids) == 0 || !snap.Bootstrapped() {
 		return nil
 	}
-	requested, partitions := ids[0], snap.Epoch.Partitions()
-	if len(ids) > 1 {
-		requested = allBuckets
-		if partitions*len(snap.Buckets()) > maxUsageEntries {
-			partitions = 0
+	partitions := snap.Epoch.Partitions()
+	reports := map[uint64]usageReports{}
+	switch fits := partitions*len(snap.Buckets()) <= maxUsageEntries; {
+	case len(ids) == 1, len(ids) <= maxSeparateUsageRequests && len(snap.Buckets()) > 2*maxSeparateUsageRequests:
+		// Describing a table and its stream must not take longer the more buckets there are.
+		separate := make([]usageReports, len(ids))
+		workers.ParallelFor(len(ids), func(i int) { separate[i] = s.collectUsage(ctx, ids[i], partitions)[ids[i]] })
+		for i, id := range ids {
+			reports[id] = separate[i]
 		}
+	case fits:
+		reports = s.collectUsage(ctx, allBuckets, partitions)
+	default:
+		reports = s.collectUsage(ctx, allBuckets, 0)
 	}
-	reports := s.collectUsage(ctx, requested, partitions)
 	sizes := map[uint64]bucketSize{}
 	for _, id := range ids {
 		b, ok := snap.BucketByID(id)
@@ -160,16 +178,28 @@ func (s *bucketHandler) BucketUsage(ctx context.Context, ids []uint64) map[uint6
 	return usage
 }
 
-// fillUsage sets the item count and size of each bucket for which they are known.
+// fillUsage sets the item count, the sizes and the use of the quota of each bucket for which they are known.
 func (s *bucketHandler) fillUsage(ctx context.Context, buckets []*pb.Bucket) {
-	var ids []uint64
+	var names []string
 	for _, b := range buckets {
-		ids = append(ids, b.GetId())
+		names = append(names, b.GetName())
 	}
-	sizes := s.bucketSizes(ctx, ids...)
+	snap := s.metadataManager.Snapshot()
+	sizes := s.bucketSizes(ctx, quota.Contributors(snap, names)...)
+	footprints := map[uint64]quota.Footprint{}
+	for id, size := range sizes {
+		footprints[id] = quota.Footprint{Items: size.bytes, Indexes: size.indexBytes}
+	}
+	ledger := quota.NewLedger(snap, footprints)
 	for _, b := range buckets {
-		if size, known := sizes[b.GetId()]; known {
-			b.Items, b.Bytes, b.DeletedItems = proto.Uint64(size.items), proto.Uint64(size.bytes), size.deletedItems
+		size, known := sizes[b.GetId()]
+		if !known {
+			continue
+		}
+		b.Items, b.Bytes, b.DeletedItems = proto.Uint64(size.items), proto.Uint64(size.bytes), size.deletedItems
+		b.IndexBytes, b.StreamBytes = size.indexBytes, ledger.StreamBytes(b.GetName())
+		if u, ok := ledger.Tightest(b.GetId()); ok {
+			b.Quota = &pb.QuotaUse{UsedBytes: u.UsedBytes, MaxBytes: u.MaxBytes, Pattern: u.Pattern, Total: u.IsTotal}
 		}
 	}
 }

@@ -14,15 +14,25 @@ type usageReports map[ring.NodeID]*pb.BucketUsage
 // bucketSize is the size of a bucket.
 type bucketSize struct {
 	items, bytes, deletedItems uint64
+	indexBytes                 uint64
 	largestPartitionBytes      uint64 // 0 if unknown
 }
 
 // scaled returns s with its totals multiplied by numerator/denominator.
 func (s bucketSize) scaled(numerator, denominator int) bucketSize {
-	for _, n := range []*uint64{&s.items, &s.bytes, &s.deletedItems} {
+	for _, n := range []*uint64{&s.items, &s.bytes, &s.deletedItems, &s.indexBytes} {
 		*n = uint64(math.Round(float64(*n) * float64(numerator) / float64(denominator)))
 	}
 	return s
+}
+
+// indexBytesFor returns the share of s.indexBytes that belongs to items of the given size. Nodes do not
+// know the size of an index by partition.
+func (s bucketSize) indexBytesFor(itemBytes uint64) uint64 {
+	if s.bytes == 0 {
+		return 0
+	}
+	return uint64(math.Round(float64(s.indexBytes) * float64(itemBytes) / float64(s.bytes)))
 }
 
 // sum returns the total of all reported copies.
@@ -31,6 +41,7 @@ func (r usageReports) sum() (total bucketSize) {
 		total.items += u.GetItems()
 		total.bytes += u.GetBytes()
 		total.deletedItems += u.GetDeletedItems()
+		total.indexBytes += u.GetIndexBytes()
 	}
 	return total
 }
@@ -78,6 +89,7 @@ func (r usageReports) sumPartitions(owners [][]ring.NodeID) (size bucketSize, co
 	if total := r.sum(); total.items > 0 {
 		size.deletedItems = uint64(math.Round(float64(size.items) * float64(total.deletedItems) / float64(total.items)))
 	}
+	size.indexBytes = r.sum().indexBytesFor(size.bytes)
 	return size, covered
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/internal/workers"
 )
@@ -37,10 +38,10 @@ func TestFullTable(t *testing.T) {
 	})
 }
 
-// The stream record that is stored with a write does not count as added data.
+// Under a quota of release 0.5, the stream record that is stored with a write does not count as added data.
 func TestFullTableAllowsOverwrites(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
-		c := startCluster(t, 1, "")
+		c := startClusterAtLevel(t, 1, "", new(metadata.FeatureQuotas))
 		table, arn := c.createStreamedTable("full", bothImages)
 		c.putValue(table, "a", "xx").wantOK()
 		c.putValue(table, "kept", "x").wantOK()
@@ -56,6 +57,61 @@ func TestFullTableAllowsOverwrites(t *testing.T) {
 		c.awaitPlainItems("full")
 		s := c.newConsumer(arn)
 		c.cluster.Eventually("the stream has every change", func() bool { return s.poll(c) && len(s.events) == 5 })
+	})
+}
+
+func TestUpgradedQuotaIgnoresStreamUntilSetAgain(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		level := metadata.FeatureQuotas
+		c := startClusterAtLevel(t, 1, "", &level)
+		table, _ := c.createStreamedTable("team", bothImages)
+		c.putValue(table, "a", "x").wantOK()
+		c.awaitPlainItems("team")
+		quota := client.BucketChange{MaxBytes: 150} // more than the items, but less than the stream
+		must(c.cluster.Client().AlterBucket(t.Context(), "team", quota))
+
+		c.transport.CloseIdleConnections()
+		c.cluster.Stop(0)
+		level = metadata.CurrentFeatureLevel
+		c.cluster.Start(0)
+		time.Sleep(10 * time.Second)
+		c.putValue(table, "b", "x").wantOK()
+		c.awaitPlainItems("team")
+		must(c.cluster.Client().AlterBucket(t.Context(), "team", quota))
+		time.Sleep(3 * time.Second)
+		c.putValue(table, "b", "y").wantError(validationError)
+	})
+}
+
+func TestStreamCountsTowardQuota(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		const quota, valueBytes = 200_000, 10_000
+		c := startCluster(t, 1, "")
+		db := c.cluster.Client()
+		table, _ := c.createStreamedTable("full", bothImages)
+		must(db.AlterBucket(t.Context(), "full", client.BucketChange{MaxBytes: quota}))
+		for i := range 60 {
+			c.putValue(table, "a", fmt.Sprintf("%0*d", valueBytes, i))
+			time.Sleep(300 * time.Millisecond)
+		}
+		c.awaitPlainItems("full")
+		b := must(db.ListBuckets(t.Context(), client.OnlyBucket("full"), client.WithUsage()))[0]
+		if used := b.Quota.UsedBytes; used != b.Bytes+b.StreamBytes || used < quota || used > 2*quota {
+			t.Errorf("%d bytes of items and %d of streams count as %+v", b.Bytes, b.StreamBytes, b.Quota)
+		}
+		overwrite := func() response { return c.putValue(table, "a", "smaller") }
+		remove := func() response { return c.do("DeleteItem", "%s,%s", table, keyA) }
+		got := c.runQueued(nil, overwrite, overwrite, remove) // a put must not pass as part of a delete
+		got[0].wantError(validationError)
+		got[1].wantError(validationError)
+		got[2].wantOK()
+
+		// The stream outlives the table, and counts toward the limit for its name.
+		must(db.SetBucketLimit(t.Context(), "f*", client.BucketLimitChange{MaxBytes: quota / 2}))
+		c.do("DeleteTable", "%s", table).wantOK()
+		table, _ = c.createStreamedTable("full", bothImages)
+		time.Sleep(3 * time.Second)
+		c.putValue(table, "a", "x").wantError(validationError)
 	})
 }
 

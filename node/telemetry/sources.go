@@ -153,7 +153,7 @@ type RepairLag struct {
 	AdvanceFailures      uint64        `metric:"round_partitions_failed_total" help:"Number of times that an anti-entropy round led by this node failed to advance a partition's low watermark."`
 	ItemsPurged          uint64        `metric:"purged_items_total" help:"Items from which garbage collection purged a tombstone, old causal history or an expired value."`
 	ItemsRemoved         uint64        `metric:"purged_items_removed_total" help:"Items that garbage collection removed entirely."`
-	DiscardedBytes       uint64        `metric:"expired_discarded_bytes_total" help:"Bytes of expired values that were discarded before their purge, because the purge was overdue or the disk was short of space."`
+	DiscardedBytes       uint64        `metric:"expired_discarded_bytes_total" help:"Bytes of expired values that were discarded before their purge, because the purge was overdue or the disk or a quota was short of space."`
 	LeavesAwaitingGC     uint64        `metric:"purge_leaves" help:"Merkle tree leaves that contain data awaiting garbage collection, including data that cannot be removed yet."`
 }
 
@@ -319,8 +319,8 @@ type Streams struct {
 // BucketQuota describes a bucket that has a size quota.
 type BucketQuota struct {
 	Bucket    string  `label:"bucket"`
-	MaxBytes  uint64  `metric:"bucket_quota_bytes" help:"The size quota of a bucket that has one."`
-	UsedRatio float64 `metric:"bucket_quota_used_ratio" help:"The bucket's size in the whole cluster, divided by its quota. From 1, the bucket rejects writes that add data."`
+	MaxBytes  uint64  `metric:"bucket_quota_bytes" help:"The size quota or limit that a bucket is closest to, if it has any."`
+	UsedRatio float64 `metric:"bucket_quota_used_ratio" help:"The used part of that quota or limit in the whole cluster. From 1, the bucket rejects writes that add data."`
 }
 
 // UserQuota describes one limit of a user's rate quota.
