@@ -88,7 +88,8 @@ func TestCommandsInAllAdvice(t *testing.T) {
 	}
 	want := []string{
 		"backup --help", "backup now", "backup status", "backup verify", "bucket alter --max-bytes SIZE X",
-		"bucket alter -r quorum -w quorum X", "bucket list",
+		"bucket alter -r quorum -w quorum X", "bucket limit --max-bytes SIZE X", "bucket limit --total-bytes SIZE X",
+		"bucket list",
 		"cert init", "cert node X", "cert show", "cluster --help",
 		"cluster abort", "cluster apply", "cluster evacuate DC", "cluster history",
 		"cluster join NAME", "cluster join X", "cluster plan",

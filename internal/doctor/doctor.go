@@ -77,7 +77,7 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 		return s, err
 	}
 	s.buckets = routing.Buckets
-	if s.sized, err = fetchSizesForQuotas(ctx, c, s.buckets); err != nil {
+	if s.sized, err = fetchSizesForQuotas(ctx, c, routing); err != nil {
 		return s, err
 	}
 	if routing.Epoch != nil {

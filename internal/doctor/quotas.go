@@ -15,8 +15,8 @@ import (
 const nearQuota = 0.9
 
 // fetchSizesForQuotas lists the buckets with their sizes, but only if one has a quota and the user may.
-func fetchSizesForQuotas(ctx context.Context, c Cluster, buckets []client.Bucket) ([]client.Bucket, error) {
-	if !slices.ContainsFunc(buckets, func(b client.Bucket) bool { return b.MaxBytes != 0 }) {
+func fetchSizesForQuotas(ctx context.Context, c Cluster, r *client.Ring) ([]client.Bucket, error) {
+	if len(r.BucketLimits) == 0 && !slices.ContainsFunc(r.Buckets, func(b client.Bucket) bool { return b.MaxBytes != 0 }) {
 		return nil, nil
 	}
 	sized, err := c.ListBuckets(ctx, client.WithUsage())
@@ -34,19 +34,19 @@ func checkQuotas(s *clusterState) []Finding {
 func bucketQuotaFindings(buckets []client.Bucket) (findings []Finding) {
 	measured := false
 	for _, b := range buckets {
-		if b.MaxBytes == 0 || !b.Counted {
+		if b.Quota.MaxBytes == 0 {
 			continue
 		}
 		measured = true
-		if float64(b.Bytes) < nearQuota*float64(b.MaxBytes) {
+		if float64(b.Quota.UsedBytes) < nearQuota*float64(b.Quota.MaxBytes) {
 			continue
 		}
-		name, use := humanize.Printable([]byte(b.Name)), humanize.QuotaUse(b.Bytes, b.MaxBytes)
+		name, use := humanize.Printable([]byte(b.Name)), humanize.QuotaUse(b.Quota)
 		f := Finding{
 			State: StateWarn, Message: "bucket " + name + " is near its quota: " + use,
-			Help: "delete items, or raise the quota: starling bucket alter --max-bytes SIZE " + quoteArgs(b.Name),
+			Help: "delete items, or raise the quota: " + raiseQuotaCommand(b),
 		}
-		if b.Bytes >= b.MaxBytes {
+		if b.Quota.UsedBytes >= b.Quota.MaxBytes {
 			f.State, f.Message = StateFail, "bucket "+name+" has reached its quota and rejects writes that add data: "+use
 		}
 		findings = append(findings, f)
@@ -55,6 +55,16 @@ func bucketQuotaFindings(buckets []client.Bucket) (findings []Finding) {
 		return []Finding{{State: StateOK, Message: "no bucket is near its quota"}}
 	}
 	return findings
+}
+
+func raiseQuotaCommand(b client.Bucket) string {
+	switch {
+	case b.Quota.Total:
+		return "starling bucket limit --total-bytes SIZE " + quoteArgs(b.Quota.Pattern)
+	case b.Quota.Pattern != "": // a limit for the name leaves the pattern's other buckets as they are
+		return "starling bucket limit --max-bytes SIZE " + quoteArgs(b.Name)
+	}
+	return "starling bucket alter --max-bytes SIZE " + quoteArgs(b.Name)
 }
 
 func throttledUserFindings(s *client.Status) (findings []Finding) {

@@ -10,7 +10,8 @@ import (
 func TestQuotaFindings(t *testing.T) {
 	for size, want := range map[int64]string{899: StateOK, 900: StateWarn, 999: StateWarn, 1000: StateFail} {
 		got := bucketQuotaFindings([]client.Bucket{
-			{Name: "team", Bytes: size, MaxBytes: 1000, Counted: true}, {Name: "free", Bytes: 5000, Counted: true},
+			{Name: "team", Quota: client.QuotaUse{UsedBytes: size, MaxBytes: 1000}, Counted: true},
+			{Name: "free", Bytes: 5000, Counted: true},
 		})
 		if len(got) != 1 || got[0].State != want {
 			t.Errorf("%d of 1000 bytes: got %+v, want %s", size, got, want)

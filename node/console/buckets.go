@@ -14,6 +14,8 @@ import (
 type bucketRow struct {
 	Name, Replicas, R, W, Conflict, Durability, TTL, Items, Bytes, Objectives, Created string
 	Restoring, IsTable                                                                 bool
+	// SizeNotes describes the indexes, the streams and the quota, as far as the bucket has them.
+	SizeNotes []string
 }
 
 // bucketList is the data of the Buckets page.
@@ -56,6 +58,15 @@ func newBucketRow(b client.Bucket) bucketRow {
 	}
 	if b.Counted {
 		row.Items, row.Bytes = formatInt(b.Items), humanize.Bytes(uint64(b.Bytes))
+	}
+	if b.IndexBytes > 0 {
+		row.SizeNotes = append(row.SizeNotes, "indexes: "+humanize.Bytes(uint64(b.IndexBytes)))
+	}
+	if b.StreamBytes > 0 {
+		row.SizeNotes = append(row.SizeNotes, "streams: "+humanize.Bytes(uint64(b.StreamBytes)))
+	}
+	if b.Quota.MaxBytes > 0 {
+		row.SizeNotes = append(row.SizeNotes, "quota: "+humanize.QuotaUse(b.Quota))
 	}
 	if b.RPO != 0 || b.RTO != 0 {
 		row.Objectives = "RPO " + cmp.Or(formatDuration(b.RPO), "not set") +

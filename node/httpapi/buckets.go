@@ -59,17 +59,28 @@ func newBucketJSON(b client.Bucket) bucketJSON {
 	return out
 }
 
-// bucketUsageJSON is a bucket in a response. Items and Bytes are set if they were requested and are known.
+// bucketUsageJSON is a bucket in a response. The sizes are set if they were requested and are known.
 type bucketUsageJSON struct {
 	bucketJSON
-	Items *int64 `json:"items,omitempty"`
-	Bytes *int64 `json:"bytes,omitempty"`
+	Items       *int64       `json:"items,omitempty"`
+	Bytes       *int64       `json:"bytes,omitempty"`
+	IndexBytes  int64        `json:"index_bytes,omitempty"`
+	StreamBytes int64        `json:"stream_bytes,omitempty"`
+	Quota       quotaUseJSON `json:"quota,omitzero"`
+}
+
+type quotaUseJSON struct {
+	UsedBytes int64  `json:"used_bytes"`
+	MaxBytes  int64  `json:"max_bytes"`
+	Pattern   string `json:"pattern,omitempty"`
+	Total     bool   `json:"total,omitempty"`
 }
 
 func newBucketUsageJSON(b client.Bucket) bucketUsageJSON {
 	out := bucketUsageJSON{bucketJSON: newBucketJSON(b)}
 	if b.Counted {
 		out.Items, out.Bytes = &b.Items, &b.Bytes
+		out.IndexBytes, out.StreamBytes, out.Quota = b.IndexBytes, b.StreamBytes, quotaUseJSON(b.Quota)
 	}
 	return out
 }

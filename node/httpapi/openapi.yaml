@@ -350,6 +350,17 @@ components:
         kind: {type: string, enum: [table], readOnly: true, description: Present for a DynamoDB table.}
         items: {type: integer, readOnly: true, description: "With usage, the number of items, including unpurged deletes."}
         bytes: {type: integer, readOnly: true, description: "With usage, the size of the keys and values of one replica."}
+        index_bytes: {type: integer, readOnly: true, description: "With usage, the size of the index entries, unless it is 0."}
+        stream_bytes: {type: integer, readOnly: true, description: "With usage, the size of a table's streams, unless it is 0."}
+        quota:
+          type: object
+          readOnly: true
+          description: With usage, the quota or administrator's limit that is closest to being reached.
+          properties:
+            used_bytes: {type: integer}
+            max_bytes: {type: integer}
+            pattern: {type: string, description: The pattern of bucket names. Absent for the bucket's own quota.}
+            total: {type: boolean, description: True if the sizes are those of all matching buckets.}
     Lease:
       type: object
       required: [token, ttl, since]

@@ -17,6 +17,7 @@ func TestQuotas(t *testing.T) {
 		c.do("PUT team/items/a", "value").want(200)
 		time.Sleep(3 * time.Second)
 		c.do("PUT team/items/b", "value").want(507, "reason=BUCKET_QUOTA", "outcome=rejected", "metadata.quota=3")
+		c.do("GET team?usage=true", "").want(200, "quota.used_bytes=6", "quota.max_bytes=3")
 		c.do("PATCH team", `{"ttl":"1h"}`).want(200, "max_bytes=3")
 		c.do("PATCH team", `{"max_bytes":0}`).want(200)
 		c.do("PUT team/items/b", "value").want(200)

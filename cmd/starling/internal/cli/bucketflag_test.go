@@ -25,6 +25,7 @@ var bucketCommands = map[string]struct{ args, evidence string }{
 	"cluster replicas": {"1", `"bucket":"probe"`},
 	"bucket create":    {"", `"name":"probe"`},
 	"bucket alter":     {"-r one", `"name":"probe"`},
+	"bucket limit":     {"--max-bytes 7GB", `"pattern":"probe"`},
 	"bucket show":      {"", `"bucket":"probe"`},
 	"bucket drop":      {"", `"name":"probe"`},
 	"index create":     {"i /a", `"bucket":"probe"`},

@@ -77,7 +77,7 @@ func TestCompletion(t *testing.T) {
 			{"man ", "", directiveDirsOnly},
 			{"get ", "", directiveNoFiles},
 			{"put k v --context ", "", directiveNoFiles},
-			{"bucket ", "alter create defaults drop list show", directiveNoFiles},
+			{"bucket ", "alter create defaults drop limit list show", directiveNoFiles},
 			{"completion ", "bash fish powershell zsh", directiveNoFiles},
 			{"sta", "status", directiveNoFiles},
 		} {

@@ -221,7 +221,7 @@ type commandRecorder struct {
 // blockedMethods lists the RPC methods that are recorded but not executed, because they would
 // change the node that all commands share.
 var blockedMethods = strings.Fields(`AbortMove AlterBucket ApplyChanges ChangeKeys Disturb DropBucket Recover
-	RestoreBucket RestoreCluster SetArchiving SetBucketDefaults SkipNodes StageChanges StartFullBackup`)
+	RestoreBucket RestoreCluster SetArchiving SetBucketDefaults SetBucketLimit SkipNodes StageChanges StartFullBackup`)
 
 func newCommandRecorder(t *testing.T, dir string) *commandRecorder {
 	s := scenario{dir: dir}

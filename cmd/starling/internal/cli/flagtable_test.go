@@ -202,6 +202,9 @@ var flagCases = map[string]flagCase{
 	"bucket alter": {args: "probe -r one", flags: mergeProbes(positionalBucketProbes, policyProbes)},
 	"bucket drop":  {args: "probe", flags: positionalBucketProbes},
 	"bucket list":  {flags: flagProbes{"--stream-logs": noVisibleEffect}}, // see TestTableGuard
+	"bucket limit": {args: "team", flags: mergeProbes(positionalBucketProbes, flagProbes{
+		"--max-bytes 7kB": `"maxBytes":"7000"`, "--total-bytes 7kB": `"totalBytes":"7000"`,
+	})},
 	"bucket defaults": {rejectedFlags: "raw", flags: flagProbes{
 		"--read all": `"r":` + levelAllJSON, "--write all": `"w":` + levelAllJSON,
 		"--replicas 2": `"n":2`, "--reset": "SetBucketDefaults",

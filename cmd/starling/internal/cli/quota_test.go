@@ -62,6 +62,27 @@ func TestRestoreCarriesQuota(t *testing.T) {
 	})
 }
 
+func TestBucketLimitCoversRestoredBucket(t *testing.T) {
+	withDrillCluster(t, func(t *testing.T, c cli) {
+		c.mustRun(t, "bucket", "alter", "carts", "--max-bytes", "1GiB")
+		c.mustRun(t, "bucket", "limit", "acme-*", "--max-bytes", "1KiB")
+		time.Sleep(30 * time.Second)
+		c.mustRun(t, "restore", "carts", "--at", "latest", "--to", "acme-copy", "--apply")
+		time.Sleep(3 * time.Second)
+		for command, want := range map[string]string{
+			"bucket limit":                  "acme-*",
+			"bucket list":                   "% of 1.0 KiB (limit for acme-*)",
+			"bucket show acme-copy -o json": "max_bytes_covers_all",
+			"doctor":                        "starling bucket limit --max-bytes SIZE acme-copy",
+			"set -b acme-copy new value":    `ask an administrator to raise the limit for "acme-*"`,
+		} {
+			if r := c.run(t, strings.Fields(command)...); !strings.Contains(r.out+r.stderr, want) {
+				t.Errorf("%s does not print %s:\n%s%s", command, want, r.out, r.stderr)
+			}
+		}
+	})
+}
+
 func TestDrillOfFullBucket(t *testing.T) {
 	withDrillCluster(t, func(t *testing.T, c cli) {
 		c.mustRun(t, "bucket", "create", "linear", "--conflict", "linearizable", "--max-bytes", "1")

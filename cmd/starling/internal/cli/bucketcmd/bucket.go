@@ -30,11 +30,11 @@ factor, conflict policy and default consistency levels. The bucket named "defaul
   starling bucket list`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return cmdenv.Usagef("bucket requires a subcommand: create, alter, list, show, drop or defaults")
+			return cmdenv.Usagef("bucket requires a subcommand: create, alter, list, show, drop, defaults or limit")
 		},
 	}
 	cmd.AddCommand(bucketCreateCommand(env), bucketAlterCommand(env), bucketListCommand(env),
-		bucketShowCommand(env), bucketDropCommand(env), bucketDefaultsCommand(env))
+		bucketShowCommand(env), bucketDropCommand(env), bucketDefaultsCommand(env), bucketLimitCommand(env))
 	return cmd
 }
 
@@ -61,7 +61,7 @@ func (f *bucketFlags) addAlterableFlags(cmd *cobra.Command) {
 		"acknowledge writes after fsync (sync) or before fsync (memory) (default sync)")
 	flags.Var(&f.ttl, "ttl", "default time to live for values, such as 90s or 24h, or none (default none)")
 	f.maxBytes = cmdflag.SizeLimit(config.ParseBytes)
-	flags.Var(&f.maxBytes, "max-bytes", "size quota, such as 50GiB, or none (default none)")
+	flags.Var(&f.maxBytes, "max-bytes", "size quota for items, indexes and streams, such as 50GiB, or none (default none)")
 	flags.Var(&f.rpo, "rpo",
 		"recovery point objective: acceptable data loss window, such as 5s, or none (default none)")
 	flags.Var(&f.rto, "rto", "recovery time objective: acceptable restore time, such as 15m, or none (default none)")
@@ -281,7 +281,11 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 	if !single {
 		header = append(header, "ITEMS", "BYTES")
 	}
-	hasQuotas := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return b.MaxBytes != 0 })
+	hasDerived := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return b.IndexBytes+b.StreamBytes > 0 })
+	if hasDerived {
+		header = append(header, "INDEXES", "STREAMS")
+	}
+	hasQuotas := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return b.MaxBytes != 0 || b.Quota.MaxBytes != 0 })
 	if hasQuotas {
 		header = append(header, "QUOTA")
 	}
@@ -310,6 +314,9 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 		default:
 			row = append(row, "-", "-")
 		}
+		if hasDerived {
+			row = append(row, formatSize(b.IndexBytes, "-"), formatSize(b.StreamBytes, "-"))
+		}
 		if hasQuotas {
 			row = append(row, formatQuota(b))
 		}
@@ -334,12 +341,19 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 // formatQuota formats a bucket's size quota, and the used part if the size is known.
 func formatQuota(b client.Bucket) string {
 	switch {
-	case b.MaxBytes == 0:
-		return "none"
 	case !b.Counted:
-		return humanize.Bytes(uint64(b.MaxBytes))
+		return formatSize(b.MaxBytes, "none")
+	case b.MaxBytes != 0 && !b.MaxBytesCoversAll && b.Quota.Pattern == "" && b.IndexBytes+b.StreamBytes > 0:
+		return humanize.QuotaUse(b.Quota) + " (items only)"
 	}
-	return humanize.QuotaUse(b.Bytes, b.MaxBytes)
+	return humanize.QuotaUse(b.Quota)
+}
+
+func formatSize(bytes int64, ifZero string) string {
+	if bytes == 0 {
+		return ifZero
+	}
+	return humanize.Bytes(uint64(bytes))
 }
 
 // formatTTL formats a bucket's default TTL for display.
