@@ -114,6 +114,8 @@ type WriteToOwnersRequest struct {
 	W int
 	// Excused, if set, is an owner that is not needed if all others have the state.
 	Excused ring.NodeID
+	// ExcuseMinority makes a majority of the owners enough if each of the others is down or has no space.
+	ExcuseMinority bool
 }
 
 // WriteToOwners sends an item's state to all owners that are not down, and waits for all of them.
@@ -160,7 +162,12 @@ func (c *Coordinator) writeToOwnersOnce(ctx context.Context, req WriteToOwnersRe
 			return ErrClosed
 		}
 	}
-	if shortfalls := pl.quorumShortfalls(acked, req.W); len(shortfalls) > 0 && !pl.lacksOnly(acked, req.Excused) {
+	mayRecover := func(f NodeFailure) bool {
+		return !errors.Is(f.Err, errOwnerDown) && !c.localReplica.IsDiskFullError(f.Err)
+	}
+	excused := pl.lacksOnly(acked, req.Excused) || req.ExcuseMinority && ctx.Err() == nil &&
+		!slices.ContainsFunc(failed.Causes, mayRecover) && len(pl.quorumShortfalls(acked, ring.Majority)) == 0
+	if shortfalls := pl.quorumShortfalls(acked, req.W); len(shortfalls) > 0 && !excused {
 		failed.Required, failed.Received, failed.Err = shortfalls[0][0], shortfalls[0][1], ctx.Err()
 		return failed
 	}

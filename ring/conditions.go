@@ -24,7 +24,8 @@ type Facts struct {
 	// because the cluster's initial owners have nothing to stream. Data streamed before a partition
 	// was split counts for all of its parts.
 	Complete func(node NodeID, p, n int, origin uint64) bool
-	// WaitsForSpace, if set, reports whether a node cannot finish streaming for lack of disk space.
+	// WaitsForSpace, if set, reports whether a node cannot finish streaming for lack of disk space,
+	// or is down and may need the dropping node as its replacement.
 	// Only [Epoch.MayDrop] uses it. It is not monotonic, and no acknowledged write depends on it.
 	WaitsForSpace func(NodeID) bool
 	// Excused, if set, reports whether a node cannot run until the node that wants to drop its data

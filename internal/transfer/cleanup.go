@@ -55,15 +55,10 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 			droppedItems = 0
 		}
 		throttle := mv.cleanupThrottle(ctx)
-		facts := tracker.Facts()
-		if mv.isShortOfSpace() { // otherwise this node keeps its copy until every owner has one
-			facts.WaitsForSpace = tracker.waitsForSpace
-		}
-		if successor, ok := mv.opts.Metadata.Snapshot().Successor(mv.opts.Self); ok && !mv.opts.Members.Alive(successor) {
-			facts.Excused = func(id ring.NodeID) bool { return id == successor } // it waits for this node's disk
-		}
-		for _, r := range DroppableRanges(e, mv.opts.Self, handedOver, facts) {
+		for _, r := range DroppableRanges(e, mv.opts.Self, handedOver, mv.dropFacts(tracker)) {
+			mv.cleanup.begin()
 			items, err := mv.DropRange(ctx, e, r)
+			mv.cleanup.end(items > 0, err)
 			if items > 0 && droppedItems == 0 {
 				mv.opts.Logger.Info("started deleting the token ranges that this node no longer owns",
 					"epoch", e.Number, "ranges", len(leftovers))
@@ -76,6 +71,24 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 			_ = throttle(0) // fails only if ctx is done, which also ends the outer loop
 		}
 	}
+}
+
+// dropFacts returns the facts for ring.Epoch.MayDrop. A node keeps its copy until every owner has one,
+// unless an owner may be waiting for that drop.
+func (mv *Mover) dropFacts(tracker *CompletionTracker) ring.Facts {
+	snap, facts := mv.opts.Metadata.Snapshot(), tracker.Facts()
+	successor, replaced := snap.Successor(mv.opts.Self)
+	if replaced && !mv.opts.Members.Alive(successor) {
+		facts.Excused = func(id ring.NodeID) bool { return id == successor } // it waits for this node's disk
+	}
+	if snap.Departed[mv.opts.Self].Automatic {
+		// Once it has wiped itself, this node is the space that a full owner lacks, and the replacement of a
+		// dead one. The removal has committed without its copy, and MayDrop still requires a majority.
+		facts.WaitsForSpace = func(id ring.NodeID) bool { return tracker.waitsForSpace(id) || !mv.opts.Members.Alive(id) }
+	} else if mv.isShortOfSpace() {
+		facts.WaitsForSpace = tracker.waitsForSpace
+	}
+	return facts
 }
 
 // cleanupThrottle returns a function that slows deletion while this node is serving client requests

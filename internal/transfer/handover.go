@@ -100,7 +100,9 @@ func (mv *Mover) handOver(ctx context.Context, e *ring.Epoch, r Range, cursor *h
 			leaves[i] = storage.LeafRange{Bucket: bucket, First: storage.LeafOf(s.FirstToken), Last: storage.LeafOf(s.LastToken)}
 		}
 		for more := len(leaves) > 0; more; more = cursor.start != nil {
+			mv.cleanup.begin()
 			next, err := mv.handOverPage(ctx, leaves, since, cursor.start)
+			mv.cleanup.end(true, err)
 			if err != nil {
 				return err
 			}

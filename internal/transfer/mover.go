@@ -72,6 +72,7 @@ type Mover struct {
 	catalog     metadataCatalog
 	streamer    *Streamer
 	ownerWriter OwnerWriter // set by SetOwnerWriter
+	cleanup     cleanupStats
 	// plannedEpoch is the last epoch for which streaming tasks were computed, and streamingEpoch is
 	// the epoch of the current or most recent stream.
 	plannedEpoch, streamingEpoch atomic.Uint64

@@ -108,7 +108,8 @@ func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff)
 
 // WriteToOwners writes an item's state to a write quorum of its current owners. If this node is
 // leaving the cluster, the write must reach all owners: the local copy is about to be deleted, and
-// no node would keep a hint for an owner that is down. See Snapshot.Successor for the exception.
+// no node would keep a hint for an owner that is down. A node that self-healing removed does not wait for
+// the owners that may be waiting for it to rejoin: its successor, or a minority that is down or full.
 func (s *Sender) WriteToOwners(ctx context.Context, k storage.Key, state causal.State) error {
 	snap := s.view.Snapshot()
 	b, err := liveBucket(snap, k.Bucket)
@@ -124,7 +125,7 @@ func (s *Sender) WriteToOwners(ctx context.Context, k storage.Key, state causal.
 		excused = successor
 	}
 	return s.coordinator.WriteToOwners(ctx, coordinator.WriteToOwnersRequest{
-		W: w, Excused: excused,
+		W: w, Excused: excused, ExcuseMinority: snap.Departed[s.view.Self()].Automatic,
 		WriteRequest: coordinator.WriteRequest{
 			Item: itemKey(k), Group: b.ReplicationGroup, Policy: b.Policy, State: state, Background: true,
 		},
