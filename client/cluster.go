@@ -85,6 +85,8 @@ type Status struct {
 	// SelfHealing holds the settings and the state of self-healing. It is nil if the node is not in a
 	// cluster or runs a release before 0.5.
 	SelfHealing *SelfHealing `json:",omitempty"`
+	// BlockedRebalance is set if a rebalance is blocked, even if self-healing is off. It is nil with [LocalOnly].
+	BlockedRebalance *BlockedRebalance `json:",omitempty"`
 }
 
 // NodeStatus describes one node in a [Status].
@@ -306,6 +308,7 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 		Replication: replicationLagsFromProto(reply), PartitionHealth: partitionHealthFromProto(reply.PartitionHealth),
 		Links: linkTroublesFromProto(reply), ExpiringTokens: expiringTokensFromProto(reply),
 		ThrottledUsers: throttledUsersFromProto(reply), SelfHealing: selfHealingFromProto(reply.SelfHealing),
+		BlockedRebalance: blockedRebalanceFromProto(reply.BlockedRebalance),
 	}
 	if o.includePartitionLags {
 		s.Lags = mapSlice(reply.Lags, partitionLagFromProto)

@@ -27,7 +27,7 @@ const (
 	// delay or a suspension.
 	SelfHealingWaiting
 	// SelfHealingBlocked means that self-healing cannot act until a node returns or an operator changes
-	// something.
+	// something, or that a wait has made no progress for longer than the delay.
 	SelfHealingBlocked
 	// SelfHealingActive means that an automatic rebalance is starting or running.
 	SelfHealingActive
@@ -48,6 +48,8 @@ type SelfHealing struct {
 	// Detail explains why self-healing waits or is blocked, or describes the change that it makes. The
 	// text is for humans, and may contain the names of nodes and buckets.
 	Detail string
+	// Reason and Remedy are set if self-healing is blocked, except by release 0.5. See [BlockedRebalance].
+	Reason, Remedy string
 	// Dead holds the sorted names of the dead members. It may be empty once their rebalance has begun.
 	Dead []string
 	// Delay is how long a member must be dead before it is replaced or removed.
@@ -63,6 +65,17 @@ type SelfHealing struct {
 	// ExpendableBuckets holds the sorted names of the buckets that [Client.SetExpendable] has marked. They
 	// are not among BlockingBuckets.
 	ExpendableBuckets []string
+}
+
+// BlockedRebalance describes a rebalance that has made no progress for longer than [SelfHealing.Delay]. The
+// streaming and the handoffs that follow the commit count as part of the rebalance.
+type BlockedRebalance struct {
+	// Reason is the kind of obstacle, such as "disk_space" or "node_down". Later releases may add values.
+	Reason string
+	// Detail says what the rebalance waits for. The text is for humans.
+	Detail string
+	// Remedy says what an operator can do, with the commands if there are any.
+	Remedy string
 }
 
 // SelfHealingChange lists the settings that [Client.SetSelfHealing] changes. Zero values leave a setting
@@ -137,7 +150,9 @@ func (c *Client) DescribeSelfHealing(ctx context.Context, opts ...CallOption) (*
 		return ""
 	}
 	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.Status, &pb.StatusRequest{Local: true}, missingFeature)
-	if err == nil && reply.GetSelfHealing().GetState() == pb.SelfHealingStatus_STATE_UNSPECIFIED {
+	state := reply.GetSelfHealing().GetState()
+	mayBeBlocked := state != pb.SelfHealingStatus_STATE_OFF && reply.GetEpoch() > 0 // by another node's part of a rebalance
+	if err == nil && (state == pb.SelfHealingStatus_STATE_UNSPECIFIED || mayBeBlocked) {
 		reply, err = invokeClusterChecked(ctx, c, op, pb.ClusterClient.Status, &pb.StatusRequest{}, missingFeature)
 	}
 	if err != nil {
@@ -184,10 +199,17 @@ func selfHealingFromProto(h *pb.SelfHealingStatus) *SelfHealing {
 	out := &SelfHealing{
 		On: h.State != pb.SelfHealingStatus_STATE_OFF, State: SelfHealingState(h.State), Detail: h.Detail, Dead: h.Dead,
 		Delay: durationFromMillis(h.DelayMs), MaxPerDay: int(h.MaxPerDay), ActionsLastDay: int(h.ActionsLastDay),
-		BlockingBuckets: h.BlockingBuckets, ExpendableBuckets: h.ExpendableBuckets,
+		BlockingBuckets: h.BlockingBuckets, ExpendableBuckets: h.ExpendableBuckets, Reason: h.Reason, Remedy: h.Remedy,
 	}
 	if h.SuspendedUntilMs != 0 {
 		out.SuspendedUntil = time.UnixMilli(h.SuspendedUntilMs)
 	}
 	return out
+}
+
+func blockedRebalanceFromProto(b *pb.BlockedRebalance) *BlockedRebalance {
+	if b == nil {
+		return nil
+	}
+	return &BlockedRebalance{Reason: b.Reason, Detail: b.Detail, Remedy: b.Remedy}
 }

@@ -34,6 +34,7 @@ func (n *Node) jobs() []job {
 		n.becomeReady,
 		fence{n}.probeRivals,
 		n.afterReady(n.topology.WatchMembers),
+		n.afterReady(n.topology.WatchWaits),
 		n.store.Stalls().Run,
 		n.afterReady(n.monitorReadiness),
 		n.afterReady(func(ctx context.Context) { n.bucketSizes.Run(ctx, n.admin) }),

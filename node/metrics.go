@@ -42,6 +42,7 @@ func (m metricSource) Sample() telemetry.Sample {
 	}
 	m.addLoadStats(&s)
 	m.addGCStats(&s)
+	m.addHealingStats(&s)
 	m.addReplicationStats(&s)
 	m.addQuotaStats(&s)
 	for name, age := range n.view.StorageFailures() {

@@ -113,8 +113,8 @@ func (n *Node) openTopology() {
 	n.topology = topology.New(topology.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, View: n.view, Peers: n.peers,
 		EpochConsensus: n.epochConsensus, RangeStreamer: n.rangeStreamer, Archive: n.backup.Archiver,
-		Rebuilder:         n.rebuilder,
-		DisableAutomation: n.opts.ManualMoves, Status: n.status, AuditLog: n.audit.Logger,
+		Rebuilder: n.rebuilder, HintStats: n.hintReplayer.Stats, ArchiveStats: n.backup.Monitor.Stats,
+		DisableAutomation: n.opts.ManualMoves, Status: n.status, AuditLog: n.audit.Logger, Abstainer: n.paxosRollbackGuard,
 		RequestTimeout: n.cfg.RequestTimeout, Stopping: n.stoppingCtx, Logger: n.log,
 	})
 }

@@ -244,7 +244,11 @@ func streamingSpaceFindings(r *client.RingDescription) (findings []Finding) {
 }
 
 func checkRing(s *clusterState) (findings []Finding) {
-	findings = streamingSpaceFindings(s.ring)
+	if b := s.status.BlockedRebalance; b != nil {
+		note := humanize.BlockedRebalance(b)
+		findings = append(findings, Finding{State: StateWarn, Message: note.Text, Help: note.Remedy})
+	}
+	findings = append(findings, streamingSpaceFindings(s.ring)...)
 	if s.ring.Moving {
 		summary := "a rebalance is in progress"
 		if n := len(s.ring.History); n > 0 && s.ring.History[n-1].Automatic {

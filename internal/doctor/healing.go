@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -17,7 +18,8 @@ func checkSelfHealing(s *clusterState) (findings []Finding) {
 	if h.State == client.SelfHealingBlocked {
 		findings = append(findings, Finding{
 			State: StateWarn, Message: humanize.SelfHealingActivity(h), Nodes: h.Dead,
-			Help: "remove the obstacle, or change the ring yourself; see starling cluster --help",
+			Help: cmp.Or(humanize.Printable([]byte(h.Remedy)),
+				"remove the obstacle, or change the ring yourself; see starling cluster --help"),
 		})
 	}
 	if len(h.BlockingBuckets) > 0 {

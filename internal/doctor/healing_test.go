@@ -44,3 +44,20 @@ func TestSelfHealingDetailIsEscaped(t *testing.T) {
 		}
 	}
 }
+
+func TestBlockedStatesNameRemedy(t *testing.T) {
+	s := healthyState()
+	s.status.SelfHealing = &client.SelfHealing{On: true, State: client.SelfHealingBlocked, Remedy: "free disk space on a"}
+	s.status.BlockedRebalance = &client.BlockedRebalance{Remedy: "start b; or run starling cluster skip b"}
+	got := make(map[string]string)
+	for _, f := range diagnose(s) {
+		if f.State == StateWarn {
+			got[f.Check] = markCommands(f.Help)
+		}
+	}
+	for check, want := range map[string]string{"healing": "free disk space on a", "ring": "start b; or run [starling cluster skip b]"} {
+		if got[check] != want {
+			t.Errorf("%s: the advice is %q, want %q", check, got[check], want)
+		}
+	}
+}

@@ -20,6 +20,37 @@ func SelfHealingActivity(h *client.SelfHealing) string {
 	return ""
 }
 
+// RingNote describes self-healing or a rebalance.
+type RingNote struct {
+	Text, Remedy string
+	Blocked      bool
+}
+
+// String returns the text, and the remedy on a second line.
+func (n RingNote) String() string {
+	if n.Remedy == "" {
+		return n.Text
+	}
+	return n.Text + "\nRemedy: " + n.Remedy
+}
+
+// RingNotes returns the SelfHealingActivity and the BlockedRebalance, if there are any.
+func RingNotes(s *client.Status) (notes []RingNote) {
+	h := s.SelfHealing
+	if text := SelfHealingActivity(h); text != "" {
+		notes = append(notes, RingNote{text, Printable([]byte(h.Remedy)), h.State == client.SelfHealingBlocked})
+	}
+	if b := s.BlockedRebalance; b != nil && (h == nil || h.Detail != b.Detail) {
+		notes = append(notes, BlockedRebalance(b))
+	}
+	return notes
+}
+
+// BlockedRebalance describes a rebalance that makes no progress.
+func BlockedRebalance(b *client.BlockedRebalance) RingNote {
+	return RingNote{"the rebalance is blocked: " + Printable([]byte(b.Detail)), Printable([]byte(b.Remedy)), true}
+}
+
 // RingEventKind names the kind of an event, and marks the events of self-healing.
 func RingEventKind(e client.RingEvent) string {
 	if e.Automatic {

@@ -26,8 +26,8 @@ const (
 	// maxHealingPeriod limits the delay and a suspension.
 	maxHealingPeriod      = 30 * 24 * time.Hour
 	defaultHealingsPerDay = 3
-	// maxHealingsPerDay is low enough for the ring history to hold a day's actions.
-	maxHealingsPerDay = 24
+	// MaxHealingsPerDay is low enough for the ring history to hold a day's actions.
+	MaxHealingsPerDay = 24
 )
 
 var (
@@ -104,8 +104,8 @@ func validateHealingRequest(req *pb.SetSelfHealingRequest) error {
 	switch longest := maxHealingPeriod.Milliseconds(); {
 	case req.DelayMs != nil && (delay < minHealingDelay.Milliseconds() || delay > longest):
 		return fmt.Errorf("%w: the delay must be from 10 seconds to 30 days", ErrInvalidHealing)
-	case req.MaxPerDay != nil && (perDay < 1 || perDay > maxHealingsPerDay):
-		return fmt.Errorf("%w: the limit must be from 1 to %d actions per day", ErrInvalidHealing, maxHealingsPerDay)
+	case req.MaxPerDay != nil && (perDay < 1 || perDay > MaxHealingsPerDay):
+		return fmt.Errorf("%w: the limit must be from 1 to %d actions per day", ErrInvalidHealing, MaxHealingsPerDay)
 	case suspend < 0 || suspend > longest:
 		return fmt.Errorf("%w: a suspension must last from 0 to 30 days", ErrInvalidHealing)
 	}

@@ -21,7 +21,8 @@ func (s *topologyHandler) SetSelfHealing(
 	if err := s.changeSelfHealing(ctx, req); err != nil {
 		return nil, err
 	}
-	return &pb.SetSelfHealingResponse{Status: s.topology.HealingStatus(ctx, false)}, nil
+	status, _ := s.topology.HealingStatus(ctx, false)
+	return &pb.SetSelfHealingResponse{Status: status}, nil
 }
 
 // changeSelfHealing stores a change on a majority. Every later action of self-healing then sees it.

@@ -87,7 +87,9 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 			uint32(snap.Epoch.Partitions())
 	}
 	var healing sync.WaitGroup // both queries may wait for the same silent node
-	healing.Go(func() { resp.SelfHealing = s.topologyHandler.topology.HealingStatus(ctx, req.GetLocal()) })
+	healing.Go(func() {
+		resp.SelfHealing, resp.BlockedRebalance = s.topologyHandler.topology.HealingStatus(ctx, req.GetLocal())
+	})
 	reports := s.collectReports(ctx, true, req.GetLocal())
 	healing.Wait()
 	reports.fillFailureReasons()

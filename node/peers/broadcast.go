@@ -21,11 +21,18 @@ const BroadcastTimeout = time.Second
 func (p *Peers) Broadcast(
 	ctx context.Context, view *cluster.View, req *pb.PeerRequest, onReply func(ring.NodeID, *pb.PeerReply),
 ) (missing []string) {
+	return p.Multicast(ctx, view, view.Snapshot().DataHolders(), req, onReply)
+}
+
+// Multicast is like Broadcast for the given nodes.
+func (p *Peers) Multicast(
+	ctx context.Context, view *cluster.View, ids []ring.NodeID, req *pb.PeerRequest, onReply func(ring.NodeID, *pb.PeerReply),
+) (missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, BroadcastTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup // one goroutine per node
-	for _, id := range view.Snapshot().DataHolders() {
+	for _, id := range ids {
 		if id == view.Self() {
 			continue
 		}

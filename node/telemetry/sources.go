@@ -30,6 +30,9 @@ type Sample struct {
 	GC                  GCBacklog
 	GCWaits             []GCWait // one entry per cause
 	Rebalance           Rebalance
+	HealingStates       []HealingState
+	HealingActions      []HealingActions
+	Obstacles           []Obstacle
 	Scrubs              Scrubs
 	Gossip              Gossip
 	Storage             Storage

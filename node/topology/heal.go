@@ -29,9 +29,13 @@ const (
 type healingPlan struct {
 	snap *metadata.Snapshot
 	at   time.Duration // on the monotonic clock
-	// joint begins the rebalance. If it is nil, err explains why the best option was refused.
-	joint *ring.Epoch
-	err   error
+	// joint begins the rebalance. If it is nil, refusal explains why the best option was refused.
+	joint   *ring.Epoch
+	refusal *healing.Decision
+}
+
+func healInterval(snap *metadata.Snapshot) time.Duration {
+	return min(snap.SelfHealing.Delay/10, maxHealInterval)
 }
 
 // heal starts a rebalance that replaces or removes dead members or adds returned ones, if that is due
@@ -45,21 +49,21 @@ func (m *Manager) heal(ctx context.Context, e *ring.Epoch) {
 	if !m.needsHealing(snap) {
 		return
 	}
-	m.nextHeal = now + min(snap.SelfHealing.Delay/10, maxHealInterval)
+	m.nextHeal = now + healInterval(snap)
 	in := m.collectHealingInput(ctx, snap)
 	d := healing.Decide(in)
 	if len(d.Invite) > 0 {
 		m.invite(ctx, e, d.Invite)
 	}
 	if d.State == pb.SelfHealingStatus_STATE_BLOCKED {
-		m.logObstacle(d.Detail)
+		m.logObstacle(&d)
 	}
 	if len(d.Options) == 0 {
 		return
 	}
 	plan := m.planHealing(ctx, snap, in, d.Options)
-	if plan.err != nil {
-		m.logObstacle(plan.err.Error())
+	if plan.refusal != nil {
+		m.logObstacle(plan.refusal)
 		return
 	}
 	if err := m.announceHealing(ctx, snap, plan.joint); err != nil {
@@ -73,10 +77,10 @@ func (m *Manager) heal(ctx context.Context, e *ring.Epoch) {
 }
 
 // logObstacle logs each reason for not healing once.
-func (m *Manager) logObstacle(reason string) {
-	if reason != m.lastObstacle {
-		m.lastObstacle = reason
-		m.opts.Logger.Warn("self-healing cannot act", "reason", reason)
+func (m *Manager) logObstacle(d *healing.Decision) {
+	if obstacle := string(d.Reason) + d.Remedy; obstacle != m.lastObstacle {
+		m.lastObstacle = obstacle
+		m.opts.Logger.Warn("self-healing cannot act", "reason", d.Detail, "remedy", d.Remedy)
 	}
 }
 
@@ -99,16 +103,19 @@ func (m *Manager) planHealing(
 ) *healingPlan {
 	plan := &healingPlan{snap: snap, at: m.opts.View.MonotonicNow()}
 	for i, option := range options {
+		var refusal *healing.Decision
 		joint, err := in.Plan(option)
-		if err == nil {
-			err = option.CheckSpace(m.PlanSpace(ctx, joint))
+		if err != nil {
+			refusal = in.RefusePlan(option, err)
+		} else {
+			refusal = in.RefuseSpace(option, m.PlanSpace(ctx, joint))
 		}
-		if err == nil {
-			plan.joint, plan.err = joint, nil
+		if refusal == nil {
+			plan.joint, plan.refusal = joint, nil
 			break
 		}
 		if i == 0 {
-			plan.err = err
+			plan.refusal = refusal
 		}
 	}
 	if ctx.Err() == nil {
@@ -204,53 +211,5 @@ func (m *Manager) describeRebalance(joint *ring.Epoch) string {
 		return "add " + names(joining)
 	default:
 		return fmt.Sprintf("replace %s with %s", names(leaving), names(joining))
-	}
-}
-
-// HealingStatus reports what self-healing is doing or waiting for, or returns nil if this node has no
-// cluster. Unless local is true, it may query the other members.
-func (m *Manager) HealingStatus(ctx context.Context, local bool) *pb.SelfHealingStatus {
-	snap, now := m.opts.Metadata.Snapshot(), m.opts.Clock.WallTime()
-	if !snap.Bootstrapped() {
-		return nil
-	}
-	settings := snap.SelfHealing
-	out := &pb.SelfHealingStatus{
-		DelayMs: settings.Delay.Milliseconds(), MaxPerDay: uint32(settings.MaxPerDay),
-		ActionsLastDay:  uint32(recentHealings(snap, now)),
-		BlockingBuckets: healing.BlockingBuckets(snap.Epoch, plannerBuckets(snap)), ExpendableBuckets: snap.ExpendableBuckets(),
-	}
-	if settings.On && !settings.Active(now) {
-		out.SuspendedUntilMs = settings.SuspendedUntil.UnixMilli()
-	}
-	switch {
-	case !settings.On:
-		out.State = pb.SelfHealingStatus_STATE_OFF
-	case snap.Healing:
-		out.State, out.Detail = pb.SelfHealingStatus_STATE_HEALING, m.describeRebalance(snap.Epoch)
-	case !m.needsHealing(snap):
-		out.State = pb.SelfHealingStatus_STATE_IDLE
-	case !local:
-		m.explainHealing(ctx, snap, out)
-	}
-	return out
-}
-
-// explainHealing makes the decision that heal would make, and describes it in out.
-func (m *Manager) explainHealing(ctx context.Context, snap *metadata.Snapshot, out *pb.SelfHealingStatus) {
-	in := m.collectHealingInput(ctx, snap)
-	d := healing.Decide(in)
-	out.State, out.Detail, out.Dead = d.State, d.Detail, in.Names(d.Dead)
-	if len(d.Options) == 0 {
-		return
-	}
-	plan := m.lastPlan.Load()
-	if plan == nil || plan.snap != snap || m.opts.View.MonotonicNow()-plan.at > planReuse {
-		plan = m.planHealing(ctx, snap, in, d.Options)
-	}
-	if plan.err != nil {
-		out.State, out.Detail = pb.SelfHealingStatus_STATE_BLOCKED, plan.err.Error()
-	} else {
-		out.Detail = m.describeRebalance(plan.joint)
 	}
 }

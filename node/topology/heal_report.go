@@ -80,7 +80,7 @@ func (m *Manager) sampleMembers(snap *metadata.Snapshot) map[ring.NodeID]healing
 }
 
 // healingReport returns this node's contribution to a decision of self-healing.
-func (m *Manager) healingReport() *pb.HealingReport {
+func (m *Manager) healingReport(progress *pb.MoveProgress) *pb.HealingReport {
 	timers := m.timers.Load()
 	report := &pb.HealingReport{SettledMs: timers.Settled().Milliseconds(), Impairment: m.impairment(), Sick: m.SickPeers()}
 	dead := timers.DeadFor()
@@ -89,14 +89,25 @@ func (m *Manager) healingReport() *pb.HealingReport {
 	}
 	// While another member is dead, a sick one is a survivor, and must get its hints.
 	isGivenUp := func(id ring.NodeID) bool { return len(dead) == 0 && m.opts.View.IsSick(id) }
+	var oldest storage.HintStats
 	for _, h := range m.opts.Store.HintStore().Stats() {
 		if _, isDead := dead[ring.NodeID(h.Target)]; !isDead && h.Items > 0 && !isGivenUp(ring.NodeID(h.Target)) {
+			if oldest.Items == 0 || h.OldestCreatedAt < oldest.OldestCreatedAt {
+				oldest, report.OldestHintTarget = h, h.Target[:]
+			}
 			report.OldestHintMs = max(report.OldestHintMs, m.opts.Clock.WallTime().UnixMilli()-h.OldestCreatedAt.Millis())
 			report.HintBuckets = append(report.HintBuckets, m.opts.Store.HintStore().Buckets(h.Target)...)
 		}
 	}
 	slices.Sort(report.HintBuckets)
 	report.HintBuckets = slices.Compact(report.HintBuckets)
+	select {
+	case <-m.opts.Status.Ready(): // every node abstains until then
+		report.Abstains = m.opts.Abstainer.ShouldAbstain()
+	default:
+	}
+	report.DiskFull = m.opts.Store.SpaceStats().Full
+	report.IdleMs, report.WaitedMs = m.measureIdleWork(progress, oldest), m.observedWaits(progress.GetEpoch())
 	return report
 }
 
@@ -139,24 +150,49 @@ func (m *Manager) needsHealing(snap *metadata.Snapshot) bool {
 		})
 }
 
+func (m *Manager) hasDownMember(snap *metadata.Snapshot) bool {
+	return slices.ContainsFunc(snap.Members(), func(member ring.Member) bool { return !m.opts.View.Alive(member.ID) })
+}
+
+// returnedNodes returns the live nodes that self-healing has removed.
+func (m *Manager) returnedNodes(snap *metadata.Snapshot) (ids []ring.NodeID) {
+	for id, d := range snap.Departed {
+		if d.Automatic && m.opts.View.Alive(id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 func recentHealings(snap *metadata.Snapshot, now time.Time) int {
 	return snap.HealingsSince(now.Add(-24 * time.Hour))
 }
 
-// collectHealingInput asks all members for their reports.
+// collectHealingInput asks the members, and the nodes that hand off data, for their reports.
 func (m *Manager) collectHealingInput(ctx context.Context, snap *metadata.Snapshot) *healing.Input {
 	req := &pb.TellMove{Healing: true}
-	liveness, replies := m.queryMembers(ctx, req)
+	returned := m.returnedNodes(snap)
+	liveness, replies := m.queryNodes(ctx, req, append(snap.DataHolders(), returned...))
 	replies[m.opts.Self], _ = m.LocalProgress(req) // only a disk query can fail
 	now := m.opts.Clock.WallTime()
 	in := &healing.Input{
 		View: m.PlannerView(snap, liveness), Settings: snap.SelfHealing, Now: now, RecentActions: recentHealings(snap, now),
 		Reports: make(map[ring.NodeID]healing.Report), FormerWs: m.updateFormerWs(),
 		Departed: snap.Departed, KnownRemovals: m.updateKnownRemovals(),
+		OtherReports: make(map[ring.NodeID]healing.Report), Returned: returned, Automatic: snap.Healing,
 	}
+	voters := snap.Voters()
 	for _, member := range snap.Epoch.Base.Members() {
-		if reply := replies[member.ID]; reply.GetHealing() != nil {
-			in.Reports[member.ID] = reportFromProto(reply, m.opts.View.Attributes(member.ID).Version)
+		if !slices.Contains(voters, member.ID) {
+			in.Voteless = append(in.Voteless, member.ID)
+		}
+	}
+	for id, reply := range replies {
+		report := reportFromProto(reply, m.opts.View.Attributes(id).Version)
+		if _, member := snap.Epoch.Base.Member(id); !member {
+			in.OtherReports[id] = report
+		} else if reply.GetHealing() != nil || !snap.SelfHealing.On { // release 0.4 reports only its progress
+			in.Reports[id] = report
 		}
 	}
 	for _, n := range in.View.Nodes {
@@ -195,12 +231,23 @@ func abortedJoiners(snap *metadata.Snapshot) (ids []ring.NodeID) {
 
 func reportFromProto(reply *pb.TellMoveReply, version string) healing.Report {
 	duration := func(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
-	h := reply.GetHealing()
+	durations := func(millis map[string]int64) map[string]time.Duration {
+		out := make(map[string]time.Duration, len(millis))
+		for key, ms := range millis {
+			out[key] = duration(ms)
+		}
+		return out
+	}
+	h, p := reply.GetHealing(), reply.GetProgress()
 	report := healing.Report{
-		Epoch: reply.GetProgress().GetEpoch(), Version: version, DeadFor: make(map[ring.NodeID]time.Duration),
+		Epoch: p.GetEpoch(), Version: version, DeadFor: make(map[ring.NodeID]time.Duration),
 		Settled: duration(h.GetSettledMs()), Impairment: h.GetImpairment(), OldestHint: duration(h.GetOldestHintMs()),
 		HintBuckets: h.GetHintBuckets(), Sick: sicknessFromProto(h.GetSick()),
+		DiskFull: h.GetDiskFull(), Idle: durations(h.GetIdleMs()), Waited: durations(h.GetWaitedMs()),
+		Streaming: p.GetRangesDone() < p.GetRanges(), PausedForSpace: p.GetMissingSpaceBytes() > 0,
+		HoldsData: p.GetLeftovers() > 0 || p.GetHints() > 0, Abstains: h.GetAbstains(),
 	}
+	copy(report.OldestHintTarget[:], h.GetOldestHintTarget())
 	for _, d := range h.GetDead() {
 		if len(d.GetId()) == len(ring.NodeID{}) {
 			report.DeadFor[ring.NodeID(d.GetId())] = duration(d.GetForMs())

@@ -43,7 +43,8 @@ func (m *Manager) isWell(id ring.NodeID) bool {
 // no record of its own failures, so it would otherwise see nothing to heal.
 func (m *Manager) ExplainOwnSickness(ctx context.Context, status *pb.SelfHealingStatus) {
 	if status.GetState() == pb.SelfHealingStatus_STATE_IDLE {
-		m.explainHealing(ctx, m.opts.Metadata.Snapshot(), status)
+		snap := m.opts.Metadata.Snapshot()
+		m.describeDecision(m.explainHealing(ctx, snap, m.collectHealingInput(ctx, snap), healing.Decision{}), status)
 	}
 }
 
@@ -53,5 +54,5 @@ func (m *Manager) NeedsOwnReplacement(ctx context.Context, snap *metadata.Snapsh
 	in := m.collectHealingInput(ctx, snap)
 	d := healing.Decide(in)
 	return len(d.Options) > 0 && d.Sick == m.opts.Self && len(healing.BlockingBuckets(snap.Epoch, in.View.Buckets)) == 0 &&
-		m.planHealing(ctx, snap, in, d.Options).err != nil && ctx.Err() == nil
+		m.planHealing(ctx, snap, in, d.Options).refusal != nil && ctx.Err() == nil
 }

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/hinted"
+	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/transfer"
 	"github.com/starling-db/starling/internal/workers"
@@ -55,6 +57,9 @@ type Options struct {
 	RangeStreamer  *transfer.Mover       // streams and deletes token ranges
 	Archive        Archive               // checked before a departed node shuts down
 	Rebuilder      Rebuilder
+	Abstainer      consensus.Abstainer
+	HintStats      func() hinted.Stats
+	ArchiveStats   func() backup.Stats
 	// DisableAutomation stops this node from committing finished rebalances, adding auto-joining
 	// nodes, healing the ring, and shutting down after it has left the ring.
 	DisableAutomation bool
@@ -71,6 +76,11 @@ type Manager struct {
 	wake chan struct{} // signaled when the cluster metadata changes; capacity 1
 
 	shortages shortageCache
+
+	work     workTimers
+	observed atomic.Pointer[observation] // written by WatchWaits; nil unless this node is an observer
+	// rebalanced is the latest snapshot at which no node had data to stream or to hand off.
+	rebalanced atomic.Pointer[metadata.Snapshot]
 
 	timers        atomic.Pointer[healing.Timers] // written by WatchMembers; never nil
 	lastPlan      atomic.Pointer[healingPlan]

@@ -26,7 +26,7 @@ func (m *Manager) LocalProgress(req *pb.TellMove) (*pb.TellMoveReply, error) {
 		}
 	}
 	if req.GetHealing() {
-		out.Healing = m.healingReport()
+		out.Healing = m.healingReport(out.Progress)
 	}
 	if req.GetDisk() == nil {
 		return out, nil

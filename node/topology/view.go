@@ -55,23 +55,23 @@ func plannerBuckets(snap *metadata.Snapshot) (buckets []planner.Bucket) {
 
 // CollectLiveness asks all members which nodes they can reach.
 func (m *Manager) CollectLiveness(ctx context.Context) LivenessReports {
-	reports, _ := m.queryMembers(ctx, &pb.TellMove{})
+	reports, _ := m.queryNodes(ctx, &pb.TellMove{}, m.opts.Metadata.Snapshot().DataHolders())
 	return reports
 }
 
-// queryMembers sends req to the other members, and returns what they can reach and their replies.
-func (m *Manager) queryMembers(
-	ctx context.Context, req *pb.TellMove,
+// queryNodes sends req to the other nodes among ids, and returns what the members can reach and all replies.
+func (m *Manager) queryNodes(
+	ctx context.Context, req *pb.TellMove, ids []ring.NodeID,
 ) (LivenessReports, map[ring.NodeID]*pb.TellMoveReply) {
 	replies := make(map[ring.NodeID]*pb.TellMoveReply)
 	m.opts.View.WakeJoinerProbes()
 	reports := LivenessReports{SeenAliveBy: make(map[ring.NodeID][]string)}
 	snap := m.opts.Metadata.Snapshot()
-	m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(req), func(responder ring.NodeID, reply *pb.PeerReply) {
+	m.opts.Peers.Multicast(ctx, m.opts.View, ids, progressRequest(req), func(responder ring.NodeID, reply *pb.PeerReply) {
+		replies[responder] = reply.GetTellMove()
 		if !snap.IsMember(responder) {
 			return
 		}
-		replies[responder] = reply.GetTellMove()
 		reports.responders = append(reports.responders, m.opts.View.Name(responder))
 		for _, id := range reply.GetTellMove().GetAlive() {
 			if len(id) == len(ring.NodeID{}) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/starling-db/starling/internal/shellquote"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -18,6 +19,9 @@ const maxShortDelay = 3 * time.Minute
 type Decision struct {
 	State  pb.SelfHealingStatus_State
 	Detail string
+	// Reason and Remedy are set only in STATE_BLOCKED.
+	Reason Reason
+	Remedy string
 	// Dead lists the dead members.
 	Dead []ring.NodeID
 	// Sick is the member of Dead that is only flapping or stalled, or the zero ID.
@@ -26,12 +30,18 @@ type Decision struct {
 	Invite []ring.NodeID
 	// Options lists the changes to try, best first. It is set only in STATE_HEALING.
 	Options []Option
+
+	// timer and idle are those of the wait's stall, if it has one.
+	timer string
+	idle  time.Duration
 }
 
+// waitf returns a wait. Unless the wait ends at a known time, pass it to unlessStalled.
 func waitf(format string, args ...any) *Decision {
 	return &Decision{State: pb.SelfHealingStatus_STATE_WAITING, Detail: fmt.Sprintf(format, args...)}
 }
 
+// blockf returns an obstacle, which withRemedy must complete.
 func blockf(format string, args ...any) *Decision {
 	return &Decision{State: pb.SelfHealingStatus_STATE_BLOCKED, Detail: fmt.Sprintf(format, args...)}
 }
@@ -47,7 +57,7 @@ func Decide(in *Input) Decision {
 	}
 	// Obstacles that need an operator come before the delay, so that they are reported early.
 	for _, rule := range []func([]ring.NodeID) *Decision{
-		in.checkMajority, in.checkOtherChanges, in.checkSharedCause, in.checkOutage, in.checkLoss, in.checkSuspension,
+		in.checkMajority, in.checkVoters, in.checkOtherChanges, in.checkSharedCause, in.checkOutage, in.checkLoss, in.checkSuspension,
 		in.checkDelay, in.checkSurvivors, in.checkUpgrade, in.checkSettled, in.checkDailyLimit, in.chooseOptions,
 	} {
 		if d := rule(dead); d != nil {
@@ -62,17 +72,19 @@ func (in *Input) shortDelay() time.Duration { return min(in.Settings.Delay, maxS
 
 func (in *Input) checkMajority([]ring.NodeID) *Decision {
 	if len(in.Reports) < in.majority() {
-		return blockf("only %d of the %d members answer, which is not a majority", len(in.Reports), len(in.members()))
+		return blockf("only %d of the %d members answer, which is not a majority", len(in.Reports), len(in.members())).
+			withRemedy(ReasonNoMajority, in.restoreMajority())
 	}
 	return nil
 }
 
 func (in *Input) checkOtherChanges([]ring.NodeID) *Decision {
 	switch {
-	case in.View.Epoch.Joint():
+	case in.View.Epoch.Joint(): // CheckRebalance times this wait
 		return waitf("a rebalance is in progress (starling cluster status)")
 	case len(in.View.StagedChanges) > 0:
-		return blockf("an operator has staged a topology change; apply or withdraw it (starling cluster plan)")
+		return blockf("an operator has staged a topology change; apply or withdraw it (starling cluster plan)").
+			withRemedy(ReasonStagedChange, "run starling cluster apply"+orElse+"run starling cluster unstage")
 	}
 	return nil
 }
@@ -85,10 +97,12 @@ func (in *Input) checkOutage(dead []ring.NodeID) *Decision {
 		m, _ := layout.Member(id)
 		datacenter := ring.Datacenter(m.Zone)
 		if _, up := in.census(dead, func(zone string) bool { return ring.Datacenter(zone) == datacenter }); up == 0 {
-			return blockf("all of datacenter %q is unreachable, which may be an outage or a network partition", datacenter)
+			return blockf("all of datacenter %q is unreachable, which may be an outage or a network partition", datacenter).
+				withRemedy(ReasonOutage, in.start(dead...)+orElse+"run starling cluster evacuate "+shellquote.Positional(datacenter))
 		}
 		if down, up := in.census(dead, func(zone string) bool { return zone == m.Zone }); up == 0 && down > 1 {
-			return blockf("all of zone %q is unreachable, which may be an outage or a network partition", m.Zone)
+			return blockf("all of zone %q is unreachable, which may be an outage or a network partition", m.Zone).
+				withRemedy(ReasonOutage, in.startOrGiveUp(dead))
 		}
 	}
 	return nil
@@ -141,17 +155,19 @@ func (in *Input) checkSurvivors(dead []ring.NodeID) *Decision {
 	}
 	for _, m := range in.members() {
 		r, answered := in.Reports[m.ID]
-		switch name := in.node(m.ID).Name; {
+		switch {
 		case slices.Contains(dead, m.ID):
 		case !answered:
-			return waitf("%s does not answer, but some members see it as alive", name)
+			return in.awaitMember(m.ID, "does not answer, but some members see it as alive", dead)
 		case r.Epoch != in.View.Epoch.Number:
-			return waitf("%s is at another ring epoch", name)
+			return in.awaitMember(m.ID, "is at another ring epoch", dead)
+		case len(dead) == 0 && r.PausedForSpace:
+			// The returned node brings the space that this member waits for, and a join gives up no replica.
 		case r.Impairment != "":
-			return waitf("%s %s", name, r.Impairment)
+			return in.awaitData(m.ID, dead)
 		case predatesFailure(r.OldestHint) && !in.hintsMayNeed(r.HintBuckets, dead):
 			// The dead member may have the only other copy of such a write.
-			return waitf("%s has yet to deliver hints from before the failure (starling hints)", name)
+			return in.awaitHints(m.ID, dead)
 		}
 	}
 	return nil
@@ -180,21 +196,24 @@ func (in *Input) hintsMayNeed(buckets []uint64, dead []ring.NodeID) bool {
 	return len(lacksQuorum) > 0
 }
 
-func (in *Input) checkUpgrade([]ring.NodeID) *Decision {
+func (in *Input) checkUpgrade(dead []ring.NodeID) *Decision {
 	var versions []string
 	for _, r := range in.Reports {
 		versions = append(versions, r.Version)
 	}
 	if first, last := slices.Min(versions), slices.Max(versions); first != last {
-		return blockf("the members run different releases (%s and %s); finish the upgrade", first, last)
+		return blockf("the members run different releases (%s and %s); finish the upgrade", first, last).
+			withRemedy(ReasonUpgrade, in.orBypass(sameRelease, dead))
 	}
 	return nil
 }
 
 // checkSettled waits for the stragglers at the end of an outage, and for the end of a rolling restart.
-func (in *Input) checkSettled([]ring.NodeID) *Decision {
+func (in *Input) checkSettled(dead []ring.NodeID) *Decision {
 	if elapsed := in.agreed(func(r Report) time.Duration { return r.Settled }); elapsed < in.shortDelay() {
-		return waitf("the other members have been stable for %v of the required %v", elapsed.Truncate(time.Second), in.shortDelay())
+		d := waitf("the other members have been stable for %v of the required %v", elapsed.Truncate(time.Second), in.shortDelay())
+		remedy := in.orBypass("stop the member that keeps restarting (starling doctor)", dead)
+		return in.unlessStalled(d, stall{"settled", unmeasured, in.shortDelay(), ReasonUnstable, remedy})
 	}
 	return nil
 }
@@ -202,7 +221,7 @@ func (in *Input) checkSettled([]ring.NodeID) *Decision {
 func (in *Input) checkDailyLimit(dead []ring.NodeID) *Decision {
 	if len(dead) > 0 && in.RecentActions >= in.Settings.MaxPerDay {
 		return blockf("self-healing has reached its limit of actions in 24 hours (%d); find out why nodes keep failing",
-			in.Settings.MaxPerDay)
+			in.Settings.MaxPerDay).withRemedy(ReasonDailyLimit, in.raiseDailyLimit(dead))
 	}
 	return nil
 }
@@ -224,11 +243,13 @@ func (in *Input) chooseOptions(dead []ring.NodeID) *Decision {
 	if pending := slices.Concat(invite, starting); len(pending) > 0 {
 		d := waitf("%s must become ready to join", in.list(pending))
 		d.Invite = invite
-		return d
+		return in.unlessStalled(d, stall{"invitation", unmeasured, readyTimeout, ReasonNodeNotReady, in.restart(pending...)})
 	}
 	options := slices.Concat(in.repairOptions(dead), in.rejoinOptions(dead))
 	if len(options) == 0 {
-		return blockf("%s is not ready to join, or some members cannot reach it; check its log", cmp.Or(in.list(failed), "the new node"))
+		names := cmp.Or(in.list(failed), "the new node")
+		return blockf("%s is not ready to join, or some members cannot reach it; check its log", names).
+			withRemedy(ReasonNodeNotReady, "restart "+names)
 	}
 	return &Decision{State: pb.SelfHealingStatus_STATE_HEALING, Options: options}
 }

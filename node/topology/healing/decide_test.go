@@ -193,6 +193,7 @@ func TestDecide(t *testing.T) {
 	} {
 		w := newWorld(t, c.zones)
 		c.setUp(w)
+		checkRemedy(t, c.name, Decide(&w.Input))
 		got := w.outcome()
 		if part, partial := strings.CutPrefix(c.want, "..."); partial && !strings.Contains(got, part) || !partial && got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", c.name, got, c.want)

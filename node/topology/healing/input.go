@@ -2,7 +2,8 @@
 // them again when they return.
 //
 // [Decide] returns the changes to consider, or the reason to wait. [Input.Plan] and [Option.CheckSpace]
-// then accept or refuse each one. The package does no I/O. See docs/internals/self-healing.md.
+// then accept or refuse each one. [CheckRebalance] finds out whether any rebalance is blocked. The package
+// does no I/O. See docs/internals/self-healing.md.
 package healing
 
 import (
@@ -26,6 +27,18 @@ type Report struct {
 	OldestHint  time.Duration
 	HintBuckets []uint64
 	Sick        map[ring.NodeID]Sickness
+
+	OldestHintTarget ring.NodeID
+	DiskFull         bool
+	Abstains         bool
+	// Streaming is true if the node has ranges to stream, and PausedForSpace if some of them do not fit.
+	Streaming, PausedForSpace bool
+	// HoldsData is true if the node has hints, or ranges that it does not own.
+	HoldsData bool
+	// Idle holds the time without progress for each kind of work that the node has yet to finish.
+	Idle map[string]time.Duration
+	// Waited holds the node's WaitTimers.
+	Waited map[string]time.Duration
 }
 
 // Outsider is a live node that has never been a member.
@@ -61,6 +74,14 @@ type Input struct {
 	RecentActions int
 	// Reports holds the reports of the members that answered.
 	Reports map[ring.NodeID]Report
+	// OtherReports holds those of the joining, departing and returned nodes.
+	OtherReports map[ring.NodeID]Report
+	// Returned lists the live nodes that self-healing has removed, which have yet to wipe their data.
+	Returned []ring.NodeID
+	// Voteless lists the members that a forced recovery has excluded.
+	Voteless []ring.NodeID
+	// Automatic is true during a rebalance that self-healing began.
+	Automatic bool
 	// Outsiders is sorted by name.
 	Outsiders []Outsider
 	// FormerWs holds the deciding node's entries.

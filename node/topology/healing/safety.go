@@ -86,7 +86,7 @@ func (in *Input) checkLoss(dead []ring.NodeID) *Decision {
 // refuseLoss refuses to give up nodes that could have acknowledged a write at a bucket's W by themselves,
 // as owners or as fallbacks. They may be running behind a network partition.
 func (in *Input) refuseLoss(dead []ring.NodeID) *Decision {
-	return cmp.Or(in.refuseLossOf(dead), in.checkMissedRemovals(dead))
+	return cmp.Or(in.refuseLossOf(dead), in.checkMissedRemovals(dead)).withRemedy(ReasonDataLoss, in.startOrGiveUp(dead))
 }
 
 // refuseLossOf is like refuseLoss, but counts only the given nodes.
@@ -150,7 +150,10 @@ func (in *Input) Plan(o Option) (*ring.Epoch, error) {
 			return nil, fmt.Errorf("without %s, %w; start a spare node in the same zone", in.list(o.dead), err)
 		}
 	}
-	return joint, in.checkFinishes(joint, o.dead)
+	if err := in.checkFinishes(joint, o.dead); err != nil {
+		return nil, quorumError{err}
+	}
+	return joint, nil
 }
 
 // checkFinishes returns an error if the rebalance would wait for an operator.

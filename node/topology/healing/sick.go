@@ -71,7 +71,7 @@ func (in *Input) checkSharedCause([]ring.NodeID) *Decision {
 	for _, m := range in.members() {
 		if s, isSick := in.Reports[m.ID].Sick[in.sick]; isSick && s.Version != in.Reports[m.ID].Version {
 			return blockf("%s is %s, and runs another release than %s; roll it back or finish the upgrade",
-				name, condition, in.node(m.ID).Name)
+				name, condition, in.node(m.ID).Name).withRemedy(ReasonUpgrade, sameRelease)
 		}
 		if m.ID != in.sick && in.isSick(m.ID) {
 			others = append(others, m.ID)
@@ -80,10 +80,11 @@ func (in *Input) checkSharedCause([]ring.NodeID) *Decision {
 	switch {
 	case len(others) > 0:
 		return blockf("%s keep failing, so the cause is probably not one machine; look for it in their logs",
-			in.list(append(others, in.sick)))
+			in.list(append(others, in.sick))).withRemedy(ReasonUnstable, in.repair(append(others, in.sick)...))
 	case in.RecentActions > 0 && in.RecentActions == in.Settings.MaxPerDay-1:
 		// The cause may move from node to node, or return with the node.
-		return blockf("%s is %s, but the last action in 24 hours is kept for a dead member; stop the node", name, condition)
+		return blockf("%s is %s, but the last action in 24 hours is kept for a dead member; stop the node", name, condition).
+			withRemedy(ReasonDailyLimit, "stop "+name)
 	}
 	return nil
 }

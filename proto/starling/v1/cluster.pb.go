@@ -2688,9 +2688,12 @@ type StatusResponse struct {
 	PartitionHealth *PartitionHealth `protobuf:"bytes,12,opt,name=partition_health,json=partitionHealth,proto3" json:"partition_health,omitempty"`
 	// The status of self-healing. Unset if the responding node is not in a cluster or runs a release
 	// before 0.5.
-	SelfHealing   *SelfHealingStatus `protobuf:"bytes,13,opt,name=self_healing,json=selfHealing,proto3" json:"self_healing,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SelfHealing *SelfHealingStatus `protobuf:"bytes,13,opt,name=self_healing,json=selfHealing,proto3" json:"self_healing,omitempty"`
+	// Set if a rebalance is blocked, even if self-healing is off. Unset if the request asked for the
+	// local view only, or if the responding node runs release 0.5 or earlier.
+	BlockedRebalance *BlockedRebalance `protobuf:"bytes,14,opt,name=blocked_rebalance,json=blockedRebalance,proto3" json:"blocked_rebalance,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -2810,6 +2813,13 @@ func (x *StatusResponse) GetPartitionHealth() *PartitionHealth {
 func (x *StatusResponse) GetSelfHealing() *SelfHealingStatus {
 	if x != nil {
 		return x.SelfHealing
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetBlockedRebalance() *BlockedRebalance {
+	if x != nil {
+		return x.BlockedRebalance
 	}
 	return nil
 }
@@ -6505,7 +6515,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\bR\n" +
-	"partitions\"\x9a\x04\n" +
+	"partitions\"\xe6\x04\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -6523,7 +6533,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	" \x01(\tR\x06openTo\x12=\n" +
 	"\vreplication\x18\v \x03(\v2\x1b.starling.v1.ReplicationLagR\vreplication\x12G\n" +
 	"\x10partition_health\x18\f \x01(\v2\x1c.starling.v1.PartitionHealthR\x0fpartitionHealth\x12A\n" +
-	"\fself_healing\x18\r \x01(\v2\x1e.starling.v1.SelfHealingStatusR\vselfHealing\"\x8f\x01\n" +
+	"\fself_healing\x18\r \x01(\v2\x1e.starling.v1.SelfHealingStatusR\vselfHealing\x12J\n" +
+	"\x11blocked_rebalance\x18\x0e \x01(\v2\x1d.starling.v1.BlockedRebalanceR\x10blockedRebalance\"\x8f\x01\n" +
 	"\x0fPartitionHealth\x12)\n" +
 	"\x10under_replicated\x18\x01 \x01(\rR\x0funderReplicated\x12 \n" +
 	"\vunavailable\x18\x02 \x01(\rR\vunavailable\x12/\n" +
@@ -7024,62 +7035,63 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*CrossedLoss)(nil),               // 81: starling.v1.CrossedLoss
 	(*ItemAddress)(nil),               // 82: starling.v1.ItemAddress
 	(*SelfHealingStatus)(nil),         // 83: starling.v1.SelfHealingStatus
-	(*Consistency)(nil),               // 84: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 85: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 86: starling.v1.Durability
-	(*Index)(nil),                     // 87: starling.v1.Index
-	(*TimeToLive)(nil),                // 88: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 89: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 90: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 91: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 92: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 93: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 94: starling.v1.RecoverRequest
-	(*SetSelfHealingRequest)(nil),     // 95: starling.v1.SetSelfHealingRequest
-	(*StartUndoRequest)(nil),          // 96: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 97: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 98: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 99: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 100: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 101: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 102: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 103: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 104: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 105: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 106: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 107: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 108: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 109: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 110: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 111: starling.v1.GetActivityRequest
-	(*TopRequest)(nil),                // 112: starling.v1.TopRequest
-	(*SetUserQuotaRequest)(nil),       // 113: starling.v1.SetUserQuotaRequest
-	(*ListUserQuotasRequest)(nil),     // 114: starling.v1.ListUserQuotasRequest
-	(*StageChangesResponse)(nil),      // 115: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 116: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 117: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 118: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 119: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 120: starling.v1.RecoverResponse
-	(*SetSelfHealingResponse)(nil),    // 121: starling.v1.SetSelfHealingResponse
-	(*ListUndoItemsResponse)(nil),     // 122: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 123: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 124: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 125: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 126: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 127: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 128: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 129: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 130: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 131: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 132: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 133: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 134: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 135: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 136: starling.v1.GetActivityResponse
-	(*TopResponse)(nil),               // 137: starling.v1.TopResponse
-	(*SetUserQuotaResponse)(nil),      // 138: starling.v1.SetUserQuotaResponse
-	(*ListUserQuotasResponse)(nil),    // 139: starling.v1.ListUserQuotasResponse
+	(*BlockedRebalance)(nil),          // 84: starling.v1.BlockedRebalance
+	(*Consistency)(nil),               // 85: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 86: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 87: starling.v1.Durability
+	(*Index)(nil),                     // 88: starling.v1.Index
+	(*TimeToLive)(nil),                // 89: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 90: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 91: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 92: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 93: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 94: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 95: starling.v1.RecoverRequest
+	(*SetSelfHealingRequest)(nil),     // 96: starling.v1.SetSelfHealingRequest
+	(*StartUndoRequest)(nil),          // 97: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 98: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 99: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 100: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 101: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 102: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 103: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 104: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 105: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 106: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 107: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 108: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 109: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 110: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 111: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 112: starling.v1.GetActivityRequest
+	(*TopRequest)(nil),                // 113: starling.v1.TopRequest
+	(*SetUserQuotaRequest)(nil),       // 114: starling.v1.SetUserQuotaRequest
+	(*ListUserQuotasRequest)(nil),     // 115: starling.v1.ListUserQuotasRequest
+	(*StageChangesResponse)(nil),      // 116: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 117: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 118: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 119: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 120: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 121: starling.v1.RecoverResponse
+	(*SetSelfHealingResponse)(nil),    // 122: starling.v1.SetSelfHealingResponse
+	(*ListUndoItemsResponse)(nil),     // 123: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 124: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 125: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 126: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 127: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 128: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 129: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 130: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 131: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 132: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 133: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 134: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 135: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 136: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 137: starling.v1.GetActivityResponse
+	(*TopResponse)(nil),               // 138: starling.v1.TopResponse
+	(*SetUserQuotaResponse)(nil),      // 139: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasResponse)(nil),    // 140: starling.v1.ListUserQuotasResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
@@ -7109,149 +7121,150 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	38,  // 24: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
 	37,  // 25: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
 	83,  // 26: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
-	1,   // 27: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	47,  // 28: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
-	41,  // 29: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
-	40,  // 30: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	45,  // 31: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
-	42,  // 32: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
-	43,  // 33: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
-	44,  // 34: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
-	1,   // 35: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
-	46,  // 36: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
-	2,   // 37: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	50,  // 38: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	51,  // 39: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	48,  // 40: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	49,  // 41: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 42: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 43: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	54,  // 44: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	61,  // 45: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	66,  // 46: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	63,  // 47: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
-	1,   // 48: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	57,  // 49: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 50: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	60,  // 51: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	84,  // 52: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	84,  // 53: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	85,  // 54: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	86,  // 55: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	77,  // 56: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	78,  // 57: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	87,  // 58: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	62,  // 59: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
-	63,  // 60: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
-	79,  // 61: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	84,  // 62: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	84,  // 63: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	66,  // 64: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	61,  // 65: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	61,  // 66: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	84,  // 67: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	84,  // 68: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	86,  // 69: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	88,  // 70: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	61,  // 71: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	61,  // 72: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 73: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	52,  // 74: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	55,  // 75: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	58,  // 76: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	69,  // 77: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	71,  // 78: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	67,  // 79: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	64,  // 80: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
-	73,  // 81: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	75,  // 82: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 83: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 84: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 85: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 86: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 87: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	89,  // 88: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	90,  // 89: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	91,  // 90: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	92,  // 91: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	93,  // 92: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	94,  // 93: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	95,  // 94: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
-	4,   // 95: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 96: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 97: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 98: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 99: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	96,  // 100: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	97,  // 101: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	98,  // 102: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	99,  // 103: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	100, // 104: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	101, // 105: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	102, // 106: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	103, // 107: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	104, // 108: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	105, // 109: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	106, // 110: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	107, // 111: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	108, // 112: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	109, // 113: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	110, // 114: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	111, // 115: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	112, // 116: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
-	113, // 117: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
-	114, // 118: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
-	36,  // 119: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	53,  // 120: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	56,  // 121: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	59,  // 122: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	70,  // 123: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	72,  // 124: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	68,  // 125: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	65,  // 126: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
-	74,  // 127: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	76,  // 128: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 129: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 130: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 131: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 132: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 133: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	115, // 134: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	116, // 135: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	117, // 136: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	118, // 137: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	119, // 138: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	120, // 139: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	121, // 140: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
-	5,   // 141: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 142: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 143: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 144: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 145: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 146: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	122, // 147: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	123, // 148: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	124, // 149: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	125, // 150: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	126, // 151: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	127, // 152: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	128, // 153: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	129, // 154: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	130, // 155: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	131, // 156: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	132, // 157: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	133, // 158: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	134, // 159: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	135, // 160: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	136, // 161: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	137, // 162: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
-	138, // 163: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
-	139, // 164: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
-	119, // [119:165] is the sub-list for method output_type
-	73,  // [73:119] is the sub-list for method input_type
-	73,  // [73:73] is the sub-list for extension type_name
-	73,  // [73:73] is the sub-list for extension extendee
-	0,   // [0:73] is the sub-list for field type_name
+	84,  // 27: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
+	1,   // 28: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
+	47,  // 29: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	41,  // 30: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
+	40,  // 31: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
+	45,  // 32: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
+	42,  // 33: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
+	43,  // 34: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
+	44,  // 35: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
+	1,   // 36: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
+	46,  // 37: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
+	2,   // 38: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	50,  // 39: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	51,  // 40: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	48,  // 41: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	49,  // 42: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 43: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 44: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	54,  // 45: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	61,  // 46: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	66,  // 47: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	63,  // 48: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
+	1,   // 49: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	57,  // 50: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 51: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	60,  // 52: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	85,  // 53: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	85,  // 54: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	86,  // 55: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	87,  // 56: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	77,  // 57: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	78,  // 58: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	88,  // 59: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	62,  // 60: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
+	63,  // 61: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
+	79,  // 62: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	85,  // 63: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	85,  // 64: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	66,  // 65: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	61,  // 66: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	61,  // 67: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	85,  // 68: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	85,  // 69: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	87,  // 70: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	89,  // 71: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	61,  // 72: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	61,  // 73: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 74: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	52,  // 75: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	55,  // 76: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	58,  // 77: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	69,  // 78: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	71,  // 79: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	67,  // 80: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	64,  // 81: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
+	73,  // 82: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	75,  // 83: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 84: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 85: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 86: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 87: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 88: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	90,  // 89: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	91,  // 90: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	92,  // 91: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	93,  // 92: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	94,  // 93: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	95,  // 94: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	96,  // 95: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
+	4,   // 96: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 97: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 98: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 99: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 100: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	97,  // 101: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	98,  // 102: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	99,  // 103: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	100, // 104: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	101, // 105: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	102, // 106: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	103, // 107: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	104, // 108: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	105, // 109: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	106, // 110: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	107, // 111: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	108, // 112: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	109, // 113: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	110, // 114: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	111, // 115: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	112, // 116: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	113, // 117: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	114, // 118: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	115, // 119: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	36,  // 120: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	53,  // 121: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	56,  // 122: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	59,  // 123: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	70,  // 124: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	72,  // 125: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	68,  // 126: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	65,  // 127: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
+	74,  // 128: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	76,  // 129: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 130: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 131: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 132: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 133: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 134: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	116, // 135: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	117, // 136: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	118, // 137: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	119, // 138: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	120, // 139: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	121, // 140: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	122, // 141: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
+	5,   // 142: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 143: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 144: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 145: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 146: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 147: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	123, // 148: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	124, // 149: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	125, // 150: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	126, // 151: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	127, // 152: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	128, // 153: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	129, // 154: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	130, // 155: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	131, // 156: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	132, // 157: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	133, // 158: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	134, // 159: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	135, // 160: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	136, // 161: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	137, // 162: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	138, // 163: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	139, // 164: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	140, // 165: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	120, // [120:166] is the sub-list for method output_type
+	74,  // [74:120] is the sub-list for method input_type
+	74,  // [74:74] is the sub-list for extension type_name
+	74,  // [74:74] is the sub-list for extension extendee
+	0,   // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }

@@ -35,7 +35,8 @@ const (
 	SelfHealingStatus_STATE_IDLE SelfHealingStatus_State = 2
 	// Self-healing waits for something that passes by itself, such as the delay or a suspension.
 	SelfHealingStatus_STATE_WAITING SelfHealingStatus_State = 3
-	// Self-healing cannot act until a node returns or an operator changes something.
+	// Self-healing cannot act until a node returns or an operator changes something, or a wait has
+	// made no progress for longer than the delay.
 	SelfHealingStatus_STATE_BLOCKED SelfHealingStatus_State = 4
 	// An automatic rebalance is starting or running.
 	SelfHealingStatus_STATE_HEALING SelfHealingStatus_State = 5
@@ -251,8 +252,12 @@ type SelfHealingStatus struct {
 	BlockingBuckets []string `protobuf:"bytes,8,rep,name=blocking_buckets,json=blockingBuckets,proto3" json:"blocking_buckets,omitempty"`
 	// The buckets that are marked as expendable, sorted.
 	ExpendableBuckets []string `protobuf:"bytes,9,rep,name=expendable_buckets,json=expendableBuckets,proto3" json:"expendable_buckets,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// In STATE_BLOCKED, the kind of obstacle; see `BlockedRebalance.reason`. Release 0.5 does not set it.
+	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
+	// In STATE_BLOCKED, what an operator can do about it. Release 0.5 does not set it.
+	Remedy        string `protobuf:"bytes,11,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SelfHealingStatus) Reset() {
@@ -348,6 +353,85 @@ func (x *SelfHealingStatus) GetExpendableBuckets() []string {
 	return nil
 }
 
+func (x *SelfHealingStatus) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *SelfHealingStatus) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
+// BlockedRebalance describes a rebalance that has made no progress for longer than the delay of
+// self-healing. The streaming and the handoffs that follow the commit count as part of the rebalance.
+type BlockedRebalance struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The kind of obstacle, such as "disk_space" or "node_down". Later releases may add values.
+	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	// What the rebalance waits for. The text is for humans.
+	Detail string `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
+	// What an operator can do about it, with the commands if there are any.
+	Remedy        string `protobuf:"bytes,3,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BlockedRebalance) Reset() {
+	*x = BlockedRebalance{}
+	mi := &file_starling_v1_healing_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BlockedRebalance) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BlockedRebalance) ProtoMessage() {}
+
+func (x *BlockedRebalance) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_healing_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BlockedRebalance.ProtoReflect.Descriptor instead.
+func (*BlockedRebalance) Descriptor() ([]byte, []int) {
+	return file_starling_v1_healing_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *BlockedRebalance) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *BlockedRebalance) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *BlockedRebalance) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
 var File_starling_v1_healing_proto protoreflect.FileDescriptor
 
 const file_starling_v1_healing_proto_rawDesc = "" +
@@ -366,7 +450,7 @@ const file_starling_v1_healing_proto_rawDesc = "" +
 	"\f_max_per_dayB\r\n" +
 	"\v_suspend_ms\"P\n" +
 	"\x16SetSelfHealingResponse\x126\n" +
-	"\x06status\x18\x01 \x01(\v2\x1e.starling.v1.SelfHealingStatusR\x06status\"\xe0\x03\n" +
+	"\x06status\x18\x01 \x01(\v2\x1e.starling.v1.SelfHealingStatusR\x06status\"\x90\x04\n" +
 	"\x11SelfHealingStatus\x12:\n" +
 	"\x05state\x18\x01 \x01(\x0e2$.starling.v1.SelfHealingStatus.StateR\x05state\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x12\n" +
@@ -376,7 +460,10 @@ const file_starling_v1_healing_proto_rawDesc = "" +
 	"\x10actions_last_day\x18\x06 \x01(\rR\x0eactionsLastDay\x12,\n" +
 	"\x12suspended_until_ms\x18\a \x01(\x03R\x10suspendedUntilMs\x12)\n" +
 	"\x10blocking_buckets\x18\b \x03(\tR\x0fblockingBuckets\x12-\n" +
-	"\x12expendable_buckets\x18\t \x03(\tR\x11expendableBuckets\"v\n" +
+	"\x12expendable_buckets\x18\t \x03(\tR\x11expendableBuckets\x12\x16\n" +
+	"\x06reason\x18\n" +
+	" \x01(\tR\x06reason\x12\x16\n" +
+	"\x06remedy\x18\v \x01(\tR\x06remedy\"v\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATE_OFF\x10\x01\x12\x0e\n" +
@@ -384,7 +471,11 @@ const file_starling_v1_healing_proto_rawDesc = "" +
 	"STATE_IDLE\x10\x02\x12\x11\n" +
 	"\rSTATE_WAITING\x10\x03\x12\x11\n" +
 	"\rSTATE_BLOCKED\x10\x04\x12\x11\n" +
-	"\rSTATE_HEALING\x10\x05B\xa2\x01\n" +
+	"\rSTATE_HEALING\x10\x05\"Z\n" +
+	"\x10BlockedRebalance\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x16\n" +
+	"\x06remedy\x18\x03 \x01(\tR\x06remedyB\xa2\x01\n" +
 	"!io.github.starling_db.starling.v1B\fHealingProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (
@@ -400,12 +491,13 @@ func file_starling_v1_healing_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_healing_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_healing_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_starling_v1_healing_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_starling_v1_healing_proto_goTypes = []any{
 	(SelfHealingStatus_State)(0),   // 0: starling.v1.SelfHealingStatus.State
 	(*SetSelfHealingRequest)(nil),  // 1: starling.v1.SetSelfHealingRequest
 	(*SetSelfHealingResponse)(nil), // 2: starling.v1.SetSelfHealingResponse
 	(*SelfHealingStatus)(nil),      // 3: starling.v1.SelfHealingStatus
+	(*BlockedRebalance)(nil),       // 4: starling.v1.BlockedRebalance
 }
 var file_starling_v1_healing_proto_depIdxs = []int32{
 	3, // 0: starling.v1.SetSelfHealingResponse.status:type_name -> starling.v1.SelfHealingStatus
@@ -429,7 +521,7 @@ func file_starling_v1_healing_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_healing_proto_rawDesc), len(file_starling_v1_healing_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -138,6 +138,10 @@ func TestSelfHealingIsExplained(t *testing.T) {
 		c.want("cluster self-healing on --delay 40s", 0)
 		wantEverywhere("self-healing is blocked: n4 may hold the only copies")
 		c.want("doctor", cmdenv.ExitCheckFailed, "warn  healing   self-healing is blocked")
+		for _, command := range []string{"status", "cluster status", "cluster self-healing", "cluster self-healing -o json"} {
+			c.want(command, 0, "start n4; or run starling cluster remove n4")
+		}
+		c.wantPage("/", "starling cluster remove n4")
 		c.want("cluster self-healing suspend 1h", 0)
 		c.want("bucket drop fast", 0)
 		time.Sleep(2 * time.Second) // all nodes learn of the drop

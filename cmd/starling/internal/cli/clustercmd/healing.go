@@ -151,6 +151,9 @@ func showSelfHealing(env *cmdenv.Env, h *client.SelfHealing) error {
 		state += ": " + humanize.Printable([]byte(h.Detail))
 	}
 	line("self-healing", state)
+	if h.Remedy != "" {
+		line("remedy", humanize.Printable([]byte(h.Remedy)))
+	}
 	if !h.SuspendedUntil.IsZero() {
 		line("suspended until", humanize.Time(h.SuspendedUntil))
 	}
@@ -190,11 +193,14 @@ func automaticRebalance(r *client.RingDescription) (e client.RingEvent, found bo
 	return e, e.Automatic
 }
 
-// showSelfHealingActivity prints what self-healing is waiting for or doing, if anything.
-func showSelfHealingActivity(ctx context.Context, env *cmdenv.Env, c *client.Client) {
-	h, _ := c.DescribeSelfHealing(ctx) // the line is optional, and old nodes cannot provide it
-	if activity := humanize.SelfHealingActivity(h); activity != "" {
-		fmt.Fprintf(env.Stdout, "\nNote: %s\n", activity)
+// showRingActivity prints what self-healing is waiting for or doing, and what blocks a rebalance.
+func showRingActivity(ctx context.Context, env *cmdenv.Env, c *client.Client) {
+	s, err := c.Status(ctx)
+	if err != nil {
+		return // the notes are optional
+	}
+	for _, note := range humanize.RingNotes(s) {
+		fmt.Fprintf(env.Stdout, "\nNote: %s\n", note)
 	}
 }
 

@@ -34,7 +34,7 @@ use starling status.`,
 			if err := showRing(env, r); err != nil || env.Output == cmdenv.JSON || env.Output == cmdenv.Raw {
 				return err
 			}
-			showSelfHealingActivity(ctx, env, c)
+			showRingActivity(ctx, env, c)
 			return nil
 		}),
 	}

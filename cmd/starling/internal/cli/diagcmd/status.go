@@ -114,7 +114,7 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 		}
 		fmt.Fprintf(env.Stdout, "%s %s\n", env.Colorize(cmdenv.Yellow, "Warning:"), f.Message)
 	}
-	showSelfHealingActivity(env, s.SelfHealing)
+	showRingActivity(env, s)
 	if len(silent) > 0 {
 		env.FlushNotef("PENDING HINTS does not count the hints stored on %s.", strings.Join(silent, ", "))
 	}
@@ -125,17 +125,15 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 	return nil
 }
 
-// showSelfHealingActivity prints what self-healing is waiting for or doing, if anything.
-func showSelfHealingActivity(env *cmdenv.Env, h *client.SelfHealing) {
-	activity := humanize.SelfHealingActivity(h)
-	if activity == "" {
-		return
+// showRingActivity prints what self-healing is waiting for or doing, and what blocks a rebalance.
+func showRingActivity(env *cmdenv.Env, s *client.Status) {
+	for _, note := range humanize.RingNotes(s) {
+		label := "Note:"
+		if note.Blocked {
+			label = env.Colorize(cmdenv.Yellow, "Warning:")
+		}
+		fmt.Fprintf(env.Stdout, "\n%s %s\n", label, note)
 	}
-	label := "Note:"
-	if h.State == client.SelfHealingBlocked {
-		label = env.Colorize(cmdenv.Yellow, "Warning:")
-	}
-	fmt.Fprintf(env.Stdout, "\n%s %s\n", label, activity)
 }
 
 // showClusterHeader prints the cluster's name, epoch and partition count, as a heading for a status

@@ -35,8 +35,9 @@ import (
 var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Status](): "cluster cluster_id epoch partitions answered_by=Node version time nodes " +
 		"partition_lags=Lags? open_to? replication? partition_health? links? expiring_tokens? throttled_users? " +
-		"self_healing?",
-	reflect.TypeFor[client.SelfHealing](): "on state detail? dead? delay_ms max_per_day actions_last_day " +
+		"self_healing? blocked_rebalance?",
+	reflect.TypeFor[client.BlockedRebalance](): "reason detail remedy",
+	reflect.TypeFor[client.SelfHealing](): "on state detail? reason? remedy? dead? delay_ms max_per_day actions_last_day " +
 		"suspended_until? blocking_buckets? expendable_buckets?",
 	reflect.TypeFor[client.PartitionHealth](): "under_replicated unavailable unavailable_buckets?",
 	reflect.TypeFor[client.LinkTrouble](): "from to liveness silent_ms? loss? round_trip_us? min_round_trip_us? " +
