@@ -220,6 +220,16 @@ var lifeCycles = []lifeCycle{
 		{"starling_transfer_bytes_total",
 			concat(constant(0, 25), constant(9, 5), constant(0, 90)), patternOf(0), patternOf(0)},
 	}},
+	{"StarlingRebalanceBlocked", minute, 20, []signal{
+		{`starling_rebalance_blocked{reason="disk_space"}`, patternOf(1), patternOf(1), patternOf(0)},
+		{`starling_self_healing_blocked{reason="disk_space"}`, patternOf(1), patternOf(0), patternOf(0)},
+	}},
+	{"StarlingSelfHealingBlocked", minute, 20, singleSignal(`starling_self_healing_blocked{reason="unstable"}`,
+		concat(constant(1, 4), constant(0, 16)), patternOf(1, 1, 0))},
+	{"StarlingSelfHealingActed", minute, 20, []signal{
+		{`starling_self_healing_actions{action="add"}`, patternOf(1), patternOf(1), nil},
+		{`starling_self_healing_actions{action="remove"}`, withRestarts(0), patternOf(1), nil},
+	}},
 	certificateCycle("StarlingCertificateExpiresSoon"), caCycle("StarlingCertificateExpiresSoon"),
 	certificateCycle("StarlingCertificateExpires"), caCycle("StarlingCertificateExpires"),
 	{"StarlingAuditDropped", minute, 20, singleSignal("starling_audit_dropped_total", withRestarts(0), patternOf(1))},

@@ -74,6 +74,15 @@ var panels = []panel{
 	{"", "Rebalance data remaining", "bytes", perNode(forSelectedNodes("starling_transfer_bytes_left"))},
 	{"", "Rebalance throughput", "Bps", perNode(rate("starling_transfer_bytes_total"))},
 
+	{"Self-healing", "State of self-healing", "short",
+		singleQuery(orZero("max by (state) ("+forSelectedNodes("starling_self_healing_state")+")"), "{{state}}")},
+	{"", "Blocked, by reason", "short", []panelQuery{
+		{orZero("max by (reason) (" + forSelectedNodes("starling_self_healing_blocked") + ") > 0"), "self-healing {{reason}}"},
+		{orZero("max by (reason) (" + forSelectedNodes("starling_rebalance_blocked") + ") > 0"), "rebalance {{reason}}"},
+	}},
+	{"", "Automatic actions in 24 hours", "short",
+		singleQuery("max by (action) ("+forSelectedNodes("starling_self_healing_actions")+")", "{{action}}")},
+
 	{"Disks", "Disk space used", "bytes", perNode(forSelectedNodes("starling_storage_disk_bytes"))},
 	{"", "Disk space free", "bytes", perNode(forSelectedNodes("starling_disk_free_bytes"))},
 	{"", "Largest buckets, all replicas", "bytes",

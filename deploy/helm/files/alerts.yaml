@@ -256,6 +256,31 @@ groups:
         annotations:
           summary: 'A rebalance has been running for over an hour and is no longer streaming data'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingmovestands
+      - alert: StarlingRebalanceBlocked
+        # If self-healing is blocked for the same reason, its alert is enough.
+        expr: |
+          max by (job, reason) (starling_rebalance_blocked) == 1
+            unless max by (job, reason) (starling_self_healing_blocked) == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'A rebalance is blocked ({{ $labels.reason }})'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingrebalanceblocked
+      - alert: StarlingSelfHealingBlocked
+        # The window bridges the moments in which a flapping node changes the reason.
+        expr: max by (job, reason) (max_over_time(starling_self_healing_blocked[3m])) == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Self-healing is blocked ({{ $labels.reason }})'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingselfhealingblocked
+      - alert: StarlingSelfHealingActed
+        # The action resolves StarlingMemberDead, but the cluster has lost a member or a spare.
+        expr: max by (job, action) (starling_self_healing_actions{action=~"remove|replace"}) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Self-healing began to {{ $labels.action }} a dead member in the last 24 hours'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingselfhealingacted
 
       # Access. Nodes renew their own certificates 30 days before expiry. The metrics are 0 without TLS.
       - alert: StarlingCertificateExpiresSoon
