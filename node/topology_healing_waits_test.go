@@ -131,6 +131,18 @@ func TestHealingReplacesDeadOwnerWithReturnedNode(t *testing.T) {
 		time.Sleep(healingDelay)
 		c.Crash(2)
 		c.waitBlocked("placement", "start a spare node in the zone of n3; or start n3")
+
+		c.Stop(1) // one owner is too few
+		c.Start(3)
+		time.Sleep(3 * healingDelay)
+		if err := c.Node(3).Err(); err != nil {
+			t.Fatalf("the node stopped although only one owner was up: %v", err)
+		}
+		if len(c.Node(3).Store().HintStore().Stats()) == 0 {
+			t.Fatal("the node deleted its hints although only one owner was up")
+		}
+		c.Stop(3)
+		c.Start(1)
 		c.returnAndWipe(3)
 		c.waitMembers(0, 1, 3)
 		c.checkQuorumRead(0, weak, "only here")
