@@ -27,6 +27,7 @@ type Purger struct {
 	savedCounts           []byte // the body of the record under purgeCountsKey
 	discard               discardState
 	expiredKeys           atomic.Pointer[map[uint64]ExpiredKeys]
+	valuesCountedUpTo     causal.HLC // the latest expiration time of the values in expiredKeys
 }
 
 // BucketLookup returns a bucket's replication group and conflict policy. The group is zero if the

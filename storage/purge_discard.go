@@ -94,9 +94,12 @@ func (p *Purger) Discard(ctx context.Context, rule DiscardRule, throttle func(by
 		if !ok || policy == causal.Counter {
 			continue
 		}
-		pass := discardPass{purger: p, rule: &rule, cutoff: rule.cutoffFor(bucket), policy: policy, throttle: throttle}
+		pass := discardPass{
+			purger: p, rule: &rule, cutoff: rule.cutoffFor(bucket), policy: policy, throttle: throttle, freed: map[int]int64{},
+		}
 		err := pass.visitBucket(ctx, bucket, schedule)
 		examined += pass.examined
+		p.uncountDiscarded(bucket, pass.freed)
 		if err != nil {
 			return examined, err
 		}
@@ -132,6 +135,7 @@ type discardPass struct {
 	policy   causal.Policy
 	throttle func(int) error
 	examined int
+	freed    map[int]int64 // by leaf, the bytes that CountExpiredKeys may have counted
 }
 
 func (d *discardPass) visitBucket(ctx context.Context, bucket uint64, schedule bucketSchedule) error {
@@ -208,6 +212,9 @@ func (d *discardPass) stage(b *batch, e purgeEntry, it *itemUpdate) error {
 		}
 		p.discard.ruleInUse.Store(d.rule)
 		p.discard.numBytes.Add(uint64(freed))
+		if !it.old.state.LiveAt(p.valuesCountedUpTo) {
+			d.freed[LeafOf(e.token())] += int64(freed)
+		}
 	}
 	// If a value awaits the archive, the entry must stay for the next visit.
 	if _, waiting := d.policy.DiscardValues(remaining, d.cutoff, NoArchive); isExtra && waiting == 0 {

@@ -116,3 +116,23 @@ func TestExpiredItemsFreeQuota(t *testing.T) {
 		}
 	})
 }
+
+// The discard of a value with a long TTL is due up to 4.4 minutes late.
+func TestLongTTLFreesQuota(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := testcluster.New(t, testcluster.Options{Nodes: 1})
+		db, ctx := c.Client(), t.Context()
+		create(t, db, client.Bucket{Name: "b", Conflict: client.ConflictLWW, MaxBytes: 2000})
+		const rounding = 1 << 18 * time.Millisecond
+		ttl := 17*rounding - time.Duration(time.Now().UnixNano())%rounding + time.Second
+		must(db.Put(ctx, "b", key("live"), make([]byte, 1696)))
+		must(db.Put(ctx, "b", key("expiring"), make([]byte, 900), client.TTL(ttl)))
+		time.Sleep(ttl + 90*time.Second)
+		for range 60 {
+			if got := usage(t, db, "b").Quota.UsedBytes; got != 1700 {
+				t.Fatalf("%d bytes count, want the 1700 of the live item", got)
+			}
+			time.Sleep(5 * time.Second)
+		}
+	})
+}
