@@ -61,3 +61,17 @@ func TestBlockedStatesNameRemedy(t *testing.T) {
 		}
 	}
 }
+
+func TestSickNodeFindings(t *testing.T) {
+	for want, change := range map[string]func(*client.NodeStatus){
+		"a is alive, flapping (4 crashes)": func(n *client.NodeStatus) { n.Flapping, n.RecentFailures = true, 4 },
+		"after a storage failure":          func(n *client.NodeStatus) { n.Liveness, n.StorageFailed = client.Left, true },
+		"a has started over":               func(n *client.NodeStatus) { n.Troubles = &client.NodeTroubles{DataSetAside: true} },
+	} {
+		s := healthyState()
+		change(&s.status.Nodes[0])
+		if worst := diagnose(s)[0]; !strings.Contains(worst.Message, want) {
+			t.Errorf("the most severe finding is %+v, want %q", worst, want)
+		}
+	}
+}
