@@ -107,6 +107,7 @@ func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 	}
 	r.recorder.recordAnswer(a.traceIndex, 0)
 	r.replies = append(r.replies, a)
+	r.readBytes = max(r.readBytes, a.reply.ReadBytes)
 	if a.reply.StillStreaming {
 		r.tally.MarkStillStreaming(a.replica)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/deadspan"
 	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/workers"
 )
 
 const (
@@ -87,7 +88,8 @@ func (r *indexReader) readParts(bounds keyRange, parts []keyRange) (exhausted bo
 	for _, part := range parts {
 		r.it.SetBounds(part.lower, part.upper)
 		r.extraCost++
-		for ok := first(); ok; ok = next() {
+		for i, ok := 0, first(); ok; i, ok = i+1, next() {
+			workers.YieldPeriodically(i)
 			if !r.visit(r.it.Key()) {
 				return false
 			}

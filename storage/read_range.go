@@ -11,6 +11,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/deadspan"
+	"github.com/starling-db/starling/internal/workers"
 )
 
 // RangeRequest asks for the items of a bucket between two keys in the encoding of AppendRangeKey.
@@ -33,7 +34,13 @@ type RangeRequest struct {
 	// SkipCorrupt makes Range omit corrupt items, which are still queued for quarantine. The result
 	// then does not prove that an item is absent. It cannot be combined with skipping dead items.
 	SkipCorrupt bool
+	// AdmitLongRead, unless it is nil, is called once the read has loaded LongReadRecords records. It may
+	// block. The read calls release after its last record.
+	AdmitLongRead func(context.Context) (release func(), _ error)
 }
+
+// LongReadRecords is the number of records that a read may load without RangeRequest.AdmitLongRead.
+const LongReadRecords = 128
 
 // RangeItem is one item in the result of Range. Results include tombstones.
 type RangeItem struct {
@@ -61,6 +68,8 @@ type RangePage struct {
 	Exhausted bool
 	// Steps counts the records, obsolete records and Pebble tombstones that the read passed.
 	Steps int
+	// ReadBytes is the size of the records that were loaded, including skipped items and omitted values.
+	ReadBytes int
 }
 
 // ReadPage is like Range. If skip is not nil, it replaces dead items by spans, which do not count
@@ -81,6 +90,9 @@ func (s *Store) ReadPage(ctx context.Context, r RangeRequest, skip *deadspan.Opt
 	}
 	if err == nil && p.page.Exhausted && !bounds.empty() {
 		err = p.readAll(ctx, bounds)
+	}
+	if p.endLongRead != nil {
+		p.endLongRead()
 	}
 	if err == nil {
 		err = p.awaitCommits(ctx)
@@ -110,7 +122,9 @@ type pageReader struct {
 	size    int64
 	stripes []int // the lock stripes of the returned and skipped items
 
-	iteratorSteps int // the steps of the current iterator that countSteps has seen
+	numLoaded     int    // records
+	endLongRead   func() // from req.AdmitLongRead
+	iteratorSteps int    // the steps of the current iterator that countSteps has seen
 }
 
 // readAll adds the items in bounds to the page, including dead ones.
@@ -119,7 +133,7 @@ func (p *pageReader) readAll(ctx context.Context, bounds keyRange) error {
 	p.iteratorSteps = 0
 	return walk(ctx, e, dbOf(e), bounds.lower, bounds.upper, p.req.Reverse, func(it *pebble.Iterator) (bool, error) {
 		p.countSteps(it)
-		item, size, err := p.load(it)
+		item, size, err := p.load(ctx, it)
 		if p.req.SkipCorrupt && errors.As(err, new(*CorruptRecordError)) {
 			return true, ctx.Err()
 		}
@@ -132,7 +146,7 @@ func (p *pageReader) readAll(ctx context.Context, bounds keyRange) error {
 }
 
 // load decodes the iterator's record, or ends the page if the record does not fit.
-func (p *pageReader) load(it *pebble.Iterator) (item RangeItem, size int, err error) {
+func (p *pageReader) load(ctx context.Context, it *pebble.Iterator) (item RangeItem, size int, err error) {
 	// Check the limits before loading the value, which may be large.
 	key, lazy := it.Key(), it.LazyValue()
 	size = len(key) + lazy.Len()
@@ -146,16 +160,30 @@ func (p *pageReader) load(it *pebble.Iterator) (item RangeItem, size int, err er
 	case large:
 		return item, 0, &TooLargeError{Bytes: lazy.Len()}
 	}
+	if err := p.shareProcessor(ctx); err != nil {
+		return item, 0, err
+	}
 	value, err := it.ValueAndErr()
 	if err != nil {
 		return item, 0, p.engine.readError(key, err)
 	}
+	p.page.ReadBytes += size
 	item, err = rangeItem(key, value)
 	if err != nil {
 		return item, 0, p.engine.trackCorruption(err)
 	}
 	p.noteStripe(key)
 	return item, size, nil
+}
+
+// shareProcessor keeps a long read from delaying other requests. It is called before each record.
+func (p *pageReader) shareProcessor(ctx context.Context) (err error) {
+	if p.numLoaded == LongReadRecords && p.req.AdmitLongRead != nil {
+		p.endLongRead, err = p.req.AdmitLongRead(ctx)
+	}
+	workers.YieldPeriodically(p.numLoaded)
+	p.numLoaded++
+	return err
 }
 
 func (p *pageReader) add(item RangeItem, size int) {

@@ -158,7 +158,7 @@ func (r *skipReader) scanTo(ctx context.Context, it *pebble.Iterator, end []byte
 	for ok := first(); ok; ok = next() {
 		before, after := r.dir.Around(it.Key())
 		r.noteGap(it, before)
-		err := cmp.Or(r.visit(it, after), ctx.Err())
+		err := cmp.Or(r.visit(ctx, it, after), ctx.Err())
 		if err != nil || !r.page.Exhausted {
 			return err
 		}
@@ -179,8 +179,8 @@ func (r *skipReader) noteGap(it *pebble.Iterator, end []byte) {
 }
 
 // visit skips or returns the iterator's record. after is the bound that follows its key.
-func (r *skipReader) visit(it *pebble.Iterator, after []byte) error {
-	item, size, err := r.load(it)
+func (r *skipReader) visit(ctx context.Context, it *pebble.Iterator, after []byte) error {
+	item, size, err := r.load(ctx, it)
 	if err != nil || !r.page.Exhausted {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -70,6 +71,7 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 	read.KeysOnly = req.GetKeysOnly() || req.GetCountOnly()
 	fingerprint := queryFingerprint(b.ID, req)
 	if len(req.GetPageToken()) > 0 {
+		read.IsScan = true
 		if err := resumeFromToken(&read, fingerprint, req.GetPageToken()); err != nil {
 			return nil, err
 		}
@@ -199,6 +201,7 @@ func (s *Service) pageToResponseItems(
 	b *metadata.Bucket, page *coordinator.Page, keysOnly bool, size *int,
 ) (out []*pb.Item, truncated bool, err error) {
 	for i, item := range page.Items {
+		workers.YieldPeriodically(i)
 		key, err := storage.ParseItemKey(b.ID, item.Key)
 		if err != nil {
 			return nil, false, err

@@ -33,6 +33,7 @@ type replica struct {
 	clockGuard       *clockguard.Guard // persists the upper bound on the clock's timestamps
 	peers            *peers.Peers
 	workers          *workers.Pool
+	rangeSlots       rangeSlots
 	metrics          *telemetry.Metrics
 	streamingTracker StreamingTracker // knows which partitions this node is still receiving
 	restores         RestoreTracker   // knows which restores this node missed
@@ -379,6 +380,7 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	page, err := r.store.ReadPage(ctx, storage.RangeRequest{
 		Bucket: req.Bucket, Start: req.Start, End: req.End, Reverse: req.Reverse,
 		LimitItems: req.LimitItems, LimitBytes: req.LimitBytes, MaxItemBytes: req.MaxItemBytes, KeysOnly: req.KeysOnly,
+		AdmitLongRead: r.rangeSlots.acquire,
 	}, skip)
 	if err == nil && r.cluster.Epoch() != epoch {
 		err = r.checkRangeEpoch(r.cluster.Epoch(), req, first, last)
@@ -388,7 +390,7 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	}
 	out := coordinator.RangeReply{
 		Exhausted: page.Exhausted, StillStreaming: incomplete, Items: make([]coordinator.RangeItem, len(page.Items)),
-		Skipped: page.Skipped,
+		Skipped: page.Skipped, ReadBytes: page.ReadBytes,
 	}
 	out.Watermarks = storage.WithWatermarks(before, r.rangeWatermarks(epoch, req.Group, first, last), causal.State{})
 	for i, item := range page.Items {

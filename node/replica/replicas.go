@@ -12,6 +12,8 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
+	"math"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +22,7 @@ import (
 	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -54,6 +57,7 @@ func New(o Options) *Replicas {
 		self: o.Cluster.Self(), cluster: o.Cluster, store: o.Store, clock: o.Clock, clockGuard: o.ClockGuard,
 		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, streamingTracker: o.StreamingTracker,
 		restores: o.Restores, changeWaiters: o.ChangeWaiters, watermarkRounds: o.WatermarkRounds, features: o.Features,
+		rangeSlots: newRangeSlots(runtime.GOMAXPROCS(0)),
 	}
 	return &Replicas{replica: local, gate: o.Gate, relays: newRelayBuffer(), log: o.Logger}
 }
@@ -312,6 +316,7 @@ func (p *Replicas) scanReplica(
 	}
 	out := coordinator.RangeReply{
 		Exhausted: reply.GetRange().GetExhausted(), StillStreaming: reply.GetRange().GetIncomplete(),
+		ReadBytes: int(min(reply.GetRange().GetReadBytes(), math.MaxInt32)),
 	}
 	lowWatermark, gcThreshold := causal.HLC(reply.GetRange().GetFloor()), causal.HLC(reply.GetRange().GetPurgeLevel())
 	out.Watermarks = causal.State{Floor: lowWatermark, PurgeLevel: min(gcThreshold, lowWatermark)}
@@ -324,7 +329,8 @@ func (p *Replicas) scanReplica(
 	}
 	out.Skipped = skipped
 	out.Items = make([]coordinator.RangeItem, 0, len(reply.GetRange().GetItems()))
-	for _, item := range reply.GetRange().GetItems() {
+	for i, item := range reply.GetRange().GetItems() {
+		workers.YieldPeriodically(i)
 		if !isValidNextKey(req, out.Items, item.GetKey()) {
 			return out, rpcerr.MalformedReply(p.cluster.Name(id),
 				"an item that is out of order or outside the requested range")

@@ -242,7 +242,7 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 	}
 	reply := &pb.ReadRangeReply{
 		Exhausted: got.Exhausted, Incomplete: got.StillStreaming,
-		Items: encodeRangeItems(got.Items),
+		Items: encodeRangeItems(got.Items), ReadBytes: uint64(got.ReadBytes),
 		Spans: encodeSpans(got.Skipped.Spans), DigestCutoff: uint64(got.Skipped.Cutoff),
 	}
 	reply.Floor, reply.PurgeLevel = uint64(got.Watermarks.Floor), uint64(got.Watermarks.PurgeLevel)

@@ -724,7 +724,10 @@ type UserDemand struct {
 	// Requests per second, including the rejected ones.
 	RequestRate float64 `protobuf:"fixed64,2,opt,name=request_rate,json=requestRate,proto3" json:"request_rate,omitempty"`
 	// Bytes per second, including an estimate for the rejected requests.
-	ByteRate      float64 `protobuf:"fixed64,3,opt,name=byte_rate,json=byteRate,proto3" json:"byte_rate,omitempty"`
+	ByteRate float64 `protobuf:"fixed64,3,opt,name=byte_rate,json=byteRate,proto3" json:"byte_rate,omitempty"`
+	// The demand for the user's further allowances, without `user`: leases, paced bulk requests and
+	// other paced requests. It is empty in releases up to 0.5.
+	Allowances    []*UserDemand `protobuf:"bytes,4,rep,name=allowances,proto3" json:"allowances,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -778,6 +781,13 @@ func (x *UserDemand) GetByteRate() float64 {
 		return x.ByteRate
 	}
 	return 0
+}
+
+func (x *UserDemand) GetAllowances() []*UserDemand {
+	if x != nil {
+		return x.Allowances
+	}
+	return nil
 }
 
 // AccessDocument is the replicated access control state. Each node stores a copy and merges the
@@ -1263,12 +1273,15 @@ const file_starling_v1_access_proto_rawDesc = "" +
 	"\x05quota\x18\x01 \x01(\v2\x16.starling.v1.UserQuotaR\x05quota\"\x17\n" +
 	"\x15ListUserQuotasRequest\"H\n" +
 	"\x16ListUserQuotasResponse\x12.\n" +
-	"\x06quotas\x18\x01 \x03(\v2\x16.starling.v1.UserQuotaR\x06quotas\"`\n" +
+	"\x06quotas\x18\x01 \x03(\v2\x16.starling.v1.UserQuotaR\x06quotas\"\x99\x01\n" +
 	"\n" +
 	"UserDemand\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12!\n" +
 	"\frequest_rate\x18\x02 \x01(\x01R\vrequestRate\x12\x1b\n" +
-	"\tbyte_rate\x18\x03 \x01(\x01R\bbyteRate\"\x80\x02\n" +
+	"\tbyte_rate\x18\x03 \x01(\x01R\bbyteRate\x127\n" +
+	"\n" +
+	"allowances\x18\x04 \x03(\v2\x17.starling.v1.UserDemandR\n" +
+	"allowances\"\x80\x02\n" +
 	"\x0eAccessDocument\x122\n" +
 	"\aentries\x18\x01 \x03(\v2\x18.starling.v1.AccessEntryR\aentries\x12*\n" +
 	"\x04keys\x18\x02 \x03(\v2\x16.starling.v1.SharedKeyR\x04keys\x127\n" +
@@ -1355,20 +1368,21 @@ var file_starling_v1_access_proto_depIdxs = []int32{
 	1,  // 2: starling.v1.ListRightsResponse.grants:type_name -> starling.v1.Grant
 	8,  // 3: starling.v1.SetUserQuotaResponse.quota:type_name -> starling.v1.UserQuota
 	8,  // 4: starling.v1.ListUserQuotasResponse.quotas:type_name -> starling.v1.UserQuota
-	16, // 5: starling.v1.AccessDocument.entries:type_name -> starling.v1.AccessEntry
-	15, // 6: starling.v1.AccessDocument.keys:type_name -> starling.v1.SharedKey
-	17, // 7: starling.v1.AccessDocument.passwords:type_name -> starling.v1.UserPassword
-	8,  // 8: starling.v1.AccessDocument.quotas:type_name -> starling.v1.UserQuota
-	1,  // 9: starling.v1.AccessEntry.grant:type_name -> starling.v1.Grant
-	18, // 10: starling.v1.AccessEntry.revoked:type_name -> starling.v1.Revocations
-	18, // 11: starling.v1.AccessEntry.seen:type_name -> starling.v1.Revocations
-	18, // 12: starling.v1.UserPassword.revoked:type_name -> starling.v1.Revocations
-	18, // 13: starling.v1.UserPassword.seen:type_name -> starling.v1.Revocations
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	13, // 5: starling.v1.UserDemand.allowances:type_name -> starling.v1.UserDemand
+	16, // 6: starling.v1.AccessDocument.entries:type_name -> starling.v1.AccessEntry
+	15, // 7: starling.v1.AccessDocument.keys:type_name -> starling.v1.SharedKey
+	17, // 8: starling.v1.AccessDocument.passwords:type_name -> starling.v1.UserPassword
+	8,  // 9: starling.v1.AccessDocument.quotas:type_name -> starling.v1.UserQuota
+	1,  // 10: starling.v1.AccessEntry.grant:type_name -> starling.v1.Grant
+	18, // 11: starling.v1.AccessEntry.revoked:type_name -> starling.v1.Revocations
+	18, // 12: starling.v1.AccessEntry.seen:type_name -> starling.v1.Revocations
+	18, // 13: starling.v1.UserPassword.revoked:type_name -> starling.v1.Revocations
+	18, // 14: starling.v1.UserPassword.seen:type_name -> starling.v1.Revocations
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_access_proto_init() }
