@@ -89,7 +89,9 @@ func (r *indexReader) readParts(bounds keyRange, parts []keyRange) (exhausted bo
 		r.it.SetBounds(part.lower, part.upper)
 		r.extraCost++
 		for i, ok := 0, first(); ok; i, ok = i+1, next() {
-			workers.YieldPeriodically(i)
+			if r.asOf != 0 { // other reads load no records, and may hold a latch
+				workers.YieldPeriodically(i)
+			}
 			if !r.visit(r.it.Key()) {
 				return false
 			}

@@ -169,3 +169,22 @@ func TestSkipCorruptExcludesDeadSpans(t *testing.T) {
 		t.Errorf("ReadPage with spans returned %v, want ErrUnsupported", err)
 	}
 }
+
+func TestLongReadIsAdmitted(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	for i := range 3 * LongReadRecords {
+		s.put(t, testKey("wide", fmt.Sprint(i)), s.newWrite("value"))
+	}
+	for limit, want := range map[int]int{LongReadRecords: 0, LongReadRecords + 1: 1, 3 * LongReadRecords: 1} {
+		admitted, released := 0, 0
+		admit := func(context.Context) (func(), error) {
+			admitted++
+			return func() { released++ }, nil
+		}
+		_, err := s.ReadPage(t.Context(), RangeRequest{Bucket: testKey("", "").Bucket, LimitItems: limit, AdmitLongRead: admit}, nil)
+		must(t, err)
+		if admitted != want || released != want {
+			t.Errorf("a read of %d items was admitted %d and released %d times, want %d", limit, admitted, released, want)
+		}
+	}
+}

@@ -33,7 +33,7 @@ type replica struct {
 	clockGuard       *clockguard.Guard // persists the upper bound on the clock's timestamps
 	peers            *peers.Peers
 	workers          *workers.Pool
-	rangeSlots       rangeSlots
+	rangeSlots       *rangeSlots
 	metrics          *telemetry.Metrics
 	streamingTracker StreamingTracker // knows which partitions this node is still receiving
 	restores         RestoreTracker   // knows which restores this node missed
@@ -207,6 +207,7 @@ func (r *replica) checkEpoch(epoch *ring.Epoch, reqEpoch uint64, partition int, 
 func (r *replica) recheckEpoch(
 	admitEpoch *ring.Epoch, reqEpoch uint64, token ring.Token, bucket uint64, group int,
 ) error {
+	r.rangeSlots.noteItemRequest() // every operation on an item ends here
 	now := r.cluster.Epoch()
 	if now == admitEpoch {
 		return nil
