@@ -17,7 +17,8 @@ type UserQuota struct {
 	User string
 	// RequestsPerSecond limits requests. Each item of a batch or transaction counts as one.
 	RequestsPerSecond int64
-	// BytesPerSecond limits the bytes of keys and values that are read and written.
+	// BytesPerSecond limits the bytes of keys and values that are read and written, whether or not
+	// a response returns them.
 	BytesPerSecond int64
 }
 

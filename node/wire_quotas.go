@@ -24,16 +24,21 @@ func (m metricSource) addQuotaStats(s *telemetry.Sample) {
 		}
 	}
 	for _, use := range m.n.userRates.Uses() {
-		s.UserQuotas = append(s.UserQuotas, telemetry.UserQuota{User: use.User, Limit: use.Limit, UsedRatio: use.Ratio})
+		s.UserQuotas = append(s.UserQuotas, telemetry.UserQuota{
+			User: use.User, Limit: use.Limit, UsedRatio: use.Ratio, Charged: use.Charged,
+		})
 	}
 }
 
 // WithoutRateQuota returns a context whose calls do not count toward the user's rate quota. Handlers use
-// it for requests that only delete items, since a delete may consist of a read and a write, and for calls
-// that serve several requests.
+// it for calls that serve several requests.
 func (*APIBackend) WithoutRateQuota(ctx context.Context) context.Context {
 	return admission.WithoutRateQuota(ctx)
 }
+
+// WithPacing returns a context whose calls are charged and delayed like one delete. A delete may consist
+// of a read and a write.
+func (*APIBackend) WithPacing(ctx context.Context) context.Context { return admission.WithPacing(ctx) }
 
 // AdmitRate charges the given number of items and bytes to the user's rate quota, even under
 // WithoutRateQuota, or fails with RATE_QUOTA.

@@ -121,7 +121,11 @@ func (r *spoolReader) readBlock(f spool.File) (full bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if number++; number <= pos.Item || !r.matches(item) {
+		if number++; number <= pos.Item {
+			continue
+		}
+		if !r.matches(item) {
+			r.reply.SkippedBytes += uint64(r.skippedBytes(item))
 			continue
 		}
 		size := len(item.Key) + len(item.State)
@@ -156,4 +160,13 @@ func (w itemFilter) matches(i archive.Item) bool {
 	k, err := storage.DecodeRangeKey(i.Bucket, i.Key)
 	// An undecodable key matches, so that the consumer of the items reports the corruption.
 	return err != nil || bytes.HasPrefix(k.Partition, w.prefix)
+}
+
+// skippedBytes returns the cost of an item that does not match. A feed's user does not pay for the writes
+// to other buckets, which share the log.
+func (w itemFilter) skippedBytes(i archive.Item) int {
+	if i.Bucket != w.bucket {
+		return 0
+	}
+	return len(i.Key) + len(i.State)
 }

@@ -41,6 +41,10 @@ type ChangeFeed struct {
 // The exception is a node that was cut off, and that the frontier passed as if it had failed. Its
 // changes are emitted late, from the start of its absence, and before any checkpoint after its end.
 type Watch struct {
+	// OnSkip, unless it is nil, receives the size of the bucket's changes that were read but lack the prefix.
+	// It is called concurrently and may block. Its error ends the feed.
+	OnSkip func(bytes int) error
+
 	feed *ChangeFeed
 	itemFilter
 	consumer   Consumer

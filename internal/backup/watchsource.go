@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -24,6 +25,8 @@ const (
 	pollTimeout = 2 * time.Second
 	// maxUnreservedItemBytes is the largest item that a watch fetches without reserving memory.
 	maxUnreservedItemBytes = 1 << 20
+	// maxUnreportedBytes is how much a read of the archive skips between calls to Watch.OnSkip.
+	maxUnreportedBytes = 4 << 20
 	// archiveFallbackDelay is how long a member must be silent before its changes are read from the
 	// archive.
 	archiveFallbackDelay = 5 * time.Second
@@ -186,7 +189,21 @@ func (w *Watch) emitPage(
 		})
 		return reply.GetItems(), err
 	})
+	if err == nil {
+		err = w.reportSkipped(int(min(reply.GetSkippedBytes(), math.MaxInt32)))
+	}
 	return reply, err
+}
+
+// reportSkipped calls OnSkip, and wraps its error in an emitError.
+func (w *Watch) reportSkipped(bytes int) error {
+	if bytes == 0 || w.OnSkip == nil {
+		return nil
+	}
+	if err := w.OnSkip(bytes); err != nil {
+		return emitError{err}
+	}
+	return nil
 }
 
 // requestChanges fetches one page of changes from the spool of the given node, which may be this
@@ -255,15 +272,21 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource,
 		return err
 	}
 	var page []*pb.RangeItem
-	size := 0
+	size, skipped := 0, 0
 	flush := func() error {
 		err := w.emitItems(ctx, size, func() ([]*pb.RangeItem, error) { return page, nil })
-		page, size = nil, 0
+		if err == nil {
+			err = w.reportSkipped(skipped)
+		}
+		page, size, skipped = nil, 0, 0
 		return err
 	}
 	err = history.ForEachChange(ctx, st, key, id, w.bucket, since,
 		func(i archive.Item) error {
 			if !w.matches(i) {
+				if skipped += w.skippedBytes(i); skipped > maxUnreportedBytes {
+					return flush()
+				}
 				return nil
 			}
 			itemSize := len(i.Key) + len(i.State)

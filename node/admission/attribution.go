@@ -22,19 +22,14 @@ func (g *Gate) recordItems(ctx context.Context, req, reply any) {
 		return
 	}
 	user := CallerName(ctx)
+	unreturned := unreturnedBytes(ctx, req, reply) / items
 	for i := range items {
 		item := requestItem(req, i)
 		g.opts.Load.Record(&top.Access{
 			User: user, Bucket: item.bucket, PartitionKey: item.partitionKey, SortKey: item.sortKey,
-			Requests: 1, Bytes: item.bytes + responseItemBytes(reply, i), Writes: item.writes,
+			Requests: 1 + numRangeDeletes(reply), Bytes: item.bytes + responseItemBytes(reply, i) + unreturned,
+			Writes: item.writes,
 		})
-	}
-}
-
-// recordStreamedBytes attributes one message of the streaming response to req.
-func (g *Gate) recordStreamedBytes(ctx context.Context, req, message any) {
-	if size := responseBytes(message); size > 0 && g.opts.Load != nil {
-		g.opts.Load.Record(&top.Access{User: CallerName(ctx), Bucket: requestItem(req, 0).bucket, Bytes: size})
 	}
 }
 

@@ -4,9 +4,9 @@
 // checks that the node is ready, enforces concurrency limits, sets a deadline, and records metrics,
 // audit entries and slow-request reports. A [Call] carries the per-request state in the context.
 //
-// A request that exceeds a concurrency limit is rejected immediately with OVERLOADED. Only large
-// requests queue: they wait for a memory quota. The node's own work has separate limits; see
-// [WithPriority].
+// A request that exceeds a concurrency limit is rejected immediately with OVERLOADED. Large
+// requests wait for a memory quota, and paced work for its user's rate quota.
+// The node's own work has separate limits; see [WithPriority].
 package admission
 
 import (
@@ -342,8 +342,14 @@ func (g *Gate) enterDataRequest(
 	if err := g.CheckServing(); err != nil {
 		return nil, nil, finish(err)
 	}
-	if err := g.checkRateQuota(ctx, req); err != nil {
-		return nil, nil, finish(err)
+	if g.opts.Rates.InUse() {
+		err := g.checkRateQuota(ctx, req)
+		// A quota's delay is not the node's latency, which throttles repair and triggers alerts.
+		delay := g.opts.Now().Sub(now)
+		now, start = now.Add(delay), start.Add(delay)
+		if err != nil {
+			return nil, nil, finish(err)
+		}
 	}
 	allowance := g.Remote.Allowance(req)
 	kind := requestKind(op, size)

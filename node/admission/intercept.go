@@ -25,9 +25,7 @@ func (g *Gate) UnaryInterceptor(
 	}
 	reply, err := handle(ctx, req)
 	g.RecordLoad(ctx, admitted, reply, err)
-	if rejection := g.ChargeResponse(ctx, admitted, reply); rejection != nil {
-		return nil, done(rejection)
-	}
+	g.ChargeResponse(ctx, admitted, reply, err)
 	return reply, done(err)
 }
 
@@ -54,6 +52,7 @@ func (g *Gate) StreamInterceptor(
 	defer context.AfterFunc(g.opts.Stopping, cancel)()
 	s := &gatedStream{ServerStream: stream, ctx: ctx, gate: g, method: info.FullMethod}
 	err := handle(srv, s)
+	s.meter.settle(0)
 	if s.finishCall != nil {
 		err = s.finishCall(err)
 	}
@@ -69,6 +68,7 @@ type gatedStream struct {
 	ctx        context.Context // canceled when the stream ends or the node begins to stop
 	gate       *Gate
 	method     string
+	meter      *streamMeter      // nil unless a data request has been admitted
 	req        any               // the request; nil until it is received
 	finishCall func(error) error // the done callback from Gate.Enter; nil until the call is admitted
 }
@@ -85,6 +85,8 @@ func (s *gatedStream) RecvMsg(m any) error {
 		if err == nil && numRequestItems(m) > 0 {
 			s.ctx = context.WithValue(s.ctx, callerKey{}, CallerName(admitted))
 			s.gate.recordItems(s.ctx, m, nil)
+			s.meter = &streamMeter{Context: s.ctx, gate: s.gate, bucket: requestItem(m, 0).bucket}
+			s.ctx = s.meter
 		}
 	}
 	return err
@@ -104,6 +106,6 @@ func (s *gatedStream) SendMsg(m any) error {
 	if err := s.gate.paceStream(ctx, message); err != nil {
 		return err
 	}
-	s.gate.recordStreamedBytes(s.ctx, s.req, message)
+	s.meter.settle(responseBytes(message))
 	return s.ServerStream.SendMsg(m)
 }

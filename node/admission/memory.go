@@ -75,6 +75,8 @@ type Call struct {
 	traced                bool          // the request was sampled for tracing
 	admissionDecided      bool          // Gate.Enter has admitted or rejected the request
 	memoryWaitBeforeAdmit time.Duration // time spent waiting for memory before admission
+	readBytes             atomic.Int64  // see RecordRead
+	prepaidBytes          int           // charged to a paced allowance at admission
 
 	reportMu      sync.Mutex
 	report        *pb.SlowRequest // timings for the slow-request log or a trace; created on first use
@@ -89,6 +91,10 @@ type clientCallKey struct{}
 func (c *Call) Value(key any) any {
 	if key == (clientCallKey{}) {
 		return c
+	}
+	// A call that only holds the memory for part of a request leaves the counting to that request.
+	if key == (readCounterKey{}) && (c.admissionDecided || c.Forwarded) {
+		return &c.readBytes
 	}
 	return c.Context.Value(key)
 }

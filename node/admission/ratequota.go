@@ -1,39 +1,27 @@
 package admission
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"sync/atomic"
+	"time"
 
-	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// APIRateState applies a rate quota to a request of the API port, which may make several calls. Only
-// the first can be rejected. Otherwise the read of a read-modify-write would take the token that the write
-// needs, and a user above its quota would complete nothing.
-type APIRateState struct {
-	admitted atomic.Bool
-	exempt   bool
-}
+// maxPacingDelay ends the wait of a request with a distant deadline while its request ID is still valid.
+const maxPacingDelay = 20 * time.Second
 
-var exemptRateState = &APIRateState{exempt: true}
+// MayDelayDeletes reports whether Enter can block for a delete.
+func (g *Gate) MayDelayDeletes() bool { return g.opts.Rates.InUse() }
 
-type apiRateStateKey struct{}
-
-// WithAPIRateState returns a context whose calls share s.
-func WithAPIRateState(ctx context.Context, s *APIRateState) context.Context {
-	return context.WithValue(ctx, apiRateStateKey{}, s)
-}
-
-// Reset prepares s for the next request.
-func (s *APIRateState) Reset() { s.admitted.Store(false) }
-
-// WithoutRateQuota returns a context whose calls are free.
-func WithoutRateQuota(ctx context.Context) context.Context {
-	return WithAPIRateState(ctx, exemptRateState)
+// PacedPageLimits applies quota.User.PageLimits if the caller has a rate quota.
+func (g *Gate) PacedPageLimits(ctx context.Context, items, bytes int) (_, _ int) {
+	if user, _ := g.rateLimiter(ctx); user != nil {
+		return user.PageLimits(items, bytes)
+	}
+	return items, bytes
 }
 
 // rateLimiter returns the caller's limiter, or nil if no quota applies. api is nil for a gRPC call.
@@ -41,133 +29,138 @@ func (g *Gate) rateLimiter(ctx context.Context) (user *quota.User, api *APIRateS
 	if !g.opts.Rates.InUse() {
 		return nil, nil
 	}
-	api, _ = ctx.Value(apiRateStateKey{}).(*APIRateState)
+	api = apiRateState(ctx)
 	if api != nil && api.exempt {
 		return nil, nil
 	}
 	return g.opts.Rates.User(CallerName(ctx)), api
 }
 
-// checkRateQuota charges a data request to its user, or rejects it with RATE_QUOTA.
-func (g *Gate) checkRateQuota(ctx context.Context, req any) error {
-	user, api := g.rateLimiter(ctx)
-	if user == nil || isFreeToStart(req) {
-		return nil
-	}
-	cost := costOfRequest(req)
-	if commitsInTurn(req) && user.TryOverdraft(cost.items, cost.bytes) {
-		return nil
-	}
-	return admit(user, api, cost)
+// ratePlan divides the cost of a call between the allowances of its user.
+type ratePlan struct {
+	// class pays for the request and its response, unless isPaced is set.
+	class   quota.Class
+	isPaced bool
+	// work pays for the rest. waits is set if the call needs that allowance to start.
+	work  quota.Work
+	waits bool
 }
 
-// commitsInTurn reports whether req is a transaction with a ticket. If it were rejected, other users would
-// wait for its turn while its client backs off. The ticket is not verified, so it must not make req free.
-func commitsInTurn(req any) bool {
-	r, ok := req.(*pb.TransactRequest)
-	return ok && len(r.GetTicket()) > 0 && len(r.GetActions()) > 0
+func planRate(req any, api *APIRateState) ratePlan {
+	p := ratePlan{class: quota.Ordinary, isPaced: api.isPaced() || onlyDeletes(req)}
+	if api != nil && api.isLease || isLeaseRequest(req) {
+		p.class = quota.Lease
+	}
+	p.work, p.waits = pacedWork(req)
+	if p.isPaced {
+		if !p.waits { // another call of an API request that deletes
+			p.work.Class, p.waits = quota.PacedSmall, true
+		}
+		cost := costOfRequest(req)
+		p.work.Items, p.work.Bytes = max(cost.items, 1), cost.bytes
+	}
+	return p
+}
+
+// checkRateQuota charges a data request to its user. It delays paced work, and rejects other requests
+// with RATE_QUOTA.
+func (g *Gate) checkRateQuota(ctx context.Context, req any) (err error) {
+	user, api := g.rateLimiter(ctx)
+	if user == nil || isFree(req) {
+		return nil
+	}
+	if _, isScan := req.(*pb.ScanRequest); isScan { // PaceRead and paceStream charge each page
+		return nil
+	}
+	p, cost, inTurn := planRate(req, api), costOfRequest(req), commitsInTurn(req)
+	if !p.isPaced && !(inTurn && user.TryOverdraft(p.class, cost.items, cost.bytes)) {
+		if err := admit(user, api, p.class, cost); err != nil {
+			return err
+		}
+	}
+	paid := p.work.Bytes
+	if p.waits && !(inTurn && user.TryOverdraft(p.work.Class, p.work.Items, paid)) {
+		paid, err = g.pace(ctx, user, api, p.work)
+	}
+	if call := ClientCallFromContext(ctx); call != nil {
+		call.prepaidBytes = paid
+	}
+	return err
 }
 
 // admit charges a call, or rejects it unless an earlier call of the same API request was admitted.
-func admit(user *quota.User, api *APIRateState, cost requestCost) error {
+func admit(user *quota.User, api *APIRateState, class quota.Class, cost requestCost) error {
 	if api != nil && api.admitted.Load() {
-		user.Charge(cost.items, cost.bytes)
+		user.Charge(class, cost.items, cost.bytes)
 		return nil
 	}
-	err := user.Admit(max(cost.items, 1), cost.bytes)
+	err := user.Admit(class, max(cost.items, 1), cost.bytes)
 	if err == nil && api != nil {
 		api.admitted.Store(true)
 	}
 	return err
 }
 
-// isFreeToStart reports whether req is a delete, a digest request, a scan or the end of a turn.
-// ChargeResponse charges a delete that fails, and paceStream charges a scan.
-func isFreeToStart(req any) bool {
-	switch r := req.(type) {
-	case *pb.DeleteRequest, *pb.BatchDeleteRequest, *pb.DeleteRangeRequest, *pb.ScanRequest:
-		return true
-	case *pb.OwnRequest:
-		return r.GetDigestOnly()
-	case *pb.ChangeRequest:
-		return r.GetDelete()
-	case *pb.TransactRequest:
-		if len(r.GetActions()) == 0 && len(r.GetToken()) == 0 {
-			return true // it only ends a turn, for which other transactions wait
+// pace delays a call until its allowance admits w, and returns the bytes that it has charged. A paced API
+// request waits only once, or once for each page of a range.
+func (g *Gate) pace(ctx context.Context, user *quota.User, api *APIRateState, w quota.Work) (paid int, err error) {
+	if api.isPaced() && !w.IsRange {
+		unlock, lockErr := workers.Acquire(ctx, api.pacing)
+		if lockErr != nil {
+			return 0, lockErr
 		}
-		deletes := false
-		for _, action := range r.GetActions() {
-			if action.GetWrite() != nil && !action.GetDelete() {
-				return false
-			}
-			deletes = deletes || action.GetDelete()
+		defer unlock()
+		if api.admitted.Load() {
+			user.Charge(w.Class, w.Items, w.Bytes)
+			return w.Bytes, nil
 		}
-		return deletes
+		defer func() { api.admitted.Store(err == nil) }()
 	}
-	return false
+	if paid, ok := user.TryPace(w); ok {
+		return paid, nil
+	}
+	// A write that starts just before its deadline would have an unknown outcome, unlike a rejected one.
+	limit := maxPacingDelay
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/3*2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	defer context.AfterFunc(g.opts.Stopping, cancel)()
+	return user.Pace(ctx, w)
 }
 
-// ChargeResponse charges the bytes of the response to req to the caller's rate quota. ctx must come from
-// Enter. A delete whose condition was not met has only read, so it can be rejected like a read. After an
-// error, the caller must discard the reply.
-func (g *Gate) ChargeResponse(ctx context.Context, req, reply any) error {
+// ChargeResponse charges what a call has read and returned to the caller's rate quota. ctx must come from
+// Enter, and err is the call's result.
+func (g *Gate) ChargeResponse(ctx context.Context, req, reply any, err error) {
 	user, api := g.rateLimiter(ctx)
-	if user == nil {
-		return nil
+	if user == nil || numRequestItems(req) == 0 {
+		return
 	}
-	size := responseBytes(reply)
-	if isRefusal(reply) && isFreeToStart(req) {
-		cost := costOfRequest(req)
-		cost.bytes += size
-		return admit(user, api, cost)
+	p, paid := planRate(req, api), 0
+	if call := ClientCallFromContext(ctx); call != nil {
+		paid = call.prepaidBytes
 	}
-	if size > 0 {
-		user.Charge(0, size)
+	if size := responseBytes(reply); p.isPaced {
+		p.work.Bytes += size
+	} else if size > 0 {
+		user.Charge(p.class, 0, size)
 	}
-	return nil
-}
-
-// isRefusal reports whether reply answers a conditional write or a transaction that had no effect.
-func isRefusal(reply any) bool {
-	r, ok := reply.(interface{ GetRefused() pb.Reason })
-	return ok && r.GetRefused() != pb.Reason_REASON_UNSPECIFIED
-}
-
-// AdmitAPIRequest charges an API request whose calls are free (see WithoutRateQuota) to its user, or
-// rejects it with RATE_QUOTA.
-func (g *Gate) AdmitAPIRequest(ctx context.Context, items, bytes int) error {
-	user := g.apiRateLimiter(ctx)
-	if user == nil {
-		return nil
+	p.work.Items = numRangeDeletes(reply)
+	p.work.Bytes += unreturnedBytes(ctx, req, reply)
+	if err != nil { // replicas that did not answer in time have still read
+		p.work.Bytes = max(p.work.Bytes, paid)
 	}
-	err := user.Admit(items, bytes)
-	if err != nil {
-		g.opts.Metrics.RecordRequest("change", ConsistencyLabel(nil), resultLabel(ctx, rpcerr.From(err)), 0)
+	if p.work.IsRange || p.work.Bytes != paid {
+		user.Settle(p.work, paid)
 	}
-	return err
-}
-
-// ChargeAPIBytes is like AdmitAPIRequest for a request that can no longer be rejected.
-func (g *Gate) ChargeAPIBytes(ctx context.Context, bytes int) {
-	if user := g.apiRateLimiter(ctx); user != nil {
-		user.Charge(0, bytes)
-	}
-}
-
-// apiRateLimiter returns the limiter of an API request's caller, or nil if no quota applies.
-func (g *Gate) apiRateLimiter(ctx context.Context) *quota.User {
-	if !g.opts.Rates.InUse() {
-		return nil
-	}
-	name, _ := g.authenticate(ctx, pb.KV_Get_FullMethodName) // the request's calls report an error
-	return g.opts.Rates.User(cmp.Or(name, CallerName(ctx)))
 }
 
 // ChargeCachedRead applies the caller's rate quota to a read that was served without a call to Enter.
 // ctx must come from CheckAccessContext. After an error, the caller must discard the reply.
 func (g *Gate) ChargeCachedRead(ctx context.Context, req *pb.OwnRequest, reply *pb.OwnReply) error {
-	if user, _ := g.rateLimiter(ctx); user != nil && !req.GetDigestOnly() {
-		return user.Admit(1, costOfRequest(req).bytes+responseBytes(reply))
+	if user, _ := g.rateLimiter(ctx); user != nil && !isFree(req) {
+		return user.Admit(planRate(req, nil).class, 1, costOfRequest(req).bytes+responseBytes(reply))
 	}
 	return nil
 }

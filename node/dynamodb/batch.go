@@ -100,7 +100,7 @@ func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (
 		return nil, err
 	}
 	if !slices.ContainsFunc(writes, func(w batchWrite) bool { return w.kind != kindDelete }) {
-		ctx = r.node.WithoutRateQuota(ctx)
+		ctx = r.node.WithPacing(ctx)
 	}
 	changes, errs := make([]itemChange, len(writes)), make([]error, len(writes))
 	workers.ParallelFor(len(writes), func(i int) { changes[i], errs[i] = r.blindWrite(ctx, writes[i].itemWrite) })

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"iter"
 	"maps"
 	"slices"
@@ -207,6 +208,10 @@ func (p *page) fill(ctx context.Context, source clientPageSeq, keyCondition *exp
 	var last attr.Item
 	start := time.Now()
 	for native, err := range source {
+		if last != nil && errors.Is(err, client.ErrRateQuota) { // a retry would pay for these items again
+			p.out.LastEvaluatedKey = p.paginationKey(last)
+			break
+		}
 		if err != nil {
 			return nil, err
 		}

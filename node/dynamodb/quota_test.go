@@ -147,7 +147,6 @@ func TestRateQuota(t *testing.T) {
 		c.do("DeleteItem", "%s,%s", table, keyA).wantOK()
 		c.do("BatchWriteItem", `"RequestItems":{"limited":[{"DeleteRequest":{%s}}]}`, keyA).wantOK()
 		c.do("TransactWriteItems", `"TransactItems":[{"Delete":{%s,%s}}]`, table, keyA).wantOK()
-		c.do("GetItem", "%s,%s", table, keyA).wantError(throttled)
 		time.Sleep(3 * time.Second)
 		c.do("GetItem", "%s,%s", table, keyA).wantOK()
 	})
@@ -167,17 +166,24 @@ func TestRateQuotaOfDeletesThatRead(t *testing.T) {
 			holds = `"ConditionExpression":"attribute_exists(k)"`
 			keyB  = `"Key":{"k":{"S":"b"}}`
 		)
-		c.do("DeleteItem", "%s,%s,%s", table, keyA, fails).wantError(conditionFailed)
-		c.do("DeleteItem", "%s,%s,%s", table, keyA, fails).wantError(throttled)
-		time.Sleep(5 * time.Second)
 		check := fmt.Sprintf(`"TransactItems":[{"ConditionCheck":{%s,%s,%s}},{"Delete":{%[1]s,%[4]s}}]`, table, keyA, fails, keyB)
-		c.do("TransactWriteItems", "%s", check).wantError(transactionCanceled)
-		c.do("TransactWriteItems", "%s", check).wantError(throttled)
-		c.do("TransactWriteItems", `"TransactItems":[{"Delete":{%s,%s,%s}}]`, table, keyB, holds).wantOK()
-		time.Sleep(10 * time.Second)
+		c.do("DeleteItem", "%s,%s,%s", table, keyA, fails).wantError(conditionFailed)
+		// Each request waits until the item that its predecessor read is paid for.
+		delayed := func(operation, members string, args ...any) response {
+			t.Helper()
+			start := time.Now()
+			reply := c.do(operation, members, args...)
+			if took := time.Since(start); took < time.Second {
+				t.Errorf("%s took only %v", operation, took)
+			}
+			return reply
+		}
+		delayed("DeleteItem", "%s,%s,%s", table, keyA, fails).wantError(conditionFailed)
+		delayed("TransactWriteItems", "%s", check).wantError(transactionCanceled)
+		delayed("TransactWriteItems", `"TransactItems":[{"Delete":{%s,%s,%s}}]`, table, keyB, holds).wantOK()
+		time.Sleep(20 * time.Second)
 		c.do("DeleteItem", `%s,"Key":{"k":{"S":"c"}},"ReturnValues":"ALL_OLD"`, table).wantOK("Attributes.k.S=c")
-		c.do("GetItem", "%s,%s", table, keyB).wantError(throttled)
-		c.do("DeleteItem", `%s,%s,%s,"ReturnValues":"ALL_OLD"`, table, keyA, holds).wantOK("Attributes.k.S=a")
+		delayed("DeleteItem", `%s,%s,%s,"ReturnValues":"ALL_OLD"`, table, keyA, holds).wantOK("Attributes.k.S=a")
 	})
 }
 
@@ -188,7 +194,7 @@ func TestRateQuotaInGroupCommit(t *testing.T) {
 		c, native := startSecureCluster(t, 2)
 		c = c.withAccessKey(must(native.CreateToken(t.Context(), "admin", time.Hour, client.AsAccessKey())).AccessKey())
 		table, _ := c.createStreamedTable("limited", bothImages)
-		must(native.SetUserQuota(t.Context(), "admin", client.UserQuotaChange{BytesPerSecond: 1}))
+		must(native.SetUserQuota(t.Context(), "admin", client.UserQuotaChange{BytesPerSecond: 100}))
 		time.Sleep(5 * time.Second)
 		c.cluster.SetDistance([]int{0}, []int{1}, 20*time.Millisecond) // writes queue up behind their leader
 		c.putValue(table, "b", strings.Repeat("x", 1000)).wantOK()

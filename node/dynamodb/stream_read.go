@@ -234,6 +234,9 @@ func (r *request) getRecords(ctx context.Context, in *getRecordsInput) (any, err
 	out := getRecordsOutput{Records: []streamEvent{}, limit: *cmp.Or(in.Limit, new(maxRecordsPerPage))}
 	// A page within a cached batch needs no head, whose marks can be as large as the batch.
 	if batch, ok := r.batches.get(s.batchID(s.at.Batch), time.Now()); ok && !s.addRecords(&out, batch) {
+		if err := r.node.AdmitRate(r.node.WithPacing(ctx), 1, out.size); err != nil {
+			return nil, err
+		}
 		out.NextShardIterator = s.iterator()
 		return out, r.reserveResponseMemory(ctx, out.size)
 	}

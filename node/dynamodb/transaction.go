@@ -182,7 +182,7 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 		return nil, err
 	}
 	if onlyDeletes(writes) {
-		ctx = r.node.WithoutRateQuota(ctx)
+		ctx = r.node.WithPacing(ctx)
 	}
 	ctx = transaction.WithExtendedLimit(ctx)
 	tx := r.client.Transactions()
@@ -206,9 +206,6 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 	}
 	if in.ClientRequestToken != nil && hasErrorType(err, transactionConflict) {
 		commit, err = r.findEarlierCommit(ctx, tx, err)
-	}
-	if err != nil && onlyDeletes(writes) {
-		err = r.admitFailedDeletes(ctx, changes, err)
 	}
 	if err != nil {
 		return nil, transactionError(err, len(writes))

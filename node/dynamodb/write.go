@@ -199,7 +199,7 @@ type deleteItemInput struct {
 }
 
 func (r *request) deleteItem(ctx context.Context, in *deleteItemInput) (any, error) {
-	ctx = r.node.WithoutRateQuota(ctx)
+	ctx = r.node.WithPacing(ctx)
 	return r.writeItem(ctx, &in.singleWriteParams, writeSpec{kind: kindDelete, itemOrKey: in.Key}, in.ReturnValues)
 }
 
@@ -243,9 +243,6 @@ func (r *request) writeItem(ctx context.Context, in *singleWriteParams, spec wri
 	switch returnValues {
 	case "ALL_OLD":
 		out.Attributes = change.before
-		if w.kind == kindDelete {
-			r.node.ChargeBytes(ctx, change.before.Size())
-		}
 	case "ALL_NEW":
 		out.Attributes = change.after
 	case "UPDATED_OLD":

@@ -138,9 +138,7 @@ func (r *request) readModifyWrite(ctx context.Context, w *itemWrite) (itemChange
 	if <-queued.wake; !queued.finished {
 		r.leadGroupCommit(r.node.WithoutRateQuota(ctx), key)
 	}
-	if err := r.chargeQueuedWrite(ctx, queued); err != nil {
-		return itemChange{}, err
-	}
+	r.chargeQueuedWrite(ctx, queued)
 	return queued.change, queued.err
 }
 

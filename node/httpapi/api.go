@@ -10,20 +10,18 @@ package httpapi
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strings"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/node/admission"
 )
 
 // responseGracePeriod is the extra time for sending a response after the request's deadline has passed.
@@ -93,38 +91,13 @@ func (r *request) serve() (err error) {
 	defer cancel()
 	ctx, replies := inprocess.WithQuotaScope(ctx)
 	defer replies.Release()
-	if r.route.method == http.MethodDelete || strings.HasSuffix(r.route.pattern, "/batch/delete") {
-		return r.serveDelete(ctx)
+	switch {
+	case r.route.method == http.MethodDelete, strings.HasSuffix(r.route.pattern, "/batch/delete"):
+		ctx = r.node.WithPacing(ctx)
+	case strings.HasSuffix(r.route.pattern, "/leases/{key}"):
+		ctx = admission.WithLeasePriority(ctx)
 	}
 	return r.route.handle(r, ctx)
-}
-
-// serveDelete handles a delete regardless of the user's rate quota. If the delete's condition is not met,
-// it has only read, so it can be rejected like a read.
-func (r *request) serveDelete(ctx context.Context) error {
-	err := r.route.handle(r, r.node.WithoutRateQuota(ctx))
-	if err == nil {
-		return nil
-	}
-	if p := toProblem(err); p.Status != http.StatusPreconditionFailed && p.Reason != reasonLeaseLost {
-		return err
-	}
-	size := len(r.key.Partition) + len(r.key.Sort)
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Present != nil {
-		size += len(e.Present.Value)
-	}
-	rejection := r.node.AdmitRate(ctx, 1, size)
-	if rejection == nil {
-		return err
-	}
-	s := status.Convert(rejection)
-	e := &client.Error{Code: s.Code(), Message: s.Message()}
-	for _, detail := range s.Details() {
-		if info, ok := detail.(*errdetails.ErrorInfo); ok {
-			e.Reason, e.Metadata = info.GetReason(), info.GetMetadata()
-		}
-	}
-	return e
 }
 
 // serveUnrouted answers OPTIONS requests, including CORS preflights, and rejects all others.

@@ -46,11 +46,16 @@ func TestFailedDeleteIsLimited(t *testing.T) {
 		admin := cluster.Client(client.WithTLS(tlsConfigFor("admin")))
 		must(admin.SetUserQuota(t.Context(), "admin", client.UserQuotaChange{BytesPerSecond: 2}))
 		c.do("DELETE team/items/a", "", "If-Match", tag).want(412)
-		rejected := c.do("DELETE team/items/a", "", "If-Match", tag).want(429, "reason=RATE_QUOTA", "outcome=rejected")
+		start := time.Now()
+		c.do("DELETE team/items/a", "", "If-Match", tag).want(412)
+		if took := time.Since(start); took < time.Second {
+			t.Errorf("a failed delete above the quota took %v", took)
+		}
+		rejected := c.do("DELETE team/items/a?timeout=1s", "", "If-Match", tag).want(429, "reason=RATE_QUOTA", "outcome=rejected")
 		if got := rejected.Header.Get("Retry-After"); got != "1" || rejected.Header.Get("Etag") != "" {
 			t.Errorf("the headers are %v", rejected.Header)
 		}
-		c.do("DELETE team/leases/job?token=0000000000000001", "").want(429, "reason=RATE_QUOTA")
+		c.do("DELETE team/leases/job?token=0000000000000001&timeout=1s", "").want(429, "reason=RATE_QUOTA")
 		c.do("DELETE team/items/a", "", "If-Match", "*").want(200)
 	})
 }

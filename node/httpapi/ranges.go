@@ -50,15 +50,23 @@ func (r *request) countRange(ctx context.Context) error {
 	selection.CountOnly = true
 	start := time.Now()
 	count := 0
+	var resume []byte
 	for page, err := range r.client.Query(ctx, r.bucket, r.key.Partition, selection, r.opts...) {
+		if len(resume) > 0 && errors.Is(err, client.ErrRateQuota) {
+			break // the quota leaves no time for another page
+		}
 		if err != nil {
 			return err
 		}
 		count += page.Count
-		if len(page.Resume) > 0 && time.Since(start) > r.timeout/2 {
-			token := base64.RawURLEncoding.EncodeToString(page.Resume)
-			return r.sendJSON(http.StatusOK, jsonObject{"count": count, "complete": false, "next_page_token": token})
+		resume = page.Resume
+		if time.Since(start) > r.timeout/2 {
+			break
 		}
 	}
-	return r.sendJSON(http.StatusOK, jsonObject{"count": count, "complete": true})
+	body := jsonObject{"count": count, "complete": len(resume) == 0}
+	if len(resume) > 0 {
+		body["next_page_token"] = base64.RawURLEncoding.EncodeToString(resume)
+	}
+	return r.sendJSON(http.StatusOK, body)
 }

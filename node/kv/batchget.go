@@ -101,6 +101,7 @@ func (s *Service) tryBatchedRead(ctx context.Context, req *pb.BatchGetRequest) [
 	})
 	for i := range results {
 		if results[i].OK {
+			recordItemRead(ctx, results[i].State)
 			// After an error, the entry stays nil, and the single-item path reports the error.
 			out[i], _ = s.getResponse(first.Policy, items[i], &results[i].GetResult, nil)
 		}

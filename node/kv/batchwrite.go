@@ -273,6 +273,7 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 	unread := make([]bool, len(b.writes))
 	for i, at := range b.overwriteIndexes {
 		w := write{bucket: bucket, Write: b.writes[at].Write}
+		recordItemRead(ctx, reads[i].State)
 		w.setOverwriteContext(reads[i].State)
 		if bucket.Policy == causal.LastWriteWins && !bucket.Policy.MayHaveForgotten(reads[i].State, w.RequestID) {
 			validity := maxFreshBatchAge

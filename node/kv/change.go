@@ -170,6 +170,7 @@ func (s *Service) finishConditionalWrite(
 		done(nil, err)
 		return
 	}
+	recordItemRead(ctx, res.State)
 	s.runInlineIfSmall(res.State.Size(), func() { done(s.changeResponse(ch, &res, explain), nil) })
 }
 

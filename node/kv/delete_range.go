@@ -92,6 +92,8 @@ func (s *Service) newRangeDelete(ctx context.Context, req *pb.DeleteRangeRequest
 	if b.Policy == causal.Linear || b.Policy == causal.Counter {
 		d.read.LimitItems = unbatchedDeletePageItems
 	}
+	items, bytes := s.gate.PacedPageLimits(ctx, d.read.LimitItems, int(d.read.LimitBytes))
+	d.read.LimitItems, d.read.LimitBytes = items, int64(bytes)
 	query := &pb.QueryRequest{PartitionKey: req.GetPartitionKey(), From: req.From, To: req.To, Prefix: req.GetPrefix()}
 	if err := s.tables.checkRangeDelete(ctx, b, query); err != nil {
 		return nil, err
@@ -141,7 +143,7 @@ func (d *rangeDelete) awaitCutoff(ctx context.Context) bool {
 
 // deletePage deletes the next page. It advances only if the outcome of every delete is known.
 func (d *rangeDelete) deletePage(ctx context.Context) (*pb.DeleteRangeResponse, error) {
-	page, err := d.s.coordinator.Range(ctx, d.read)
+	page, err := d.s.readRange(ctx, d.read)
 	d.s.explainer.recordTrace(ctx, page.Trace, false)
 	if err != nil {
 		return nil, err

@@ -68,6 +68,7 @@ func (s *Service) startDirectRead(ctx context.Context, req *pb.OwnRequest, done 
 		case err != nil:
 			done(nil, redirectToGet(err))
 		default:
+			recordItemRead(ctx, result.State)
 			s.runInlineIfSmall(result.State.Size(), func() {
 				done(s.directReadReply(req, b.Policy, read.Item, result))
 			})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -37,6 +38,7 @@ func (s *Service) forward(
 		Epoch: s.cluster.Epoch().Number, Body: &pb.PeerRequest_Forward{Forward: req},
 	})
 	admission.RecordForward(ctx, s.cluster.Name(id), time.Since(start))
+	admission.RecordRead(ctx, int(min(reply.GetForward().GetReadBytes(), math.MaxInt32)))
 	return reply.GetForward(), err
 }
 
@@ -168,7 +170,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (*pb.F
 // that is nil.
 func (s *Service) coordinateWithToken(
 	ctx context.Context, m *pb.Forward, session *sessiontoken.Token,
-) (_ *pb.ForwardReply, err error) {
+) (reply *pb.ForwardReply, err error) {
 	if guaranteed := m.GetGuaranteed(); guaranteed != nil {
 		return NewSessionGuarantees(s).coordinateForwarded(ctx, guaranteed)
 	}
@@ -194,7 +196,12 @@ func (s *Service) coordinateWithToken(
 	if err != nil {
 		return nil, err
 	}
-	defer func() { release(err) }()
+	defer func() {
+		release(err)
+		if reply != nil {
+			reply.ReadBytes = uint64(admission.BytesRead(call))
+		}
+	}()
 	if step := m.GetTransactionStep(); step != nil {
 		return registers{s}.coordinateForwarded(ctx, step)
 	}

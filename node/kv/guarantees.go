@@ -119,6 +119,7 @@ func (g *SessionGuarantees) get(
 	if err != nil {
 		return nil, err
 	}
+	recordItemRead(ctx, res.State)
 	return g.s.getResponse(get.Policy, get.Item, &res, explain)
 }
 

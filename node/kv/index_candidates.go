@@ -56,6 +56,9 @@ func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 		if err != nil {
 			return nil, err
 		}
+		for _, entry := range page.Entries {
+			admission.RecordRead(ctx, len(entry))
+		}
 		examined, err := q.readCandidates(ctx, page.Entries)
 		if err != nil || examined == len(page.Entries) && page.Exhausted {
 			return nil, err
@@ -88,9 +91,9 @@ func (q *indexQuery) roomForItems() int {
 func (q *indexQuery) numSkipped() int { return q.numStaleEntries + q.numRepeats }
 
 // reachedLimit reports whether the response page must end, because it has enough items or bytes, or
-// too many index entries were skipped.
+// too much was read without being returned.
 func (q *indexQuery) reachedLimit() bool {
-	return len(q.items) >= q.limit || q.roomForItems() == 0 || q.numSkipped() >= maxStaleCandidates
+	return len(q.items) >= q.limit || q.roomForItems() == 0 || q.numSkipped() >= maxStaleCandidates || q.isCostly
 }
 
 // readCandidates reads the items that the index entries point to, and adds those that still match
@@ -101,6 +104,7 @@ func (q *indexQuery) readCandidates(ctx context.Context, entries [][]byte) (exam
 		batch := min(q.batchSize, len(entries)-examined, min(q.limit-len(q.items), q.roomForItems())+q.numSkipped())
 		start := time.Now()
 		n, err := q.readBatch(ctx, entries[examined:examined+batch])
+		q.isCostly = admission.BytesRead(ctx)-q.responseBytes > q.kv.maxUnreturnedBytes(ctx)
 		if examined += n; err != nil || n < batch || deadlineWithin(ctx, 8*time.Since(start)) {
 			return examined, err
 		}

@@ -78,6 +78,7 @@ type indexQuery struct {
 	batchSize       int        // maximum number of items to read in the next batch
 	numStaleEntries int        // number of index entries whose item no longer matched
 	numRepeats      int        // number of index entries whose item belongs at an earlier entry
+	isCostly        bool       // the reads exceed the response by more than maxUnreturnedBytes
 	// returned holds hashes of the keys of items that this or an earlier page has returned, so that their
 	// other array elements cost no read. It is empty unless the index has a wildcard.
 	returned map[[sha256.Size]byte]bool

@@ -37,6 +37,7 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 			done(nil, err)
 			return
 		}
+		recordItemRead(ctx, res.State)
 		if get.Policy == causal.Linear && get.R != ring.Majority {
 			res.State = res.State.WithoutLock() // this read does not resolve locks, so let the value expire
 		}

@@ -22,6 +22,7 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 			Strict: w.strictQuorum, Sync: w.sync,
 		}, w.sessionToken)
 		s.explainer.recordTrace(ctx, got.Trace, false)
+		recordItemRead(ctx, got.State)
 		return got, err
 	}
 	levels, err := s.preReadLevels(w, o)

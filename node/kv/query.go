@@ -91,10 +91,14 @@ func readQueryPages(
 	resp := &pb.QueryResponse{}
 	var last []byte               // last storage key read for the response
 	var maxPageTime time.Duration // duration of the slowest page read so far
+	maxUnreturned := s.maxUnreturnedBytes(ctx)
+	if read.KeysOnly {
+		read.LimitBytes = min(read.LimitBytes, int64(maxUnreturned))
+	}
 	for size, pageNum := 0, 1; ; pageNum++ {
 		start := time.Now()
 		read.LimitItems = limit - len(resp.Items)
-		page, err := s.coordinator.Range(ctx, read)
+		page, err := s.readRange(ctx, read)
 		explain := s.explainer.recordTrace(ctx, page.Trace, read.Explain)
 		// Return the partial result. If the error persists, the request for the next page reports
 		// it.
@@ -119,7 +123,8 @@ func readQueryPages(
 		maxPageTime = max(maxPageTime, time.Since(start))
 		full := len(resp.Items) >= limit || size >= targetResponseBytes ||
 			size > admission.LargeMessageBytes && !s.gate.TryReserveMemory(ctx, size+admission.LargeMessageBytes)
-		if truncated || full || pageNum == maxQueryPages || deadlineWithin(ctx, 2*maxPageTime) {
+		isCostly := admission.BytesRead(ctx)-size > maxUnreturned/2 // the next page would probably exceed the limit
+		if truncated || full || isCostly || pageNum == maxQueryPages || deadlineWithin(ctx, 2*maxPageTime) {
 			resp.NextPageToken = encodePageToken(fingerprint, last)
 			return resp, nil
 		}
@@ -250,6 +255,9 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 	}
 	read.KeysOnly = req.GetKeysOnly()
 	read.IsScan = true
+	if read.KeysOnly || len(req.GetPrefix()) > 0 {
+		read.LimitBytes = min(read.LimitBytes, int64(s.maxUnreturnedBytes(ctx)))
+	}
 	scan := &scan{
 		kv: s, bucket: b, pageRequest: read, keysOnly: req.GetKeysOnly(), remainingItems: req.GetLimit(),
 		stream: stream, reader: scanReader{kv: s, hideGaps: len(req.GetPrefix()) > 0},
@@ -312,6 +320,9 @@ func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
 		s.lastKey = nil
 	}
 	for {
+		if err := admission.PaceRead(ctx); err != nil {
+			return false, err
+		}
 		read.LimitItems = scanPageItems
 		send := s.sendPage
 		if s.filter != nil {

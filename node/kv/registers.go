@@ -97,6 +97,7 @@ func (r registers) Change(
 	case err != nil:
 		return none, err
 	case f.reply == nil:
+		recordLockRead(ctx, &change, local.State)
 		f.reply = encodeTransactionStepReply(&change, local) // unlike local, it does not keep the item in memory
 	}
 	blocker := new(causal.Lock)
@@ -156,6 +157,7 @@ func (r registers) coordinateForwarded(ctx context.Context, m *pb.TransactionSte
 	}
 	defer release()
 	result, err := r.s.coordinator.Change(ctx, req)
+	recordLockRead(ctx, &req.Change, result.State)
 	reply := encodeTransactionStepReply(&req.Change, result)
 	return &pb.ForwardReply{Response: &pb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
 }

@@ -59,7 +59,7 @@ func (r *scanReader) read(ctx context.Context, req coordinator.PageRequest) (pag
 		page, found = r.shortcut(ctx, req)
 	}
 	if !found {
-		page, err = r.kv.coordinator.Range(ctx, req)
+		page, err = r.kv.readRange(ctx, req)
 	}
 	r.isSparse = atBoundary && page.Done && len(page.Items) <= storage.SmallPartitionItems
 	return page, err
@@ -143,7 +143,7 @@ func (r *scanReader) readSmallPartitions(ctx context.Context, req coordinator.Pa
 		read.Token = next[i].First
 		read.Start, read.End = storage.TokenRangeBounds(uint64(read.Token), math.MaxUint64)
 		read.LimitBytes = storage.SmallPartitionBytes
-		pages[i], errs[i] = r.kv.coordinator.Range(call, read)
+		pages[i], errs[i] = r.kv.readRange(call, read)
 		if !isSmallPage(pages[i]) {
 			pages[i], errs[i] = coordinator.Page{}, errPartitionGrew
 		}

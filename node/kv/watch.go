@@ -59,6 +59,7 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	}
 	w.start = since
 	watch := s.changeFeed.Watch(b.ID, req.GetPrefix(), since, w)
+	watch.OnSkip = w.chargeSkipped
 	for lastSent := causal.HLC(0); ; {
 		if now := max(watch.Checkpoint(), first); now != lastSent {
 			if err := stream.Send(&pb.WatchResponse{UntilMs: now.Next().Millis()}); err != nil {
@@ -205,6 +206,12 @@ type watcher struct {
 	call *admission.Call
 }
 
+// chargeSkipped applies the caller's rate quota to changes that lack the feed's prefix.
+func (w *watcher) chargeSkipped(bytes int) error {
+	admission.RecordRead(w.ctx, bytes)
+	return admission.PaceRead(w.ctx)
+}
+
 // Reserve implements backup.Consumer.
 func (w *watcher) Reserve(size int) (release func(), err error) {
 	return w.releaseQuota, w.s.gate.ReserveMemory(w.call, size)
@@ -223,6 +230,9 @@ func (w *watcher) releaseQuota() { w.takeCall().MemoryQuota.Release() }
 // entries come from the archive, or from a node's local files that await upload.
 func (w *watcher) Send(entries []*pb.RangeItem) error {
 	defer w.releaseQuota()
+	for _, entry := range entries {
+		admission.RecordRead(w.ctx, len(entry.GetKey())+len(entry.GetState()))
+	}
 	items, err := decodeItems(w.bucket.ID, entries)
 	switch {
 	case err != nil:

@@ -430,6 +430,7 @@ func (s *Service) finishPut(
 		done(nil, err)
 		return
 	}
+	recordItemRead(ctx, res.State)
 	s.runInlineIfSmall(res.State.Size(), func() { done(s.writeResponse(w, &res, explain), nil) })
 }
 

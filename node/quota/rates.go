@@ -63,8 +63,7 @@ func (r *Rates) User(name string) *User {
 	}
 	u, ok := r.users.Load(name)
 	if !ok {
-		now := time.Now()
-		u, _ = r.users.LoadOrStore(name, &User{rates: r, name: name, refilledAt: now, windowStart: now})
+		u, _ = r.users.LoadOrStore(name, newUser(r, name))
 	}
 	return u.(*User)
 }
@@ -77,14 +76,41 @@ func (r *Rates) Demand() (out []*pb.UserDemand) {
 			r.users.Delete(name)
 			continue
 		}
-		u.lockAndUpdate()
-		requests, bytes := u.requests.demand(), u.bytes.demand()
-		u.mu.Unlock()
-		if requests > 0 || bytes > 0 {
-			out = append(out, &pb.UserDemand{User: u.name, RequestRate: requests, ByteRate: bytes})
+		if demand := u.demand(); demand != nil {
+			out = append(out, demand)
 		}
 	}
 	return out
+}
+
+// demand returns nil if the user is idle.
+func (u *User) demand() *pb.UserDemand {
+	u.lockAndUpdate()
+	defer u.mu.Unlock()
+	var all []*pb.UserDemand
+	numInUse := 0
+	for class, a := range u.allowances {
+		all = append(all, &pb.UserDemand{RequestRate: a.requests.demand(), ByteRate: a.bytes.demand()})
+		if a.requests.demand() > 0 || a.bytes.demand() > 0 {
+			numInUse = class + 1
+		}
+	}
+	if numInUse == 0 {
+		return nil
+	}
+	all[Ordinary].User, all[Ordinary].Allowances = u.name, all[1:numInUse]
+	return all[Ordinary]
+}
+
+// demandOfClass returns nil if d, which may be nil, lacks the class.
+func demandOfClass(d *pb.UserDemand, class Class) *pb.UserDemand {
+	switch {
+	case class == Ordinary:
+		return d
+	case int(class) <= len(d.GetAllowances()):
+		return d.GetAllowances()[class-1]
+	}
+	return nil
 }
 
 // RecordDemand replaces a peer's demand.
@@ -97,9 +123,7 @@ func (r *Rates) RecordDemand(from ring.NodeID, demand []*pb.UserDemand) {
 	}
 	report := peerDemand{time.Now(), make(map[string]*pb.UserDemand, len(demand))}
 	for _, d := range demand {
-		if isRate(d.GetRequestRate()) && isRate(d.GetByteRate()) {
-			report.byUser[d.GetUser()] = d
-		}
+		report.byUser[d.GetUser()] = d
 	}
 	r.peers[from] = report
 }
@@ -107,7 +131,7 @@ func (r *Rates) RecordDemand(from ring.NodeID, demand []*pb.UserDemand) {
 // isRate reports false for NaN and for values that would make a share infinite or negative.
 func isRate(x float64) bool { return x >= 0 && x < 1e30 }
 
-func (r *Rates) sumPeerDemand(user string, now time.Time) (requests, bytes float64) {
+func (r *Rates) sumPeerDemand(user string, class Class, now time.Time) (requests, bytes float64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, report := range r.peers {
@@ -115,8 +139,10 @@ func (r *Rates) sumPeerDemand(user string, now time.Time) (requests, bytes float
 			delete(r.peers, id)
 			continue
 		}
-		requests += report.byUser[user].GetRequestRate()
-		bytes += report.byUser[user].GetByteRate()
+		if d := demandOfClass(report.byUser[user], class); isRate(d.GetRequestRate()) && isRate(d.GetByteRate()) {
+			requests += d.GetRequestRate()
+			bytes += d.GetByteRate()
+		}
 	}
 	return requests, bytes
 }
@@ -124,7 +150,8 @@ func (r *Rates) sumPeerDemand(user string, now time.Time) (requests, bytes float
 // Use is a user's demand in the whole cluster, relative to one of its limits.
 type Use struct {
 	User, Limit string
-	Ratio       float64
+	Ratio       float64 // of the allowance with the most demand
+	Charged     uint64  // the requests or bytes that this node has charged to the user so far
 }
 
 // Uses returns an entry for each limit of each user.
@@ -135,10 +162,15 @@ func (r *Rates) Uses() (out []Use) {
 			continue
 		}
 		u.lockAndUpdate()
-		for limit, b := range map[string]tokenBucket{requestLimit: u.requests, byteLimit: u.bytes} {
-			if b.limit != 0 {
-				out = append(out, Use{name, limit, (b.demand() + b.peerDemand) / b.limit})
-			}
+		ordinary, paced := &u.allowances[Ordinary], &u.allowances[PacedBulk]
+		if ordinary.requests.limit != 0 {
+			ratio := max(ordinary.requests.usedRatio(), paced.requests.usedRatio())
+			out = append(out, Use{name, requestLimit, ratio, uint64(u.chargedItems)})
+		}
+		if ordinary.bytes.limit != 0 {
+			u.reportedBytes = max(u.reportedBytes, u.chargedBytes) // a refund must not look like a counter's reset
+			ratio := max(ordinary.bytes.usedRatio(), paced.bytes.usedRatio())
+			out = append(out, Use{name, byteLimit, ratio, uint64(u.reportedBytes)})
 		}
 		u.mu.Unlock()
 	}
@@ -165,80 +197,103 @@ type User struct {
 	name  string
 
 	mu                      sync.Mutex
-	requests, bytes         tokenBucket
+	allowances              [numClasses]allowance
 	refilledAt, windowStart time.Time
-	// windowItems and windowBytes sum the charges of the current window. bytesPerItem is their ratio in an
-	// earlier window, which estimates the responses that rejected requests would have had.
-	windowItems, windowBytes, bytesPerItem float64
-	numRejected                            uint64
-	lastRejectedAt                         time.Time
+	numRejected             uint64
+	lastRejectedAt          time.Time
+
+	chargedItems, chargedBytes, reportedBytes int64
+}
+
+func newUser(r *Rates, name string) *User {
+	now := time.Now()
+	u := &User{rates: r, name: name, refilledAt: now, windowStart: now}
+	for class := range u.allowances {
+		u.allowances[class].head = make(chan struct{}, 1)
+	}
+	return u
 }
 
 // lockAndUpdate acquires u.mu, and brings the limits, tokens and demand up to date.
 func (u *User) lockAndUpdate() {
 	u.mu.Lock()
 	now, quota := time.Now(), u.rates.quotas()[u.name]
-	u.requests.setLimit(float64(quota.RequestsPerSecond))
-	u.bytes.setLimit(float64(quota.BytesPerSecond))
-	if length := now.Sub(u.windowStart); length >= demandWindow {
-		u.requests.endWindow(length)
-		u.bytes.endWindow(length)
-		u.requests.peerDemand, u.bytes.peerDemand = u.rates.sumPeerDemand(u.name, now)
-		if u.windowItems > 0 {
-			u.bytesPerItem = u.windowBytes / u.windowItems
+	window, elapsed := now.Sub(u.windowStart), now.Sub(u.refilledAt)
+	for class := range numClasses {
+		a := &u.allowances[class]
+		a.requests.setLimit(float64(quota.RequestsPerSecond))
+		a.bytes.setLimit(float64(quota.BytesPerSecond))
+		if class == PacedBulk || class == PacedSmall {
+			a.requests.limitDebt(maxPacedDebt)
+			a.bytes.limitDebt(maxPacedDebt)
 		}
-		u.windowStart, u.windowItems, u.windowBytes = now, 0, 0
+		if window >= demandWindow {
+			a.endWindow(window)
+			a.requests.peerDemand, a.bytes.peerDemand = u.rates.sumPeerDemand(u.name, class, now)
+			if first, ok := class.yieldsTo(); ok {
+				a.requests.peerPriority, a.bytes.peerPriority = u.rates.sumPeerDemand(u.name, first, now)
+			}
+			u.windowStart = now
+		}
+		a.requests.refill(elapsed)
+		a.bytes.refill(elapsed)
 	}
-	u.requests.refill(now.Sub(u.refilledAt))
-	u.bytes.refill(now.Sub(u.refilledAt))
 	u.refilledAt = now
 }
 
-func (u *User) chargeLocked(items, bytes int) {
-	u.requests.charge(float64(items))
-	u.bytes.charge(float64(bytes))
-	u.windowItems += float64(items)
-	u.windowBytes += float64(bytes)
+func (u *User) chargeLocked(class Class, items, bytes int) {
+	u.allowances[class].charge(items, bytes)
+	switch class {
+	case Lease:
+		u.allowances[Ordinary].charge(items, bytes)
+	case PacedSmall:
+		u.allowances[PacedBulk].charge(items, bytes)
+	}
+	u.chargedItems += int64(items)
+	u.chargedBytes += int64(bytes)
 }
 
 // Charge accounts for work that cannot be rejected any more, such as a response.
-func (u *User) Charge(items, bytes int) {
+func (u *User) Charge(class Class, items, bytes int) {
 	u.lockAndUpdate()
 	defer u.mu.Unlock()
-	u.chargeLocked(items, bytes)
+	u.chargeLocked(class, items, bytes)
 }
 
 // TryOverdraft charges a request even if the user is in debt, unless the debt exceeds maxOverdraft. It reports
 // whether it did.
-func (u *User) TryOverdraft(items, bytes int) bool {
+func (u *User) TryOverdraft(class Class, items, bytes int) bool {
 	u.lockAndUpdate()
 	defer u.mu.Unlock()
-	if !u.requests.allowsOverdraft() || !u.bytes.allowsOverdraft() {
+	if a := &u.allowances[class]; !a.requests.allowsOverdraft() || !a.bytes.allowsOverdraft() {
 		return false
 	}
-	u.chargeLocked(items, bytes)
+	u.chargeLocked(class, items, bytes)
 	return true
 }
 
 // Admit charges a request, or rejects it with RATE_QUOTA.
-func (u *User) Admit(items, bytes int) error {
+func (u *User) Admit(class Class, items, bytes int) error {
 	u.lockAndUpdate()
-	requestWait, byteWait := u.requests.wait(), u.bytes.wait()
-	if requestWait == 0 && byteWait == 0 {
-		u.chargeLocked(items, bytes)
-		u.mu.Unlock()
-		return nil
+	defer u.mu.Unlock()
+	if a := &u.allowances[class]; a.wait() > 0 {
+		return u.rejectLocked(a, items, bytes)
 	}
-	u.requests.offered += float64(items)
-	u.bytes.offered += max(float64(bytes), float64(items)*u.bytesPerItem)
+	u.chargeLocked(class, items, bytes)
+	return nil
+}
+
+// rejectLocked counts a request as demand, and returns its error.
+func (u *User) rejectLocked(a *allowance, items, bytes int) error {
+	a.requests.offered += float64(items)
+	a.bytes.offered += max(float64(bytes), float64(items)*a.bytesPerItem)
 	u.numRejected++
 	u.lastRejectedAt = u.refilledAt
-	maxRequests, maxBytes := uint64(u.requests.limit), uint64(u.bytes.limit)
-	u.mu.Unlock()
-	if requestWait >= byteWait {
-		return u.rejection(requestLimit, maxRequests, fmt.Sprint(maxRequests, " requests"), requestWait)
+	maxRequests, maxBytes := uint64(a.requests.limit), uint64(a.bytes.limit)
+	if maxRequests != 0 && a.requests.wait() >= a.bytes.wait() {
+		return u.rejection(requestLimit, maxRequests, fmt.Sprint(maxRequests, " requests"), a.wait())
 	}
-	return u.rejection(byteLimit, maxBytes, config.Bytes(maxBytes).String(), byteWait)
+	return u.rejection(byteLimit, maxBytes, config.Bytes(maxBytes).String(), a.wait())
 }
 
 func (u *User) rejection(limit string, quota uint64, amount string, wait time.Duration) error {
@@ -252,13 +307,13 @@ func (u *User) rejection(limit string, quota uint64, amount string, wait time.Du
 	}
 }
 
-// Wait is like Admit, but waits instead of rejecting. It fails only if ctx is done.
+// Wait is like Admit for an Ordinary request, but waits instead of rejecting. It fails only if ctx is done.
 func (u *User) Wait(ctx context.Context, items, bytes int) error {
 	for {
 		u.lockAndUpdate()
-		wait := max(u.requests.wait(), u.bytes.wait())
+		wait := u.allowances[Ordinary].wait()
 		if wait == 0 {
-			u.chargeLocked(items, bytes)
+			u.chargeLocked(Ordinary, items, bytes)
 			u.mu.Unlock()
 			return nil
 		}

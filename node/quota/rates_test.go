@@ -38,15 +38,19 @@ type secureCluster struct {
 }
 
 func startSecureCluster(t *testing.T) secureCluster {
+	return startSecureClusterWith(t, testcluster.Options{Nodes: 3}, func(*config.Config) {})
+}
+
+func startSecureClusterWith(t *testing.T, o testcluster.Options, configure func(*config.Config)) secureCluster {
 	ca := must(identity.NewAuthority("test", time.Now()))
-	c := secureCluster{t: t}
-	c.Cluster = testcluster.New(t, testcluster.Options{
-		Nodes: 3, SkipWaitReady: true, Configure: func(_ int, cfg *config.Config) {
-			cfg.Certs, cfg.Partitions = t.TempDir(), 16
-			must(0, os.WriteFile(filepath.Join(cfg.Certs, certs.CACertFile), ca.Cert, 0o600))
-			must(0, os.WriteFile(filepath.Join(cfg.Certs, certs.CAKeyFile), ca.Key, 0o600))
-		},
-	})
+	o.SkipWaitReady = true
+	o.Configure = func(_ int, cfg *config.Config) {
+		cfg.Certs, cfg.Partitions = t.TempDir(), 16
+		must(0, os.WriteFile(filepath.Join(cfg.Certs, certs.CACertFile), ca.Cert, 0o600))
+		must(0, os.WriteFile(filepath.Join(cfg.Certs, certs.CAKeyFile), ca.Key, 0o600))
+		configure(cfg)
+	}
+	c := secureCluster{t: t, Cluster: testcluster.New(t, o)}
 	for i := range c.Size() {
 		c.Eventually("the node is ready", func() bool { return c.Node(i).NotReady() == "" })
 	}
@@ -285,7 +289,7 @@ func TestSilentPeerLosesItsShare(t *testing.T) {
 		rates := quota.NewRates(func() map[string]auth.Quota { return quotas })
 		offer := func(seconds int) (admitted float64) {
 			for range seconds * 1000 {
-				if time.Sleep(time.Millisecond); rates.User("app").Admit(1, 0) == nil {
+				if time.Sleep(time.Millisecond); rates.User("app").Admit(quota.Ordinary, 1, 0) == nil {
 					admitted++
 				}
 			}
@@ -299,7 +303,7 @@ func TestSilentPeerLosesItsShare(t *testing.T) {
 		wantNear(t, "the used ratio", rates.Uses()[0].Ratio, 40)
 		offer(5)
 		wantNear(t, "after the peer's report has expired", offer(5), 100)
-		if n := testing.AllocsPerRun(10, func() { rates.User("app").Charge(1, 1) }); n != 0 {
+		if n := testing.AllocsPerRun(10, func() { rates.User("app").Charge(quota.Ordinary, 1, 1) }); n != 0 {
 			t.Errorf("a charge allocates %v times", n)
 		}
 	})
@@ -334,16 +338,14 @@ func TestFailedDeleteIsLimited(t *testing.T) {
 			},
 		} {
 			time.Sleep(measured)
-			answered := 0
+			start := time.Now()
 			for range 20 {
-				if err := deleteIf([]byte("other")); errors.Is(err, client.ErrPrecondition) {
-					answered++
-				} else if err == nil || !strings.Contains(err.Error(), "has exceeded its quota") {
+				if err := deleteIf([]byte("other")); !errors.Is(err, client.ErrPrecondition) {
 					t.Fatalf("%s: %v", name, err)
 				}
 			}
-			if answered == 0 || answered > 10 {
-				t.Errorf("%s: %d of 20 failed deletes passed a quota of 1 request per second", name, answered)
+			if took := time.Since(start); took < 10*time.Second {
+				t.Errorf("%s: 20 failed deletes passed a quota of 1 request per second in %v", name, took)
 			}
 			wantOK(t, name+" with a true condition", deleteIf(value))
 		}

@@ -24,6 +24,8 @@ type tokenBucket struct {
 	offered float64
 	// offeredRate is the moving average of offered, and peerDemand is the sum of the other nodes' demand.
 	offeredRate, peerDemand float64
+	// peerPriority is the part of peerDemand that has priority, so the other nodes admit it beyond their share.
+	peerPriority float64
 }
 
 // demand returns the rate that this node could use. Debt counts, because the callers that wait for its
@@ -35,11 +37,12 @@ func (b *tokenBucket) demand() float64 {
 // share returns this node's rate: the part of the limit that other nodes leave unused or, if that is
 // less, a part in proportion to its demand.
 func (b *tokenBucket) share() float64 {
-	if b.peerDemand == 0 {
-		return b.limit
+	limit, peers := max(b.limit-b.peerPriority, 0), b.peerDemand-b.peerPriority
+	if peers <= 0 {
+		return limit
 	}
 	own := b.demand()
-	return max(b.limit-b.peerDemand, b.limit*own/(own+b.peerDemand))
+	return max(limit-peers, limit*own/(own+peers))
 }
 
 func (b *tokenBucket) setLimit(limit float64) {
@@ -63,6 +66,12 @@ func (b *tokenBucket) charge(cost float64) {
 		b.offered += cost
 	}
 }
+
+// limitDebt forgives the debt that the cluster's limit cannot repay within d.
+func (b *tokenBucket) limitDebt(d time.Duration) { b.tokens = max(b.tokens, -b.limit*d.Seconds()) }
+
+// usedRatio returns the demand of all nodes, divided by the limit.
+func (b *tokenBucket) usedRatio() float64 { return (b.demand() + b.peerDemand) / b.limit }
 
 func (b *tokenBucket) allowsOverdraft() bool { return -b.tokens <= b.limit*maxOverdraft.Seconds() }
 

@@ -331,6 +331,7 @@ type UserQuota struct {
 	User      string  `label:"user"`
 	Limit     string  `label:"limit"`
 	UsedRatio float64 `metric:"user_quota_used_ratio" help:"The load that the user offers to the whole cluster, including rejected requests, divided by its limit on requests or on bytes."`
+	Charged   uint64  `metric:"user_quota_charged_total" help:"Requests or bytes that this node has charged to the user's rate quota."`
 }
 
 // Replication holds the replication lag for the loss of one datacenter.

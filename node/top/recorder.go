@@ -37,6 +37,7 @@ type Access struct {
 	// PartitionKey is empty if the access covers many partition keys.
 	PartitionKey, SortKey []byte
 	// Requests is 1, or 0 for a message of a streaming response, whose request was counted before.
+	// A range delete counts each of its items.
 	Requests int
 	Bytes    int
 	Writes   bool

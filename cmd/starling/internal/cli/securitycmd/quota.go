@@ -22,7 +22,7 @@ func userQuotaCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "quota [USER]",
 		Short: "Set or list the maximum rates of users",
 		Long: `Limit a user's requests and bytes per second in the whole cluster. Each item of a batch or
-transaction counts as a request. Deletes are not limited. A limit that you omit keeps its value.
+transaction counts as a request. Deletes are delayed. A limit that you omit keeps its value.
 
 Without flags, the command lists the quota of USER, or all quotas. -o raw prints only the names of
 the users. The command requires the admin permission.`,

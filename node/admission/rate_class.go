@@ -1,0 +1,94 @@
+package admission
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/starling-db/starling/node/quota"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// The functions in this file decide which allowances of a rate quota a request uses.
+
+// These constants describe the requests of package lease. A request that imitates them gains priority
+// over its user's other requests, but no higher rate.
+const (
+	defaultLeaseBucket = "leases"
+	leaseValuePrefix   = `{"holder":`
+	maxLeaseBytes      = 8 << 10 // allows the longest label, escaped
+)
+
+// isLeaseRequest reports whether req acquires or renews a lease, or reads one in the default bucket.
+func isLeaseRequest(req any) bool {
+	switch r := req.(type) {
+	case *pb.ChangeRequest:
+		return r.GetCondition() != nil && r.GetTtl().GetMs() > 0 &&
+			len(r.GetPut()) <= maxLeaseBytes && bytes.HasPrefix(r.GetPut(), []byte(leaseValuePrefix))
+	case *pb.GetRequest, *pb.OwnRequest, *pb.WaitChangeRequest:
+		return requestItem(req, 0).bucket == defaultLeaseBucket
+	}
+	return false
+}
+
+// isFree reports whether req is part of a read that another node charges, or only ends a turn, for which
+// other transactions wait.
+func isFree(req any) bool {
+	switch r := req.(type) {
+	case *pb.OwnRequest:
+		return r.GetDigestOnly()
+	case *pb.TransactRequest:
+		return len(r.GetActions()) == 0 && len(r.GetToken()) == 0
+	}
+	return false
+}
+
+// onlyDeletes reports whether req deletes items and writes nothing else.
+func onlyDeletes(req any) bool {
+	switch r := req.(type) {
+	case *pb.DeleteRequest, *pb.BatchDeleteRequest, *pb.DeleteRangeRequest:
+		return true
+	case *pb.ChangeRequest:
+		return r.GetDelete()
+	case *pb.TransactRequest:
+		stores := func(a *pb.TransactAction) bool { return a.GetWrite() != nil && !a.GetDelete() }
+		return slices.ContainsFunc(r.GetActions(), (*pb.TransactAction).GetDelete) &&
+			!slices.ContainsFunc(r.GetActions(), stores)
+	}
+	return false
+}
+
+// commitsInTurn reports whether req is a transaction with a ticket. If it were throttled, other users would
+// wait for its turn. The ticket is not verified, so it must not make req free.
+func commitsInTurn(req any) bool {
+	r, ok := req.(*pb.TransactRequest)
+	return ok && len(r.GetTicket()) > 0 && len(r.GetActions()) > 0
+}
+
+// pacedWork returns the class that pays for what req reads without returning it, and whether req waits for
+// that class. Gets and puts do not wait: what they read is returned, or was paid for when it was written.
+func pacedWork(req any) (w quota.Work, waits bool) {
+	small, bulk := quota.Work{Class: quota.PacedSmall}, quota.Work{Class: quota.PacedBulk}
+	query := func(omitsValues bool) quota.Work {
+		if omitsValues {
+			return quota.Work{Class: quota.PacedBulk, IsRange: true}
+		}
+		return quota.Work{Class: quota.PacedSmall, IsRange: true}
+	}
+	switch r := req.(type) {
+	case *pb.QueryRequest:
+		return query(r.GetKeysOnly() || r.GetCountOnly()), true
+	case *pb.QueryIndexRequest:
+		return query(r.GetKeysOnly()), true
+	case *pb.DeleteRangeRequest:
+		return query(true), true
+	case *pb.BatchDeleteRequest:
+		return bulk, true
+	case *pb.DeleteRequest, *pb.TouchRequest, *pb.TransactRequest:
+		return small, true
+	case *pb.ChangeRequest:
+		if _, isPut := r.GetAction().(*pb.ChangeRequest_Put); !isPut {
+			return small, true
+		}
+	}
+	return bulk, false
+}

@@ -1,0 +1,129 @@
+package quota
+
+import (
+	"context"
+	"time"
+
+	"github.com/starling-db/starling/internal/workers"
+)
+
+const (
+	// maxPause is the longest time between two paced requests of a class, whatever the debt. One batch or
+	// one large item can cost more than a client's timeout, and must not make the next request fail.
+	maxPause = 4 * time.Second
+	// maxPacedDebt, as a time at the cluster's limit, bounds the debt that such requests accumulate.
+	maxPacedDebt = 30 * time.Second
+	// maxWaiting limits a user's waiting requests of one class.
+	maxWaiting = 256
+
+	// A paced page reads 1/pagesPerSecond of the limit on bytes, so that other users see no long bursts.
+	pagesPerSecond = 4
+	minPageBytes   = 4 << 10
+	minPageItems   = 16
+)
+
+// Work is what a paced request is known to cost before it runs.
+type Work struct {
+	Class        Class
+	Items, Bytes int
+	// IsRange makes the request prepay the cost of the previous range request. All waiting requests would
+	// otherwise start as soon as the debt is repaid, because each is charged only afterward.
+	IsRange bool
+}
+
+// TryPace is like Pace, but returns false instead of waiting.
+func (u *User) TryPace(w Work) (paid int, ok bool) {
+	u.lockAndUpdate()
+	defer u.mu.Unlock()
+	if u.allowances[w.Class].numWaiting > 0 || u.pauseLocked(w) > 0 {
+		return 0, false
+	}
+	return u.startLocked(w), true
+}
+
+// Pace waits, in order of arrival, until the allowance admits w. It returns the bytes that it has charged,
+// which the caller must pass to Settle. It fails with RATE_QUOTA if ctx is done or too many requests wait.
+func (u *User) Pace(ctx context.Context, w Work) (paid int, _ error) {
+	a := &u.allowances[w.Class]
+	u.mu.Lock()
+	a.numWaiting++
+	ok := a.numWaiting <= maxWaiting
+	u.mu.Unlock()
+	if ok {
+		paid, ok = u.waitInQueue(ctx, w)
+	}
+	u.lockAndUpdate()
+	defer u.mu.Unlock()
+	a.numWaiting--
+	if !ok {
+		return 0, u.rejectLocked(a, w.Items, w.Bytes)
+	}
+	return paid, nil
+}
+
+func (u *User) waitInQueue(ctx context.Context, w Work) (paid int, ok bool) {
+	release, err := workers.Acquire(ctx, u.allowances[w.Class].head)
+	if err != nil {
+		return 0, false
+	}
+	defer release()
+	for {
+		u.lockAndUpdate()
+		pause := u.pauseLocked(w)
+		if pause <= 0 {
+			defer u.mu.Unlock()
+			return u.startLocked(w), true
+		}
+		u.mu.Unlock()
+		if !workers.Sleep(ctx, pause) {
+			return 0, false
+		}
+	}
+}
+
+// pauseLocked returns a positive time if w must wait.
+func (u *User) pauseLocked(w Work) time.Duration {
+	a := &u.allowances[w.Class]
+	pause := a.bytes.wait()
+	if w.Items > 0 {
+		pause = a.wait()
+	}
+	return min(pause, a.admittedAt.Add(maxPause).Sub(u.refilledAt))
+}
+
+func (u *User) startLocked(w Work) (paid int) {
+	a := &u.allowances[w.Class]
+	// Reads that ignore the debt in requests must not postpone the deletes that wait for it.
+	if w.Items > 0 || a.requests.wait() == 0 || a.bytes.wait() > 0 {
+		a.admittedAt = u.refilledAt
+	}
+	paid = w.Bytes
+	if w.IsRange {
+		paid += min(a.rangeBytes, int(a.bytes.limit))
+	}
+	u.chargeLocked(w.Class, w.Items, paid)
+	return paid
+}
+
+// Settle charges w, which is the actual cost of a request, less the bytes that it has paid.
+func (u *User) Settle(w Work, paid int) {
+	u.lockAndUpdate()
+	defer u.mu.Unlock()
+	if w.IsRange {
+		u.allowances[w.Class].rangeBytes = w.Bytes
+	}
+	u.chargeLocked(w.Class, w.Items, w.Bytes-paid)
+}
+
+// PageLimits lowers the limits of a page, so that a paced request deletes at most a second's worth of
+// items and reads a fraction of a second's worth of bytes.
+func (u *User) PageLimits(items, bytes int) (_, _ int) {
+	quota := u.rates.quotas()[u.name]
+	if limit := uint64(quota.RequestsPerSecond); limit != 0 {
+		items = int(min(uint64(items), max(limit, minPageItems)))
+	}
+	if limit := uint64(quota.BytesPerSecond); limit != 0 {
+		bytes = int(min(uint64(bytes), max(limit/pagesPerSecond, minPageBytes)))
+	}
+	return items, bytes
+}
