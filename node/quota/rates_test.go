@@ -38,19 +38,15 @@ type secureCluster struct {
 }
 
 func startSecureCluster(t *testing.T) secureCluster {
-	return startSecureClusterWith(t, testcluster.Options{Nodes: 3}, func(*config.Config) {})
-}
-
-func startSecureClusterWith(t *testing.T, o testcluster.Options, configure func(*config.Config)) secureCluster {
 	ca := must(identity.NewAuthority("test", time.Now()))
-	o.SkipWaitReady = true
-	o.Configure = func(_ int, cfg *config.Config) {
-		cfg.Certs, cfg.Partitions = t.TempDir(), 16
-		must(0, os.WriteFile(filepath.Join(cfg.Certs, certs.CACertFile), ca.Cert, 0o600))
-		must(0, os.WriteFile(filepath.Join(cfg.Certs, certs.CAKeyFile), ca.Key, 0o600))
-		configure(cfg)
-	}
-	c := secureCluster{t: t, Cluster: testcluster.New(t, o)}
+	c := secureCluster{t: t}
+	c.Cluster = testcluster.New(t, testcluster.Options{
+		Nodes: 3, SkipWaitReady: true, Configure: func(_ int, cfg *config.Config) {
+			cfg.Certs, cfg.Partitions = t.TempDir(), 16
+			must(0, os.WriteFile(filepath.Join(cfg.Certs, certs.CACertFile), ca.Cert, 0o600))
+			must(0, os.WriteFile(filepath.Join(cfg.Certs, certs.CAKeyFile), ca.Key, 0o600))
+		},
+	})
 	for i := range c.Size() {
 		c.Eventually("the node is ready", func() bool { return c.Node(i).NotReady() == "" })
 	}
