@@ -78,7 +78,7 @@ func (m *Manager) heal(ctx context.Context, e *ring.Epoch) {
 
 // logObstacle logs each reason for not healing once.
 func (m *Manager) logObstacle(d *healing.Decision) {
-	if obstacle := string(d.Reason) + d.Remedy; obstacle != m.lastObstacle {
+	if obstacle := string(d.Reason) + d.Remedy; obstacle != m.lastObstacle && !m.opts.Status.Stopping() {
 		m.lastObstacle = obstacle
 		m.opts.Logger.Warn("self-healing cannot act", "reason", d.Detail, "remedy", d.Remedy)
 	}

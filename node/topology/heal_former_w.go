@@ -20,7 +20,6 @@ type formerWs struct {
 	seen *metadata.Snapshot // the latest snapshot whose buckets have been compared
 	// lastDown holds the monotonic time at which each entry's member was last down. It is nil until loaded.
 	lastDown map[healing.FormerW]time.Duration
-	unsaved  bool
 }
 
 // updateFormerWs brings the entries up to date, and returns them. An entry lasts until its member has been
@@ -39,7 +38,7 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 		}
 	}
 	for _, entry := range m.raisedWhileDown(f.seen, snap) {
-		f.lastDown[entry], f.unsaved = now, true
+		f.lastDown[entry] = now
 	}
 	f.seen = snap
 	for entry, lastDown := range f.lastDown {
@@ -47,16 +46,11 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 		alive := m.isWell(entry.Member)
 		if !exists || !snap.IsMember(entry.Member) || alive && now-lastDown >= snap.SelfHealing.Delay {
 			delete(f.lastDown, entry)
-			f.unsaved = true
 		} else if !alive {
 			f.lastDown[entry] = now
 		}
 	}
-	entries := slices.SortedFunc(maps.Keys(f.lastDown), healing.FormerW.Compare)
-	if f.unsaved {
-		f.unsaved = m.saveHealingRecord(formerWsMetaKey, entries) != nil // the next update tries again
-	}
-	return entries
+	return slices.SortedFunc(maps.Keys(f.lastDown), healing.FormerW.Compare)
 }
 
 // raisedWhileDown returns an entry for each member that is down and each bucket whose W is higher in after.

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"maps"
+	"slices"
 	"sync"
 
 	"github.com/starling-db/starling/ring"
@@ -15,8 +16,7 @@ const knownRemovalsMetaKey = "healing/known-removals"
 type knownRemovals struct {
 	mu sync.Mutex
 	// epochs holds each member's epoch, but at most that of the latest such removal. It is nil until loaded.
-	epochs  map[ring.NodeID]uint64
-	unsaved bool
+	epochs map[ring.NodeID]uint64
 }
 
 // knownRemoval is the stored form of an entry of knownRemovals.epochs.
@@ -45,19 +45,21 @@ func (m *Manager) updateKnownRemovals() map[ring.NodeID]uint64 {
 			latest = max(latest, d.Epoch)
 		}
 	}
-	var entries []knownRemoval
 	epochs := make(map[ring.NodeID]uint64)
 	for _, member := range snap.Members() {
 		peer, _ := m.opts.View.Node(member.ID)
 		epoch := max(k.epochs[member.ID], min(peer.Meta.GetEpoch(), latest))
 		if epoch > 0 {
 			epochs[member.ID] = epoch
-			entries = append(entries, knownRemoval{member.ID, epoch})
 		}
-	}
-	if k.unsaved || !maps.Equal(epochs, k.epochs) {
-		k.unsaved = m.saveHealingRecord(knownRemovalsMetaKey, entries) != nil // the next update tries again
 	}
 	k.epochs = epochs
 	return epochs
+}
+
+func storedRemovals(epochs map[ring.NodeID]uint64) (entries []knownRemoval) {
+	for _, id := range slices.SortedFunc(maps.Keys(epochs), ring.NodeID.Compare) {
+		entries = append(entries, knownRemoval{id, epochs[id]})
+	}
+	return entries
 }

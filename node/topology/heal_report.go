@@ -20,6 +20,7 @@ import (
 // self-healing is turned on and when a rebalance is aborted, so that neither causes an immediate action.
 func (m *Manager) WatchMembers(ctx context.Context) {
 	last, lastAbort := m.opts.View.MonotonicNow(), uint64(0)
+	saved := make(map[string]string)
 	for workers.Sleep(ctx, RingCheckInterval) {
 		snap, now := m.opts.Metadata.Snapshot(), m.opts.View.MonotonicNow()
 		var timers healing.Timers
@@ -29,8 +30,9 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 			timers = m.timers.Load().Advance(now-last, m.sampleMembers(snap))
 		}
 		m.timers.Store(&timers)
-		m.updateFormerWs() // even while self-healing is off, because it may be turned on during the failure
-		m.updateKnownRemovals()
+		// The records are needed even while self-healing is off, because it may be turned on during a failure.
+		m.saveHealingRecord(saved, formerWsMetaKey, m.updateFormerWs())
+		m.saveHealingRecord(saved, knownRemovalsMetaKey, storedRemovals(m.updateKnownRemovals()))
 		last = now
 	}
 }
@@ -46,12 +48,16 @@ func (m *Manager) loadHealingRecord(name string, value any) {
 	}
 }
 
-func (m *Manager) saveHealingRecord(name string, value any) error {
-	raw, err := json.Marshal(value)
-	if err != nil {
-		return err
+// saveHealingRecord stores a record if it differs from its entry in saved. After a failure, the next call tries
+// again. Only WatchMembers calls it, so that a stalled disk blocks no status request.
+func (m *Manager) saveHealingRecord(saved map[string]string, name string, value any) {
+	if saved[name] == "" {
+		stored, _ := m.opts.Store.Meta(name) // loadHealingRecord has logged any error
+		saved[name] = cmp.Or(string(stored), "null")
 	}
-	return m.opts.Store.SetMeta(name, raw)
+	if raw, err := json.Marshal(value); err == nil && string(raw) != saved[name] && m.opts.Store.SetMeta(name, raw) == nil {
+		saved[name] = string(raw)
+	}
 }
 
 // latestAbort returns the number of the last epoch that aborted a rebalance, or 0.
