@@ -288,7 +288,8 @@ func (c *cluster) reapIfStopped(i int) error {
 		return nil
 	}
 	err := n.Err()
-	if c.onDeparted != nil && errors.Is(err, node.ErrDeparted) && c.onDeparted(i, n) {
+	mayRenew := errors.Is(err, node.ErrDeparted) || errors.Is(err, node.ErrRebuild) || errors.Is(err, node.ErrDamaged)
+	if c.onDeparted != nil && mayRenew && c.onDeparted(i, n) {
 		err = errors.New("node restarts after its departure")
 	}
 	c.crash(i, 0)

@@ -97,13 +97,16 @@
 //   - A complication: a second death, a crash of the proposer, a suspension, stalled streaming or
 //     brief faults.
 //   - An obstacle: a bucket with R or W of one, a limit of one action per day, or nearly full disks.
+//   - In half of the seeds, a last incident: a crash loop of one node or of several, a bad sector, a
+//     stalled disk, or a death beside a full disk or a rebuild.
 //
 // The checker "healing" compares each proposed epoch with the simulation's own record of processes,
 // links and disks, and shares no code with the rules of self-healing. It checks an epoch when the
 // epoch is first sent to the acceptors, because any node may have to complete the proposal
 // afterward. It requires that:
 //
-//   - Each removed node was unreachable for the delay, until at most six seconds ago.
+//   - Each removed node was unreachable or sick for the delay, until at most six seconds ago. A
+//     cause that several nodes share removes none.
 //   - No datacenter or zone of several members is given up, and fewer nodes than any R or W are
 //     missing.
 //   - Both layouts have a reachable majority, and every bucket keeps its N, placement and spread.
@@ -112,9 +115,9 @@
 //   - A node that an operator removed neither wipes itself nor joins.
 //
 // The checker "liveness" allows three minutes for the cluster to heal and to readmit the nodes that
-// have returned. At the end, every replica's GC threshold must advance. If an obstacle or the
-// placement may forbid healing, the simulation first waits, and then removes the obstacle or starts
-// the destroyed node with an empty disk. The usual checkers apply too. They count two lost disks as
+// have returned. At the end, every replica's GC threshold must advance. The simulation
+// intervenes only if the status says "blocked" for a reason that it has caused, and then does only
+// what the remedy says. The usual checkers apply too. They count two lost disks as
 // one, because the cluster has healed in between.
 //
 // # Transactions

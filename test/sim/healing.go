@@ -12,8 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/node"
@@ -128,7 +126,7 @@ func (h *healingRun) setUp() error {
 		h.c.members[i].inactive = false
 		errs = append(errs, h.c.start(i))
 	}
-	if settings.Headroom != nil {
+	if settings.Headroom != nil || slices.ContainsFunc(settings.Incidents, func(i Incident) bool { return i.Kind == Corrupted }) {
 		errs = append(errs, h.fillDisks(ctx))
 	}
 	_, err := admin.SetSelfHealing(ctx, &pb.SetSelfHealingRequest{
@@ -159,6 +157,7 @@ func (h *healingRun) fillDisks(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		h.truth.bulkID, h.truth.bulkValues = created.GetBucket().GetId(), append(h.truth.bulkValues, slices.Clone(value))
 		h.truth.bulkTokens = append(h.truth.bulkTokens, ring.TokenOf(created.GetBucket().GetId(), key))
 	}
 	time.Sleep(2 * time.Second) // wait for flushes
@@ -168,12 +167,19 @@ func (h *healingRun) fillDisks(ctx context.Context) error {
 	return nil
 }
 
-// renew does what "starling server" and a service manager do after a node has departed. It reports
+// renew does what "starling server" and a service manager do after a node has departed or is damaged. It reports
 // whether the node starts again.
 func (h *healingRun) renew(i int, n *node.Node) (restart bool) {
 	wiped, err := n.Renew()
 	h.trace.add(hostID(i), "has departed; wiped: %t, error: %v", wiped, err)
-	if wiped {
+	if errors.Is(n.Err(), node.ErrDamaged) {
+		h.count("a damaged node stayed down")
+		h.in.destroy(i)
+	}
+	if errors.Is(n.Err(), node.ErrRebuild) {
+		h.count("a damaged node started over")
+		h.checkStartOver(n.ID())
+	} else if wiped {
 		h.count("a removed node wiped itself")
 		if h.truth.isDecommissioned(n.ID()) {
 			h.violated(healingChecker, "%s wiped itself although an operator removed it", nodeName(i))
@@ -194,8 +200,7 @@ func (h *healingRun) runIncidents(ctx context.Context) {
 	}
 }
 
-// awaitHealed waits until the cluster has recovered. If the simulation has given self-healing a reason
-// not to act, it waits for blockedTime and then removes the reason.
+// awaitHealed waits until the cluster has recovered. After blockedTime, it follows the remedy of a blocked state.
 func (h *healingRun) awaitHealed(ctx context.Context) {
 	since, unhealedAt := time.Now(), time.Now()
 	defer h.c.stepFaults.CompareAndSwap(nil, h.c.stepFaults.Load())
@@ -212,7 +217,7 @@ func (h *healingRun) awaitHealed(ctx context.Context) {
 		if time.Since(since) > blockedTime {
 			// A restart resets a node's timers, so crashing coordinators can keep a bare majority from acting.
 			h.c.stepFaults.Store(nil)
-			if h.removeObstacle(ctx) {
+			if h.followRemedy(ctx) {
 				since = time.Now()
 			}
 		}
@@ -228,6 +233,9 @@ func (h *healingRun) unhealedReason(ctx context.Context) string {
 	view, err := h.describeRing(ctx)
 	if err != nil {
 		return err.Error()
+	}
+	if h.isMember(h.truth.sickNode()) {
+		return "the sick node is still a member"
 	}
 	if lost := h.in.lostMembers(view); len(lost) > 0 {
 		return fmt.Sprintf("the cluster still waits for the lost %s (rebalancing: %t)", lost[0].GetName(), view.GetMoving())
@@ -281,82 +289,20 @@ func (h *healingRun) callMember(ctx context.Context, call func(context.Context, 
 	return err
 }
 
-func (h *healingRun) describeStatus() (text string) {
-	err := h.callMember(context.Background(), func(ctx context.Context, admin pb.ClusterClient) error {
-		status, err := admin.Status(ctx, &pb.StatusRequest{})
-		text = fmt.Sprintf("self-healing reports %v: %s", status.GetSelfHealing().GetState(), status.GetSelfHealing().GetDetail())
+func (h *healingRun) clusterStatus(ctx context.Context) (status *pb.StatusResponse, err error) {
+	err = h.callMember(ctx, func(ctx context.Context, admin pb.ClusterClient) (err error) {
+		status, err = admin.Status(ctx, &pb.StatusRequest{})
 		return err
 	})
+	return status, err
+}
+
+func (h *healingRun) describeStatus() string {
+	status, err := h.clusterStatus(context.Background())
 	if err != nil {
 		return err.Error()
 	}
-	return text
-}
-
-// removeObstacle ends one of the conditions under which self-healing may refuse to act, and reports
-// whether there was one. The checker's rule is lifted first, so that it is never stricter than the cluster's.
-func (h *healingRun) removeObstacle(ctx context.Context) bool {
-	var call func(context.Context, pb.ClusterClient) error
-	obstacle := h.truth.liftObstacle()
-	switch obstacle {
-	case weakLevelObstacle:
-		call = func(ctx context.Context, admin pb.ClusterClient) error {
-			_, err := admin.AlterBucket(ctx, &pb.AlterBucketRequest{Name: weakBucket, R: quorum(), W: quorum()})
-			return err
-		}
-		if h.plan.Healing.WeakLevel == "W" { // a higher W would not cover the writes that the dead member may hold
-			call = h.dropWeakBucket
-		}
-	case dailyLimitObstacle:
-		call = func(ctx context.Context, admin pb.ClusterClient) error {
-			_, err := admin.SetSelfHealing(ctx, &pb.SetSelfHealingRequest{MaxPerDay: proto.Uint32(maxHealingsPerDay)})
-			return err
-		}
-	case diskSpaceObstacle:
-		h.freeDisks()
-	default:
-		return h.replaceIrremovableNode()
-	}
-	h.trace.add(clientHost, "removing the obstacle: %s", obstacle)
-	h.count("waited with " + obstacle)
-	for call != nil && h.callMember(ctx, call) != nil && sleep(ctx, time.Second) == nil {
-	}
-	return true
-}
-
-// dropWeakBucket may be called again after an unknown outcome.
-func (h *healingRun) dropWeakBucket(ctx context.Context, admin pb.ClusterClient) error {
-	h.truth.mu.Lock()
-	h.truth.buckets = slices.DeleteFunc(slices.Clone(h.truth.buckets), func(b *pb.Bucket) bool { return b.GetName() == weakBucket })
-	h.truth.mu.Unlock()
-	_, err := admin.DropBucket(ctx, &pb.DropBucketRequest{Name: weakBucket})
-	if status.Code(err) == codes.NotFound {
-		return nil
-	}
-	return err
-}
-
-// freeDisks deletes the files of the other program; see fillDisks.
-func (h *healingRun) freeDisks() {
-	for _, m := range h.c.members {
-		m.disk.space.SetFiller(0)
-	}
-}
-
-// replaceIrremovableNode restarts a destroyed member with an empty disk, unless a spare can replace it or
-// its removal certainly keeps the placement.
-func (h *healingRun) replaceIrremovableNode() bool {
-	e := h.newestEpoch()
-	for _, m := range e.Base.Members() {
-		i := h.truth.hostOf(m.ID)
-		if h.c.isInactive(i) && h.findSpare(e, m.Zone) < 0 && !h.isRemovable(e, m) {
-			h.trace.add(hostID(i), "may be needed for the placement, so it returns with an empty disk")
-			h.count("waited with a placement that needs the node")
-			h.in.activate(i)
-			return true
-		}
-	}
-	return false
+	return fmt.Sprintf("self-healing reports %v", status.GetSelfHealing())
 }
 
 // findSpare returns the first reachable node of a zone that is not a member, or -1.

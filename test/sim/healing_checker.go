@@ -23,13 +23,10 @@ const (
 	noticeTime = 6 * time.Second
 	// proposalTime is how long a decision may take to reach the acceptors. It also covers the clock skew.
 	proposalTime = time.Second
-)
+	// recoveryTime is how long a node must run before its failures are forgotten.
+	recoveryTime = time.Minute
 
-// The lasting conditions under which self-healing may refuse to act.
-const (
-	weakLevelObstacle  = "a bucket with R or W of one"
-	dailyLimitObstacle = "the daily limit reached"
-	diskSpaceObstacle  = "nearly full disks"
+	noHost = -1
 )
 
 // healingTruth records what has really happened to the nodes, and the rules that are in force.
@@ -37,7 +34,9 @@ type healingTruth struct {
 	plan *Plan
 	// These fields are constant after the setup.
 	buckets    []*pb.Bucket
+	bulkID     uint64
 	bulkTokens []ring.Token
+	bulkValues [][]byte
 
 	mu    sync.Mutex
 	nodes map[ring.NodeID]*nodeTruth
@@ -45,26 +44,40 @@ type healingTruth struct {
 	proposals map[string]*ring.Epoch
 	// removals holds the numbers of the epochs for which self-healing has proposed a removal.
 	removals                      map[uint64]bool
-	hasWeakBucket, hasFullDisks   bool
+	hasWeakBucket, acceptedLoss   bool
 	maxPerDay                     int
 	suspendedFrom, suspendedUntil time.Time
+	reserves                      map[int]int64 // by host
+
+	// These fields describe an incident of the sicknessKinds.
+	sick           ring.NodeID
+	poweredOff     int
+	filled         map[int]bool
+	hasSharedCause bool
 }
 
 // nodeTruth is the record of one node ID.
 type nodeTruth struct {
 	host int
 	// reachableAt is the last time at which the node was reachable, and overdueAt the last time at which it
-	// had been unreachable for the whole delay.
+	// had been unreachable or sick for the whole delay.
 	reachableAt, overdueAt time.Time
 	// headroom holds the bytes that the node could stream, at each observation of the last noticeTime.
 	headroom                  []int64
 	wasMember, decommissioned bool
+	// givenUp is set if the operator removes the node because a remedy says so.
+	givenUp bool
+
+	process              *node.Node
+	startedAt, runningAt time.Time
+	exits                []time.Time // of the current series
 }
 
 func newHealingTruth(p *Plan) *healingTruth {
 	return &healingTruth{
 		plan: p, nodes: map[ring.NodeID]*nodeTruth{}, proposals: map[string]*ring.Epoch{}, removals: map[uint64]bool{},
-		hasWeakBucket: p.Healing.WeakLevel != "", hasFullDisks: p.Healing.Headroom != nil, maxPerDay: p.Healing.MaxPerDay,
+		hasWeakBucket: p.Healing.WeakLevel != "", maxPerDay: p.Healing.MaxPerDay,
+		reserves: map[int]int64{}, filled: map[int]bool{}, poweredOff: noHost,
 	}
 }
 
@@ -105,22 +118,49 @@ func (t *healingTruth) suspend(from, until time.Time) {
 	t.suspendedFrom, t.suspendedUntil = from, until
 }
 
-// liftObstacle stops enforcing the rule of an obstacle and returns it, or returns "" if there is none.
-func (t *healingTruth) liftObstacle() string {
+// update calls f with t.mu held.
+func (t *healingTruth) update(f func(*healingTruth)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	switch {
-	case t.hasWeakBucket:
-		t.hasWeakBucket = false
-		return weakLevelObstacle
-	case len(t.removals) >= t.maxPerDay && t.maxPerDay < maxHealingsPerDay:
-		t.maxPerDay = maxHealingsPerDay
-		return dailyLimitObstacle
-	case t.hasFullDisks:
-		t.hasFullDisks = false
-		return diskSpaceObstacle
+	f(t)
+}
+
+func (t *healingTruth) sickNode() (id ring.NodeID) {
+	t.update(func(t *healingTruth) { id = t.sick })
+	return id
+}
+
+func (t *healingTruth) poweredOffHost() (host int) {
+	t.update(func(t *healingTruth) { host = t.poweredOff })
+	return host
+}
+
+func (t *healingTruth) reserveOf(host int) (bytes int64) {
+	t.update(func(t *healingTruth) { bytes = t.reserves[host] })
+	return bytes
+}
+
+// observeProcess records a node's restarts, and whether it has been flapping or stalled for the delay.
+func (r *nodeTruth) observeProcess(n *node.Node, now time.Time) (isOverdue bool) {
+	if len(r.exits) > 0 && now.Sub(r.startedAt) > recoveryTime {
+		r.exits = nil
 	}
-	return ""
+	if r.process != nil && r.process != n {
+		r.exits, r.startedAt = append(r.exits, r.runningAt), now
+	}
+	r.process, r.runningAt = n, now
+	return len(r.exits) >= 3 && r.startedAt.Sub(r.exits[0]) >= healingDelay-proposalTime ||
+		n.Store().Stalls().Duration() >= healingDelay
+}
+
+// checkStartOver checks a node that has set its data aside, which for a member amounts to its removal.
+func (h *healingRun) checkStartOver(id ring.NodeID) {
+	isMember := h.isMember(id)
+	h.truth.update(func(t *healingTruth) {
+		if id != t.sick || isMember && (t.hasWeakBucket || time.Since(t.nodes[id].overdueAt) > noticeTime) {
+			h.violated(healingChecker, "%s started over, although self-healing may not give it up", nodeName(t.nodes[id].host))
+		}
+	})
 }
 
 // reachableNodes returns, by host, the running nodes that have working links to a majority of e's members.
@@ -188,9 +228,13 @@ func (h *healingRun) observe() {
 		if reachable[i] == n {
 			record.reachableAt = now
 		}
+		if record.observeProcess(n, now) && !t.hasSharedCause {
+			record.overdueAt = now
+		}
+		t.reserves[i] = int64(n.Store().SpaceStats().ReserveBytes)
 		record.headroom = append(record.headroom, m.disk.space.FreeBytes()-streamingFloor(n))
 		record.headroom = record.headroom[max(0, len(record.headroom)-int(noticeTime/observeTruthEvery)):]
-		if n.Store().SpaceStats().Full && !h.hasFailed() {
+		if n.Store().SpaceStats().Full && !t.filled[i] && !h.hasFailed() {
 			h.violated(healingChecker, "the disk of %s has reached its reserve: %v", nodeName(i), m.disk.space.Files())
 		}
 	}
@@ -249,7 +293,7 @@ func (h *healingRun) checkProposal(encoded []byte) {
 // The remaining methods of healingTruth require t.mu. Each check returns its first problem, or "".
 
 func (t *healingTruth) isOperators(e *ring.Epoch) bool {
-	return slices.ContainsFunc(e.Leaving(), func(id ring.NodeID) bool { return t.nodes[id].decommissioned })
+	return slices.ContainsFunc(e.Leaving(), func(id ring.NodeID) bool { return t.nodes[id].decommissioned || t.nodes[id].givenUp })
 }
 
 func (t *healingTruth) names(ids []ring.NodeID) (names []string) {
@@ -290,7 +334,7 @@ func (t *healingTruth) checkDailyLimit() string {
 func (t *healingTruth) checkDelay(e *ring.Epoch) string {
 	for _, id := range e.Leaving() {
 		if n := t.nodes[id]; time.Since(n.overdueAt) > noticeTime {
-			return fmt.Sprintf("%s has not been unreachable for the delay; it was reachable %v ago",
+			return fmt.Sprintf("%s has not been unreachable or sick for the delay; it was reachable %v ago",
 				nodeName(n.host), time.Since(n.reachableAt))
 		}
 	}
@@ -427,12 +471,12 @@ func (h *healingRun) checkRingHistory(ctx context.Context) {
 		h.violated(healingChecker, "describe the ring: %v", err)
 		return
 	}
-	if losses := view.GetLosses(); len(losses) > 0 {
-		h.violated(healingChecker, "the cluster has accepted a loss: %v", losses)
-	}
 	t := h.truth
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if losses := view.GetLosses(); len(losses) > 0 && !t.acceptedLoss {
+		h.violated(healingChecker, "the cluster has accepted a loss: %v", losses)
+	}
 	proposals := slices.Collect(maps.Values(t.proposals))
 	var begun *pb.RingEvent
 	for _, event := range view.GetHistory() {

@@ -74,6 +74,10 @@ func (h *healingRun) runIncident(ctx context.Context, planned Incident, rng *ran
 	inc.chooseVictims()
 	h.trace.add(clientHost, "incident on %v: %v", nodeNames(inc.victims), planned)
 	h.count("incident: " + string(inc.Kind))
+	if slices.Contains(sicknessKinds, inc.Kind) {
+		inc.runSickness(ctx)
+		return
+	}
 
 	var others sync.WaitGroup
 	others.Go(inc.planComplication(ctx))
@@ -228,7 +232,9 @@ func (inc *runningIncident) decommission(ctx context.Context, i int) {
 		})
 		if err != nil {
 			inc.trace.add(clientHost, "the removal failed: %v", err)
-			inc.freeDisks() // the planner refuses a removal that does not fit
+			for host := range inc.c.members { // the planner refuses a removal that does not fit
+				inc.freeDisk(host)
+			}
 		}
 	}
 	inc.count("an operator removed a node")

@@ -84,7 +84,7 @@ type Incident struct {
 
 func (i Incident) String() string {
 	text := string(i.Kind)
-	if i.Kind != Destroyed && i.Kind != Decommissioned {
+	if i.Kind != Destroyed && i.Kind != Decommissioned && i.Return != "" {
 		text += fmt.Sprintf(", returning %s", i.Return)
 	}
 	if i.Complication != NoComplication {
@@ -111,6 +111,9 @@ func NewHealingPlan(seed uint64) *Plan {
 	p.addHealingSessions(p.rng("sessions"))
 	p.chooseObstacle(p.rng("obstacle"))
 	p.addIncidents(p.rng("incidents"))
+	if rng := p.rng("sickness"); oneIn(rng, 2) {
+		p.Healing.Incidents = append(p.Healing.Incidents, Incident{Kind: pick(rng, sicknessKinds...)})
+	}
 	if oneIn(rng, 3) {
 		p.addBriefFaults(p.rng("brief faults"))
 	}

@@ -20,9 +20,16 @@ func TestHealingSeeds(t *testing.T) {
 }
 
 func wantHealingActions(t *testing.T, all Stats, seeds int) {
+	events := []string{"a damaged node started over", "remedy for disk_space", "remedy for node_down", "remedy for data_loss"}
 	for _, action := range []string{"remove", "replace by spare", "replace by name", "rejoin", "abort"} {
-		if n := all.Healing["action: "+action]; n < seeds {
-			t.Errorf("%d seeds had the action %q, want at least %d", n, action, seeds)
+		events = append(events, "action: "+action)
+	}
+	for _, kind := range sicknessKinds {
+		events = append(events, "incident: "+string(kind))
+	}
+	for _, event := range events {
+		if n := all.Healing[event]; n < seeds {
+			t.Errorf("%d seeds had the event %q, want at least %d", n, event, seeds)
 		}
 	}
 }
