@@ -76,6 +76,9 @@ func (in *Input) run(subcommand string, ids []ring.NodeID, flags ...string) stri
 // startOrGiveUp is the remedy for dead members that self-healing may not give up, but an operator may.
 func (in *Input) startOrGiveUp(dead []ring.NodeID) string {
 	command := in.run("remove", dead)
+	if full := in.nodesWhere(Report.lacksSpace); len(full) > 0 { // a removal gives them more data
+		command = in.freeSpace(full...) + " and " + command
+	}
 	if len(dead) == 1 {
 		if spares := in.replacements(dead[0]); len(spares) > 0 {
 			names := slices.Compact([]string{in.node(dead[0]).Name, spares[0].Name})

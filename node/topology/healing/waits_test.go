@@ -144,3 +144,15 @@ func checkRemedy(t *testing.T, name string, d Decision) {
 		t.Errorf("%s: %v with the reason %q and the remedy %q", name, d.State, d.Reason, d.Remedy)
 	}
 }
+
+// The planner refuses a removal that gives data to a full disk.
+func TestRemovalRemedyFreesFullDisksFirst(t *testing.T) {
+	w := newWorld(t, "a a b b c")
+	w.setBucket(3, 3, 1)
+	w.kill(delay, 1)
+	w.edit(func(r *Report) { r.DiskFull = true }, 2)
+	const want = "start n1; or free disk space on n2 and run starling cluster remove n1 && starling cluster apply"
+	if got := Decide(&w.Input).Remedy; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
