@@ -159,6 +159,22 @@ func TestHealingRemovesStalledNode(t *testing.T) {
 	})
 }
 
+// Raising W during an outage makes each node store a record, which must not block its status.
+func TestStatusOfStalledNodeDuringOutage(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newHealingCluster(t, testcluster.Options{Nodes: 3})
+		c.Stop(2)
+		time.Sleep(1500 * time.Millisecond)
+		_, err := c.Admin(0).AlterBucket(t.Context(), &pb.AlterBucketRequest{Name: "default", W: levelAll})
+		must(t, err)
+		defer c.StallDisk(1)()
+		time.Sleep(3 * time.Second)
+		if got := c.healingStatus(1).GetDead(); !slices.Equal(got, []string{"n3"}) {
+			t.Errorf("the dead members are %v, want n3", got)
+		}
+	})
+}
+
 func TestHealingSparesNodesWithSharedCause(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newHealingCluster(t, testcluster.Options{Nodes: 5})

@@ -18,8 +18,19 @@ const formerWsMetaKey = "healing/former-w"
 type formerWs struct {
 	mu   sync.Mutex
 	seen *metadata.Snapshot // the latest snapshot whose buckets have been compared
-	// lastDown holds the monotonic time at which each entry's member was last down. It is nil until loaded.
+	// lastDown holds the monotonic time at which each entry's member was last down.
 	lastDown map[healing.FormerW]time.Duration
+}
+
+func (m *Manager) loadFormerWs() {
+	f := &m.formerWs
+	f.seen = m.opts.Metadata.Snapshot() // from before the node learns what changed while it was stopped
+	f.lastDown = make(map[healing.FormerW]time.Duration)
+	var saved []healing.FormerW
+	m.loadHealingRecord(formerWsMetaKey, &saved)
+	for _, entry := range saved {
+		f.lastDown[entry] = m.opts.View.MonotonicNow()
+	}
 }
 
 // updateFormerWs brings the entries up to date, and returns them. An entry lasts until its member has been
@@ -29,14 +40,6 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	snap, now := m.opts.Metadata.Snapshot(), m.opts.View.MonotonicNow()
-	if f.lastDown == nil {
-		f.lastDown = make(map[healing.FormerW]time.Duration)
-		var saved []healing.FormerW
-		m.loadHealingRecord(formerWsMetaKey, &saved)
-		for _, entry := range saved {
-			f.lastDown[entry] = now
-		}
-	}
 	for _, entry := range m.raisedWhileDown(f.seen, snap) {
 		f.lastDown[entry] = now
 	}

@@ -15,7 +15,7 @@ const knownRemovalsMetaKey = "healing/known-removals"
 // epochs, but a node that restarts loses those of the dead ones.
 type knownRemovals struct {
 	mu sync.Mutex
-	// epochs holds each member's epoch, but at most that of the latest such removal. It is nil until loaded.
+	// epochs holds each member's epoch, but at most that of the latest such removal.
 	epochs map[ring.NodeID]uint64
 }
 
@@ -25,19 +25,20 @@ type knownRemoval struct {
 	Epoch  uint64      `json:"epoch"`
 }
 
+func (m *Manager) loadKnownRemovals() {
+	var saved []knownRemoval
+	m.loadHealingRecord(knownRemovalsMetaKey, &saved)
+	m.knownRemovals.epochs = make(map[ring.NodeID]uint64)
+	for _, entry := range saved {
+		m.knownRemovals.epochs[entry.Member] = entry.Epoch
+	}
+}
+
 // updateKnownRemovals brings the epochs up to date, and returns them. The result must not be modified.
 func (m *Manager) updateKnownRemovals() map[ring.NodeID]uint64 {
 	k := &m.knownRemovals
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.epochs == nil {
-		var saved []knownRemoval
-		m.loadHealingRecord(knownRemovalsMetaKey, &saved)
-		k.epochs = make(map[ring.NodeID]uint64)
-		for _, entry := range saved {
-			k.epochs[entry.Member] = entry.Epoch
-		}
-	}
 	snap := m.opts.Metadata.Snapshot()
 	var latest uint64
 	for _, d := range snap.Departed {

@@ -95,7 +95,8 @@ type Manager struct {
 func New(o Options) *Manager {
 	m := &Manager{opts: o, wake: make(chan struct{}, 1)}
 	m.timers.Store(new(healing.Timers))
-	m.formerWs.seen = o.Metadata.Snapshot() // from before the node learns what changed while it was stopped
+	m.loadFormerWs()
+	m.loadKnownRemovals()
 	return m
 }
 
