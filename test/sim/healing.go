@@ -25,6 +25,8 @@ const (
 	blockedTime = 28 * time.Second
 	// healingTimeout limits how long a cluster that can heal may take.
 	healingTimeout = 3 * time.Minute
+	// maxRemedies limits the remedies for one incident. Each can reveal the next obstacle.
+	maxRemedies = 6
 	// reproposalTime is how long an acceptor may take to complete an abandoned proposal.
 	reproposalTime = 15 * time.Second
 
@@ -202,7 +204,7 @@ func (h *healingRun) runIncidents(ctx context.Context) {
 
 // awaitHealed waits until the cluster has recovered. After blockedTime, it follows the remedy of a blocked state.
 func (h *healingRun) awaitHealed(ctx context.Context) {
-	since, unhealedAt := time.Now(), time.Now()
+	since, unhealedAt, remedies := time.Now(), time.Now(), 0
 	defer h.c.stepFaults.CompareAndSwap(nil, h.c.stepFaults.Load())
 	for !h.hasFailed() {
 		why := h.unhealedReason(ctx)
@@ -217,8 +219,8 @@ func (h *healingRun) awaitHealed(ctx context.Context) {
 		if time.Since(since) > blockedTime {
 			// A restart resets a node's timers, so crashing coordinators can keep a bare majority from acting.
 			h.c.stepFaults.Store(nil)
-			if h.followRemedy(ctx) {
-				since = time.Now()
+			if remedies < maxRemedies && h.followRemedy(ctx) {
+				since, remedies = time.Now(), remedies+1
 			}
 		}
 		if time.Since(since) > healingTimeout || sleep(ctx, 2*time.Second) != nil {

@@ -48,6 +48,8 @@ func (h *healingRun) hasCause(reason string) bool {
 		return t.hasWeakBucket
 	case "node_down":
 		return t.hasWeakBucket || t.poweredOff != noHost
+	case "no_majority": // a node abstains after its rollback
+		return t.poweredOff != noHost
 	case "daily_limit":
 		return len(t.removals) >= t.maxPerDay-1
 	}
@@ -63,11 +65,11 @@ func (h *healingRun) apply(ctx context.Context, remedy string) (applied bool) {
 			hosts = append(hosts, i)
 		}
 	}
-	stop, commands, hasCommands := strings.Cut(remedy, "run starling ")
+	steps, commands, hasCommands := strings.Cut(remedy, "run starling ")
 	switch {
 	case hasCommands:
-		if name, ok := strings.CutPrefix(stop, "stop "); ok {
-			if !h.stopSickNode(ctx, strings.TrimSuffix(name, " and ")) {
+		for step := range strings.SplitSeq(steps, " and ") {
+			if step != "" && !h.apply(ctx, step) {
 				return false
 			}
 		}

@@ -34,11 +34,12 @@ func wantHealingActions(t *testing.T, all Stats, seeds int) {
 	}
 }
 
-// TestHealingSample runs three short seeds: a wiped node, a zone outage and a partitioned node that returns.
+// TestHealingSample runs four short seeds: a wiped node and a bad sector, a zone outage, a partitioned node
+// that returns, and a death during a rebuild.
 func TestHealingSample(t *testing.T) {
 	long.Test(t)
-	all := runPlans(t, []*Plan{NewHealingPlan(11), NewHealingPlan(7), NewHealingPlan(35)})
-	if all.Runs == 3 && all.Healing["action: rejoin"] == 0 {
+	all := runPlans(t, []*Plan{NewHealingPlan(11), NewHealingPlan(7), NewHealingPlan(35), NewHealingPlan(94)})
+	if all.Runs == 4 && all.Healing["action: rejoin"] == 0 {
 		t.Errorf("no node was removed and readmitted:\n%v", all.Healing)
 	}
 }

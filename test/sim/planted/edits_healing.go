@@ -41,11 +41,36 @@ var healingBugs = []Bug{
 		Name: "heal-never-readmits", HealingSeed: 35, Checker: "liveness",
 		Description: "a node that self-healing removed stays out after it has returned",
 	},
+	{
+		Name: "heal-ignores-crash-loop", HealingSeed: 14, Checker: "liveness",
+		Description: "a member that keeps crashing is never replaced",
+	},
+	{
+		Name: "heal-ignores-stall", HealingSeed: 86, Checker: "liveness",
+		Description: "a member with a stalled disk is never replaced",
+	},
+	{
+		Name: "heal-ignores-shared-cause", HealingSeed: 99, Checker: "healing",
+		Description: "self-healing removes the last node to recover from a cause that several share",
+	},
+	{
+		Name: "damaged-node-decides-alone", HealingSeed: 11, Checker: "healing",
+		Description: "a member sets its data aside after one storage failure, without asking the others",
+	},
+	{
+		Name: "heal-waits-forever", HealingSeed: 94, Checker: "liveness",
+		Description: "a wait without progress is never reported as blocked",
+	},
+	{
+		Name: "heal-names-useless-remedy", HealingSeed: 121, Checker: "liveness",
+		Description: "the command in a remedy succeeds, but leaves the cluster blocked",
+	},
 }
 
 const (
 	healingDecide = "node/topology/healing/decide.go"
 	healingSafety = "node/topology/healing/safety.go"
+	sickness      = "node/cluster/sickness.go"
 )
 
 var healingEdits = []edit{
@@ -62,4 +87,12 @@ var healingEdits = []edit{
 	extendExpr("node/wipe.go", "!snap.Departed[n.id].Automatic", `&& !planted.Is("heal-overrides-operator")`),
 	insertAfter("node/topology/healing/options.go", "returners() (out []Outsider) {",
 		`if planted.Is("heal-never-readmits") { return nil }`),
+	extendExpr(sickness, "s.Failures >= minFlappingFailures", `&& !planted.Is("heal-ignores-crash-loop")`),
+	extendExpr(sickness, "now-r.stalledSince >= maxDiskStall", `&& !planted.Is("heal-ignores-stall")`),
+	extendExpr(sickness, "other != r", `&& !planted.Is("heal-ignores-shared-cause")`),
+	extendExpr("node/damaged.go", "!n.topology.NeedsOwnReplacement(ctx, snap)", `&& !planted.Is("damaged-node-decides-alone")`),
+	insertAfter("node/topology/healing/waits.go", "unlessStalled(d *Decision, s stall) *Decision {",
+		`if planted.Is("heal-waits-forever") { return d }`),
+	insertAfter("node/topology/healing/remedies.go", "raiseDailyLimit(dead []ring.NodeID) string {",
+		`if planted.Is("heal-names-useless-remedy") { return "run starling cluster self-healing on --max-per-day 1" }`),
 }
