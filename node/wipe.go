@@ -92,9 +92,10 @@ func (n *Node) pendingHandoffReason() string {
 // After ErrRebuild, Renew sets the data aside instead of deleting it.
 func (n *Node) Renew() (renewed bool, err error) {
 	if errors.Is(n.Err(), ErrRebuild) {
-		// The other owners archive the changes in the spool, as they do for a dead node.
-		if err = backup.RemoveLocalFiles(n.opts.FS, n.cfg.Dir); err == nil {
-			err = storage.SetAside(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id), n.wipeState.rebuildRecords)
+		// The other owners archive the latest state of the items in the spool, as they do for a dead node. The
+		// spool stays with its database, which records those changes as spooled.
+		if err = storage.SetAside(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id), n.wipeState.rebuildRecords); err == nil {
+			err = backup.RemoveLocalFiles(n.opts.FS, n.cfg.Dir)
 		}
 		return err == nil, err
 	}

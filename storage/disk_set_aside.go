@@ -12,8 +12,11 @@ import (
 // data directory itself, and only an operator deletes it.
 const SetAsideDir = "set-aside"
 
-// SetAside is like WipeKeeping, but moves the identity and the database to SetAsideDir, which must not
-// hold a database yet.
+// spoolDir is the subdirectory in which package backup keeps the changes that await upload.
+const spoolDir = "spool"
+
+// SetAside is like WipeKeeping, but moves the identity, the database and the spool to SetAsideDir, which must
+// not hold a database yet.
 func SetAside(fsys vfs.FS, path string, node NodeID, records map[string][]byte) error {
 	d, err := lockDirectory(fsys, path)
 	if err != nil {
@@ -56,16 +59,28 @@ func (d *directory) prepareSetAside() error {
 	return aside.writeIdentity(identity)
 }
 
-// finishSetAside moves the database if prepareSetAside has asked for that.
+// finishSetAside moves the data if prepareSetAside has asked for that.
 func (d *directory) finishSetAside() error {
-	aside := d.aside()
-	prepared, errPrepared := aside.has(identityFile)
-	moved, errMoved := aside.has(databaseDir)
-	present, errPresent := d.has(databaseDir)
-	if err := errors.Join(errPrepared, errMoved, errPresent); err != nil || !prepared || moved || !present {
+	prepared, errPrepared := d.aside().has(identityFile)
+	finished, errFinished := d.aside().has(databaseDir)
+	if err := errors.Join(errPrepared, errFinished); err != nil || !prepared || finished {
 		return err
 	}
-	if err := d.fs.Rename(d.fs.PathJoin(d.path, databaseDir), d.fs.PathJoin(aside.path, databaseDir)); err != nil {
+	if err := d.moveAside(spoolDir); err != nil {
+		return err
+	}
+	return d.moveAside(databaseDir)
+}
+
+// moveAside durably moves a subdirectory, unless it is missing or has been moved.
+func (d *directory) moveAside(name string) error {
+	aside := d.aside()
+	moved, errMoved := aside.has(name)
+	present, errPresent := d.has(name)
+	if err := errors.Join(errMoved, errPresent); err != nil || moved || !present {
+		return err
+	}
+	if err := d.fs.Rename(d.fs.PathJoin(d.path, name), d.fs.PathJoin(aside.path, name)); err != nil {
 		return err
 	}
 	return errors.Join(syncDir(d.fs, aside.path), syncDir(d.fs, d.path))

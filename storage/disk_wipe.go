@@ -14,7 +14,7 @@ import (
 // leaves nothing that could be mistaken for a node's data.
 const wipeMarkerFile = identityFile + ".left"
 
-// Wipe deletes the identity and the database in a closed data directory, so that a new node can use
+// Wipe deletes the identity, the database and the spool in a closed data directory, so that a new node can use
 // it. Wipe fails without deleting anything if the directory does not belong to node. If the process
 // exits midway, the next Open finishes the wipe. Unrelated files are kept.
 func Wipe(fsys vfs.FS, path string, node NodeID) error {
@@ -63,6 +63,7 @@ func (d *directory) finishWipe() error {
 		return fmt.Errorf("storage: failed to set the data in %s aside: %w", d.path, err)
 	}
 	err := errors.Join(d.fs.RemoveAll(d.fs.PathJoin(d.path, databaseDir)),
+		d.fs.RemoveAll(d.fs.PathJoin(d.path, spoolDir)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, ballastFile)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, probeFile)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, failureMarkerFile)))

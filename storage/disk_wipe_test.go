@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -38,6 +39,9 @@ func TestCrashDuringWipe(t *testing.T) {
 	})
 	t.Run("SetAside", func(t *testing.T) {
 		for _, fs := range checkCrashesDuringWipe(t, func(fs vfs.FS, path string, id NodeID) error {
+			must(t, fs.MkdirAll(path+"/spool", 0o750))
+			must(t, writeMarker(fs, path+"/spool", "segment", time.Minute))
+			must(t, syncDir(fs, path))
 			return SetAside(fs, path, id, map[string][]byte{"kept": []byte("value")})
 		}, "value") {
 			old, err := Open(Options{FS: fs, Dir: "/data/node/" + SetAsideDir})
@@ -46,6 +50,12 @@ func TestCrashDuringWipe(t *testing.T) {
 			must(t, err)
 			wantValues(t, state, "book")
 			must(t, old.Close())
+			if _, err := fs.Stat("/data/node/" + SetAsideDir + "/spool/segment"); err != nil {
+				t.Fatalf("the spool was not set aside: %v", err)
+			}
+			if _, err := fs.Stat("/data/node/spool"); err == nil {
+				t.Fatal("the new node has the old one's spool")
+			}
 		}
 	})
 }
