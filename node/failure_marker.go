@@ -1,6 +1,8 @@
 package node
 
 import (
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/starling-db/starling/storage"
@@ -19,6 +21,22 @@ func (n *Node) writeFailureMarker() {
 	if err := storage.WriteFailureMarker(n.opts.FS, n.cfg.Dir, failureMarkerTimeout); err != nil {
 		n.log.Debug("failed to record the storage failure in the data directory", "error", err)
 	}
+}
+
+var errCorruptAtStart = errors.New("data that the node needs to start is corrupt; check the disk, " +
+	"then start the node with an empty data directory, and replace the member with it")
+
+// recordFailedStart is like writeFailureMarker for an error of Start. It returns the error to report.
+func recordFailedStart(o Options, err error) error {
+	switch {
+	case !errors.Is(err, storage.ErrFailed):
+	case !storage.HasFailureMarker(o.FS, o.Config.Dir):
+		_ = storage.WriteFailureMarker(o.FS, o.Config.Dir, failureMarkerTimeout) // the next start tries again
+	case storage.IsCorruption(err):
+		// The marker has paused compactions, so the startup itself reads the bad block, and always will.
+		return fmt.Errorf("%w: %w", errCorruptAtStart, err)
+	}
+	return err
 }
 
 // consumeFailureMarker reports the storage failure of the previous process, if there was one.

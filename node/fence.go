@@ -34,7 +34,8 @@ var fenceMarkers = []struct {
 func NeedsOperator(err error) bool {
 	// A running node that finds a corrupt file can start again, and may then rebuild its data.
 	cannotOpen := errors.As(err, new(*storage.CorruptFileError)) && !errors.As(err, new(*storage.FailedError))
-	return cannotOpen || errors.Is(err, ErrRemoved) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrDamaged)
+	return cannotOpen || errors.Is(err, errCorruptAtStart) ||
+		errors.Is(err, ErrRemoved) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrDamaged)
 }
 
 // fence stops a node that returns after its removal (docs/internals/topology.md) or that duplicates a

@@ -36,7 +36,7 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 		err = n.open(ctx, undo)
 	}
 	if err != nil {
-		return nil, errors.Join(err, undo.run())
+		return nil, recordFailedStart(o, errors.Join(err, undo.run()))
 	}
 	n.startJobs()
 	return n, nil

@@ -38,6 +38,7 @@ func (n *Node) becomeReady(ctx context.Context) {
 	if n.stopIfDamaged(ctx) {
 		return
 	}
+	n.store.ResumeCompactions()
 	n.status.SetNotServing("comparing this node's clock with the clocks of other nodes")
 	start := n.opts.Elapsed()
 	for !n.prober.HasMajorityOfClockReadings() && n.opts.Elapsed()-start < metadataCatchUpTimeout &&

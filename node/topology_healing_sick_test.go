@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -184,5 +185,22 @@ func TestHealingSparesNodesWithSharedCause(t *testing.T) {
 		c.crashLoop(3, 0, 1, 2, 3, 4)
 		c.waitHeldBack(pb.SelfHealingStatus_STATE_IDLE, "")
 		c.checkHistory()
+	})
+}
+
+func TestCorruptMetadataEndsRestartLoop(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 1})
+		value := make([]byte, 100)
+		rand.Read(value)
+		must(t, c.Node(0).Store().SetMeta(metadata.DocumentMetaKey, value))
+		c.Stop(0)
+		must(t, c.Storage(0).Close()) // flushes the log
+		c.CorruptValue(0, value)
+		for attempt, want := range []bool{false, true, true} {
+			if err := c.TryStart(0); !errors.Is(err, storage.ErrFailed) || node.NeedsOperator(err) != want {
+				t.Errorf("start %d returned %v; want a storage failure for which NeedsOperator is %t", attempt, err, want)
+			}
+		}
 	})
 }

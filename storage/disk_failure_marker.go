@@ -52,3 +52,16 @@ func ConsumeFailureMarker(fsys vfs.FS, dir string) (failedAt time.Time, err erro
 	}
 	return failedAt, errors.Join(fsys.Remove(path), syncDir(fsys, dir))
 }
+
+// HasFailureMarker reports whether dir is known to have a failure marker.
+func HasFailureMarker(fsys vfs.FS, dir string) bool {
+	_, err := fsys.Stat(fsys.PathJoin(dir, failureMarkerFile))
+	return err == nil
+}
+
+// maxCompactionHold bounds the wait for ResumeCompactions, because a write may be waiting for a compaction.
+const maxCompactionHold = time.Minute
+
+// ResumeCompactions ends the pause of up to a minute that Open begins if it finds a failure marker. A compaction
+// that has read a bad block would otherwise fail each new process before it can act.
+func (s *Store) ResumeCompactions() { s.engine.scheduler.hold(0) }

@@ -29,9 +29,10 @@ type engine struct {
 	syncLog         *syncLog         // synced file lengths, to detect damaged write-ahead logs
 	space           *spaceMonitor    // rejects writes when the disk is nearly full
 	valueSeparation *valueSeparation // policy for storing large values in blob files
-	throttle        writeThrottle    // delays writes while compactions are behind
-	stalls          *StallDetector   // notices when the disk stops responding
-	summaries       summaryValidity  // validity of the value-less copies of large records
+	scheduler       *compactionScheduler
+	throttle        writeThrottle   // delays writes while compactions are behind
+	stalls          *StallDetector  // notices when the disk stops responding
+	summaries       summaryValidity // validity of the value-less copies of large records
 	clock           atomic.Pointer[causal.Clock]
 	hlcBound        monotonicValue // persisted upper bound on the clock; see Store.SetHLCBound
 
@@ -157,6 +158,9 @@ func (e *engine) openDatabase() error {
 	fs = &ballastFS{FS: fs, space: e.space}
 	sep := &valueSeparation{policy: e.opts.valueSeparation, space: e.space}
 	failStop := newFailStopFS(fs, e.health, e.space, syncs, sep)
+	if e.scheduler = failStop.scheduler; HasFailureMarker(e.opts.FS, e.opts.Dir) {
+		e.scheduler.hold(maxCompactionHold)
+	}
 	po := pebbleOptions(e.opts, failStop, e.health, cache)
 	// If the database was fully created before, its absence is data loss rather than a first start.
 	po.ErrorIfNotExists = e.dir.identity.Load().DatabaseCreated
@@ -197,6 +201,14 @@ func closeDatabase(db *pebble.DB) error {
 		return nil
 	}
 	return db.Close()
+}
+
+// IsCorruption reports whether err is due to the contents of a file. Other failures of a disk may be temporary.
+func IsCorruption(err error) bool {
+	if failed, ok := errors.AsType[*FailedError](err); ok {
+		err = failed.Cause
+	}
+	return pebble.IsCorruptionError(err) || errors.As(err, new(*CorruptFileError))
 }
 
 // openError converts an error from opening Pebble, reporting corruption as *CorruptFileError.

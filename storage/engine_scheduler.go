@@ -31,6 +31,7 @@ type compactionScheduler struct {
 	mu         sync.Mutex // never held across a db call that takes locks
 	numRunning int        // compactions that were granted and have not finished, except parked ones
 	closed     bool
+	heldUntil  time.Time // no compaction starts before this time
 
 	numParked  atomic.Int32 // changes only under mu
 	numDue     int          // parked compactions whose pause is over; they precede new ones
@@ -73,11 +74,18 @@ func (s *compactionScheduler) TrySchedule() (bool, pebble.CompactionGrantHandle)
 	return true, s
 }
 
+// hold starts no compaction for d, and replaces any earlier hold.
+func (s *compactionScheduler) hold(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.heldUntil = time.Now().Add(d)
+}
+
 // tryAcquire reserves a compaction slot and reports whether it succeeded.
 func (s *compactionScheduler) tryAcquire() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || !s.valueSeparation.blobsVerified.Load() || s.health.hasFailed() ||
+	if s.closed || !s.valueSeparation.blobsVerified.Load() || s.health.hasFailed() || time.Now().Before(s.heldUntil) ||
 		s.numRunning >= s.db.GetAllowedWithoutPermission() {
 		return false
 	}
