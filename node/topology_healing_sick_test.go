@@ -204,3 +204,21 @@ func TestCorruptMetadataEndsRestartLoop(t *testing.T) {
 		}
 	})
 }
+
+// Only the peers have recorded that the node may hold the only copies of writes at the former W.
+func TestCorruptNodeKeepsWritesAtFormerW(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newHealingCluster(t, testcluster.Options{Nodes: 3})
+		c.alterBucket(&pb.AlterBucketRequest{Name: "default", R: levelAll, W: consistencyReplicas(1)})
+		k, _ := c.damage(2)
+		must(t, c.failOn(2, k, 4))
+		c.alterBucket(&pb.AlterBucketRequest{Name: "default", R: consistencyReplicas(2), W: consistencyReplicas(2)})
+		if err := c.failOn(2, k, 5); err != nil {
+			t.Fatalf("the node stopped with %q, but its peer reports %v", err, c.healingStatus(0))
+		}
+		c.setHealing(&pb.SetSelfHealingRequest{ExpendableBuckets: []string{"default"}})
+		if err := c.failOn(2, k, 5); !errors.Is(err, node.ErrRebuild) {
+			t.Fatalf("with an expendable bucket, the node stopped with %v, want ErrRebuild", err)
+		}
+	})
+}
