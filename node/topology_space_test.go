@@ -329,7 +329,20 @@ func TestAutomaticJoinWaitsUntilDataFits(t *testing.T) {
 		if epoch := c.describeRing().GetEpoch(); epoch != 0 {
 			t.Fatalf("the ring is at epoch %d", epoch)
 		}
+		checkRemedy := func(want string) {
+			t.Helper()
+			time.Sleep(30 * time.Second)
+			for i := range 3 {
+				status, err := c.Admin(i).Status(t.Context(), &pb.StatusRequest{})
+				must(t, err)
+				if got := status.GetBlockedRebalance().GetRemedy(); got != want {
+					t.Errorf("%s reports the remedy %q, want %q", c.Name(i), got, want)
+				}
+			}
+		}
+		checkRemedy("free disk space on n4")
 		c.Disk(3).SetFiller(0)
 		c.waitRebalanced(0, 2)
+		checkRemedy("")
 	})
 }

@@ -115,6 +115,9 @@ func (m *Manager) assess(ctx context.Context, snap *metadata.Snapshot, local boo
 	case !needsHealing:
 		a.Healing.State = pb.SelfHealingStatus_STATE_IDLE
 	}
+	if refusal := m.blockedJoin(snap); refusal != nil {
+		a.Rebalance = *refusal // an unfinished rebalance takes precedence below
+	}
 	if local || !rebalancing && !needsHealing {
 		return a
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/internal/transfer"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/topology/consensus"
+	"github.com/starling-db/starling/node/topology/healing"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -128,7 +129,9 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 		m.opts.Logger.Warn("failed to plan the automatic join of new nodes", "error", err)
 		return
 	}
-	if err := m.CheckFits(ctx, joint); err != nil {
+	space := m.PlanSpace(ctx, joint)
+	if err := space.Check(); err != nil {
+		m.refusedJoin.Store(&refusedJoin{joint, healing.RefuseAutoJoin(view, joint, space)})
 		m.opts.Logger.Warn("new nodes cannot join automatically; will retry", "error", err)
 		workers.Sleep(ctx, refusedJoinDelay)
 		return
@@ -137,6 +140,25 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 		return // an operator staged a change while the disks were measured
 	}
 	m.proposeEpoch(ctx, "automatic rebalance that adds new nodes", joint)
+}
+
+// refusedJoin is an automatic join whose data did not fit.
+type refusedJoin struct {
+	joint   *ring.Epoch
+	refusal *healing.Decision
+}
+
+// blockedJoin returns the latest refusal of autoJoin if its nodes are still waiting, or nil.
+func (m *Manager) blockedJoin(snap *metadata.Snapshot) *healing.Decision {
+	isGone := func(id ring.NodeID) bool {
+		peer, _ := m.opts.View.Node(id)
+		return !m.opts.View.Alive(id) || !peer.Meta.GetAutoJoin()
+	}
+	j := m.refusedJoin.Load()
+	if j == nil || j.joint.Number <= snap.Epoch.Number || slices.ContainsFunc(j.joint.Joining(), isGone) {
+		return nil
+	}
+	return j.refusal
 }
 
 // isJoinBatchReady reports whether to add the joining nodes now rather than wait for more.

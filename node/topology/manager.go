@@ -84,6 +84,7 @@ type Manager struct {
 
 	timers        atomic.Pointer[healing.Timers] // written by WatchMembers; never nil
 	lastPlan      atomic.Pointer[healingPlan]
+	refusedJoin   atomic.Pointer[refusedJoin]
 	formerWs      formerWs
 	knownRemovals knownRemovals
 	// These fields belong to heal. nextHeal is a reading of the monotonic clock.

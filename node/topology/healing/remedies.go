@@ -190,3 +190,11 @@ func (in *Input) RefuseSpace(o Option, space planner.Space) *Decision {
 	}
 	return blockf("%v", err).withRemedy(ReasonDiskSpace, remedy)
 }
+
+// RefuseAutoJoin returns the decision for an automatic join whose data does not fit.
+func RefuseAutoJoin(view *planner.View, joint *ring.Epoch, space planner.Space) *Decision {
+	in := Input{View: view}
+	d := in.RefuseSpace(Option{}, space)
+	d.Detail = in.list(joint.Joining()) + " cannot join automatically, because " + d.Detail
+	return d
+}
