@@ -16,6 +16,11 @@ func (c *Coordinator) quotaError(item causal.ItemKey) error {
 	return c.checkQuota(item)
 }
 
+// quotaCoversAll reports whether quotaError also applies to index entries and stream records.
+func (c *Coordinator) quotaCoversAll(item causal.ItemKey) bool {
+	return c.isFullOverall != nil && c.isFullOverall(item.Bucket)
+}
+
 // checkChangeQuota returns an error if applying w to base adds data to a full bucket.
 func (c *Coordinator) checkChangeQuota(w *changeWaiter, base causal.State) error {
 	err := c.quotaError(w.req.Item)
@@ -32,10 +37,14 @@ func (c *Coordinator) checkChangeQuota(w *changeWaiter, base causal.State) error
 		return nil
 	case ch.IsTouch, ch.Write.Tombstone:
 		return nil
-	case hasStream && c.isStreamFull != nil && c.isStreamFull(w.req.Item.Bucket) && recordsPut(ch, stored):
+	case hasStream && c.quotaCoversAll(w.req.Item) && recordsPut(ch, stored):
 		// The item need not grow, because a writer may also remove the records that were published.
 		return err
-	case hasStream && ch.IsDelete(), !w.state.Grows(base):
+	case hasStream && ch.IsDelete(): // its pending record has an index entry
+		return nil
+	case c.quotaCoversAll(w.req.Item) && c.growsIndexes(w.req.Item, base, w.state):
+		return err
+	case !w.state.Grows(base):
 		return nil
 	case hasStream && tableItemBytes(next) <= tableItemBytes(stored):
 		return nil // it adds only stream records, which this quota does not cover

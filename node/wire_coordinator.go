@@ -5,6 +5,7 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/node/replica"
 )
 
 // openCoordinator creates the coordinator of quorum reads and writes.
@@ -23,8 +24,11 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 			b, ok := n.view.Snapshot().BucketByID(bucket)
 			return ok && b.IsBookkeeping()
 		},
-		CheckQuota:   func(item causal.ItemKey) error { return n.bucketSizes.Check(item.Bucket) },
-		IsStreamFull: n.bucketSizes.IsStreamFull,
+		CheckQuota:    func(item causal.ItemKey) error { return n.bucketSizes.Check(item.Bucket) },
+		IsFullOverall: n.bucketSizes.IsFullOverall,
+		GrowsIndexes: func(item causal.ItemKey, before, after causal.State) bool {
+			return n.store.Indexes().Grows(replica.StorageKey(item), before, after)
+		},
 	})
 	undo.add(func() error { n.coordinator.Close(); return nil })
 }

@@ -85,7 +85,8 @@ func (t *itemTable) admitPut(it *itemUpdate, p *PutRequest, stagedBytes int) err
 		if err := t.loadForComparison(it); err != nil {
 			return err
 		}
-		if it.new.state.Grows(it.old.state) {
+		before, after := it.old.state, it.new.state
+		if after.Grows(before) || p.QuotaCoversIndexes && t.indexes.Grows(it.key, before, after) {
 			return ErrMustNotGrow
 		}
 	}

@@ -73,6 +73,18 @@ func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) indexEntryKeys 
 	return keys
 }
 
+// Grows reports whether a change of an item adds more bytes of index entries than it frees in values.
+func (is *IndexStore) Grows(key Key, before, after causal.State) bool {
+	dbKey := AppendKey(nil, key)
+	var added int64
+	for _, ix := range is.all()[key.Bucket] {
+		_, was := ix.indexItem(dbKey, before)
+		_, now := ix.indexItem(dbKey, after)
+		added += now.entryBytes - was.entryBytes
+	}
+	return added > max(0, int64(before.ValueBytes()-after.ValueBytes()))
+}
+
 // indexEntryChanges holds the keys of the index entries to delete and to add when an item is
 // written.
 type indexEntryChanges struct {

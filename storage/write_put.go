@@ -36,6 +36,8 @@ type PutRequest struct {
 	// MustNotGrow is set if the bucket has reached its quota. A new value then fails with ErrMustNotGrow
 	// if it adds data.
 	MustNotGrow bool
+	// QuotaCoversIndexes makes index entries count as data for MustNotGrow.
+	QuotaCoversIndexes bool
 	// Sync requests an fsync, for which the Commit waits. Without it, a process crash can lose the
 	// write.
 	Sync bool

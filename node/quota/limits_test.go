@@ -136,3 +136,21 @@ func TestLongTTLFreesQuota(t *testing.T) {
 		}
 	})
 }
+
+func TestOverwritesCannotGrowIndexes(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		_, db := startCluster(t)
+		for _, b := range []client.Bucket{{Name: "plain"}, {Name: "linear", Conflict: client.ConflictLinear}} {
+			b.MaxBytes, b.Indexes = 100, []client.Index{{Name: "tags", Fields: []client.IndexField{{Pointer: "/*"}}}}
+			create(t, db, b)
+			set := func(value string) error {
+				return errOf(db.Set(t.Context(), b.Name, key(strings.Repeat("k", 500)), []byte(value)))
+			}
+			wantOK(t, b.Name+": one entry", set(`["a","a","a"]`))
+			time.Sleep(measured)
+			wantOK(t, b.Name+": another entry", set(`["b","b","b"]`))
+			wantFull(t, b.Name+": three entries", set(`["a","b","c"]`))
+			wantFull(t, b.Name+": two entries in a smaller value", set(`["a","b"]`))
+		}
+	})
+}

@@ -165,8 +165,8 @@ func (s *Sizes) Check(bucketID uint64) error {
 	return v.fault(b, use)
 }
 
-// IsStreamFull reports whether a table has reached a quota or limit that covers its stream.
-func (s *Sizes) IsStreamFull(bucketID uint64) bool {
+// IsFullOverall reports whether a bucket has reached a quota or limit that covers its indexes and stream.
+func (s *Sizes) IsFullOverall(bucketID uint64) bool {
 	use, isFull := s.current().reached[bucketID]
 	return isFull && !use.ItemsOnly
 }

@@ -67,6 +67,7 @@ func (r *replica) CreateVersion(
 	}
 	put.TTLUpdate, put.BaseState = req.TTLUpdate, req.SessionVersions
 	put.MustShrink, put.MustNotGrow = req.MustShrink, req.QuotaErr != nil
+	put.QuotaCoversIndexes = req.QuotaCoversIndexes
 	if put.DependsOnItem() {
 		partition := epoch.PartitionOf(ring.Token(put.Key.Token))
 		put.ReplicaMayBeStale = r.streamingTracker.MayBeStale(epoch, partition, req.Group)
