@@ -235,6 +235,10 @@ func (u *User) lockAndUpdate() {
 			}
 			u.windowStart = now
 		}
+		if class, ok := class.yieldsTo(); ok {
+			first := &u.allowances[class]
+			a.requests.ownPriority, a.bytes.ownPriority = first.requests.usedShare(), first.bytes.usedShare()
+		}
 		a.requests.refill(elapsed)
 		a.bytes.refill(elapsed)
 	}

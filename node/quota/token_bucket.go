@@ -26,6 +26,9 @@ type tokenBucket struct {
 	offeredRate, peerDemand float64
 	// peerPriority is the part of peerDemand that has priority, so the other nodes admit it beyond their share.
 	peerPriority float64
+	// ownPriority is the rate at which this node admits requests with priority. They are charged here too, so
+	// a lower share would build up a debt that outlasts them.
+	ownPriority float64
 }
 
 // demand returns the rate that this node could use. Debt counts, because the callers that wait for its
@@ -39,11 +42,14 @@ func (b *tokenBucket) demand() float64 {
 func (b *tokenBucket) share() float64 {
 	limit, peers := max(b.limit-b.peerPriority, 0), b.peerDemand-b.peerPriority
 	if peers <= 0 {
-		return limit
+		return max(limit, b.ownPriority)
 	}
 	own := b.demand()
-	return max(limit-peers, limit*own/(own+peers))
+	return max(limit-peers, limit*own/(own+peers), b.ownPriority)
 }
+
+// usedShare returns the part of share for which there is demand.
+func (b *tokenBucket) usedShare() float64 { return min(b.share(), b.demand()) }
 
 func (b *tokenBucket) setLimit(limit float64) {
 	switch {
