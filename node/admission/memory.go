@@ -66,6 +66,8 @@ type Call struct {
 	// for reads on a KV.Session stream, where a large reply would delay the other calls that share
 	// the stream.
 	RejectLargeReads bool
+	// OnSession is set for the calls on a KV.Session stream.
+	OnSession bool
 	// Forwarded is set if the request came from another node instead of a client. That node has
 	// already reserved memory for the client's request, so Gate.ReserveMemory skips this call.
 	Forwarded bool

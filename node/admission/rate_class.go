@@ -80,10 +80,12 @@ func pacedWork(req any) (w quota.Work, waits bool) {
 	case *pb.QueryIndexRequest:
 		return query(r.GetKeysOnly()), true
 	case *pb.DeleteRangeRequest:
-		return query(true), true
+		return quota.Work{Class: quota.PacedBulk, IsRange: true, RemovesReadBytes: true}, true
 	case *pb.BatchDeleteRequest:
-		return bulk, true
-	case *pb.DeleteRequest, *pb.TouchRequest, *pb.TransactRequest:
+		return quota.Work{Class: quota.PacedBulk, RemovesReadBytes: true}, true
+	case *pb.DeleteRequest:
+		return quota.Work{Class: quota.PacedSmall, RemovesReadBytes: true}, true
+	case *pb.TouchRequest, *pb.TransactRequest:
 		return small, true
 	case *pb.ChangeRequest:
 		if _, isPut := r.GetAction().(*pb.ChangeRequest_Put); !isPut {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -12,9 +13,6 @@ import (
 
 // maxPacingDelay ends the wait of a request with a distant deadline while its request ID is still valid.
 const maxPacingDelay = 20 * time.Second
-
-// MayDelayDeletes reports whether Enter can block for a delete.
-func (g *Gate) MayDelayDeletes() bool { return g.opts.Rates.InUse() }
 
 // PacedPageLimits applies quota.User.PageLimits if the caller has a rate quota.
 func (g *Gate) PacedPageLimits(ctx context.Context, items, bytes int) (_, _ int) {
@@ -78,14 +76,34 @@ func (g *Gate) checkRateQuota(ctx context.Context, req any) (err error) {
 			return err
 		}
 	}
-	paid := p.work.Bytes
-	if p.waits && !(inTurn && user.TryOverdraft(p.work.Class, p.work.Items, paid)) {
+	paid, call := p.work.Bytes, ClientCallFromContext(ctx)
+	switch {
+	case !p.waits, inTurn && user.TryOverdraft(p.work.Class, p.work.Items, paid):
+	case p.isPaced && call != nil && call.OnSession:
+		paid, err = g.paceInClient(user, req, p.work)
+	default:
 		paid, err = g.pace(ctx, user, api, p.work)
 	}
-	if call := ClientCallFromContext(ctx); call != nil {
+	if call != nil {
 		call.prepaidBytes = paid
 	}
 	return err
+}
+
+// paceInClient is like pace for a delete of the Go client, which waits and retries after a rejection. That
+// client would take a wait on the node for overload, and hold back all its other calls. The age of the
+// request ID shows how long it has tried.
+func (g *Gate) paceInClient(user *quota.User, req any, w quota.Work) (paid int, _ error) {
+	if paid, ok := user.TryPace(w); ok {
+		return paid, nil
+	}
+	var waited time.Duration
+	if r, ok := req.(interface{ GetRequestId() []byte }); ok {
+		if id, err := causal.ParseRequestID(r.GetRequestId()); err == nil {
+			waited = g.opts.Now().Sub(time.UnixMilli(id.Millis()))
+		}
+	}
+	return user.StartOverdue(w, waited)
 }
 
 // admit charges a call, or rejects it unless an earlier call of the same API request was admitted.

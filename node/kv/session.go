@@ -231,7 +231,7 @@ func (s *session) startsWithoutBlocking(m *pb.SessionRequest) bool {
 		return s.kv.buckets.HasBucket(cmp.Or(m.GetGet().GetBucket(), m.GetOwn().GetBucket()))
 	case put != nil && !bytes.Equal(put.GetContext(), wildcardContext):
 		bucket = put.GetBucket()
-	case len(del.GetContext()) > 0 && !bytes.Equal(del.GetContext(), wildcardContext) && !s.kv.gate.MayDelayDeletes():
+	case len(del.GetContext()) > 0 && !bytes.Equal(del.GetContext(), wildcardContext):
 		bucket = del.GetBucket()
 	default:
 		return false
@@ -306,7 +306,7 @@ func (s *session) checkCallLocked(m *pb.SessionRequest) error {
 }
 
 // newCall returns the context and admission state for one call on the stream.
-func (s *session) newCall() *admission.Call { return &admission.Call{Context: s.ctx} }
+func (s *session) newCall() *admission.Call { return &admission.Call{Context: s.ctx, OnSession: true} }
 
 // startCall executes an admitted call with the same semantics as the corresponding unary RPC.
 func (s *session) startCall(call *admission.Call, m *pb.SessionRequest, receivedAt time.Time) {

@@ -2,6 +2,7 @@ package quota
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/starling-db/starling/internal/workers"
@@ -16,6 +17,13 @@ const (
 	// maxWaiting limits a user's waiting requests of one class.
 	maxWaiting = 256
 
+	// A program that keeps more deletes outstanding than its quota allows within its timeout cannot be slowed
+	// down to the quota without failing. Deletes that have waited for overdueAfter therefore start in debt, at
+	// one item per overdueItemTime. That is the rate that maxPause allows the largest batches anyway.
+	overdueAfter    = 3 * time.Second
+	maxBatchItems   = 1000
+	overdueItemTime = maxPause / maxBatchItems
+
 	// A paced page reads 1/pagesPerSecond of the limit on bytes, so that other users see no long bursts.
 	pagesPerSecond = 4
 	minPageBytes   = 4 << 10
@@ -29,22 +37,42 @@ type Work struct {
 	// IsRange makes the request prepay the cost of the previous range request. All waiting requests would
 	// otherwise start as soon as the debt is repaid, because each is charged only afterward.
 	IsRange bool
+	// RemovesReadBytes is set for an unconditional delete, which cannot read the same value again.
+	RemovesReadBytes bool
 }
 
 // TryPace is like Pace, but returns false instead of waiting.
 func (u *User) TryPace(w Work) (paid int, ok bool) {
 	u.lockAndUpdate()
 	defer u.mu.Unlock()
-	if u.allowances[w.Class].numWaiting > 0 || u.pauseLocked(w) > 0 {
+	a := &u.allowances[w.Class]
+	// A read needs only bytes, so it passes the deletes that wait for the limit on requests.
+	mayPass := a.numWaiting == 0 || w.Items == 0 && a.bytes.wait() == 0
+	if !mayPass || u.pauseLocked(w) > 0 {
 		return 0, false
 	}
 	return u.startLocked(w), true
 }
 
+// StartOverdue is like Pace for a request that cannot wait any longer. It starts only deletes that have
+// waited for long.
+func (u *User) StartOverdue(w Work, waited time.Duration) (paid int, _ error) {
+	u.lockAndUpdate()
+	defer u.mu.Unlock()
+	a := &u.allowances[w.Class]
+	isEligible := w.Items > 0 && (w.RemovesReadBytes || a.bytes.wait() == 0)
+	if !isEligible || waited < overdueAfter || u.overdueUntil.Sub(u.refilledAt) >= maxPause {
+		return 0, u.rejectLocked(a, w.Items, w.Bytes)
+	}
+	return u.startLocked(w), nil
+}
+
 // Pace waits, in order of arrival, until the allowance admits w. It returns the bytes that it has charged,
-// which the caller must pass to Settle. It fails with RATE_QUOTA if ctx is done or too many requests wait.
+// which the caller must pass to Settle. It fails with RATE_QUOTA if ctx is canceled or too many requests wait.
+// At the deadline of ctx, StartOverdue decides.
 func (u *User) Pace(ctx context.Context, w Work) (paid int, _ error) {
 	a := &u.allowances[w.Class]
+	start := time.Now()
 	u.mu.Lock()
 	a.numWaiting++
 	ok := a.numWaiting <= maxWaiting
@@ -52,13 +80,17 @@ func (u *User) Pace(ctx context.Context, w Work) (paid int, _ error) {
 	if ok {
 		paid, ok = u.waitInQueue(ctx, w)
 	}
-	u.lockAndUpdate()
-	defer u.mu.Unlock()
+	u.mu.Lock()
 	a.numWaiting--
-	if !ok {
-		return 0, u.rejectLocked(a, w.Items, w.Bytes)
+	u.mu.Unlock()
+	if ok {
+		return paid, nil
 	}
-	return paid, nil
+	var waited time.Duration
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		waited = time.Since(start)
+	}
+	return u.StartOverdue(w, waited)
 }
 
 func (u *User) waitInQueue(ctx context.Context, w Work) (paid int, ok bool) {
@@ -96,6 +128,14 @@ func (u *User) startLocked(w Work) (paid int) {
 	// Reads that ignore the debt in requests must not postpone the deletes that wait for it.
 	if w.Items > 0 || a.requests.wait() == 0 || a.bytes.wait() > 0 {
 		a.admittedAt = u.refilledAt
+	}
+	if w.Items > 0 && a.wait() > 0 {
+		items := w.Items
+		if w.IsRange {
+			items, _ = u.PageLimits(maxBatchItems, 0)
+		}
+		backlog := max(u.overdueUntil.Sub(u.refilledAt), 0) + time.Duration(items)*overdueItemTime
+		u.overdueUntil = u.refilledAt.Add(min(backlog, 2*maxPause))
 	}
 	paid = w.Bytes
 	if w.IsRange {

@@ -201,6 +201,7 @@ type User struct {
 	refilledAt, windowStart time.Time
 	numRejected             uint64
 	lastRejectedAt          time.Time
+	overdueUntil            time.Time // when the deletes that started in debt have used up their overdueItemTime
 
 	chargedItems, chargedBytes, reportedBytes int64
 }
