@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -98,7 +99,8 @@ func limitProto(limit int64, remove bool) *uint64 {
 // awaitRateQuota waits after a RATE_QUOTA error, and reports whether to retry. The node is healthy, so
 // the retry goes to it again, and spends neither an attempt nor the retry budget.
 func (p *retryState) awaitRateQuota(ctx context.Context, rejection *Error) bool {
-	if p.client.isGateway || p.client.opts.maxAttempts == 1 { // a gateway's caller does the waiting
+	// A gateway's caller does the waiting.
+	if p.client.isGateway || p.client.opts.maxAttempts == 1 || callopts.From(ctx).NoQuotaRetry {
 		return false
 	}
 	ms, _ := strconv.ParseInt(rejection.Metadata["retry_after_ms"], 10, 32) // 0 if the key is missing

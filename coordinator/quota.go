@@ -1,10 +1,8 @@
 package coordinator
 
 import (
-	"bytes"
-	"encoding/json"
-
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/leaseitem"
 	"github.com/starling-db/starling/internal/tableitem"
 )
 
@@ -48,7 +46,7 @@ func (c *Coordinator) checkChangeQuota(w *changeWaiter, base causal.State) error
 		return nil
 	case hasStream && tableItemBytes(next) <= tableItemBytes(stored):
 		return nil // it adds only stream records, which this quota does not cover
-	case ch.Write.TTL != 0 && renewsLease(stored, next):
+	case ch.Write.TTL != 0 && leaseitem.IsRenewal(stored, next):
 		return nil
 	}
 	return err
@@ -73,20 +71,4 @@ func tableItemBytes(value []byte) int {
 func recordsPut(ch *Change, stored []byte) bool {
 	added := tableitem.CountAddedRecords(stored, ch.Write.Value)
 	return added > 1 || added == 1 && !ch.IsDelete()
-}
-
-// maxLeaseBytesWithoutLabel bounds the holder, TTL and fencing token in a value of package lease.
-const maxLeaseBytesWithoutLabel = 128
-
-// renewsLease reports whether both values are leases of the same holder. A renewal grows the item when it
-// adds the fencing token or changes the TTL. The label must not grow, so that a client cannot store data by
-// imitating renewals.
-func renewsLease(stored, next []byte) bool {
-	var before, after struct{ Holder, Label json.RawMessage }
-	if !bytes.HasPrefix(next, []byte(`{"holder":`)) ||
-		json.Unmarshal(stored, &before) != nil || json.Unmarshal(next, &after) != nil {
-		return false
-	}
-	return bytes.Equal(before.Holder, after.Holder) && len(after.Label) <= len(before.Label) &&
-		len(next) <= len(after.Label)+maxLeaseBytesWithoutLabel
 }

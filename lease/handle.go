@@ -59,9 +59,9 @@ func writeUntilOutcomeKnown(
 // expects, by up to twice the maximum clock offset. The stored TTL is therefore longer than i.TTL
 // by that margin.
 func (s *leaseStore) put(ctx context.Context, i Info, condition client.CallOption) (Info, error) {
-	margin := 2 * defaultMaxClockOffset
+	margin, value := 2*defaultMaxClockOffset, i.encode()
 	w, sent, err := writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
-		return s.client.Put(ctx, s.bucket, s.key(), i.encode(), opts...)
+		return s.client.Put(ctx, s.bucket, s.key(), value, opts...)
 	}, condition, client.TTL(i.TTL+margin))
 	if err != nil {
 		return i, err
@@ -73,7 +73,7 @@ func (s *leaseStore) put(ctx context.Context, i Info, condition client.CallOptio
 		i.Token = uint64(w.Dot.HLC)
 		i.Since = w.Dot.HLC.Time()
 	}
-	i.dot, i.Expires = w.Dot, w.Expires
+	i.dot, i.stored, i.Expires = w.Dot, string(value), w.Expires
 	i.Until = sent.Add(i.TTL - max(0, 2*w.ClockOffset()-margin))
 	return i, nil
 }

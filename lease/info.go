@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/leaseitem"
 )
 
 // Info describes a lease and its holder.
@@ -29,28 +30,27 @@ type Info struct {
 	// It is set only by [Take] and [Renew].
 	Until time.Time
 
-	dot client.Dot // version of the lease's item, for compare-and-set on renewal and release
-}
-
-// storedLease is the stored value of a lease. It is JSON so that operators can read it.
-type storedLease struct {
-	Holder string `json:"holder"`
-	Label  string `json:"label,omitempty"`
-	TTL    string `json:"ttl"`
-	// Token is the fencing token in hexadecimal. The token is the timestamp of the write that
-	// acquired the lease, so that write cannot contain it. The field is therefore empty until the
-	// first renewal.
-	Token string `json:"token,omitempty"`
+	dot    client.Dot // version of the lease's item, for compare-and-set on renewal
+	stored string     // value of that version
 }
 
 // encode encodes the lease's record. It omits the token if none has been assigned yet.
 func (i *Info) encode() []byte {
-	r := storedLease{Holder: i.Holder, Label: i.Label, TTL: i.TTL.String()}
+	r := leaseitem.Value{Holder: i.Holder, Label: i.Label, TTL: i.TTL.String()}
 	if i.Token != 0 {
 		r.Token = formatToken(i.Token)
 	}
 	value, _ := json.Marshal(r) // encoding strings cannot fail
 	return value
+}
+
+// releaseCondition holds while the lease is unchanged. Nodes recognize a release by the value in its
+// condition. Only a value that this package wrote is unique to its holder.
+func (i *Info) releaseCondition() client.CallOption {
+	if i.Holder != "" && leaseitem.IsValue([]byte(i.stored)) {
+		return client.IfValue([]byte(i.stored))
+	}
+	return client.IfVersion(i.dot)
 }
 
 func formatToken(token uint64) string {
@@ -65,9 +65,10 @@ func formatToken(token uint64) string {
 // decodeInfo decodes a lease. A value that this package did not write counts as a lease with an
 // anonymous holder.
 func decodeInfo(name string, v *client.Version) *Info {
-	var r storedLease
+	var r leaseitem.Value
 	_ = json.Unmarshal(v.Value, &r)
 	i := &Info{Name: name, Holder: r.Holder, Label: r.Label, Token: uint64(v.Dot.HLC), Expires: v.Expires, dot: v.Dot}
+	i.stored = string(v.Value)
 	i.TTL, _ = time.ParseDuration(r.TTL)
 	if token, err := strconv.ParseUint(r.Token, 16, 64); err == nil {
 		i.Token = token

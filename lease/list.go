@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/callopts"
+	"github.com/starling-db/starling/internal/leaseitem"
 )
 
 // Get returns the current holder of the named lease, or nil if the lease is free. It returns an
@@ -25,22 +27,38 @@ func Get(ctx context.Context, c *client.Client, name string, opts ...Option) (*I
 }
 
 func (s *leaseStore) get(ctx context.Context) (*Info, error) {
-	res, err := s.client.Get(ctx, s.bucket, s.key())
+	v, err := s.read(ctx)
 	switch {
 	case errors.Is(err, client.ErrUnknownBucket):
 		return nil, nil // no lease was ever acquired in this bucket
 	case err != nil:
 		return nil, err
-	case !res.Found():
+	case v == nil:
 		return nil, nil
 	}
-	i := decodeInfo(s.name, &res.Versions[0])
+	i := decodeInfo(s.name, v)
 	if i.Holder == "" { // this package did not write the value
 		if err := s.checkBucketLinearizable(ctx); err != nil {
 			return nil, err
 		}
 	}
 	return i, nil
+}
+
+// read returns the current version of the lease's item, or nil. It prefers Get, which is hedged. Outside the
+// default bucket, a node cannot tell that Get from the user's bulk work, so a throttled read is repeated in a
+// form that has priority.
+func (s *leaseStore) read(ctx context.Context) (*client.Version, error) {
+	mayStarve := s.bucket != DefaultBucket
+	res, err := s.client.Get(callopts.With(ctx, func(o *callopts.Options) { o.NoQuotaRetry = mayStarve }), s.bucket, s.key())
+	if mayStarve && errors.Is(err, client.ErrRateQuota) {
+		return s.client.WaitChange(ctx, s.bucket, s.key(), client.Dot{Actor: leaseitem.ReadActor},
+			client.Timeout(client.DefaultTimeout))
+	}
+	if err != nil || !res.Found() {
+		return nil, err
+	}
+	return &res.Versions[0], nil
 }
 
 // checkBucketLinearizable returns an error if the bucket is known not to be linearizable. Nodes

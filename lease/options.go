@@ -3,6 +3,8 @@ package lease
 import (
 	"fmt"
 	"time"
+
+	"github.com/starling-db/starling/internal/leaseitem"
 )
 
 // Limits and defaults.
@@ -16,7 +18,7 @@ const (
 	// DefaultBucket is the bucket used without the [Bucket] option.
 	DefaultBucket = "leases"
 	// maxLabelBytes is the maximum label size in bytes.
-	maxLabelBytes = 1024
+	maxLabelBytes = leaseitem.MaxLabelBytes
 )
 
 // Option configures a lease operation. A function fails with [client.ErrInvalidArgument] if an

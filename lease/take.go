@@ -149,7 +149,7 @@ func (s *leaseStore) release(ctx context.Context, i Info) error {
 	for {
 		_, _, err := writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
 			return s.client.Delete(ctx, s.bucket, s.key(), opts...)
-		}, client.IfVersion(i.dot))
+		}, i.releaseCondition())
 		current, conflict := s.holderFromConflict(err)
 		switch {
 		case !conflict:
@@ -157,7 +157,7 @@ func (s *leaseStore) release(ctx context.Context, i Info) error {
 		case current == nil || current.Holder != i.Holder || current.Token != i.Token:
 			return &LostError{Name: s.name, Now: current}
 		}
-		i.dot = current.dot
+		i = *current
 	}
 }
 

@@ -35,6 +35,8 @@ type Options struct {
 	// SessionCapacity lowers the number of versions that a session token may list, unless it is zero.
 	// See sessiontoken.WithSizeLimit.
 	SessionCapacity int
+	// NoQuotaRetry makes the Go client return RATE_QUOTA at once. Package lease sets it.
+	NoQuotaRetry bool
 
 	// Routing.
 

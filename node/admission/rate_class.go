@@ -1,31 +1,28 @@
 package admission
 
 import (
-	"bytes"
 	"slices"
 
+	"github.com/starling-db/starling/internal/leaseitem"
 	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // The functions in this file decide which allowances of a rate quota a request uses.
 
-// These constants describe the requests of package lease. A request that imitates them gains priority
-// over its user's other requests, but no higher rate.
-const (
-	defaultLeaseBucket = "leases"
-	leaseValuePrefix   = `{"holder":`
-	maxLeaseBytes      = 8 << 10 // allows the longest label, escaped
-)
-
-// isLeaseRequest reports whether req acquires or renews a lease, or reads one in the default bucket.
+// isLeaseRequest reports whether req reads, acquires, renews or releases a lease. A request that imitates
+// package lease gains priority over its user's other requests, but no higher rate.
 func isLeaseRequest(req any) bool {
 	switch r := req.(type) {
 	case *pb.ChangeRequest:
-		return r.GetCondition() != nil && r.GetTtl().GetMs() > 0 &&
-			len(r.GetPut()) <= maxLeaseBytes && bytes.HasPrefix(r.GetPut(), []byte(leaseValuePrefix))
-	case *pb.GetRequest, *pb.OwnRequest, *pb.WaitChangeRequest:
-		return requestItem(req, 0).bucket == defaultLeaseBucket
+		if r.GetDelete() {
+			return leaseitem.IsValue(r.GetCondition().GetValue())
+		}
+		return r.GetCondition() != nil && r.GetTtl().GetMs() > 0 && leaseitem.IsValue(r.GetPut())
+	case *pb.WaitChangeRequest:
+		return r.GetBucket() == leaseitem.DefaultBucket || r.GetKnown().GetActor() == leaseitem.ReadActor
+	case *pb.GetRequest, *pb.OwnRequest:
+		return requestItem(req, 0).bucket == leaseitem.DefaultBucket
 	}
 	return false
 }

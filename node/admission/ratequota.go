@@ -79,6 +79,7 @@ func (g *Gate) checkRateQuota(ctx context.Context, req any) (err error) {
 	paid, call := p.work.Bytes, ClientCallFromContext(ctx)
 	switch {
 	case !p.waits, inTurn && user.TryOverdraft(p.work.Class, p.work.Items, paid):
+	case p.isPaced && p.class == quota.Lease && tryRelease(user, p.work):
 	case p.isPaced && call != nil && call.OnSession:
 		paid, err = g.paceInClient(user, req, p.work)
 	default:
@@ -88,6 +89,12 @@ func (g *Gate) checkRateQuota(ctx context.Context, req any) (err error) {
 		call.prepaidBytes = paid
 	}
 	return err
+}
+
+// tryRelease charges the release of a lease as a delete or, if deletes must wait, as a renewal.
+func tryRelease(user *quota.User, w quota.Work) bool {
+	_, ok := user.TryPace(w)
+	return ok || user.Admit(quota.Lease, w.Items, w.Bytes) == nil
 }
 
 // paceInClient is like pace for a delete of the Go client, which waits and retries after a rejection. That
@@ -159,7 +166,8 @@ func (g *Gate) ChargeResponse(ctx context.Context, req, reply any, err error) {
 	if call := ClientCallFromContext(ctx); call != nil {
 		paid = call.prepaidBytes
 	}
-	if size := responseBytes(reply); p.isPaced {
+	// A refused release returns a value. It must pay like a read, because it can bypass the paced allowance.
+	if size := responseBytes(reply); p.isPaced && p.class != quota.Lease {
 		p.work.Bytes += size
 	} else if size > 0 {
 		user.Charge(p.class, 0, size)

@@ -53,9 +53,13 @@ func WithPacing(ctx context.Context) context.Context {
 	return WithAPIRateState(ctx, &APIRateState{pacing: make(chan struct{}, 1)})
 }
 
-// WithLeasePriority returns a context whose calls belong to quota.Lease.
+// WithLeasePriority returns a context whose calls belong to quota.Lease. It preserves WithPacing.
 func WithLeasePriority(ctx context.Context) context.Context {
-	return WithAPIRateState(ctx, &APIRateState{isLease: true})
+	s := &APIRateState{isLease: true}
+	if outer := apiRateState(ctx); outer != nil {
+		s.pacing = outer.pacing
+	}
+	return WithAPIRateState(ctx, s)
 }
 
 // AdmitAPIRequest charges an API request that makes no calls, or only free ones, to its user. It can

@@ -91,10 +91,10 @@ func (r *request) serve() (err error) {
 	defer cancel()
 	ctx, replies := inprocess.WithQuotaScope(ctx)
 	defer replies.Release()
-	switch {
-	case r.route.method == http.MethodDelete, strings.HasSuffix(r.route.pattern, "/batch/delete"):
+	if r.route.method == http.MethodDelete || strings.HasSuffix(r.route.pattern, "/batch/delete") {
 		ctx = r.node.WithPacing(ctx)
-	case strings.HasSuffix(r.route.pattern, "/leases/{key}"):
+	}
+	if strings.HasSuffix(r.route.pattern, "/leases/{key}") {
 		ctx = admission.WithLeasePriority(ctx)
 	}
 	return r.route.handle(r, ctx)

@@ -33,6 +33,7 @@ var layers = []layer{
 	{"internal/leafhash", 0, nil},
 	{"internal/jsonscan", 0, nil},
 	{"internal/tableitem", 0, nil},
+	{"internal/leaseitem", 0, nil},
 	{"internal/plaintext", 0, nil},
 	{"internal/protolimit", 0, nil},
 	{"cmd/starling/internal/rows", 0, nil},
@@ -90,7 +91,7 @@ var layers = []layer{
 	{"internal/transport/frames", 2, []string{"proto", "internal/transport/wire", "internal/protolimit"}},
 
 	{"coordinator", 3, []string{
-		"internal/tableitem",
+		"internal/tableitem", "internal/leaseitem",
 		"internal/wan",
 		"internal/delivery",
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/bufpool", "internal/register", "internal/workers",
@@ -137,7 +138,7 @@ var layers = []layer{
 	}},
 
 	{"node", 8, []string{
-		"internal/tableitem",
+		"internal/tableitem", "internal/leaseitem",
 		"internal/delivery",
 		"proto", "causal", "ring", "storage", "coordinator", "coordinator/quorum", "hinted", "antientropy",
 		"internal/backoff", "internal/backup", "internal/backup/archive", "internal/backup/history",
@@ -160,7 +161,7 @@ var layers = []layer{
 		"internal/sessiontoken", "internal/batchkeys", "internal/spelling", "internal/callopts",
 	}},
 
-	{"lease", 9, []string{"client", "internal/workers"}},
+	{"lease", 9, []string{"client", "internal/callopts", "internal/leaseitem", "internal/workers"}},
 	{"client/otelstarling", 9, []string{"client"}},
 	{"client/sortkey", 9, []string{}},
 	{"client/typed", 9, []string{"client"}},
