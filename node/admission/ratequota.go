@@ -14,6 +14,12 @@ import (
 // maxPacingDelay ends the wait of a request with a distant deadline while its request ID is still valid.
 const maxPacingDelay = 20 * time.Second
 
+// maxShortAttempt exceeds the timeout of an attempt of the Go client that has other nodes and attempts left.
+const maxShortAttempt = time.Second
+
+// MayDelayDeletes reports whether Enter can block for a delete.
+func (g *Gate) MayDelayDeletes() bool { return g.opts.Rates.InUse() }
+
 // PacedPageLimits applies quota.User.PageLimits if the caller has a rate quota.
 func (g *Gate) PacedPageLimits(ctx context.Context, items, bytes int) (_, _ int) {
 	if user, _ := g.rateLimiter(ctx); user != nil {
@@ -80,7 +86,7 @@ func (g *Gate) checkRateQuota(ctx context.Context, req any) (err error) {
 	switch {
 	case !p.waits, inTurn && user.TryOverdraft(p.work.Class, p.work.Items, paid):
 	case p.isPaced && p.class == quota.Lease && tryRelease(user, p.work):
-	case p.isPaced && call != nil && call.OnSession:
+	case p.isPaced && waitsInClient(call, user, p.work):
 		paid, err = g.paceInClient(user, req, p.work)
 	default:
 		paid, err = g.pace(ctx, user, api, p.work)
@@ -95,6 +101,12 @@ func (g *Gate) checkRateQuota(ctx context.Context, req any) (err error) {
 func tryRelease(user *quota.User, w quota.Work) bool {
 	_, ok := user.TryPace(w)
 	return ok || user.Admit(quota.Lease, w.Items, w.Bytes) == nil
+}
+
+// waitsInClient selects paceInClient. A call with a long timeout may come from a client that does not retry.
+// One such call can wait on the node, because a client's concurrency limit is at least two.
+func waitsInClient(call *Call, user *quota.User, w quota.Work) bool {
+	return call != nil && call.OnSession && (call.timeLeft(maxPacingDelay) < maxShortAttempt || user.HasWaiting(w.Class))
 }
 
 // paceInClient is like pace for a delete of the Go client, which waits and retries after a rejection. That

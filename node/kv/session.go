@@ -231,7 +231,7 @@ func (s *session) startsWithoutBlocking(m *pb.SessionRequest) bool {
 		return s.kv.buckets.HasBucket(cmp.Or(m.GetGet().GetBucket(), m.GetOwn().GetBucket()))
 	case put != nil && !bytes.Equal(put.GetContext(), wildcardContext):
 		bucket = put.GetBucket()
-	case len(del.GetContext()) > 0 && !bytes.Equal(del.GetContext(), wildcardContext):
+	case len(del.GetContext()) > 0 && !bytes.Equal(del.GetContext(), wildcardContext) && !s.kv.gate.MayDelayDeletes():
 		bucket = del.GetBucket()
 	default:
 		return false

@@ -54,6 +54,13 @@ func (u *User) TryPace(w Work) (paid int, ok bool) {
 	return u.startLocked(w), true
 }
 
+// HasWaiting reports whether any request of a class waits in Pace.
+func (u *User) HasWaiting(class Class) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.allowances[class].numWaiting > 0
+}
+
 // StartOverdue is like Pace for a request that cannot wait any longer. It starts only deletes that have
 // waited for long.
 func (u *User) StartOverdue(w Work, waited time.Duration) (paid int, _ error) {
