@@ -203,6 +203,7 @@ func (d *discardPass) stage(b *batch, e purgeEntry, it *itemUpdate) error {
 		if !d.rule.Enabled {
 			return ErrDiscardNotEnabled
 		}
+		mayBeCounted := !it.old.state.LiveAt(p.valuesCountedUpTo) // staging replaces it.old
 		it.new.state = remaining
 		if err := p.engine.space.admit(ClassShrinking, it.newSize(), b.Len()); err != nil {
 			return err
@@ -212,7 +213,7 @@ func (d *discardPass) stage(b *batch, e purgeEntry, it *itemUpdate) error {
 		}
 		p.discard.ruleInUse.Store(d.rule)
 		p.discard.numBytes.Add(uint64(freed))
-		if !it.old.state.LiveAt(p.valuesCountedUpTo) {
+		if mayBeCounted {
 			d.freed[LeafOf(e.token())] += int64(freed)
 		}
 	}
