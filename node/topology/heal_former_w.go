@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 	"sync"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node/topology/healing"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // formerWsMetaKey names the record that holds this node's healing.FormerW entries.
@@ -54,6 +56,16 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 		}
 	}
 	return slices.SortedFunc(maps.Keys(f.lastDown), healing.FormerW.Compare)
+}
+
+// ownFormerWs returns a peer's entries for this node, which does not see itself as down or sick.
+func (m *Manager) ownFormerWs(report *pb.HealingReport) (entries []healing.FormerW) {
+	for _, f := range report.GetFormerWs() {
+		if bytes.Equal(f.GetMember(), m.opts.Self[:]) {
+			entries = append(entries, healing.FormerW{Member: m.opts.Self, Bucket: f.GetBucket(), W: int(f.GetW())})
+		}
+	}
+	return entries
 }
 
 // raisedWhileDown returns an entry for each member that is down and each bucket whose W is higher in after.

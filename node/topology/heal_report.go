@@ -89,6 +89,9 @@ func (m *Manager) sampleMembers(snap *metadata.Snapshot) map[ring.NodeID]healing
 func (m *Manager) healingReport(progress *pb.MoveProgress) *pb.HealingReport {
 	timers := m.timers.Load()
 	report := &pb.HealingReport{SettledMs: timers.Settled().Milliseconds(), Impairment: m.impairment(), Sick: m.SickPeers()}
+	for _, f := range m.updateFormerWs() {
+		report.FormerWs = append(report.FormerWs, &pb.FormerW{Member: f.Member[:], Bucket: f.Bucket, W: int64(f.W)})
+	}
 	dead := timers.DeadFor()
 	for id, elapsed := range dead {
 		report.Dead = append(report.Dead, &pb.DeadMember{Id: id[:], ForMs: elapsed.Milliseconds()})
@@ -194,6 +197,7 @@ func (m *Manager) collectHealingInput(ctx context.Context, snap *metadata.Snapsh
 		}
 	}
 	for id, reply := range replies {
+		in.FormerWs = append(in.FormerWs, m.ownFormerWs(reply.GetHealing())...)
 		report := reportFromProto(reply, m.opts.View.Attributes(id).Version)
 		if _, member := snap.Epoch.Base.Member(id); !member {
 			in.OtherReports[id] = report

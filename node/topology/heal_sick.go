@@ -52,12 +52,6 @@ func (m *Manager) ExplainOwnSickness(ctx context.Context, status *pb.SelfHealing
 // cluster has no spare and cannot do without the node. An empty node with its name would then replace it.
 func (m *Manager) NeedsOwnReplacement(ctx context.Context, snap *metadata.Snapshot) bool {
 	in := m.collectHealingInput(ctx, snap)
-	for _, r := range in.Reports {
-		// A node does not see itself as down or sick, so only its peers have recorded a former W for it.
-		if _, waits := r.Waited[healing.FormerWWait(m.opts.Self)]; waits {
-			return false
-		}
-	}
 	d := healing.Decide(in)
 	return len(d.Options) > 0 && d.Sick == m.opts.Self && len(healing.BlockingBuckets(snap.Epoch, in.View.Buckets)) == 0 &&
 		m.planHealing(ctx, snap, in, d.Options).refusal != nil && ctx.Err() == nil

@@ -65,10 +65,6 @@ func (m *Manager) observedWaits(epoch uint64) map[string]int64 {
 			waited[key] = d.Milliseconds()
 		}
 	}
-	snap := m.opts.Metadata.Snapshot()
-	for _, id := range healing.BlockingMembers(snap.Epoch, plannerBuckets(snap), m.updateFormerWs()) {
-		waited[healing.FormerWWait(id)] = 0 // this wait is blocked at once, so it is not timed
-	}
 	return waited
 }
 

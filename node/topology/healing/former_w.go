@@ -38,17 +38,3 @@ func (in *Input) checkFormerWs(dead []ring.NodeID) *Decision {
 	}
 	return nil
 }
-
-// FormerWWait returns the key in Report.Waited that shows a wait for a member's writes at a former W.
-func FormerWWait(member ring.NodeID) string { return "former-w/" + member.String() }
-
-// BlockingMembers returns the members that the entries keep self-healing from giving up.
-func BlockingMembers(e *ring.Epoch, buckets []planner.Bucket, entries []FormerW) (ids []ring.NodeID) {
-	in := Input{View: &planner.View{Epoch: e, Buckets: buckets}}
-	for _, entry := range entries {
-		if in.FormerWs = []FormerW{entry}; in.checkFormerWs([]ring.NodeID{entry.Member}) != nil {
-			ids = append(ids, entry.Member)
-		}
-	}
-	return ids
-}

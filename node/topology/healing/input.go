@@ -84,7 +84,7 @@ type Input struct {
 	Automatic bool
 	// Outsiders is sorted by name.
 	Outsiders []Outsider
-	// FormerWs holds the deciding node's entries.
+	// FormerWs holds the deciding node's entries, and those that its peers have for it.
 	FormerWs []FormerW
 	// Departed holds the former members.
 	Departed map[ring.NodeID]metadata.Departure
