@@ -169,7 +169,7 @@ func TestLoadIsCountedOnce(t *testing.T) {
 		for page, err := range app.Scan(ctx, "default", client.ScanOptions{}) {
 			c.check(page, err)
 		}
-		want("a scan", 1, 102)
+		want("a scan", 1, 182) // it reads the whole stored record
 
 		const ledger = `bucket_requests_total\{bucket="ledger"\}`
 		if got := c.metrics(ledger)[0]; got != 6 {
