@@ -233,6 +233,8 @@ var exemptCommands = []string{
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",
 	"user quota", "user revoke", "user revoke-token", "user token", "watch",
+	// No release has these yet.
+	"bucket limit", "cluster self-healing expendable", "cluster self-healing protect",
 }
 
 // scriptCluster is the cluster on which a script runs.
