@@ -12,6 +12,9 @@ image: registry.example/starling:dev
 # ServiceAccounts, so they do not use the pull secrets of the default account.
 imagePullSecrets: []
 
+# Keeps a node idle and unready if no restart can help it, instead of letting it restart forever.
+waitForOperator: true
+
 storage:
   # To change the size of an installed release, see Enlarge the volumes in docs/operate/kubernetes.md.
   size: 100Gi

@@ -17,8 +17,10 @@
 - name: STARLING_RENEW # alias of STARLING_WIPE_AND_REJOIN that older images also accept
   value: "on"
 {{- end }}
+{{- if $values.waitForOperator }}
 - name: WAIT_FOR_OPERATOR # a node that no restart can help stays idle and unready
   value: "on"
+{{- end }}
 {{- if .zone }}
 - name: STARLING_ZONE
   value: {{ .zone | quote }}
