@@ -170,7 +170,7 @@ func (w *prometheusServer) checkLabelsExist() {
 		"job": true, "instance": true, "name": true, "target": true, "member": true, "source": true, "bucket": true,
 		"user": true, "limit": true,
 	}
-	for _, label := range []string{"le", "verb", "state", "version"} {
+	for _, label := range []string{"le", "verb", "state", "version", "reason", "action"} {
 		values, err := w.instantQuery(fmt.Sprintf(`count({job="starling",%s!=""})`, label))
 		known[label] = err == nil && len(values) == 1
 	}
