@@ -119,6 +119,8 @@ func (h *healingRun) restart(i int, whileDown func()) {
 	h.in.stop(i)
 	h.in.deactivate(i)
 	whileDown()
+	id := h.c.idOf(i)
+	h.truth.update(func(t *healingTruth) { t.nodes[id].process = nil }) // this exit is no failure
 	h.in.activate(i)
 }
 

@@ -190,7 +190,7 @@ var singleItemBugs = []Bug{
 		Description: "a candidate's term is compared only with the query's bounds",
 	},
 	{
-		Name: "drop-hints", DetectingSeed: 15,
+		Name: "drop-hints", DetectingSeed: 15, SeedSchedule: 2,
 		Description: "one hint in 100 is deleted without being sent",
 	},
 	{
@@ -390,11 +390,11 @@ var singleItemBugs = []Bug{
 		Description: "an owner's Merkle hashes let a handover omit writes that are not on its disk",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 7, SeedSchedule: 3,
+		Name: "keep-lead", DetectingSeed: 7, SeedSchedule: 4,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
-		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 5,
+		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 12,
 		Description: "a rejection is not recorded although an earlier attempt may still take effect",
 	},
 	{
