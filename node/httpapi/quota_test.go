@@ -55,7 +55,10 @@ func TestFailedDeleteIsLimited(t *testing.T) {
 		if got := rejected.Header.Get("Retry-After"); got != "1" || rejected.Header.Get("Etag") != "" {
 			t.Errorf("the headers are %v", rejected.Header)
 		}
-		c.do("DELETE team/leases/job?token=0000000000000001&timeout=1s", "").want(429, "reason=RATE_QUOTA")
+		// A release goes before other deletes, until failed ones have used up the allowance for leases too.
+		const release = "DELETE team/leases/job?token=0000000000000001&timeout=1s"
+		c.do(release, "").want(409, "reason=LEASE_LOST")
+		c.do(release, "").want(429, "reason=RATE_QUOTA")
 		c.do("DELETE team/items/a", "", "If-Match", "*").want(200)
 	})
 }
