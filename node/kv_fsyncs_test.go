@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -20,7 +21,9 @@ func TestFsyncsPerWriteAtLowRate(t *testing.T) {
 		tolerance        = 0.05
 	)
 	testcluster.Test(t, func(t *testing.T) {
-		c := newCluster(t, testcluster.Options{Nodes: numNodes})
+		c := newCluster(t, testcluster.Options{Nodes: numNodes, Configure: func(_ int, cfg *config.Config) {
+			cfg.RepairInterval = 0 // watermark rounds start at random times, and each takes six fsyncs
+		}})
 		c.createBucket(&pb.Bucket{Name: "lww", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
 		c.createBucket(&pb.Bucket{Name: "linear", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
 		for _, load := range []struct {
