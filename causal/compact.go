@@ -1,9 +1,10 @@
 package causal
 
 import (
-	"encoding/binary"
 	"math"
 	"slices"
+
+	"github.com/spaolacci/murmur3"
 )
 
 // Without compaction, a causal history would gain a request ID on every overwrite, and a version
@@ -49,7 +50,9 @@ func (a Actor) Reserved() bool { return a >= checkpointCutoffActor }
 // pinActor returns a writer ID whose vector entry keeps id from being evicted. The entry stands for the dot of a
 // version that only its request ID can replace, and is pruned when an entry for that dot would be.
 func pinActor(id RequestID) Actor {
-	return Actor((binary.BigEndian.Uint64(id[:8]) ^ binary.BigEndian.Uint64(id[8:])) &^ (1 << 62)) // never reserved
+	// The entry would cover the versions of a real writer with this ID, so regular request IDs must not map to
+	// regular writer IDs.
+	return Actor(murmur3.Sum64(id[:]) &^ (1 << 62)) // never reserved
 }
 
 // vectorEntry returns the timestamp of writer a in p's version vector, or zero if a has no entry.
