@@ -6,7 +6,7 @@ type HealingState struct {
 	Current bool   `metric:"self_healing_state" help:"1 for the current state of self-healing: off, idle, waiting, blocked or healing. Three live members report it."`
 }
 
-// Obstacle reports what is blocked for one reason.
+// Obstacle holds the gauges for one value of the reason label.
 type Obstacle struct {
 	Reason    string `label:"reason"`
 	Healing   bool   `metric:"self_healing_blocked" help:"1 if self-healing is blocked for this reason. Three live members report it."`

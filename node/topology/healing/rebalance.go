@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// CheckRebalance returns what the latest rebalance waits for, whoever began it. That includes the streaming
+// CheckRebalance returns the status of the latest rebalance, automatic or manual. That includes the streaming
 // and the handoffs after its commit. The state is idle, waiting or blocked. down holds the unreachable nodes
 // that keep the rebalance from committing.
 func CheckRebalance(in *Input, down map[ring.NodeID]planner.Remedy) Decision {
