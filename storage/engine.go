@@ -40,6 +40,7 @@ type engine struct {
 	// process that generated the record's actor (its writer ID in version vectors). After a
 	// restart, the IDs differ, so the actor is not reused. See ActorAllocator.assignActor.
 	processID       uint64
+	wasClosed       bool                // the previous process shut down cleanly
 	randMu          sync.Mutex          // serializes reads of opts.Rand
 	stripes         *stripes            // striped locks (latches) that serialize changes to items
 	corruptKeys     *corruptKeySet      // corrupt records that await quarantine

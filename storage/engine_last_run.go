@@ -25,6 +25,7 @@ func (e *engine) recordRun() error {
 	if err != nil {
 		return err
 	}
+	e.wasClosed = clean != nil
 	journalStart, err := e.readOptionalMeta(journalStartKey)
 	if err != nil {
 		return err

@@ -51,9 +51,9 @@ type failureRecord struct {
 	isExitKnown bool
 	isDown      bool
 
-	failures      int
-	storageFailed bool
-	first, last   time.Duration
+	failureSeries
+	// beforeExit is the series before gossip reported that exit.
+	beforeExit failureSeries
 
 	isStalled    bool
 	stalledSince time.Duration
@@ -62,7 +62,13 @@ type failureRecord struct {
 	sharedUntil time.Duration
 }
 
-func (r *failureRecord) addFailure(ofStorage bool, now, recovery time.Duration) {
+type failureSeries struct {
+	failures      int
+	storageFailed bool
+	first, last   time.Duration
+}
+
+func (r *failureSeries) addFailure(ofStorage bool, now, recovery time.Duration) {
 	if ofStorage && r.storageFailed {
 		recovery = max(recovery, storageFailureMemory)
 	}
@@ -72,11 +78,16 @@ func (r *failureRecord) addFailure(ofStorage bool, now, recovery time.Duration) 
 	r.failures, r.storageFailed, r.last = r.failures+1, ofStorage, now
 }
 
-func (r *failureRecord) onProcess(process uint64, now, recovery time.Duration) {
+// onProcess handles a ping, which can overtake the gossip about the previous process's exit.
+func (r *failureRecord) onProcess(process uint64, afterCleanShutdown bool, now, recovery time.Duration) {
+	if process == r.process && r.isExitKnown && !r.isDown {
+		// The process was only cut off, or the gossip was about its predecessor.
+		r.failureSeries, r.isExitKnown = r.beforeExit, false
+	}
 	if process == 0 || process == r.process || process == r.previousProcess {
 		return
 	}
-	if r.process != 0 && !r.isExitKnown {
+	if r.process != 0 && !r.isExitKnown && !afterCleanShutdown {
 		r.addFailure(false, now, recovery)
 	}
 	r.process, r.previousProcess, r.isExitKnown, r.isStalled = process, r.process, false, false
@@ -88,6 +99,9 @@ func (r *failureRecord) onGossip(peer membership.Node, now, recovery time.Durati
 		return
 	}
 	r.isStalled = false
+	if !r.isExitKnown {
+		r.beforeExit = r.failureSeries
+	}
 	switch {
 	case peer.Meta.GetStorageFailed():
 		r.addFailure(true, now, recovery)
@@ -136,7 +150,7 @@ func (v *View) withFailureRecord(id ring.NodeID, f func(r *failureRecord, now ti
 	}
 	r, now := v.failures.byPeer[id], v.monotonicNow()
 	last := r.last
-	if f(r, now); (r.last != last || r.hasLongStall(now)) && v.Snapshot().IsMember(id) {
+	if f(r, now); (r.last > last || r.hasLongStall(now)) && v.Snapshot().IsMember(id) {
 		for _, other := range v.failures.byPeer {
 			if other != r {
 				other.sharedUntil = now
@@ -146,8 +160,10 @@ func (v *View) withFailureRecord(id ring.NodeID, f func(r *failureRecord, now ti
 }
 
 // RecordProcess records the process ID in a peer's ping or reply.
-func (v *View) RecordProcess(id ring.NodeID, process uint64) {
-	v.withFailureRecord(id, func(r *failureRecord, now time.Duration) { r.onProcess(process, now, v.recoveryTime()) })
+func (v *View) RecordProcess(id ring.NodeID, process uint64, afterCleanShutdown bool) {
+	v.withFailureRecord(id, func(r *failureRecord, now time.Duration) {
+		r.onProcess(process, afterCleanShutdown, now, v.recoveryTime())
+	})
 }
 
 // RecordGossipedState records that a peer is alive, or how it went down.

@@ -25,6 +25,11 @@ func TestFailureRecord(t *testing.T) {
 		"starting alive":             {Failures: 3, For: 4 * time.Second},
 		"dead alive":                 {},
 		"left alive restart":         {},
+		"clean-restart":              {},
+		"clean-restart left alive":   {},
+		"starting alive ping":        {},
+		"restart storage alive ping": {Failures: 3, For: 8 * time.Second},
+		"storage alive ping restart": {Failures: 3, For: 8 * time.Second},
 		"restart hour":               {},
 		"hour restart":               {Failures: 1},
 		"hour storage alive restart": {Failures: 3, StorageFailed: true, For: 2*time.Hour + 8*time.Second},
@@ -33,9 +38,13 @@ func TestFailureRecord(t *testing.T) {
 		for event := range strings.FieldsSeq(strings.Repeat(cycle+" ", 3)) {
 			switch now += time.Second; event {
 			case "restart":
-				r.onProcess(r.process+1, now, time.Minute)
+				r.onProcess(r.process+1, false, now, time.Minute)
+			case "clean-restart":
+				r.onProcess(r.process+1, true, now, time.Minute)
+			case "ping":
+				r.onProcess(r.process, false, now, time.Minute)
 			case "late-ping":
-				r.onProcess(r.process-1, now, time.Minute)
+				r.onProcess(r.process-1, false, now, time.Minute)
 			case "hour":
 				now += time.Hour
 			default:

@@ -120,7 +120,7 @@ func (p *Prober) SetPiggybackSources(
 func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	if ping.GetProcess() != 0 { // a ping without a process ID only tests the connection
 		p.access.RecordFingerprint(from, ping.GetAccess())
-		p.view.RecordProcess(from, ping.GetProcess())
+		p.view.RecordProcess(from, ping.GetProcess(), ping.GetAfterCleanShutdown())
 		p.view.RecordDiskReport(from, diskReportOf(ping))
 		p.demand.RecordDemand(from, ping.GetDemand())
 	}
@@ -128,7 +128,7 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	disk := p.diskReport()
 	return &pb.PingReply{
 		WallMs: p.clock.WallTime().UnixMilli(), Ready: p.status.NotServingPeersReason() == "",
-		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(),
+		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), AfterCleanShutdown: p.store.AfterCleanShutdown(),
 		Remembered: uint64(p.rollback.RecordClockBound(from, ping.GetProcess(), ping.GetHlcBound())),
 		Archive:    p.backupProgress.Report(), Access: p.access.Fingerprint(),
 		DiskStalled:  p.store.Stalls().Duration() > 0,
@@ -171,6 +171,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	reply, err := p.pool.Call(ctx, peer, &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), Archive: p.backupProgress.Report(),
 		Access: p.access.Fingerprint(), DiskFull: disk.Full, DiskReport: disk.Number, Demand: p.demand.Demand(),
+		AfterCleanShutdown: p.store.AfterCleanShutdown(),
 	}}})
 	took := p.now().Sub(start)
 	p.recordLink(id, reply.GetPing(), err, took)
@@ -178,7 +179,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 		p.detector.RecordPing(id, took)
 		p.view.UpdateRemoteAllowance()
 		p.view.RecordReadiness(id, reply.GetPing().GetReady(), sentAt)
-		p.view.RecordProcess(id, reply.GetPing().GetProcess())
+		p.view.RecordProcess(id, reply.GetPing().GetProcess(), reply.GetPing().GetAfterCleanShutdown())
 		p.view.RecordDiskStall(id, reply.GetPing().GetDiskStalled())
 		p.view.RecordDiskReport(id, diskReportOf(reply.GetPing()))
 		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took, reply.GetPing().GetClockSuspect())
