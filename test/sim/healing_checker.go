@@ -50,10 +50,10 @@ type healingTruth struct {
 	reserves                      map[int]int64 // by host
 
 	// These fields describe an incident of the sicknessKinds.
-	sick           ring.NodeID
-	poweredOff     int
-	filled         map[int]bool
-	hasSharedCause bool
+	sick        ring.NodeID
+	poweredOff  int
+	filled      map[int]bool
+	sharedUntil time.Time
 }
 
 // nodeTruth is the record of one node ID.
@@ -68,9 +68,10 @@ type nodeTruth struct {
 	// givenUp is set if the operator removes the node because a remedy says so.
 	givenUp bool
 
-	process              *node.Node
-	startedAt, runningAt time.Time
-	exits                []time.Time // of the current series
+	process      uint64
+	changedAt    time.Time   // the last start or exit
+	isRestarting bool        // gracefully
+	exits        []time.Time // of the current series
 }
 
 func newHealingTruth(p *Plan) *healingTruth {
@@ -140,17 +141,23 @@ func (t *healingTruth) reserveOf(host int) (bytes int64) {
 	return bytes
 }
 
-// observeProcess records a node's restarts, and whether it has been flapping or stalled for the delay.
-func (r *nodeTruth) observeProcess(n *node.Node, now time.Time) (isOverdue bool) {
-	if len(r.exits) > 0 && now.Sub(r.startedAt) > recoveryTime {
+// observeProcess records which process runs the node, or 0 if it is down or has failed.
+func (r *nodeTruth) observeProcess(process uint64, now time.Time) {
+	if now.Sub(r.changedAt) > recoveryTime {
 		r.exits = nil
 	}
-	if r.process != nil && r.process != n {
-		r.exits, r.startedAt = append(r.exits, r.runningAt), now
+	if r.process == process {
+		return
 	}
-	r.process, r.runningAt = n, now
-	return len(r.exits) >= 3 && r.startedAt.Sub(r.exits[0]) >= healingDelay-proposalTime ||
-		n.Store().Stalls().Duration() >= healingDelay
+	if r.process != 0 && !r.isRestarting {
+		r.exits = append(r.exits, now)
+	}
+	r.process, r.changedAt = process, now
+}
+
+// hasFlappedForDelay ignores the time until sharedUntil, when a cause that several nodes share ended.
+func (r *nodeTruth) hasFlappedForDelay(sharedUntil time.Time) bool {
+	return len(r.exits) >= 3 && min(r.changedAt.Sub(r.exits[0]), r.changedAt.Sub(sharedUntil)) >= healingDelay-proposalTime
 }
 
 // checkStartOver checks a node that has set its data aside, which for a member amounts to its removal.
@@ -212,7 +219,7 @@ func (h *healingRun) startObserving() {
 // observe updates the record of the nodes, and checks that no disk has reached its reserve.
 func (h *healingRun) observe() {
 	t, e, now := h.truth, h.newestEpoch(), time.Now()
-	reachable := h.in.reachableNodes(e)
+	reachable, processes := h.in.reachableNodes(e), map[ring.NodeID]uint64{}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i, m := range h.c.members {
@@ -228,7 +235,10 @@ func (h *healingRun) observe() {
 		if reachable[i] == n {
 			record.reachableAt = now
 		}
-		if record.observeProcess(n, now) && !t.hasSharedCause {
+		if n.Store().Err() == nil {
+			processes[n.ID()] = n.Store().ProcessID()
+		}
+		if n.Store().Stalls().Duration() >= healingDelay {
 			record.overdueAt = now
 		}
 		t.reserves[i] = int64(n.Store().SpaceStats().ReserveBytes)
@@ -242,7 +252,8 @@ func (h *healingRun) observe() {
 		if _, isMember := e.Base.Member(id); isMember {
 			record.wasMember = true
 		}
-		if now.Sub(record.reachableAt) >= healingDelay {
+		record.observeProcess(processes[id], now)
+		if now.Sub(record.reachableAt) >= healingDelay || record.hasFlappedForDelay(t.sharedUntil) {
 			record.overdueAt = now
 		}
 	}

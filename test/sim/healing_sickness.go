@@ -116,11 +116,12 @@ func (c *cluster) idOf(i int) ring.NodeID {
 
 // restart stops a node gracefully, calls whileDown and starts the node again.
 func (h *healingRun) restart(i int, whileDown func()) {
+	id := h.c.idOf(i)
+	h.truth.update(func(t *healingTruth) { t.nodes[id].isRestarting = true })
 	h.in.stop(i)
 	h.in.deactivate(i)
 	whileDown()
-	id := h.c.idOf(i)
-	h.truth.update(func(t *healingTruth) { t.nodes[id].process = nil }) // this exit is no failure
+	h.truth.update(func(t *healingTruth) { t.nodes[id].process, t.nodes[id].isRestarting = 0, false })
 	h.in.activate(i)
 }
 
@@ -133,9 +134,9 @@ func (h *healingRun) crashFor(i int, d time.Duration) {
 
 // crashTogether crashes the nodes in turn, as one request does that a client retries on each of them.
 func (inc *runningIncident) crashTogether(ctx context.Context, nodes []int) {
-	inc.truth.update(func(t *healingTruth) { t.hasSharedCause = true })
 	for range 5 {
 		for _, i := range nodes {
+			inc.truth.update(func(t *healingTruth) { t.sharedUntil = time.Now() })
 			inc.crashFor(i, 0)
 			_ = sleep(ctx, 6*time.Second/time.Duration(len(nodes)))
 		}
