@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -143,28 +141,6 @@ func (c *archiveConn) adoptSavedIdentity(saved archiveIdentity) {
 
 // ClusterFolder returns the name of the archive folder that holds a cluster's objects.
 func ClusterFolder(cluster [16]byte) string { return hex.EncodeToString(cluster[:]) }
-
-// findFolder returns the archive folder of the cluster with the given hexadecimal ID. If the ID is
-// empty, it returns this cluster's folder or, failing that, the only folder in the archive.
-func (c *archiveConn) findFolder(ctx context.Context, st *store.Store, cluster string) (string, error) {
-	folders, err := history.ListClusterFolders(ctx, st)
-	if err != nil {
-		return "", err
-	}
-	own := ClusterFolder(c.opts.Metadata.Snapshot().ClusterID)
-	switch {
-	case slices.Contains(folders, strings.ToLower(cluster)):
-		return strings.ToLower(cluster), nil
-	case cluster == "" && slices.Contains(folders, own):
-		return own, nil
-	case cluster == "" && len(folders) == 1:
-		return folders[0], nil
-	case len(folders) == 0:
-		return "", fmt.Errorf("%s contains no data from any cluster yet: %w", st.Location, history.ErrNotRestorable)
-	}
-	return "", fmt.Errorf("%s contains backups of several clusters (%s); specify one of them: %w",
-		st.Location, strings.Join(folders, ", "), history.ErrNotRestorable)
-}
 
 // uploadCounter is a store.Backend that counts successful and failed uploads.
 type uploadCounter struct {

@@ -127,16 +127,16 @@ func restoreTimeBefore(ctx context.Context, cut *history.ConsistentCut, logStart
 
 // knownLosses returns the loss records of the cluster that wrote an archive folder, oldest first.
 // versions is the archived metadata for the time at.
-func (pl *Planner) knownLosses(
+func (r *Reader) knownLosses(
 	ctx context.Context, h *history.History, folder string, at causal.HLC, versions []*metadata.ArchivedDocument,
 ) (losses []*pb.AcceptedLoss) {
-	if snap := pl.opts.Metadata.Snapshot(); folder == ClusterFolder(snap.ClusterID) {
-		losses = slices.Clone(snap.Losses())
+	if folder == r.ownFolder() {
+		losses = slices.Clone(r.local.Losses())
 	} else {
 		// The restore itself does not need the newest metadata, so it must not fail without it.
 		newest, _, err := readMetadata(ctx, h, causal.MaxHLC, true)
 		if err != nil {
-			pl.opts.Log.Warn("failed to check the archive for losses that were accepted after the restore time",
+			r.log.Warn("failed to check the archive for losses that were accepted after the restore time",
 				"at", archive.FormatBoundary(at), "error", err)
 		}
 		versions = slices.Concat(versions, newest)

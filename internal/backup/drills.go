@@ -76,7 +76,7 @@ func (ds *Drills) read(
 	if err != nil {
 		return nil, err
 	}
-	folder, err := ds.conn.findFolder(ctx, st, cluster)
+	folder, err := ds.conn.reader(st, key).findFolder(ctx, cluster)
 	if err != nil {
 		return nil, err
 	}

@@ -50,9 +50,13 @@ type Plan struct {
 
 // Plan checks that the archive has the data that a request needs, and describes the restore.
 func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Plan, error) {
-	return planWithHistory(ctx, pl, req.GetCluster(), req.GetAtMs(),
+	r, err := pl.Reader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return planWithHistory(ctx, r, req.GetCluster(), req.GetAtMs(),
 		func(h *history.History, folder string) (*Plan, error) {
-			p, err := pl.planBucket(ctx, h, folder, req)
+			p, err := r.planBucket(ctx, h, folder, req)
 			if err == nil {
 				p.warnOfPartialTransactions("unless the other buckets that they wrote are also restored to " +
 					archive.FormatBoundary(p.At))
@@ -73,25 +77,21 @@ const maxRunningClusterLag = 2 * idleUploadInterval
 // History then includes the deleted objects that a versioned S3 bucket still keeps. There is no
 // second call if the cluster is running and has simply not archived the requested time, atMs, yet.
 func planWithHistory[T any](
-	ctx context.Context, pl *Planner, cluster string, atMs int64, plan func(*history.History, string) (T, error),
+	ctx context.Context, r *Reader, cluster string, atMs int64, plan func(*history.History, string) (T, error),
 ) (out T, err error) {
-	st, key, err := pl.conn.open(ctx)
-	if err != nil {
-		return out, err
-	}
-	folder, err := pl.conn.findFolder(ctx, st, cluster)
+	folder, err := r.findFolder(ctx, cluster)
 	if err != nil {
 		return out, err
 	}
 	var tooEarly error
-	out, err = history.RetryWithHiddenObjects(ctx, st.Sub(folder), func(s *store.Store) (out T, err error) {
-		h, err := readRestorableHistory(ctx, s, key)
+	out, err = history.RetryWithHiddenObjects(ctx, r.store.Sub(folder), func(s *store.Store) (out T, err error) {
+		h, err := readRestorableHistory(ctx, s, r.key)
 		if err != nil {
 			return out, err
 		}
 		out, err = plan(h, folder)
 		if archive.BoundaryBefore(time.UnixMilli(max(atMs, 1000))) > h.Frontier &&
-			boundaryAge(pl.opts.Clock, h.Frontier) < maxRunningClusterLag {
+			r.now().Sub(h.Frontier.Next().Time()) < maxRunningClusterLag {
 			tooEarly, err = err, nil
 		}
 		return out, err
@@ -118,16 +118,16 @@ func readRestorableHistory(ctx context.Context, s *store.Store, key archive.Key)
 
 // planBucket plans the restore of one bucket. If the request has no time, it selects the latest
 // time at which the bucket existed, and warns if that is earlier than the latest restorable time.
-func (pl *Planner) planBucket(
+func (r *Reader) planBucket(
 	ctx context.Context, h *history.History, folder string, req *pb.RestoreBucketRequest,
 ) (*Plan, error) {
 	if req.GetAllowPartial() {
-		if err := pl.opts.Metadata.Snapshot().CheckFeature(metadata.FeatureCheckedRestore); err != nil {
+		if err := r.checkRestoreFeature(); err != nil {
 			return nil, err
 		}
 	}
 	if req.GetAtMs() > 0 {
-		return pl.planWithFallback(ctx, h, folder, req, archive.BoundaryBefore(time.UnixMilli(req.GetAtMs())))
+		return r.planWithFallback(ctx, h, folder, req, archive.BoundaryBefore(time.UnixMilli(req.GetAtMs())))
 	}
 	versions, _, err := readMetadata(ctx, h, h.Frontier, req.GetAllowPartial())
 	if err != nil {
@@ -138,7 +138,7 @@ func (pl *Planner) planBucket(
 	if found && last.DroppedAt <= at {
 		at = last.DroppedAt.Boundary()
 	}
-	p, err := pl.planWithFallback(ctx, h, folder, req, at)
+	p, err := r.planWithFallback(ctx, h, folder, req, at)
 	switch {
 	case err != nil || !found:
 	case p.Bucket.GetId() != last.ID:
@@ -171,10 +171,10 @@ func lastBucketNamed(
 // planWithFallback plans the restore of one bucket to the given time, or to an earlier one. It
 // falls back only if the request specifies no time and just the newest log objects are missing. It
 // then uses the latest time that does not need those objects.
-func (pl *Planner) planWithFallback(
+func (r *Reader) planWithFallback(
 	ctx context.Context, h *history.History, folder string, req *pb.RestoreBucketRequest, at causal.HLC,
 ) (*Plan, error) {
-	p, err := pl.planAt(ctx, h, folder, req, at)
+	p, err := r.planAt(ctx, h, folder, req, at)
 	latest, ok := errors.AsType[*history.IncompleteError](err)
 	if !ok {
 		return p, err
@@ -183,7 +183,7 @@ func (pl *Planner) planWithFallback(
 		if at, ok = incomplete.LastCompleteTime(); !ok {
 			break
 		}
-		if p, err = pl.planAt(ctx, h, folder, req, at); err == nil {
+		if p, err = r.planAt(ctx, h, folder, req, at); err == nil {
 			p.Warnings = append(p.Warnings,
 				fmt.Sprintf("restoring to %s instead, because %v", archive.FormatBoundary(at), latest))
 			return p, nil
@@ -197,7 +197,7 @@ func (pl *Planner) planWithFallback(
 }
 
 // planAt plans the restore of one bucket to a given time.
-func (pl *Planner) planAt(
+func (r *Reader) planAt(
 	ctx context.Context, h *history.History, folder string, req *pb.RestoreBucketRequest, at causal.HLC,
 ) (*Plan, error) {
 	versions, skipped, err := readMetadata(ctx, h, at, req.GetAllowPartial())
@@ -220,7 +220,7 @@ func (pl *Planner) planAt(
 	if err != nil {
 		return nil, err
 	}
-	crossed, err := restoreLosses(ctx, cut, causal.HLC(p.Restore.GetFromHlc()), pl.knownLosses(ctx, h, folder, at, versions))
+	crossed, err := restoreLosses(ctx, cut, causal.HLC(p.Restore.GetFromHlc()), r.knownLosses(ctx, h, folder, at, versions))
 	if err != nil {
 		return nil, err
 	}
@@ -236,7 +236,7 @@ func (pl *Planner) planAt(
 				"the restore may include writes that were rejected shortly after its time: "+gap)
 		}
 	}
-	if pl.opts.Metadata.Snapshot().CheckFeature(metadata.FeatureCheckedRestore) != nil {
+	if r.checkRestoreFeature() != nil {
 		p.Restore.SourceRestoredHlc = 0 // members on older releases would drop this field
 	}
 	until, inexact, err := h.IsInexactAt(ctx, at)

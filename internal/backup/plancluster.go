@@ -12,7 +12,6 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
-	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/security/auth"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -55,11 +54,11 @@ func (p *ClusterPlan) bucketPlans() (plans []*Plan) {
 // PlanCluster checks that the archive has all buckets, users and grants of a cluster at one time.
 // It changes nothing.
 func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterRequest) (*ClusterPlan, error) {
-	st, key, err := pl.conn.open(ctx)
+	reader, err := pl.Reader(ctx)
 	if err != nil {
 		return nil, err
 	}
-	folder, guessed, err := pl.sourceFolder(ctx, st, req.GetCluster())
+	folder, guessed, err := reader.sourceFolder(ctx, req.GetCluster())
 	if err != nil {
 		return nil, err
 	}
@@ -67,9 +66,9 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 		return r.Dropped || r.Canceled()
 	})
 	atMs := clusterRestoreTime(localRestores, folder, req.GetAtMs())
-	p, err := planWithHistory(ctx, pl, folder, atMs, func(h *history.History, _ string) (*ClusterPlan, error) {
+	p, err := planWithHistory(ctx, reader, folder, atMs, func(h *history.History, _ string) (*ClusterPlan, error) {
 		p := &ClusterPlan{ClusterID: folder, Users: new(auth.Backup)}
-		versions, err := pl.planBuckets(ctx, h, p, atMs, req.GetAllowPartial())
+		versions, err := reader.planBuckets(ctx, h, p, atMs, req.GetAllowPartial())
 		if err == nil && !req.GetApply() {
 			pl.estimateSizes(ctx, h, p.bucketPlans()...)
 		}
@@ -81,7 +80,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 			name, _ := t.UsersBackup()
 			recorded = append(recorded, name)
 		}
-		copies, err := listAccessCopies(ctx, h.Store(), key, recorded...)
+		copies, err := listAccessCopies(ctx, h.Store(), reader.key, recorded...)
 		if err != nil {
 			return nil, err
 		}
@@ -99,7 +98,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	if allStarted := p.markStartedBuckets(localRestores); guessed && !allStarted {
 		return nil, fmt.Errorf(
 			"%s contains backups of this cluster (%s) and of cluster %s; specify one of them (--cluster): %w",
-			st.Location, ClusterFolder(pl.opts.Metadata.Snapshot().ClusterID), folder, history.ErrNotRestorable)
+			reader.store.Location, reader.ownFolder(), folder, history.ErrNotRestorable)
 	}
 	return p, nil
 }
@@ -119,13 +118,11 @@ func (p *ClusterPlan) markStartedBuckets(localRestores []metadata.RestoreRecord)
 // empty and the archive holds this cluster and exactly one other, it returns the other cluster's
 // folder and sets guessed. That cluster's backups can be long obsolete, so the caller must not
 // start a restore from a guessed folder. It may only confirm restores that have already started.
-func (pl *Planner) sourceFolder(
-	ctx context.Context, st *store.Store, cluster string,
-) (folder string, guessed bool, err error) {
-	if folder, err = pl.conn.findFolder(ctx, st, cluster); err != nil || cluster != "" {
+func (r *Reader) sourceFolder(ctx context.Context, cluster string) (folder string, guessed bool, err error) {
+	if folder, err = r.findFolder(ctx, cluster); err != nil || cluster != "" {
 		return folder, false, err
 	}
-	folders, err := history.ListClusterFolders(ctx, st)
+	folders, err := history.ListClusterFolders(ctx, r.store)
 	others := slices.DeleteFunc(folders, func(f string) bool { return f == folder })
 	switch {
 	case err != nil || len(others) == 0:
@@ -135,7 +132,7 @@ func (pl *Planner) sourceFolder(
 	}
 	return "", false, fmt.Errorf(
 		"%s contains backups of this cluster (%s) and of others (%s); specify one of them (--cluster): %w",
-		st.Location, folder, strings.Join(others, ", "), history.ErrNotRestorable)
+		r.store.Location, folder, strings.Join(others, ", "), history.ErrNotRestorable)
 }
 
 // clusterRestoreTime returns the restore time in Unix milliseconds, or 0 for the latest. If no time
@@ -168,11 +165,11 @@ func RestoreSatisfies(earlier, planned *pb.Restore) bool {
 // planBuckets sets p.At and p.Buckets, and returns the archived cluster metadata for p.At. If no
 // time is requested (atMs is 0) and the archive lacks only the newest changes of some bucket, it
 // picks an earlier restore time for all buckets.
-func (pl *Planner) planBuckets(
+func (r *Reader) planBuckets(
 	ctx context.Context, h *history.History, p *ClusterPlan, atMs int64, partial bool,
 ) ([]*metadata.ArchivedDocument, error) {
 	// Every cluster has the default bucket, so plan that bucket first to choose the restore time.
-	first, err := pl.planBucket(ctx, h, p.ClusterID, &pb.RestoreBucketRequest{
+	first, err := r.planBucket(ctx, h, p.ClusterID, &pb.RestoreBucketRequest{
 		Bucket: metadata.DefaultBucket, AtMs: atMs, AllowPartial: partial,
 	})
 	if err != nil {
@@ -184,7 +181,7 @@ func (pl *Planner) planBuckets(
 		reason = first.Warnings[len(first.Warnings)-1]
 	}
 	for {
-		versions, err := pl.planBucketsAt(ctx, h, p, partial)
+		versions, err := r.planBucketsAt(ctx, h, p, partial)
 		incomplete, ok := errors.AsType[*history.IncompleteError](err)
 		if !ok {
 			if reason != "" {
@@ -202,7 +199,7 @@ func (pl *Planner) planBuckets(
 
 // planBucketsAt sets p.Buckets and p.Warnings for a restore to exactly p.At, and returns the
 // archived cluster metadata for that time. Unlike planBuckets, it never picks an earlier time.
-func (pl *Planner) planBucketsAt(
+func (r *Reader) planBucketsAt(
 	ctx context.Context, h *history.History, p *ClusterPlan, partial bool,
 ) ([]*metadata.ArchivedDocument, error) {
 	versions, _, err := readMetadata(ctx, h, p.At, partial)
@@ -214,7 +211,7 @@ func (pl *Planner) planBucketsAt(
 	p.Buckets = make([]BucketPlan, len(names))
 	for i, name := range names {
 		req := &pb.RestoreBucketRequest{Bucket: name, AllowPartial: partial}
-		if p.Buckets[i].Plan, err = pl.planAt(ctx, h, p.ClusterID, req, p.At); err != nil {
+		if p.Buckets[i].Plan, err = r.planAt(ctx, h, p.ClusterID, req, p.At); err != nil {
 			return nil, fmt.Errorf("bucket %q: %w", name, err)
 		}
 		p.Buckets[i].Restore.WholeCluster = true

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -21,7 +20,6 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
-	"github.com/starling-db/starling/storage/extsort"
 )
 
 // All members restore a bucket in parallel (see restoreshares.go). A restored item depends only on
@@ -271,28 +269,23 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	if err != nil {
 		return err
 	}
-	var missingRecords []string
-	cut, err = cut.ReadWithFallback(ctx, func(cut *history.ConsistentCut) (err error) {
-		missingRecords, err = rs.sortAndWriteCut(ctx, snap, b, pass, cut)
-		return err
-	})
+	archived := Snapshot{Cut: cut, Policy: b.Policy, IsTable: b.IsTable, Prefix: b.Restore.GetPrefix()}
+	items, err := archived.SortItems(ctx, rs.sortOptions(snap, b, pass))
 	if err != nil {
 		return err
 	}
-	laterWrites, err := partialTransactionNotices(ctx, cut)
-	if err != nil {
+	if err := errors.Join(rs.deliverSorted(ctx, snap, b, pass, items), items.Close()); err != nil {
 		return err
 	}
-	for _, damaged := range cut.DamageErrors() {
+	for _, damaged := range items.Cut.DamageErrors() {
 		rs.opts.Log.Warn("the restore found a damaged archive object", "bucket", b.Name, "error", damaged)
 	}
-	missing := slices.Concat(history.DescribeGaps(cut.MissingParts()), missingRecords)
-	rs.finishPass(ctx, snap, b, pass, slices.Concat(laterWrites, missing))
-	if len(laterWrites) > 0 {
+	rs.finishPass(ctx, snap, b, pass, slices.Concat(items.Notices, items.MissingParts))
+	if len(items.Notices) > 0 {
 		rs.opts.Log.Warn(PartialTransactionNotice, "bucket", b.Name)
 	}
-	if len(missing) > 0 {
-		rs.opts.Log.Warn("the bucket was restored from an incomplete archive", "bucket", b.Name, "missing", missing)
+	if len(items.MissingParts) > 0 {
+		rs.opts.Log.Warn("the bucket was restored from an incomplete archive", "bucket", b.Name, "missing", items.MissingParts)
 	}
 	return nil
 }
@@ -312,46 +305,18 @@ func (rs *restorer) finishPass(
 	}
 }
 
-// sortAndWriteCut sorts the items that a pass needs from a cut (a bucket's archived state at one
-// time), and then delivers them. If the restore tolerates an incomplete archive, missing describes
-// the gaps in the archived transaction records.
-func (rs *restorer) sortAndWriteCut(
-	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, cut *history.ConsistentCut,
-) (missing []string, err error) {
-	r := b.Restore
-	sorter, err := extsort.NewSorter(rs.opts.Store.Disk().ScratchFS(), rs.scratchDir())
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, sorter.Close()) }()
+// sortOptions selects the items that a pass needs, and sorts them by their tokens in the new bucket.
+func (rs *restorer) sortOptions(snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass) SortOptions {
 	needed := rs.neededPartitions(snap, b, pass)
-	var sawLock atomic.Bool
-	leaves := leavesOfShares(snap.Epoch, b.ReplicationGroup, pass.readers)
-	err = cut.ForEachItemInLeaves(ctx, leaves, func(key []byte, s causal.State) error {
-		if err := rs.checkRunning(snap, b); err != nil {
-			return err
-		}
-		k, err := storage.DecodeRangeKey(r.GetBucketId(), key)
-		if err != nil || !bytes.HasPrefix(k.Partition, r.GetPrefix()) {
-			return err
-		}
-		token := ring.TokenOf(b.ID, k.Partition)
-		if !needed[snap.Epoch.PartitionOf(token)] {
-			return nil
-		}
-		if HasPendingWrite(s) {
-			sawLock.Store(true)
-		}
-		k.Bucket, k.Token = b.ID, uint64(token)
-		return history.SortVersions(sorter, storage.AppendRangeKey(nil, k), nil, s)
-	})
-	if err == nil && sawLock.Load() {
-		missing, err = rs.applyCommittedLocks(ctx, cut, sorter)
+	return SortOptions{
+		FS: rs.opts.Store.Disk().ScratchFS(), Dir: rs.scratchDir(),
+		Leaves: leavesOfShares(snap.Epoch, b.ReplicationGroup, pass.readers),
+		Select: func(k *storage.Key) (bool, error) {
+			token := ring.TokenOf(b.ID, k.Partition)
+			k.Token = uint64(token)
+			return needed[snap.Epoch.PartitionOf(token)], rs.checkRunning(snap, b)
+		},
 	}
-	if err != nil {
-		return nil, err
-	}
-	return missing, rs.deliverSorted(ctx, snap, b, pass, sorter)
 }
 
 // neededPartitions reports for each partition of b whether a recipient of the pass owns it.
@@ -368,23 +333,17 @@ func (rs *restorer) neededPartitions(snap *metadata.Snapshot, b *metadata.Bucket
 	return needed
 }
 
-// deliverSorted merges the archived states of each item, and passes the result to the item's owners.
+// deliverSorted passes each item to its owners.
 func (rs *restorer) deliverSorted(
-	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, sorter *extsort.Sorter,
+	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, items *SortedItems,
 ) error {
 	w := rs.newBucketWriter(ctx, snap, b)
 	w.bulk = len(pass.readers) == len(snap.Members())
-	var merger history.Merger
-	merge := func(state []byte) error { return merger.AddEncoded(b.Policy, state) }
-	return w.close(sorter.ForEachSorted(w.ctx, merge, func(key []byte) error {
+	return w.close(items.ForEach(w.ctx, func(key []byte, s causal.State) error {
 		if err := rs.checkRunning(snap, b); err != nil {
 			return err
 		}
-		s := restoredState(merger.Take().WithoutLock(), key, causal.HLC(b.Restore.GetAtHlc()), b)
-		if len(s.Versions) == 0 {
-			return nil
-		}
-		key = bytes.Clone(key)
+		s = restoredState(s, key, items.Cut.At(), b)
 		k, err := storage.DecodeRangeKey(b.ID, key)
 		if err != nil {
 			return err
@@ -422,21 +381,14 @@ func runningRestore(snap *metadata.Snapshot, id restoreID, epoch uint64) (*metad
 	return b, snap.Epoch.Number == epoch && !snap.Epoch.Joint()
 }
 
-// restoredState returns the versions of s that were visible at the restore time, rewritten for the
+// restoredState rewrites the versions of s, which were visible at the restore time, for the
 // new bucket. They get the restore's start time as their timestamp, keep their remaining TTL, and
 // lose their causal history, which refers to the old bucket. The result is the same on all nodes.
 func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket) causal.State {
-	s = WithoutPendingRecords(b, s)
-	if !s.LiveAt(at.Next()) {
-		return causal.State{}
-	}
 	begun := causal.HLC(b.Restore.GetBegunHlc())
 	var out []causal.Version
 	for i := range s.Versions {
 		v := &s.Versions[i]
-		if v.Expired(at.Next()) && b.Policy != causal.Counter {
-			continue
-		}
 		next := causal.Version{Tombstone: v.Tombstone, Value: v.Value}
 		next.Dot, next.RequestID = RestoredVersionID(v.Dot, key, b.ID, begun)
 		next.Paxos = restoredPaxosMeta(v.Paxos, next.Dot)

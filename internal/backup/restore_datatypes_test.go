@@ -28,7 +28,7 @@ func TestRestoredStateKeepsMergedValue(t *testing.T) {
 	} {
 		for id := range uint64(16) {
 			b := &metadata.Bucket{ID: id, Policy: policy, Restore: &pb.Restore{BegunHlc: 20}}
-			view, err := policy.View(restoredState(state, nil, 10, b), 30)
+			view, err := policy.View(restoredState(Snapshot{Policy: policy}.VisibleState(state, 10), nil, 10, b), 30)
 			if err != nil || string(view.Versions[0].Value) != "3" {
 				t.Errorf("%s bucket %d: restored %v (%v), want 3", policy, id, view, err)
 			}

@@ -22,10 +22,10 @@ const PartialTransactionNotice = "a transaction may be restored in part, because
 // restore time. The items sorter holds the bucket's archived item states, and the function adds the
 // transactions' writes to that sorter. If the restore tolerates an incomplete archive, the result
 // describes the gaps in the archived transaction records.
-func (rs *restorer) applyCommittedLocks(
-	ctx context.Context, cut *history.ConsistentCut, items *extsort.Sorter,
+func applyCommittedLocks(
+	ctx context.Context, cut *history.ConsistentCut, items *extsort.Sorter, opts SortOptions,
 ) (missing []string, err error) {
-	locks := NewLockResolver(rs.opts.Store.Disk().ScratchFS(), rs.opts.FS.PathJoin(rs.scratchDir(), "locks"))
+	locks := NewLockResolver(opts.FS, opts.FS.PathJoin(opts.Dir, "locks"))
 	defer func() { err = errors.Join(err, locks.Close()) }()
 	var merger history.Merger
 	err = items.ForEachSorted(ctx,

@@ -14,6 +14,10 @@ func WithoutPendingRecords(b *metadata.Bucket, s causal.State) causal.State {
 	if !b.IsTable {
 		return s
 	}
+	return stripPendingRecords(s)
+}
+
+func stripPendingRecords(s causal.State) causal.State {
 	for i := range s.Versions {
 		pending, item := tableitem.Split(s.Versions[i].Value)
 		if pending == nil {
