@@ -22,6 +22,7 @@ import (
 type s3Backend struct {
 	location       string
 	endpoint       *url.URL
+	params         s3Params
 	client         atomic.Pointer[regionalClient]
 	bucket, prefix string
 	opts           Options
@@ -55,17 +56,11 @@ func openS3(address *url.URL, o Options) (*Store, error) {
 	if err := s3utils.CheckValidBucketNameStrict(address.Host); err != nil {
 		return invalid("%v", err)
 	}
-	query := address.Query()
-	endpoint, region := defaultEndpoint, query.Get("region")
-	if query.Has("endpoint") {
-		endpoint = query.Get("endpoint")
+	params, err := parseS3Params(address.RawQuery)
+	if err != nil {
+		return invalid("%v", err)
 	}
-	query.Del("endpoint")
-	query.Del("region")
-	for key := range query {
-		return invalid("unknown URL parameter %q: must be endpoint or region", key)
-	}
-	endpointURL, err := url.Parse(endpoint)
+	endpointURL, err := url.Parse(cmp.Or(params.endpoint, defaultEndpoint))
 	if err != nil || endpointURL.Host == "" ||
 		endpointURL.Scheme != "https" && endpointURL.Scheme != "http" || strings.Trim(endpointURL.Path, "/") != "" {
 		return invalid("the endpoint must be https://HOST:PORT, or http://HOST:PORT for a server on this machine")
@@ -73,8 +68,10 @@ func openS3(address *url.URL, o Options) (*Store, error) {
 	if endpointURL.User != nil {
 		return invalid(noCredentials)
 	}
-	b := &s3Backend{location: strings.TrimSuffix("s3://"+address.Host+address.Path, "/"), bucket: address.Host, opts: o}
-	if err := b.connect(endpointURL, region, o); err != nil {
+	b := &s3Backend{
+		location: strings.TrimSuffix("s3://"+address.Host+address.Path, "/"), bucket: address.Host, params: params, opts: o,
+	}
+	if err := b.connect(endpointURL, params.region, o); err != nil {
 		return invalid("%v", err)
 	}
 	if b.prefix = strings.Trim(address.Path, "/"); b.prefix != "" {
@@ -105,13 +102,15 @@ func (b *s3Backend) connect(endpoint *url.URL, region string, o Options) error {
 	return b.useRegion(region)
 }
 
-// wrapError adds the location to an error, and makes it match ErrNotFound or ErrDenied if
+// wrapError adds the location to an error, and makes it match ErrCold, ErrNotFound or ErrDenied if
 // appropriate.
 func (b *s3Backend) wrapError(err error) error {
 	if err == nil {
 		return nil
 	}
 	switch r := minio.ToErrorResponse(err); {
+	case r.Code == "InvalidObjectState":
+		err = fmt.Errorf("%w: %w", ErrCold, err)
 	case r.StatusCode == http.StatusNotFound:
 		err = fmt.Errorf("%w: %w", ErrNotFound, err)
 	case r.StatusCode == http.StatusForbidden, r.StatusCode == http.StatusUnauthorized:

@@ -76,7 +76,8 @@ func classifyError(err error) failureKind {
 	if r, ok := errors.AsType[minio.ErrorResponse](err); ok {
 		switch r.Code {
 		case "RequestTimeout", "IncompleteBody", "BadDigest", "OperationAborted", "ConditionalRequestConflict",
-			"SlowDown", "Throttling", "ThrottlingException", "RequestLimitExceeded", "RequestThrottled":
+			"SlowDown", "Throttling", "ThrottlingException", "RequestLimitExceeded", "RequestThrottled",
+			"InternalError": // the completion of a multipart upload can report this with status 200
 			return failureTransient
 		}
 		return classifyStatus(r.StatusCode)

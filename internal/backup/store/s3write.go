@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -21,7 +22,10 @@ const (
 )
 
 func (b *s3Backend) putOptions() minio.PutObjectOptions {
-	o := minio.PutObjectOptions{ContentType: "application/octet-stream"}
+	o := minio.PutObjectOptions{ContentType: "application/octet-stream", StorageClass: b.params.storageClass}
+	if b.params.encryption.algorithm != "" {
+		o.ServerSideEncryption = b.params.encryption
+	}
 	if b.opts.ObjectLockDuration > 0 {
 		o.Mode, o.RetainUntilDate = minio.Governance, b.opts.Now().Add(b.opts.ObjectLockDuration)
 	}
@@ -29,18 +33,18 @@ func (b *s3Backend) putOptions() minio.PutObjectOptions {
 }
 
 func (b *s3Backend) Replace(ctx context.Context, name string, object io.Reader, size int64) error {
-	return b.wrapError(b.upload(ctx, object, size, func(ctx context.Context, body *uploadBody) error {
-		return b.put(ctx, name, body, b.putOptions())
+	return b.wrapUploadError(b.upload(ctx, object, size, func(ctx context.Context, body *uploadBody) error {
+		return b.put(ctx, name, body, b.putOptions(), false)
 	}))
 }
 
 func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, size int64) error {
 	id, deleted := rand.Text(), false
-	return b.wrapError(b.upload(ctx, object, size, func(ctx context.Context, body *uploadBody) error {
+	return b.wrapUploadError(b.upload(ctx, object, size, func(ctx context.Context, body *uploadBody) error {
 		o := b.putOptions()
 		o.UserMetadata = map[string]string{uploadIDHeader: id}
 		if deleted {
-			return b.put(ctx, name, body, o)
+			return b.put(ctx, name, body, o, false)
 		}
 		err := b.putIfAbsent(ctx, name, body, o)
 		// A server may reject a large upload and close the connection before its response is read.
@@ -68,6 +72,16 @@ func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, s
 	}))
 }
 
+// wrapUploadError is like wrapError, but adds a hint, because S3 does not say which condition of a
+// policy denied an upload.
+func (b *s3Backend) wrapUploadError(err error) error {
+	if minio.ToErrorResponse(err).Code == minio.AccessDenied && b.params.encryption.algorithm == "" {
+		return fmt.Errorf("%w (if a policy requires encryption, add the URL parameter sse=AES256 or sse=aws:kms)",
+			b.wrapError(err))
+	}
+	return b.wrapError(err)
+}
+
 // stat returns an object's metadata. The response to HEAD has no body that would show whether a 404
 // comes from the store or from a proxy, so stat confirms it with a GET.
 func (b *s3Backend) stat(ctx context.Context, name string) (info minio.ObjectInfo, err error) {
@@ -93,10 +107,7 @@ func (b *s3Backend) putIfAbsent(
 	ctx context.Context, name string, body *uploadBody, o minio.PutObjectOptions,
 ) error {
 	conditional := !b.lacksConditionalPut.Load()
-	if conditional {
-		o.SetMatchETagExcept("*")
-	}
-	err := b.put(ctx, name, body, o)
+	err := b.put(ctx, name, body, o, conditional)
 	switch {
 	case conditional && isNotImplemented(err):
 		b.lacksConditionalPut.Store(true)
@@ -112,19 +123,22 @@ func (b *s3Backend) putIfAbsent(
 // put makes one attempt to upload an object. The checksum is sent as Content-MD5, which satisfies
 // Object Lock and is more widely supported than the x-amz-checksum headers and trailers. If the
 // server rejects that header, later attempts omit it until the server asks for it.
-func (b *s3Backend) put(ctx context.Context, name string, body *uploadBody, o minio.PutObjectOptions) (err error) {
+func (b *s3Backend) put(
+	ctx context.Context, name string, body *uploadBody, o minio.PutObjectOptions, ifAbsent bool,
+) (err error) {
 	checksum := body.contentMD5
 	if b.rejectsChecksum.Load() {
 		checksum = ""
 	}
-	client := b.client.Load()
 	// Multipart uploads are avoided: parts need memory, and those left by a crash are billed
 	// forever.
-	if body.size <= maxSinglePutSize {
-		_, err = client.PutObject(ctx, b.bucket, b.prefix+name, body, body.size, checksum, "", o)
+	if body.size <= cmp.Or(b.opts.maxPutSize, maxSinglePutSize) {
+		if ifAbsent {
+			o.SetMatchETagExcept("*")
+		}
+		_, err = b.client.Load().PutObject(ctx, b.bucket, b.prefix+name, body, body.size, checksum, "", o)
 	} else {
-		o.SendContentMd5 = checksum != ""
-		_, err = client.Client.PutObject(ctx, b.bucket, b.prefix+name, body, body.size, o)
+		err = b.putMultipart(ctx, name, body, o, ifAbsent)
 	}
 	if isChecksumHeaderError(err) {
 		b.rejectsChecksum.Store(checksum != "")

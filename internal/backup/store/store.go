@@ -80,6 +80,9 @@ var (
 	ErrNotFound = errors.New("not found")
 	// ErrDenied indicates that authentication failed or the operation is not permitted.
 	ErrDenied = errors.New("access denied")
+	// ErrCold indicates that an object is in a storage class such as Glacier, and cannot be read until
+	// it is retrieved.
+	ErrCold = errors.New("the object is in cold storage")
 	// ErrExists matches the error of a Create whose name is taken.
 	ErrExists = errors.New("the object already exists")
 	// ErrUnavailable matches the errors of a directory whose file system hangs or is not mounted.
@@ -101,15 +104,16 @@ type Options struct {
 	ObjectLockDuration time.Duration
 	Now                func() time.Time
 
-	// Tests set these fields to override the retry limits, the environment variables and the
-	// dialer.
-	retry  retryPolicy
-	getenv func(string) string
-	dial   func(ctx context.Context, network, address string) (net.Conn, error)
+	// Tests set these fields to override the retry limits, the environment variables, the
+	// dialer and maxSinglePutSize.
+	retry      retryPolicy
+	getenv     func(string) string
+	dial       func(ctx context.Context, network, address string) (net.Conn, error)
+	maxPutSize int64
 }
 
 // Open returns the store at an address: a directory, file:///DIRECTORY, or s3://BUCKET/PREFIX with
-// the optional parameters endpoint=https://HOST:PORT and region=NAME. It does not access the store.
+// optional parameters (see parseS3Params). It does not access the store.
 func Open(address string, o Options) (*Store, error) {
 	if o.Now == nil {
 		o.Now = time.Now

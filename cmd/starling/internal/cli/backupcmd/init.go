@@ -35,7 +35,8 @@ reading and listing an object, and then prints the settings to add to every node
 running cluster.
 
 LOCATION is a directory that all nodes can access, or s3://BUCKET/PREFIX. For an object store other
-than Amazon S3, append ?endpoint=https://HOST:PORT.
+than Amazon S3, append ?endpoint=https://HOST:PORT. The URL parameters sse, sse-kms-key-id and
+storage-class set the server-side encryption and the storage class of uploads.
 
 ` + credentialsHelp + `
 
