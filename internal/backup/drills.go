@@ -98,7 +98,9 @@ func (ds *Drills) read(
 		d := &drills[i]
 		if k := slices.IndexFunc(known, func(k namedDrill) bool { return k.name == d.name }); k >= 0 {
 			d.Drill = known[k].Drill
-		} else if d.Drill, err = readDrill(ctx, st, key, d.name); err != nil {
+		} else if d.Drill, err = readDrill(ctx, st, key, d.name); history.IsCold(err) {
+			return drills[:i], nil // the remaining reports are even older
+		} else if err != nil {
 			return nil, err
 		}
 	}
@@ -123,7 +125,7 @@ func readDrill(ctx context.Context, st *store.Store, key archive.Key, name strin
 		}
 		err = &archive.DamagedError{Name: name, Err: errors.New("invalid drill report")}
 	}
-	if errors.As(err, new(*archive.DamagedError)) {
+	if errors.As(err, new(*archive.DamagedError)) && !history.IsCold(err) {
 		return &pb.Drill{Problems: []string{err.Error()}}, nil
 	}
 	return nil, err

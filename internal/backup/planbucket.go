@@ -360,6 +360,10 @@ func readMetadata(
 	slices.Reverse(later)
 	for _, n := range append(names, later...) {
 		document, err := h.ReadMetadata(ctx, n)
+		if history.IsCold(err) && len(versions) > 0 && n == names[1] &&
+			(names[0].At < at || names[0].Fingerprint == n.Fingerprint) {
+			break // the newer version was already in effect at the restore time
+		}
 		if partial && errors.As(err, new(*archive.DamagedError)) {
 			skipped = append(skipped, err.Error())
 			continue

@@ -39,7 +39,11 @@ const (
 // wrong.
 var ErrDecrypt = errors.New("decryption failed: the object was modified or was encrypted with a different key")
 
-// DamagedError reports that an object's contents differ from what was written under its name.
+// ErrCold is the cause of a DamagedError whose object is presumably intact, but cannot be read for now.
+var ErrCold = errors.New("in cold storage and must be retrieved first")
+
+// DamagedError reports that an object's contents differ from what was written under its name, or
+// are in cold storage (see ErrCold).
 type DamagedError struct {
 	Name string
 	Err  error
@@ -47,6 +51,9 @@ type DamagedError struct {
 
 // Error implements error.
 func (e *DamagedError) Error() string {
+	if errors.Is(e.Err, ErrCold) {
+		return fmt.Sprintf("archive object %s is %v", e.Name, e.Err)
+	}
 	return fmt.Sprintf("archive object %s is corrupt: %v", e.Name, e.Err)
 }
 

@@ -96,7 +96,10 @@ func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 	if partial && len(c.MissingParts()) > 0 {
 		c.backups.useDamagedBackups()
 	}
-	return c, c.checkComplete()
+	if err := c.checkComplete(); err != nil || partial {
+		return c, err
+	}
+	return c.ReadWithFallback(ctx, func(c *ConsistentCut) error { return c.probeColdLog(ctx) })
 }
 
 // End returns the end time of the newest log object of any node. Other nodes may not have archived
@@ -149,12 +152,19 @@ func (c *ConsistentCut) MissingParts() (out []Gap) {
 			out = append(out, g)
 		}
 	}
-	if len(out) > 0 {
-		for _, err := range c.backups.damageErrs {
-			out = append(out, Gap{Description: err.Error(), Span: archive.AllTime[0], informational: true})
+	if out = append(out, c.coldLookaheadGaps()...); len(out) == 0 {
+		return nil
+	}
+	var cold []Gap // these come first, because retrieving them may make the other gaps irrelevant
+	for _, err := range c.backups.damageErrs {
+		g := Gap{Description: err.Error(), Span: archive.AllTime[0], IsCold: IsCold(err), informational: true}
+		if g.IsCold {
+			cold = append(cold, g)
+		} else {
+			out = append(out, g)
 		}
 	}
-	return out
+	return append(cold, out...)
 }
 
 // damageList collects the damaged objects that are found while a bucket's snapshot (a cut) is read.
@@ -243,7 +253,8 @@ func (h *History) DamagedObjects() (out []*archive.DamagedError) {
 	return out
 }
 
-// DamageErrors returns the damaged objects that were found while c was planned and read.
+// DamageErrors returns the damaged objects that were found while c was planned and read. It
+// omits cold objects, which are normal in the old parts of an archive.
 func (c *ConsistentCut) DamageErrors() (out []error) {
 	out = slices.Clone(c.backups.damageErrs)
 	for _, damaged := range c.history.DamagedObjects() {
@@ -251,7 +262,7 @@ func (c *ConsistentCut) DamageErrors() (out []error) {
 			out = append(out, damaged)
 		}
 	}
-	return out
+	return slices.DeleteFunc(out, IsCold)
 }
 
 // useDamagedBackups assigns damaged full backups to the parts of the ring that have no intact

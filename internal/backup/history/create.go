@@ -29,7 +29,7 @@ func CheckExistingMatches(
 	current.Versions = nil
 	existing, err := Open(ctx, &current, k, name)
 	switch {
-	case err != nil && !isDamaged(err):
+	case err != nil && !isDamaged(err), IsCold(err):
 		return err
 	case err != nil || !bytes.Equal(existing.HeaderPayload, payload) || !slices.Equal(existing.BlockSizes(), sizes):
 		return fmt.Errorf("failed to write %s: %w", name, ErrNameTaken)

@@ -285,9 +285,9 @@ type backupSet struct {
 // without such a backup is restored from the log alone, starting at the bucket's creation.
 func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC) (*backupSet, error) {
 	out := &backupSet{watermarkByLeaf: make([]causal.HLC, archive.NumLeaves)}
-	missing := archive.NumLeaves
+	missing, numCold := archive.NumLeaves, 0
 	for _, n := range h.fullBackups {
-		if missing == 0 || n.End <= max(b.Created, b.RestoreStartedAt) {
+		if missing == 0 || numCold == maxColdFullBackups || n.End <= max(b.Created, b.RestoreStartedAt) {
 			break
 		}
 		if n.From >= at {
@@ -301,6 +301,9 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 			return nil, err
 		}
 		if err = cmp.Or(err, h.damageByObject[n]); err != nil {
+			if IsCold(err) {
+				numCold++
+			}
 			out.damageErrs, out.damagedRanges = append(out.damageErrs, err), append(out.damagedRanges, ranges...)
 			continue
 		}

@@ -39,6 +39,8 @@ type Gap struct {
 	// IsMetadata is set if the missing part is cluster metadata. Such a gap affects only restores
 	// to times within Span.
 	IsMetadata bool
+	// IsCold is set if the part is in cold storage.
+	IsCold bool
 	// informational is set for a damaged full backup. Such a gap does not prevent a restore by
 	// itself, but explains why the restore needs older parts of the archive.
 	informational bool
@@ -289,16 +291,16 @@ func (h *History) damageGaps(l *nodeLog) (out []Gap) {
 	for i, n := range l.names {
 		if err := h.damageByObject[n]; err != nil {
 			out = append(out, Gap{Description: err.Error(), Span: archive.Span{From: n.From, End: n.End},
-				AtLogTail: last >= 0 && i > last})
+				AtLogTail: last >= 0 && i > last, IsCold: IsCold(err)})
 		}
 	}
 	return out
 }
 
 // lastReadableIndex returns the index in l.names of the last object at or before index i that is not
-// known to be damaged, or -1.
+// known to be lost, or -1. The header of a cold object is not in h.sampledHeaders.
 func (h *History) lastReadableIndex(l *nodeLog, i int) int {
-	for i >= 0 && h.damageByObject[l.names[i]] != nil {
+	for i >= 0 && h.isLost(l.names[i]) {
 		i--
 	}
 	return i
@@ -318,6 +320,9 @@ func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 		return h.joinTimeLowerBound(l.node)
 	}
 	header := h.sampledHeaders[l.names[i]]
+	if header == nil {
+		return l.start() // the object is cold
+	}
 	until := min(header.ArchivedUntil, l.names[i].End)
 	if j, _ := slices.BinarySearch(h.processEndTimes, header.Frontier); j < len(h.processEndTimes) {
 		until = min(until, h.processEndTimes[j])

@@ -41,7 +41,7 @@ type History struct {
 	sampledHeaders map[archive.Name]*archive.LogHeader
 	headerCache    *headerCache
 	evidence       *headerEvidence // facts from log headers that reveal missing objects
-	// damageByObject holds the read errors of two kinds of objects: corrupt objects, and log
+	// damageByObject holds the read errors of two kinds of objects: corrupt or cold objects, and log
 	// objects that were deleted after the archive was listed.
 	damageByObject map[archive.Name]error
 	// logsAfterListing holds the log objects that the first listing of the archive missed because

@@ -20,8 +20,10 @@ const notePrefix = "note/"
 // Open opens an object. If the store keeps versions, and the current one is damaged or is a delete
 // marker, Open and the returned object read the newest intact version instead.
 func Open(ctx context.Context, s *store.Store, k archive.Key, name string) (*archive.Object, error) {
-	o, err := k.Open(name, func(from, size int64) (io.ReadCloser, error) { return s.Read(ctx, name, from, size) })
-	if s.Versions == nil {
+	o, err := k.Open(name, reportingCold(name, func(from, size int64) (io.ReadCloser, error) {
+		return s.Read(ctx, name, from, size)
+	}))
+	if s.Versions == nil || IsCold(err) {
 		return o, err
 	}
 	versions := func() (reads []archive.ReadFunc, err error) {
@@ -83,7 +85,7 @@ func listVersions(ctx context.Context, s *store.Store, name string) (found []sto
 // function yields no bytes if the version has expired since it was listed, or if the version is not
 // current and the credentials lack the separate permission to read old versions.
 func readVersion(ctx context.Context, s *store.Store, v store.Version) archive.ReadFunc {
-	return func(from, size int64) (io.ReadCloser, error) {
+	return reportingCold(v.Name, func(from, size int64) (io.ReadCloser, error) {
 		r, err := s.Versions.Read(ctx, v.Name, v.ID, from, size)
 		denied := errors.Is(err, store.ErrDenied)
 		if denied && v.IsCurrent {
@@ -93,7 +95,7 @@ func readVersion(ctx context.Context, s *store.Store, v store.Version) archive.R
 			return io.NopCloser(bytes.NewReader(nil)), nil
 		}
 		return r, err
-	}
+	})
 }
 
 // FindIntactVersion returns the newest version of an object that decrypts completely, and the
@@ -110,6 +112,9 @@ func FindIntactVersion(
 		if err == nil {
 			for _, err = range o.Items(0, o.NumBlocks()) {
 			}
+		}
+		if IsCold(err) {
+			break // this version may be intact, so an older one must not replace it
 		}
 		if !isDamaged(err) {
 			return v, i, err
@@ -129,6 +134,11 @@ func CheckKey(ctx context.Context, s *store.Store, k archive.Key) error {
 // the marker, the object that is written when the archive is created.
 func ReadArchiveID(ctx context.Context, s *store.Store, k archive.Key) (id string, err error) {
 	marker, err := Open(ctx, s, k, archive.MarkerName)
+	if IsCold(err) {
+		return "", fmt.Errorf("%s/%s: %w; every operation checks the key with this object, so retrieve it, "+
+			"copy it to a standard storage class, and exempt small objects from lifecycle transitions",
+			s.Location, archive.MarkerName, store.ErrCold)
+	}
 	if errors.Is(err, archive.ErrDecrypt) {
 		return "", fmt.Errorf("%w: %w", archive.ErrWrongKey, err)
 	}

@@ -115,7 +115,7 @@ func (h *History) readInitialSegments(
 // not known to be damaged, or r.first if there is none.
 func (h *History) lastReadableOfProcess(l *nodeLog, r processLogRange) int {
 	i := r.last
-	for i > r.first && (l.names[i].ProcessID != l.names[r.last].ProcessID || h.damageByObject[l.names[i]] != nil) {
+	for i > r.first && (l.names[i].ProcessID != l.names[r.last].ProcessID || h.isLost(l.names[i])) {
 		i--
 	}
 	return i
@@ -190,7 +190,7 @@ func (h *History) objectsWithin(node [16]byte, period archive.Span) []archive.Na
 	}
 	names := slices.Clone(h.listedLogs[after(period.From):after(period.End)])
 	return slices.DeleteFunc(names, func(n archive.Name) bool {
-		return h.damageByObject[n] != nil || n.End >= period.End.Boundary()
+		return h.isLost(n) || n.End >= period.End.Boundary()
 	})
 }
 

@@ -90,7 +90,7 @@ func (h *History) sampleHeaders(ctx context.Context) error {
 	h.selectLogs()
 	for relisted := false; ; {
 		wanted := slices.DeleteFunc(h.headersToSample(), func(n archive.Name) bool {
-			return h.sampledHeaders[n] != nil
+			return h.sampledHeaders[n] != nil || h.damageByObject[n] != nil
 		})
 		if len(wanted) > 0 {
 			if err := h.readSampledHeaders(ctx, wanted); err != nil {
@@ -275,7 +275,7 @@ func (h *History) findFrontier() {
 	last := make(map[[16]byte]archive.LogHeader)
 	for i := range h.nodeLogs {
 		l := &h.nodeLogs[i]
-		if j := h.lastReadableIndex(l, len(l.names)-1); j >= 0 {
+		if j := h.lastReadableIndex(l, len(l.names)-1); j >= 0 && h.sampledHeaders[l.names[j]] != nil {
 			last[l.node] = *h.sampledHeaders[l.names[j]]
 		}
 	}

@@ -51,6 +51,8 @@ func (s *inventory) checkAccessCopies(
 			_, err = o.ReadAccess()
 		}
 		switch {
+		case history.IsCold(err):
+			s.damageByPath[name], _ = errors.AsType[*archive.DamagedError](err)
 		case errors.As(err, new(*archive.DamagedError)):
 			problems = append(problems, Problem{Description: fmt.Sprintf("%v; %s", err, effect)})
 		case !errors.Is(err, store.ErrNotFound):

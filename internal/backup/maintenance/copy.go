@@ -28,7 +28,7 @@ type CopyResult struct {
 	Bytes      int64  // total size of the copied objects
 	// LatestRestorable is the last time to which the copy can be restored.
 	LatestRestorable causal.HLC
-	// Skipped maps each object that was not copied to the reason: it is damaged or was deleted
+	// Skipped maps each object that was not copied to the reason: it is damaged, cold or was deleted
 	// during the copy.
 	Skipped map[string]error
 }
@@ -130,6 +130,9 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 	}
 	missing := c.missingObjects()
 	if slices.ContainsFunc(missing, func(o Object) bool { return o.End > c.dst.latestRestorable }) {
+		if err := c.checkColdDestination(); err != nil {
+			return 0, err
+		}
 		// This pass adds newer objects, so the destination's log is complete only up to its current
 		// latest restorable time. (If no missing object is newer than that, nodes are writing to
 		// the destination themselves, and the pass only replaces lost objects.)
@@ -200,7 +203,14 @@ func (c *copyPass) copyOtherEntries(ctx context.Context) error {
 			if slices.ContainsFunc(c.dst.otherEntries, func(o store.Entry) bool { return o.Name == e.Name }) {
 				return nil
 			}
-			return c.transfer(ctx, e.Name, e.Size)
+			err := c.transfer(ctx, e.Name, e.Size)
+			if !errors.Is(err, store.ErrCold) {
+				return err
+			}
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.result.Skipped[e.Name] = &archive.DamagedError{Name: e.Name, Err: archive.ErrCold}
+			return nil
 		})
 }
 

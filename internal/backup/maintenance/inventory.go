@@ -65,6 +65,8 @@ type inventory struct {
 	history *history.History
 	// damageByPath maps the paths of unreadable objects to their errors.
 	damageByPath map[string]*archive.DamagedError
+	// coldBackupIndexes holds the ascending indexes of the cold objects in fullBackups.
+	coldBackupIndexes []int
 	// deletedAfterListing holds the objects that were deleted after the listing. A nil map means
 	// that deletions are not tolerated: readHeaders then fails on a deleted object.
 	deletedAfterListing map[archive.Name]bool
@@ -122,7 +124,7 @@ func (s *inventory) excludeDamagedPacks(ctx context.Context) error {
 		return err
 	}
 	s.splitLogsByPackMembership(slices.DeleteFunc(slices.Concat(s.logs, s.alreadyMergedLogs), func(o Object) bool {
-		return s.damageByPath[o.Path()] != nil
+		return s.damageByPath[o.Path()] != nil && !s.isCold(o)
 	}))
 	return nil
 }
@@ -227,7 +229,7 @@ func (s *inventory) allDamaged() []*archive.DamagedError {
 func (s *inventory) readFullBackups(
 	ctx context.Context, check func(*archive.Object) error,
 ) ([]*archive.FullBackupHeader, error) {
-	return readHeaders(ctx, s, "reading full backups", s.fullBackups,
+	headers, err := readHeaders(ctx, s, "reading full backups", s.fullBackups,
 		func(o *archive.Object) (archive.FullBackupHeader, error) {
 			b, err := o.FullBackupHeader()
 			if err == nil {
@@ -236,6 +238,12 @@ func (s *inventory) readFullBackups(
 			slices.Sort(b.Buckets)
 			return b, err
 		})
+	for i, o := range s.fullBackups {
+		if s.isCold(o) {
+			s.coldBackupIndexes = append(s.coldBackupIndexes, i)
+		}
+	}
+	return headers, err
 }
 
 // noopCheck is a check for readFullBackups that accepts every object.

@@ -50,7 +50,7 @@ func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 	for _, g := range gaps {
 		enabled := func(l archivingPeriod) bool { return l.enabled && l.logStart.Next().Boundary() == g.Span.End }
 		switch {
-		case !v.coverage.Overlaps(g.Span):
+		case g.IsCold, !v.coverage.Overlaps(g.Span):
 		case g.IsMetadata:
 			v.addProblem(g.Description, archive.Span{}, g.Span)
 		case g.LogResumes && slices.ContainsFunc(periods, enabled):
@@ -73,7 +73,7 @@ func (v *verifier) recordDamage() {
 	for _, objects := range [][]Object{v.logs, v.alreadyMergedLogs, v.fullBackups, v.metadata} {
 		for i := 0; i < len(objects) && len(v.damageByPath) > 0; i++ {
 			switch damaged := v.damageByPath[objects[i].Path()]; {
-			case damaged == nil || recorded[damaged.Error()]:
+			case damaged == nil || history.IsCold(damaged) || recorded[damaged.Error()]:
 			case objects[i].Kind == kindMetadata:
 				v.addProblem(damaged.Error(), archive.Span{}, restoreTimesUsingMetadata(v.metadata, i))
 			default:
@@ -109,7 +109,7 @@ func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *
 	})
 	// noBackup collects the times at which a bucket that was filled by a restore has no full backup
 	// yet. Such a bucket cannot be restored from the log alone.
-	var noBackup []archive.Span
+	var noBackup, coldBackup []archive.Span
 	anyBucket := archive.Union(archive.Span{End: v.latestRestorable})
 	for _, x := range v.logLosses {
 		anyBucket = anyBucket.Subtract(x.unrestorableTimes)
@@ -129,6 +129,9 @@ func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *
 			continue
 		}
 		backupUses := findRestoreStartingPoints(v.fullBackups, headers, b)
+		for _, u := range backupUses {
+			coldBackup = append(coldBackup, times.Intersect(v.timesPreferringColdBackup(b, u))...)
+		}
 		bucketSpans := times.Intersect(anyBucket)
 		for _, x := range v.logLosses {
 			bucketSpans = bucketSpans.Subtract(x.addUnrestorable(times, backupUses))
@@ -153,7 +156,9 @@ func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *
 			v.report.RestorableTimes = v.report.RestorableTimes.Subtract(x.unrestorableTimes)
 		}
 	}
-	v.checkFullBackups(expected, tl.archivingPeriods)
+	if affectsLatest := v.reportColdTimes(coldBackup); !affectsLatest {
+		v.checkFullBackups(expected, tl.archivingPeriods)
+	}
 	v.checkRestorePoints()
 }
 
@@ -205,7 +210,8 @@ func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPe
 func (v *verifier) checkRestorePoints() {
 	for _, k := range v.rules {
 		point := archive.Span{From: k.At.Boundary(), End: k.At}
-		if k.Kind == archive.RetainPoint && k.At <= v.latestRestorable && !v.report.RestorableTimes.Contains(point) {
+		if k.Kind == archive.RetainPoint && k.At <= v.latestRestorable && !v.report.RestorableTimes.Contains(point) &&
+			!v.report.ColdTimes.Contains(point) {
 			v.report.Problems = append(v.report.Problems,
 				Problem{Description: fmt.Sprintf("%s (retained as %q) cannot be restored",
 					archive.FormatBoundary(k.At), k.Name)})

@@ -29,8 +29,11 @@ type PrunePlan struct {
 	NumRetained int
 	// BlockedReason, if not empty, explains why nothing may be deleted.
 	BlockedReason string
-	// Damaged describes the unreadable objects, which are never deleted.
+	// Damaged describes the corrupt objects, which are never deleted.
 	Damaged []*archive.DamagedError
+	// ColdTimes holds the retained times that need objects in cold storage. The plan keeps every
+	// object that such a time could need.
+	ColdTimes archive.Spans
 	// Problems are the missing or damaged parts that make some of the retained times unrestorable.
 	Problems []Problem
 
@@ -62,6 +65,8 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	switch {
 	case len(s.fullBackups) == 0:
 		p.BlockedReason = "there is no full backup yet, so all log segments are needed"
+	case s.latestRestorable == 0 && len(s.coldObjects()) > 0:
+		p.BlockedReason = "the end of the log is in cold storage (see starling backup verify)"
 	case len(s.metadata) == 0 || s.latestRestorable == 0:
 		p.BlockedReason = "the archive does not yet cover any point in time that can be restored"
 	}
@@ -82,7 +87,9 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	if err != nil {
 		return nil, err
 	}
-	if p.ClusterName, p.Damaged = tl.clusterName, s.allDamaged(); len(tl.damagedTimes) > 0 {
+	p.ClusterName, p.ColdTimes = tl.clusterName, p.ColdTimes.Intersect(times)
+	p.Damaged = slices.DeleteFunc(s.allDamaged(), func(d *archive.DamagedError) bool { return history.IsCold(d) })
+	if len(tl.damagedTimes) > 0 {
 		p.BlockedReason = "the archived cluster metadata is corrupt, " +
 			"so the command cannot determine which buckets were backed up"
 		return p, nil
@@ -97,6 +104,7 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 		return p, nil
 	}
 	p.objectsToKeep = s.findRequiredObjects(headers, tl.lifetimes, times)
+	s.requireAllUsable(p.objectsToKeep, times.Intersect(tl.coldTimes))
 	p.selectUnneeded(headers)
 	return p, nil
 }
@@ -111,7 +119,7 @@ func (p *PrunePlan) findProblems(ctx context.Context, headers []*archive.FullBac
 	v := &verifier{inventory: p.inventory, report: new(Report)}
 	v.fillReport(headers, tl)
 	p.Problems = slices.DeleteFunc(v.report.Problems, func(x Problem) bool { return len(x.UnrestorableTimes) == 0 })
-	if p.logGaps = v.gaps; len(p.Problems) > 0 {
+	if p.logGaps, p.ColdTimes = v.gaps, v.report.ColdTimes; len(p.Problems) > 0 {
 		p.LatestRestorable = v.report.RestorableTimes.End()
 	}
 	return nil
@@ -130,7 +138,7 @@ func (p *PrunePlan) selectUnneeded(headers []*archive.FullBackupHeader) {
 	isOld := func(o Object) bool { return o.End <= cutoff && s.archive.opts.Now().Sub(o.ModTime) > MinRetention }
 	newest := newestFullBackups(headers)
 	for i, o := range s.fullBackups {
-		if isOld(o) && headers[i] != nil && !p.objectsToKeep.fullBackups[i] && !newest[i] {
+		if isOld(o) && (headers[i] != nil || s.isCold(o)) && !p.objectsToKeep.fullBackups[i] && !newest[i] {
 			p.UnneededFullBackups = append(p.UnneededFullBackups, o)
 		}
 	}
@@ -138,13 +146,18 @@ func (p *PrunePlan) selectUnneeded(headers []*archive.FullBackupHeader) {
 	// the gap.
 	evidence := slices.DeleteFunc(p.logGaps, func(gap archive.Span) bool { return !p.objectsToKeep.logSpans.Overlaps(gap) })
 	needed := neededLogs(s.logs, archive.Union(append(evidence, p.objectsToKeep.logSpans...)...))
+	var coldPacks []archive.Span
 	for i, o := range s.logs {
 		if isOld(o) && !needed[i] {
 			p.UnneededLogs = append(p.UnneededLogs, o)
+		} else if o.NumEarlierMerged > 0 && s.isCold(o) {
+			coldPacks = append(coldPacks, archive.Span{From: o.From, End: o.End.Next()})
 		}
 	}
+	// A cold pack cannot be checked, and restores read its originals instead.
+	inColdPack := archive.Union(coldPacks...)
 	for _, o := range s.alreadyMergedLogs {
-		if isOld(o) {
+		if isOld(o) && !inColdPack.Contains(archive.Span{From: o.From, End: o.End.Next()}) {
 			p.UnneededLogs = append(p.UnneededLogs, o)
 		}
 	}
@@ -247,7 +260,7 @@ func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) e
 	return nil
 }
 
-// deleteIfReadable deletes the objects whose headers are readable. An unreadable object may not be
+// deleteIfReadable deletes the objects whose headers are readable or cold. A corrupt object may not be
 // what its name suggests, so it is kept and counted in numSkipped.
 func (s *inventory) deleteIfReadable(ctx context.Context, objects []Object) (numSkipped int, err error) {
 	found, err := readHeaders(ctx, s, "checking objects before deleting them", objects, checkHeader)
@@ -256,7 +269,7 @@ func (s *inventory) deleteIfReadable(ctx context.Context, objects []Object) (num
 	}
 	var readable []Object
 	for i, o := range objects {
-		if found[i] != nil {
+		if found[i] != nil || s.isCold(o) {
 			readable = append(readable, o)
 		}
 	}

@@ -24,6 +24,7 @@ func (s *inventory) findRequiredObjects(
 	usesByBucket := make(map[history.Bucket][]restoreStartingPoint)
 	n := &requiredObjects{fullBackups: make([]bool, len(s.fullBackups))}
 	log := slices.Clone(times)
+	var coldTimes []archive.Span
 	for _, l := range lifetimes {
 		bucketSpans := times.Intersect(archive.Spans{l.times})
 		if len(bucketSpans) == 0 {
@@ -34,7 +35,9 @@ func (s *inventory) findRequiredObjects(
 			usesByBucket[b] = findRestoreStartingPoints(s.fullBackups, headers, b)
 		}
 		for _, u := range usesByBucket[b] {
-			for _, span := range bucketSpans.Intersect(archive.Spans{u.targetTimes}) {
+			cold := bucketSpans.Intersect(s.timesPreferringColdBackup(b, u))
+			coldTimes = append(coldTimes, cold...)
+			for _, span := range bucketSpans.Intersect(archive.Spans{u.targetTimes}).Subtract(cold) {
 				if u.backupIndex >= 0 {
 					n.fullBackups[u.backupIndex] = true
 				}
@@ -43,6 +46,7 @@ func (s *inventory) findRequiredObjects(
 		}
 	}
 	n.logSpans = archive.Union(log...)
+	s.requireAllUsable(n, archive.Union(coldTimes...))
 	return n
 }
 
@@ -54,6 +58,7 @@ func newestFullBackups(headers []*archive.FullBackupHeader) []bool {
 	var covered [archive.NumLeaves]bool
 	for i, header := range headers {
 		if header == nil {
+			out[i] = slices.Contains(covered[:], false) // it may hold any range
 			continue
 		}
 		for _, r := range header.Ranges {

@@ -134,7 +134,8 @@ func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal
 	point := archive.Span{From: at.Boundary(), End: at}
 	tl, err := s.buildTimeline(ctx, archive.Spans{point})
 	for _, o := range s.metadata {
-		if damaged := s.damageByPath[o.Path()]; damaged != nil {
+		if damaged := s.damageByPath[o.Path()]; damaged != nil &&
+			(!s.isCold(o) || tl != nil && tl.coldTimes.Overlaps(point)) {
 			err = errors.Join(err, damaged)
 		}
 	}

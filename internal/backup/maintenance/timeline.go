@@ -49,6 +49,7 @@ type timeline struct {
 	archivingPeriods []archivingPeriod    // when backups were enabled or disabled
 	accessCopyNames  []string             // object names of the snapshots of users and permissions
 	damagedTimes     archive.Spans        // target times whose metadata is damaged
+	coldTimes        archive.Spans        // target times whose metadata is in cold storage
 	// restoreEnds has an entry for each bucket that was filled by a restore. The value is the time
 	// of the first metadata object that shows the restore as finished.
 	restoreEnds map[history.Bucket]causal.HLC
@@ -91,7 +92,9 @@ func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*t
 	out := &timeline{buckets: make(map[bucketKey]Bucket), restoreEnds: make(map[history.Bucket]causal.HLC)}
 	var prev *Metadata
 	for n, t := range parsed {
-		if t == nil {
+		if t == nil && s.isCold(objects[n]) {
+			out.coldTimes = archive.Union(append(out.coldTimes, timesNeedingColdMetadata(s.metadata, indexes[n]))...)
+		} else if t == nil {
 			out.damagedTimes = archive.Union(append(out.damagedTimes, restoreTimesUsingMetadata(s.metadata, indexes[n]))...)
 		} else {
 			var following *Metadata

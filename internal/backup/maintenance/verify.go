@@ -25,6 +25,10 @@ type Report struct {
 	RestorableTimes archive.Spans
 	Buckets         []BucketReport
 	Problems        []Problem
+	// ColdObjects holds the objects that were found in cold storage, and so were not checked.
+	// ColdTimes holds the times that cannot be restored without retrieving some of them.
+	ColdObjects []Object
+	ColdTimes   archive.Spans
 }
 
 // Problem describes a missing or damaged part of the archive.
@@ -112,7 +116,7 @@ func (a *Archive) buildReport(ctx context.Context, cluster string, sampled func(
 	if err != nil {
 		return nil, err
 	}
-	r.Problems = append(r.Problems, problems...)
+	r.Problems, r.ColdObjects = append(r.Problems, problems...), s.coldObjects()
 	return r, nil
 }
 
@@ -139,14 +143,17 @@ func verifyItems(o *archive.Object) error {
 // verifier holds the state of one examination of a cluster's archive.
 type verifier struct {
 	*inventory
-	report    *Report
-	logLosses []*logLoss     // all periods without a usable log, including pruned ones
-	gaps      []archive.Span // periods whose log is unexpectedly missing
+	report     *Report
+	logLosses  []*logLoss     // all periods without a usable log, including pruned ones
+	gaps       []archive.Span // periods whose log is unexpectedly missing
+	coldLosses []*logLoss     // the members of logLosses that cold objects cause
 }
 
 // fillReport fills in the report's problems and restorable times.
 func (v *verifier) fillReport(headers []*archive.FullBackupHeader, tl *timeline) {
-	v.recordGaps(v.history.Gaps(), tl.archivingPeriods)
+	gaps := v.history.Gaps()
+	v.recordGaps(gaps, tl.archivingPeriods)
+	v.recordColdPeriods(gaps, tl)
 	v.recordDamage()
 	v.recordUnarchivedPeriods(tl.archivingPeriods)
 	v.findRestorableTimes(headers, tl)

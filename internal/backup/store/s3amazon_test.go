@@ -141,3 +141,12 @@ func TestExplicitEndpointIsLiteral(t *testing.T) {
 		t.Errorf("an endpoint that cannot be honored: the request went to %q: %v", host.Load(), err)
 	}
 }
+
+func TestColdObjectIsNotDenied(t *testing.T) {
+	address, o := startFakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
+		return respondWithS3Error(w, r, http.StatusForbidden, "InvalidObjectState")
+	})
+	if _, err := mustOpen(t, address, o).Read(t.Context(), "a", 0, 1); !errors.Is(err, ErrCold) || errors.Is(err, ErrDenied) {
+		t.Errorf("got %v, want only ErrCold", err)
+	}
+}

@@ -57,6 +57,7 @@ type listedCluster struct {
 	Restorable []jsonTimeRange `json:"restorable"` // times to which every bucket can be restored
 	Buckets    []listedBucket  `json:"buckets"`
 	Problems   []string        `json:"problems"`
+	ColdTimes  []jsonTimeRange `json:"cold_times,omitempty"` // times that need objects in cold storage
 }
 
 type listedBucket struct {
@@ -69,7 +70,7 @@ type listedBucket struct {
 func newListedCluster(r *maintenance.Report) listedCluster {
 	out := listedCluster{
 		r.ClusterName, r.Cluster, r.NumObjects, r.Bytes,
-		timeRangesJSON(r.RestorableTimes), []listedBucket{}, []string{},
+		timeRangesJSON(r.RestorableTimes), []listedBucket{}, []string{}, timeRangesJSON(r.ColdTimes),
 	}
 	for _, b := range r.Buckets {
 		listed := listedBucket{Name: b.Name, Restorable: timeRangesJSON(b.RestorableTimes)}
@@ -113,6 +114,7 @@ func showArchivedClusters(env *cmdenv.Env, clusters []listedCluster) error {
 		t.Write(env.Stdout, nil)
 	}
 	for _, c := range clusters {
+		noteColdTimes(env, c.ID, c.ColdTimes, "For details, run starling backup verify.")
 		if len(c.Problems) > 0 {
 			env.FlushNotef("The archive of cluster %s is incomplete: %s. For details, run starling backup verify.",
 				c.ID, humanize.Printable([]byte(c.Problems[0])))

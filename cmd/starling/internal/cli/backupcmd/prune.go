@@ -26,7 +26,7 @@ func backupPruneCommand(env *cmdenv.Env) *cobra.Command {
 
 Pruning preserves point-in-time recovery to every second of the retention period (--keep), which is
 measured back from the most recent change in the archive. It also preserves the restore points set
-with starling backup keep. Unreadable objects and objects less than one day old are never deleted.
+with starling backup keep. Corrupt objects and objects less than one day old are never deleted.
 
 -o raw prints only the object names. It is safe to interrupt the command and run it again.
 
@@ -81,6 +81,8 @@ type jsonPrunePlan struct {
 	ObjectsToDelete []jsonArchiveObject `json:"not_needed"`
 	// Problems lists archive damage that makes some of the retained times unrestorable.
 	Problems []jsonArchiveProblem `json:"problems,omitempty"`
+	// ColdTimes lists the retained times that need objects in cold storage.
+	ColdTimes []jsonTimeRange `json:"cold_times,omitempty"`
 }
 
 type jsonArchiveObject struct {
@@ -94,7 +96,7 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool)
 	for _, p := range plans {
 		j := jsonPrunePlan{
 			Cluster: p.ClusterName, ClusterID: p.Cluster, BlockedReason: p.BlockedReason, NumRetained: p.NumRetained,
-			ObjectsToDelete: []jsonArchiveObject{},
+			ObjectsToDelete: []jsonArchiveObject{}, ColdTimes: timeRangesJSON(p.ColdTimes),
 		}
 		if p.BlockedReason == "" {
 			j.RetainedFrom, j.RetainedTo = render.FormatTimeSeconds(p.RetainedFrom.Next().Time()),
@@ -144,6 +146,8 @@ func addExpiredRow(t *render.Table, cluster, kind string, objects []maintenance.
 }
 
 func printPruneSummary(env *cmdenv.Env, p jsonPrunePlan, apply bool) {
+	noteColdTimes(env, p.ClusterID, p.ColdTimes,
+		"All older objects that they could need are kept. For details, run starling backup verify.")
 	if len(p.Problems) > 0 {
 		env.FlushNotef("Cluster %s: some retained times cannot be restored: %s. For details, "+
 			"run starling backup verify.", p.ClusterID, p.Problems[0].Problem)

@@ -43,6 +43,8 @@ func backupVerifyCommand(env *cmdenv.Env) *cobra.Command {
 be restored. The command reads the header of every object and the full contents of a random sample
 (see --data). It does not need a running cluster. The exit code is 9 if it finds a problem.
 
+Objects in cold storage are a problem only if the latest time needs them. -o json lists them all.
+
 ` + locationHelp,
 		Example: `  starling backup verify s3://backup/prod --key archive.key
   starling backup verify /mnt/backup --key archive.key --data 100%`,
@@ -80,6 +82,9 @@ type jsonVerifyReport struct {
 	Bytes      int64                `json:"bytes"`
 	Restorable []jsonTimeRange      `json:"restorable"`
 	Problems   []jsonArchiveProblem `json:"problems"`
+	// ColdTimes cannot be restored until some of ColdObjects are retrieved from cold storage.
+	ColdObjects []jsonColdObject `json:"cold_objects,omitempty"`
+	ColdTimes   []jsonTimeRange  `json:"cold_times,omitempty"`
 }
 
 // jsonArchiveProblem describes missing or damaged objects in an archive. Unrestorable lists the
@@ -104,7 +109,7 @@ func showVerifyReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 	for i, r := range reports {
 		out[i] = jsonVerifyReport{
 			r.ClusterName, r.Cluster, r.NumObjects, r.Bytes, timeRangesJSON(r.RestorableTimes),
-			make([]jsonArchiveProblem, len(r.Problems)),
+			make([]jsonArchiveProblem, len(r.Problems)), coldObjectsJSON(r), timeRangesJSON(r.ColdTimes),
 		}
 		for j, p := range r.Problems {
 			out[i].Problems[j] = jsonArchiveProblem{p.Description, timeRangesJSON(p.UnrestorableTimes)}
@@ -117,6 +122,7 @@ func showVerifyReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 		}
 	} else {
 		writeVerifyTables(env, out)
+		writeColdTables(env, out)
 	}
 	if found {
 		return &cmdenv.SilentError{Code: cmdenv.ExitCheckFailed}
