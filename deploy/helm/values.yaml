@@ -130,6 +130,7 @@ selfHealing:
 backup:
   # S3 location of the backup archive, such as s3://backup/prod; empty disables this section. Create
   # the archive with starling backup init, and run starling backup enable after installation.
+  # To encrypt uploads with a KMS key, append ?sse=aws:kms&sse-kms-key-id=ARN.
   archive: ""
   # Name of a Secret that contains the archive key and, for static credentials, an AWS credentials file:
   # kubectl create secret generic starling-backup --from-file=key=starling.key --from-file=credentials=s3.ini
