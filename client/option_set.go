@@ -33,6 +33,8 @@ const (
 	optEvacuating
 	optIgnoreDiskSpace
 	optAttempt
+	optArchiveProgress
+	optDecimalKeys
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -50,6 +52,7 @@ const (
 	touchOptions    = updateOptions &^ (optTTL | optAttempt)
 
 	rangeDeleteOptions = readOptions | optW | optDurability
+	pastOptions        = optTimeout | optArchiveProgress | optDecimalKeys
 	incrementOptions   = writeOptions&^optFencingToken | optRequestID | optSession
 )
 
@@ -96,6 +99,8 @@ var optionKinds = []struct {
 	{optOnlyBucket, "OnlyBucket", func(o *callOptions) bool { return o.onlyBucket != "" }},
 	{optEvacuating, "Evacuating", func(o *callOptions) bool { return o.evacuatedDatacenter != "" }},
 	{optIgnoreDiskSpace, "IgnoreDiskSpace", func(o *callOptions) bool { return o.ignoreDiskSpace }},
+	{optArchiveProgress, "ArchiveProgress", func(o *callOptions) bool { return o.archiveProgress != nil }},
+	{optDecimalKeys, "DecimalKeys", func(o *callOptions) bool { return o.decimalKeys }},
 }
 
 // parse applies opts for a call that supports only the options in s. If opts includes an

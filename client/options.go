@@ -143,6 +143,8 @@ type callOptions struct {
 	condition            *pb.Condition
 	fencingToken         uint64
 	session              *Session
+	archiveProgress      func(bytes int64)
+	decimalKeys          bool
 	explain              bool
 	localOnly            bool
 	includeUsage         bool

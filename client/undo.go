@@ -18,6 +18,8 @@ type UndoRequest struct {
 	From, To time.Time
 	// Prefix restricts the undo to partition keys with this prefix. It must be nil or nonempty.
 	Prefix []byte
+	// Key, if not nil, restricts the undo to one item. Prefix must then be nil.
+	Key *Key `json:",omitempty"`
 	// Fence is the fencing token to send when reverting items that were written with [WithFence].
 	// If Fence is 0, the undo sends the token that each item had at time From, and therefore skips
 	// items that have since been written with a higher token.
@@ -99,7 +101,15 @@ func (c *Client) StartUndo(ctx context.Context, r UndoRequest, opts ...CallOptio
 	// archive takes long, and another node would have to start over.
 	op := newAdminCall("start undo", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
-	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.StartUndo, req)
+	var reply *pb.StartUndoResponse
+	var err error
+	if r.Key == nil {
+		reply, err = invokeCluster(ctx, c, op, pb.ClusterClient.StartUndo, req)
+	} else {
+		op.feature = "the undo of one item"
+		reply, err = invokeCluster(ctx, c, op, pb.ClusterClient.StartItemUndo,
+			&pb.StartItemUndoRequest{Undo: req, Key: r.Key.proto()})
+	}
 	if err != nil {
 		return nil, err
 	}

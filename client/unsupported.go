@@ -65,6 +65,8 @@ const (
 // featuresByOp names the features of the operations that the Client retries on another node if a
 // node lacks their RPC.
 var featuresByOp = map[string]string{
+	historyOp:     "reads of the past",
+	getAtOp:       "reads of the past",
 	incrementOp:   "counters",
 	transactOp:    "transactions",
 	transactGetOp: "transactions",

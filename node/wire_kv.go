@@ -14,7 +14,7 @@ func (n *Node) openKV() {
 		SealerProvider: n.sharedKeys, Gate: n.admission, Coordinator: n.coordinator,
 		Replicas: n.replicas, Peers: n.peers,
 		ChangeFeed: n.backup.Feed, Workers: n.workers, ChangeWaiters: &n.changeWaiters, Ready: n.status.Ready(),
-		Stopping: n.stoppingCtx, Memory: n.memory, Tables: n.opts.Tables,
+		Stopping: n.stoppingCtx, Memory: n.memory, Tables: n.opts.Tables, PastItems: n.backup.Items,
 	})
 	registers := kv.NewRegisters(n.kv)
 	if n.opts.WrapRegisters != nil {

@@ -44,7 +44,7 @@ func TestRequestsFailForEachReason(t *testing.T) {
 		}
 		firing = append(firing, fmt.Sprintf(`{labels: '{job=%q}', value: 1}`, job))
 	}
-	for _, verb := range []string{"digest", "watch", "wait_change"} {
+	for _, verb := range []string{"digest", "watch", "wait_change", "history"} {
 		addRequests("canceled", verb, "INTERNAL", 100)
 	}
 	r.expectations = []string{fmt.Sprintf("  - {expr: %q, eval_time: 9m, exp_samples: [%s]}\n",

@@ -319,10 +319,17 @@ func sourceBucketAt(
 // planSourceCut checks that the archive has the data that r needs, and returns the cut to read,
 // which is the source bucket's archived state at the restore time.
 func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linear bool) (*history.ConsistentCut, error) {
+	return planItemCut(ctx, h, r, linear, "")
+}
+
+// planItemCut is like planSourceCut, and sets history.Bucket.ItemKey.
+func planItemCut(
+	ctx context.Context, h *history.History, r *pb.Restore, linear bool, itemKey string,
+) (*history.ConsistentCut, error) {
 	b := history.Bucket{
 		ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc()),
 		RestoreStartedAt: causal.HLC(r.GetSourceRestoredHlc()),
-		Linearizable:     linear,
+		Linearizable:     linear, ItemKey: itemKey,
 	}
 	if r.GetAllowPartial() {
 		return h.PlanPartialCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))

@@ -61,13 +61,18 @@ func (r *Reader) OpenSnapshot(ctx context.Context, req *pb.RestoreBucketRequest)
 		if err != nil {
 			return nil, err
 		}
-		s.Policy = metadata.PolicyFromProto(p.Bucket.GetConflict())
-		s.IsTable = s.Policy == causal.Linear && metadata.IsTableSchema(string(p.Bucket.GetSchema()))
+		s = newSnapshot(p.Bucket)
 		s.Prefix = req.GetPrefix()
 		s.Cut, err = planSourceCut(ctx, h, p.Restore, s.Policy == causal.Linear)
 		return p, err
 	})
 	return p, s, err
+}
+
+// newSnapshot returns a Snapshot of b that has no cut yet.
+func newSnapshot(b *pb.Bucket) Snapshot {
+	policy := metadata.PolicyFromProto(b.GetConflict())
+	return Snapshot{Policy: policy, IsTable: policy == causal.Linear && metadata.IsTableSchema(string(b.GetSchema()))}
 }
 
 // ownFolder returns the archive folder of the cluster that reads, or "" outside a node.

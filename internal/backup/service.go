@@ -13,6 +13,7 @@ type Service struct {
 	Archiver *Archiver   // records this node's changes and tracks archiving progress
 	Uploader *Uploader   // writes objects to the archive
 	Planner  *Planner    // plans restores and undos
+	Items    *ItemReader // reads the past of single items
 	Feed     *ChangeFeed // serves change feeds
 	Monitor  *Monitor    // reports the backup status
 	Drills   *Drills     // stores the reports of rehearsed restores and failovers
@@ -31,10 +32,12 @@ func New(options Options) *Service {
 	throttle := &restoreThrottle{budget: o.Budget, replicas: o.Replicas}
 	full := &fullBackupRunner{opts: o, archiver: archiver, uploader: uploader, restoreThrottle: throttle}
 	drills := &Drills{opts: o, conn: conn}
+	planner := &Planner{opts: o, conn: conn, archiver: archiver}
 	return &Service{
 		Archiver: archiver,
 		Uploader: uploader,
-		Planner:  &Planner{opts: o, conn: conn, archiver: archiver},
+		Planner:  planner,
+		Items:    newItemReader(planner),
 		Feed: &ChangeFeed{
 			opts: o, conn: conn, archiver: archiver, spoolReadSem: make(chan struct{}, maxSpoolReaders),
 		},
@@ -71,5 +74,5 @@ func (s *Service) Run(ctx context.Context) {
 // longer in use.
 func RemoveLocalFiles(fsys vfs.FS, dir string) error {
 	return errors.Join(fsys.RemoveAll(fsys.PathJoin(dir, "spool")), fsys.RemoveAll(fsys.PathJoin(dir, "restore")),
-		fsys.RemoveAll(fsys.PathJoin(dir, UndoDir)))
+		fsys.RemoveAll(fsys.PathJoin(dir, UndoDir)), fsys.RemoveAll(fsys.PathJoin(dir, itemReadDir)))
 }

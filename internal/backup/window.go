@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 const (
@@ -43,7 +44,8 @@ type UndoWindow struct {
 	// Crossed holds the accepted losses that affect the undo.
 	Crossed CrossedLosses
 
-	cancel context.CancelFunc // aborts the archive reads of all the cuts above
+	itemKey string             // see history.Bucket.ItemKey
+	cancel  context.CancelFunc // aborts the archive reads of all the cuts above
 }
 
 // Close aborts all reads of the window's archived views. It may be called more than once.
@@ -52,8 +54,11 @@ func (w *UndoWindow) Close() { w.cancel() }
 // OpenUndoWindow prepares an undo of the period (from, to]. It first waits briefly until the end of
 // the period is archived. For a last-write-wins or add-wins bucket, it waits until the current time
 // is archived. It then checks that the archive has an exact and complete record of the bucket since
-// the start of the period. The window remains usable after ctx is done.
-func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from, to causal.HLC) (*UndoWindow, error) {
+// the start of the period. The window remains usable after ctx is done. If item is not nil, the window
+// holds only that item.
+func (pl *Planner) OpenUndoWindow(
+	ctx context.Context, b *metadata.Bucket, item *pb.ItemKey, from, to causal.HLC,
+) (*UndoWindow, error) {
 	archiving := pl.opts.Metadata.Snapshot().Archiving
 	switch {
 	case !archiving.Enabled:
@@ -71,6 +76,9 @@ func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from,
 	readCtx, cancel := context.WithCancel(context.Background())
 	stop := context.AfterFunc(ctx, cancel)
 	w := &UndoWindow{From: from, To: to, cancel: cancel}
+	if item != nil {
+		w.itemKey = archivedKey(b.ID, item)
+	}
 	err := pl.planWindowCuts(readCtx, w, b, archiving.LogStart)
 	if !stop() {
 		err = ctx.Err()
@@ -102,6 +110,7 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 	}
 	bucket := history.Bucket{
 		ID: b.ID, Created: b.CreatedAt, RestoreStartedAt: b.RestoreStartedAt(), Linearizable: b.Policy == causal.Linear,
+		ItemKey: w.itemKey,
 	}
 	if w.StateAtStart, err = planExactCut(ctx, h, bucket, w.From, archiveStart); err != nil {
 		return err
@@ -177,11 +186,19 @@ func (pl *Planner) awaitArchived(ctx context.Context, at causal.HLC) (*history.H
 	if err != nil {
 		return nil, err
 	}
-	for deadline := pl.opts.Now().Add(undoArchiveWaitTimeout); !pl.archiver.isArchivedOrTriggerUpload(at) &&
-		pl.opts.Now().Before(deadline); {
-		if !workers.Sleep(ctx, undoArchivePollInterval) {
-			return nil, ctx.Err()
-		}
+	if err := pl.waitForUpload(ctx, at, undoArchiveWaitTimeout); err != nil {
+		return nil, err
 	}
 	return history.Read(ctx, st.Sub(ClusterFolder(pl.opts.Metadata.Snapshot().ClusterID)), key)
+}
+
+// waitForUpload waits until all writes up to the given time are archived. A timeout is not an error.
+func (pl *Planner) waitForUpload(ctx context.Context, at causal.HLC, timeout time.Duration) error {
+	for deadline := pl.opts.Now().Add(timeout); !pl.archiver.isArchivedOrTriggerUpload(at) &&
+		pl.opts.Now().Before(deadline); {
+		if !workers.Sleep(ctx, undoArchivePollInterval) {
+			return ctx.Err()
+		}
+	}
+	return nil
 }

@@ -4,15 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"strings"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	"github.com/starling-db/starling/internal/backup"
-	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/security"
@@ -72,23 +67,7 @@ func (s *backupHandler) DescribeArchive(
 	return out, nil
 }
 
-// archiveRPCError converts a backup or restore error to an RPC error.
-func archiveRPCError(err error) error {
-	switch {
-	case errors.Is(err, metadata.ErrUnknownBucket):
-		return rpcerr.FromBucketError(err)
-	case errors.Is(err, metadata.ErrNotBootstrapped):
-		return rpcerr.NotReady("%v", err)
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return rpcerr.From(err)
-	}
-	f := rpcerr.Rejected(codes.FailedPrecondition, pb.Reason_REASON_ARCHIVE, err)
-	if errors.Is(err, history.ErrNotRestorable) {
-		// Trim the sentinel's text, which adds nothing to the rest of the message.
-		f.Code, f.Message = codes.NotFound, strings.TrimSuffix(f.Message, ": "+history.ErrNotRestorable.Error())
-	}
-	return f
-}
+func archiveRPCError(err error) error { return backup.RPCError(err) }
 
 // recentArchiveCheck returns the result of a recent archive check, which determines the time ranges
 // that can be restored. It waits for at most half of the time that the request has left, so that

@@ -25,6 +25,22 @@ const undoPollInterval = 500 * time.Millisecond
 // run, only lists them. If the same undo is already running on any node, it returns that task
 // instead.
 func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (*pb.StartUndoResponse, error) {
+	return s.startUndo(ctx, req, nil)
+}
+
+// StartItemUndo is like StartUndo for one item.
+func (s *taskHandler) StartItemUndo(ctx context.Context, req *pb.StartItemUndoRequest) (*pb.StartUndoResponse, error) {
+	if len(req.GetKey().GetPartitionKey()) == 0 || len(req.GetUndo().GetPrefix()) > 0 {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"the undo of one item needs a partition key, and cannot have a prefix")
+	}
+	return s.startUndo(ctx, req.GetUndo(), req.GetKey())
+}
+
+// startUndo starts an undo, which is limited to item unless that is nil.
+func (s *taskHandler) startUndo(
+	ctx context.Context, req *pb.StartUndoRequest, item *pb.ItemKey,
+) (*pb.StartUndoResponse, error) {
 	b, err := s.buckets.Bucket(ctx, req.GetBucket())
 	if err != nil {
 		return nil, err
@@ -33,13 +49,17 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 	if err := s.validateUndo(b, req, from, to); err != nil {
 		return nil, err
 	}
-	window, err := s.backup.Planner.OpenUndoWindow(ctx, b, archive.BoundaryBefore(from),
+	window, err := s.backup.Planner.OpenUndoWindow(ctx, b, item, archive.BoundaryBefore(from),
 		causal.NewHLC(to.UnixMilli(), 0)-1)
 	if err != nil {
 		return nil, archiveRPCError(err)
 	}
 	resp := &pb.StartUndoResponse{Losses: window.Crossed.Losses, Warnings: window.Crossed.Warnings}
 	arguments := undoArguments(b, req, from, to)
+	if item != nil {
+		hash := sha256.Sum256(fmt.Appendf(nil, "%x %x", item.GetPartitionKey(), item.GetSortKey()))
+		arguments = append(arguments, task.Argument{Name: "key_hash", Value: fmt.Sprintf("%.8x", hash)})
+	}
 	all, err := s.ListTasks(ctx, &pb.ListTasksRequest{})
 	if err != nil {
 		window.Close()

@@ -33,7 +33,9 @@ var auditTargetByMethod = map[string]func(req any) string{
 		func(r *pb.RestoreBucketRequest) string { return r.GetBucket() + " to " + r.GetTo() }),
 	pb.Cluster_RestoreCluster_FullMethodName: auditTargetFunc(wholeRequest[*pb.RestoreClusterRequest],
 		(*pb.RestoreClusterRequest).GetCluster),
-	pb.Cluster_StartUndo_FullMethodName:   auditTargetFunc(wholeRequest[*pb.StartUndoRequest], formatUndo),
+	pb.Cluster_StartUndo_FullMethodName: auditTargetFunc(wholeRequest[*pb.StartUndoRequest], formatUndo),
+	pb.Cluster_StartItemUndo_FullMethodName: auditTargetFunc(wholeRequest[*pb.StartItemUndoRequest],
+		func(r *pb.StartItemUndoRequest) string { return formatUndo(r.GetUndo()) }),
 	pb.Cluster_StartRepair_FullMethodName: noAuditTarget,
 	pb.Cluster_CancelTask_FullMethodName: auditTargetFunc(wholeRequest[*pb.CancelTaskRequest],
 		(*pb.CancelTaskRequest).GetId),
@@ -154,6 +156,8 @@ func isReadOnly(req any) bool {
 		return !r.GetApply() && !r.GetCancel()
 	case *pb.RestoreClusterRequest:
 		return !r.GetApply()
+	case *pb.StartItemUndoRequest:
+		return !r.GetUndo().GetApply()
 	case *pb.StartUndoRequest:
 		return !r.GetApply()
 	case *pb.CompareRequest:

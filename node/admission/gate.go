@@ -302,6 +302,8 @@ func classifyRequest(req any) (op string, level *pb.Consistency, size int) {
 		return "query_index", r.GetOptions().GetR(), 0
 	case *pb.ScanRequest:
 		return "scan", r.GetOptions().GetR(), 0
+	case *pb.HistoryRequest:
+		return "history", nil, 0
 	case *pb.WatchRequest:
 		return "watch", nil, 0
 	}

@@ -42,7 +42,7 @@ func numRequestItems(req any) int {
 		return 1
 	case *pb.GetRequest, *pb.PutRequest, *pb.DeleteRequest, *pb.TouchRequest, *pb.IncrementRequest,
 		*pb.ChangeRequest, *pb.WaitChangeRequest, *pb.DeleteRangeRequest, *pb.QueryRequest,
-		*pb.QueryIndexRequest, *pb.ScanRequest, *pb.WatchRequest:
+		*pb.QueryIndexRequest, *pb.ScanRequest, *pb.WatchRequest, *pb.HistoryRequest:
 		return 1
 	case *pb.BatchGetRequest:
 		return len(r.GetKeys())
@@ -65,6 +65,8 @@ func requestItem(req any, i int) itemCost {
 	case *pb.OwnRequest:
 		return readCost(r.GetBucket(), r.GetKey())
 	case *pb.GetRequest:
+		return readCost(r.GetBucket(), r.GetKey())
+	case *pb.HistoryRequest:
 		return readCost(r.GetBucket(), r.GetKey())
 	case *pb.WaitChangeRequest:
 		return readCost(r.GetBucket(), r.GetKey())
@@ -164,6 +166,8 @@ func responseItemBytes(reply any, i int) int {
 		return listedItemBytes(r.GetItems())
 	case *pb.ScanResponse:
 		return listedItemBytes(r.GetItems())
+	case *pb.HistoryResponse:
+		return versionValueBytes(r.GetEntry().GetVersions())
 	case *pb.WatchResponse:
 		return listedItemBytes(r.GetChanges())
 	}

@@ -27,7 +27,7 @@ func requestKind(op string, size int) inflight.RequestKind {
 		return inflight.ChangeFeed
 	case op == "wait_change":
 		return inflight.WaitChange
-	case op == "scan":
+	case op == "scan", op == "history":
 		return inflight.Streaming
 	case isSmallPointRequest(op, size):
 		return inflight.ShortRequest

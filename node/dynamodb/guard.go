@@ -154,3 +154,12 @@ func (v *validator) NormalizeItem(b *metadata.Bucket, key causal.ItemKey, value 
 	}
 	return item.Encode(), nil
 }
+
+// EncodeKey applies table.Schema.EncodeDecimalKey. The table need not exist anymore.
+func (v *validator) EncodeKey(schema string, partition, sort []byte) (storedPartition, storedSort []byte, err error) {
+	s, err := table.ParseSchema(schema)
+	if err == nil {
+		storedPartition, storedSort = s.EncodeDecimalKey(partition, sort)
+	}
+	return storedPartition, storedSort, err
+}

@@ -48,6 +48,7 @@ type Service struct {
 	explainer       explainer
 	tables          tableGuard
 	changeFeed      *backup.ChangeFeed
+	pastItems       *backup.ItemReader
 	workers         *workers.Pool
 	changeWaiters   *WaitRegistry   // pending WaitChange calls
 	ready           <-chan struct{} // closed when the node first accepts requests
@@ -77,6 +78,7 @@ type Options struct {
 	Replicas       *replica.Replicas // serves the local part of client-coordinated reads
 	Peers          Peers
 	ChangeFeed     *backup.ChangeFeed // source of change feeds
+	PastItems      *backup.ItemReader // reads items from the archive
 	Workers        *workers.Pool      // runs calls from Session streams, batch items and other blocking work
 	ChangeWaiters  *WaitRegistry      // pending WaitChange calls; the local replica notifies them of writes
 	// Ready is closed when the node first accepts requests. Stopping is canceled when shutdown
@@ -129,7 +131,7 @@ func New(o Options) *Service {
 		buckets: guardedBuckets{o.Buckets}, sealerProvider: o.SealerProvider, gate: o.Gate,
 		coordinator: o.Coordinator, replicas: o.Replicas,
 		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
-		stopping: o.Stopping, memory: o.Memory, explainer: explainer{o.Cluster, o.Gate},
+		stopping: o.Stopping, memory: o.Memory, explainer: explainer{o.Cluster, o.Gate}, pastItems: o.PastItems,
 	}
 	s.tables = tableGuard{s, o.Tables}
 	return s

@@ -260,14 +260,18 @@ func (w *watcher) sendChanges(items []archivedItem) error {
 	if len(reply.Changes) == 0 {
 		return nil
 	}
-	call := w.takeCall()
+	return w.s.sendOnStream(w.stream, w.takeCall(), reply)
+}
+
+// sendOnStream sends a response, and releases the memory quota of call. A large response waits for its quota.
+func (s *Service) sendOnStream(stream grpc.ServerStream, call *admission.Call, reply proto.Message) error {
 	if size := proto.Size(reply); size > admission.LargeMessageBytes {
-		if err := w.s.gate.ReserveMemory(call, size); err != nil {
+		if err := s.gate.ReserveMemory(call, size); err != nil {
 			call.MemoryQuota.Release()
 			return err
 		}
 	}
-	return w.stream.SendMsg(call.WrapReply(reply, admission.SlowReaderTimeout))
+	return stream.SendMsg(call.WrapReply(reply, admission.SlowReaderTimeout))
 }
 
 // changeProto converts an item's state to a change event. Expired versions become tombstones.

@@ -81,7 +81,7 @@ func (t RequestTotals) EarlyRejections() uint64 {
 // because a client-coordinated read would otherwise count once per replica. It also omits watches
 // and long polls, because they wait for changes and so have no meaningful latency.
 func (m *Metrics) RequestTotals() (t RequestTotals) {
-	counted := func(d *dto.Metric) bool { return !hasLabel(d, "verb", "digest", "watch", "wait_change") }
+	counted := func(d *dto.Metric) bool { return !hasLabel(d, "verb", "digest", "watch", "wait_change", "history") }
 	forEachMetric(m.shedRequests, func(d *dto.Metric) { t.numShed = uint64(d.GetCounter().GetValue()) })
 	forEachMetric(m.requests, func(d *dto.Metric) {
 		n := uint64(d.GetCounter().GetValue())

@@ -14,12 +14,12 @@ groups:
         # left out because clients routinely cancel them, which releases before 0.5 count as INTERNAL.
         expr: |
           sum by (job) (rate(starling_requests_total{
-            verb!~"digest|watch|wait_change",
+            verb!~"digest|watch|wait_change|history",
             result!~"ok|INVALID_.+|UNKNOWN_.+|.+_EXISTS|BUCKET_QUOTA|RATE_QUOTA|UNAUTHENTICATED|FORBIDDEN|WRONG_CLUSTER",
             result!~"VALUE_TOO_LARGE|TOO_MANY_SIBLINGS|REQUEST_TOO_OLD|WATCH_TOO_OLD|WRITER_CLOSED",
             result!~"PRECONDITION_FAILED|STALE_TOKEN|TRANSACTION_CONFLICT|IDEMPOTENCY_MISMATCH|CANCELED"
           }[5m])) / sum by (job) (rate(starling_requests_total{
-            verb!~"digest|watch|wait_change",
+            verb!~"digest|watch|wait_change|history",
             result!~"INVALID_.+|UNKNOWN_.+|.+_EXISTS|BUCKET_QUOTA|RATE_QUOTA|UNAUTHENTICATED|FORBIDDEN|WRONG_CLUSTER",
             result!~"VALUE_TOO_LARGE|TOO_MANY_SIBLINGS|REQUEST_TOO_OLD|WATCH_TOO_OLD|WRITER_CLOSED",
             result!~"PRECONDITION_FAILED|STALE_TOKEN|TRANSACTION_CONFLICT|IDEMPOTENCY_MISMATCH|CANCELED"

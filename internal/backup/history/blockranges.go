@@ -8,7 +8,12 @@ import (
 // blockRanges returns the blocks to read from a log object, as ranges [first, end) of block
 // indexes. It includes only the segments that start before the given time. Each range costs one
 // read request, and an object can have hundreds of segments, so adjacent ranges are joined.
-func blockRanges(segments []archive.Segment, at causal.HLC) (out [][2]int) {
+func blockRanges(segments []archive.Segment, at causal.HLC) [][2]int {
+	return blockRangesBetween(segments, 0, at)
+}
+
+// blockRangesBetween is like blockRanges, but omits the segments that end by the time after, unless that is 0.
+func blockRangesBetween(segments []archive.Segment, after, at causal.HLC) (out [][2]int) {
 	end := 0
 	for _, segment := range segments {
 		first := end
@@ -16,7 +21,7 @@ func blockRanges(segments []archive.Segment, at causal.HLC) (out [][2]int) {
 			end += blocks
 		}
 		switch last := len(out) - 1; {
-		case segment.From >= at || first == end:
+		case segment.From >= at || after > 0 && segment.End <= after || first == end:
 		case last >= 0 && out[last][1] == first:
 			out[last][1] = end
 		default:

@@ -50,12 +50,7 @@ func visitChanges(
 	if err != nil {
 		return err
 	}
-	for i, segment := range log.Segments {
-		if segment.End <= since {
-			log.Segments[i].From = causal.MaxHLC // makes blockRanges skip the segment
-		}
-	}
-	for _, p := range blockRanges(log.Segments, causal.MaxHLC) {
+	for _, p := range blockRangesBetween(log.Segments, since, causal.MaxHLC) {
 		for item, err := range o.BucketItems(bucket, p[0], p[1]) {
 			if err == nil {
 				err = visit(item)

@@ -39,6 +39,9 @@ type Bucket struct {
 	// Linearizable is set for a linearizable bucket. A cut of such a bucket omits Paxos proposals
 	// that were rejected later.
 	Linearizable bool
+	// ItemKey, if not empty, limits the cut to the item with this archive.Item.Key. The cut then needs only
+	// one range of one full backup, and the log that follows it.
+	ItemKey string
 }
 
 // ConsistentCut is a consistent snapshot of one bucket at a segment boundary. It is a plan of the full
@@ -187,7 +190,7 @@ func (c *ConsistentCut) readLogObject(
 	if err != nil {
 		return err
 	}
-	for _, p := range blockRanges(log.Segments, at) {
+	for _, p := range blockRangesBetween(log.Segments, c.minBackupWatermark, at) {
 		err := forEachState(o, p[0], p[1], b, func(leaf int, key []byte, s causal.State) error {
 			if !selected(leaf) {
 				return nil
@@ -237,6 +240,9 @@ func forEachState(
 		if len(item.Key) < 8 {
 			return &archive.DamagedError{Name: o.Name,
 				Err: fmt.Errorf("an item key is too short (%d bytes)", len(item.Key))}
+		}
+		if b.ItemKey != "" && b.ItemKey != string(item.Key) {
+			continue
 		}
 		state, err := causal.DecodeState(slices.Clone(item.State))
 		if err != nil {
@@ -343,6 +349,9 @@ func (h *History) usableRanges(
 			out = append(out, backupRange{r, o, first})
 		}
 		first += r.NumBlocks
+	}
+	if b.ItemKey != "" {
+		out = rangesOfItem(out, b.ItemKey)
 	}
 	return out, nil
 }

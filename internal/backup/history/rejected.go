@@ -94,13 +94,7 @@ func (c *ConsistentCut) readRejections(ctx context.Context, n archive.Name, hori
 	if err != nil {
 		return err
 	}
-	later := slices.Clone(log.Segments)
-	for i := range later {
-		if later[i].End <= c.at {
-			later[i].From = horizon // makes blockRanges skip the segment
-		}
-	}
-	for _, p := range blockRanges(later, horizon) {
+	for _, p := range blockRangesBetween(log.Segments, c.at, horizon) {
 		err := forEachState(o, p[0], p[1], c.bucket, func(_ int, key []byte, s causal.State) error {
 			r.add(key, s, c.at)
 			return nil

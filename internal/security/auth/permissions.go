@@ -21,6 +21,8 @@ type Requirement struct {
 	BucketID uint64
 	// IsDropped is true if BucketID is that of a dropped bucket, which no new grant can name.
 	IsDropped bool
+	// AnyBucketID is true if a grant on any bucket that had this name suffices.
+	AnyBucketID bool
 	// Partition is the partition key that the call accesses. WholeBucket is true if the call may
 	// access any partition.
 	Partition   []byte
@@ -101,7 +103,7 @@ func (g *grant) covers(n *Requirement) bool {
 		if !strings.HasPrefix(n.Bucket, pattern) {
 			return false
 		}
-	} else if g.bucket != n.Bucket || g.bucketID != n.BucketID {
+	} else if g.bucket != n.Bucket || g.bucketID != n.BucketID && !n.AnyBucketID {
 		return false
 	}
 	return g.prefix == "" || n.AnyPartition || !n.WholeBucket && strings.HasPrefix(string(n.Partition), g.prefix)

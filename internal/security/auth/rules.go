@@ -215,6 +215,43 @@ func streamReadRule(r StreamReadRequest, check *permissionCheck) {
 	})
 }
 
+// ArchiveReadMethod is the method name under which KV.History authorizes each bucket that it finds in the
+// archive. It is not a real gRPC method. Its request type is ArchiveReadRequest.
+const ArchiveReadMethod = "ReadArchive"
+
+// ArchiveReadRequest identifies an archived item.
+type ArchiveReadRequest struct {
+	Bucket    string
+	BucketID  uint64
+	Partition []byte
+	IsForeign bool // another cluster wrote the archive, so this cluster's grants say nothing about it
+}
+
+func archiveReadRule(r ArchiveReadRequest, check *permissionCheck) {
+	if r.IsForeign {
+		check.requireClusterPermission(pb.Right_RIGHT_ADMIN)
+	}
+	check.requirePast(Requirement{
+		Bucket: r.Bucket, BucketID: r.BucketID, Partition: r.Partition, IsDropped: check.bucketID(r.Bucket) != r.BucketID,
+	})
+}
+
+// historyRule keeps users from searching the archive for a bucket name on which they have no grants.
+func historyRule(r *pb.HistoryRequest, check *permissionCheck) {
+	bucket := normalizeBucket(r.GetBucket())
+	check.requirePast(Requirement{
+		Bucket: bucket, BucketID: check.bucketID(bucket), Partition: r.GetKey().GetPartitionKey(), AnyBucketID: true,
+	})
+}
+
+// requirePast requires the permissions for an item's past. It includes deleted data, so read is not enough.
+func (check *permissionCheck) requirePast(item Requirement) {
+	item.Permission = pb.Right_RIGHT_READ
+	check.require(item)
+	item.Permission, item.Partition, item.WholeBucket = pb.Right_RIGHT_MANAGE, nil, true
+	check.require(item)
+}
+
 // rulesByMethod holds the permission rule for each gRPC method of the client port, for each call
 // that exists only inside a KV.Session stream, and for each protected HTTP route. Calls without an
 // entry are denied.
@@ -275,6 +312,7 @@ var rulesByMethod = map[string]rule{
 	pb.KV_Watch_FullMethodName: requestRule(func(r *pb.WatchRequest, check *permissionCheck) {
 		check.requirePrefix(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPrefix())
 	}),
+	pb.KV_History_FullMethodName: requestRule(historyRule),
 	pb.KV_Session_FullMethodName: allowAnyUser, // each call on the stream is checked separately
 
 	pb.Transactions_Transact_FullMethodName: requestRule(transactRule),
@@ -352,6 +390,7 @@ var rulesByMethod = map[string]rule{
 	// An undo reverts items to their state in a backup. It requires admin because it reveals item
 	// keys and brings back deleted data.
 	pb.Cluster_StartUndo_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_StartItemUndo_FullMethodName: clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ListUndoItems_FullMethodName: clusterRule(pb.Right_RIGHT_ADMIN),
 
 	pb.Cluster_Login_FullMethodName: allowAnyUser,
@@ -379,8 +418,9 @@ var rulesByMethod = map[string]rule{
 	"GET /debug/node":   clusterRule(pb.Right_RIGHT_OPERATE),
 	"GET /debug/pprof/": clusterRule(pb.Right_RIGHT_ADMIN), // profiles can expose secrets in memory
 
-	UploadMethod:     requestRule(uploadRule),
-	StreamReadMethod: requestRule(streamReadRule),
+	UploadMethod:      requestRule(uploadRule),
+	ArchiveReadMethod: requestRule(archiveReadRule),
+	StreamReadMethod:  requestRule(streamReadRule),
 
 	// Any user may reach the routes of the HTTP API. Their handlers make RPCs, and each RPC is
 	// checked against its own rule above.
@@ -396,6 +436,7 @@ var rulesByMethod = map[string]rule{
 	"GET /v1/buckets/{bucket}/count/{key}":             allowAnyUser,
 	"GET /v1/buckets/{bucket}/numbers/{key}":           allowAnyUser,
 	"POST /v1/buckets/{bucket}/touch/{key}":            allowAnyUser,
+	"GET /v1/buckets/{bucket}/history/{key}":           allowAnyUser,
 	"GET /v1/buckets/{bucket}/watch":                   allowAnyUser,
 	"POST /v1/buckets/{bucket}/batch/get":              allowAnyUser,
 	"POST /v1/buckets/{bucket}/batch/put":              allowAnyUser,

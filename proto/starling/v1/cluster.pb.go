@@ -6881,7 +6881,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSEVERITY_GREEN\x10\x01\x12\x13\n" +
 	"\x0fSEVERITY_YELLOW\x10\x02\x12\x10\n" +
-	"\fSEVERITY_RED\x10\x032\xe8\x1c\n" +
+	"\fSEVERITY_RED\x10\x032\xbc\x1d\n" +
 	"\aCluster\x12A\n" +
 	"\x06Status\x12\x1a.starling.v1.StatusRequest\x1a\x1b.starling.v1.StatusResponse\x12;\n" +
 	"\x04Ring\x12\x18.starling.v1.RingRequest\x1a\x19.starling.v1.RingResponse\x12A\n" +
@@ -6912,7 +6912,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0fStartFullBackup\x12#.starling.v1.StartFullBackupRequest\x1a$.starling.v1.StartFullBackupResponse\x12V\n" +
 	"\rRestoreBucket\x12!.starling.v1.RestoreBucketRequest\x1a\".starling.v1.RestoreBucketResponse\x12Y\n" +
 	"\x0eRestoreCluster\x12\".starling.v1.RestoreClusterRequest\x1a#.starling.v1.RestoreClusterResponse\x12J\n" +
-	"\tStartUndo\x12\x1d.starling.v1.StartUndoRequest\x1a\x1e.starling.v1.StartUndoResponse\x12V\n" +
+	"\tStartUndo\x12\x1d.starling.v1.StartUndoRequest\x1a\x1e.starling.v1.StartUndoResponse\x12R\n" +
+	"\rStartItemUndo\x12!.starling.v1.StartItemUndoRequest\x1a\x1e.starling.v1.StartUndoResponse\x12V\n" +
 	"\rListUndoItems\x12!.starling.v1.ListUndoItemsRequest\x1a\".starling.v1.ListUndoItemsResponse\x12P\n" +
 	"\vRecordDrill\x12\x1f.starling.v1.RecordDrillRequest\x1a .starling.v1.RecordDrillResponse\x12D\n" +
 	"\aDisturb\x12\x1b.starling.v1.DisturbRequest\x1a\x1c.starling.v1.DisturbResponse\x12M\n" +
@@ -7049,49 +7050,50 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*RecoverRequest)(nil),            // 95: starling.v1.RecoverRequest
 	(*SetSelfHealingRequest)(nil),     // 96: starling.v1.SetSelfHealingRequest
 	(*StartUndoRequest)(nil),          // 97: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 98: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 99: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 100: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 101: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 102: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 103: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 104: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 105: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 106: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 107: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 108: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 109: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 110: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 111: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 112: starling.v1.GetActivityRequest
-	(*TopRequest)(nil),                // 113: starling.v1.TopRequest
-	(*SetUserQuotaRequest)(nil),       // 114: starling.v1.SetUserQuotaRequest
-	(*ListUserQuotasRequest)(nil),     // 115: starling.v1.ListUserQuotasRequest
-	(*StageChangesResponse)(nil),      // 116: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 117: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 118: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 119: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 120: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 121: starling.v1.RecoverResponse
-	(*SetSelfHealingResponse)(nil),    // 122: starling.v1.SetSelfHealingResponse
-	(*ListUndoItemsResponse)(nil),     // 123: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 124: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 125: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 126: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 127: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 128: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 129: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 130: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 131: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 132: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 133: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 134: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 135: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 136: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 137: starling.v1.GetActivityResponse
-	(*TopResponse)(nil),               // 138: starling.v1.TopResponse
-	(*SetUserQuotaResponse)(nil),      // 139: starling.v1.SetUserQuotaResponse
-	(*ListUserQuotasResponse)(nil),    // 140: starling.v1.ListUserQuotasResponse
+	(*StartItemUndoRequest)(nil),      // 98: starling.v1.StartItemUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 99: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 100: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 101: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 102: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 103: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 104: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 105: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 106: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 107: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 108: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 109: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 110: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 111: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 112: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 113: starling.v1.GetActivityRequest
+	(*TopRequest)(nil),                // 114: starling.v1.TopRequest
+	(*SetUserQuotaRequest)(nil),       // 115: starling.v1.SetUserQuotaRequest
+	(*ListUserQuotasRequest)(nil),     // 116: starling.v1.ListUserQuotasRequest
+	(*StageChangesResponse)(nil),      // 117: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 118: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 119: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 120: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 121: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 122: starling.v1.RecoverResponse
+	(*SetSelfHealingResponse)(nil),    // 123: starling.v1.SetSelfHealingResponse
+	(*ListUndoItemsResponse)(nil),     // 124: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 125: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 126: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 127: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 128: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 129: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 130: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 131: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 132: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 133: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 134: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 135: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 136: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 137: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 138: starling.v1.GetActivityResponse
+	(*TopResponse)(nil),               // 139: starling.v1.TopResponse
+	(*SetUserQuotaResponse)(nil),      // 140: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasResponse)(nil),    // 141: starling.v1.ListUserQuotasResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
@@ -7196,72 +7198,74 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	16,  // 99: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
 	18,  // 100: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
 	97,  // 101: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	98,  // 102: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	99,  // 103: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	100, // 104: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	101, // 105: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	102, // 106: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	103, // 107: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	104, // 108: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	105, // 109: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	106, // 110: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	107, // 111: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	108, // 112: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	109, // 113: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	110, // 114: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	111, // 115: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	112, // 116: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	113, // 117: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
-	114, // 118: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
-	115, // 119: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
-	36,  // 120: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	53,  // 121: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	56,  // 122: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	59,  // 123: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	70,  // 124: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	72,  // 125: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	68,  // 126: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	65,  // 127: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
-	74,  // 128: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	76,  // 129: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 130: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 131: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 132: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 133: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 134: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	116, // 135: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	117, // 136: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	118, // 137: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	119, // 138: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	120, // 139: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	121, // 140: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	122, // 141: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
-	5,   // 142: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 143: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 144: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 145: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 146: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 147: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	123, // 148: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	124, // 149: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	125, // 150: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	126, // 151: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	127, // 152: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	128, // 153: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	129, // 154: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	130, // 155: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	131, // 156: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	132, // 157: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	133, // 158: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	134, // 159: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	135, // 160: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	136, // 161: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	137, // 162: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	138, // 163: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
-	139, // 164: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
-	140, // 165: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
-	120, // [120:166] is the sub-list for method output_type
-	74,  // [74:120] is the sub-list for method input_type
+	98,  // 102: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
+	99,  // 103: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	100, // 104: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	101, // 105: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	102, // 106: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	103, // 107: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	104, // 108: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	105, // 109: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	106, // 110: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	107, // 111: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	108, // 112: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	109, // 113: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	110, // 114: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	111, // 115: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	112, // 116: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	113, // 117: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	114, // 118: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	115, // 119: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	116, // 120: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	36,  // 121: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	53,  // 122: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	56,  // 123: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	59,  // 124: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	70,  // 125: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	72,  // 126: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	68,  // 127: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	65,  // 128: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
+	74,  // 129: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	76,  // 130: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 131: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 132: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 133: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 134: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 135: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	117, // 136: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	118, // 137: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	119, // 138: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	120, // 139: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	121, // 140: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	122, // 141: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	123, // 142: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
+	5,   // 143: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 144: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 145: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 146: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 147: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 148: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	22,  // 149: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
+	124, // 150: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	125, // 151: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	126, // 152: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	127, // 153: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	128, // 154: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	129, // 155: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	130, // 156: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	131, // 157: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	132, // 158: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	133, // 159: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	134, // 160: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	135, // 161: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	136, // 162: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	137, // 163: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	138, // 164: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	139, // 165: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	140, // 166: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	141, // 167: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	121, // [121:168] is the sub-list for method output_type
+	74,  // [74:121] is the sub-list for method input_type
 	74,  // [74:74] is the sub-list for extension type_name
 	74,  // [74:74] is the sub-list for extension extendee
 	0,   // [0:74] is the sub-list for field type_name

@@ -49,6 +49,7 @@ const (
 	Cluster_RestoreBucket_FullMethodName     = "/starling.v1.Cluster/RestoreBucket"
 	Cluster_RestoreCluster_FullMethodName    = "/starling.v1.Cluster/RestoreCluster"
 	Cluster_StartUndo_FullMethodName         = "/starling.v1.Cluster/StartUndo"
+	Cluster_StartItemUndo_FullMethodName     = "/starling.v1.Cluster/StartItemUndo"
 	Cluster_ListUndoItems_FullMethodName     = "/starling.v1.Cluster/ListUndoItems"
 	Cluster_RecordDrill_FullMethodName       = "/starling.v1.Cluster/RecordDrill"
 	Cluster_Disturb_FullMethodName           = "/starling.v1.Cluster/Disturb"
@@ -158,6 +159,9 @@ type ClusterClient interface {
 	// StartUndo starts a task that reverts the changes that a bucket received during a time window,
 	// or only lists them. If the same undo is already running, the call returns that task.
 	StartUndo(ctx context.Context, in *StartUndoRequest, opts ...grpc.CallOption) (*StartUndoResponse, error)
+	// StartItemUndo is like StartUndo for one item. It is a separate call because release 0.5 would ignore
+	// the key, and revert the whole bucket.
+	StartItemUndo(ctx context.Context, in *StartItemUndoRequest, opts ...grpc.CallOption) (*StartUndoResponse, error)
 	// ListUndoItems lists the items that an undo task processed. Each node retains the lists of its
 	// last 8 undo tasks until it restarts.
 	ListUndoItems(ctx context.Context, in *ListUndoItemsRequest, opts ...grpc.CallOption) (*ListUndoItemsResponse, error)
@@ -494,6 +498,16 @@ func (c *clusterClient) StartUndo(ctx context.Context, in *StartUndoRequest, opt
 	return out, nil
 }
 
+func (c *clusterClient) StartItemUndo(ctx context.Context, in *StartItemUndoRequest, opts ...grpc.CallOption) (*StartUndoResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StartUndoResponse)
+	err := c.cc.Invoke(ctx, Cluster_StartItemUndo_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) ListUndoItems(ctx context.Context, in *ListUndoItemsRequest, opts ...grpc.CallOption) (*ListUndoItemsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListUndoItemsResponse)
@@ -763,6 +777,9 @@ type ClusterServer interface {
 	// StartUndo starts a task that reverts the changes that a bucket received during a time window,
 	// or only lists them. If the same undo is already running, the call returns that task.
 	StartUndo(context.Context, *StartUndoRequest) (*StartUndoResponse, error)
+	// StartItemUndo is like StartUndo for one item. It is a separate call because release 0.5 would ignore
+	// the key, and revert the whole bucket.
+	StartItemUndo(context.Context, *StartItemUndoRequest) (*StartUndoResponse, error)
 	// ListUndoItems lists the items that an undo task processed. Each node retains the lists of its
 	// last 8 undo tasks until it restarts.
 	ListUndoItems(context.Context, *ListUndoItemsRequest) (*ListUndoItemsResponse, error)
@@ -902,6 +919,9 @@ func (UnimplementedClusterServer) RestoreCluster(context.Context, *RestoreCluste
 }
 func (UnimplementedClusterServer) StartUndo(context.Context, *StartUndoRequest) (*StartUndoResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method StartUndo not implemented")
+}
+func (UnimplementedClusterServer) StartItemUndo(context.Context, *StartItemUndoRequest) (*StartUndoResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method StartItemUndo not implemented")
 }
 func (UnimplementedClusterServer) ListUndoItems(context.Context, *ListUndoItemsRequest) (*ListUndoItemsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListUndoItems not implemented")
@@ -1482,6 +1502,24 @@ func _Cluster_StartUndo_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_StartItemUndo_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StartItemUndoRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).StartItemUndo(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_StartItemUndo_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).StartItemUndo(ctx, req.(*StartItemUndoRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_ListUndoItems_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListUndoItemsRequest)
 	if err := dec(in); err != nil {
@@ -1924,6 +1962,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "StartUndo",
 			Handler:    _Cluster_StartUndo_Handler,
+		},
+		{
+			MethodName: "StartItemUndo",
+			Handler:    _Cluster_StartItemUndo_Handler,
 		},
 		{
 			MethodName: "ListUndoItems",

@@ -35,6 +35,7 @@ const (
 	KV_Query_FullMethodName       = "/starling.v1.KV/Query"
 	KV_Scan_FullMethodName        = "/starling.v1.KV/Scan"
 	KV_Watch_FullMethodName       = "/starling.v1.KV/Watch"
+	KV_History_FullMethodName     = "/starling.v1.KV/History"
 	KV_Session_FullMethodName     = "/starling.v1.KV/Session"
 )
 
@@ -118,6 +119,10 @@ type KVClient interface {
 	// one second after the write. Archiving must be enabled on the cluster. The stream stays open
 	// indefinitely.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
+	// History reads an item's past from the backup archive: its changes during a period, or its state at
+	// one time. It requires the read and manage permissions. The node sends a response at least once a
+	// second. Release 0.5 and its predecessors return UNIMPLEMENTED.
+	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HistoryResponse], error)
 	// Session multiplexes Get, Put, Delete and Change calls over one stream, which is much cheaper
 	// for both the client and the server than one RPC per call. It also carries client-coordinated
 	// reads (`OwnRequest`). Each call behaves like its unary form, with these differences:
@@ -302,9 +307,28 @@ func (c *kVClient) Watch(ctx context.Context, in *WatchRequest, opts ...grpc.Cal
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type KV_WatchClient = grpc.ServerStreamingClient[WatchResponse]
 
+func (c *kVClient) History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HistoryResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &KV_ServiceDesc.Streams[2], KV_History_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[HistoryRequest, HistoryResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type KV_HistoryClient = grpc.ServerStreamingClient[HistoryResponse]
+
 func (c *kVClient) Session(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SessionRequests, SessionReplies], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &KV_ServiceDesc.Streams[2], KV_Session_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &KV_ServiceDesc.Streams[3], KV_Session_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -395,6 +419,10 @@ type KVServer interface {
 	// one second after the write. Archiving must be enabled on the cluster. The stream stays open
 	// indefinitely.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
+	// History reads an item's past from the backup archive: its changes during a period, or its state at
+	// one time. It requires the read and manage permissions. The node sends a response at least once a
+	// second. Release 0.5 and its predecessors return UNIMPLEMENTED.
+	History(*HistoryRequest, grpc.ServerStreamingServer[HistoryResponse]) error
 	// Session multiplexes Get, Put, Delete and Change calls over one stream, which is much cheaper
 	// for both the client and the server than one RPC per call. It also carries client-coordinated
 	// reads (`OwnRequest`). Each call behaves like its unary form, with these differences:
@@ -462,6 +490,9 @@ func (UnimplementedKVServer) Scan(*ScanRequest, grpc.ServerStreamingServer[ScanR
 }
 func (UnimplementedKVServer) Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
+}
+func (UnimplementedKVServer) History(*HistoryRequest, grpc.ServerStreamingServer[HistoryResponse]) error {
+	return status.Error(codes.Unimplemented, "method History not implemented")
 }
 func (UnimplementedKVServer) Session(grpc.BidiStreamingServer[SessionRequests, SessionReplies]) error {
 	return status.Error(codes.Unimplemented, "method Session not implemented")
@@ -725,6 +756,17 @@ func _KV_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type KV_WatchServer = grpc.ServerStreamingServer[WatchResponse]
 
+func _KV_History_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(HistoryRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(KVServer).History(m, &grpc.GenericServerStream[HistoryRequest, HistoryResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type KV_HistoryServer = grpc.ServerStreamingServer[HistoryResponse]
+
 func _KV_Session_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(KVServer).Session(&grpc.GenericServerStream[SessionRequests, SessionReplies]{ServerStream: stream})
 }
@@ -797,6 +839,11 @@ var KV_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Watch",
 			Handler:       _KV_Watch_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "History",
+			Handler:       _KV_History_Handler,
 			ServerStreams: true,
 		},
 		{

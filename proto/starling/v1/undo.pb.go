@@ -114,6 +114,61 @@ func (x *StartUndoRequest) GetFence() uint64 {
 	return 0
 }
 
+// The request message for `Cluster.StartItemUndo`.
+type StartItemUndoRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The undo, which must have no prefix.
+	Undo *StartUndoRequest `protobuf:"bytes,1,opt,name=undo,proto3" json:"undo,omitempty"`
+	// The key of the only item to consider.
+	Key           *ItemKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartItemUndoRequest) Reset() {
+	*x = StartItemUndoRequest{}
+	mi := &file_starling_v1_undo_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartItemUndoRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartItemUndoRequest) ProtoMessage() {}
+
+func (x *StartItemUndoRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_undo_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartItemUndoRequest.ProtoReflect.Descriptor instead.
+func (*StartItemUndoRequest) Descriptor() ([]byte, []int) {
+	return file_starling_v1_undo_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StartItemUndoRequest) GetUndo() *StartUndoRequest {
+	if x != nil {
+		return x.Undo
+	}
+	return nil
+}
+
+func (x *StartItemUndoRequest) GetKey() *ItemKey {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 // The request message for `Cluster.ListUndoItems`.
 type ListUndoItemsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -127,7 +182,7 @@ type ListUndoItemsRequest struct {
 
 func (x *ListUndoItemsRequest) Reset() {
 	*x = ListUndoItemsRequest{}
-	mi := &file_starling_v1_undo_proto_msgTypes[1]
+	mi := &file_starling_v1_undo_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -139,7 +194,7 @@ func (x *ListUndoItemsRequest) String() string {
 func (*ListUndoItemsRequest) ProtoMessage() {}
 
 func (x *ListUndoItemsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_undo_proto_msgTypes[1]
+	mi := &file_starling_v1_undo_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -152,7 +207,7 @@ func (x *ListUndoItemsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUndoItemsRequest.ProtoReflect.Descriptor instead.
 func (*ListUndoItemsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_undo_proto_rawDescGZIP(), []int{1}
+	return file_starling_v1_undo_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ListUndoItemsRequest) GetTaskId() string {
@@ -182,7 +237,7 @@ type ListUndoItemsResponse struct {
 
 func (x *ListUndoItemsResponse) Reset() {
 	*x = ListUndoItemsResponse{}
-	mi := &file_starling_v1_undo_proto_msgTypes[2]
+	mi := &file_starling_v1_undo_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -194,7 +249,7 @@ func (x *ListUndoItemsResponse) String() string {
 func (*ListUndoItemsResponse) ProtoMessage() {}
 
 func (x *ListUndoItemsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_undo_proto_msgTypes[2]
+	mi := &file_starling_v1_undo_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -207,7 +262,7 @@ func (x *ListUndoItemsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUndoItemsResponse.ProtoReflect.Descriptor instead.
 func (*ListUndoItemsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_undo_proto_rawDescGZIP(), []int{2}
+	return file_starling_v1_undo_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListUndoItemsResponse) GetItems() []*UndoItem {
@@ -244,7 +299,7 @@ type UndoItem struct {
 
 func (x *UndoItem) Reset() {
 	*x = UndoItem{}
-	mi := &file_starling_v1_undo_proto_msgTypes[3]
+	mi := &file_starling_v1_undo_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -256,7 +311,7 @@ func (x *UndoItem) String() string {
 func (*UndoItem) ProtoMessage() {}
 
 func (x *UndoItem) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_undo_proto_msgTypes[3]
+	mi := &file_starling_v1_undo_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -269,7 +324,7 @@ func (x *UndoItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoItem.ProtoReflect.Descriptor instead.
 func (*UndoItem) Descriptor() ([]byte, []int) {
-	return file_starling_v1_undo_proto_rawDescGZIP(), []int{3}
+	return file_starling_v1_undo_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *UndoItem) GetKey() *ItemKey {
@@ -318,7 +373,10 @@ const file_starling_v1_undo_proto_rawDesc = "" +
 	"\x05to_ms\x18\x03 \x01(\x03R\x04toMs\x12\x16\n" +
 	"\x06prefix\x18\x04 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05apply\x18\x05 \x01(\bR\x05apply\x12\x14\n" +
-	"\x05fence\x18\x06 \x01(\x06R\x05fence\"K\n" +
+	"\x05fence\x18\x06 \x01(\x06R\x05fence\"q\n" +
+	"\x14StartItemUndoRequest\x121\n" +
+	"\x04undo\x18\x01 \x01(\v2\x1d.starling.v1.StartUndoRequestR\x04undo\x12&\n" +
+	"\x03key\x18\x02 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\"K\n" +
 	"\x14ListUndoItemsRequest\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\"i\n" +
@@ -345,22 +403,25 @@ func file_starling_v1_undo_proto_rawDescGZIP() []byte {
 	return file_starling_v1_undo_proto_rawDescData
 }
 
-var file_starling_v1_undo_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_starling_v1_undo_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_starling_v1_undo_proto_goTypes = []any{
 	(*StartUndoRequest)(nil),      // 0: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),  // 1: starling.v1.ListUndoItemsRequest
-	(*ListUndoItemsResponse)(nil), // 2: starling.v1.ListUndoItemsResponse
-	(*UndoItem)(nil),              // 3: starling.v1.UndoItem
-	(*ItemKey)(nil),               // 4: starling.v1.ItemKey
+	(*StartItemUndoRequest)(nil),  // 1: starling.v1.StartItemUndoRequest
+	(*ListUndoItemsRequest)(nil),  // 2: starling.v1.ListUndoItemsRequest
+	(*ListUndoItemsResponse)(nil), // 3: starling.v1.ListUndoItemsResponse
+	(*UndoItem)(nil),              // 4: starling.v1.UndoItem
+	(*ItemKey)(nil),               // 5: starling.v1.ItemKey
 }
 var file_starling_v1_undo_proto_depIdxs = []int32{
-	3, // 0: starling.v1.ListUndoItemsResponse.items:type_name -> starling.v1.UndoItem
-	4, // 1: starling.v1.UndoItem.key:type_name -> starling.v1.ItemKey
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	0, // 0: starling.v1.StartItemUndoRequest.undo:type_name -> starling.v1.StartUndoRequest
+	5, // 1: starling.v1.StartItemUndoRequest.key:type_name -> starling.v1.ItemKey
+	4, // 2: starling.v1.ListUndoItemsResponse.items:type_name -> starling.v1.UndoItem
+	5, // 3: starling.v1.UndoItem.key:type_name -> starling.v1.ItemKey
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_undo_proto_init() }
@@ -375,7 +436,7 @@ func file_starling_v1_undo_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_undo_proto_rawDesc), len(file_starling_v1_undo_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
