@@ -12,6 +12,9 @@ import (
 )
 
 func (r *request) getItem(ctx context.Context) error {
+	if r.queryValues.Has("at") {
+		return r.getItemAt(ctx)
+	}
 	if r.wait {
 		if err := r.awaitChange(ctx); err != nil {
 			return err
@@ -26,6 +29,10 @@ func (r *request) getItem(ctx context.Context) error {
 		r.contextWrites = append(r.contextWrites, v.RequestID)
 	}
 	r.setExplainHeader(result.Explain)
+	return r.sendItem(result)
+}
+
+func (r *request) sendItem(result *client.Result) error {
 	if !result.Found() {
 		return newProblem(http.StatusNotFound, reasonNotFound, "the item has no value")
 	}

@@ -101,6 +101,13 @@ components:
       in: query
       schema: {type: boolean}
       description: Whether to delete all items of the partition key. It is required without prefix, from and to.
+    at: &at
+      name: at
+      in: query
+      description: >-
+        Read the item from the backup archive, as a restore to this time would give it. This also requires the
+        manage permission, and returns no causal context.
+      schema: {type: string, format: date-time}
     wait: &wait
       name: wait
       in: query
@@ -390,6 +397,7 @@ components:
   headers: &headers
     Starling-Context: {schema: *string, description: The causal context to send with the next write.}
     Starling-Expires: {schema: *time, description: When the value expires.}
+    Starling-Notices: {schema: *string, description: "With at, the kinds of the notices that history has for that time, such as inexact."}
     Starling-Explain: {schema: *string, description: A JSON trace of the requests to the replicas.}
     Starling-Session: {schema: *string, description: The token to send with the session's next request.}
     ETag: {schema: *string, description: The version of an item in a linearizable bucket.}
@@ -459,7 +467,7 @@ paths:
       operationId: getItem
       summary: Read an item. Responses 200, 300 and 404 carry a causal context.
       x-permissions: [read]
-      parameters: [*if_match, *if_none_match, *session, *wait]
+      parameters: [*if_match, *if_none_match, *session, *wait, *at]
       responses:
         "200": &value {$ref: "#/components/responses/Value"}
         "300":
@@ -588,6 +596,28 @@ paths:
                     type: boolean
                     description: If false, the count is partial. Repeat the request with the page token, and add the counts.
                   next_page_token: *string
+        default: *problem
+
+  /v1/buckets/{bucket}/history/{key}:
+    get:
+      operationId: history
+      summary: List an item's past values and deletions. Changes within one second can be merged.
+      x-permissions: [read, manage]
+      parameters:
+        - *bucket
+        - *key
+        - *sort
+        - *encoding
+        - {name: since, in: query, schema: *time, description: The start of the period. The default is an hour before its end.}
+        - {name: until, in: query, schema: *time, description: The end of the period. The default is now.}
+      responses:
+        "200":
+          description: >-
+            Server-sent events with JSON data, oldest first. An "entry" has the fields change (state, written,
+            deleted, expired, ttl-changed or bucket-dropped), time, at (the first whole second with this state),
+            versions and uncertain. A "notice" has kind (inexact, gap, denied or warning), from, to and message.
+            A "progress" event has bytes_read. The last event is "end", with the field until, or "problem".
+          content: {text/event-stream: {schema: *string}}
         default: *problem
 
   /v1/buckets/{bucket}/indexes:

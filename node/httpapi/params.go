@@ -200,6 +200,7 @@ func (p *params) parseParam(name, text string) (err error) {
 		if p.timeout, err = timespan.Parse(text); err == nil && (p.timeout <= 0 || p.timeout > maxTimeout) {
 			err = fmt.Errorf("must be positive and at most %v", maxTimeout)
 		}
+	case "at", "until": // parsed by parseTime
 	case "equal", "after", "before": // parsed by queryIndex
 	case "label", "since", "confirm", "If-Match", "If-None-Match", "Last-Event-Id": // parsed by their handlers
 	case "writer", "sequence", "total", "bucket_id": // parsed by parseTally

@@ -57,7 +57,7 @@ const bucketPath = "/v1/buckets/{bucket}"
 
 var routes = []*route{
 	newRoute("GET", bucketPath+"/items/{key}", readRoute, (*request).getItem,
-		keyParams+readParams+etagHeaders+"wait explain Starling-Session"),
+		keyParams+readParams+etagHeaders+"wait explain Starling-Session at"),
 	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, itemWriteParams+ttlParams+"siblings body"),
 	newRoute("DELETE", bucketPath+"/items/{key}", writeRoute, (*request).deleteItem, itemWriteParams),
 	newRoute("POST", bucketPath+"/touch/{key}", writeRoute, (*request).touchItem,
@@ -72,6 +72,7 @@ var routes = []*route{
 	newRoute("DELETE", bucketPath+"/query/{key}", writeRoute, (*request).deleteRange, rangeDeleteParams),
 	newRoute("GET", bucketPath+"/count/{key}", readRoute, (*request).countRange, selectionParams+readParams),
 	newRoute("GET", bucketPath+"/watch", streamRoute, (*request).watch, "prefix encoding since r strict Last-Event-Id"),
+	newRoute("GET", bucketPath+"/history/{key}", streamRoute, (*request).history, keyParams+"since until"),
 
 	newRoute("GET", bucketPath+"/indexes", readRoute, (*request).listIndexes, "timeout"),
 	newRoute("PUT", bucketPath+"/indexes/{index}", writeRoute, (*request).createIndex, "timeout body"),

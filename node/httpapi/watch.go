@@ -46,17 +46,22 @@ func (r *request) watch(ctx context.Context) error {
 	stream := &eventStream{
 		request: r, lock: make(chan struct{}, 1), startsScan: options.Beginning && len(options.Resume) == 0,
 	}
-	err = stream.follow(ctx, options)
+	return stream.finish(stream.follow(ctx, options))
+}
+
+// finish reports the error that ended the stream, or returns it if the response has not begun.
+func (s *eventStream) finish(err error) error {
+	r := s.request
 	// A shutdown is always reported as an event, because an EventSource gives up after an error status.
 	stopping := r.node.Draining().Err() != nil
 	if stopping {
 		err = newProblem(http.StatusServiceUnavailable, "NOT_READY", "node %s is stopping", r.node.Config.Name)
 	}
 	r.setWriteDeadline(time.Now().Add(r.timeout))
-	if err == nil || (!stream.started && !stopping) {
+	if err == nil || (!s.started && !stopping) {
 		return err
 	}
-	stream.send(false, func(w io.Writer) { writeEvent(w, "problem", toProblem(err)) })
+	s.send(false, func(w io.Writer) { writeEvent(w, "problem", toProblem(err)) })
 	return nil
 }
 

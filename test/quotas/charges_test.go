@@ -88,6 +88,7 @@ var uncharged = map[string][]string{
 
 func TestEveryRequestTypeIsCharged(t *testing.T) {
 	listed := slices.Concat(slices.Collect(maps.Values(uncharged))...)
+	listed = append(listed, slices.Collect(maps.Keys(archiveRequests))...)
 	for _, r := range allRequests() {
 		name, _, _ := strings.Cut(r.name, ",")
 		listed = append(listed, name)

@@ -26,6 +26,8 @@ var exemptions = map[string][]string{
 		"Cluster.RevokeToken", "Cluster.SetPassword", "Cluster.Sign", "Cluster.SetUserQuota", "Cluster.ListUserQuotas",
 		"Cluster.SetSelfHealing",
 	},
+	"reads only the archive; test/history measures that": {"KV.History", "GET /v1/buckets/{bucket}/history/{key}"},
+	"a part of Cluster.StartUndo":                        {"Cluster.StartItemUndo"},
 	"accesses no bucket": {
 		"Cluster.CancelTask", "Cluster.ListUndoItems", "Cluster.RecordDrill", "Cluster.Disturb", "GET /v1/openapi.json",
 	},
