@@ -234,6 +234,7 @@ var exemptCommands = []string{
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",
 	"user quota", "user revoke", "user revoke-token", "user token", "watch",
 	// No release has these yet.
+	"history",
 	"bucket limit", "cluster self-healing expendable", "cluster self-healing protect",
 }
 

@@ -54,6 +54,9 @@ var optionCells = map[string]cells{
 	"NoTTL":          {"ttl", "ttl"},
 	"KeepTTL":        {"keep-ttl", "keep_ttl"},
 
+	"ArchiveProgress": neither("progress is always reported"),
+	"DecimalKeys":     {"no: it is the default", "no: all routes take stored keys"},
+
 	"From":     {"from", "from"},
 	"To":       {"to", "to"},
 	"Prefix":   {"prefix", "prefix"},
@@ -101,6 +104,10 @@ var operations = map[string]operation{
 	"Scan":  {cells{"scan", "scan"}, client.ScanOptions{}, nil},
 	"Watch": {cells{"watch", "watch"}, client.WatchOptions{}, map[string]cells{
 		"From Beginning": {"from", "since"}, "Resume": {http: "since"},
+	}},
+	"GetAt": {cells: cells{"get", "getItem"}},
+	"History": {cells{"history", "history"}, client.HistoryOptions{}, map[string]cells{
+		"From": {http: "since"}, "To": {http: "until"},
 	}},
 	"DeleteRange": {cells{"delete", "deleteRange"}, client.RangeDelete{}, map[string]cells{
 		"Resume": {cli: "resume"}, "Progress": neither("progress is always reported"),

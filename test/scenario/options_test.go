@@ -65,6 +65,8 @@ var dataMethodOptions = map[string]string{
 	"Clear":       commonReadOptions + "W WithDurability",
 	"Scan":        commonReadOptions + "WithResolver",
 	"Watch":       commonReadOptions, // with WatchOptions.Beginning
+	"GetAt":       "ArchiveProgress DecimalKeys",
+	"History":     "ArchiveProgress DecimalKeys",
 	"WaitChange":  "~Sloppy ~Strict",
 	"Put":         withAttempt + inSession + singleWriteOptions + ttlOptions,
 	"Add":         singleWriteOptions + ttlOptions,
@@ -180,6 +182,8 @@ func (m *matrix) samples() map[string]optionSample {
 		"Timeout":        {option: client.Timeout(sampleTimeout)}, // observed through the clock
 
 		"IgnoreDiskSpace": {client.IgnoreDiskSpace(), `"force":true`},
+		"DecimalKeys":     {client.DecimalKeys(), `"decimalKeys":true`},
+		"ArchiveProgress": {option: client.ArchiveProgress(func(int64) {})}, // observed in test/quotas
 	}
 }
 

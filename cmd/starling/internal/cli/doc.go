@@ -12,7 +12,7 @@
 //	devcmd       dev, tour
 //	diagcmd      status, health, hints, doctor, top, debug
 //	itemcmd      get, set, put, delete, touch, number, counter, element, map, query, scan, watch,
-//	             ring, txn
+//	             history, ring, txn
 //	kubecmd      kubernetes
 //	leasecmd     lease
 //	repaircmd    repair, verify
@@ -20,8 +20,9 @@
 //	servercmd    server
 //	taskcmd      task
 //
-// They build on three shared packages: cmdenv (streams, global flags, connections and exit codes),
-// cmdflag (flag types) and render (tables and JSON). Command packages do not import each other,
+// They build on four shared packages: cmdenv (streams, global flags, connections and exit codes),
+// cmdflag (flag types), render (tables and JSON) and tablekey (keys of DynamoDB tables).
+// Command packages do not import each other,
 // except that devcmd uses servercmd and backupcmd, and kubecmd uses clustercmd.
 //
 // Tests that run command lines are in this package, so that only one test binary starts clusters.

@@ -133,7 +133,9 @@ var flagCases = map[string]flagCase{
 		})},
 	"get": {args: "twins", flags: mergeProbes(sessionProbes, itemProbes, readProbes, explainProbes, flagProbes{
 		"--siblings latest --file $DIR/missing/value": "/missing", "--file $NEW -o raw": "cannot be combined with -o",
+		"--at 5m": `"atMs":`,
 	})},
+	"history":          {args: "k", flags: mergeProbes(itemProbes, flagProbes{"--from 5m": `"fromMs":`, "--to 5m": `"toMs":`})},
 	"number add":       {args: "n 1 -b counts", flags: numberProbes},
 	"number subtract":  {args: "n 1 -b counts", flags: numberProbes},
 	"counter add":      {args: "n 1", flags: mergeProbes(sessionProbes, itemProbes, writeProbes, explainProbes)},
@@ -320,6 +322,7 @@ var flagCases = map[string]flagCase{
 	"undo": {args: "default --from 2026-05-04T12:03:00Z --to 2026-05-04T12:10:00Z",
 		flags: mergeProbes(positionalBucketProbes, flagProbes{
 			"--from soon": "soon", "--to soon": "soon", "--prefix p": `"prefix":"cA=="`,
+			"--key p": `"partitionKey":"cA=="`, "--sort p --key k": `"sortKey":"cA=="`,
 			"--fence 0000000000000007": `"fence":"7"`, "--apply": `"apply":true`,
 		})},
 	"drill list": {rejectedFlags: "raw", flags: flagProbes{"--limit 7": `"limit":7`, "--cluster 00ff": "00ff"}},

@@ -21,7 +21,7 @@ var commandGroups = []commandGroup{
 	{"Bucket", []string{"bucket", "index", "import", "export"}},
 	{"Cluster", []string{"server", "cluster", "repair", "task", "kubernetes"}},
 	{"Diagnostic", []string{"status", "health", "doctor", "top", "ring", "hints", "verify", "debug", "bench"}},
-	{"Backup", []string{"backup", "restore", "undo", "drill"}},
+	{"Backup", []string{"backup", "restore", "history", "undo", "drill"}},
 	{"Security", []string{"cert", "user", "login", "logout"}},
 	{"Other", []string{"completion", "man", "version", "help"}},
 }

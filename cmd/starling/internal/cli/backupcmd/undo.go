@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/tablekey"
 	"github.com/starling-db/starling/internal/humanize"
 )
 
@@ -44,6 +45,9 @@ skipped, 1 if items failed, and 5 if the archive lacks an exact record of the wi
 			if r.Prefix, err = prefix.Bytes("--prefix", "to undo the whole bucket, omit it"); err != nil {
 				return err
 			}
+			if r.Key, err = undoKey(env, cmd); err != nil {
+				return err
+			}
 			if r.From, r.To, err = parseWindow(from, to, time.Now()); err != nil {
 				return err
 			}
@@ -64,9 +68,28 @@ skipped, 1 if items failed, and 5 if the archive lacks an exact record of the wi
 		"start of the window, rounded down to a second: 2026-05-04T12:03:00Z, or 15m for 15 minutes ago")
 	flags.StringVar(&to, "to", "", "end of the window, in the same form; a timestamp may have milliseconds")
 	flags.Var(&prefix, "prefix", "consider only items whose partition key has this prefix")
+	flags.String("key", "", "consider only the item with this partition key and --sort; see starling history")
+	flags.String("sort", "", "sort key of the item")
 	flags.StringVar(&fence, "fence", "", "fencing token with which to revert fenced items, from a lease that you hold")
 	flags.BoolVar(&r.Apply, "apply", false, "revert the items instead of only listing them")
 	return cmd
+}
+
+// undoKey returns the item that --key and --sort select, or nil if they are not set.
+func undoKey(env *cmdenv.Env, cmd *cobra.Command) (*client.Key, error) {
+	switch hasKey := cmdflag.Changed(cmd, "key"); {
+	case !hasKey && cmdflag.Changed(cmd, "sort"):
+		return nil, cmdenv.Usagef("--sort requires --key")
+	case !hasKey:
+		return nil, nil
+	case cmdflag.Changed(cmd, "prefix"):
+		return nil, cmdenv.Usagef("--key cannot be combined with --prefix")
+	}
+	partition, err := env.ReadArgument(cmd.Flag("key").Value.String(), "--key")
+	if err == nil && len(partition) == 0 {
+		err = cmdenv.Usagef("--key is empty; to undo the whole bucket, omit it")
+	}
+	return &client.Key{Partition: partition, Sort: []byte(cmd.Flag("sort").Value.String())}, err
 }
 
 // parseWindow parses --from and --to, the time window whose writes the undo command reverts. It
@@ -92,6 +115,13 @@ func parseWindow(fromText, toText string, now time.Time) (from, to time.Time, er
 func formatTimeMillis(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.999Z") }
 
 func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.UndoRequest) error {
+	if r.Key != nil {
+		stored, err := tablekey.ToStored(ctx, c, r.Bucket, []client.Key{*r.Key})
+		if err != nil {
+			return err
+		}
+		r.Key = &stored[0]
+	}
 	started, err := c.StartUndo(ctx, r, client.Timeout(cmp.Or(env.Timeout, restorePlanTimeout)))
 	if err != nil {
 		return err

@@ -22,6 +22,7 @@ func Commands(env *cmdenv.Env) []*cobra.Command {
 		queryCommand(env),
 		scanCommand(env),
 		watchCommand(env),
+		historyCommand(env),
 		ringCommand(env),
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/tablekey"
 	"github.com/starling-db/starling/internal/humanize"
 )
 
@@ -21,6 +22,7 @@ type getFlags struct {
 	requestFlags
 	outputFile   string
 	siblingsMode string
+	at           string
 }
 
 func getCommand(env *cmdenv.Env) *cobra.Command {
@@ -35,9 +37,14 @@ Concurrent writes can leave an item with several values, called siblings. On a t
 all siblings and a command that resolves them. When writing to a pipe or file, get writes no value
 and exits with code 10, unless --siblings is latest or all.
 
-The exit code is 5 if an item does not exist, was deleted or has expired.`,
+--at reads one item from the backup archive, as a restore to that time would give it. It needs the
+same permissions as starling history.
+
+The exit code is 5 if an item does not exist, was deleted or has expired, or if the archive does not
+cover --at.`,
 		Example: `  starling get greeting
   starling get cart:42 -r all --explain
+  starling get cart:42 --at 2026-05-04T12:03:06Z
   starling get photo > photo.jpg`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -48,8 +55,11 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 			if err != nil {
 				return err
 			}
+			if cmdflag.Changed(cmd, "at") {
+				return f.getAt(cmd, keys)
+			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				stored, err := toStoredKeys(ctx, c, f.bucket, keys)
+				stored, err := tablekey.ToStored(ctx, c, f.bucket, keys)
 				if err != nil {
 					return err
 				}
@@ -76,6 +86,8 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 	cmd.Flags().StringVar(&f.siblingsMode, "siblings", "",
 		"how to handle siblings: error, latest or all (default: 'error' if the value is written to a pipe or file, "+
 			"otherwise 'all')")
+	cmd.Flags().StringVar(&f.at, "at", "",
+		"read the item as of this time: 2026-05-04T12:03:06Z, or 15m for 15 minutes ago")
 	f.addItemFlags(cmd)
 	f.AddReadFlags(cmd)
 	f.addExplainFlag(cmd)

@@ -1,0 +1,64 @@
+package cli
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+)
+
+func TestHistoryLeadsToUndo(t *testing.T) {
+	s := scenario{dir: t.TempDir()}
+	configure := s.withArchive(t)
+	synctest.Test(t, func(t *testing.T) {
+		g := startGuardedTable(t, configure)
+		step := func(lines ...string) string {
+			g.cli.mustRunLines(t, lines...)
+			time.Sleep(2 * time.Second)
+			return time.Now().UTC().Format(time.RFC3339)
+		}
+		advice := func(line string) string {
+			r := g.cli.run(t, strings.Fields(line)...)
+			t.Logf("%s\n%+v", line, r)
+			_, command, _ := strings.Cut(r.stderr, "\n  starling ")
+			return command
+		}
+		step("backup enable", "bucket create hits -n 1 --conflict counter")
+		time.Sleep(5 * time.Minute)
+		good := step("set k good", "set k good --sort s", "set k2 good", "set 7 --sort 1 -b tab "+guardedItem(7, 1))
+		step("set k bad", "set k bad --sort s", "set k2 bad", "delete 7 --sort 1 -b tab", "counter add n 5 -b hits")
+		step("set k bad")
+
+		g.run("get k --at "+good, "good")
+		g.run("get k -o json --at "+good, `"value":"good"`, `"at":"`+good)
+		g.run("history k -o json", `"change":"written"`, `"notice":"gap"`, `"until":`)
+		g.cli.wantLine(t, "get none --at "+good, cmdenv.ExitNotFound)
+		g.cli.wantLine(t, "get k --at 2h", cmdenv.ExitNotFound)
+		g.refusesLines("--at", "get k k2 --at 1s", "get k --at 1s -r all", "get k --at=")
+		g.refusesLines("--key", "undo default --from 9s --to 1s --key=", "undo default --from 9s --to 1s --sort s")
+		g.run(advice("history k") + " --apply")
+		g.run("get k", "good")
+		g.wantValues("default", "bad", "bad", "good")
+		g.run(advice("history 7 --sort 1 -b tab") + " --apply")
+		g.wantValues("tab", guardedItem(7, 1))
+		step("counter add n 1 -b hits")
+		g.run(advice("history n -b hits"), "5")
+		g.ok(nil, g.adapter.DropBucket(g.adapterCtx, "tab"))
+		g.run(advice("history 7 --sort 1 -b tab"), guardedItem(7, 1))
+
+		// Release 0.5 must neither return the present value nor revert the whole bucket.
+		g.cli.cluster.Intercept(func(_ context.Context, method string, _ any) error {
+			if method == "History" || method == "StartItemUndo" {
+				return status.Error(codes.Unimplemented, "unknown method "+method)
+			}
+			return nil
+		})
+		g.refusesLines("upgrade all nodes", "get k --at 1s", "history k", "undo default --key k --from 9s --to 1s")
+	})
+}
