@@ -9,6 +9,7 @@ import (
 	"io"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,6 +34,7 @@ const stagingFreeBytes = 16 << 20
 type stagingDisk struct {
 	vfs.FS
 	failLargeWrites       atomic.Bool // applies to the temporary files of full backups
+	isFull                atomic.Bool // makes those writes fail for lack of space
 	numFiles, numTooLarge atomic.Int64
 }
 
@@ -53,17 +55,23 @@ func (d *stagingDisk) Remove(path string) error {
 func (d *stagingDisk) Create(path string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := d.FS.Create(path, category)
 	if err == nil && d.failLargeWrites.Load() && strings.HasPrefix(d.PathBase(path), "base-") {
-		return smallWritesFile{file}, nil
+		if d.isFull.Load() {
+			return smallWritesFile{file, syscall.ENOSPC}, nil
+		}
+		return smallWritesFile{file, errors.New("injected write error")}, nil
 	}
 	return file, err
 }
 
 // smallWritesFile fails every write that is large enough to hold an item of fillBucket.
-type smallWritesFile struct{ vfs.File }
+type smallWritesFile struct {
+	vfs.File
+	err error
+}
 
 func (f smallWritesFile) Write(b []byte) (int, error) {
 	if len(b) >= 32<<10 {
-		return 0, errors.New("injected write error")
+		return 0, f.err
 	}
 	return f.File.Write(b)
 }
@@ -142,6 +150,25 @@ func TestFullBackupOfPartitionLargerThanFreeSpace(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFullBackupResumesSoonAfterFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newProxyFixture(t)
+		n := startStagingNode(w, w.archiveBackend.Store())
+		n.fillBucket("a", 3)
+		n.disk.isFull.Store(true)
+		must(t, n.db.SetArchiving(t.Context(), true))
+		for _, fails := range []bool{true, false} {
+			n.disk.failLargeWrites.Store(fails)
+			time.Sleep(90 * time.Second)
+			status, err := n.db.DescribeArchive(t.Context())
+			must(t, err)
+			if status.FullBackup.Done == fails {
+				t.Errorf("full backup: got %+v, want Done = %t", status.FullBackup, !fails)
+			}
+		}
+	})
 }
 
 // A split gives the number of a partly uploaded partition to another range of the ring.

@@ -9,6 +9,7 @@ import (
 	"math"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -35,6 +36,8 @@ const (
 	// fullBackupRetryDelay is the delay before retrying a partition that could not be copied, for
 	// example because an item is corrupt.
 	fullBackupRetryDelay = 10 * time.Minute
+	// fullDiskRetryDelay replaces that delay after a lack of space.
+	fullDiskRetryDelay = 30 * time.Second
 )
 
 // fullBackupRunner writes full backups. It backs up the partitions whose watermark rounds this node
@@ -68,7 +71,7 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 		minWatermark causal.HLC // low watermark that a requested backup must exceed
 		failure      error      // latest error since a full backup was last requested
 	)
-	// failed holds the time at which the backup of each partition last failed.
+	// failed holds the time at which to retry each partition whose backup has failed.
 	failed := make(map[antientropy.GroupPartition]time.Time)
 	pause := fullBackupPollInterval
 	for number := uint64(0); workers.SleepOrWake(ctx, pause, f.archiver.fullBackupCh); {
@@ -98,17 +101,23 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 		}
 		for err == nil {
 			due := slices.DeleteFunc(f.duePartitions(records, minWatermark), func(p antientropy.GroupPartition) bool {
-				return f.opts.Now().Sub(failed[p]) < fullBackupRetryDelay
+				return f.opts.Now().Before(failed[p])
 			})
 			if len(due) == 0 {
 				break
+			}
+			// Retries go last, so that partitions that keep failing cannot starve the others.
+			if untried := slices.DeleteFunc(slices.Clone(due), func(p antientropy.GroupPartition) bool {
+				return !failed[p].IsZero()
+			}); len(untried) > 0 {
+				due = untried
 			}
 			f.publishProgress(records, nil)
 			err = f.backUpPartitions(ctx, number+1, due, records)
 			number++
 			// Skip a failed partition for a while, so that it does not block the others.
 			if partErr, ok := errors.AsType[*partitionError](err); ok {
-				failed[partErr.GroupPartition] = f.opts.Now()
+				failed[partErr.GroupPartition] = f.opts.Now().Add(retryDelay(err))
 			}
 		}
 		if err != nil && ctx.Err() == nil {
@@ -121,6 +130,14 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 			pause = time.Second // poll faster, because an operator is waiting
 		}
 	}
+}
+
+// retryDelay returns how long to skip a partition whose backup failed with err.
+func retryDelay(err error) time.Duration {
+	if errors.Is(err, storage.ErrDiskFull) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return fullDiskRetryDelay
+	}
+	return fullBackupRetryDelay
 }
 
 // duePartitions returns partitions that need a full backup, in ascending order. All belong to one
