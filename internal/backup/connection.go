@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -37,6 +38,7 @@ var errNotConfigured = errors.New("no archive is configured on this node; start 
 type openedArchive struct {
 	*store.Store
 	key archive.Key
+	id  string
 }
 
 // open returns the archive and its key. The first successful call opens the archive and
@@ -45,21 +47,44 @@ func (c *archiveConn) open(ctx context.Context) (*store.Store, archive.Key, erro
 	if opened := c.cachedArchive.Load(); opened != nil {
 		return opened.Store, opened.key, nil
 	}
-	st, key, err := c.openStore(store.WithFailFast(ctx))
+	opened, err := c.openStore(store.WithFailFast(ctx))
 	if err == nil {
-		if st = st.WithBackend(uploadCounter{st.Backend, c}); !c.cachedArchive.CompareAndSwap(nil,
-			&openedArchive{st, key}) {
-			st.CloseIdle() // a concurrent call opened the archive first
-			st = c.cachedArchive.Load().Store
-		}
-	} else if st != nil {
-		st.CloseIdle()
+		opened = c.adopt(opened)
+		return opened.Store, opened.key, nil
 	}
 	// Having no archive configured counts as a failure only while backups are enabled.
 	if !errors.Is(err, errNotConfigured) || c.opts.Metadata.Snapshot().Archiving.Enabled {
 		c.countFailure(err)
 	}
-	return st, key, err
+	return nil, archive.Key{}, err
+}
+
+// adopt caches and returns opened, unless a concurrent call has opened the archive first.
+func (c *archiveConn) adopt(opened *openedArchive) *openedArchive {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if first := c.cachedArchive.Load(); first != nil {
+		opened.CloseIdle()
+		return first
+	}
+	c.identity = archiveIdentity{opened.id, c.opts.Config.ArchiveLocation}
+	c.cachedArchive.Store(opened)
+	return opened
+}
+
+// checkUnchanged returns an error if the archive has been deleted or replaced since it was opened. After
+// a replacement, the next call of open reads the key file again.
+func (c *archiveConn) checkUnchanged(ctx context.Context, opened *openedArchive) error {
+	id, err := history.ReadArchiveID(store.WithFailFast(ctx), opened.Store, opened.key)
+	switch {
+	case errors.Is(err, store.ErrNotFound):
+		return fmt.Errorf("the archive no longer exists; create it again (starling backup init): %w", err)
+	case errors.Is(err, archive.ErrWrongKey), err == nil && id != opened.id:
+		c.cachedArchive.CompareAndSwap(opened, nil)
+		opened.CloseIdle()
+		return cmp.Or(err, errors.New("the archive has been replaced"))
+	}
+	return nil // a failed read is no evidence of a change, and must not stop the backups
 }
 
 // key returns the archive key without contacting the archive.
@@ -78,15 +103,14 @@ func (c *archiveConn) key() (archive.Key, error) {
 	return key, nil
 }
 
-// openStore opens the configured store and verifies the key. The store may be non-nil even if
-// there is an error, in which case the caller must close its connections.
-func (c *archiveConn) openStore(ctx context.Context) (*store.Store, archive.Key, error) {
+// openStore opens the configured store and verifies the key.
+func (c *archiveConn) openStore(ctx context.Context) (*openedArchive, error) {
 	if c.opts.Config.ArchiveLocation == "" {
-		return nil, archive.Key{}, errNotConfigured
+		return nil, errNotConfigured
 	}
 	key, err := c.key()
 	if err != nil {
-		return nil, key, err
+		return nil, err
 	}
 	st, err := c.opts.OpenStore(c.opts.Config.ArchiveLocation, store.Options{
 		CredentialsSource: c.opts.Config.ArchiveCredentialsSource,
@@ -94,19 +118,20 @@ func (c *archiveConn) openStore(ctx context.Context) (*store.Store, archive.Key,
 		ObjectLockDuration: c.opts.Config.ObjectLockDuration, Now: c.opts.Now,
 	})
 	if err != nil {
-		return nil, key, err
+		return nil, err
 	}
 	id, err := history.ReadArchiveID(ctx, st, key)
 	if err == nil {
-		c.mu.Lock()
-		c.identity = archiveIdentity{id, c.opts.Config.ArchiveLocation}
-		c.mu.Unlock()
+		opened := &openedArchive{key: key, id: id}
+		opened.Store = st.WithBackend(uploadGuard{st.Backend, c, opened})
+		return opened, nil
 	}
+	st.CloseIdle()
 	if errors.Is(err, store.ErrNotFound) {
 		err = fmt.Errorf(
 			"the archive does not exist yet; create it first (starling backup init), or mount its volume: %w", err)
 	}
-	return st, key, err
+	return nil, err
 }
 
 // checkCanOpen returns an error if this node cannot open the archive.
@@ -142,14 +167,19 @@ func (c *archiveConn) adoptSavedIdentity(saved archiveIdentity) {
 // ClusterFolder returns the name of the archive folder that holds a cluster's objects.
 func ClusterFolder(cluster [16]byte) string { return hex.EncodeToString(cluster[:]) }
 
-// uploadCounter is a store.Backend that counts successful and failed uploads.
-type uploadCounter struct {
+// uploadGuard is a store.Backend that uploads only to the archive that was opened, and counts successful
+// and failed uploads. It checks every time, because an object with the wrong key is permanent damage.
+type uploadGuard struct {
 	store.Backend
-	conn *archiveConn
+	conn   *archiveConn
+	opened *openedArchive
 }
 
-func (u uploadCounter) Create(ctx context.Context, name string, object io.Reader, size int64) error {
-	err := u.Backend.Create(ctx, name, object, size)
+func (u uploadGuard) Create(ctx context.Context, name string, object io.Reader, size int64) error {
+	err := u.conn.checkUnchanged(ctx, u.opened)
+	if err == nil {
+		err = u.Backend.Create(ctx, name, object, size)
+	}
 	if err == nil {
 		u.conn.numUploads.Add(1)
 	}
