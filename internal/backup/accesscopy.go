@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
@@ -37,13 +38,17 @@ type authArchiver struct {
 
 // run polls the users and permissions, and archives them when they change.
 func (ac *authArchiver) run(ctx context.Context) {
-	var seen uint64   // fingerprint of the permissions at the last poll
-	var marked uint64 // fingerprint that markSnapshotOutdated last checked
-	var due time.Time // when to next compare the permissions with the archive
+	var seen uint64          // fingerprint of the permissions at the last poll
+	var marked uint64        // fingerprint that markSnapshotOutdated last checked
+	var due time.Time        // when to next compare the permissions with the archive
+	var requested causal.HLC // the latest request for a full backup
 	for workers.Sleep(ctx, authPollInterval) {
 		if !ac.opts.Metadata.Snapshot().Archiving.Enabled || !ac.opts.Status.ClockConfirmed() {
 			seen = 0
 			continue
+		}
+		if latest := ac.opts.Metadata.Snapshot().Archiving.FullBackupRequestedAt; latest != requested {
+			requested, seen = latest, 0 // the archive may be new, or may have lost the copy
 		}
 		if fingerprint := ac.opts.Access.Fingerprint(); fingerprint != seen {
 			deadline := ac.opts.Now()
@@ -138,6 +143,8 @@ func (ac *authArchiver) uploadSnapshot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// If the listing lacks the copy that was recorded before it, that copy is lost or in another archive.
+	expected, _ := ac.opts.Metadata.UsersBackup()
 	copies, err := listAccessCopies(ctx, st.Sub(ClusterFolder(ac.opts.Metadata.Snapshot().ClusterID)), key)
 	if err != nil {
 		return err
@@ -151,12 +158,16 @@ func (ac *authArchiver) uploadSnapshot(ctx context.Context) error {
 			return err
 		}
 		recorded, outdated := ac.opts.Metadata.UsersBackup()
-		if local.Fingerprint() == newest.Fingerprint() && (!outdated || copies.names[last].String() > recorded) {
+		listed := copies.names[last].String()
+		if local.Fingerprint() == newest.Fingerprint() && listed >= expected && (!outdated || listed > recorded) {
 			return ac.recordSnapshotInMetadata(ctx, copies.names[last])
 		}
 		if name.At <= copies.names[last].At {
 			return errAccessCopyTooSoon
 		}
+	}
+	if n, ok := archive.ParseAccessName(expected); ok && name.At <= n.At {
+		return errAccessCopyTooSoon
 	}
 	name.Fingerprint = key.AccessFingerprint(local.Bytes())
 	object, size, err := key.SealAccess(name, ac.opts.Rand, local.Bytes())
@@ -175,6 +186,9 @@ func (ac *authArchiver) uploadSnapshot(ctx context.Context) error {
 func (ac *authArchiver) recordSnapshotInMetadata(ctx context.Context, name archive.AccessName) error {
 	if !ac.opts.Metadata.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
 		return nil
+	}
+	if ac.archiver.uploader.memberWithOtherArchive() != "" {
+		return nil // the metadata reaches both archives, and a restore from the other would need this copy
 	}
 	return ac.opts.Metadata.RecordUsersBackup(ctx, name.String())
 }

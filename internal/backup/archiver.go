@@ -49,7 +49,8 @@ type Archiver struct {
 		spool *spool.Spool // the spool that holds the unfinished pack's files
 		spool.PackBuilder
 	}
-	inFlightBatch *logBatch // the batch that is being uploaded, or whose upload has failed
+	discardPack   atomic.Bool // makes uploadDueBatches abandon the unfinished pack
+	inFlightBatch *logBatch   // the batch that is being uploaded, or whose upload has failed
 	// packCh passes merged log objects to packLoop for upload.
 	packCh        chan packJob
 	lastObjectEnd causal.HLC // end time of the last log object

@@ -158,7 +158,11 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 	// Two nodes can count the same partition while responsibility for its backup moves between
 	// them.
 	out.Written = min(out.Written, out.Partitions)
-	switch out.Done = finished && out.Written == out.Partitions; {
+	other := mon.archiver.uploader.memberWithOtherArchive()
+	switch out.Done = finished && out.Written == out.Partitions && other == ""; {
+	case other != "":
+		out.Problem = fmt.Sprintf("nodes %s and %s use different archives; give all nodes the same archive and key",
+			mon.opts.Config.NodeName, other)
 	case out.Done:
 		out.Problem = ""
 	case snap.Epoch.Joint():

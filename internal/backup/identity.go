@@ -48,3 +48,15 @@ func majorityID(ids []string) string {
 	}
 	return ""
 }
+
+// memberWithOtherArchive returns the name of a live member that uses a different archive, or "".
+func (u *Uploader) memberWithOtherArchive() string {
+	own := u.expectedArchiveID()
+	for _, m := range u.opts.Metadata.Snapshot().Members() {
+		id := string(u.peers.report(m.ID).GetArchiveId())
+		if own != "" && id != "" && id != own && u.opts.Members.Responsive(m.ID) {
+			return u.opts.Members.Name(m.ID)
+		}
+	}
+	return ""
+}

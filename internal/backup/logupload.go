@@ -170,7 +170,7 @@ func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 		}
 		// Re-enabling backups creates a new spool, which reuses file numbers. Discard the
 		// unfinished pack (merged log object), because it refers to files of the old spool.
-		if a.packs.spool != b.spool {
+		if a.discardPack.Swap(false) || a.packs.spool != b.spool {
 			a.packs.spool, a.packs.PackBuilder = b.spool, spool.PackBuilder{}
 		}
 		pack := a.packs.Add(b.name, b.header, b.files)

@@ -19,6 +19,7 @@ type Service struct {
 	Drills   *Drills     // stores the reports of rehearsed restores and failovers
 
 	fullBackups  *fullBackupRunner
+	switcher     *archiveSwitcher
 	restorer     *restorer
 	authArchiver *authArchiver // archives the users and permissions
 }
@@ -48,6 +49,7 @@ func New(options Options) *Service {
 		},
 		Drills:      drills,
 		fullBackups: full,
+		switcher:    &archiveSwitcher{opts: o, conn: conn, archiver: archiver},
 		restorer: &restorer{
 			opts: o, conn: conn, peers: peers, restores: restores, fullBackups: full, throttle: throttle,
 		},
@@ -59,10 +61,11 @@ func New(options Options) *Service {
 func (s *Service) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
+	s.switcher.load()
 	a := s.Archiver
 	for _, loop := range []func(context.Context){
 		a.uploadLoop, a.packLoop, a.reportLoop, a.uploadOnMetadataChangeLoop,
-		s.fullBackups.run, s.restorer.run, s.restorer.catchUpLoop,
+		s.fullBackups.run, s.switcher.run, s.restorer.run, s.restorer.catchUpLoop,
 		s.Drills.run, s.Monitor.checkLoop, s.authArchiver.run,
 	} {
 		running.Go(func() { loop(ctx) })

@@ -271,6 +271,9 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource,
 	if err := w.checkNotPruned(ctx, st, key, id, archive.Span{From: since, End: s.emittedUntil}); err != nil {
 		return err
 	}
+	if err := w.checkNotSwitched(ctx, st, key, id, since); err != nil {
+		return err
+	}
 	var page []*pb.RangeItem
 	size, skipped := 0, 0
 	flush := func() error {
@@ -328,6 +331,19 @@ func (w *Watch) checkNotPruned(
 			"may have been pruned; "+
 			"start again with --from beginning, which reads all existing items and then streams new changes",
 		w.feed.opts.Members.Name(id), archive.FormatBoundary(late.From))}
+}
+
+// checkNotSwitched returns an error if some of a node's changes after since went to another archive.
+func (w *Watch) checkNotSwitched(
+	ctx context.Context, st *store.Store, key archive.Key, id ring.NodeID, since causal.HLC,
+) error {
+	missing, err := history.LogSentElsewhere(ctx, st, key, id, since)
+	if err != nil || len(missing) == 0 {
+		return w.wrapArchiveError(id, err)
+	}
+	return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
+		"the change feed cannot continue because node %s used another archive until %s; start again with --from beginning",
+		w.feed.opts.Members.Name(id), archive.FormatBoundary(missing.End()))}
 }
 
 // errArchiveUnreadable is wrapped by the error for changes that currently can be read neither from

@@ -41,6 +41,9 @@ type Gap struct {
 	IsMetadata bool
 	// IsCold is set if the part is in cold storage.
 	IsCold bool
+	// PrecedesSwitch is set if the missing part dates from a period in which nodes used another archive.
+	// Such a gap prevents restores like any other, but is not damage.
+	PrecedesSwitch bool
 	// informational is set for a damaged full backup. Such a gap does not prevent a restore by
 	// itself, but explains why the restore needs older parts of the archive.
 	informational bool
@@ -152,14 +155,16 @@ func (h *History) Gaps() []Gap {
 	h.evidence.mu.Lock()
 	defer h.evidence.mu.Unlock()
 	gaps := slices.Concat(h.coverageGaps, h.rollbackGaps())
+	var logGaps []Gap
 	start := causal.MaxHLC
 	for i := range h.nodeLogs {
 		l := &h.nodeLogs[i]
 		start = min(start, l.start())
-		gaps = slices.Concat(gaps, h.gapsFromLogHoles(l), h.peerReportGaps(l), h.damageGaps(l))
+		missing := slices.Concat(h.gapsFromLogHoles(l), h.peerReportGaps(l))
+		logGaps = slices.Concat(logGaps, h.markSwitched(l.node, missing), h.damageGaps(l))
 	}
-	if len(h.nodeLogs) > 0 &&
-		!slices.ContainsFunc(gaps, func(g Gap) bool { return g.Span.From == 0 && g.Span.End >= start }) {
+	if len(h.nodeLogs) > 0 && !slices.ContainsFunc(slices.Concat(gaps, logGaps),
+		func(g Gap) bool { return g.Span.From == 0 && g.Span.End >= start }) {
 		gaps = append(gaps,
 			Gap{Description: "the start of the log is missing", Span: archive.Span{End: start}, LogResumes: true})
 	}
@@ -170,7 +175,11 @@ func (h *History) Gaps() []Gap {
 				Gap{Description: fmt.Sprintf("log/%x: the node's entire log is missing", node), Span: span})
 		}
 	}
-	gaps = slices.Concat(gaps, h.metadataGaps(), h.evidence.overflowGaps())
+	gaps = slices.Concat(gaps, h.evidence.overflowGaps())
+	for i, g := range gaps {
+		gaps[i].PrecedesSwitch = h.PrecedesSwitch(g.Span.End, g.Span)
+	}
+	gaps = slices.Concat(gaps, logGaps, h.switchGaps(), h.metadataGaps())
 	gaps = slices.DeleteFunc(gaps, func(g Gap) bool { return g.Span.From >= g.Span.End })
 	slices.SortFunc(gaps, func(a, b Gap) int {
 		return cmp.Or(cmp.Compare(a.Span.From, b.Span.From), cmp.Compare(a.Description, b.Description))
@@ -398,7 +407,9 @@ func (h *History) metadataGaps() (out []Gap) {
 			}
 		}
 		description := fmt.Sprintf("%s*-%016x: the cluster metadata is missing", archive.MetadataPrefix, n.Fingerprint)
-		out = append(out, Gap{Description: description, Span: span, IsMetadata: true})
+		out = append(out, Gap{
+			Description: description, Span: span, IsMetadata: true, PrecedesSwitch: h.PrecedesSwitch(n.At, span),
+		})
 	}
 	return out
 }

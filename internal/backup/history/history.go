@@ -32,6 +32,7 @@ type History struct {
 	fullBackups      []archive.Name         // sorted by CompareFullBackups
 	metadataNames    []archive.MetadataName // cluster metadata objects, oldest first
 	completeLogSpans archive.Spans          // time ranges whose log is complete
+	switches         []archive.Switch       // periods in which nodes used other archives
 
 	nodeLogs        []nodeLog    // the log objects in logs, grouped by node
 	processEndTimes []causal.HLC // end time of each server process's log, in ascending order
@@ -128,6 +129,11 @@ func (h *History) load(
 	slices.SortFunc(h.listedLogs, CompareLogs)
 	slices.SortFunc(h.fullBackups, CompareFullBackups)
 	h.markDamaged(damaged)
+	switches, err := listSwitches(ctx, h.store, h.key)
+	if err != nil {
+		return err
+	}
+	h.switches = switches
 	// The metadata is listed after the log, so it includes everything that the log refers to.
 	for entry, err := range h.store.List(ctx, archive.MetadataPrefix, "") {
 		if err != nil {

@@ -28,8 +28,8 @@ func (s *inventory) accessCopies(recorded ...string) archive.AccessCopies {
 
 // checkAccessCopies checks the archived copies of the users and permissions. The recorded argument
 // names the copies that should exist according to the cluster metadata. Each missing copy is a
-// problem, unless it was pruned. If readAll is set, the existing copies are also checked for
-// damage.
+// problem, unless it was pruned or went to another archive. If readAll is set, the existing copies are
+// also checked for damage.
 func (s *inventory) checkAccessCopies(
 	ctx context.Context, recorded []string, readAll bool,
 ) (problems []Problem, err error) {
@@ -41,6 +41,9 @@ func (s *inventory) checkAccessCopies(
 	for i, n := range copies {
 		name := n.String()
 		if listed[name] && !readAll || !listed[name] && !s.coverage.Overlaps(copies.RestoreTimesUsing(i)) {
+			continue
+		}
+		if !listed[name] && i+1 < len(copies) && s.history.PrecedesSwitch(n.At, copies.RestoreTimesUsing(i)) {
 			continue
 		}
 		const effect = "users and permissions cannot be restored to the times that need this copy"

@@ -44,16 +44,18 @@ func (v *verifier) addProblem(problem string, log archive.Span, lost ...archive.
 	v.logLosses = append(v.logLosses, &logLoss{log, allTime, len(v.report.Problems) - 1, lost})
 }
 
-// recordGaps reports each gap as a problem, unless the gap exists because the log was pruned or
-// backups were disabled.
+// recordGaps reports each gap as a problem, unless the gap exists because the log was pruned,
+// backups were disabled or nodes used another archive.
 func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 	for _, g := range gaps {
 		enabled := func(l archivingPeriod) bool { return l.enabled && l.logStart.Next().Boundary() == g.Span.End }
 		switch {
 		case g.IsCold, !v.coverage.Overlaps(g.Span):
+		case g.IsMetadata && g.PrecedesSwitch:
+			v.logLosses = append(v.logLosses, &logLoss{archive.Span{}, allTime, -1, archive.Spans{g.Span}})
 		case g.IsMetadata:
 			v.addProblem(g.Description, archive.Span{}, g.Span)
-		case g.LogResumes && slices.ContainsFunc(periods, enabled):
+		case g.PrecedesSwitch, g.LogResumes && slices.ContainsFunc(periods, enabled):
 			v.logLosses = append(v.logLosses, &logLoss{g.Span, allTime, -1, nil})
 		default:
 			v.addProblem(g.Description, g.Span)
