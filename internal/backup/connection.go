@@ -75,7 +75,9 @@ func (c *archiveConn) adopt(opened *openedArchive) *openedArchive {
 // checkUnchanged returns an error if the archive has been deleted or replaced since it was opened. After
 // a replacement, the next call of open reads the key file again.
 func (c *archiveConn) checkUnchanged(ctx context.Context, opened *openedArchive) error {
-	id, err := history.ReadArchiveID(store.WithFailFast(ctx), opened.Store, opened.key)
+	current := *opened.Store
+	current.Versions = nil // a versioned store keeps the marker of the replaced archive
+	id, err := history.ReadArchiveID(store.WithFailFast(ctx), &current, opened.key)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
 		return fmt.Errorf("the archive no longer exists; create it again (starling backup init): %w", err)
