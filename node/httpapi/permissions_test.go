@@ -140,7 +140,9 @@ func TestPermissions(t *testing.T) {
 			if r.StatusCode >= 300 {
 				t.Fatalf("%s with %v: status %d: %s", line, needed, r.StatusCode, r.body)
 			}
-			if rt.kind == streamRoute {
+			if slices.Contains(rt.segments, "history") {
+				r.nextEvent("end") // test/quotas revokes a permission during a slow read
+			} else if rt.kind == streamRoute {
 				must(direct.RevokeToken(t.Context(), strings.TrimPrefix(token[1], "Bearer ")))
 				admin.do("PUT "+name+"/items/k", "2").want(200)
 				event, _ := r.nextEvent("problem")

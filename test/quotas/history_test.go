@@ -53,16 +53,23 @@ func TestArchiveReadsAreCharged(t *testing.T) {
 			}
 		}
 
-		must(0, f.admin.GrantRights(t.Context(), []client.Grant{{To: "app", Right: client.PermissionManage, Bucket: "b"}}))
+		manage := []client.Grant{{To: "app", Right: client.PermissionManage, Bucket: "b"}}
+		must(0, f.admin.GrantRights(t.Context(), manage))
+		app := f.Client(client.WithTLS(f.tlsFor("app")))
 		f.limitApp(client.UserQuotaChange{BytesPerSecond: logBytes / 40})
 		start, reported := time.Now(), map[int64]bool{}
-		must(f.Client(client.WithTLS(f.tlsFor("app"))).GetAt(t.Context(), "b", key("k"), f.since,
+		must(app.GetAt(t.Context(), "b", key("k"), f.since,
 			client.ArchiveProgress(func(bytes int64) { reported[bytes] = true })))
 		if took := time.Since(start); took < 20*time.Second {
 			t.Errorf("reading 40 seconds' worth of the quota took %v", took)
 		}
 		if len(reported) < 3 {
 			t.Errorf("the progress had only the values %v", reported)
+		}
+
+		time.AfterFunc(measured, func() { must(0, f.admin.RevokeRights(t.Context(), manage)) })
+		if _, err := app.GetAt(t.Context(), "b", key("k"), f.since); !errors.Is(err, client.ErrPermission) {
+			t.Errorf("a read whose permission was revoked meanwhile returned %v", err)
 		}
 	})
 }
