@@ -4,6 +4,7 @@ package extsort
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -29,26 +30,30 @@ type Sorter struct {
 	mu            sync.Mutex
 	bufferedBytes int
 	buffer        []keyValue
-	numAdded      uint64   // number of calls to Add; appended to each key to make it unique
-	runFiles      []string // paths of the sorted runs, one file per flushed buffer
+	numAdded      uint64 // number of calls to Add; appended to each key to make it unique
+	runs          []run
+	numFiles      int // number of runs ever created
 	// runWriter tracks the background write of the latest run, which overlaps with calls to Add.
 	runWriter errgroup.Group
 }
 
 type keyValue struct{ key, value []byte }
 
-// sorterBufferBytes is the size of a Sorter's buffer. Memory use doubles while a run is being
+// sorterBufferBytes is the default size of a Sorter's buffer. Memory use doubles while a run is being
 // written.
 const sorterBufferBytes = 48 << 20
 
 // NewSorter returns a Sorter that spills to dir. It deletes any existing content of dir.
-func NewSorter(fs vfs.FS, dir string) (*Sorter, error) {
+func NewSorter(fs vfs.FS, dir string) (*Sorter, error) { return NewSorterSize(fs, dir, 0) }
+
+// NewSorterSize is like NewSorter, with a buffer of the given size. Zero selects the default.
+func NewSorterSize(fs vfs.FS, dir string, bufferBytes int) (*Sorter, error) {
 	if err := errors.Join(fs.RemoveAll(dir), fs.MkdirAll(dir, 0o755)); err != nil {
 		return nil, fmt.Errorf("storage: external sort failed: %w", err)
 	}
 	o := &pebble.Options{FormatMajorVersion: pebble.FormatValueSeparation}
 	o.EnsureDefaults()
-	return &Sorter{fs: fs, dir: dir, options: o, maxBytes: sorterBufferBytes}, nil
+	return &Sorter{fs: fs, dir: dir, options: o, maxBytes: cmp.Or(bufferBytes, sorterBufferBytes)}, nil
 }
 
 // Add adds a copy of a key-value pair. A key may have several values.
@@ -78,28 +83,44 @@ func (s *Sorter) startFlush() error {
 	if err := s.runWriter.Wait(); err != nil {
 		return err
 	}
-	path, pairs := s.fs.PathJoin(s.dir, fmt.Sprintf("%06d", len(s.runFiles))), s.buffer
-	s.runFiles = append(s.runFiles, path)
+	r, pairs := s.newRun(), s.buffer
+	for _, p := range pairs {
+		r.maxPairBytes = max(r.maxPairBytes, len(p.key)+len(p.value))
+	}
+	s.runs = append(s.runs, r)
 	s.buffer, s.bufferedBytes = nil, 0
-	s.runWriter.Go(func() error { return s.writeRun(path, pairs) })
+	s.runWriter.Go(func() error { return s.writeRun(r.path, pairs) })
 	return nil
+}
+
+// newRun names the next run. The caller must hold mu.
+func (s *Sorter) newRun() run {
+	s.numFiles++
+	return run{path: s.fs.PathJoin(s.dir, fmt.Sprintf("%06d", s.numFiles))}
 }
 
 // writeRun sorts pairs by key and writes them to an SSTable at path.
 func (s *Sorter) writeRun(path string, pairs []keyValue) error {
 	slices.SortFunc(pairs, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
+	return s.writeTable(path, func(w *sstable.Writer) error {
+		for _, p := range pairs {
+			if err := w.Set(p.key, p.value); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// writeTable creates an SSTable at path, with the pairs that fill adds.
+func (s *Sorter) writeTable(path string, fill func(*sstable.Writer) error) error {
 	file, err := s.fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return fmt.Errorf("storage: external sort failed: %w", err)
 	}
 	w := sstable.NewWriter(newRunFile(file),
 		s.options.MakeWriterOptions(0, s.options.FormatMajorVersion.MaxTableFormat()))
-	for _, p := range pairs {
-		if err = w.Set(p.key, p.value); err != nil {
-			break
-		}
-	}
-	if err = errors.Join(err, w.Close()); err != nil {
+	if err = errors.Join(fill(w), w.Close()); err != nil {
 		return fmt.Errorf("storage: external sort failed to write %s: %w", path, err)
 	}
 	return nil
@@ -121,10 +142,13 @@ func (s *Sorter) ForEachSorted(
 	if err := s.runWriter.Wait(); err != nil {
 		return err
 	}
-	if len(s.runFiles) == 0 {
+	if len(s.runs) == 0 {
 		return nil
 	}
-	it, err := s.openMergedIterator(ctx)
+	if err := s.reduceRuns(ctx); err != nil {
+		return err
+	}
+	it, err := s.openMergedIterator(ctx, s.runs)
 	if err != nil {
 		return fmt.Errorf("storage: external sort failed: %w", err)
 	}
@@ -152,10 +176,10 @@ func (s *Sorter) ForEachSorted(
 	return end(key)
 }
 
-func (s *Sorter) openMergedIterator(ctx context.Context) (*pebble.Iterator, error) {
-	files := make([][]sstable.ReadableFile, 0, len(s.runFiles))
-	for _, path := range s.runFiles {
-		file, err := s.fs.Open(path)
+func (s *Sorter) openMergedIterator(ctx context.Context, runs []run) (*pebble.Iterator, error) {
+	files := make([][]sstable.ReadableFile, 0, len(runs))
+	for _, r := range runs {
+		file, err := s.fs.Open(r.path)
 		if err != nil {
 			for _, opened := range files {
 				err = errors.Join(err, opened[0].Close())

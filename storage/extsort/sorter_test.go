@@ -19,7 +19,7 @@ func TestSorter(t *testing.T) {
 	must(t, err)
 	nothing := func([]byte) error { return errors.New("there is nothing") }
 	must(t, s.ForEachSorted(t.Context(), nothing, nothing))
-	s.maxBytes = 10_000 // force several run files
+	s.maxBytes = 1000 // force runs that must be merged twice
 	want := map[string][]string{}
 	rng := rand.New(rand.NewPCG(1, 2))
 	for i := range 2000 {
@@ -27,8 +27,8 @@ func TestSorter(t *testing.T) {
 		want[key] = append(want[key], value)
 		must(t, s.Add([]byte(key), []byte(value)))
 	}
-	if len(s.runFiles) < 5 {
-		t.Errorf("only %d files", len(s.runFiles))
+	if len(s.runs) <= mergeWidth*minOpenRuns {
+		t.Errorf("only %d files", len(s.runs))
 	}
 	var keys []string
 	var got []string
@@ -46,6 +46,11 @@ func TestSorter(t *testing.T) {
 	}))
 	if !slices.Equal(keys, slices.Sorted(maps.Keys(want))) {
 		t.Errorf("%d keys instead of %d, or out of order", len(keys), len(want))
+	}
+	files, err := fs.List("/sort")
+	must(t, err)
+	if len(files) > minOpenRuns {
+		t.Errorf("%d runs were read at once, want at most %d", len(files), minOpenRuns)
 	}
 	must(t, s.Close())
 	if _, err := fs.Stat("/sort"); err == nil {
