@@ -30,6 +30,7 @@ func (env *Env) NewProgress(description string, steps int64, bytes bool) *Progre
 		progressbar.OptionShowBytes(bytes),
 		progressbar.OptionSetWidth(30),
 		progressbar.OptionThrottle(100*time.Millisecond),
+		progressbar.OptionSetSpinnerChangeInterval(0), // otherwise, a goroutine redraws the bar even after Finish
 		progressbar.OptionClearOnFinish(),
 	)
 	return p
