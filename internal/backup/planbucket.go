@@ -225,11 +225,7 @@ func (r *Reader) planAt(
 		return nil, err
 	}
 	p.Losses, p.Warnings = crossed.Losses, crossed.Warnings
-	if p.MissingParts = append(p.MissingParts, history.DescribeGaps(cut.MissingParts())...); len(p.MissingParts) == 0 {
-		for _, damaged := range cut.DamageErrors() {
-			p.Warnings = append(p.Warnings, fmt.Sprintf("%v; the restore does not depend on this object", damaged))
-		}
-	}
+	p.addDamage(cut, history.DescribeGaps(cut.MissingParts()))
 	if p.Bucket.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
 		for _, gap := range history.DescribeGaps(h.LookaheadGaps(at)) {
 			p.Warnings = append(p.Warnings,
@@ -246,6 +242,32 @@ func (r *Reader) planAt(
 	p.warnAboutTransactions(versions)
 	p.warnIfSchemaMissing()
 	return p, err
+}
+
+// AddFindings appends the warnings and missing parts that reading the planned snapshot has revealed.
+func (p *Plan) AddFindings(items *SortedItems) {
+	p.Warnings = appendNew(p.Warnings, items.Notices...)
+	p.addDamage(items.Cut, items.MissingParts)
+}
+
+// addDamage records the parts that a cut lacks or, if it is complete, the damaged objects that it avoids.
+func (p *Plan) addDamage(cut *history.ConsistentCut, missing []string) {
+	if p.MissingParts = appendNew(p.MissingParts, missing...); len(p.MissingParts) > 0 {
+		return
+	}
+	for _, damaged := range cut.DamageErrors() {
+		p.Warnings = appendNew(p.Warnings, fmt.Sprintf("%v; the restore does not depend on this object", damaged))
+	}
+}
+
+// appendNew appends the texts that list lacks.
+func appendNew(list []string, texts ...string) []string {
+	for _, text := range texts {
+		if !slices.Contains(list, text) {
+			list = append(list, text)
+		}
+	}
+	return list
 }
 
 // warnIfSchemaMissing warns if the bucket's schema is not in the archive. Dropping a bucket removes

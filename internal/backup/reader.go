@@ -108,7 +108,10 @@ func (r *Reader) findFolder(ctx context.Context, cluster string) (string, error)
 		return folders[0], nil
 	case len(folders) == 0:
 		return "", fmt.Errorf("%s contains no data from any cluster yet: %w", r.store.Location, history.ErrNotRestorable)
+	case len(folders) == 1:
+		return "", fmt.Errorf("%s contains backups only of cluster %s, not of %q: %w",
+			r.store.Location, folders[0], cluster, history.ErrNotRestorable)
 	}
-	return "", fmt.Errorf("%s contains backups of several clusters (%s); specify one of them: %w",
+	return "", fmt.Errorf("%s contains backups of several clusters (%s); specify one of them (--cluster): %w",
 		r.store.Location, strings.Join(folders, ", "), history.ErrNotRestorable)
 }

@@ -20,6 +20,8 @@ type SortOptions struct {
 	// Dir is a directory in FS for temporary files. It is deleted with all its contents.
 	FS  vfs.FS
 	Dir string
+	// BufferBytes is the size of the sort buffer, or 0 for the default.
+	BufferBytes int
 	// Leaves selects the leaves to read (see archive.NumLeaves). If it is nil, all are read.
 	Leaves func(leaf int) bool
 	// Select, if set, decides whether to keep an item. It may change the key's token, by which items
@@ -64,7 +66,7 @@ func (s Snapshot) SortItems(ctx context.Context, opts SortOptions) (*SortedItems
 
 // read fills a new sorter from it.Cut.
 func (it *SortedItems) read(ctx context.Context, opts SortOptions) (err error) {
-	if it.sorter, err = extsort.NewSorter(opts.FS, opts.Dir); err != nil {
+	if it.sorter, err = extsort.NewSorterSize(opts.FS, opts.Dir, opts.BufferBytes); err != nil {
 		return err
 	}
 	var sawLock atomic.Bool

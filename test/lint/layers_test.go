@@ -162,6 +162,7 @@ var layers = []layer{
 	}},
 
 	{"lease", 9, []string{"client", "internal/callopts", "internal/leaseitem", "internal/workers"}},
+	{"internal/backup/export", 9, []string{"proto", "causal", "storage", "client", "internal/backup", "internal/backup/archive"}},
 	{"client/otelstarling", 9, []string{"client"}},
 	{"client/sortkey", 9, []string{}},
 	{"client/typed", 9, []string{"client"}},
@@ -202,7 +203,7 @@ var layers = []layer{
 		"cmd/starling/internal/timestamp",
 	}},
 	{"cmd/starling/internal/cli", 14, []string{
-		"internal/tableitem", "internal/metadata",
+		"internal/tableitem", "internal/metadata", "internal/backup/export",
 		"internal/backoff", "cmd/starling/internal/cli/cmdenv", "cmd/starling/internal/cli/cmdflag",
 		"cmd/starling/internal/cli/render", "client", "lease", "node", "node/console", "internal/backup",
 		"internal/backup/archive", "internal/backup/history", "internal/backup/maintenance",
@@ -245,6 +246,7 @@ var restrictedDeps = []struct {
 	// Package node imports vfs only to pass the file system to lower layers.
 	{"github.com/cockroachdb/pebble/v2/vfs", []string{
 		"storage", "storage/extsort", "internal/backup/spool", "node", "internal/backup", "internal/backup/undo",
+		"internal/backup/export",
 	}},
 	{"github.com/cockroachdb/pebble", []string{"storage", "storage/extsort"}},
 	// Package node imports memberlist only to pass the gossip transport to internal/membership.

@@ -81,6 +81,7 @@ func addCompletion(env *cmdenv.Env, root *cobra.Command) {
 		"dir":            completeDirectories,
 		"file":           completeFiles,
 		"state":          completeFiles,
+		"temp-dir":       completeDirectories,
 		"archive":        completeDirectories,
 		"archive-key":    completeFiles,
 		"key":            completeFiles,

@@ -173,6 +173,8 @@ var flagCases = map[string]flagCase{
 		positionalBucketProbes)},
 	"export": {args: "counts", flags: mergeProbes(positionalBucketProbes, readProbes,
 		testedIn("import_export_test.go", "--file", "--state", "--resume", "--force"),
+		testedIn("export_archive_test.go", "--at", "--archive", "--key", "--cluster", "--allow-partial", "--temp-dir",
+			"--credentials", "--credentials-source", "--archive-ca"),
 		testedIn("permissions_test.go", "--prefix"),
 		testedIn("testdata/scenarios/listing.txt", "--siblings"))},
 	"bench": {args: "--items 1 --load-only", flags: mergeProbes(readProbes, writeProbes, flagProbes{

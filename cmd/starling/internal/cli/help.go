@@ -21,6 +21,7 @@ const maxHelpWidth = 120
 // Help written to a pipe or file describes everything, one flag per line.
 var shortHelpEntries = map[string][]string{
 	"starling bench":  {"bucket", "clients", "distribution", "duration", "help", "items", "rate", "workload"},
+	"starling export": {"archive", "at", "file", "force", "help", "key", "prefix", "resume", "siblings"},
 	"starling import": {"format", "help", "keep-siblings", "no-create", "partition-key", "sort-key", "state"},
 	"starling server": {
 		"bootstrap-expect", "client-addr", "cluster", "config", "dir", "gossip-addr", "help", "http-addr", "join",

@@ -33,25 +33,34 @@ func (f *archiveFlags) register(cmd *cobra.Command) {
 	f.s3.register(cmd)
 }
 
+// open reads the key and prepares the store, without contacting it.
+func (f *archiveFlags) open(address string) (_ *store.Store, key archive.Key, _ error) {
+	if f.keyFile == "" {
+		return nil, key, cmdenv.Usagef("--key is required: specify the file that contains the encryption key of the archive")
+	}
+	text, err := os.ReadFile(f.keyFile)
+	if err != nil {
+		return nil, key, cmdenv.Usagef("--key: %w", err)
+	}
+	key, err = archive.ParseKey(text)
+	if err != nil {
+		return nil, key, cmdenv.Usagef("--key %s: %w", f.keyFile, err)
+	}
+	objectStore, err := store.Open(address, f.s3.options())
+	if err != nil {
+		return nil, key, cmdenv.Usagef("%w", err)
+	}
+	return objectStore, key, nil
+}
+
 // withArchive opens the backup archive at address and passes it to fn. The archive's long-running
 // operations display progress bars.
 func withArchive(
 	ctx context.Context, env *cmdenv.Env, f *archiveFlags, address string, fn func(*maintenance.Archive) error,
 ) error {
-	if f.keyFile == "" {
-		return cmdenv.Usagef("--key is required: specify the file that contains the encryption key of the archive")
-	}
-	text, err := os.ReadFile(f.keyFile)
+	objectStore, key, err := f.open(address)
 	if err != nil {
-		return cmdenv.Usagef("--key: %w", err)
-	}
-	key, err := archive.ParseKey(text)
-	if err != nil {
-		return cmdenv.Usagef("--key %s: %w", f.keyFile, err)
-	}
-	objectStore, err := store.Open(address, f.s3.options())
-	if err != nil {
-		return cmdenv.Usagef("%w", err)
+		return err
 	}
 	var bar *cmdenv.Progress
 	defer func() {

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/backupcmd"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
@@ -33,6 +34,7 @@ type exportFlags struct {
 	resume       bool
 	force        bool
 	siblingsMode string
+	snapshot     backupcmd.SnapshotFlags
 }
 
 func exportCommand(env *cmdenv.Env) *cobra.Command {
@@ -48,17 +50,27 @@ near the start of the export contains a newline, the export switches to the JSON
 When only values are exported, items with siblings are skipped and listed on stderr, and the exit
 code is 1. Use --siblings latest or --siblings all to include them.
 
-To continue an interrupted export to a file, run the same command with --resume.`,
+To continue an interrupted export to a file, run the same command with --resume.
+
+With --at, export the consistent snapshot that a restore to that time would give. It is read from
+the backup archive (--archive and --key), so no cluster is needed.`,
 		Example: `  starling export carts -o json > carts.jsonl
-  starling export unicode --file unicode.jsonl --resume`,
+  starling export unicode --file unicode.jsonl --resume
+  starling export carts --at 1h --archive s3://backups/prod --key archive.key -o json`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f.bucket = args[0]
 			if err := f.validate(); err != nil {
 				return err
 			}
+			if err := f.snapshot.Validate(cmd); err != nil {
+				return err
+			}
+			if f.snapshot.At != "" {
+				return exportFromArchive(cmd, env, &f)
+			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
-				return runExport(cmd.Context(), env, c, &f)
+				return exportFromCluster(cmd.Context(), env, c, &f)
 			})
 		},
 	}
@@ -72,6 +84,7 @@ To continue an interrupted export to a file, run the same command with --resume.
 	flags.StringVar(&f.siblingsMode, "siblings", "",
 		"how to handle siblings: error, latest or all (default: all with -o json, otherwise error)")
 	f.consistency.AddReadFlags(cmd)
+	f.snapshot.Register(cmd)
 	return cmd
 }
 
@@ -91,7 +104,7 @@ func (f *exportFlags) validate() error {
 	return nil
 }
 
-func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *exportFlags) error {
+func exportFromCluster(ctx context.Context, env *cmdenv.Env, c *client.Client, f *exportFlags) error {
 	opts, err := f.consistency.Options()
 	if err != nil {
 		return err
@@ -108,22 +121,39 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
+	scan := func(resume []byte) iter.Seq2[client.Page, error] {
+		return c.Scan(ctx, f.bucket, client.ScanOptions{Resume: resume, Prefix: []byte(f.prefix)}, opts...)
+	}
+	return runExport(env, f, exportSource{cluster: cluster, bucket: bucket, scan: scan})
+}
+
+// exportSource is a bucket in a cluster or in an archive.
+type exportSource struct {
+	cluster string // the cluster ID in hex
+	bucket  *client.Bucket
+	time    time.Time // of an archived snapshot; zero for a live bucket
+	scan    func(resume []byte) iter.Seq2[client.Page, error]
+}
+
+func runExport(env *cmdenv.Env, f *exportFlags, source exportSource) (err error) {
+	bucket := source.bucket
+	startTime := time.Now()
 	var pages iter.Seq2[client.Page, error]
 	// With --force, openExport truncates an existing output file. Fetch the first page before that,
 	// so that a scan that fails at once does not destroy the file.
 	if f.force {
-		next, stop := iter.Pull2(c.Scan(ctx, f.bucket, client.ScanOptions{Prefix: []byte(f.prefix)}, opts...))
+		next, stop := iter.Pull2(source.scan(nil))
 		defer stop()
 		if pages, err = prefetchPage(next); err != nil {
 			return fmt.Errorf("failed to export bucket %s: %w", f.bucket, err)
 		}
 	}
-	out, err := openExport(env, f, cluster)
+	out, err := openExport(env, f, source)
 	if err != nil {
 		return err
 	}
 	e := &exporter{
-		env: env, flags: f, out: out, startTime: time.Now(), lastSaveTime: time.Now(),
+		env: env, flags: f, out: out, startTime: startTime, lastSaveTime: time.Now(),
 		writeFullItems: env.Output == cmdenv.JSON || out.state.WriteFullItems,
 	}
 	if bucket.Conflict != client.ConflictSiblings {
@@ -133,8 +163,7 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 	e.definition = encodeDefinition(bucket)
 	e.bar = env.NewProgress("exporting", progressSteps, false)
 	if pages == nil {
-		pages = c.Scan(ctx, f.bucket,
-			client.ScanOptions{Resume: out.state.ResumeToken, Prefix: out.state.Prefix}, opts...)
+		pages = source.scan(out.state.ResumeToken)
 	}
 	err = e.run(pages)
 	e.bar.Finish()
@@ -184,6 +213,10 @@ type exportState struct {
 	// SiblingsMode and Format are the values of --siblings and --output.
 	SiblingsMode string `json:"siblings"`
 	Format       string `json:"format"`
+	// At and AllowPartial are the values of --at and --allow-partial. SnapshotTime is the time that At selected.
+	At           string    `json:"at,omitempty"`
+	AllowPartial bool      `json:"allow_partial,omitempty"`
+	SnapshotTime time.Time `json:"snapshot_time,omitzero"`
 	// WriteFullItems is set if the export switched from bare values to whole items in JSON because
 	// a value contained a newline.
 	WriteFullItems bool `json:"full,omitempty"`
@@ -207,11 +240,12 @@ type exportOutput struct {
 	bytesWritten int64
 }
 
-func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput, error) {
+func openExport(env *cmdenv.Env, f *exportFlags, source exportSource) (*exportOutput, error) {
 	o := &exportOutput{Writer: env.Stdout, stateFile: stateFile{path: f.statePath}}
 	o.state = exportState{
-		Cluster: cluster, Bucket: f.bucket, Prefix: []byte(f.prefix),
+		Cluster: source.cluster, Bucket: f.bucket, Prefix: []byte(f.prefix),
 		SiblingsMode: f.siblingsMode, Format: env.Output.String(),
+		At: f.snapshot.At, SnapshotTime: source.time, AllowPartial: f.snapshot.Request.AllowPartial,
 	}
 	if f.outputPath == "" {
 		return o, nil
@@ -240,6 +274,12 @@ func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput,
 		return nil, errors.Join(fmt.Errorf("export: %w", err), file.Close())
 	}
 	o.file, o.Writer = file, bufio.NewWriterSize(file, 1<<20)
+	// The first page of an archive can take hours. If the process is killed before it, --resume must work.
+	if !source.time.IsZero() {
+		if err := o.saveCheckpoint(); err != nil {
+			return nil, errors.Join(err, o.finish(false))
+		}
+	}
 	return o, nil
 }
 
@@ -257,6 +297,10 @@ func (o *exportOutput) reopenForResume(f *exportFlags) (found bool, err error) {
 		return true, fmt.Errorf(
 			"export: state file %s belongs to a different export (cluster %s, bucket %s, --siblings %s, -o %s)",
 			o.stateFile.path, old.Cluster, old.Bucket, cmp.Or(old.SiblingsMode, "not set"), old.Format)
+	}
+	if !old.SnapshotTime.Equal(o.state.SnapshotTime) || old.AllowPartial != o.state.AllowPartial {
+		return true, fmt.Errorf("export: state file %s belongs to a different export (--at %s, --allow-partial=%t)",
+			o.stateFile.path, cmp.Or(old.At, "not set"), old.AllowPartial)
 	}
 	if string(old.Prefix) != f.prefix {
 		return true, fmt.Errorf("export: state file %s belongs to a different export (--prefix %s)",
@@ -315,7 +359,7 @@ func (o *exportOutput) finish(complete bool) error {
 	case complete && err == nil:
 		return o.stateFile.remove()
 	case o.state.ResumeToken == nil:
-		return errors.Join(err, os.Remove(o.file.Name()))
+		return errors.Join(err, os.Remove(o.file.Name()), o.stateFile.remove())
 	// Flushing, syncing or closing failed, so o.state may refer to output that is not on disk.
 	// Leave the previous checkpoint in the state file.
 	case err != nil:

@@ -18,7 +18,7 @@ func TestExportDiscardsStaleState(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	out, err := openExport(new(cmdenv.Env), f, "cluster")
+	out, err := openExport(new(cmdenv.Env), f, exportSource{cluster: "cluster"})
 	if err != nil {
 		t.Fatal(err)
 	}
