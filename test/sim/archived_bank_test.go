@@ -18,6 +18,7 @@ import (
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/check/past"
 	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -132,11 +133,14 @@ func (b *txnBackupCluster) contents(bucket string) map[string]string {
 }
 
 // restoredContents restores a bucket to the given time under a new name, and returns the copy's contents.
+// It checks that reading the archive directly gives the same.
 func (b *txnBackupCluster) restoredContents(bucket string, at time.Time) map[string]string {
 	b.numRestores++
 	to := fmt.Sprint("copy", b.numRestores)
-	b.must(b.c.RestoreBucket(b.Context(), client.RestoreRequest{Bucket: bucket, At: at, To: to, Apply: true}))
+	req := client.RestoreRequest{Bucket: bucket, At: at, To: to, Apply: true}
+	b.must(b.c.RestoreBucket(b.Context(), req))
 	b.awaitRestore(to)
+	b.must(past.Restore{Client: b.c, Archive: b.archive.Store(), Key: b.key, Request: req}.Compare(b.Context()))
 	return b.contents(to)
 }
 

@@ -364,6 +364,9 @@ func (r *run) restoreBucket(bucket string, at time.Time) (out restoredBucket, er
 	if resp.GetExactMs() != 0 {
 		return out, errors.New("the time was exact in a dry run, but no longer is")
 	}
+	if err := r.comparePastReads(out); err != nil {
+		return out, err
+	}
 	out.writeByDot, err = archivedWrites(r.c.archive)
 	return out, err
 }

@@ -1,0 +1,33 @@
+package sim
+
+import (
+	"context"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/test/check/past"
+)
+
+// pastChecker counts the items that were both restored and read directly from the archive.
+const pastChecker = "reads of the past"
+
+// comparePastReads checks that reading the archive directly gives the items of a restored bucket.
+func (r *run) comparePastReads(b restoredBucket) error {
+	ctx := context.Background()
+	var addrs []string
+	for _, i := range r.in.survivingNodes() {
+		addrs = append(addrs, r.c.members[i].cfg.ClientAddr)
+	}
+	db, err := client.Open(ctx, addrs, r.c.clientOptions(0)...)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	restore := past.Restore{
+		Client: db, Archive: r.c.archive.Store(), Key: archive.Key{7},
+		Request: client.RestoreRequest{Bucket: b.source, At: b.at, To: b.GetName()},
+	}
+	numItems, err := restore.Compare(ctx)
+	r.coverage.Judge(pastChecker, numItems)
+	return err
+}
