@@ -29,7 +29,7 @@ import (
 const (
 	maxPageItems, maxPageBytes = 1000, 1 << 20
 	// sortBufferBytes is smaller than in a restore, because an export can run on any machine.
-	sortBufferBytes = 8 << 20
+	sortBufferBytes = 4 << 20
 	// progressInterval is the number of archived states between two calls to ScanOptions.Progress.
 	progressInterval = 1000
 )
