@@ -34,6 +34,7 @@ type txnBackupCluster struct {
 	stallAfterStep atomic.Pointer[transaction.ProtocolStep]
 	resume         chan struct{}
 	numRestores    int
+	otherKeys      []client.Key // see past.Restore
 }
 
 func withTxnBackupCluster(t *testing.T, nodes int, test func(*txnBackupCluster)) {
@@ -140,7 +141,8 @@ func (b *txnBackupCluster) restoredContents(bucket string, at time.Time) map[str
 	req := client.RestoreRequest{Bucket: bucket, At: at, To: to, Apply: true}
 	b.must(b.c.RestoreBucket(b.Context(), req))
 	b.awaitRestore(to)
-	b.must(past.Restore{Client: b.c, Archive: b.archive.Store(), Key: b.key, Request: req}.Compare(b.Context()))
+	restore := past.Restore{Client: b.c, Archive: b.archive.Store(), Key: b.key, Request: req, OtherKeys: b.otherKeys}
+	b.must(restore.Compare(b.Context()))
 	return b.contents(to)
 }
 

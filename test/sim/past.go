@@ -27,6 +27,9 @@ func (r *run) comparePastReads(b restoredBucket) error {
 		Client: db, Archive: r.c.archive.Store(), Key: archive.Key{7},
 		Request: client.RestoreRequest{Bucket: b.source, At: b.at, To: b.GetName()},
 	}
+	for _, key := range r.keysOf(b.source) {
+		restore.OtherKeys = append(restore.OtherKeys, client.NewKey(key.Partition, key.Sort))
+	}
 	numItems, err := restore.Compare(ctx)
 	r.coverage.Judge(pastChecker, numItems)
 	return err

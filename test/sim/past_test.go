@@ -27,6 +27,7 @@ func TestPastReadsAcrossRecreatedBuckets(t *testing.T) {
 			b.createBucket(name, policy)
 			time.Sleep(2 * time.Second)
 			write := func(partition string, opts ...client.CallOption) {
+				b.otherKeys = append(b.otherKeys, key(partition))
 				if policy == client.ConflictCounter {
 					b.must(b.c.Counter(name, key(partition)).Add(ctx, 7))
 					return

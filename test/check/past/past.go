@@ -23,15 +23,20 @@ import (
 // maxClockOffset is how much earlier than the test a node may consider a value expired.
 const maxClockOffset = 3 * time.Second
 
+// numGets is how many present items, and how many absent ones, GetAt reads. Each call reads the whole log.
+const numGets = 8
+
 // Restore is a finished restore into a new bucket, to which nothing has been written since.
 type Restore struct {
 	Client  *client.Client
 	Archive *store.Store
 	Key     archive.Key
 	Request client.RestoreRequest
+	// OtherKeys lists keys that may have had no value at the restore time.
+	OtherKeys []client.Key
 }
 
-// Compare returns an error unless an export has the same items, values and remaining TTLs as the
+// Compare returns an error unless an export and GetAt give the same items, values and remaining TTLs as the
 // restored bucket. It returns the number of items compared, which omits those that have expired since.
 func (r Restore) Compare(ctx context.Context) (numItems int, err error) {
 	source, err := export.Open(ctx, backup.NewReader(r.Archive, r.Key, slog.New(slog.DiscardHandler)), r.Request)
@@ -54,7 +59,8 @@ func (r Restore) Compare(ctx context.Context) (numItems int, err error) {
 	}
 	elapsed := time.Since(begun) + maxClockOffset
 	expiredSince := func(v client.Version) bool { return v.Expires.After(at) && v.Expires.Sub(at) <= elapsed }
-	for _, key := range distinct(keys, restoredKeys) {
+	getsByPresence := map[bool]int{}
+	for _, key := range distinct(keys, restoredKeys, r.OtherKeys) {
 		if slices.ContainsFunc(exported[idOf(key)], expiredSince) {
 			continue
 		}
@@ -62,7 +68,20 @@ func (r Restore) Compare(ctx context.Context) (numItems int, err error) {
 		if !slices.Equal(got, want) {
 			return 0, fmt.Errorf("%v is exported as %v, but restored as %v", key, got, want)
 		}
-		numItems++
+		isPresent := len(want) > 0
+		if isPresent {
+			numItems++
+		}
+		if getsByPresence[isPresent]++; getsByPresence[isPresent] > numGets {
+			continue
+		}
+		read, err := r.Client.GetAt(ctx, r.Request.Bucket, key, source.Plan.At.Next().Time())
+		if err != nil {
+			return 0, err
+		}
+		if got := describe(read.Versions, at); !slices.Equal(got, want) {
+			return 0, fmt.Errorf("GetAt returns %v as %v, but it is restored as %v", key, got, want)
+		}
 	}
 	return numItems, nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // comparePastReads checks that reading the archive in dir directly gives the items of the restored buckets.
-func comparePastReads(t *testing.T, cl *client.Client, dir string, buckets []string) {
+func comparePastReads(t *testing.T, cl *client.Client, dir string, buckets []string, items []item) {
 	text, err := os.ReadFile(filepath.Join(dir, keyFile))
 	must(t, err)
 	restore := past.Restore{Client: cl}
@@ -23,6 +23,12 @@ func comparePastReads(t *testing.T, cl *client.Client, dir string, buckets []str
 	total := 0
 	for _, name := range buckets {
 		restore.Request = client.RestoreRequest{Bucket: name, To: name}
+		restore.OtherKeys = nil
+		for _, i := range items {
+			if i.Bucket == name {
+				restore.OtherKeys = append(restore.OtherKeys, i.key())
+			}
+		}
 		numItems, err := restore.Compare(t.Context())
 		if err != nil {
 			t.Errorf("bucket %s: %v", name, err)

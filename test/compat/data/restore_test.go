@@ -78,7 +78,7 @@ func restoreArchive(t *testing.T, r release.Release, golden string) {
 		}
 	}
 	awaitRestored(t, c, slices.Collect(maps.Keys(policies))...)
-	comparePastReads(t, cl, dir, slices.Collect(maps.Keys(policies)))
+	comparePastReads(t, cl, dir, slices.Collect(maps.Keys(policies)), items)
 	for _, want := range items {
 		if _, restored := policies[want.Bucket]; !restored {
 			continue
