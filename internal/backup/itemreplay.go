@@ -12,6 +12,9 @@ import (
 	"github.com/starling-db/starling/storage/extsort"
 )
 
+// itemSortBytes is the size of the buffer in which a query sorts the versions of its item.
+const itemSortBytes = 4 << 20
+
 // itemReplay reads the spans of an itemPlan, and reports the changes.
 type itemReplay struct {
 	*itemPlan
@@ -70,7 +73,7 @@ func (r *itemReplay) readSpan(ctx context.Context, span itemSpan) (err error) {
 
 // readState reports the item as a restore to the end of the span reads it.
 func (r *itemReplay) readState(ctx context.Context, span itemSpan) (err error) {
-	items, err := r.snapshot.SortItems(ctx, SortOptions{FS: r.FS, Dir: r.Dir})
+	items, err := r.snapshot.SortItems(ctx, SortOptions{FS: r.FS, Dir: r.Dir, BufferBytes: itemSortBytes})
 	if err != nil {
 		return err
 	}
@@ -93,7 +96,7 @@ func (r *itemReplay) readState(ctx context.Context, span itemSpan) (err error) {
 // readChanges reports all states of a span.
 func (r *itemReplay) readChanges(ctx context.Context, span itemSpan) error {
 	_, err := r.snapshot.Cut.ReadWithFallback(ctx, func(cut *history.ConsistentCut) (err error) {
-		sorter, err := extsort.NewSorter(r.FS, r.Dir)
+		sorter, err := extsort.NewSorterSize(r.FS, r.Dir, itemSortBytes)
 		if err != nil {
 			return err
 		}
