@@ -27,7 +27,7 @@ func SectionOf(key []byte) int {
 //
 //	segment = from(8) end(8) process(8) blocks of a section(varint)*16
 //
-// A restore to a time strictly between From and End is inexact: an item that changed both before
+// A restore to a time strictly between From and End can be inexact: an item that changed both before
 // and after that time is restored to an older state. Restore times are whole seconds, so this
 // affects only segments that span more than a second or that include delayed changes from an
 // earlier second.

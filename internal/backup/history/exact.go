@@ -1,60 +1,229 @@
 package history
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"slices"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// IsInexactAt reports whether the given restore time falls strictly inside a log segment. A segment
-// stores only the last state of each item. If an item changed both before and after the restore
-// time within the segment, the restore misses the earlier change. If inexact is true, the first
-// result is the next time that may be exact.
+// A time counts as inexact if proving the opposite takes more than this.
+const (
+	maxProofHeadersPerNode = 64
+	maxProofBytes          = 256 << 20 // of uncompressed items
+)
+
+// IsInexactAt reports whether a restore to the given time may miss a change. A log segment stores only
+// the last state of each item, so a segment that spans the time hides the earlier change of an item that
+// changed both before and after it. The time is exact if no such segment has a later change, or if other
+// segments hold what it hides. If inexact is true, the first result is the next time that may be exact.
 func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
-	type nodeSegment struct {
-		node  [16]byte
-		slice archive.Segment // a segment of that node's log
+	c := exactnessCheck{
+		history: h, at: at, nextEnd: make(map[[16]byte]causal.HLC), nodeByProcess: make(map[uint64][16]byte),
+		headers: make(map[archive.Name]archive.LogHeader),
 	}
-	var segments []nodeSegment
-	nodeByProcess := make(map[uint64][16]byte)
-	for _, n := range h.logs {
-		nodeByProcess[n.ProcessID] = n.Node
-		if n.From >= at || n.End < at {
-			continue
-		}
-		log, _, err := h.openLog(ctx, n)
-		if isDamaged(err) {
-			continue // reading the cut later reports the damage or uses other objects
-		} else if err != nil {
-			return 0, false, err
-		}
-		for _, s := range log.Segments {
-			if s.From < at && s.End >= at {
-				segments = append(segments, nodeSegment{n.Node, s})
+	segments, err := c.findSegments(ctx)
+	if err != nil {
+		return 0, false, err
+	}
+	var relevant []locatedSegment
+	for _, s := range segments {
+		harmless := false
+		if s.spans(at) && !s.IsOverflow() {
+			if harmless, err = c.isHarmless(ctx, s); err != nil {
+				return 0, false, err
 			}
 		}
+		if !harmless {
+			relevant = append(relevant, s)
+		}
 	}
-	for _, wide := range segments {
-		if wide.slice.End == at || wide.slice.BlockCounts == ([archive.NumSections]int{}) {
-			continue
-		}
-		// The restore time is inside this segment. If the node crashed, its peers may have archived
-		// the same writes in segments that end at the restore time. The restore is then still
-		// exact.
-		covered := make(map[[16]byte]bool)
-		for _, o := range segments {
-			if o.node != wide.node {
-				covered[o.node] = covered[o.node] || o.slice.End == at && nodeByProcess[o.slice.ProcessID] == wide.node
-			}
-		}
-		exact := len(covered) > 0
-		for _, ok := range covered {
-			exact = exact && ok
-		}
-		if !exact {
-			until, inexact = max(until, wide.slice.End), true
+	for _, s := range relevant {
+		if s.spans(at) && !c.isCoveredByTakeover(s, relevant) {
+			until, inexact = max(until, s.End), true
 		}
 	}
 	return until, inexact, nil
+}
+
+// locatedSegment is an entry of a log header, with the blocks [firstBlock, endBlock) of its object.
+type locatedSegment struct {
+	archive.Segment
+	node                 [16]byte
+	object               *archive.Object
+	firstBlock, endBlock int
+}
+
+// spans reports whether the segment has items, and the given time lies strictly inside it.
+func (s locatedSegment) spans(at causal.HLC) bool {
+	return s.From < at && at < s.End && s.firstBlock < s.endBlock
+}
+
+// exactnessCheck is the state of one call of IsInexactAt.
+type exactnessCheck struct {
+	history *History
+	at      causal.HLC
+	// nextEnd holds the first time, from at on, at which each node is known to have ended a segment.
+	nextEnd       map[[16]byte]causal.HLC
+	nodeByProcess map[uint64][16]byte
+	// laterLogs holds each node's first objects that reach at, by end time. It includes packed objects,
+	// whose headers the pack has dropped.
+	laterLogs []archive.Name
+	headers   map[archive.Name]archive.LogHeader // of laterLogs, as far as they were read
+	bytesRead int
+}
+
+// findSegments returns the segments that span c.at or end there.
+func (c *exactnessCheck) findSegments(ctx context.Context) (out []locatedSegment, err error) {
+	c.indexNames()
+	for _, n := range c.history.logs {
+		if n.From >= c.at || n.End < c.at {
+			continue
+		}
+		log, o, err := c.history.openLog(ctx, n)
+		if isDamaged(err) {
+			continue // reading the cut later reports the damage or uses other objects
+		} else if err != nil {
+			return nil, err
+		}
+		end := 0
+		for _, s := range log.Segments {
+			first := end
+			for _, blocks := range s.BlockCounts {
+				end += blocks
+			}
+			if s.End < c.at {
+				continue
+			}
+			c.nextEnd[n.Node] = min(c.nextEnd[n.Node], s.End)
+			if s.From < c.at {
+				out = append(out, locatedSegment{s, n.Node, o, first, end})
+			}
+		}
+	}
+	return out, nil
+}
+
+func (c *exactnessCheck) indexNames() {
+	counts := make(map[[16]byte]int)
+	for _, n := range c.history.listedLogs {
+		c.nodeByProcess[n.ProcessID] = n.Node
+		if n.End >= c.at && counts[n.Node] < maxProofHeadersPerNode {
+			counts[n.Node]++
+			c.nextEnd[n.Node] = cmp.Or(c.nextEnd[n.Node], n.End)
+			c.laterLogs = append(c.laterLogs, n)
+		}
+	}
+	slices.SortStableFunc(c.laterLogs, func(a, b archive.Name) int { return cmp.Compare(a.End, b.End) })
+}
+
+// isHarmless reports whether a segment that spans c.at certainly hides nothing from a restore.
+func (c *exactnessCheck) isHarmless(ctx context.Context, s locatedSegment) (bool, error) {
+	// If an earlier segment of the node reached c.at, the node's own writes do not depend on s, which goes
+	// back only for the sake of an ended process. The frontier alone would not prove that, because it
+	// also advances without a node that is cut off.
+	if c.nextEnd[s.node] < s.End {
+		if complete, err := c.wasCompleteWithout(ctx, s); complete || err != nil {
+			return complete, err
+		}
+	}
+	return c.hasNoLaterChange(s)
+}
+
+// wasCompleteWithout reports whether the frontier reaches c.at according to the headers whose writers
+// did not count on s.
+func (c *exactnessCheck) wasCompleteWithout(ctx context.Context, s locatedSegment) (bool, error) {
+	latest, isAware := make(map[[16]byte]archive.LogHeader), make(map[[16]byte]bool)
+	for _, n := range c.laterLogs {
+		if isAware[n.Node] {
+			continue
+		}
+		header, err := c.header(ctx, n)
+		if errors.Is(err, store.ErrNotFound) || isDamaged(err) {
+			continue
+		} else if err != nil {
+			return false, err
+		}
+		if isAware[n.Node] = mayCountOn(n, header, s); isAware[n.Node] {
+			continue
+		}
+		// Test after each header, because the frontier can fall back when a node returns.
+		if latest[n.Node] = header; archive.Frontier(latest) >= c.at {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// mayCountOn reports whether the progress in the header of the object n may include the upload of s.
+func mayCountOn(n archive.Name, header archive.LogHeader, s locatedSegment) bool {
+	if n.Node != s.node && header.OmitsMember(s.node) {
+		return false
+	}
+	return n.End >= s.End || slices.ContainsFunc(header.Members, func(m archive.MemberProgress) bool {
+		return m.Node == s.node && m.ArchivedUntil >= s.End
+	})
+}
+
+func (c *exactnessCheck) header(ctx context.Context, n archive.Name) (archive.LogHeader, error) {
+	if header, ok := c.headers[n]; ok {
+		return header, nil
+	}
+	header, _, err := c.history.openLog(ctx, n)
+	if header.Segments = nil; err == nil {
+		c.headers[n] = header
+	}
+	return header, err
+}
+
+// hasNoLaterChange reports whether all items of s already had their state at c.at. That is the case during
+// a node's downtime, which the first segment after the restart spans.
+func (c *exactnessCheck) hasNoLaterChange(s locatedSegment) (bool, error) {
+	if c.bytesRead > maxProofBytes {
+		return false, nil
+	}
+	for item, err := range s.object.Items(s.firstBlock, s.endBlock) {
+		if isDamaged(err) {
+			return false, nil
+		} else if err != nil {
+			return false, err
+		}
+		c.bytesRead += len(item.Key) + len(item.State)
+		if c.bytesRead > maxProofBytes || lastChange(item) > c.at {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// lastChange returns an upper bound on the time of an item's last change.
+func lastChange(item archive.Item) causal.HLC {
+	state, err := causal.DecodeState(item.State)
+	if err != nil {
+		return causal.MaxHLC
+	}
+	return max(state.MaxHLC(), causal.HLC(state.Ballot().Number))
+}
+
+// isCoveredByTakeover reports whether the node of s crashed, and its peers archived the writes of the
+// crashed process in segments that end at c.at. A takeover of the process that wrote s does not count: that
+// process was alive, and may have had writes that its peers lacked.
+func (c *exactnessCheck) isCoveredByTakeover(s locatedSegment, segments []locatedSegment) bool {
+	covered := make(map[[16]byte]bool)
+	for _, o := range segments {
+		if o.node != s.node {
+			isTakeover := c.nodeByProcess[o.ProcessID] == s.node && o.ProcessID != s.ProcessID
+			covered[o.node] = covered[o.node] || isTakeover && o.End == c.at
+		}
+	}
+	for _, ok := range covered {
+		if !ok {
+			return false
+		}
+	}
+	return len(covered) > 0
 }

@@ -295,7 +295,7 @@ func TestIsInexactAt(t *testing.T) {
 		ended.writeLogObject(0, boundaryAt(1),
 			map[archive.Segment][]testWrite{segmentBetween(0, 1): {{1, "x", withinSecond(0)}}})
 		next.writeLogObject(0, boundaryAt(6), map[archive.Segment][]testWrite{
-			segmentBetween(1, 5): {{1, "y", withinSecond(3)}}, segmentBetween(5, 6): {{1, "z", withinSecond(5)}},
+			segmentBetween(1, 5): {{1, "y", withinSecond(4)}}, segmentBetween(5, 6): {{1, "z", withinSecond(5)}},
 		})
 		for _, w := range []*archiveWriter{a, b} {
 			all := map[archive.Segment][]testWrite{segmentBetween(0, 6): nil}

@@ -38,7 +38,7 @@ func (p *PackBuilder) Add(name archive.Name, log archive.LogHeader, files []File
 	// A pack keeps only the header of its last log object. After a peer fails, new headers omit the
 	// peer or record less progress for it. End the pack before such a header, to preserve the
 	// record of how far the peer had archived.
-	contiguous = contiguous && !log.RetractsMemberProgress(current.Header)
+	contiguous = contiguous && !log.RetractsMemberProgress(current.Header) && !current.precedesRecovery(log, files)
 	// A log object that records a spool overflow starts a new pack. A restore recognizes such an
 	// object by the start time in its name. That start time appears in the pack's name only if the
 	// object comes first.
@@ -58,6 +58,14 @@ func (p *PackBuilder) Add(name archive.Name, log archive.LogHeader, files []File
 		n.bytes += f.Bytes
 	}
 	return done
+}
+
+// precedesRecovery reports whether the next log object lists a member that has returned, or has a segment
+// that reaches back into the pack. The pack's header must then survive, because it can prove that the
+// archive was complete before (see history.History.IsInexactAt).
+func (p *Pack) precedesRecovery(next archive.LogHeader, files []File) bool {
+	return slices.ContainsFunc(next.Members, func(m archive.MemberProgress) bool { return p.Header.OmitsMember(m.Node) }) ||
+		slices.ContainsFunc(files, func(f File) bool { return f.From < p.Name.End && p.Name.End < f.End })
 }
 
 // packPeriodIndex divides time into intervals of length packPeriod, and returns the index of the

@@ -95,3 +95,21 @@ func TestPackEndsBeforePeerProgressRegresses(t *testing.T) {
 		}
 	}
 }
+
+func TestPackEndsBeforeRecovery(t *testing.T) {
+	alone := archive.LogHeader{Members: []archive.MemberProgress{{Node: [16]byte{1}}}}
+	for name, c := range map[string]struct {
+		header archive.LogHeader
+		files  []File
+	}{
+		"a member returns":     {header: archive.LogHeader{Members: []archive.MemberProgress{{Node: [16]byte{1}}, {Node: [16]byte{2}}}}},
+		"a period is repeated": {alone, []File{{Segment: archive.Segment{From: boundaryAt(1), End: boundaryAt(4)}}}},
+	} {
+		var p PackBuilder
+		p.Add(archive.Name{SeqNum: 1, End: boundaryAt(2)}, alone, nil)
+		p.Add(archive.Name{SeqNum: 2, End: boundaryAt(3)}, alone, nil)
+		if p.Add(archive.Name{SeqNum: 3, End: boundaryAt(4)}, c.header, c.files) == nil {
+			t.Errorf("%s: the pack continues", name)
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package history
+
+import (
+	"testing"
+
+	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/test/fake/memarchive"
+)
+
+// Node 1 uploads a segment from second 1 to 9, with a change in second 7 unless the case says otherwise.
+func TestExactnessInsideWideSegment(t *testing.T) {
+	type writes = map[archive.Segment][]testWrite
+	progressOfNode1 := func(second int) []archive.MemberProgress {
+		return []archive.MemberProgress{{Node: [16]byte{1}, ArchivedUntil: boundaryAt(second)}, {Node: [16]byte{3}}}
+	}
+	withoutNode1 := []archive.MemberProgress{{Node: [16]byte{3}}}
+	for name, c := range map[string]struct {
+		ownEnd, ownFrontier   int // of node 1's previous object
+		peerEnd, peerFrontier int
+		peerMembers           []archive.MemberProgress
+		peerTookOver          bool
+		changedEarly          bool
+		label                 uint64
+		wantExact             bool
+	}{
+		"repeats a complete period":     {ownEnd: 8, ownFrontier: 6, wantExact: true},
+		"completes a takeover":          {ownEnd: 8, ownFrontier: 3},
+		"a peer saw it complete":        {ownEnd: 8, peerEnd: 8, peerFrontier: 6, peerMembers: progressOfNode1(6), wantExact: true},
+		"a peer went on without it":     {ownEnd: 8, peerEnd: 20, peerFrontier: 18, peerMembers: withoutNode1, wantExact: true},
+		"a peer waited for it":          {ownEnd: 8, peerEnd: 10, peerFrontier: 9, peerMembers: progressOfNode1(9)},
+		"a lagging peer waited for it":  {ownEnd: 8, peerEnd: 8, peerFrontier: 6, peerMembers: progressOfNode1(9)},
+		"own writes of a cut-off node":  {ownEnd: 1, peerEnd: 8, peerFrontier: 6, peerMembers: withoutNode1},
+		"own writes despite a takeover": {ownEnd: 1, peerEnd: 8, peerFrontier: 6, peerTookOver: true},
+		"downtime":                      {ownEnd: 1, changedEarly: true, wantExact: true},
+		"overflow":                      {ownEnd: 8, ownFrontier: 6, changedEarly: true, label: archive.OverflowProcessID},
+	} {
+		t.Run(name, func(t *testing.T) {
+			place := memarchive.New()
+			node, peer := &archiveWriter{t, place, 1, 11, 0, nil}, &archiveWriter{t, place, 2, 22, 0, c.peerMembers}
+			node.writeLogObject(boundaryAt(c.ownFrontier), boundaryAt(c.ownEnd), nil)
+			wide, changes := segmentBetween(1, 9), []testWrite{{1, "x", withinSecond(3)}, {2, "y", withinSecond(7)}}
+			if wide.ProcessID = c.label; c.changedEarly {
+				changes = changes[:1]
+			}
+			node.writeLogObject(boundaryAt(c.ownFrontier), boundaryAt(9), writes{wide: changes})
+			node.writeLogObject(boundaryAt(9), boundaryAt(10), nil)
+			takeover := writes{}
+			if c.peerTookOver {
+				takeover[archive.Segment{From: boundaryAt(3), End: boundaryAt(4), ProcessID: 11}] = nil
+			}
+			peer.writeLogObject(boundaryAt(c.peerFrontier), boundaryAt(c.peerEnd), takeover)
+			_, inexact, err := mustReadHistory(t, place).IsInexactAt(t.Context(), boundaryAt(4))
+			must(t, err)
+			if inexact == c.wantExact {
+				t.Errorf("second 4 is exact: %t, want %t", !inexact, c.wantExact)
+			}
+		})
+	}
+}
