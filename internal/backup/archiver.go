@@ -460,8 +460,16 @@ func (a *Archiver) OnPeerReport(id ring.NodeID, process uint64, r *pb.ArchiveRep
 	if a.ledger.unmarkTakenOver(process) { // it was presumed dead, but has just sent a report
 		a.needsStateSave = true
 	}
-	a.takeovers = slices.DeleteFunc(a.takeovers, func(c processTakeover) bool { return c.processID == process })
+	// While the ledger lists the process as ended, the next tick would start its takeover again from the
+	// beginning. The takeover therefore runs on until a later report.
+	if a.ledger.endedProcesses[process] == nil {
+		a.takeovers = slices.DeleteFunc(a.takeovers, func(c processTakeover) bool { return c.processID == process })
+		delete(a.takeoverRequests, process)
+	}
 	for _, e := range r.GetEnded() {
+		if e.GetProcess() == a.ledger.processID {
+			continue // the peer was cut off from this node
+		}
 		if node := a.ledger.nodeForProcess(e.GetProcess()); node.IsZero() || !a.opts.Members.Responsive(node) {
 			a.requestTakeover(e.GetProcess(), causal.HLC(e.GetArchived()))
 		} else if a.opts.Now().Sub(a.lastPeerRecheckTime) > time.Second {

@@ -74,6 +74,10 @@ type memberProgress struct {
 	firstReportAt            time.Time         // when the first report of the process arrived
 	lastSeen                 time.Time         // when the peer last responded
 	dead                     bool              // the peer does not respond and is presumed to have failed
+
+	// previousProcessID and previousArchivedUntil are from the last report before the peer restarted.
+	previousProcessID     uint64
+	previousArchivedUntil causal.HLC
 }
 
 // endedProcess is a process that ended, or is presumed dead, before it archived all its writes.
@@ -116,6 +120,7 @@ func (l *progressLedger) applyReport(
 		next := &memberProgress{processID: process, firstReportAt: now}
 		if m != nil {
 			next.lastHeader, next.uploadedUntil = m.lastHeader, m.uploadedUntil
+			next.previousProcessID, next.previousArchivedUntil = m.processID, m.archivedUntil
 		}
 		m = next
 		l.members[id] = m
@@ -293,6 +298,19 @@ func (l *progressLedger) nodeForProcess(process uint64) (node ring.NodeID) {
 		}
 	}
 	return node
+}
+
+// reportedProgress returns how far a peer's process has told this node that its writes are archived, or 0.
+func (l *progressLedger) reportedProgress(process uint64) causal.HLC {
+	for _, m := range l.members {
+		switch process {
+		case m.processID:
+			return m.archivedUntil
+		case m.previousProcessID:
+			return m.previousArchivedUntil
+		}
+	}
+	return 0
 }
 
 // frontierWaitsFor reports whether the archive frontier must wait for a member to archive its own

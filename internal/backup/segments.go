@@ -174,17 +174,14 @@ func (a *Archiver) recordTakeover(c processTakeover) {
 }
 
 // requestTakeover queues a takeover of an ended server process: this node will archive the writes
-// that it received from the process after the given time. It does nothing if an existing takeover
-// covers that period. The caller holds mu.
+// that it received from the process after the given time. It does nothing if the takeover has
+// started. The caller holds mu.
 func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
-	if slices.ContainsFunc(a.takeovers, func(c processTakeover) bool {
-		return c.processID == process && c.from <= from
-	}) {
+	if slices.ContainsFunc(a.takeovers, func(c processTakeover) bool { return c.processID == process }) {
 		return
 	}
-	if current, ok := a.takeoverRequests[process]; !ok || from < current {
-		a.takeoverRequests[process] = from
-	}
+	// Each of these times is progress that the process itself once reported or saved, so the latest holds.
+	a.takeoverRequests[process] = max(from, a.takeoverRequests[process], a.ledger.reportedProgress(process))
 }
 
 // takeOverProcess spools the writes that this node received from an ended server process after
@@ -199,9 +196,13 @@ func (a *Archiver) takeOverProcess(ctx context.Context, c processTakeover) (unti
 	segments := a.opts.Store.BackupChangeLog().FinishedSegments()
 	until = a.spooledUntil
 	if c.from < a.spooledUntil && (len(segments) == 0 || segments[0].Start > c.from) {
+		from := c.from
+		if a.ranOnThisNode(c.processID) {
+			from = causal.MaxHLC // the spool and this process's first segment already hold all that is on this disk
+		}
 		// The takeover is complete only when the extended segment is uploaded too. Finished segments may
 		// precede it.
-		until = a.opts.Store.BackupChangeLog().ExtendBackTo(c.from).Next()
+		until = a.opts.Store.BackupChangeLog().ExtendBackTo(from).Next()
 	}
 	for _, segment := range segments {
 		// Skip a segment that needs a database scan, because the scan already includes the changes
@@ -215,6 +216,13 @@ func (a *Archiver) takeOverProcess(ctx context.Context, c processTakeover) (unti
 		}
 	}
 	return until, nil
+}
+
+func (a *Archiver) ranOnThisNode(process uint64) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	e := a.ledger.endedProcesses[process]
+	return e != nil && e.node == a.opts.Self
 }
 
 // releaseSegments closes the spooled segments that this node no longer needs in order to archive a

@@ -13,6 +13,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/spool"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -144,5 +145,55 @@ func TestOverflowIsNotDrained(t *testing.T) {
 	r.spoolNextSecond()
 	if !r.Drained() {
 		t.Error("the node is not drained after an overflow without changes")
+	}
+}
+
+// Reports from the other side of a partition, and the disk of a crashed node, understate what is archived.
+func TestStaleNewsArchivesNothingAgain(t *testing.T) {
+	const process, successor = 7, 8
+	peer := testNodeID(2)
+	ended := func(process uint64, archived causal.HLC, own bool) *pb.ArchiveReport {
+		return &pb.ArchiveReport{Ended: []*pb.EndedProcess{{Process: process, Archived: uint64(archived), Own: own}}}
+	}
+	takeOver := func(r *spoolingRig) {
+		r.ledger.endedProcesses[process] = &endedProcess{node: peer, archivedUntil: r.spooledUntil}
+		r.spoolNextSecond()
+		r.must(r.releaseSegments(causal.MaxHLC))
+	}
+	for name, news := range map[string]func(r *spoolingRig, old causal.HLC){
+		"the peer returns just before a tick": func(r *spoolingRig, _ causal.HLC) {
+			takeOver(r)
+			r.OnPeerReport(peer, process, new(pb.ArchiveReport))
+		},
+		"the peer took this node for dead": func(r *spoolingRig, old causal.HLC) {
+			r.OnPeerReport(peer, process, ended(r.ledger.processID, old, false))
+		},
+		"a third node took the peer for dead": func(r *spoolingRig, old causal.HLC) {
+			r.OnPeerReport(testNodeID(3), 9, ended(process, old, false))
+			r.OnPeerReport(peer, process, new(pb.ArchiveReport))
+		},
+		"the peer restarts after the takeover": func(r *spoolingRig, old causal.HLC) {
+			takeOver(r)
+			r.OnPeerReport(peer, successor, ended(process, old, true))
+		},
+		"the peer restarts unnoticed": func(r *spoolingRig, old causal.HLC) {
+			r.OnPeerReport(peer, process, &pb.ArchiveReport{Archived: uint64(r.spooledUntil)})
+			r.OnPeerReport(peer, successor, ended(process, old, true))
+		},
+		"this node has restarted": func(r *spoolingRig, old causal.HLC) {
+			r.ledger.endedProcesses[process] = &endedProcess{node: r.opts.Self, archivedUntil: old}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newSpoolingRig(t)
+			news(r, r.spooledUntil.Boundary().Boundary())
+			r.spoolNextSecond()
+			r.spoolNextSecond()
+			for _, f := range r.spool.PendingFiles() {
+				if f.From < f.End.Boundary() {
+					t.Errorf("the spool has a segment from %v to %v", f.From, f.End)
+				}
+			}
+		})
 	}
 }
