@@ -63,7 +63,7 @@ var swarmMinimums = minimums{
 		datatypes.CounterName: 60_000, datatypes.SetName: 5000, transactions.Name: 3000,
 		pastChecker: 8000,
 		diskChecker: 600, expiryChecker: 100, handoffChecker: 20, indexChecker: 1500, livenessChecker: 20,
-		loadChecker: 2000, touchChecker: 2000, restoreChecker: 110, undoChecker: 30,
+		loadChecker: 2000, touchChecker: 2000, restoreChecker: 110, undoChecker: 30, exactnessChecker: 100,
 		restoredPrefix + "phantom": 18_000, restoredPrefix + "durable": 30_000, restoredPrefix + "siblings": 15_000,
 		restoredPrefix + "lww": 10_000, restoredPrefix + "deleted": 2000,
 	},
@@ -74,7 +74,7 @@ var swarmMinimums = minimums{
 		pathLeafMatch: 150_000, pathLeafMismatch: 30_000, pathIndexEntry: 30_000, pathPurge: 4000, pathDiscard: 1 << 20,
 		pathRestoreMidRun: 70, pathReverted: 3000, pathTwoCoordinators: 150, pathManyWrites: 3,
 		pathCrash: 250, pathSelfStop: 30, pathDiskLost: 5, pathTopologyChange: 140, pathDeparture: 25,
-		pathDiskFilled: 7, pathThinLinkMiB: 100,
+		pathDiskFilled: 7, pathThinLinkMiB: 100, pathRestoreCutOff: 20, pathUndoCutOff: 8,
 	}),
 }
 

@@ -32,6 +32,7 @@ type injector struct {
 	placement  *placement
 
 	diskLossTimes []time.Time
+	partitions    []partitionSpan
 
 	crashes, disksLost         int
 	numSkippedFaults           int // faults that had no target
@@ -113,11 +114,14 @@ const crashDowntime = time.Second
 func (in *injector) runFault(ctx context.Context, f Fault) {
 	in.trace.add(clientHost, "fault: %v", f)
 	in.mu.Lock()
-	at := len(in.faultSpans)
-	in.faultSpans = append(in.faultSpans, faultSpan{kind: f.Kind, nodes: f.Nodes, from: time.Now()})
+	at, from := len(in.faultSpans), time.Now()
+	in.faultSpans = append(in.faultSpans, faultSpan{kind: f.Kind, nodes: f.Nodes, from: from})
 	in.mu.Unlock()
 	heal := in.startFault(ctx, f)
 	_ = sleep(ctx, f.Duration) // on cancellation, heal early
+	if isPartition(f.Kind) {
+		in.recordPartition(from)
+	}
 	if heal != nil && f.EndsInCrash {
 		restart := in.holdDown(f.Nodes, func(i int) bool { in.crash(i, f.KeepUnsyncedPercent); return true })
 		heal()

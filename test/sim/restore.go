@@ -195,8 +195,8 @@ func (r *run) restoreAll() {
 	if !r.awaitArchive() {
 		return
 	}
-	first := r.log.start.Unix() + 1
-	chosen := time.Unix(first+r.plan.rng("restore").Int64N(r.workloadEnd.Unix()-first), 0)
+	r.checkExactTimes()
+	chosen := r.chooseRestoreTime()
 	for _, b := range r.plan.Buckets {
 		if b.Policy == history.Linear {
 			continue // the tests of package node restore these
@@ -235,6 +235,7 @@ func (r *run) checkRestored() {
 		}
 		r.coverage.Add(restoredPrefix, h.Coverage)
 		r.coverage.Judge(restoreChecker, 1)
+		r.reachIfPartitioned(pathRestoreCutOff, b.at)
 		if b.at.Before(r.workloadEnd) {
 			r.coverage.Reach(pathRestoreMidRun, 1)
 		}

@@ -12,16 +12,17 @@ import (
 
 // The checkers of this package, as Stats.Coverage names them. Package check has the others.
 const (
-	diskChecker     = "disks"
-	expiryChecker   = "expiry"
-	handoffChecker  = "hinted handoff"
-	healingChecker  = "healing"
-	indexChecker    = "index queries"
-	livenessChecker = "liveness"
-	loadChecker     = "large values"
-	restoreChecker  = "restore"
-	touchChecker    = "touches"
-	undoChecker     = "undo"
+	diskChecker      = "disks"
+	exactnessChecker = "exactness"
+	expiryChecker    = "expiry"
+	handoffChecker   = "hinted handoff"
+	healingChecker   = "healing"
+	indexChecker     = "index queries"
+	livenessChecker  = "liveness"
+	loadChecker      = "large values"
+	restoreChecker   = "restore"
+	touchChecker     = "touches"
+	undoChecker      = "undo"
 	// restoredPrefix precedes the name of a checker that examines a restored bucket.
 	restoredPrefix = "restored "
 )
@@ -46,6 +47,7 @@ const (
 	pathLeafMismatch    = "read with differing leaf hashes"
 	pathManyWrites      = "item with over 128 writes during an owner's outage"
 	pathPurge           = "item purged"
+	pathRestoreCutOff   = "restore to a time inside a partition"
 	pathRestoreMoved    = "restore moved to the next exact time"
 	pathRestoreMidRun   = "restore to a time during the workload"
 	pathReverted        = "item reverted by an undo"
@@ -54,6 +56,7 @@ const (
 	pathTokenDone       = "operation done with a session token"
 	pathTopologyChange  = "topology change"
 	pathTwoCoordinators = "write retried on another coordinator"
+	pathUndoCutOff      = "undo to a time inside a partition"
 )
 
 func pathOutcome(o history.Outcome) string { return "operation " + string(o) }

@@ -66,6 +66,7 @@ func (r *run) undo(b restoredBucket) (history.Excuse, error) {
 	if err != nil {
 		return history.NoExcuse, err
 	}
+	r.reachIfPartitioned(pathUndoCutOff, b.at)
 	for _, key := range keys {
 		if got, want := liveValues(items[key]), liveValues(b.items[key]); !slices.Equal(got, want) {
 			r.violate(undoChecker, "after an undo from %v, %v has the values %.40q, want %.40q", b.at, key, got, want)

@@ -430,6 +430,14 @@ var singleItemBugs = []Bug{
 		Description: "an undo writes back only one of an item's siblings",
 	},
 	{
+		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Crashed",
+		Description: "the first log segment after a restart makes the node's whole absence inexact",
+	},
+	{
+		Name: "node-takes-itself-over", DetectingTest: "TestUndoAfterPartition/CutOff",
+		Description: "a node archives a whole partition again when a returning peer reports it as dead",
+	},
+	{
 		Name: "restore-ignores-lost-batch", DetectingTest: "TestRestoreShares/LostBatch",
 		Description: "a restore reports a share as complete although one of its batches was lost",
 	},

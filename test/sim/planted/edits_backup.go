@@ -8,4 +8,8 @@ var backupEdits = []edit{
 		`&& !planted.Is("restore-ignores-records")`),
 	extendExpr("internal/backup/restoresend.go", "if !reply.GetAccepted()",
 		`&& !planted.Is("restore-ignores-lost-batch")`),
+	extendExpr("internal/backup/history/exact.go", "if s.spans(at) && !s.IsOverflow()",
+		`&& !planted.Is("recovery-spoils-exact-times")`),
+	extendExpr("internal/backup/archiver.go", "if e.GetProcess() == a.ledger.processID",
+		`&& !planted.Is("node-takes-itself-over")`),
 }
