@@ -51,7 +51,7 @@ func (r *run) partitionedSeconds() (out []time.Time) {
 func (r *run) chooseRestoreTime() time.Time {
 	rng, first := r.plan.rng("restore"), r.log.start.Unix()+1
 	at := time.Unix(first+rng.Int64N(r.workloadEnd.Unix()-first), 0)
-	if seconds := r.partitionedSeconds(); len(seconds) > 0 && rng.IntN(2) == 0 {
+	if seconds := r.partitionedSeconds(); len(seconds) > 0 && rng.IntN(4) > 0 {
 		return pick(rng, seconds...)
 	}
 	return at

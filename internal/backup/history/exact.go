@@ -126,12 +126,28 @@ func (c *exactnessCheck) isHarmless(ctx context.Context, s locatedSegment) (bool
 	// If an earlier segment of the node reached c.at, the node's own writes do not depend on s, which goes
 	// back only for the sake of an ended process. The frontier alone would not prove that, because it
 	// also advances without a node that is cut off.
-	if c.nextEnd[s.node] < s.End {
+	if c.nextEnd[s.node] < s.End || c.predatesNode(s) {
 		if complete, err := c.wasCompleteWithout(ctx, s); complete || err != nil {
 			return complete, err
 		}
 	}
 	return c.hasNoLaterChange(s)
+}
+
+// predatesNode reports whether s is the first segment of a node that was created after c.at. A node that
+// starts before it is added to the cluster dates that segment from when backups were enabled.
+func (c *exactnessCheck) predatesNode(s locatedSegment) bool {
+	if s.End.Time().Sub(c.at.Time()) < maxRestartOverlap {
+		return false // the node may already have coordinated writes
+	}
+	for n, header := range c.history.sampledHeaders {
+		if n.Node != s.node && n.End <= c.at && header.HasMember(s.node) {
+			return false
+		}
+	}
+	return slices.ContainsFunc(c.history.nodeLogs, func(l nodeLog) bool {
+		return l.node == s.node && l.names[0].FirstSeqNum() == 1 && l.start() >= s.From.Next().Boundary()
+	})
 }
 
 // wasCompleteWithout reports whether the frontier reaches c.at according to the headers whose writers

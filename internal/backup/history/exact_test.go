@@ -57,3 +57,26 @@ func TestExactnessInsideWideSegment(t *testing.T) {
 		})
 	}
 }
+
+// The first segment of node 1 starts with the archive. It hides nothing if the node is new.
+func TestExactnessBeforeJoin(t *testing.T) {
+	for _, wasMember := range []bool{false, true} {
+		place := memarchive.New()
+		node := &archiveWriter{t, place, 1, 11, 0, nil}
+		peer := &archiveWriter{t, place, 2, 22, 0, []archive.MemberProgress{{Node: [16]byte{2}}}}
+		if wasMember {
+			peer.members = append(peer.members, archive.MemberProgress{Node: [16]byte{1}})
+		}
+		peer.writeLogObject(0, boundaryAt(1), nil)
+		peer.members = peer.members[:1]
+		peer.writeLogObject(boundaryAt(8), boundaryAt(8), nil)
+		node.writeLogObject(0, boundaryAt(9), map[archive.Segment][]testWrite{segmentBetween(0, 9): {{1, "x", withinSecond(8)}}})
+		for second, want := range map[int]bool{4: wasMember, 8: true} {
+			_, inexact, err := mustReadHistory(t, place).IsInexactAt(t.Context(), boundaryAt(second))
+			must(t, err)
+			if inexact != want {
+				t.Errorf("was a member: %t; second %d is inexact: %t, want %t", wasMember, second, inexact, want)
+			}
+		}
+	}
+}

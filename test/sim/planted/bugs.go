@@ -431,7 +431,8 @@ var singleItemBugs = []Bug{
 	},
 	{
 		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Crashed",
-		Description: "the first log segment after a restart makes the node's whole absence inexact",
+		SwarmSeed: 2, Checker: "exactness",
+		Description: "the first log segment of a new or restarted node makes all times that it spans inexact",
 	},
 	{
 		Name: "node-takes-itself-over", DetectingTest: "TestUndoAfterPartition/CutOff",
