@@ -35,7 +35,7 @@ func TestUndoAfterPartition(t *testing.T) {
 		{"RestartedAlone", outage{losesArchive: true, crashesBefore: true, restartsAlone: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if c.name != "Crashed" {
+			if c.name != "Down" {
 				long.Test(t)
 			}
 			bubble.Test(t, c.undoAfterward)
@@ -75,10 +75,10 @@ func (o outage) undoAfterward(t *testing.T) {
 	if o.losesArchive {
 		s.c.members[victim].archiveConn.outage.Store(&linkOutage{from: start})
 	}
-	time.Sleep(15 * time.Second)
 	if o.crashesBefore {
 		s.c.crash(victim, 0)
 	}
+	time.Sleep(15 * time.Second)
 	write("", "good", 2)
 	window := client.UndoRequest{Bucket: "default", From: time.Now().Truncate(time.Second), Apply: true}
 	write("", "bad", 2)

@@ -430,7 +430,7 @@ var singleItemBugs = []Bug{
 		Description: "an undo writes back only one of an item's siblings",
 	},
 	{
-		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Crashed",
+		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Down",
 		SwarmSeed: 2, Checker: "exactness",
 		Description: "the first log segment of a new or restarted node makes all times that it spans inexact",
 	},
