@@ -435,7 +435,7 @@ var singleItemBugs = []Bug{
 		Description: "the first log segment of a new or restarted node makes all times that it spans inexact",
 	},
 	{
-		Name: "node-takes-itself-over", DetectingTest: "TestUndoAfterPartition/CutOff",
+		Name: "node-takes-itself-over", DetectingTest: "TestUndoAfterPartition/RestartedAlone",
 		Description: "a node archives a whole partition again when a returning peer reports it as dead",
 	},
 	{
