@@ -111,6 +111,11 @@ func TestExplicitEndpointIsLiteral(t *testing.T) {
 	var host atomic.Value
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host.Store(r.Host)
+		if strings.HasPrefix(r.Host, "oregon.") && !strings.Contains(r.Host, "us-west-2") {
+			w.Header().Set("X-Amz-Bucket-Region", "us-west-2")
+			respondWithS3Error(w, r, http.StatusMovedPermanently, "PermanentRedirect")
+			return
+		}
 		w.WriteHeader(http.StatusNoContent)
 	}))
 	defer server.Close()
@@ -137,8 +142,17 @@ func TestExplicitEndpointIsLiteral(t *testing.T) {
 			t.Errorf("%q: the request went to %q: %v", c, host.Load(), err)
 		}
 	}
-	if err := send("my.vault", "s3.xx-future-9.amazonaws.com"); err == nil || host.Load() != "" {
-		t.Errorf("an endpoint that cannot be honored: the request went to %q: %v", host.Load(), err)
+	// These URLs cannot be taken literally, but worked in release 0.5.
+	for _, c := range [][3]string{
+		{"oregon", "s3.eu-west-1.amazonaws.com", "s3.dualstack.us-west-2.amazonaws.com"},
+		{"oregon", "s3.eu-west-1.amazonaws.com&region=us-west-2", "s3.dualstack.us-west-2.amazonaws.com"},
+		{"oregon", "s3-accelerate.amazonaws.com", "s3.dualstack.us-west-2.amazonaws.com"},
+		{"my.vault", "s3-eu-west-1.amazonaws.com", "s3.eu-west-1.amazonaws.com"},
+		{"vault", "s3.eu-west-1.amazonaws.com&region=eu-west-1&region=eu-west-1&;", "s3.eu-west-1.amazonaws.com"},
+	} {
+		if err := send(c[0], c[1]); err != nil || host.Load() != c[0]+"."+c[2] {
+			t.Errorf("%q: the request went to %q: %v", c, host.Load(), err)
+		}
 	}
 }
 

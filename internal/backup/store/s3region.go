@@ -17,17 +17,13 @@ type regionalClient struct {
 
 // useRegion replaces the backend's client. It sends no requests.
 func (b *s3Backend) useRegion(region string) error {
-	var transport http.RoundTripper = responseCheckingTransport{b.transport}
-	if b.hasRegionalEndpoint() {
-		transport = endpointGuard{transport, b.endpoint.Hostname()}
-	}
 	client, err := minio.NewCore(b.endpoint.Host, &minio.Options{
 		Creds: credentials.New(&credentialProvider{cache: b.credentials}), Secure: b.endpoint.Scheme == "https",
-		Region: region, Transport: transport,
+		Region: region, Transport: responseCheckingTransport{b.transport},
 		MaxRetries: 1, // one attempt, because s3Backend.retry does the retrying
 	})
 	if err == nil {
-		b.pinEndpoint(client)
+		b.pinEndpoint(client, region)
 		b.client.Store(&regionalClient{*client, region})
 	}
 	return err
