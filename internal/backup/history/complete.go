@@ -233,6 +233,24 @@ func (c *ConsistentCut) ReadWithFallback(ctx context.Context, read func(*Consist
 	}
 }
 
+// withoutPack returns a copy of h that reads a pack's originals instead, as a restore would. It returns nil
+// unless err reveals a damaged or cold pack.
+func (h *History) withoutPack(err error) *History {
+	damaged, ok := errors.AsType[*archive.DamagedError](err)
+	if !ok {
+		return nil
+	}
+	n, _ := archive.ParseName(damaged.Name)
+	if n.NumEarlierMerged == 0 || h.damageByObject[n] != nil {
+		return nil
+	}
+	fallback := *h
+	fallback.damageByObject = maps.Clone(h.damageByObject)
+	fallback.damageByObject[n] = damaged
+	fallback.selectLogs()
+	return &fallback
+}
+
 // markDamaged records that objects are damaged.
 func (h *History) markDamaged(objects []*archive.DamagedError) {
 	for _, damaged := range objects {

@@ -27,6 +27,9 @@ func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.
 		headers: make(map[archive.Name]archive.LogHeader),
 	}
 	segments, err := c.findSegments(ctx)
+	if fallback := h.withoutPack(err); fallback != nil {
+		return fallback.IsInexactAt(ctx, at)
+	}
 	if err != nil {
 		return 0, false, err
 	}
@@ -85,8 +88,8 @@ func (c *exactnessCheck) findSegments(ctx context.Context) (out []locatedSegment
 			continue
 		}
 		log, o, err := c.history.openLog(ctx, n)
-		if isDamaged(err) {
-			continue // reading the cut later reports the damage or uses other objects
+		if isDamaged(err) && (n.NumEarlierMerged == 0 || c.history.damageByObject[n] != nil) {
+			continue // reading the cut later reports the damage
 		} else if err != nil {
 			return nil, err
 		}

@@ -44,6 +44,9 @@ func (h *History) insideSegments(ctx context.Context, first, last causal.HLC) (i
 			continue
 		}
 		log, _, err := h.openLog(ctx, n)
+		if fallback := h.withoutPack(err); fallback != nil {
+			return fallback.insideSegments(ctx, first, last)
+		}
 		if isDamaged(err) {
 			continue // it is a gap
 		} else if err != nil {

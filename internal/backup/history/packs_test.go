@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/test/fake/memarchive"
 )
 
@@ -101,6 +102,33 @@ func TestPacksReplaceOriginals(t *testing.T) {
 		if got, err := restoredValues(t, mustReadHistory(t, place), boundaryAt(at),
 			boundaryAt(0)+1, boundaryAt(0)); err != nil || len(got[1]) != want {
 			t.Errorf("at %d: %v, %v", at, got, err)
+		}
+	}
+}
+
+// A restore reads the originals of a cold pack, so they decide whether its time is exact.
+func TestColdPackHidesNoInexactTime(t *testing.T) {
+	place := memarchive.New()
+	w := &archiveWriter{t: t, backend: place, node: 1, process: 11}
+	for from := 0; from < 400; from += 4 {
+		w.writeLogObject(boundaryAt(from+4), boundaryAt(from+4),
+			map[archive.Segment][]testWrite{segmentBetween(from, from+4): {{1, "x", withinSecond(from + 3)}}})
+	}
+	pack := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, ProcessID: 11,
+		SeqNum: 12, NumEarlierMerged: 1, From: boundaryAt(40), End: boundaryAt(48)}
+	w.sealAndUpload(pack, nil, nil, new(bytes.Buffer))
+	place.SetFailureHook(func(operation, name string) error {
+		if operation == "read" && name == pack.String() {
+			return store.ErrCold
+		}
+		return nil
+	})
+	if got, _, err := mustReadHistory(t, place).InexactTimes(t.Context(), boundaryAt(41), boundaryAt(43)); len(got) == 0 {
+		t.Errorf("the pack's period has no inexact times: %v", err)
+	}
+	for at, want := range map[int]bool{42: true, 44: false} {
+		if _, got, err := mustReadHistory(t, place).IsInexactAt(t.Context(), boundaryAt(at)); err != nil || got != want {
+			t.Errorf("second %d: inexact is %t: %v", at, got, err)
 		}
 	}
 }
