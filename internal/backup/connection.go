@@ -38,7 +38,7 @@ var errNotConfigured = errors.New("no archive is configured on this node; start 
 type openedArchive struct {
 	*store.Store
 	key archive.Key
-	id  string
+	id  string // empty if the marker was in cold storage
 }
 
 // open returns the archive and its key. The first successful call opens the archive and
@@ -67,7 +67,9 @@ func (c *archiveConn) adopt(opened *openedArchive) *openedArchive {
 		opened.CloseIdle()
 		return first
 	}
-	c.identity = archiveIdentity{opened.id, c.opts.Config.ArchiveLocation}
+	if opened.id != "" {
+		c.identity = archiveIdentity{opened.id, c.opts.Config.ArchiveLocation}
+	}
 	c.cachedArchive.Store(opened)
 	return opened
 }
@@ -78,7 +80,13 @@ func (c *archiveConn) checkUnchanged(ctx context.Context, opened *openedArchive)
 	current := *opened.Store
 	current.Versions = nil // a versioned store keeps the marker of the replaced archive
 	id, err := history.ReadArchiveID(store.WithFailFast(ctx), &current, opened.key)
+	if errors.Is(err, store.ErrNotFound) && opened.Versions != nil {
+		id, err = c.readHiddenID(store.WithFailFast(ctx), opened, err)
+	}
 	switch {
+	case err == nil && opened.id == "":
+		c.cachedArchive.CompareAndSwap(opened, nil) // the next call of open learns the ID
+		opened.CloseIdle()
 	case errors.Is(err, store.ErrNotFound):
 		return fmt.Errorf("the archive no longer exists; create it again (starling backup init): %w", err)
 	case errors.Is(err, archive.ErrWrongKey), err == nil && id != opened.id:
@@ -87,6 +95,19 @@ func (c *archiveConn) checkUnchanged(ctx context.Context, opened *openedArchive)
 		return cmp.Or(err, errors.New("the archive has been replaced"))
 	}
 	return nil // a failed read is no evidence of a change, and must not stop the backups
+}
+
+// readHiddenID returns the ID in an older version of the deleted marker. It returns cause if the cluster
+// metadata is gone too, because the location may then be about to get a new key.
+func (c *archiveConn) readHiddenID(ctx context.Context, opened *openedArchive, cause error) (string, error) {
+	folder := opened.Sub(ClusterFolder(c.opts.Metadata.Snapshot().ClusterID))
+	for _, err := range folder.List(ctx, archive.MetadataPrefix, "") {
+		if err != nil {
+			return "", err
+		}
+		return history.ReadArchiveID(ctx, opened.Store, opened.key)
+	}
+	return "", cause
 }
 
 // key returns the archive key without contacting the archive.
@@ -123,6 +144,9 @@ func (c *archiveConn) openStore(ctx context.Context) (*openedArchive, error) {
 		return nil, err
 	}
 	id, err := history.ReadArchiveID(ctx, st, key)
+	if errors.Is(err, store.ErrCold) {
+		err = history.CheckKey(ctx, st, key)
+	}
 	if err == nil {
 		opened := &openedArchive{key: key, id: id}
 		opened.Store = st.WithBackend(uploadGuard{st.Backend, c, opened})

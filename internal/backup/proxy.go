@@ -125,8 +125,8 @@ func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.U
 	if !healthy {
 		return rpcerr.NotReady("node %s cannot upload to the archive either", u.opts.Config.NodeName)
 	}
-	// This node has uploaded successfully, so expectedArchiveID is the ID of its own archive.
-	if string(req.GetArchiveId()) != u.expectedArchiveID() {
+	// This node has uploaded successfully, so it knows its archive's ID unless the marker is cold.
+	if id := u.conn.currentIdentity().idFor(u.opts.Config.ArchiveLocation); id == "" || string(req.GetArchiveId()) != id {
 		return rpcerr.NotReady("node %s cannot confirm that it uses the same archive as node %s",
 			u.opts.Config.NodeName, u.opts.Members.Name(from))
 	}

@@ -3,10 +3,12 @@ package history
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"slices"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
 )
@@ -31,6 +33,46 @@ func reportingCold(name string, read archive.ReadFunc) archive.ReadFunc {
 		}
 		return r, err
 	}
+}
+
+// checkKeyWithoutMarker checks the key against each cluster's newest metadata or log object. It returns
+// cause if those are cold too.
+func checkKeyWithoutMarker(ctx context.Context, s *store.Store, k archive.Key, cause error) error {
+	folders, err := ListClusterFolders(ctx, s)
+	if err != nil {
+		return err
+	}
+	for _, prefix := range []string{archive.MetadataPrefix, string(archive.KindLog) + "/"} {
+		for _, folder := range folders {
+			switch err := authenticateNewest(ctx, s.Sub(folder), k, prefix); {
+			case errors.Is(err, archive.ErrDecrypt):
+				cause = fmt.Errorf("%w: %w", archive.ErrWrongKey, err)
+			case !isDamaged(err) && !errors.Is(err, store.ErrNotFound):
+				return err
+			}
+		}
+	}
+	return cause
+}
+
+// authenticateNewest opens the newest metadata or log object with the given prefix.
+func authenticateNewest(ctx context.Context, s *store.Store, k archive.Key, prefix string) error {
+	newest, end := "", causal.HLC(0)
+	for entry, err := range s.List(ctx, prefix, "") {
+		if err != nil {
+			return err
+		}
+		if _, ok := archive.ParseMetadataName(entry.Name); ok {
+			newest = entry.Name // these names sort by time
+		} else if n, ok := archive.ParseName(entry.Name); ok && n.End > end {
+			newest, end = entry.Name, n.End
+		}
+	}
+	if newest == "" {
+		return store.ErrNotFound
+	}
+	_, err := Open(ctx, s, k, newest)
+	return err
 }
 
 // isLost reports whether an object is known to be corrupt or deleted. The sample of headers replaces

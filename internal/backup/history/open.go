@@ -127,16 +127,19 @@ func FindIntactVersion(
 // archive.ErrWrongKey if the key differs, and store.ErrNotFound if there is no archive.
 func CheckKey(ctx context.Context, s *store.Store, k archive.Key) error {
 	_, err := ReadArchiveID(ctx, s, k)
+	if errors.Is(err, store.ErrCold) {
+		return checkKeyWithoutMarker(ctx, s, k, err)
+	}
 	return err
 }
 
 // ReadArchiveID is like CheckKey, but also returns the archive's ID. The ID is the random salt of
-// the marker, the object that is written when the archive is created.
+// the marker, the object that is written when the archive is created. If the marker is in cold storage,
+// the error matches store.ErrCold.
 func ReadArchiveID(ctx context.Context, s *store.Store, k archive.Key) (id string, err error) {
 	marker, err := Open(ctx, s, k, archive.MarkerName)
 	if IsCold(err) {
-		return "", fmt.Errorf("%s/%s: %w; every operation checks the key with this object, so retrieve it, "+
-			"copy it to a standard storage class, and exempt small objects from lifecycle transitions",
+		return "", fmt.Errorf("%s/%s: %w; retrieve it, so that the key can be checked",
 			s.Location, archive.MarkerName, store.ErrCold)
 	}
 	if errors.Is(err, archive.ErrDecrypt) {

@@ -73,7 +73,7 @@ type inventory struct {
 }
 
 // buildInventory lists a cluster's objects, and reads its retention rules and the time ranges whose
-// log is complete.
+// log is complete. If a rule is cold, it returns both the error and an inventory without rules.
 func (a *Archive) buildInventory(ctx context.Context, cluster string) (*inventory, error) {
 	s := &inventory{archive: a, store: a.opts.Store.Sub(cluster), damageByPath: make(map[string]*archive.DamagedError)}
 	before, err := history.ReadCoverage(ctx, s.store, a.opts.Key)
@@ -88,10 +88,13 @@ func (a *Archive) buildInventory(ctx context.Context, cluster string) (*inventor
 	}
 	s.splitLogsByPackMembership(s.logs)
 	slices.SortFunc(s.fullBackups, func(a, b Object) int { return history.CompareFullBackups(a.Name, b.Name) })
-	if s.rules, err = a.listRulesInStore(ctx, s.store); err != nil {
+	if s.rules, err = a.listRulesInStore(ctx, s.store); err != nil && !history.IsCold(err) {
 		return nil, err
 	}
-	after, err := history.ReadCoverage(ctx, s.store, a.opts.Key)
+	after, coverageErr := history.ReadCoverage(ctx, s.store, a.opts.Key)
+	if coverageErr != nil {
+		return nil, coverageErr
+	}
 	s.coverage = before.Intersect(after)
 	return s, err
 }

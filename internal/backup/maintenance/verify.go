@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"slices"
@@ -70,11 +71,13 @@ func (a *Archive) buildReport(ctx context.Context, cluster string, sampled func(
 		strings.HasPrefix(damaged.Name, archive.CoveragePrefix) {
 		return &Report{Cluster: cluster, Problems: []Problem{{Description: damaged.Error()}}}, nil
 	}
-	if err != nil {
+	r := &Report{Cluster: cluster}
+	if s != nil && history.IsCold(err) {
+		r.Problems = []Problem{{Description: fmt.Sprintf("%v; prune needs this retention rule", err)}}
+	} else if err != nil {
 		return nil, err
 	}
 	s.deletedAfterListing = make(map[archive.Name]bool)
-	r := &Report{Cluster: cluster}
 	for _, objects := range [][]Object{s.logs, s.alreadyMergedLogs, s.fullBackups, s.metadata, s.accessCopyObjects} {
 		for _, o := range objects {
 			r.NumObjects++

@@ -72,6 +72,9 @@ func (a *Archive) checkMarker(ctx context.Context) ([]Problem, error) {
 	if errors.Is(err, store.ErrNotFound) || errors.As(err, new(*archive.DamagedError)) {
 		return []Problem{olderVersionProblem(fmt.Sprintf("%q", archive.MarkerName), "was deleted or overwritten")}, nil
 	}
+	if errors.Is(err, store.ErrCold) {
+		return nil, nil
+	}
 	return nil, err
 }
 
