@@ -2,8 +2,10 @@ package node_test
 
 import (
 	"crypto/rand"
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/long"
 )
 
@@ -26,13 +29,25 @@ type switchingCluster struct {
 }
 
 func testSwitch(t *testing.T, test func(*testing.T, *switchingCluster)) {
+	testSwitchIn(t, nil, test)
+}
+
+// testSwitchIn keeps the archive in s, or in a directory if s is nil.
+func testSwitchIn(t *testing.T, s *store.Store, test func(*testing.T, *switchingCluster)) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, configure := &switchingCluster{want: map[string][]string{}}, newArchiveConfigurer(t)
 		configure(0, &c.first)
+		open := store.Open
+		if s != nil {
+			open = func(string, store.Options) (*store.Store, error) { return s, nil }
+			must(t, os.WriteFile(c.first.ArchiveKey, []byte(archive.Key{2}.Text()), 0o600))
+			_, err := backup.Init(t.Context(), s, archive.Key{2}, rand.Reader)
+			must(t, err)
+		}
 		c.cluster = newCluster(t, testcluster.Options{Nodes: 3, Configure: func(i int, cfg *config.Config) {
 			configure(i, cfg)
 			cfg.Partitions, cfg.ArchiveInterval = 16, 2*time.Second
-		}})
+		}, OpenArchive: open})
 		c.setArchiving(true)
 		c.writeFor(30)
 		test(t, c)
@@ -66,6 +81,12 @@ func (c *switchingCluster) wantUsable(cfg config.Config) {
 	if problems := verifyArchive(c.t, cfg).Problems; len(problems) > 0 {
 		c.t.Fatalf("the archive has problems: %v", problems)
 	}
+	c.wantRestorable()
+}
+
+func (c *switchingCluster) wantRestorable() {
+	c.t.Helper()
+	c.waitArchived(0)
 	to := numberedName("restored", len(c.want))
 	c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "default", To: to})
 	c.wantContents(0, to, c.want)
@@ -111,7 +132,10 @@ func TestArchiveSwitchAfterEmptying(t *testing.T) {
 		must(t, os.Rename(filepath.Dir(c.objects("*/log")[0]), filepath.Join(t.TempDir(), "old")))
 		c.writeFor(60)
 		time.Sleep(10 * time.Minute) // the third pack is due
-		c.wantUsable(c.first)
+		c.wantRestorable()
+		if problems := fmt.Sprint(verifyArchive(t, c.first).Problems); !strings.Contains(problems, "was emptied") {
+			t.Errorf("the loss is not among the problems %s", problems)
+		}
 	})
 }
 
@@ -154,6 +178,61 @@ func TestArchiveSwitchIgnoresNewAddress(t *testing.T) {
 		time.Sleep(70 * time.Second)
 		if c.describeArchive(0).GetFullBackup().GetRequestedMs() != before {
 			t.Error("a full backup was requested for an unchanged archive")
+		}
+	})
+}
+
+func TestArchiveSwitchWithNodeDown(t *testing.T) {
+	long.Test(t)
+	testSwitch(t, func(t *testing.T, c *switchingCluster) {
+		var second config.Config
+		newArchiveConfigurer(t)(0, &second)
+		for i := range c.Size() {
+			c.Configure(i, func(cfg *config.Config) { cfg.Archive, cfg.ArchiveKey = second.Archive, second.ArchiveKey })
+			c.Stop(i)
+			if i < 2 {
+				c.Start(i)
+			}
+		}
+		time.Sleep(7 * time.Minute)
+		c.Start(2)
+		c.WaitReady()
+		c.wantUsable(second)
+	})
+}
+
+func TestUploadsWithUnreadableMarker(t *testing.T) {
+	backend := memarchive.New()
+	versioned := memarchive.NewVersioned(backend.Store()).Store()
+	testSwitchIn(t, versioned, func(t *testing.T, c *switchingCluster) {
+		cold := slices.DeleteFunc(backend.Names(), func(name string) bool {
+			return name != archive.MarkerName && !strings.Contains(name, archive.MetadataPrefix)
+		})
+		backend.SetFailureHook(func(operation, name string) error {
+			if operation == "read" && slices.Contains(cold, name) {
+				return store.ErrCold
+			}
+			return nil
+		})
+		c.restartWith(c.first, 0, 1, 2)
+		c.wantRestorable()
+
+		backend.SetFailureHook(nil)
+		must(t, versioned.Delete(t.Context(), archive.MarkerName))
+		c.restartWith(c.first, 0)
+		c.wantRestorable()
+		must(t, versioned.Replace(t.Context(), archive.MarkerName, strings.NewReader("garbage"), 7))
+		c.restartWith(c.first, 1)
+		c.wantRestorable()
+
+		must(t, versioned.Delete(t.Context(), archive.MarkerName))
+		_, err := backup.Init(t.Context(), versioned, archive.Key{1}, rand.Reader)
+		must(t, err)
+		time.Sleep(time.Second)
+		before := len(backend.Names())
+		c.writeFor(10)
+		if n := len(backend.Names()) - before; n > 0 {
+			t.Errorf("%d objects were uploaded with the replaced key", n)
 		}
 	})
 }

@@ -34,6 +34,7 @@ type switchState struct {
 	// uploadedUntil is the end of a recent log object that precedes any pending switch.
 	uploadedUntil causal.HLC
 	isPending     bool
+	wasEmptied    bool // the pending switch is a loss, which verification must report
 	// end is the time after which the archive has every member's log. It is 0 until a pending switch
 	// has reached that point.
 	end causal.HLC
@@ -52,16 +53,19 @@ func (s switchState) encode() []byte {
 	if s.isPending {
 		b[1] = 1
 	}
+	if s.wasEmptied {
+		b[1] = 2
+	}
 	b = binary.BigEndian.AppendUint64(b, uint64(s.uploadedUntil))
 	return append(binary.BigEndian.AppendUint64(b, uint64(s.end)), s.archiveID...)
 }
 
 func decodeSwitchState(b []byte) (switchState, error) {
-	if len(b) < switchStateBytes || b[0] != switchStateVersion || b[1] > 1 {
+	if len(b) < switchStateBytes || b[0] != switchStateVersion || b[1] > 2 {
 		return switchState{}, fmt.Errorf("metadata record %s is malformed", switchStateKey)
 	}
 	return switchState{
-		isPending: b[1] == 1, uploadedUntil: causal.HLC(binary.BigEndian.Uint64(b[2:])),
+		isPending: b[1] > 0, wasEmptied: b[1] == 2, uploadedUntil: causal.HLC(binary.BigEndian.Uint64(b[2:])),
 		end: causal.HLC(binary.BigEndian.Uint64(b[10:])), archiveID: string(b[switchStateBytes:]),
 	}, nil
 }
@@ -140,8 +144,10 @@ func (s *archiveSwitcher) save() error {
 	if err := write(switchStateKey, s.state.encode()); err != nil {
 		return err
 	}
-	if s.state.isPending && !s.saved.isPending {
-		s.opts.Log.Warn("the archive was changed or emptied; a full backup will start when all live nodes use it")
+	if s.state.wasEmptied && !s.saved.wasEmptied {
+		s.opts.Log.Error("the archive was emptied, so earlier times cannot be restored; a full backup will start")
+	} else if s.state.isPending && !s.saved.isPending {
+		s.opts.Log.Warn("the archive was changed; a full backup will start when all live nodes use it")
 	}
 	s.saved = s.state
 	return nil
@@ -166,6 +172,7 @@ func (s *archiveSwitcher) checkEmptied(ctx context.Context, logStart, logEnd cau
 		return err
 	}
 	s.state.isPending, err = s.isEmptied(ctx, folder)
+	s.state.wasEmptied = s.state.isPending
 	if err == nil && !s.state.isPending {
 		s.state.uploadedUntil = logEnd
 	}
@@ -173,7 +180,7 @@ func (s *archiveSwitcher) checkEmptied(ctx context.Context, logStart, logEnd cau
 }
 
 // isEmptied reports whether both the cluster metadata and this node's log from before the last check
-// are gone. Any smaller loss is damage, which verification must report.
+// are gone.
 func (s *archiveSwitcher) isEmptied(ctx context.Context, folder *store.Store) (bool, error) {
 	for entry, err := range folder.List(ctx, archive.MetadataPrefix, "") {
 		if n, ok := archive.ParseMetadataName(entry.Name); err != nil || ok && n.At < s.state.uploadedUntil {
@@ -230,7 +237,7 @@ func (s *archiveSwitcher) advance(ctx context.Context, logStart, logEnd causal.H
 		return err
 	}
 	span := archive.Span{From: max(from, logStart.Next().Boundary()), End: s.state.end}
-	name := key.SwitchName(archive.Switch{Node: s.opts.Self, Span: span})
+	name := key.SwitchName(archive.Switch{Node: s.opts.Self, Span: span, WasEmptied: s.state.wasEmptied})
 	if err := history.WriteNote(ctx, folder, key, s.opts.Rand, name, nil); err != nil {
 		return err
 	}

@@ -342,7 +342,8 @@ func (w *Watch) checkNotSwitched(
 		return w.wrapArchiveError(id, err)
 	}
 	return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
-		"the change feed cannot continue because node %s used another archive until %s; start again with --from beginning",
+		"the change feed cannot continue because the log of node %s until %s was deleted or is in another archive; "+
+			"start again with --from beginning",
 		w.feed.opts.Members.Name(id), archive.FormatBoundary(missing.End()))}
 }
 

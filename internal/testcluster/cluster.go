@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/testcluster/memdisk"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
@@ -54,6 +55,8 @@ type Options struct {
 	// API is passed to each node as node.Options.API. Setting it enables the HTTP API. On
 	// loopback, its port changes each time the node starts.
 	API func(*node.APIBackend) http.Handler
+	// OpenArchive, if set, opens each node's archive. See node.Options.OpenArchive.
+	OpenArchive func(address string, o store.Options) (*store.Store, error)
 	// SkipWaitReady makes New return before the nodes are ready.
 	SkipWaitReady bool
 	// IgnoreUnrelatedGoroutines is set if goroutines unrelated to the cluster start and exit in

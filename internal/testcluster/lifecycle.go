@@ -28,7 +28,8 @@ func (c *Cluster) TryStart(i int) error {
 	m := c.members[i]
 	d := newDialer(c.sockets, i)
 	o := node.Options{
-		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.opts.ManualRebalance,
+		OpenArchive: c.opts.OpenArchive,
+		Config:      m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.opts.ManualRebalance,
 		MemoryLimit: c.opts.MemoryLimit,
 		Console:     c.opts.Console,
 		API:         c.opts.API,

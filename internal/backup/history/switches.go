@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
@@ -26,12 +27,25 @@ func listSwitches(ctx context.Context, s *store.Store, k archive.Key) (switches 
 // PrecedesSwitch reports whether a missing object may have gone to another archive, given when it was
 // written and the times that it affects.
 func (h *History) PrecedesSwitch(writtenAt causal.HLC, affected archive.Span) bool {
-	return precedesAny(h.switches, writtenAt, affected)
+	return precedesAny(h.clusterSwitches(), writtenAt, affected)
+}
+
+// maxSwitchSpread is the longest expected time between the live members' notes of one switch.
+const maxSwitchSpread = 5 * time.Minute
+
+// clusterSwitches returns the notes that can explain the missing objects of any node. It omits those of
+// nodes that returned long after a switch, which would excuse every loss during their absence.
+func (h *History) clusterSwitches() []archive.Switch {
+	return slices.DeleteFunc(slices.Clone(h.switches), func(sw archive.Switch) bool {
+		return slices.ContainsFunc(h.switches, func(first archive.Switch) bool {
+			return sw.Span.From < first.Span.End && sw.Span.End.Time().Sub(first.Span.End.Time()) > maxSwitchSpread
+		})
+	})
 }
 
 func precedesAny(switches []archive.Switch, writtenAt causal.HLC, affected archive.Span) bool {
 	return slices.ContainsFunc(switches, func(sw archive.Switch) bool {
-		return writtenAt <= sw.Span.End && sw.Span.From < affected.End
+		return !sw.WasEmptied && writtenAt <= sw.Span.End && sw.Span.From < affected.End
 	})
 }
 
@@ -40,7 +54,7 @@ func precedesAny(switches []archive.Switch, writtenAt causal.HLC, affected archi
 func (h *History) markSwitched(node [16]byte, gaps []Gap) []Gap {
 	switches := slices.DeleteFunc(slices.Clone(h.switches), func(sw archive.Switch) bool { return sw.Node != node })
 	if len(switches) == 0 {
-		switches = h.switches // the node may have failed before it wrote a note
+		switches = h.clusterSwitches() // the node may have failed before it wrote a note
 	}
 	for i, g := range gaps {
 		gaps[i].PrecedesSwitch = precedesAny(switches, g.Span.End, g.Span)
@@ -53,9 +67,13 @@ func (h *History) markSwitched(node [16]byte, gaps []Gap) []Gap {
 func (h *History) switchGaps() (out []Gap) {
 	for _, sw := range h.switches {
 		if l := h.findNodeLog(sw.Node); l != nil && l.start() <= sw.Span.End {
+			cause := "the node used another archive"
+			if sw.WasEmptied {
+				cause = "the archive was emptied"
+			}
 			out = append(out, Gap{
-				Description: fmt.Sprintf("log/%x: the node used another archive", sw.Node),
-				Span:        archive.Span{From: sw.Span.From, End: l.start()}, PrecedesSwitch: true,
+				Description: fmt.Sprintf("log/%x: %s", sw.Node, cause),
+				Span:        archive.Span{From: sw.Span.From, End: l.start()}, PrecedesSwitch: !sw.WasEmptied,
 			})
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -159,4 +160,61 @@ func TestCopyWithColdObjects(t *testing.T) {
 		t.Errorf("copying to a cold destination: %v", err)
 	}
 	checkRestoresAfterPrune(t, "cold destination", all, before, w.restoreSampledTicks(second.clone()))
+}
+
+func TestColdMarkerAndRule(t *testing.T) {
+	w := newClusterSim(t, 5, 120)
+	o := w.openArchive(w.backend).opts
+	rule := NamedRule{"pin", archive.RetentionRule{Kind: archive.RetainPoint, At: tickEnd(100)}}
+	cold := []string{archive.MarkerName}
+	w.backend.SetFailureHook(func(operation, name string) error {
+		if operation == "read" && slices.ContainsFunc(cold, func(c string) bool { return strings.HasSuffix(name, c) }) {
+			return store.ErrCold
+		}
+		return nil
+	})
+	a, err := Open(t.Context(), o)
+	must(t, err)
+	must(t, a.SetRule(t.Context(), clusterFolder, rule))
+	_, err = prune(t.Context(), a, day)
+	must(t, err)
+	o.Key[0]++
+	if _, err := Open(t.Context(), o); !errors.Is(err, archive.ErrWrongKey) {
+		t.Errorf("opening with another key: %v", err)
+	}
+
+	cold = append(cold, archive.RetentionPrefix+rule.Name)
+	r, err := a.Verify(t.Context(), clusterFolder, 1)
+	must(t, err)
+	if len(r.Problems) != 1 || len(r.RestorableTimes) == 0 {
+		t.Errorf("problems %v, restorable times %v", r.Problems, r.RestorableTimes)
+	}
+	if _, err := prune(t.Context(), a, day); !history.IsCold(err) {
+		t.Errorf("pruning without knowing a rule: %v", err)
+	}
+	cold = []string{""}
+	if _, err := Open(t.Context(), o); !errors.Is(err, store.ErrCold) {
+		t.Errorf("opening when nothing can confirm the key: %v", err)
+	}
+}
+
+// A node that returns long after a switch writes a note that spans its whole absence.
+func TestLateSwitchNoteHidesNoLoss(t *testing.T) {
+	w := newClusterSim(t, 5, 120)
+	a := w.openArchive(w.backend)
+	for node, end := range []int{5, 110} {
+		sw := archive.Switch{Node: [16]byte{15: byte(200 + node)}, Span: archive.Span{From: tickEnd(0), End: tickEnd(end)}}
+		must(t, a.writeNote(t.Context(), w.backend.store().Sub(clusterFolder), testKey.SwitchName(sw), nil))
+	}
+	for _, name := range w.backend.Names() {
+		n, _ := archive.ParseName(strings.TrimPrefix(name, clusterFolder+"/"))
+		if n.Kind == archive.KindLog && n.From < tickEnd(50) && tickEnd(50) <= n.End {
+			must(t, w.backend.store().Delete(t.Context(), name))
+		}
+	}
+	r, err := a.Verify(t.Context(), clusterFolder, 1)
+	must(t, err)
+	if !strings.Contains(fmt.Sprint(r.Problems), "log/") {
+		t.Errorf("the lost log is not among the problems %v", r.Problems)
+	}
 }

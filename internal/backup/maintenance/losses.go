@@ -55,7 +55,10 @@ func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 			v.logLosses = append(v.logLosses, &logLoss{archive.Span{}, allTime, -1, archive.Spans{g.Span}})
 		case g.IsMetadata:
 			v.addProblem(g.Description, archive.Span{}, g.Span)
-		case g.PrecedesSwitch, g.LogResumes && slices.ContainsFunc(periods, enabled):
+		case g.PrecedesSwitch:
+			v.gaps = append(v.gaps, g.Span) // a prune must keep the evidence of this gap too
+			fallthrough
+		case g.LogResumes && slices.ContainsFunc(periods, enabled):
 			v.logLosses = append(v.logLosses, &logLoss{g.Span, allTime, -1, nil})
 		default:
 			v.addProblem(g.Description, g.Span)
