@@ -2,7 +2,9 @@ package sim
 
 import (
 	"crypto/rand"
+	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -12,7 +14,9 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/export"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/register"
 	"github.com/starling-db/starling/node/replica"
@@ -73,6 +77,15 @@ func TestUndoFailsAtUnrecoverableSecond(t *testing.T) {
 				b.Errorf("undo from %v to %v: got %s, want a failure", r.From, r.To, got)
 			}
 		}
+		source, err := export.Open(b.Context(), backup.NewReader(b.archive.Store(), b.key, slog.Default()),
+			client.RestoreRequest{Bucket: "a", At: ambiguous})
+		b.must(nil, err)
+		for _, err := range source.Scan(b.Context(), export.ScanOptions{TempDir: b.TempDir()}) {
+			if !errors.Is(err, export.ErrInexact) {
+				b.Errorf("an export of that second returned %v", err)
+			}
+		}
+		b.checkEqual(b.restoredContents("a", ambiguous), "map[x:2 y:1]")
 		b.checkEqual(b.contents("a"), "map[x:2 y:1]")
 		_, items := b.undo(client.UndoRequest{Bucket: "a", From: before, To: after, Apply: true})
 		b.checkEqual(items, "[x reverted true y reverted true]")

@@ -34,6 +34,10 @@ const (
 	progressInterval = 1000
 )
 
+// ErrInexact means that the archive has no consistent snapshot of a time. A restore only warns of that,
+// but the programs that read an export see no warnings. client.RestoreRequest.AllowPartial overrides it.
+var ErrInexact = errors.New("the archive has no exact state")
+
 // Source is an archived bucket at one time.
 type Source struct {
 	// Plan describes the equivalent restore. Before its first page, Scan appends the warnings and missing
@@ -54,6 +58,10 @@ func Open(ctx context.Context, r *backup.Reader, req client.RestoreRequest) (*So
 	plan, snapshot, err := r.OpenSnapshot(ctx, restore)
 	if err != nil {
 		return nil, err
+	}
+	if plan.NextExactTime != 0 && !req.AllowPartial {
+		return nil, fmt.Errorf("%w for %s; choose an earlier time, or %s or later, or add --allow-partial",
+			ErrInexact, archive.FormatBoundary(plan.At), archive.FormatBoundary(plan.NextExactTime))
 	}
 	return &Source{Plan: plan, snapshot: snapshot}, nil
 }
@@ -150,6 +158,10 @@ func (s *Source) sortItems(ctx context.Context, opts ScanOptions, dir string) (*
 	})
 	if err != nil {
 		return nil, err
+	}
+	if slices.Contains(items.Notices, backup.PartialTransactionNotice) && !s.Plan.Restore.GetAllowPartial() {
+		return nil, errors.Join(items.Close(), fmt.Errorf("%w of an item at %s, so a transaction may be exported in part; "+
+			"choose another second, or add --allow-partial", ErrInexact, archive.FormatBoundary(s.Plan.At)))
 	}
 	s.Plan.AddFindings(items)
 	return items, nil

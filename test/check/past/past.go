@@ -39,6 +39,14 @@ type Restore struct {
 // Compare returns an error unless an export and GetAt give the same items, values and remaining TTLs as the
 // restored bucket. It returns the number of items compared, which omits those that have expired since.
 func (r Restore) Compare(ctx context.Context) (numItems int, err error) {
+	if numItems, err = r.compare(ctx); errors.Is(err, export.ErrInexact) { // where a restore only warns
+		r.Request.AllowPartial = true
+		return r.compare(ctx)
+	}
+	return numItems, err
+}
+
+func (r Restore) compare(ctx context.Context) (numItems int, err error) {
 	source, err := export.Open(ctx, backup.NewReader(r.Archive, r.Key, slog.New(slog.DiscardHandler)), r.Request)
 	if err != nil {
 		return 0, fmt.Errorf("export: %w", err)

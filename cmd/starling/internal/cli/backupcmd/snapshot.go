@@ -41,7 +41,7 @@ func (f *SnapshotFlags) Register(cmd *cobra.Command) {
 	f.dependent = group.Flags()
 	f.dependent.StringVar(&f.location, "archive", "", "location of the archive: a directory or s3://BUCKET/PREFIX")
 	f.dependent.StringVar(&f.Request.Cluster, "cluster", "", "ID of the cluster, if the archive holds several")
-	f.dependent.BoolVar(&f.Request.AllowPartial, "allow-partial", false, "export the remaining data of an incomplete archive")
+	f.dependent.BoolVar(&f.Request.AllowPartial, "allow-partial", false, "export even if the archive is incomplete or inexact")
 	f.dependent.StringVar(&f.TempDir, "temp-dir", "", "where --at sorts the items (default: beside --file, or $TMPDIR)")
 	cmd.Flags().AddFlagSet(f.dependent)
 }
@@ -82,11 +82,8 @@ func (f *SnapshotFlags) WithSource(
 		return err
 	}
 	source, err := export.Open(ctx, backup.NewReader(st, key, slog.New(slog.NewTextHandler(env.Err, nil))), req)
-	if errors.Is(err, metadata.ErrUnknownBucket) {
-		return cmdenv.WithExitCode(err, cmdenv.ExitNotFound)
-	}
 	if err != nil {
-		return err
+		return withSnapshotExitCode(err)
 	}
 	planned := *source.Plan
 	restoration := &client.Restoration{At: planned.At.Next().Time(), Cluster: planned.Cluster}
@@ -99,6 +96,13 @@ func (f *SnapshotFlags) WithSource(
 	err = fn(source)
 	warnAboutSnapshot(env, req.Bucket,
 		source.Plan.Warnings[len(planned.Warnings):], source.Plan.MissingParts[len(planned.MissingParts):])
+	return withSnapshotExitCode(err)
+}
+
+func withSnapshotExitCode(err error) error {
+	if errors.Is(err, metadata.ErrUnknownBucket) || errors.Is(err, export.ErrInexact) {
+		return cmdenv.WithExitCode(err, cmdenv.ExitNotFound)
+	}
 	return err
 }
 
