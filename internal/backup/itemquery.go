@@ -59,6 +59,7 @@ type itemSpan struct {
 	bucket      *pb.Bucket
 	restore     *pb.Restore // a restore to last
 	key         string      // see history.Bucket.ItemKey
+	hasSortKey  bool
 	losses      []*pb.AcceptedLoss
 	hasGaps     bool
 	// unreadable is set if the bucket did not exist or was not archived, or if isDenied is set.
@@ -109,8 +110,9 @@ func (p *itemPlan) plan(ctx context.Context) error {
 		last = span.first.Boundary()
 	}
 	if !slices.ContainsFunc(p.spans, func(s itemSpan) bool { return s.unreadable == nil }) {
-		denied := slices.IndexFunc(p.spans, func(s itemSpan) bool { return s.isDenied })
-		return p.spans[max(denied, 0)].unreadable
+		// "Unknown bucket" would mislead if the bucket may have existed during a part of the period.
+		hidden := slices.IndexFunc(p.spans, func(s itemSpan) bool { return s.isDenied || s.isIncomplete() })
+		return p.spans[max(hidden, 0)].unreadable
 	}
 	slices.Reverse(p.spans)
 	if slices.ContainsFunc(p.spans, func(s itemSpan) bool { return s.hasGaps }) {
@@ -121,8 +123,11 @@ func (p *itemPlan) plan(ctx context.Context) error {
 
 func (s itemSpan) lacksBucket() bool { return errors.Is(s.unreadable, metadata.ErrUnknownBucket) }
 
+func (s itemSpan) isIncomplete() bool { return errors.As(s.unreadable, new(*history.IncompleteError)) }
+
 func (s itemSpan) hasSameObstacle(o itemSpan) bool {
-	return s.unreadable != nil && o.unreadable != nil && s.isDenied == o.isDenied && s.lacksBucket() == o.lacksBucket()
+	return s.unreadable != nil && o.unreadable != nil && s.isDenied == o.isDenied &&
+		s.lacksBucket() == o.lacksBucket() && s.isIncomplete() == o.isIncomplete()
 }
 
 // planSpan returns the span that ends at last.
@@ -149,6 +154,7 @@ func (p *itemPlan) planSpan(ctx context.Context, last causal.HLC) (s itemSpan, e
 		return s, err
 	}
 	s.key, s.restore.AllowPartial = archivedKey(s.bucket.GetId(), key), !p.Strict
+	s.hasSortKey = len(key.GetSortKey()) > 0
 	snapshot, err := p.open(ctx, s)
 	if err != nil {
 		return s, err

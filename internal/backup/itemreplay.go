@@ -22,9 +22,18 @@ type itemReplay struct {
 	// previous is the last state. Its At is 0 if that state is unknown.
 	previous  ItemChange
 	uncertain archive.Spans
+	// mayBeCollection is set if the key can name a set or a map, whose members are separate items.
+	mayBeCollection bool
+	sawValue        bool
 }
 
 func (r *itemReplay) run(ctx context.Context) error {
+	if r.folder != r.reader.ownFolder() && r.reader.local != nil {
+		text := "this cluster has archived nothing, so the data is that of another cluster, " + r.folder
+		if err := r.notify(noticeWarning, r.First, r.Last, text); err != nil {
+			return err
+		}
+	}
 	for _, span := range r.spans {
 		if err := r.readSpan(ctx, span); err != nil {
 			return err
@@ -33,6 +42,13 @@ func (r *itemReplay) run(ctx context.Context) error {
 	last := r.spans[len(r.spans)-1].last
 	if last < r.Last {
 		if err := r.notify(noticeGap, nextBoundary(last), r.Last, "the changes have not been archived"); err != nil {
+			return err
+		}
+	}
+	if r.mayBeCollection && !r.sawValue {
+		const text = "if the key names a set or a map, pass an element or a field as the sort key, " +
+			"or read all of it with export --at and --prefix"
+		if err := r.notify(noticeWarning, r.First, last, text); err != nil {
 			return err
 		}
 	}
@@ -45,7 +61,7 @@ func (r *itemReplay) readSpan(ctx context.Context, span itemSpan) (err error) {
 		switch {
 		case span.isDenied:
 			return r.notify(noticeDenied, span.first, span.last, span.unreadable.Error())
-		case errors.As(span.unreadable, new(*history.IncompleteError)):
+		case span.isIncomplete():
 			return r.notify(noticeGap, span.first, span.last, span.unreadable.Error())
 		}
 		return r.notify(noticeGap, span.first, span.last, "backups were not enabled")
@@ -65,6 +81,7 @@ func (r *itemReplay) readSpan(ctx context.Context, span itemSpan) (err error) {
 	if r.snapshot, err = r.open(ctx, span); err != nil {
 		return err
 	}
+	r.mayBeCollection = r.mayBeCollection || r.snapshot.Policy == causal.AddWins && !span.hasSortKey
 	if r.Strict {
 		return r.readState(ctx, span)
 	}
@@ -128,6 +145,7 @@ func (r *itemReplay) observe(first, last causal.HLC, s causal.State, changed cau
 		if err != nil {
 			return err
 		}
+		r.sawValue = r.sawValue || len(view.Versions) > 0
 		c := ItemChange{
 			Kind: changeState, Time: at.Next(), At: at, State: view, BucketID: r.snapshot.Cut.Bucket().ID,
 			Uncertain: r.uncertain.Overlaps(archive.Span{From: at.Boundary(), End: at}),
