@@ -115,8 +115,9 @@ type historyStream struct {
 }
 
 func (h *historyStream) Authorize(b *pb.Bucket, isForeign bool) error {
+	key, _ := h.Key(b) // prefix grants apply to the stored key; the query reports an error after this check
 	return h.s.gate.CheckAccess(h.ctx, auth.ArchiveReadMethod, auth.ArchiveReadRequest{
-		Bucket: b.GetName(), BucketID: b.GetId(), Partition: h.req.GetKey().GetPartitionKey(), IsForeign: isForeign,
+		Bucket: b.GetName(), BucketID: b.GetId(), Partition: key.GetPartitionKey(), IsForeign: isForeign,
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node/config"
 )
 
 // archiveRequests read the archive, so the storage engine cannot count their work.
@@ -100,8 +101,9 @@ func TestPermissionsForThePast(t *testing.T) {
 		grant("app", client.PermissionManage, "b*")
 		want("new", client.ErrPermission)
 		want("old", nil)
-		want("app", nil)
-		for user, want := range map[string]string{"new": "gap denied mine", "old": "gap secret denied"} {
+		want("app", client.ErrPermission)
+		want("admin", nil)
+		for user, want := range map[string]string{"new": "gap denied mine", "app": "gap denied mine", "old": "gap secret denied"} {
 			var got []string
 			for e, err := range f.Client(client.WithTLS(f.tlsFor(user))).History(ctx, "b", key("k"), client.HistoryOptions{}) {
 				if must(e, err).Notice != nil {
@@ -113,6 +115,33 @@ func TestPermissionsForThePast(t *testing.T) {
 			if strings.Join(got, " ") != want {
 				t.Errorf("%s saw %v, want %s", user, got, want)
 			}
+		}
+	})
+}
+
+func TestPastOfAnotherCluster(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		var shared config.Config
+		useArchive(t, &shared)
+		configure := func(c *config.Config) { c.Archive, c.ArchiveKey = shared.Archive, shared.ArchiveKey }
+		first := startSecureClusterWith(t, testcluster.Options{Nodes: 1}, configure)
+		must(0, first.admin.SetArchiving(ctx, true))
+		time.Sleep(2 * time.Minute)
+		create(t, first.admin, client.Bucket{Name: "b", N: 1})
+		must(first.admin.Set(ctx, "b", key("k"), []byte("secret")))
+		at := time.Now().Add(time.Second)
+		time.Sleep(time.Minute)
+
+		second := startSecureClusterWith(t, testcluster.Options{Nodes: 1}, configure)
+		create(t, second.admin, client.Bucket{Name: "b", N: 1})
+		must(0, second.admin.GrantRights(ctx, []client.Grant{{To: "app", Right: client.PermissionManage, Bucket: "*"}}))
+		_, err := second.Client(client.WithTLS(second.tlsFor("app"))).GetAt(ctx, "b", key("k"), at)
+		if !errors.Is(err, client.ErrPermission) || !strings.Contains(err.Error(), "admin") {
+			t.Errorf("a user without the admin permission got %v", err)
+		}
+		if n := must(second.admin.GetAt(ctx, "b", key("k"), at)).Notices; len(n) == 0 || !strings.Contains(n[0].Message, "another cluster") {
+			t.Errorf("the notices %v do not name the source", n)
 		}
 	})
 }

@@ -53,6 +53,8 @@ func (e *DeniedError) advice() string {
 		return shellquote.Command("starling user grant", []string{e.User, permissionName(m.Permission)}, flags...)
 	}
 	switch {
+	case m.NoPatterns:
+		return "your grants do not cover that time, so ask an administrator to read it"
 	case m.Permission == pb.Right_RIGHT_ADMIN:
 		return "ask an administrator to perform the operation"
 	case m.AnyBucket:

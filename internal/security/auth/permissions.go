@@ -21,6 +21,8 @@ type Requirement struct {
 	BucketID uint64
 	// IsDropped is true if BucketID is that of a dropped bucket, which no new grant can name.
 	IsDropped bool
+	// NoPatterns is true if a grant on a name pattern does not suffice.
+	NoPatterns bool
 	// AnyBucketID is true if a grant on any bucket that had this name suffices.
 	AnyBucketID bool
 	// Partition is the partition key that the call accesses. WholeBucket is true if the call may
@@ -100,7 +102,7 @@ func (g *grant) covers(n *Requirement) bool {
 		return true
 	}
 	if pattern, ok := strings.CutSuffix(g.bucket, "*"); ok {
-		if !strings.HasPrefix(n.Bucket, pattern) {
+		if n.NoPatterns || !strings.HasPrefix(n.Bucket, pattern) {
 			return false
 		}
 	} else if g.bucket != n.Bucket || g.bucketID != n.BucketID && !n.AnyBucketID {

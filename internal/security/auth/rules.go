@@ -231,8 +231,10 @@ func archiveReadRule(r ArchiveReadRequest, check *permissionCheck) {
 	if r.IsForeign {
 		check.requireClusterPermission(pb.Right_RIGHT_ADMIN)
 	}
+	// The archive outlives a bucket by months, during which a pattern can be granted to another tenant.
+	isDropped := check.bucketID(r.Bucket) != r.BucketID
 	check.requirePast(Requirement{
-		Bucket: r.Bucket, BucketID: r.BucketID, Partition: r.Partition, IsDropped: check.bucketID(r.Bucket) != r.BucketID,
+		Bucket: r.Bucket, BucketID: r.BucketID, Partition: r.Partition, IsDropped: isDropped, NoPatterns: isDropped,
 	})
 }
 
