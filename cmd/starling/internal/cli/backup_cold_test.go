@@ -70,6 +70,12 @@ func TestEncryptionPolicyAndColdStorage(t *testing.T) {
 	}
 	cluster.Start(0)
 	backUp()
+	c := cli{environ: []string{"STARLING_ADDR=" + cluster.ClientAddr(0)}}
+	for _, line := range []string{"history k", "get k --at 0s", "export default --at latest --key " + key + " --archive " + location} {
+		if out := c.mustRun(t, strings.Fields(line+" -o json")...); !strings.Contains(out, `"value":"v"`) {
+			t.Errorf("%s printed %s", line, out)
+		}
+	}
 
 	if out := (cli{}).mustRun(t, "backup", "verify", location, "--key", key, "-o", "json"); !strings.Contains(out, "cold_times") ||
 		!strings.Contains(out, "/base/") {

@@ -62,3 +62,20 @@ func TestHistoryLeadsToUndo(t *testing.T) {
 		g.refusesLines("upgrade all nodes", "get k --at 1s", "history k", "undo default --key k --from 9s --to 1s")
 	})
 }
+
+func TestHistoryOfOddKeysAndValues(t *testing.T) {
+	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
+		const key = "-a'$(b)\x1b"
+		c.mustRun(t, "set", "--sort", "x y", "--", key, "\x1b[2J")
+		terminal := cli{cluster: c.cluster, stdin: key, isTerminal: true}
+		if r := terminal.run(t, "history", "-", "--sort", "x y"); !strings.Contains(r.stderr, `--key $'-a\x27$(b)\x1b' --sort 'x y'`) {
+			t.Errorf("the undo command does not name the item: %q", r.stderr)
+		}
+		for _, line := range []string{"history -", "history - -o raw", "get - --at 0s", "get - --at 0s -o raw"} {
+			r := terminal.run(t, append(strings.Fields(line), "--sort", "x y")...)
+			if !strings.Contains(r.out, `\x1b[2J`) {
+				t.Errorf("%s printed %q and %q", line, r.out, r.stderr)
+			}
+		}
+	})
+}

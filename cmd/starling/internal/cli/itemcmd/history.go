@@ -3,6 +3,7 @@ package itemcmd
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -42,7 +43,9 @@ A node reads the bucket's log since the last full backup before --from. There is
 			if p.key, err = f.key(args[0]); err != nil {
 				return err
 			}
-			p.keyArg = args[0]
+			if p.keyArg = string(p.key.Partition); strings.Contains(p.keyArg, "\x00") {
+				p.keyArg = "-" // only stdin can carry it
+			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error { return p.show(cmd.Context(), c, period) })
 		},
 	}
@@ -67,7 +70,7 @@ type historyPrinter struct {
 	env          *cmdenv.Env
 	bucket       string
 	key          client.Key
-	keyArg       string // the partition key as it was typed
+	keyArg       string // the partition key in suggested commands
 	table        *render.Table
 	pendingBytes int
 	progress     *cmdenv.Progress

@@ -19,10 +19,10 @@ func (p *historyPrinter) advice(ctx context.Context, c *client.Client) string {
 	last := p.lastChange
 	switch {
 	case !p.sawValue && len(p.key.Sort) == 0:
-		return "The item had no value in this period.\n" +
+		return "No value was found in this period.\n" +
 			"Try an earlier --from, or --sort for an item with a sort key, a set element or a map field."
 	case last == nil:
-		return "The item did not change in this period; try an earlier --from."
+		return "No change was found in this period; try an earlier --from."
 	}
 	bucket, before := cmp.Or(p.bucket, defaultBucket), last.At.Add(-time.Second)
 	var sortFlag []string
