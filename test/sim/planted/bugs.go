@@ -426,6 +426,10 @@ var singleItemBugs = []Bug{
 		Description: "a restore drops the locks of committed transactions",
 	},
 	{
+		Name: "export-drops-an-item", DetectingTest: "TestPastReadsAcrossRecreatedBuckets",
+		Description: "an export from the archive omits an item of its last page",
+	},
+	{
 		Name: "undo-drops-siblings", SwarmSeed: 10, Checker: "undo",
 		Description: "an undo writes back only one of an item's siblings",
 	},
