@@ -85,7 +85,7 @@ func (b *putBatch) answer(index int, result PutResult, _ time.Duration) bool {
 func (b *putBatch) resume(index int, attempt *groupAttempt) {
 	req := b.req.putRequest(index)
 	req.begun = attempt
-	b.c.startPutAlone(b.req.ctx, req, func(result PutResult, err error) {
+	b.c.coordinatePut(b.req.ctx, req, func(result PutResult, err error) {
 		if err == nil {
 			b.answer(index, result, 0)
 			return

@@ -135,7 +135,7 @@ func (q *queuedPuts) startAlone(index int, begun *groupAttempt) {
 		Sync: key.sync, begun: begun,
 	}
 	if p.forwarder == nil {
-		q.c.startPutAlone(p.ctx, req, p.done)
+		q.c.coordinatePut(p.ctx, req, p.done)
 	} else {
 		q.c.dispatchPutAlone(p.ctx, req, p.forwarder, p.done)
 	}

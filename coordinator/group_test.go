@@ -62,7 +62,7 @@ func (s groupScenario) run(t *testing.T, grouped bool) (description []string, co
 	if s.traced {
 		coord.admission = alwaysExplain{}
 	}
-	start, put := time.Now(), coord.startPutAlone
+	start, put := time.Now(), coord.coordinatePut
 	if grouped {
 		put = coord.StartPut
 	}

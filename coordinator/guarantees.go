@@ -249,8 +249,8 @@ func (c *Coordinator) writeBackOnce(ctx context.Context, req GetRequest, state c
 	}
 }
 
-// startPutWithToken implements StartPut for a request that has a session token.
-func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, done func(PutResult, error)) {
+// coordinateSessionPut is coordinatePut for a request that has a session token.
+func (c *Coordinator) coordinateSessionPut(ctx context.Context, req PutRequest, done func(PutResult, error)) {
 	token, pl := req.SessionToken, c.itemPlacement(req.Item, req.Group, nil)
 	req.SessionToken = nil
 	// If the token is too full to list the new version, the write must reach a majority of the
@@ -263,7 +263,7 @@ func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, don
 		done(PutResult{}, err)
 		return
 	}
-	c.startPutAlone(ctx, req, func(result PutResult, err error) {
+	c.coordinatePut(ctx, req, func(result PutResult, err error) {
 		written := sessiontoken.ObservedState{
 			Item: req.Item, Policy: req.Policy, State: result.State, StoredOnMajority: c.wroteMajority(req, pl, result),
 		}

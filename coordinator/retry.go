@@ -46,28 +46,24 @@ type LookupRequest struct {
 	Policy  causal.Policy
 }
 
-// attemptWithLookup is attemptPut, preceded by a lookup if the local replica asks for one. It may block.
-func (c *Coordinator) attemptWithLookup(
-	ctx context.Context, req PutRequest, reuseAbove causal.HLC, done func(PutResult, error),
-) {
-	validity := MinLookupValidity
-	for c.attemptPut(ctx, req, reuseAbove, done) {
-		got, began, err := c.lookUp(ctx, &req)
-		if err != nil {
-			done(PutResult{}, err)
-			return
-		}
-		if req.baseState != nil {
-			got.State = causal.Merge(req.Policy, *req.baseState, got.State)
-		}
-		req.baseState, req.lookup, req.cachedPlacement = &got.State, got.lookup, nil
-		if req.Policy == causal.LastWriteWins {
-			// The highest timestamp wins, so no mark could stop this attempt if another overtook it while this
-			// node was paused. The answer expires instead. If the network is merely slow, the next one lasts longer.
-			req.Write.UnseenUntilMillis = began.Add(validity + got.allowance).UnixMilli()
-			validity = 2 * max(validity, c.clock.WallTime().Sub(began))
-		}
+// addLookup makes a lookup and stores its answer in req. Under last-write-wins, the answer expires after
+// validity. The result is the validity for the next lookup.
+func (c *Coordinator) addLookup(ctx context.Context, req *PutRequest, validity time.Duration) (time.Duration, error) {
+	got, began, err := c.lookUp(ctx, req)
+	if err != nil {
+		return 0, err
 	}
+	if req.baseState != nil {
+		got.State = causal.Merge(req.Policy, *req.baseState, got.State)
+	}
+	req.baseState, req.lookup, req.cachedPlacement = &got.State, got.lookup, nil
+	if req.Policy == causal.LastWriteWins {
+		// The highest timestamp wins, so no mark could stop this attempt if another overtook it while this
+		// node was paused. The answer expires instead. If the network is merely slow, the next one lasts longer.
+		req.Write.UnseenUntilMillis = began.Add(validity + got.allowance).UnixMilli()
+		validity = 2 * max(validity, c.clock.WallTime().Sub(began))
+	}
+	return validity, nil
 }
 
 // lookUp asks a strict quorum about a write. If none answers, it asks only the replicas that the write itself
@@ -188,11 +184,14 @@ func (c *Coordinator) spreadMarks(ctx context.Context, req PutRequest, written P
 		baseState: new(written.State.WithMarks(written.missingMarks...)),
 		lookup:    causal.LookupApplied, // no version is created
 	}
-	c.attemptPut(ctx, again, 0, func(_ PutResult, err error) {
+	reply := func(_ PutResult, err error) {
 		if err != nil {
 			// Hide the cause's type. A replanned attempt would not know that this one has taken effect.
 			err = &QuorumError{Op: req.Op(), Kind: ErrOutcomeUnknown, Count: written.Count, Err: errors.New(err.Error())}
 		}
 		done(written, err)
-	})
+	}
+	if err := c.createAndReplicate(ctx, again, 0, reply); err != nil {
+		reply(PutResult{}, err)
+	}
 }

@@ -92,7 +92,7 @@ var retryEdits = []edit{
 	insertBefore("storage/write_retry.go", "return causal.LookupTooManyMarks, false", `if planted.Is("full-item-skips-mark") { break }`),
 	insertAfter("coordinator/retry.go", "func (r *inflightGet) recordLookup(ev *event) {",
 		`if ev.reply.Lookup == causal.LookupInconclusive && planted.Is("inconclusive-is-unseen") { ev.reply.Lookup = causal.LookupUnseen }`),
-	insertAfter("coordinator/retry.go", "got, began, err := c.lookUp(ctx, &req)",
+	insertAfter("coordinator/retry.go", "got, began, err := c.lookUp(ctx, req)",
 		`if err != nil && planted.Is("failed-lookup-ignored") { got.lookup, began, err = causal.LookupUnseen, c.clock.WallTime(), nil }
 		if planted.Is("lookup-never-expires") { validity = time.Hour }`),
 }
