@@ -50,7 +50,7 @@ func BenchmarkRequests(b *testing.B) {
 	b.Run("put", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			c.StartPut(b.Context(), PutRequest{Item: item, Group: 3, W: 2}, func(_ PutResult, err error) {
+			c.StartPut(b.Context(), &PutRequest{Item: item, Group: 3, W: 2}, func(_ PutResult, err error) {
 				if err != nil {
 					b.Error(err)
 				}

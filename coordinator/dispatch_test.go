@@ -39,14 +39,10 @@ type scriptedOperation struct {
 	attempts uint64
 }
 
-func (op *scriptedOperation) startLocal(
-	_ context.Context, _ *Coordinator, _ PutRequest, _ bool, done func(*Trace, error),
-) {
+func (op *scriptedOperation) coordinate(_ *Coordinator, _ context.Context, _ PutRequest, done func(*Trace, error)) {
 	op.attempts++
 	done(&Trace{Epoch: op.attempts}, op.errs[op.attempts-1])
 }
-
-func (*scriptedOperation) trace(t *Trace) *Trace { return t }
 
 // timeoutForwarder reports every retryable failure as a timeout, so that the dispatcher tries the
 // candidate coordinators again.
@@ -65,8 +61,9 @@ func TestDispatchReportsTraceOfEveryLocalAttempt(t *testing.T) {
 		last, err := workers.Await(func(done func(*Trace, error)) {
 			d := &inflightDispatch[*Trace]{
 				ctx: t.Context(), c: nodes[0].coord, forwarder: f, done: done,
-				op:  &scriptedOperation{errs: []error{ErrNotCoordinator, nil}},
-				req: PutRequest{Item: item, Group: 3, N: 3, W: ring.Majority},
+				coordinate: (&scriptedOperation{errs: []error{ErrNotCoordinator, nil}}).coordinate,
+				traceOf:    func(t *Trace) *Trace { return t },
+				req:        PutRequest{Item: item, Group: 3, N: 3, W: ring.Majority},
 			}
 			d.start()
 		})
@@ -88,7 +85,7 @@ func TestDispatchReportsDiskFailureAsUnknown(t *testing.T) {
 		defer coord.Close()
 		_, err := workers.Await(func(done func(PutResult, error)) {
 			req := PutRequest{Item: item, Group: 3, N: 3, W: ring.Majority}
-			coord.DispatchPut(t.Context(), req, &fakeForwarder{}, done)
+			coord.DispatchPut(t.Context(), &req, &fakeForwarder{}, done)
 		})
 		if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrOutcomeUnknown) || q.Required != 2 {
 			t.Errorf("got %v, want an unknown outcome with 2 required acknowledgments", err)

@@ -127,7 +127,7 @@ func (g *putGroup) run() {
 func (g *putGroup) createVersions() CreatedBatch {
 	writes := make([]*BatchWrite, len(g.writes))
 	for i := range g.writes {
-		writes[i] = g.req.writes[g.writes[i].index]
+		writes[i] = &g.req.writes[g.writes[i].index]
 	}
 	ctx := g.req.ctx
 	if deadline, ok := ctx.Deadline(); ok {

@@ -54,11 +54,8 @@ func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBa
 	defer c.runningWork.Done()
 	b.req = groupRequest{
 		settings: BatchSettings{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy, Sync: req.Sync, Bulk: true},
-		w:        req.W, strict: req.Strict, writes: make([]*BatchWrite, len(req.Writes)), caller: b, limits: batchLimits,
+		w:        req.W, strict: req.Strict, writes: req.Writes, caller: b, limits: batchLimits,
 		ctx: ctx, msgCtx: c.messageContext(ctx), slowAfter: batchTimeout(ctx),
-	}
-	for i := range req.Writes {
-		b.req.writes[i] = &req.Writes[i]
 	}
 	b.unfinished.Add(len(req.Writes))
 	c.startGroups(&b.req)

@@ -39,7 +39,7 @@ type groupRequest struct {
 	settings BatchSettings
 	w        int
 	strict   bool
-	writes   []*BatchWrite
+	writes   []BatchWrite
 	caller   groupCaller
 	limits   groupLimits
 	// ctx has the earliest deadline of the writes. msgCtx is the context of the messages.
@@ -82,7 +82,8 @@ func (c *Coordinator) startGroups(req *groupRequest) {
 // sortedWrites returns the writes in storage order. Those of one item keep their order.
 func (req *groupRequest) sortedWrites() []groupedWrite {
 	sorted := make([]groupedWrite, len(req.writes))
-	for i, w := range req.writes {
+	for i := range req.writes {
+		w := &req.writes[i]
 		sorted[i] = groupedWrite{token: ring.TokenOf(w.Item.Bucket, w.Item.Partition), index: i}
 	}
 	slices.SortFunc(sorted, func(a, b groupedWrite) int { return cmp.Or(req.compareItems(a, b), a.index-b.index) })
@@ -107,7 +108,7 @@ func (g *putGroup) fill(pending []groupedWrite) []groupedWrite {
 		}
 		pending = pending[1:]
 		w.owners = g.tallyFor(w.token)
-		write := g.req.writes[w.index]
+		write := &g.req.writes[w.index]
 		if obstacle := g.obstacleFor(write, w.owners); obstacle != "" {
 			g.req.caller.decline(w.index, obstacle)
 			continue

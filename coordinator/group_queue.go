@@ -33,34 +33,25 @@ type groupKey struct {
 	strict, sync bool
 }
 
-// queuedPut holds the arguments of DispatchPut or, if forwarder is nil, of StartPut.
-type queuedPut struct {
-	BatchWrite
-	n         int
-	ctx       context.Context
-	forwarder Forwarder
-	done      func(PutResult, error)
-}
-
 // queuedPuts is a list of writes, and the caller of their groups.
 type queuedPuts struct {
 	c    *Coordinator
 	key  groupKey
-	puts []*queuedPut
+	puts []putCall
 }
 
 // tryQueue queues a write if it may be grouped. It does not block.
-func (c *Coordinator) tryQueue(ctx context.Context, req *PutRequest, f Forwarder, done func(PutResult, error)) bool {
-	if obstacle := queueObstacle(ctx, req); obstacle != "" {
+func (c *Coordinator) tryQueue(call putCall) bool {
+	req := call.req
+	if obstacle := queueObstacle(call.ctx, req); obstacle != "" {
 		c.metrics.RecordUngroupedWrite(obstacle)
 		return false
 	}
 	key := groupKey{req.Item.Bucket, req.Group, req.W, req.Policy, req.Strict, req.Sync}
-	p := &queuedPut{BatchWrite{req.Item, req.Write}, req.N, ctx, f, done}
 	c.queue.mu.Lock()
 	list := c.queue.open[key]
 	if list != nil && len(list.puts) < queueLimits.writes {
-		list.puts = append(list.puts, p)
+		list.puts = append(list.puts, call)
 		c.queue.mu.Unlock()
 		return true
 	}
@@ -68,10 +59,10 @@ func (c *Coordinator) tryQueue(ctx context.Context, req *PutRequest, f Forwarder
 		c.queue.mu.Unlock()
 		return false
 	}
-	list = &queuedPuts{c: c, key: key, puts: append(make([]*queuedPut, 0, 16), p)}
+	list = &queuedPuts{c: c, key: key, puts: append(make([]putCall, 0, 4), call)}
 	c.queue.open[key] = list
 	c.queue.mu.Unlock()
-	c.workers.Go(list.run)
+	c.workers.Go(list.flush)
 	return true
 }
 
@@ -89,8 +80,8 @@ func queueObstacle(ctx context.Context, req *PutRequest) string {
 	return ""
 }
 
-// run closes the list and starts its writes.
-func (q *queuedPuts) run() {
+// flush closes the list and starts its writes.
+func (q *queuedPuts) flush() {
 	c := q.c
 	defer c.runningWork.Done()
 	runtime.Gosched() // let runnable goroutines add their writes
@@ -101,18 +92,18 @@ func (q *queuedPuts) run() {
 	c.queue.mu.Unlock()
 	if len(q.puts) == 1 {
 		c.metrics.RecordUngroupedWrite(reasonAlone)
-		q.startAlone(0, nil)
+		c.routePut(q.puts[0], nil)
 		return
 	}
 	c.startGroups(q.groupRequest())
 }
 
 func (q *queuedPuts) groupRequest() *groupRequest {
-	writes := make([]*BatchWrite, len(q.puts))
+	writes := make([]BatchWrite, len(q.puts))
 	latest := time.Now().Add(lateReplyTimeout)
 	earliest := latest
 	for i, p := range q.puts {
-		writes[i] = &p.BatchWrite
+		writes[i] = BatchWrite{p.req.Item, p.req.Write}
 		switch deadline, ok := p.ctx.Deadline(); {
 		case ok && deadline.Before(earliest):
 			earliest = deadline
@@ -127,23 +118,9 @@ func (q *queuedPuts) groupRequest() *groupRequest {
 	}
 }
 
-// startAlone passes a write to the single path. It may block unless begun is set.
-func (q *queuedPuts) startAlone(index int, begun *groupAttempt) {
-	p, key := q.puts[index], &q.key
-	req := PutRequest{
-		Item: p.Item, Write: p.Write, N: p.n, Group: key.group, W: key.w, Policy: key.policy, Strict: key.strict,
-		Sync: key.sync, begun: begun,
-	}
-	if p.forwarder == nil {
-		q.c.coordinatePut(p.ctx, req, p.done)
-	} else {
-		q.c.dispatchPutAlone(p.ctx, req, p.forwarder, p.done)
-	}
-}
-
 func (q *queuedPuts) decline(index int, reason string) {
 	q.c.metrics.RecordUngroupedWrite(reason)
-	q.c.spawn(func() { q.startAlone(index, nil) })
+	q.c.spawn(func() { q.c.routePut(q.puts[index], nil) })
 }
 
 func (q *queuedPuts) answer(index int, result PutResult, elapsed time.Duration) bool {
@@ -152,8 +129,8 @@ func (q *queuedPuts) answer(index int, result PutResult, elapsed time.Duration) 
 		return false
 	}
 	p.done(result, nil)
-	p.ctx, p.forwarder, p.done = nil, nil, nil // the group may await a late answer for seconds
+	q.puts[index] = putCall{} // the group may await a late answer for seconds
 	return true
 }
 
-func (q *queuedPuts) resume(index int, attempt *groupAttempt) { q.startAlone(index, attempt) }
+func (q *queuedPuts) resume(index int, attempt *groupAttempt) { q.c.routePut(q.puts[index], attempt) }

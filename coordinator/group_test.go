@@ -64,7 +64,9 @@ func (s groupScenario) run(t *testing.T, grouped bool) (description []string, co
 	}
 	start, put := time.Now(), coord.coordinatePut
 	if grouped {
-		put = coord.StartPut
+		put = func(ctx context.Context, req PutRequest, done func(PutResult, error)) {
+			coord.StartPut(ctx, &req, done)
+		}
 	}
 	description = make([]string, len(s.timeouts))
 	items := make([]causal.ItemKey, len(s.timeouts))
@@ -141,7 +143,7 @@ func putTogether(ctx context.Context, n *fakeNode, reqs ...PutRequest) []error {
 	var replies sync.WaitGroup
 	for i, req := range reqs {
 		replies.Add(1)
-		n.coord.DispatchPut(ctx, req, &fakeForwarder{}, func(_ PutResult, err error) {
+		n.coord.DispatchPut(ctx, &req, &fakeForwarder{}, func(_ PutResult, err error) {
 			errs[i] = err
 			replies.Done()
 		})

@@ -409,8 +409,8 @@ func asOutcomeUnknown(err error) error {
 }
 
 // putRequest returns the coordinator request for w.
-func (s *Service) putRequest(w *write) coordinator.PutRequest {
-	req := coordinator.PutRequest{
+func (s *Service) putRequest(w *write) *coordinator.PutRequest {
+	req := &coordinator.PutRequest{
 		Item: w.key, Group: w.bucket.ReplicationGroup, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy,
 		Strict: w.strictQuorum, Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate,
 		MayHaveApplied: w.mayHaveApplied, SessionToken: w.sessionToken,
