@@ -311,9 +311,9 @@ func (b *writeBatch) runRemaining(ctx context.Context, request func(i int) *pb.F
 			case o.unfinishedWrite != nil:
 				b.retry(ctx, o.unfinishedWrite, req, done)
 			case req.GetPut() != nil:
-				b.s.startPut(ctx, req.GetPut(), done)
+				b.s.startPut(ctx, req.GetPut(), nil, done)
 			default:
-				b.s.startDelete(ctx, req.GetDelete(), func(resp *pb.DeleteResponse, err error) {
+				b.s.startDelete(ctx, req.GetDelete(), nil, func(resp *pb.DeleteResponse, err error) {
 					done(deleteToPutResponse(resp), err)
 				})
 			}
@@ -344,7 +344,7 @@ func (b *writeBatch) retry(
 	} else {
 		req.GetDelete().RequestId, req.GetDelete().Context = id, token
 	}
-	b.s.dispatchWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
+	b.s.submitWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
 		if err == nil {
 			clearRepeated(resp, w.TTL)
 		}

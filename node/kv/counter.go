@@ -45,7 +45,7 @@ func (s *Service) incrementWithToken(
 	case isRetry:
 		resp.Written, err = unkeyedIncrement{s, req, w}.retry(ctx, receipt)
 	default:
-		resp.Written, err = s.dispatchIncrement(ctx, w, req)
+		resp.Written, err = s.submitIncrement(ctx, w, req)
 	}
 	if err != nil {
 		return nil, err
@@ -53,10 +53,10 @@ func (s *Service) incrementWithToken(
 	return resp, nil
 }
 
-// dispatchIncrement coordinates w or forwards its wire form, req, and waits for the outcome.
-func (s *Service) dispatchIncrement(ctx context.Context, w *write, req *pb.IncrementRequest) (*pb.PutResponse, error) {
+// submitIncrement coordinates w or forwards its wire form, req, and waits for the outcome.
+func (s *Service) submitIncrement(ctx context.Context, w *write, req *pb.IncrementRequest) (*pb.PutResponse, error) {
 	return workers.Await(func(done func(*pb.PutResponse, error)) {
-		s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Increment{Increment: req}}, done)
+		s.submitWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Increment{Increment: req}}, done)
 	})
 }
 

@@ -120,7 +120,7 @@ func (u unkeyedIncrement) retry(ctx context.Context, receipt causal.Receipt) (*p
 	id := u.write.RequestID
 	w, req := u.tallyWrite(id.WithMillis(min(id.Millis(), tally.Writer.Millis())), tally)
 	w.mayHaveApplied = true
-	return u.s.dispatchIncrement(ctx, w, req)
+	return u.s.submitIncrement(ctx, w, req)
 }
 
 // findTally looks for a tally that includes the receipt's increment, on this node and then on more and

@@ -109,7 +109,7 @@ func (u unkeyedIncrement) sendTally(
 ) (*pb.PutResponse, error) {
 	w, req := u.tallyWrite(id, tally)
 	for attempt := 1; ; attempt++ {
-		written, err := u.s.dispatchIncrement(ctx, w, req)
+		written, err := u.s.submitIncrement(ctx, w, req)
 		if err == nil || !mayHaveApplied(err) {
 			return written, err
 		}

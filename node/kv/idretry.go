@@ -40,6 +40,6 @@ func (s *Service) withNewIDRetry(
 		} else {
 			forward.GetPut().RequestId = id
 		}
-		s.workers.Go(func() { s.dispatchWrite(ctx, &next, forward, done) })
+		s.workers.Go(func() { s.submitWrite(ctx, &next, forward, done) })
 	}
 }

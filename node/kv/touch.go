@@ -36,7 +36,7 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 		resp, err = s.touchLinearizable(ctx, req)
 	} else {
 		resp, err = workers.Await(func(done func(*pb.PutResponse, error)) {
-			s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Touch{Touch: req}}, done)
+			s.submitWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Touch{Touch: req}}, done)
 		})
 	}
 	if err == nil && (len(req.GetVersions()) == 0 || resp.GetDot() == nil) {

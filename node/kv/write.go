@@ -44,18 +44,13 @@ type write struct {
 // Put writes one value. It validates the request, then coordinates it locally or forwards it to an
 // eligible coordinator.
 func (s *Service) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, error) {
-	return workers.Await(func(done func(*pb.PutResponse, error)) { s.startPut(ctx, req, done) })
+	return workers.Await(func(done func(*pb.PutResponse, error)) { s.startPut(ctx, req, nil, done) })
 }
 
 // startPut is the asynchronous form of Put. It blocks only if the bucket is unknown or linearizable, or
-// to resolve the wildcard context.
-func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*pb.PutResponse, error)) {
-	s.startPutWithToken(ctx, req, nil, done)
-}
-
-// startPutWithToken is like startPut, and records the write in the session token unless that is nil.
-// A linearizable bucket needs no token, because its reads are never stale.
-func (s *Service) startPutWithToken(
+// to resolve the wildcard context. It records the write in the session token unless that is nil. A
+// linearizable bucket needs no token, because its reads are never stale.
+func (s *Service) startPut(
 	ctx context.Context, req *pb.PutRequest, session *sessiontoken.Token, done func(*pb.PutResponse, error),
 ) {
 	var err error
@@ -76,7 +71,7 @@ func (s *Service) startPutWithToken(
 		done(nil, err)
 		return
 	}
-	s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Put{Put: req}}, done)
+	s.submitWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Put{Put: req}}, done)
 }
 
 // preparePut validates a client's put and completes req, so that req can be forwarded. It generates
@@ -141,16 +136,11 @@ func (w *write) setOverwriteContext(state causal.State) {
 
 // Delete writes a tombstone. Without a causal context, it deletes all existing versions.
 func (s *Service) Delete(ctx context.Context, req *pb.DeleteRequest) (*pb.DeleteResponse, error) {
-	return workers.Await(func(done func(*pb.DeleteResponse, error)) { s.startDelete(ctx, req, done) })
+	return workers.Await(func(done func(*pb.DeleteResponse, error)) { s.startDelete(ctx, req, nil, done) })
 }
 
-// startDelete is the asynchronous form of Delete.
-func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done func(*pb.DeleteResponse, error)) {
-	s.startDeleteWithToken(ctx, req, nil, done)
-}
-
-// startDeleteWithToken is the equivalent of startPutWithToken for a delete.
-func (s *Service) startDeleteWithToken(
+// startDelete is the equivalent of startPut for a delete.
+func (s *Service) startDelete(
 	ctx context.Context, req *pb.DeleteRequest, session *sessiontoken.Token, done func(*pb.DeleteResponse, error),
 ) {
 	var err error
@@ -170,7 +160,7 @@ func (s *Service) startDeleteWithToken(
 		done(nil, err)
 		return
 	}
-	s.dispatchWrite(ctx, w, &pb.Forward{
+	s.submitWrite(ctx, w, &pb.Forward{
 		Request: &pb.Forward_Delete{Delete: req},
 	}, func(resp *pb.PutResponse, err error) {
 		done(putToDeleteResponse(resp), err)
@@ -359,29 +349,9 @@ func (s *Service) parseContextAndRequestID(w *write, token, requestID []byte) (e
 	return nil
 }
 
-// dispatchWrite passes w to the coordinator, which either runs the write on this node or sends
+// submitWrite passes w to the coordinator, which either runs the write on this node or sends
 // forwardReq to a node that is eligible to coordinate it. It does not block.
-func (s *Service) dispatchWrite(
-	ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error),
-) {
-	if s.memory.Limit == 0 || s.replicas.IsKnownSmall(w.key) {
-		s.dispatchReserved(ctx, w, forwardReq, done)
-		return
-	}
-	s.workers.Go(func() {
-		switch err := s.reserveForStoredItem(ctx, w.key, w.bucket.ReplicationGroup); {
-		case err == nil:
-			s.dispatchReserved(ctx, w, forwardReq, done)
-		case w.mayHaveApplied:
-			done(nil, asOutcomeUnknown(err))
-		default:
-			done(nil, err)
-		}
-	})
-}
-
-// dispatchReserved is dispatchWrite for a write that has the memory to load its item.
-func (s *Service) dispatchReserved(
+func (s *Service) submitWrite(
 	ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error),
 ) {
 	if w.idRetriesLeft > 0 {
@@ -389,12 +359,27 @@ func (s *Service) dispatchReserved(
 	}
 	forwardReq.BucketId = w.bucket.ID
 	f := &putForwarder{forwarder: forwarder{s}, request: forwardReq, explain: w.explain, sessionToken: w.sessionToken}
-	s.coordinator.DispatchPut(ctx, s.putRequest(w), f, func(res coordinator.PutResult, err error) {
+	req := s.putRequest(w)
+	finish := func(res coordinator.PutResult, err error) {
 		if f.response != nil {
 			done(f.response, nil)
 			return
 		}
 		s.finishPut(ctx, w, res, err, done)
+	}
+	if s.memory.Limit == 0 || s.replicas.IsKnownSmall(w.key) {
+		s.coordinator.DispatchPut(ctx, req, f, finish)
+		return
+	}
+	s.workers.Go(func() { // the write may have to wait for the memory to load its item
+		switch err := s.reserveForStoredItem(ctx, w.key, w.bucket.ReplicationGroup); {
+		case err == nil:
+			s.coordinator.DispatchPut(ctx, req, f, finish)
+		case w.mayHaveApplied:
+			done(nil, asOutcomeUnknown(err))
+		default:
+			done(nil, err)
+		}
 	})
 }
 
