@@ -78,10 +78,10 @@ func expiresSoon(w *causal.Write, now time.Time) bool {
 
 // mayMissEarlierAttempt reports whether w is a retry whose reads may miss an acknowledged attempt.
 func (w *write) mayMissEarlierAttempt() bool {
-	if w.Attempt != causal.DeclaredRetry || !w.bucket.Policy.UsesMarks() || w.writeLevel == ring.EachQuorum {
+	if w.Write.Attempt != causal.DeclaredRetry || !w.bucket.Policy.UsesMarks() || w.W == ring.EachQuorum {
 		return false
 	}
-	return !w.strictQuorum || ring.IsLocal(w.writeLevel) || isWeakerLevel(w.writeLevel, ring.Majority, w.bucket.N)
+	return !w.Strict || ring.IsLocal(w.W) || isWeakerLevel(w.W, ring.Majority, w.bucket.N)
 }
 
 // asRetry returns a copy of a forwarded write that says that it is a retry.

@@ -112,7 +112,7 @@ func (b *writeBatch) validateRepeatedPuts(
 			b.outcomes[i].err = err
 		} else if w.bucket.Policy != causal.Siblings {
 			conditional := w.bucket.Policy == causal.Linear && len(req.GetContext()) > 0
-			puts = append(puts, repeatedPut{index: i, conditional: conditional, keepsTTL: w.ttlUpdate != nil})
+			puts = append(puts, repeatedPut{index: i, conditional: conditional, keepsTTL: w.TTLUpdate != nil})
 		}
 	}
 	return puts

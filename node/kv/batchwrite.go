@@ -186,8 +186,9 @@ func (b *writeBatch) add(ctx context.Context, i int, item batchItem, token []byt
 	if b.sharedSettings == nil {
 		return
 	}
-	w, wildcard := write{Write: content}, bytes.Equal(token, wildcardContext)
-	if w.KeepFullHistory = b.sharedSettings.KeepFullHistory; wildcard {
+	w := write{PutRequest: coordinator.PutRequest{Write: content}}
+	wildcard := bytes.Equal(token, wildcardContext)
+	if w.Write.KeepFullHistory = b.sharedSettings.Write.KeepFullHistory; wildcard {
 		token = nil
 	}
 	attempt, err := checkAttempt(b.attemptOf(item), item.GetRequestId())
@@ -196,7 +197,7 @@ func (b *writeBatch) add(ctx context.Context, i int, item batchItem, token []byt
 	}
 	requestID, err := b.s.ensureRequestID(item.GetRequestId())
 	if err == nil {
-		w.key, err = ParseItemKey(b.sharedSettings.bucket, item.GetKey())
+		w.Item, err = ParseItemKey(b.sharedSettings.bucket, item.GetKey())
 	}
 	if err != nil || b.s.parseContextAndRequestID(&w, token, requestID) != nil {
 		return
@@ -205,7 +206,7 @@ func (b *writeBatch) add(ctx context.Context, i int, item batchItem, token []byt
 	b.s.classifyAttempt(ctx, policy, &w.Write, attempt)
 	// Last-write-wins needs no marks, so the read that resolves a wildcard can also serve as the lookup: the write
 	// stays in the batch if a quorum agrees on an older version. That read would replace a given context.
-	needsLookup := w.Attempt != causal.FirstAttempt || expiresSoon(&w.Write, b.arrival)
+	needsLookup := w.Write.Attempt != causal.FirstAttempt || expiresSoon(&w.Write, b.arrival)
 	if needsLookup && (len(token) > 0 || policy != causal.LastWriteWins) {
 		return
 	}
@@ -213,7 +214,7 @@ func (b *writeBatch) add(ctx context.Context, i int, item batchItem, token []byt
 		b.overwriteIndexes = append(b.overwriteIndexes, len(b.writes))
 	}
 	b.writes, b.requestIndexes =
-		append(b.writes, coordinator.BatchWrite{Item: w.key, Write: w.Write}), append(b.requestIndexes, i)
+		append(b.writes, coordinator.BatchWrite{Item: w.Item, Write: w.Write}), append(b.requestIndexes, i)
 }
 
 // run executes the queued writes with Coordinator.PutBatch and records their outcomes.
@@ -223,15 +224,15 @@ func (b *writeBatch) run(ctx context.Context) {
 	}
 	w := *b.sharedSettings
 	results := b.s.coordinator.PutBatch(ctx, coordinator.PutBatchRequest{
-		Bucket: w.bucket.ID, Group: w.bucket.ReplicationGroup, W: w.writeLevel,
-		Policy: w.bucket.Policy, Strict: w.strictQuorum,
-		Sync: w.sync, Writes: b.writes,
+		Bucket: w.bucket.ID, Group: w.bucket.ReplicationGroup, W: w.W,
+		Policy: w.bucket.Policy, Strict: w.Strict,
+		Sync: w.Sync, Writes: b.writes,
 	})
 	readQuorum := b.readQuorum()
 	for i := range results {
 		switch r, o := &results[i], &b.outcomes[b.requestIndexes[i]]; r.Status {
 		case coordinator.BatchSucceeded:
-			w.key = b.writes[i].Item
+			w.Item = b.writes[i].Item
 			o.response = b.s.writeResponse(&w, &r.PutResult, nil)
 			clearRepeated(o.response, b.writes[i].Write.TTL)
 			o.response.OnlyVersion = r.NoSiblingAcks >= readQuorum
@@ -272,15 +273,16 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 	}
 	unread := make([]bool, len(b.writes))
 	for i, at := range b.overwriteIndexes {
-		w := write{bucket: bucket, Write: b.writes[at].Write}
+		w := write{bucket: bucket}
+		w.Write = b.writes[at].Write
 		recordItemRead(ctx, reads[i].State)
 		w.setOverwriteContext(reads[i].State)
-		if bucket.Policy == causal.LastWriteWins && !bucket.Policy.MayHaveForgotten(reads[i].State, w.RequestID) {
+		if bucket.Policy == causal.LastWriteWins && !bucket.Policy.MayHaveForgotten(reads[i].State, w.Write.RequestID) {
 			validity := maxFreshBatchAge
-			if w.Attempt == causal.DeclaredRetry { // another attempt may be running
+			if w.Write.Attempt == causal.DeclaredRetry { // another attempt may be running
 				validity = coordinator.MinLookupValidity
 			}
-			w.Attempt, w.UnseenUntilMillis = causal.FirstAttempt, began.Add(validity).UnixMilli()
+			w.Write.Attempt, w.Write.UnseenUntilMillis = causal.FirstAttempt, began.Add(validity).UnixMilli()
 		}
 		b.writes[at].Write, unread[at] = w.Write, !reads[i].OK
 	}
@@ -337,8 +339,8 @@ func (b *writeBatch) retry(
 	ctx context.Context, attempted *coordinator.BatchWrite, req *pb.Forward, done func(*pb.PutResponse, error),
 ) {
 	w := *b.sharedSettings
-	w.key, w.Write, w.mayHaveApplied = attempted.Item, attempted.Write, true
-	id, token := w.RequestID[:], b.s.sealerProvider.Sealer().Seal(w.key, w.Context)
+	w.Item, w.Write, w.MayHaveApplied = attempted.Item, attempted.Write, true
+	id, token := w.Write.RequestID[:], b.s.sealerProvider.Sealer().Seal(w.Item, w.Write.Context)
 	if put := req.GetPut(); put != nil {
 		put.RequestId, put.Context = id, token
 	} else {
@@ -346,7 +348,7 @@ func (b *writeBatch) retry(
 	}
 	b.s.submitWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
 		if err == nil {
-			clearRepeated(resp, w.TTL)
+			clearRepeated(resp, w.Write.TTL)
 		}
 		done(resp, err)
 	})

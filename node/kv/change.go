@@ -55,7 +55,7 @@ func (s *Service) startConditionalWrite(
 		err = s.tables.admitWrite(ctx, ch, req)
 	}
 	if err == nil {
-		err = s.reserveForStoredItem(ctx, ch.key, ch.bucket.ReplicationGroup)
+		err = s.reserveForStoredItem(ctx, ch.Item, ch.bucket.ReplicationGroup)
 	}
 	if err != nil {
 		done(nil, err)
@@ -156,7 +156,7 @@ func parseCondition(c *pb.Condition) (out coordinator.Condition, err error) {
 // so an earlier attempt may have taken effect.
 func (ch *conditionalWrite) request(isRetry bool) coordinator.ChangeRequest {
 	return coordinator.ChangeRequest{
-		Item: ch.key, Group: ch.bucket.ReplicationGroup, Change: ch.Change, IsRetry: isRetry, Explain: ch.explain,
+		Item: ch.Item, Group: ch.bucket.ReplicationGroup, Change: ch.Change, IsRetry: isRetry, Explain: ch.Explain,
 	}
 }
 
@@ -165,7 +165,7 @@ func (s *Service) finishConditionalWrite(
 	ctx context.Context, ch *conditionalWrite, res coordinator.ChangeResult, err error,
 	done func(*pb.ChangeResponse, error),
 ) {
-	explain := s.explainer.recordTrace(ctx, res.Trace, ch.explain)
+	explain := s.explainer.recordTrace(ctx, res.Trace, ch.Explain)
 	if err != nil {
 		done(nil, err)
 		return
@@ -179,7 +179,7 @@ func (s *Service) changeResponse(
 	ch *conditionalWrite, res *coordinator.ChangeResult, explain *pb.Explain,
 ) *pb.ChangeResponse {
 	resp := &pb.ChangeResponse{
-		Context: s.encodeContextToken(causal.Linear, ch.key, res.State), Repeated: res.IsDuplicate,
+		Context: s.encodeContextToken(causal.Linear, ch.Item, res.State), Repeated: res.IsDuplicate,
 		ClockOffsetMs: uint32(s.clock.MaxOffset().Milliseconds()),
 		Acknowledged:  uint32(ring.RequiredResponses(ring.Majority, ch.bucket.N)), Explain: explain,
 	}

@@ -78,12 +78,12 @@ func (s *Service) parseIncrement(
 		return nil, fmt.Errorf("%w because bucket %s was recreated", causal.ErrWriterClosed,
 			rpcerr.QuoteTruncated(w.bucket.Name))
 	}
-	tally, err := parseTally(req, w.RequestID)
+	tally, err := parseTally(req, w.Write.RequestID)
 	if err != nil {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"invalid counter writer: %s", rpcerr.TrimPackagePrefix(err))
 	}
-	w.Counter = &causal.CounterWrite{Tally: tally, LongLived: len(req.GetWriter()) > 0}
+	w.Write.Counter = &causal.CounterWrite{Tally: tally, LongLived: len(req.GetWriter()) > 0}
 	return w, nil
 }
 
@@ -119,14 +119,14 @@ func (w *write) prepareCounterReset(token []byte) (err error) {
 		return nil
 	case len(token) > 0:
 		return w.counterUnsupportedError("a causal context; add to the counter instead of updating it")
-	case w.TTL != 0 || w.ttlUpdate != nil:
+	case w.Write.TTL != 0 || w.TTLUpdate != nil:
 		return w.counterUnsupportedError("a TTL")
 	}
-	w.Counter = &causal.CounterWrite{Reset: true, Tally: causal.Tally{Writer: w.RequestID, Sequence: 1}}
-	if w.Tombstone {
+	w.Write.Counter = &causal.CounterWrite{Reset: true, Tally: causal.Tally{Writer: w.Write.RequestID, Sequence: 1}}
+	if w.Write.Tombstone {
 		return nil
 	}
-	if w.Counter.Total, err = strconv.ParseInt(string(bytes.TrimSpace(w.Value)), 10, 64); err != nil {
+	if w.Write.Counter.Total, err = strconv.ParseInt(string(bytes.TrimSpace(w.Write.Value)), 10, 64); err != nil {
 		return w.counterUnsupportedError("a value other than a 64-bit decimal integer")
 	}
 	return nil

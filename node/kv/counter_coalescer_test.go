@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/sessiontoken"
@@ -130,16 +131,23 @@ func TestIncrementsWithDifferentOptionsAreNotCombined(t *testing.T) {
 	b := &metadata.Bucket{ID: 1}
 	seen := map[incrementQueueKey]bool{}
 	for _, w := range []*write{
-		{bucket: b}, {bucket: &metadata.Bucket{ID: 2}}, {bucket: b, writeLevel: 1}, {bucket: b, strictQuorum: true},
-		{bucket: b, sync: true}, {bucket: b, options: &pb.WriteOptions{Datacenter: "east"}},
-		{bucket: b, key: causal.ItemKey{Partition: []byte("k")}}, {bucket: b, key: causal.ItemKey{Sort: []byte("k")}},
+		{bucket: b}, {bucket: &metadata.Bucket{ID: 2}},
+		{bucket: b, PutRequest: coordinator.PutRequest{W: 1}},
+		{bucket: b, PutRequest: coordinator.PutRequest{Strict: true}},
+		{bucket: b, PutRequest: coordinator.PutRequest{Sync: true}},
+		{bucket: b, options: &pb.WriteOptions{Datacenter: "east"}},
+		{bucket: b, PutRequest: coordinator.PutRequest{Item: causal.ItemKey{Partition: []byte("k")}}},
+		{bucket: b, PutRequest: coordinator.PutRequest{Item: causal.ItemKey{Sort: []byte("k")}}},
 	} {
 		if seen[incrementQueueKeyOf(w)] {
 			t.Errorf("%+v shares a queue", w)
 		}
 		seen[incrementQueueKeyOf(w)] = true
 	}
-	for _, w := range []*write{{bucket: b, explain: true}, {bucket: b, sessionToken: new(sessiontoken.Token)}} {
+	for _, w := range []*write{
+		{bucket: b, PutRequest: coordinator.PutRequest{Explain: true}},
+		{bucket: b, PutRequest: coordinator.PutRequest{SessionToken: new(sessiontoken.Token)}},
+	} {
 		if !incrementQueueKeyOf(w).exclusive {
 			t.Errorf("%+v may share a write", w)
 		}

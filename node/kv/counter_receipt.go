@@ -79,7 +79,7 @@ type unconfirmedTallies struct {
 type unconfirmedKey [sha256.Size]byte
 
 func unconfirmedKeyOf(w *write, r causal.Receipt) unconfirmedKey {
-	return sha256.Sum256(fmt.Appendf(nil, "%d %x %x %s", w.bucket.ID, w.key.Partition, w.key.Sort, r.WithoutIndex()))
+	return sha256.Sum256(fmt.Appendf(nil, "%d %x %x %s", w.bucket.ID, w.Item.Partition, w.Item.Sort, r.WithoutIndex()))
 }
 
 func (u *unconfirmedTallies) add(w *write, t causal.Tally) {
@@ -117,9 +117,9 @@ func (u unkeyedIncrement) retry(ctx context.Context, receipt causal.Receipt) (*p
 	}
 	// A request must not be newer than its writer's expiration. The store therefore accepts the tally
 	// until one retry window after that time, and it is folded only later.
-	id := u.write.RequestID
+	id := u.write.Write.RequestID
 	w, req := u.tallyWrite(id.WithMillis(min(id.Millis(), tally.Writer.Millis())), tally)
-	w.mayHaveApplied = true
+	w.MayHaveApplied = true
 	return u.s.submitIncrement(ctx, w, req)
 }
 
@@ -132,7 +132,7 @@ func (u unkeyedIncrement) findTally(ctx context.Context, receipt causal.Receipt)
 	}
 	for _, level := range []int{1, w.preReadLevel(), ring.All} {
 		got, err := u.s.coordinator.Get(ctx, coordinator.GetRequest{
-			Item: w.key, Group: w.bucket.ReplicationGroup, R: level, Policy: w.bucket.Policy, Sync: w.sync,
+			Item: w.Item, Group: w.bucket.ReplicationGroup, R: level, Policy: w.bucket.Policy, Sync: w.Sync,
 		})
 		u.s.explainer.recordTrace(ctx, got.Trace, false)
 		if err != nil {

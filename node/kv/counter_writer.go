@@ -82,9 +82,9 @@ func (u unkeyedIncrement) apply(ctx context.Context) (*pb.PutResponse, causal.Re
 }
 
 func incrementQueueKeyOf(w *write) incrementQueueKey {
-	text := fmt.Appendf(nil, "%d %x %x %d %t %t %s", w.bucket.ID, w.key.Partition, w.key.Sort,
-		w.writeLevel, w.strictQuorum, w.sync, w.options.GetDatacenter())
-	return incrementQueueKey{digest: sha256.Sum256(text), exclusive: w.explain || w.sessionToken != nil}
+	text := fmt.Appendf(nil, "%d %x %x %d %t %t %s", w.bucket.ID, w.Item.Partition, w.Item.Sort,
+		w.W, w.Strict, w.Sync, w.options.GetDatacenter())
+	return incrementQueueKey{digest: sha256.Sum256(text), exclusive: w.Explain || w.SessionToken != nil}
 }
 
 // sendSum implements sendSumFunc.
@@ -116,15 +116,15 @@ func (u unkeyedIncrement) sendTally(
 		if attempt == maxIncrementAttempts || !workers.Sleep(ctx, incrementRetryDelay) {
 			return nil, err
 		}
-		w.mayHaveApplied = true
+		w.MayHaveApplied = true
 	}
 }
 
 // tallyWrite returns the write of a tally to u's counter, and its wire form.
 func (u unkeyedIncrement) tallyWrite(id causal.RequestID, tally causal.Tally) (*write, *pb.IncrementRequest) {
 	w := *u.write
-	w.RequestID = id
-	w.Counter = &causal.CounterWrite{Tally: tally, LongLived: true}
+	w.Write.RequestID = id
+	w.Write.Counter = &causal.CounterWrite{Tally: tally, LongLived: true}
 	return &w, &pb.IncrementRequest{
 		Bucket: u.req.GetBucket(), BucketId: w.bucket.ID, Key: u.req.GetKey(), Options: u.req.GetOptions(),
 		RequestId: id[:], Writer: tally.Writer[:], Sequence: tally.Sequence, Total: tally.Total,

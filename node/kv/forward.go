@@ -231,7 +231,7 @@ func (s *Service) coordinateWithToken(
 			err = checkForwardedBucket(m, ch.bucket)
 		}
 		if err == nil {
-			err = reserve(ch.key, ch.bucket.ReplicationGroup)
+			err = reserve(ch.Item, ch.bucket.ReplicationGroup)
 		}
 		if err != nil {
 			return nil, err
@@ -256,7 +256,7 @@ func (s *Service) coordinateWithToken(
 		err = checkForwardedBucket(m, w.bucket)
 	}
 	if err == nil {
-		err = reserve(w.key, w.bucket.ReplicationGroup)
+		err = reserve(w.Item, w.bucket.ReplicationGroup)
 	}
 	if err != nil {
 		return nil, err
@@ -265,7 +265,7 @@ func (s *Service) coordinateWithToken(
 		s.coordinator.StartPut(ctx, s.putRequest(w),
 			func(res coordinator.PutResult, err error) { s.finishPut(ctx, w, res, err, done) })
 	})
-	if w.Tombstone {
+	if w.Write.Tombstone {
 		return &pb.ForwardReply{Response: &pb.ForwardReply_Delete{Delete: putToDeleteResponse(resp)}}, err
 	}
 	return &pb.ForwardReply{Response: &pb.ForwardReply_Put{Put: resp}}, err

@@ -34,8 +34,8 @@ func (s *Service) withNewIDRetry(
 			return
 		}
 		next, forward := *w, proto.CloneOf(forward)
-		next.RequestID, next.idRetriesLeft = causal.RequestID(id), w.idRetriesLeft-1
-		if w.Tombstone {
+		next.Write.RequestID, next.idRetriesLeft = causal.RequestID(id), w.idRetriesLeft-1
+		if w.Write.Tombstone {
 			forward.GetDelete().RequestId = id
 		} else {
 			forward.GetPut().RequestId = id

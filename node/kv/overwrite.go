@@ -18,9 +18,9 @@ import (
 func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOptions) (coordinator.GetResult, error) {
 	read := func(ctx context.Context, r int) (coordinator.GetResult, error) {
 		got, err := s.coordinator.PreReadWithToken(ctx, coordinator.GetRequest{
-			Item: w.key, Group: w.bucket.ReplicationGroup, R: r, Policy: w.bucket.Policy,
-			Strict: w.strictQuorum, Sync: w.sync,
-		}, w.sessionToken)
+			Item: w.Item, Group: w.bucket.ReplicationGroup, R: r, Policy: w.bucket.Policy,
+			Strict: w.Strict, Sync: w.Sync,
+		}, w.SessionToken)
 		s.explainer.recordTrace(ctx, got.Trace, false)
 		recordItemRead(ctx, got.State)
 		return got, err

@@ -62,7 +62,7 @@ func isDrillMarker(key causal.ItemKey, value []byte) bool {
 
 // admitWrite checks ch, which was parsed from req. It normalizes the value of a put in both.
 func (g tableGuard) admitWrite(ctx context.Context, ch *conditionalWrite, req *pb.ChangeRequest) error {
-	if !isGuarded(ctx, ch.bucket) || isDrillMarker(ch.key, req.GetPut()) {
+	if !isGuarded(ctx, ch.bucket) || isDrillMarker(ch.Item, req.GetPut()) {
 		return nil
 	}
 	if ch.IsIncrement {
@@ -87,13 +87,13 @@ func (g tableGuard) admitWrite(ctx context.Context, ch *conditionalWrite, req *p
 
 // checkPut returns the error with which admitWrite would refuse a put.
 func (g tableGuard) checkPut(ctx context.Context, w *write) error {
-	if !isGuarded(ctx, w.bucket) || isDrillMarker(w.key, w.Value) {
+	if !isGuarded(ctx, w.bucket) || isDrillMarker(w.Item, w.Write.Value) {
 		return nil
 	}
 	if err := checkStreamAndTTL(w.bucket, &w.Write); err != nil {
 		return err
 	}
-	_, err := g.normalize(w, w.Value)
+	_, err := g.normalize(w, w.Write.Value)
 	return err
 }
 
@@ -113,7 +113,7 @@ func (g tableGuard) normalize(w *write, value []byte) ([]byte, error) {
 	if g.validator == nil {
 		return value, nil
 	}
-	value, err := g.validator.NormalizeItem(w.bucket, w.key, value)
+	value, err := g.validator.NormalizeItem(w.bucket, w.Item, value)
 	if err != nil {
 		return nil, tableRefusal(w.bucket, err)
 	}
@@ -126,16 +126,16 @@ func (g tableGuard) checkKey(ctx context.Context, w *write) error {
 	if g.validator == nil || !isGuarded(ctx, w.bucket) {
 		return nil
 	}
-	keyErr := g.validator.CheckKey(w.bucket, w.key)
+	keyErr := g.validator.CheckKey(w.bucket, w.Item)
 	if keyErr == nil {
 		return nil
 	}
-	stored, now, err := g.s.ReadState(ctx, w.bucket, w.key)
+	stored, now, err := g.s.ReadState(ctx, w.bucket, w.Item)
 	if err != nil {
 		return err
 	}
 	// A transaction's write lacks the ID of its request, so any such write may be an earlier attempt.
-	_, isRetry := stored.FindRequest(w.RequestID)
+	_, isRetry := stored.FindRequest(w.Write.RequestID)
 	if stored.LiveAt(now) || isRetry || stored.Transaction().Written {
 		return nil
 	}

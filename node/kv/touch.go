@@ -64,12 +64,12 @@ func (s *Service) parseTouch(ctx context.Context, req *pb.TouchRequest, session 
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"too many item versions in the request: %d (maximum %d)", n, maxVersions)
 	}
-	w.ttlUpdate = &causal.TTLUpdate{TouchOnly: true}
+	w.TTLUpdate = &causal.TTLUpdate{TouchOnly: true}
 	for _, d := range req.GetVersions() {
 		dot := causal.Dot{Actor: causal.Actor(d.GetActor()), HLC: causal.HLC(d.GetHlc())}
-		w.ttlUpdate.OnlyDots = append(w.ttlUpdate.OnlyDots, dot)
+		w.TTLUpdate.OnlyDots = append(w.TTLUpdate.OnlyDots, dot)
 	}
-	w.TTL, err = resolveTTL(w.bucket, req.GetTtl())
+	w.Write.TTL, err = resolveTTL(w.bucket, req.GetTtl())
 	return w, err
 }
 

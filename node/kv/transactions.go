@@ -203,7 +203,7 @@ func (t *Transactions) parseAction(
 		return none, err
 	}
 	w.TxnStep.Kind, w.Change.Write.RequestID = kind, causal.RequestID{}
-	return transaction.Action{Item: w.key, BucketCreatedAt: w.bucket.CreatedAt, Change: w.Change}, nil
+	return transaction.Action{Item: w.Item, BucketCreatedAt: w.bucket.CreatedAt, Change: w.Change}, nil
 }
 
 // TransactGet reads items as of one instant.

@@ -17,28 +17,15 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// write is a validated put, delete, increment or touch (TTL update).
+// write is a validated put, delete, increment or touch (TTL update). It is parsed directly into the
+// request that the coordinator receives.
 type write struct {
-	bucket       *metadata.Bucket
-	key          causal.ItemKey
-	writeLevel   int  // write consistency level: a replica count, or a named level such as ring.Majority
-	strictQuorum bool // only owners count toward the quorum, not fallbacks
-	sync         bool // replicas must fsync before they acknowledge
-	explain      bool // the client requested the coordinator's trace
+	coordinator.PutRequest
+	bucket  *metadata.Bucket
+	options *pb.WriteOptions // also the settings of a read before the write
 	// idRetriesLeft is how many more times the write may be retried with a new request ID if its ID
 	// is rejected as too old (see withNewIDRetry). It is zero if the client supplied the ID.
 	idRetriesLeft int
-	// ttlUpdate is set for a touch and for a put that keeps the TTL. The coordinating node first
-	// reads the item, with the consistency settings in options, and stores the result in
-	// ttlUpdate.ReadState.
-	ttlUpdate *causal.TTLUpdate
-	options   *pb.WriteOptions
-	// mayHaveApplied is set if a batch has already attempted the write, which may therefore have
-	// taken effect.
-	mayHaveApplied bool
-	// sessionToken is nil unless the write has session guarantees.
-	sessionToken *sessiontoken.Token
-	causal.Write
 }
 
 // Put writes one value. It validates the request, then coordinates it locally or forwards it to an
@@ -101,14 +88,14 @@ func (s *Service) preparePut(
 var wildcardContext = []byte("*")
 
 // resolveWildcardContext prepares a write that replaces all existing versions. It reads the item,
-// sets w.Context to cover the versions found, and returns that causal context as a token. The read
+// sets w's context to cover the versions found, and returns that causal context as a token. The read
 // happens once, on the receiving node, so that every forwarding attempt carries the same context.
 //
 // Retries need care. A retry's coordinator may have missed the first attempt and create the version
 // again. That duplicate must not overwrite writes made since the first attempt. So if the read
 // finds this request's ID, the context covers only the versions that the first attempt covered.
 func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.WriteOptions) (token []byte, err error) {
-	if w.Counter != nil {
+	if w.Write.Counter != nil {
 		return nil, nil // a counter reset needs no context; its coordinator reads the item (see preReader)
 	}
 	got, err := s.readBeforeWrite(ctx, w, o)
@@ -116,21 +103,21 @@ func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.Wr
 		return nil, err
 	}
 	w.setOverwriteContext(got.State)
-	return s.sealerProvider.Sealer().Seal(w.key, w.Context), nil
+	return s.sealerProvider.Sealer().Seal(w.Item, w.Write.Context), nil
 }
 
 // setOverwriteContext sets w's causal context so that w replaces the versions that a read found.
 // state is the result of that read.
 func (w *write) setOverwriteContext(state causal.State) {
-	_, retry := state.FindRequest(w.RequestID)
+	_, retry := state.FindRequest(w.Write.RequestID)
 	if !retry && w.mayMissEarlierAttempt() {
 		// That attempt may have been acknowledged before the later writes began, so they must survive.
-		state = state.RequestedBy(w.RequestID)
+		state = state.RequestedBy(w.Write.RequestID)
 	}
-	if retry || w.KeepFullHistory {
-		w.Context = state.OverwriteContext(w.RequestID)
+	if retry || w.Write.KeepFullHistory {
+		w.Write.Context = state.OverwriteContext(w.Write.RequestID)
 	} else {
-		w.Context = state.BoundedContext()
+		w.Write.Context = state.BoundedContext()
 	}
 }
 
@@ -194,10 +181,10 @@ func (s *Service) prepareDelete(
 // reads at that level. All other writes read at a majority.
 func (w *write) preReadLevel() int {
 	switch {
-	case ring.IsLocal(w.writeLevel):
+	case ring.IsLocal(w.W):
 		return ring.LocalQuorum
-	case ring.IsPerDatacenter(w.writeLevel):
-		return w.writeLevel
+	case ring.IsPerDatacenter(w.W):
+		return w.W
 	}
 	return ring.Majority
 }
@@ -237,11 +224,11 @@ func (s *Service) parsePut(ctx context.Context, req *pb.PutRequest, session *ses
 	if err != nil {
 		return nil, err
 	}
-	w.Value = req.GetValue()
+	w.Write.Value = req.GetValue()
 	s.classifyAttempt(ctx, w.bucket.Policy, &w.Write, req.GetAttempt())
 	keep := false
-	if w.TTL, keep, err = resolveWriteTTL(w.bucket, req.GetTtl()); keep {
-		w.ttlUpdate = &causal.TTLUpdate{}
+	if w.Write.TTL, keep, err = resolveWriteTTL(w.bucket, req.GetTtl()); keep {
+		w.TTLUpdate = &causal.TTLUpdate{}
 	}
 	if err != nil {
 		return nil, err
@@ -281,7 +268,7 @@ func (s *Service) parseDelete(ctx context.Context, req *pb.DeleteRequest, sessio
 	if err != nil {
 		return nil, err
 	}
-	w.Tombstone = true
+	w.Write.Tombstone = true
 	s.classifyAttempt(ctx, w.bucket.Policy, &w.Write, req.GetAttempt())
 	return w, w.prepareCounterReset(req.GetContext())
 }
@@ -304,7 +291,7 @@ func (s *Service) parseWrite(
 	if err != nil {
 		return nil, err
 	}
-	w.key, w.sessionToken = item, session
+	w.Item, w.SessionToken = item, session
 	if err := s.parseContextAndRequestID(w, token, requestID); err != nil {
 		return nil, err
 	}
@@ -314,10 +301,13 @@ func (s *Service) parseWrite(
 // newWriteFromOptions validates o and returns a write to bucket b with those settings. The caller
 // fills in the item's key and value.
 func (s *Service) newWriteFromOptions(b *metadata.Bucket, o *pb.WriteOptions) (_ *write, err error) {
-	w := &write{bucket: b, strictQuorum: isStrict(o.GetMode()), sync: b.Sync, explain: o.GetExplain(), options: o}
-	w.KeepFullHistory = b.Policy == causal.Siblings && !s.canEvictRequestIDs()
-	if w.writeLevel, err = s.resolveRequestLevel("W", o.GetW(), b.W, b.N, o.GetDatacenter()); err == nil {
-		w.writeLevel, err = normalizeLinearizableLevel(b, w.writeLevel, false)
+	w := &write{bucket: b, options: o, PutRequest: coordinator.PutRequest{
+		Group: b.ReplicationGroup, N: b.N, Policy: b.Policy,
+		Strict: isStrict(o.GetMode()), Sync: b.Sync, Explain: o.GetExplain(),
+	}}
+	w.Write.KeepFullHistory = b.Policy == causal.Siblings && !s.canEvictRequestIDs()
+	if w.W, err = s.resolveRequestLevel("W", o.GetW(), b.W, b.N, o.GetDatacenter()); err == nil {
+		w.W, err = normalizeLinearizableLevel(b, w.W, false)
 	}
 	if err != nil {
 		return nil, err
@@ -326,23 +316,23 @@ func (s *Service) newWriteFromOptions(b *metadata.Bucket, o *pb.WriteOptions) (_
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"bucket %s is linearizable: durability must be \"sync\"", rpcerr.QuoteTruncated(b.Name))
 	} else if d != pb.Durability_DURABILITY_UNSPECIFIED {
-		w.sync = d == pb.Durability_DURABILITY_SYNC
+		w.Sync = d == pb.Durability_DURABILITY_SYNC
 	}
 	return w, nil
 }
 
 // parseContextAndRequestID validates a write's causal context token and request ID, and stores them in w.
 func (s *Service) parseContextAndRequestID(w *write, token, requestID []byte) (err error) {
-	if w.RequestID, err = causal.ParseRequestID(requestID); err != nil {
+	if w.Write.RequestID, err = causal.ParseRequestID(requestID); err != nil {
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%s", rpcerr.TrimPackagePrefix(err))
 	}
 	if len(token) == 0 {
 		return nil
 	}
-	if w.Context, err = s.sealerProvider.Sealer().Open(w.key, token); err != nil {
+	if w.Write.Context, err = s.sealerProvider.Sealer().Open(w.Item, token); err != nil {
 		return err
 	}
-	if ahead := w.Context.MaxHLC().Time().Sub(s.clock.WallTime()); ahead > s.clock.MaxOffset() {
+	if ahead := w.Write.Context.MaxHLC().Time().Sub(s.clock.WallTime()); ahead > s.clock.MaxOffset() {
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_CONTEXT,
 			"the causal context contains a timestamp that is %v in the future", ahead)
 	}
@@ -358,7 +348,7 @@ func (s *Service) submitWrite(
 		done = s.withNewIDRetry(ctx, w, forwardReq, done)
 	}
 	forwardReq.BucketId = w.bucket.ID
-	f := &putForwarder{forwarder: forwarder{s}, request: forwardReq, explain: w.explain, sessionToken: w.sessionToken}
+	f := &putForwarder{forwarder: forwarder{s}, request: forwardReq, explain: w.Explain, sessionToken: w.SessionToken}
 	req := s.putRequest(w)
 	finish := func(res coordinator.PutResult, err error) {
 		if f.response != nil {
@@ -367,15 +357,15 @@ func (s *Service) submitWrite(
 		}
 		s.finishPut(ctx, w, res, err, done)
 	}
-	if s.memory.Limit == 0 || s.replicas.IsKnownSmall(w.key) {
+	if s.memory.Limit == 0 || s.replicas.IsKnownSmall(w.Item) {
 		s.coordinator.DispatchPut(ctx, req, f, finish)
 		return
 	}
 	s.workers.Go(func() { // the write may have to wait for the memory to load its item
-		switch err := s.reserveForStoredItem(ctx, w.key, w.bucket.ReplicationGroup); {
+		switch err := s.reserveForStoredItem(ctx, w.Item, w.bucket.ReplicationGroup); {
 		case err == nil:
 			s.coordinator.DispatchPut(ctx, req, f, finish)
-		case w.mayHaveApplied:
+		case w.MayHaveApplied:
 			done(nil, asOutcomeUnknown(err))
 		default:
 			done(nil, err)
@@ -393,24 +383,19 @@ func asOutcomeUnknown(err error) error {
 	}
 }
 
-// putRequest returns the coordinator request for w.
+// putRequest returns w's request, with a PreRead if the write depends on the item's current state.
 func (s *Service) putRequest(w *write) *coordinator.PutRequest {
-	req := &coordinator.PutRequest{
-		Item: w.key, Group: w.bucket.ReplicationGroup, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy,
-		Strict: w.strictQuorum, Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate,
-		MayHaveApplied: w.mayHaveApplied, SessionToken: w.sessionToken,
+	if w.TTLUpdate != nil || w.Write.Counter != nil && w.Write.Counter.Reset {
+		w.PreRead = preReader{s, w}
 	}
-	if w.ttlUpdate != nil || w.Counter != nil && w.Counter.Reset {
-		req.PreRead = preReader{s, w}
-	}
-	return req
+	return &w.PutRequest
 }
 
 // finishPut passes the outcome of a write that this node coordinated to done.
 func (s *Service) finishPut(
 	ctx context.Context, w *write, res coordinator.PutResult, err error, done func(*pb.PutResponse, error),
 ) {
-	explain := s.explainer.recordTrace(ctx, res.Trace, w.explain)
+	explain := s.explainer.recordTrace(ctx, res.Trace, w.Explain)
 	if err != nil {
 		done(nil, err)
 		return
@@ -434,7 +419,7 @@ func (s *Service) writeResponse(w *write, res *coordinator.PutResult, explain *p
 	// values that it has not read. Check the dot too: on a retry, the sole version may be a later
 	// write that replaced this one.
 	if len(res.State.Versions) == 1 && res.State.Versions[0].Dot == res.Version.Dot {
-		resp.Context = s.encodeContextToken(w.bucket.Policy, w.key, res.State)
+		resp.Context = s.encodeContextToken(w.bucket.Policy, w.Item, res.State)
 	}
 	return resp
 }

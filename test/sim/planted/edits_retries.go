@@ -77,7 +77,7 @@ var retryEdits = []edit{
 		`if attempt == pb.Attempt_ATTEMPT_RETRY && planted.Is("retry-flag-ignored") { attempt = pb.Attempt_ATTEMPT_FIRST }
 		if planted.Is("first-attempt-never-expires") { defer func() { w.UnseenUntilMillis = 0 }() }`),
 	insertAfter("node/kv/attempt.go", "func asRetry(m *pb.Forward) *pb.Forward {", `if planted.Is("forwarder-omits-flag") { return m }`),
-	extendExpr("node/kv/batchwrite.go", "if w.Attempt == causal.DeclaredRetry", `&& !planted.Is("batch-lookup-lasts")`),
+	extendExpr("node/kv/batchwrite.go", "if w.Write.Attempt == causal.DeclaredRetry", `&& !planted.Is("batch-lookup-lasts")`),
 	insertBefore("client/attempt.go", "return w.attempt", `if planted.Is("client-omits-flag") { return pb.Attempt_ATTEMPT_FIRST }`),
 	replace("causal/merge.go", "out.Versions = inheritHistories(out, a, b)",
 		`if planted.Is("marks-released-by-age") { out.Marks = marksAfter(out.Marks, NewHLC(max(0, retryWindowStart(out.MaxHLC())), 0)) }
