@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Groups of writes and GetBatch handle only the common case: the ring is stable, this node owns the item,
+// Batches of writes and of reads handle only the common case: the ring is stable, this node owns the item,
 // all its owners are up, and every replica that is asked succeeds. They leave all other items to the
 // single path, so fallbacks, replanning, read repair and error reporting are implemented once.
 
@@ -134,7 +134,7 @@ func (c *Coordinator) newBatchPlacer(scope BatchSettings) *batchPlacer {
 	return &batchPlacer{c: c, epoch: epoch, settings: scope, indexByPartition: make(map[int]int)}
 }
 
-// batchObstacle returns the reason why no item can be part of a batch or a group, or "".
+// batchObstacle returns the reason why no item can be part of a batch, or "".
 func (c *Coordinator) batchObstacle(epoch *ring.Epoch, policy causal.Policy) string {
 	switch {
 	case policy == causal.Linear:
@@ -147,8 +147,8 @@ func (c *Coordinator) batchObstacle(epoch *ring.Epoch, policy causal.Policy) str
 	return ""
 }
 
-// batchObstacle returns the reason why the items with this placement cannot be part of a batch or a
-// group, or "".
+// batchObstacle returns the reason why the items with this placement cannot be part of a batch,
+// or "".
 func (pl *placement) batchObstacle() string {
 	switch {
 	case pl.selfIndex < 0 || pl.selfIndex >= pl.numOwners:

@@ -31,7 +31,7 @@ func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeI
 	if pl.epoch.Joint() {
 		layouts = append(layouts, pl.epoch.NextGroups(pl.partition, pl.group))
 	}
-	for layout, groups := range layouts {
+	for layout, datacenters := range layouts {
 		numBefore, localDC := len(pl.dcQuorums), selfDC
 		// The rebalance may move this node to a datacenter with a new name, which the current
 		// layout does not know. In that case, use the node's old datacenter for the current layout.
@@ -40,22 +40,22 @@ func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeI
 				localDC = oldDC
 			}
 		}
-		for _, g := range groups {
-			if ring.IsLocal(level) && g.Datacenter != localDC {
+		for _, dc := range datacenters {
+			if ring.IsLocal(level) && dc.Datacenter != localDC {
 				continue
 			}
-			set := pl.ownerSet(g.Owners)
+			set := pl.ownerSet(dc.Owners)
 			set.QuorumSize = ring.RequiredResponses(level, set.N)
 			// By default, a read writes its result back to just enough owners to intersect every
 			// quorum. Here it must write to a full quorum, because rebalancing relies on a full
 			// quorum holding the result.
 			set.WriteBackQuorum = set.QuorumSize
-			pl.dcQuorums = append(pl.dcQuorums, datacenterQuorum{set, g.Datacenter, layout})
+			pl.dcQuorums = append(pl.dcQuorums, datacenterQuorum{set, dc.Datacenter, layout})
 		}
 		if len(pl.dcQuorums) == numBefore {
 			return &QuorumError{
 				Op: op, Kind: ErrTooFewLiveReplicas, Count: quorum.Count{Required: 1}, Datacenter: selfDC,
-				Err: noLocalOwnerError(selfDC, groups),
+				Err: noLocalOwnerError(selfDC, datacenters),
 			}
 		}
 	}
@@ -63,10 +63,10 @@ func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeI
 }
 
 // noLocalOwnerError returns an error that names the datacenters that have owners.
-func noLocalOwnerError(selfDC string, groups []ring.Group) error {
+func noLocalOwnerError(selfDC string, datacenters []ring.Group) error {
 	var names []string
-	for _, g := range groups {
-		names = append(names, fmt.Sprintf("%q", g.Datacenter))
+	for _, dc := range datacenters {
+		names = append(names, fmt.Sprintf("%q", dc.Datacenter))
 	}
 	return fmt.Errorf(
 		"the item has no owner in datacenter %q; use a non-local consistency level, or send the request to a node in %s",

@@ -132,10 +132,10 @@ type Metrics interface {
 	RecordRefusedRetry()       // the replicas refused the lookup of a retry
 	// RecordLeafHash is called for each Merkle leaf hash that a replica returned instead of a digest.
 	RecordLeafHash(confirmed bool)
-	// RecordWriteGroup is called for each group of single writes, with its number of writes.
+	// RecordWriteGroup is called for each batch of single writes, with its number of writes.
 	RecordWriteGroup(writes int)
 	// RecordUngroupedWrite is called for each put or delete that takes the single path, from the start
-	// or after it has left its group.
+	// or after it has left its batch.
 	RecordUngroupedWrite(reason string)
 	// RecordPaxosRound is called when a majority has accepted a proposal. Its argument is true if
 	// the Paxos round needed only one network round trip.

@@ -33,7 +33,7 @@ func (c *Coordinator) coordinatePut(ctx context.Context, req PutRequest, done fu
 	p.attempt()
 }
 
-// beginPut is like beginRequest. A put that a group has begun is accepted even while the coordinator
+// beginPut is like beginRequest. A put that a batch has begun is accepted even while the coordinator
 // closes, because it must store its hints.
 func (c *Coordinator) beginPut(req *PutRequest) error {
 	if req.begun == nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/coordinator/quorum"
 )
 
-// requestLoop is the event loop of one put, get or group. It has no goroutine of its own. A goroutine that
+// requestLoop is the event loop of one put, get or batch. It has no goroutine of its own. A goroutine that
 // posts an event (an answer or a timeout) to an idle loop takes ownership of the loop and processes
 // events until the queue is empty. At most one goroutine owns the loop at a time.
 type requestLoop struct {

@@ -78,8 +78,8 @@ func (b *writeBatch) orderPuts(ctx context.Context, items []*pb.BatchPutItem, pu
 	repeated := batchkeys.Repeated(len(items), func(i int) (partition, sort []byte) {
 		return items[i].GetKey().GetPartitionKey(), items[i].GetKey().GetSortKey()
 	})
-	for _, group := range repeated {
-		order.addKey(b.validateRepeatedPuts(ctx, group, put))
+	for _, sameKey := range repeated {
+		order.addKey(b.validateRepeatedPuts(ctx, sameKey, put))
 	}
 	for _, pair := range order.replaced {
 		b.outcomes[pair.earlier].deferred = true

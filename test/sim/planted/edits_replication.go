@@ -43,7 +43,7 @@ var replicationEdits = []edit{
 		`(bytes.Equal(direct.GetDigest(), r.value.GetDigest()) || planted.Is("compare-nothing"))`),
 
 	// Batches.
-	insertBefore("coordinator/group.go", "m.outcomes = outcomes",
+	insertBefore("coordinator/batch_put.go", "m.outcomes = outcomes",
 		`if planted.Is("batch-acks-rejected") {
 			outcomes, err = slices.Repeat([]WriteOutcome{WriteStored}, len(m.writes)), nil
 		}`),

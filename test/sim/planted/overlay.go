@@ -44,7 +44,7 @@ func Overlay(root string) (overlay.Files, error) {
 	err := files.Apply(root, slices.Concat(
 		replicationEdits, dataTypeEdits, antiEntropyEdits, rebalanceEdits, paxosEdits, historyEdits, guaranteeEdits,
 		indexEdits, spanEdits, lagEdits, regionEdits, rangeDeleteEdits, backupEdits, commitEdits, schemaEdits,
-		cloneEdits, expiryEdits, scarcityEdits, healingEdits, groupEdits, leafHashEdits, dynamoDBEdits, retryEdits,
+		cloneEdits, expiryEdits, scarcityEdits, healingEdits, batchEdits, leafHashEdits, dynamoDBEdits, retryEdits,
 		invariantEdits,
 	))
 	if err != nil {

@@ -1,7 +1,7 @@
 package planted
 
-// groupBugs affect only groups of single writes, so that a client's batch cannot reveal them.
-var groupBugs = []Bug{
+// batchBugs affect only batches of single writes, so that a client's batch cannot reveal them.
+var batchBugs = []Bug{
 	{
 		Name: "group-acks-before-quorum", SwarmSeed: 12, SeedSchedule: 9, Checker: "session",
 		Description: "a group takes its first acknowledgment for those of all owners",
@@ -20,23 +20,23 @@ var groupBugs = []Bug{
 	},
 }
 
-var groupEdits = []edit{
-	insertBefore("coordinator/group.go", "t.ack(m.to)",
-		`if planted.Is("group-acks-before-quorum") && !g.req.settings.Bulk {
+var batchEdits = []edit{
+	insertBefore("coordinator/batch_put.go", "t.ack(m.to)",
+		`if planted.Is("group-acks-before-quorum") && !b.req.settings.Bulk {
 			for _, owner := range t.pl.owners() { t.ack(owner) }
 		}`),
-	insertBefore("coordinator/group.go", "if !w.mayHaveSiblings {",
-		`if planted.Is("group-swaps-replies") && !g.req.settings.Bulk {
-			for i := range g.writes {
-				if other := i ^ 1; &g.writes[i] == w && other < len(g.writes) {
-					result.Version, result.State = g.writes[other].state.Version, g.writes[other].state.State
+	insertBefore("coordinator/batch_put.go", "if !w.mayHaveSiblings {",
+		`if planted.Is("group-swaps-replies") && !b.req.settings.Bulk {
+			for i := range b.writes {
+				if other := i ^ 1; &b.writes[i] == w && other < len(b.writes) {
+					result.Version, result.State = b.writes[other].state.Version, b.writes[other].state.State
 				}
 			}
 		}`),
-	insertAfter("coordinator/group.go", "g.send(i, created)\n\t}",
-		`if planted.Is("group-recycles-unsent-buffer") && !g.req.settings.Bulk {
-			g.encodedStates.Release()
-			g.encodedStates = nil
+	insertAfter("coordinator/batch_put.go", "b.send(i, created)\n\t}",
+		`if planted.Is("group-recycles-unsent-buffer") && !b.req.settings.Bulk {
+			b.encodedStates.Release()
+			b.encodedStates = nil
 		}`),
 	insertBefore("node/replica/batch_write.go", "errs, commit := s.store.StartMerge(",
 		`if planted.Is("replica-recycles-unstored-buffer") && m.GetSingleWrites() { req.ReleaseBody() }`),

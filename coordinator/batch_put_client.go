@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// batchLimits applies to the groups of a client's batch.
-var batchLimits = groupLimits{writes: 512, bytes: 1 << 20, valueBytes: 64 << 10}
+// clientBatchLimits applies to the batches into which PutBatch splits its writes.
+var clientBatchLimits = batchLimits{writes: 512, bytes: 1 << 20, valueBytes: 64 << 10}
 
 // PutBatchRequest is a write of many items in one bucket. Its settings are those of PutRequest.
 type PutBatchRequest struct {
@@ -42,44 +42,44 @@ type PutBatchResult struct {
 	PutResult
 }
 
-// PutBatch runs many writes in groups, and returns one result per write. It forwards nothing.
+// PutBatch runs many writes in batches, and returns one result per write. It forwards nothing.
 //
 // The caller must pass every write that did not succeed to DispatchPut, with the same request ID,
 // and with MayHaveApplied set if its status is BatchOutcomeUnknown.
 func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBatchResult {
-	b := &putBatch{c: c, results: make([]PutBatchResult, len(req.Writes))}
+	b := &clientBatch{c: c, results: make([]PutBatchResult, len(req.Writes))}
 	if c.beginRequest() != nil {
 		return b.results
 	}
 	defer c.runningWork.Done()
-	b.req = groupRequest{
+	b.req = batchRequest{
 		settings: BatchSettings{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy, Sync: req.Sync, Bulk: true},
-		w:        req.W, strict: req.Strict, writes: req.Writes, caller: b, limits: batchLimits,
+		w:        req.W, strict: req.Strict, writes: req.Writes, caller: b, limits: clientBatchLimits,
 		ctx: ctx, msgCtx: c.messageContext(ctx), slowAfter: batchTimeout(ctx),
 	}
 	b.unfinished.Add(len(req.Writes))
-	c.startGroups(&b.req)
+	c.startBatches(&b.req)
 	b.unfinished.Wait()
 	return b.results
 }
 
-// putBatch is the caller of the groups of a PutBatch.
-type putBatch struct {
+// clientBatch is the caller of the batches of a PutBatch.
+type clientBatch struct {
 	c          *Coordinator
-	req        groupRequest
+	req        batchRequest
 	results    []PutBatchResult
 	unfinished sync.WaitGroup
 }
 
-func (b *putBatch) decline(int, string) { b.unfinished.Done() }
+func (b *clientBatch) decline(int, string) { b.unfinished.Done() }
 
-func (b *putBatch) answer(index int, result PutResult, _ time.Duration) bool {
+func (b *clientBatch) answer(index int, result PutResult, _ time.Duration) bool {
 	b.results[index] = PutBatchResult{BatchSucceeded, result}
 	b.unfinished.Done()
 	return true
 }
 
-func (b *putBatch) resume(index int, attempt *groupAttempt) {
+func (b *clientBatch) resume(index int, attempt *batchAttempt) {
 	req := b.req.putRequest(index)
 	req.begun = attempt
 	b.c.coordinatePut(b.req.ctx, req, func(result PutResult, err error) {

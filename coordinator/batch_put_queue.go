@@ -9,45 +9,45 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// queueLimits keeps the message of a group of single writes below the size at which it would share a
+// queueLimits keeps the message of a batch of single writes below the size at which it would share a
 // connection with background traffic.
-var queueLimits = groupLimits{writes: 128, bytes: 96 << 10, valueBytes: 16 << 10}
+var queueLimits = batchLimits{writes: 128, bytes: 96 << 10, valueBytes: 16 << 10}
 
-// minGroupedTime is the least time until its deadline with which a write joins a group. At the earliest
-// deadline of a group, all of its writes move to the single path.
-const minGroupedTime = 5 * time.Millisecond
+// minBatchedTime is the least time until its deadline with which a write joins a batch. At the earliest
+// deadline of a batch, all of its writes move to the single path.
+const minBatchedTime = 5 * time.Millisecond
 
 // putQueue collects single writes. The first write with given settings opens a list and calls a worker for
-// it, and later ones join that list until the worker arrives. A group therefore never waits for more writes
-// or for an earlier group. It is large only if writes arrive together or the processors are busy.
+// it, and later ones join that list until the worker arrives. A batch therefore never waits for more writes
+// or for an earlier batch. It is large only if writes arrive together or the processors are busy.
 type putQueue struct {
 	mu   sync.Mutex
-	open map[groupKey]*queuedPuts
+	open map[batchKey]*queuedPuts
 }
 
-// groupKey holds the settings that the writes of a group share.
-type groupKey struct {
+// batchKey holds the settings that the writes of a batch share.
+type batchKey struct {
 	bucket       uint64
 	group, w     int
 	policy       causal.Policy
 	strict, sync bool
 }
 
-// queuedPuts is a list of writes, and the caller of their groups.
+// queuedPuts is a list of writes, and the caller of their batches.
 type queuedPuts struct {
 	c    *Coordinator
-	key  groupKey
+	key  batchKey
 	puts []putCall
 }
 
-// tryQueue queues a write if it may be grouped. It does not block.
+// tryQueue queues a write if it may be batched. It does not block.
 func (c *Coordinator) tryQueue(call putCall) bool {
 	req := call.req
 	if obstacle := queueObstacle(call.ctx, req); obstacle != "" {
 		c.metrics.RecordUngroupedWrite(obstacle)
 		return false
 	}
-	key := groupKey{req.Item.Bucket, req.Group, req.W, req.Policy, req.Strict, req.Sync}
+	key := batchKey{req.Item.Bucket, req.Group, req.W, req.Policy, req.Strict, req.Sync}
 	c.queue.mu.Lock()
 	list := c.queue.open[key]
 	if list != nil && len(list.puts) < queueLimits.writes {
@@ -74,7 +74,7 @@ func queueObstacle(ctx context.Context, req *PutRequest) string {
 		return reasonOperation
 	case len(req.Write.Value) > queueLimits.valueBytes:
 		return reasonLargeValue
-	case hasDeadline && time.Until(deadline) < minGroupedTime:
+	case hasDeadline && time.Until(deadline) < minBatchedTime:
 		return reasonDeadline
 	}
 	return ""
@@ -95,10 +95,10 @@ func (q *queuedPuts) flush() {
 		c.routePut(q.puts[0], nil)
 		return
 	}
-	c.startGroups(q.groupRequest())
+	c.startBatches(q.batchRequest())
 }
 
-func (q *queuedPuts) groupRequest() *groupRequest {
+func (q *queuedPuts) batchRequest() *batchRequest {
 	writes := make([]BatchWrite, len(q.puts))
 	latest := time.Now().Add(lateReplyTimeout)
 	earliest := latest
@@ -111,10 +111,10 @@ func (q *queuedPuts) groupRequest() *groupRequest {
 			latest = deadline
 		}
 	}
-	return &groupRequest{
+	return &batchRequest{
 		settings: BatchSettings{Bucket: q.key.bucket, Group: q.key.group, Policy: q.key.policy, Sync: q.key.sync},
 		w:        q.key.w, strict: q.key.strict, writes: writes, caller: q, limits: queueLimits,
-		ctx: q.c.groupContext(earliest), msgCtx: q.c.groupContext(latest), slowAfter: q.c.slowWriteThreshold,
+		ctx: q.c.batchContext(earliest), msgCtx: q.c.batchContext(latest), slowAfter: q.c.slowWriteThreshold,
 	}
 }
 
@@ -129,8 +129,8 @@ func (q *queuedPuts) answer(index int, result PutResult, elapsed time.Duration) 
 		return false
 	}
 	p.done(result, nil)
-	q.puts[index] = putCall{} // the group may await a late answer for seconds
+	q.puts[index] = putCall{} // the batch may await a late answer for seconds
 	return true
 }
 
-func (q *queuedPuts) resume(index int, attempt *groupAttempt) { q.c.routePut(q.puts[index], attempt) }
+func (q *queuedPuts) resume(index int, attempt *batchAttempt) { q.c.routePut(q.puts[index], attempt) }

@@ -17,8 +17,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// groupScenario is a set of simultaneous puts of one partition, and the faults that they meet.
-type groupScenario struct {
+// batchScenario is a set of simultaneous puts of one partition, and the faults that they meet.
+type batchScenario struct {
 	w              int
 	strict, traced bool
 	faults         []string // of the owners after the coordinator, and then of the fallbacks
@@ -27,8 +27,8 @@ type groupScenario struct {
 	timeouts       []time.Duration
 }
 
-func randomGroupScenario(rng *rand.Rand) groupScenario {
-	s := groupScenario{w: 1 + rng.IntN(3), strict: rng.IntN(3) == 0, traced: rng.IntN(3) == 0}
+func randomBatchScenario(rng *rand.Rand) batchScenario {
+	s := batchScenario{w: 1 + rng.IntN(3), strict: rng.IntN(3) == 0, traced: rng.IntN(3) == 0}
 	for range 4 {
 		s.faults = append(s.faults, []string{"", "", "down", "silent", "30ms", "170ms", "4s"}[rng.IntN(7)])
 	}
@@ -48,7 +48,7 @@ func randomGroupScenario(rng *rand.Rand) groupScenario {
 }
 
 // run describes the reply to each put, and where its copies and hints end up.
-func (s groupScenario) run(t *testing.T, grouped bool) (description []string, counts map[string]int) {
+func (s batchScenario) run(t *testing.T, batched bool) (description []string, counts map[string]int) {
 	c := newFakeCluster(t, 5)
 	item, nodes := c.itemAndNodes("p", 3)
 	for i, fault := range s.faults {
@@ -57,13 +57,13 @@ func (s groupScenario) run(t *testing.T, grouped bool) (description []string, co
 		n.delay, _ = time.ParseDuration(fault)
 		n.delay += time.Duration(i+1) * time.Millisecond // answers arrive in a fixed order
 	}
-	coord, metrics := nodes[0].coord, nodes[0].formGroups()
+	coord, metrics := nodes[0].coord, nodes[0].formBatches()
 	nodes[0].syncErr = s.syncErr
 	if s.traced {
 		coord.admission = alwaysExplain{}
 	}
 	start, put := time.Now(), coord.coordinatePut
-	if grouped {
+	if batched {
 		put = func(ctx context.Context, req PutRequest, done func(PutResult, error)) {
 			coord.StartPut(ctx, &req, done)
 		}
@@ -95,7 +95,7 @@ func (s groupScenario) run(t *testing.T, grouped bool) (description []string, co
 	return description, metrics.counts
 }
 
-func (s groupScenario) describe(elapsed time.Duration, res PutResult, err error) string {
+func (s batchScenario) describe(elapsed time.Duration, res PutResult, err error) string {
 	// A shared timer that is already due fires after a millisecond, so times can differ by that much.
 	round := func(d time.Duration) time.Duration { return (d + time.Millisecond).Truncate(10 * time.Millisecond) }
 	if err != nil {
@@ -114,11 +114,11 @@ func (s groupScenario) describe(elapsed time.Duration, res PutResult, err error)
 	return text
 }
 
-// A write in a group gets the reply, at the same time, and the copies and hints that it would get alone.
-func TestGroupedPutsMatchSinglePuts(t *testing.T) {
+// A write in a batch gets the reply, at the same time, and the copies and hints that it would get alone.
+func TestBatchedPutsMatchSinglePuts(t *testing.T) {
 	total := map[string]int{}
 	for seed := range uint64(300) {
-		s := randomGroupScenario(rand.New(rand.NewPCG(seed, 0)))
+		s := randomBatchScenario(rand.New(rand.NewPCG(seed, 0)))
 		var got, want []string
 		withFakeTime(t, func(t *testing.T) { want, _ = s.run(t, false) })
 		withFakeTime(t, func(t *testing.T) {
@@ -132,7 +132,7 @@ func TestGroupedPutsMatchSinglePuts(t *testing.T) {
 			t.Fatalf("%+v:\n%s\nalone:\n%s", s, strings.Join(got, "\n"), strings.Join(want, "\n"))
 		}
 	}
-	if total["grouped"] != 900 || total[reasonSlowReplica] == 0 || total[reasonReplicaError] == 0 {
+	if total["batched"] != 900 || total[reasonSlowReplica] == 0 || total[reasonReplicaError] == 0 {
 		t.Errorf("the scenarios missed a path: %v", total)
 	}
 }
@@ -158,7 +158,7 @@ func withSortKey(req PutRequest, sortKey byte) PutRequest {
 	return req
 }
 
-func TestUnusualWritesAreNotGrouped(t *testing.T) {
+func TestUnusualWritesAreNotBatched(t *testing.T) {
 	type world struct {
 		*fakeCluster
 		owners []*fakeNode
@@ -171,19 +171,19 @@ func TestUnusualWritesAreNotGrouped(t *testing.T) {
 		edit func(*world)
 		want map[string]int
 	}{
-		{"plain", func(*world) {}, map[string]int{"grouped": 2}},
-		{"delete", func(w *world) { w.a.Write.Tombstone = true }, map[string]int{"grouped": 2}},
+		{"plain", func(*world) {}, map[string]int{"batched": 2}},
+		{"delete", func(w *world) { w.a.Write.Tombstone = true }, map[string]int{"batched": 2}},
 		{"other settings", func(w *world) { w.a.W = 3 }, map[string]int{reasonAlone: 2}},
 		{"explain", func(w *world) { w.a.Explain = true }, map[string]int{reasonOperation: 1, reasonAlone: 1}},
 		{"large", func(w *world) { w.a.Write.Value = make([]byte, 17<<10) }, map[string]int{reasonLargeValue: 1, reasonAlone: 1}},
-		{"retry", func(w *world) { w.b = w.a }, map[string]int{"grouped": 1, reasonLocalReplica: 1}},
+		{"retry", func(w *world) { w.b = w.a }, map[string]int{"batched": 1, reasonLocalReplica: 1}},
 		{"other owner", func(w *world) { w.coord = w.owners[4] }, map[string]int{reasonNotOwner: 2}},
 		{"owner down", func(w *world) { w.setHealth(w.owners[1].id, Down) }, map[string]int{reasonOwnerDown: 2}},
 		{"quota", func(w *world) {
 			w.coord.coord.checkQuota = func(causal.ItemKey) error { return errors.New("full") }
 			w.a.Write.Tombstone = true
-		}, map[string]int{"grouped": 1, reasonNoSpace: 1}},
-		{"deadline", func(w *world) { w.ctx = w.coord.coord.groupContext(time.Now().Add(4 * time.Millisecond)) },
+		}, map[string]int{"batched": 1, reasonNoSpace: 1}},
+		{"deadline", func(w *world) { w.ctx = w.coord.coord.batchContext(time.Now().Add(4 * time.Millisecond)) },
 			map[string]int{reasonDeadline: 2}},
 	} {
 		withFakeTime(t, func(t *testing.T) {
@@ -192,7 +192,7 @@ func TestUnusualWritesAreNotGrouped(t *testing.T) {
 			req.Item, w.owners = w.itemAndNodes("p", 3)
 			w.coord, w.a, w.b = w.owners[0], withSortKey(req, 1), withSortKey(req, 2)
 			tc.edit(w)
-			metrics := w.coord.formGroups()
+			metrics := w.coord.formBatches()
 			if err := errors.Join(putTogether(w.ctx, w.coord, w.a, w.b)...); err != nil || !maps.Equal(metrics.counts, tc.want) {
 				t.Errorf("%s: %v, error %v, want %v", tc.name, metrics.counts, err, tc.want)
 			}
@@ -200,9 +200,9 @@ func TestUnusualWritesAreNotGrouped(t *testing.T) {
 	}
 }
 
-// The owners reject a group's epoch. Its writes are replanned, whether or not the coordinator has learned
+// The owners reject a batch's epoch. Its writes are replanned, whether or not the coordinator has learned
 // the new epoch meanwhile.
-func TestGroupIsReplanned(t *testing.T) {
+func TestBatchIsReplanned(t *testing.T) {
 	for _, learnsFirst := range []bool{false, true} {
 		withFakeTime(t, func(t *testing.T) {
 			m := newStaleEpochRebalance(t, remainingOwner)
@@ -213,25 +213,25 @@ func TestGroupIsReplanned(t *testing.T) {
 			if learnsFirst {
 				time.AfterFunc(5*time.Millisecond, func() { coord.setEpoch(m.joint) })
 			}
-			metrics, a, b := coord.formGroups(), withSortKey(m.putRequest(1), 1), withSortKey(m.putRequest(1), 2)
+			metrics, a, b := coord.formBatches(), withSortKey(m.putRequest(1), 1), withSortKey(m.putRequest(1), 2)
 			if err := errors.Join(putTogether(t.Context(), coord, a, b)...); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second)
-			if n := countHolders(m.nextOwners, b.Item, "b"); n != 3 || metrics.counts["grouped"] != 2 {
+			if n := countHolders(m.nextOwners, b.Item, "b"); n != 3 || metrics.counts["batched"] != 2 {
 				t.Errorf("%d of the next owners hold the write; metrics: %v", n, metrics.counts)
 			}
 		})
 	}
 }
 
-func TestGroupOnFailedDisk(t *testing.T) {
+func TestBatchOnFailedDisk(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		item, nodes := newFakeCluster(t, 3).itemAndNodes("p", 3)
 		nodes[0].coord.localReplica.(*fakeReplicas).createVersion = func(context.Context, CreateVersionRequest) (CreatedVersion, error) {
 			return CreatedVersion{}, errDiskFailed
 		}
-		metrics := nodes[0].formGroups()
+		metrics := nodes[0].formBatches()
 		req := PutRequest{Item: item, Group: 3, N: 3, W: 2, Write: testWrite(1, "v", causal.Past{})}
 		for _, err := range putTogether(t.Context(), nodes[0], withSortKey(req, 1), withSortKey(req, 2)) {
 			if !errors.Is(err, ErrOutcomeUnknown) || len(metrics.counts) != 0 {
@@ -241,8 +241,8 @@ func TestGroupOnFailedDisk(t *testing.T) {
 	})
 }
 
-// A write that leaves its group holds back the replication lag until it has its hint.
-func TestGroupSettlesWithItsHints(t *testing.T) {
+// A write that leaves its batch holds back the replication lag until it has its hint.
+func TestBatchSettlesWithItsHints(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
 		coord := c.eu[0]
@@ -253,14 +253,14 @@ func TestGroupSettlesWithItsHints(t *testing.T) {
 			time.Sleep(time.Second)
 			return storeHint(ctx, item, owner, epoch)
 		}
-		metrics, req := coord.formGroups(), c.putRequest(1, ring.LocalQuorum)
+		metrics, req := coord.formBatches(), c.putRequest(1, ring.LocalQuorum)
 		req.Explain = false
 		start := time.Now()
 		if err := errors.Join(putTogether(t.Context(), coord, withSortKey(req, 1), withSortKey(req, 2))...); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(1500 * time.Millisecond)
-		if coord.coord.Deliveries().SettledBefore().Sub(start) > time.Microsecond || metrics.counts["grouped"] != 2 {
+		if coord.coord.Deliveries().SettledBefore().Sub(start) > time.Microsecond || metrics.counts["batched"] != 2 {
 			t.Errorf("the writes settled before their hints were stored; metrics: %v", metrics.counts)
 		}
 		time.Sleep(time.Second)
@@ -271,7 +271,7 @@ func TestGroupSettlesWithItsHints(t *testing.T) {
 	})
 }
 
-// An item of a batch that leaves its group still allows the other owners the time of a batch.
+// An item that leaves a client's batch still allows the other owners the time of a batch.
 func TestBatchIsNotSlowAfterAFailure(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		item, nodes := newFakeCluster(t, 5).itemAndNodes("p", 3)

@@ -13,37 +13,38 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// A group is a set of puts and deletes that share one storage batch and one message per owner. It
+// A batch is a set of puts and deletes that share one local commit and one message per owner. It
 // handles only the common case, in which every owner stores every write in time. Any other write
-// leaves the group and continues on the single path, so fallbacks, hints, replanning, traces and
+// leaves the batch and continues on the single path, so fallbacks, hints, replanning, traces and
 // error reporting are implemented once.
 //
-//   - group_queue.go collects single writes, and group_batch.go submits those of a client's batch.
-//   - group_plan.go decides which writes may form a group.
-//   - This file runs a group.
-//   - group_detach.go moves a write that is in flight to the single path.
+//   - batch_put_queue.go collects concurrent single writes (group commit).
+//   - batch_put_client.go submits the writes of a client's batch request.
+//   - batch_put_plan.go decides which writes may form a batch.
+//   - This file runs a batch.
+//   - batch_put_detach.go moves a write that is in flight to the single path.
 
-// groupCaller receives the outcomes of grouped writes, which it identifies by their indexes in
-// groupRequest.writes. Each write ends with one call of decline, resume, or answer with the result true.
+// batchCaller receives the outcomes of batched writes, which it identifies by their indexes in
+// batchRequest.writes. Each write ends with one call of decline, resume, or answer with the result true.
 // No method may block.
-type groupCaller interface {
+type batchCaller interface {
 	// decline reports a write that has had no effect and must take the single path.
 	decline(index int, reason string)
 	// answer reports a write that has reached its quorum. If the caller needs a Trace, it returns false
 	// and obtains one by resuming the write.
 	answer(index int, result PutResult, elapsed time.Duration) bool
 	// resume must pass the write to the single path, with PutRequest.begun set to attempt, before it returns.
-	resume(index int, attempt *groupAttempt)
+	resume(index int, attempt *batchAttempt)
 }
 
-// putGroup is the state of a group. Its event loop receives one answer per message.
-type putGroup struct {
+// inflightBatchPut is the state of a batch. Its event loop receives one answer per message.
+type inflightBatchPut struct {
 	requestLoop
-	req      *groupRequest
+	req      *batchRequest
 	epoch    *ring.Epoch
-	writes   []groupedWrite
+	writes   []batchedWrite
 	tallies  []*ownerTally
-	messages []groupMessage
+	messages []batchMessage
 	// numWaiting counts the writes that are neither answered nor detached.
 	numWaiting int
 
@@ -53,10 +54,10 @@ type putGroup struct {
 	slowTimersBuf     [3]slowTimer
 }
 
-// groupedWrite is one write of a group.
-type groupedWrite struct {
+// batchedWrite is one write of a batch.
+type batchedWrite struct {
 	token  ring.Token
-	index  int // position in groupRequest.writes
+	index  int // position in batchRequest.writes
 	owners *ownerTally
 	state  *BatchItemState // the item after the local write
 
@@ -66,11 +67,11 @@ type groupedWrite struct {
 }
 
 // ownerTally counts the acknowledgments of the writes that have the same owners. They travel in the
-// same messages, and a write leaves the group if an owner rejects it, so they can share the count.
+// same messages, and a write leaves the batch if an owner rejects it, so they can share the count.
 type ownerTally struct {
 	pl    *placement
 	tally *quorum.Put
-	// obstacle is the reason why no write with these owners can be grouped, or "".
+	// obstacle is the reason why no write with these owners can be batched, or "".
 	obstacle   string
 	lacksSpace bool
 
@@ -78,10 +79,10 @@ type ownerTally struct {
 	count     quorum.Count // valid once succeeded is set
 }
 
-// groupMessage is a group's message to one owner, which may be this node.
-type groupMessage struct {
+// batchMessage is a batch's message to one owner, which may be this node.
+type batchMessage struct {
 	to     ring.NodeID
-	writes []*groupedWrite
+	writes []*batchedWrite
 	// outcomes is parallel to writes. The goroutine that delivers the answer sets it, so the event loop
 	// may read it only once answeredAt is set and err is nil.
 	outcomes   []WriteOutcome
@@ -90,86 +91,86 @@ type groupMessage struct {
 	waiters    []answerWaiter // detached writes that await the answer
 }
 
-func (m *groupMessage) isAnswered() bool { return !m.answeredAt.IsZero() }
+func (m *batchMessage) isAnswered() bool { return !m.answeredAt.IsZero() }
 
 // stored reports whether the answer acknowledges writes[position].
-func (m *groupMessage) stored(position int) bool {
+func (m *batchMessage) stored(position int) bool {
 	return m.err == nil && m.outcomes[position] != WriteFailed
 }
 
 // run creates the versions and sends the messages. It may wait for the local replica, but not for
 // the answers.
-func (g *putGroup) run() {
-	g.startedAt = time.Now()
-	g.delivery = beginDelivery(&g.c.deliveries, g.epoch)
-	created := g.createVersions()
-	if g.numWaiting = len(g.writes); g.numWaiting == 0 {
-		g.delivery.Settle()
+func (b *inflightBatchPut) run() {
+	b.startedAt = time.Now()
+	b.delivery = beginDelivery(&b.c.deliveries, b.epoch)
+	created := b.createVersions()
+	if b.numWaiting = len(b.writes); b.numWaiting == 0 {
+		b.delivery.Settle()
 		return
 	}
-	if !g.req.settings.Bulk {
-		g.c.metrics.RecordWriteGroup(len(g.writes))
+	if !b.req.settings.Bulk {
+		b.c.metrics.RecordWriteGroup(len(b.writes))
 	}
-	g.beginWith(g.req.ctx, g.req.msgCtx, g.c, g)
-	g.slowTimers = g.slowTimersBuf[:0]
-	g.addressMessages()
-	if len(g.messages) > 1 {
-		g.encodeStates()
+	b.beginWith(b.req.ctx, b.req.msgCtx, b.c, b)
+	b.slowTimers = b.slowTimersBuf[:0]
+	b.addressMessages()
+	if len(b.messages) > 1 {
+		b.encodeStates()
 	}
-	g.sentAt, g.numInFlight = time.Now(), len(g.messages)
-	for i := range g.messages {
-		g.send(i, created)
+	b.sentAt, b.numInFlight = time.Now(), len(b.messages)
+	for i := range b.messages {
+		b.send(i, created)
 	}
-	g.processEvents()
+	b.processEvents()
 }
 
-// createVersions writes to the local replica, and removes the writes that it did not accept from the group.
-func (g *putGroup) createVersions() CreatedBatch {
-	writes := make([]*BatchWrite, len(g.writes))
-	for i := range g.writes {
-		writes[i] = &g.req.writes[g.writes[i].index]
+// createVersions writes to the local replica, and removes the writes that it did not accept from the batch.
+func (b *inflightBatchPut) createVersions() CreatedBatch {
+	writes := make([]*BatchWrite, len(b.writes))
+	for i := range b.writes {
+		writes[i] = &b.req.writes[b.writes[i].index]
 	}
-	ctx := g.req.ctx
+	ctx := b.req.ctx
 	if deadline, ok := ctx.Deadline(); ok {
 		timed := workers.NewLazyContext(ctx, deadline) // a detachedContext has no timer
 		defer timed.Cancel()
 		ctx = timed
 	}
-	created, err := g.c.batchReplicas.CreateVersions(ctx, g.req.settings, writes)
-	written := g.writes[:0]
-	for i, w := range g.writes {
+	created, err := b.c.batchReplicas.CreateVersions(ctx, b.req.settings, writes)
+	written := b.writes[:0]
+	for i, w := range b.writes {
 		switch {
-		case err != nil && g.c.localReplica.IsDiskFailure(err):
-			g.req.caller.resume(w.index, &groupAttempt{diskErr: err})
+		case err != nil && b.c.localReplica.IsDiskFailure(err):
+			b.req.caller.resume(w.index, &batchAttempt{diskErr: err})
 		case err != nil || !created.States[i].Written:
-			g.req.caller.decline(w.index, reasonLocalReplica)
+			b.req.caller.decline(w.index, reasonLocalReplica)
 		default:
 			w.state = &created.States[i]
 			written = append(written, w)
 		}
 	}
-	g.writes = written
+	b.writes = written
 	return created
 }
 
 // addressMessages builds one message for each owner of a write.
-func (g *putGroup) addressMessages() {
-	for i := range g.writes {
-		w := &g.writes[i]
+func (b *inflightBatchPut) addressMessages() {
+	for i := range b.writes {
+		w := &b.writes[i]
 		for _, owner := range w.owners.pl.owners() {
-			at := g.messageIndex(owner)
+			at := b.messageIndex(owner)
 			if at < 0 {
-				at = len(g.messages)
-				g.messages = append(g.messages, groupMessage{to: owner, writes: make([]*groupedWrite, 0, len(g.writes)-i)})
+				at = len(b.messages)
+				b.messages = append(b.messages, batchMessage{to: owner, writes: make([]*batchedWrite, 0, len(b.writes)-i)})
 			}
-			g.messages[at].writes = append(g.messages[at].writes, w)
+			b.messages[at].writes = append(b.messages[at].writes, w)
 		}
 	}
 }
 
-func (g *putGroup) messageIndex(to ring.NodeID) int {
-	for i := range g.messages {
-		if g.messages[i].to == to {
+func (b *inflightBatchPut) messageIndex(to ring.NodeID) int {
+	for i := range b.messages {
+		if b.messages[i].to == to {
 			return i
 		}
 	}
@@ -177,17 +178,17 @@ func (g *putGroup) messageIndex(to ring.NodeID) int {
 }
 
 // encodeStates encodes the states that the messages carry, once for all owners.
-func (g *putGroup) encodeStates() {
+func (b *inflightBatchPut) encodeStates() {
 	size := 0
-	for i := range g.writes {
-		if s := g.writes[i].state; !s.Superseded {
+	for i := range b.writes {
+		if s := b.writes[i].state; !s.Superseded {
 			size += s.State.Size()
 		}
 	}
-	g.encodedStates = bufpool.Get(size)
-	free := g.encodedStates.Bytes()[:0]
-	for i := range g.writes {
-		if s := g.writes[i].state; !s.Superseded {
+	b.encodedStates = bufpool.Get(size)
+	free := b.encodedStates.Bytes()[:0]
+	for i := range b.writes {
+		if s := b.writes[i].state; !s.Superseded {
 			s.EncodedState = causal.AppendState(free, s.State)
 			free = s.EncodedState[len(s.EncodedState):]
 		}
@@ -196,14 +197,14 @@ func (g *putGroup) encodeStates() {
 
 // send sends a message. The local replica already has the writes, so its answer only reports that they
 // are durable.
-func (g *putGroup) send(message int, created CreatedBatch) {
-	m := &g.messages[message]
-	g.startSlowTimer(message, g.req.slowAfter+g.c.crossDCAllowance(g.epoch, m.to))
+func (b *inflightBatchPut) send(message int, created CreatedBatch) {
+	m := &b.messages[message]
+	b.startSlowTimer(message, b.req.slowAfter+b.c.crossDCAllowance(b.epoch, m.to))
 	done := func(outcomes []WriteOutcome, err error) {
 		m.outcomes = outcomes
-		g.postEvent(event{replica: message, err: err})
+		b.postEvent(event{replica: message, err: err})
 	}
-	if m.to == g.c.self {
+	if m.to == b.c.self {
 		created.NotifyWhenDurable(done)
 		return
 	}
@@ -211,27 +212,27 @@ func (g *putGroup) send(message int, created CreatedBatch) {
 	for i, w := range m.writes {
 		states[i] = w.state
 	}
-	g.c.batchReplicas.WriteBatch(g.msgCtx, m.to, g.req.settings, states, done)
+	b.c.batchReplicas.WriteBatch(b.msgCtx, m.to, b.req.settings, states, done)
 }
 
 // onAnswer counts an owner's answer, and answers the writes that now have their quorum. A write that the
 // owner did not store is detached even if it has succeeded, because it needs a fallback copy or a hint.
-func (g *putGroup) onAnswer(ev event) {
-	m := &g.messages[ev.replica]
+func (b *inflightBatchPut) onAnswer(ev event) {
+	m := &b.messages[ev.replica]
 	m.err, m.answeredAt = ev.err, time.Now()
 	for _, waiter := range m.waiters {
-		g.forwardAnswer(m, waiter)
+		b.forwardAnswer(m, waiter)
 	}
-	for _, t := range g.tallies {
+	for _, t := range b.tallies {
 		t.ack(m.to)
 	}
 	for i, w := range m.writes {
 		switch {
 		case w.detached:
 		case !m.stored(i):
-			g.evict(w, reasonReplicaError)
+			b.evict(w, reasonReplicaError)
 		case !w.answered:
-			g.countAck(w, m.outcomes[i], m.answeredAt)
+			b.countAck(w, m.outcomes[i], m.answeredAt)
 		}
 	}
 }
@@ -247,7 +248,7 @@ func (t *ownerTally) ack(owner ring.NodeID) {
 }
 
 // countAck notes an owner's outcome for w, and answers w if it has reached its quorum.
-func (g *putGroup) countAck(w *groupedWrite, outcome WriteOutcome, now time.Time) {
+func (b *inflightBatchPut) countAck(w *batchedWrite, outcome WriteOutcome, now time.Time) {
 	if outcome == WriteStoredNoSiblings && !w.state.Superseded {
 		w.noSiblingAcks++
 	} else {
@@ -260,53 +261,53 @@ func (g *putGroup) countAck(w *groupedWrite, outcome WriteOutcome, now time.Time
 	if !w.mayHaveSiblings {
 		result.NoSiblingAcks = int(w.noSiblingAcks)
 	}
-	if !g.req.caller.answer(w.index, result, now.Sub(g.startedAt)) {
-		g.detach(w)
+	if !b.req.caller.answer(w.index, result, now.Sub(b.startedAt)) {
+		b.detach(w)
 		return
 	}
 	w.answered = true
-	g.numWaiting--
+	b.numWaiting--
 }
 
 // onSlow detaches the writes that wait for an overdue owner. Each then reports it to the failure detector
 // and may turn to a fallback.
-func (g *putGroup) onSlow(message int) {
-	if m := &g.messages[message]; !m.isAnswered() {
+func (b *inflightBatchPut) onSlow(message int) {
+	if m := &b.messages[message]; !m.isAnswered() {
 		for _, w := range m.writes {
-			g.detachIfWaiting(w)
+			b.detachIfWaiting(w)
 		}
 	}
 }
 
 // reply runs when no write is waiting, or at the earliest deadline of the writes. Those that remain
 // continue until their own deadlines.
-func (g *putGroup) reply(error) {
-	for i := 0; g.numWaiting > 0; i++ {
-		g.detachIfWaiting(&g.writes[i])
+func (b *inflightBatchPut) reply(error) {
+	for i := 0; b.numWaiting > 0; i++ {
+		b.detachIfWaiting(&b.writes[i])
 	}
 }
 
-func (g *putGroup) detachIfWaiting(w *groupedWrite) {
+func (b *inflightBatchPut) detachIfWaiting(w *batchedWrite) {
 	if !w.answered && !w.detached {
-		g.evict(w, reasonSlowReplica)
+		b.evict(w, reasonSlowReplica)
 	}
 }
 
 // evict detaches w because of a fault.
-func (g *putGroup) evict(w *groupedWrite, reason string) {
-	if !g.req.settings.Bulk {
-		g.c.metrics.RecordUngroupedWrite(reason)
+func (b *inflightBatchPut) evict(w *batchedWrite, reason string) {
+	if !b.req.settings.Bulk {
+		b.c.metrics.RecordUngroupedWrite(reason)
 	}
-	g.detach(w)
+	b.detach(w)
 }
 
-func (g *putGroup) checkOutcome() (bool, error)   { return g.numWaiting == 0, nil }
-func (g *putGroup) quorumError(cause error) error { return cause }
-func (g *putGroup) stalledLocally() bool          { return false }
+func (b *inflightBatchPut) checkOutcome() (bool, error)   { return b.numWaiting == 0, nil }
+func (b *inflightBatchPut) quorumError(cause error) error { return cause }
+func (b *inflightBatchPut) stalledLocally() bool          { return false }
 
-func (g *putGroup) failureEventsForInFlight() (lost []event) {
-	for i := range g.messages {
-		if !g.messages[i].isAnswered() {
+func (b *inflightBatchPut) failureEventsForInFlight() (lost []event) {
+	for i := range b.messages {
+		if !b.messages[i].isAnswered() {
 			lost = append(lost, event{replica: i, err: ErrClosed})
 		}
 	}
@@ -315,17 +316,17 @@ func (g *putGroup) failureEventsForInFlight() (lost []event) {
 
 // finish recycles the encoded states unless a message has failed, in which case the transport may still
 // be sending them.
-func (g *putGroup) finish() {
-	g.delivery.Settle()
-	for i := range g.messages {
-		if g.messages[i].err != nil {
+func (b *inflightBatchPut) finish() {
+	b.delivery.Settle()
+	for i := range b.messages {
+		if b.messages[i].err != nil {
 			return
 		}
 	}
-	g.encodedStates.Release()
+	b.encodedStates.Release()
 }
 
-// groupContext returns a context with a deadline, which ends early only if the coordinator closes.
-func (c *Coordinator) groupContext(deadline time.Time) context.Context {
+// batchContext returns a context with a deadline, which ends early only if the coordinator closes.
+func (c *Coordinator) batchContext(deadline time.Time) context.Context {
 	return detachedContext{c.closeCtx, deadline, context.Background()}
 }

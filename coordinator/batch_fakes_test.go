@@ -82,30 +82,30 @@ func gatherOutcomes(writes []func(func(error)), done func([]WriteOutcome, error)
 }
 
 // lateWorkers starts each function a nanosecond late, so that in fake time the writes of one instant
-// form one group.
+// form one batch.
 type lateWorkers struct{}
 
 func (lateWorkers) Go(f func()) { time.AfterFunc(time.Nanosecond, f) }
 
-// groupMetrics counts grouped writes, and the others by reason.
-type groupMetrics struct {
+// batchMetrics counts batched writes, and the others by reason.
+type batchMetrics struct {
 	noopMetrics
 	mu     sync.Mutex
 	counts map[string]int
 }
 
-func (m *groupMetrics) add(name string, n int) {
+func (m *batchMetrics) add(name string, n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.counts[name] += n
 }
 
-func (m *groupMetrics) RecordWriteGroup(n int)             { m.add("grouped", n) }
-func (m *groupMetrics) RecordUngroupedWrite(reason string) { m.add(reason, 1) }
+func (m *batchMetrics) RecordWriteGroup(n int)             { m.add("batched", n) }
+func (m *batchMetrics) RecordUngroupedWrite(reason string) { m.add(reason, 1) }
 
-// formGroups makes the simultaneous writes of n form groups, and returns their metrics.
-func (n *fakeNode) formGroups() *groupMetrics {
-	m := &groupMetrics{counts: map[string]int{}}
+// formBatches makes the simultaneous writes of n form batches, and returns their metrics.
+func (n *fakeNode) formBatches() *batchMetrics {
+	m := &batchMetrics{counts: map[string]int{}}
 	n.coord.workers, n.coord.metrics = lateWorkers{}, m
 	return m
 }
