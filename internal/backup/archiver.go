@@ -39,6 +39,7 @@ type Archiver struct {
 
 	mu      sync.Mutex
 	started bool // backups are enabled, and this node is recording its changes
+	isNew   bool // this process started without a cluster, and has not recorded changes yet
 	spool   *spool.Spool
 	// ledger tracks how far each member has archived its writes.
 	ledger           *progressLedger
@@ -110,7 +111,8 @@ const archiverStateKey = "node/archive"
 // Start begins recording changes if backups are enabled. The node must call it at startup, before
 // any write that has to be archived.
 func (a *Archiver) Start(ctx context.Context) error {
-	if !a.opts.Metadata.Snapshot().Archiving.Enabled {
+	if snap := a.opts.Metadata.Snapshot(); !snap.Archiving.Enabled {
+		a.isNew = !snap.Bootstrapped()
 		return nil
 	}
 	return a.startArchiving(ctx)
@@ -118,6 +120,7 @@ func (a *Archiver) Start(ctx context.Context) error {
 
 // startArchiving opens the spool, loads the saved state and starts recording segments.
 func (a *Archiver) startArchiving(ctx context.Context) error {
+	beforeSnap := a.opts.Clock.Latest()
 	snap := a.opts.Metadata.Snapshot()
 	s, err := spool.Open(spool.Options{
 		FS: a.opts.FS, Dir: a.opts.FS.PathJoin(a.opts.Config.DataDir, "spool"),
@@ -133,6 +136,9 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	}
 	l := newProgressLedger(a.opts.Self, a.opts.Store.ProcessID())
 	from := archiveStartTime(snap, a.opts.Self)
+	if _, wasMember := snap.Departed[a.opts.Self]; a.isNew && !wasMember && !snap.IsMember(a.opts.Self) {
+		from = max(from, beforeSnap.Boundary()) // it has stored nothing, and earlier times must stay exact
+	}
 	l.logStart, l.archivedUntil = from, from
 	if state != nil {
 		from = a.resumeFromSavedState(l, state, s)
@@ -150,7 +156,7 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	}
 	s.SetMaxEndBeforeRestart(from)
 	a.mu.Lock()
-	a.spool, a.ledger, a.started, a.spooledUntil = s, l, true, from
+	a.spool, a.ledger, a.started, a.isNew, a.spooledUntil = s, l, true, false, from
 	a.mu.Unlock()
 	return a.saveState(false, a.opts.Store.SetMeta)
 }

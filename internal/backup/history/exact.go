@@ -137,8 +137,8 @@ func (c *exactnessCheck) isHarmless(ctx context.Context, s locatedSegment) (bool
 	return c.hasNoLaterChange(s)
 }
 
-// predatesNode reports whether s is the first segment of a node that was created after c.at. A node that
-// starts before it is added to the cluster dates that segment from when backups were enabled.
+// predatesNode reports whether s is the first segment of a node that was created after c.at. Up to release
+// 0.5, a node that starts before it is added dates that segment from when backups were enabled.
 func (c *exactnessCheck) predatesNode(s locatedSegment) bool {
 	if s.End.Time().Sub(c.at.Time()) < maxRestartOverlap {
 		return false // the node may already have coordinated writes
