@@ -267,7 +267,7 @@ func (p *replayPass) send(ctx context.Context, batch []Handoff) (acked []Handoff
 func (p *replayPass) deleteDelivered(ctx context.Context, acked []Handoff) error {
 	acks := make([]storage.HintAck, len(acked))
 	for i, h := range acked {
-		acks[i] = storage.HintAck{Hint: h.Hint, SentDigest: h.State.Digest(),
+		acks[i] = storage.HintAck{Hint: h.Hint, SentDigest: h.State.Digest(), SentVersions: h.State.Versions,
 			DropIfHandedOff: !p.opts.Sender.IsLocalOwner(h.Hint.Key)}
 	}
 	deleted, errs := p.opts.Store.Ack(ctx, acks)

@@ -518,3 +518,29 @@ func TestFullTargetReceivesOnlyDeletes(t *testing.T) {
 		}
 	})
 }
+
+// A retry can add its request ID to a version's history, which the digest does not cover.
+func TestHistoryGrownInFlightIsResent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, id := newReplayFixture(t, nil), causal.RequestID{15: 1}
+		g.addHint(peer, "a", 10)
+		state, err := g.store.Get(t.Context(), key("a"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.onSend = sync.OnceFunc(func() {
+			lww := causal.LastWriteWins
+			m := storage.MergeRequest{Key: key("a"), Policy: lww, State: lww.WithOverwritten(state, id), FallbackFor: storage.NodeID(peer)}
+			if err := g.store.Merge(t.Context(), []storage.MergeRequest{m})[0]; err != nil {
+				t.Error(err)
+			}
+		})
+		var last causal.State
+		g.deliveryErr = func(_ ring.NodeID, h Handoff) error { last = h.State; return nil }
+		g.startReplayer()
+		advanceTime(10 * time.Millisecond)
+		if _, sent := last.FindRequest(id); !sent || g.pendingHints(peer) > 0 {
+			t.Errorf("the ID was sent: %t; %d hints are left", sent, g.pendingHints(peer))
+		}
+	})
+}

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"slices"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -10,9 +11,17 @@ import (
 type HintAck struct {
 	Hint       Hint
 	SentDigest causal.Digest
+	// SentVersions, if set, are that state's versions. Their histories can grow without changing the digest.
+	SentVersions []causal.Version
 	// DropIfHandedOff removes the item once its last hint has been delivered. Set it if this node
 	// is not an owner.
 	DropIfHandedOff bool
+}
+
+// covers reports whether the target has received all of the given state.
+func (a *HintAck) covers(s causal.State) bool {
+	sameHistory := func(x, y causal.Version) bool { return x.Past.Equal(y.Past) }
+	return s.Digest() == a.SentDigest && (a.SentVersions == nil || slices.EqualFunc(s.Versions, a.SentVersions, sameHistory))
 }
 
 // Ack deletes delivered hints in one durable commit, and returns one result per ack. If an item has
@@ -71,7 +80,7 @@ func (hs *HintStore) ack(b *batch, seen map[string]*itemUpdate, ack *HintAck, p 
 		it.dirty = true
 		return true, hs.deleteOrphan(b, h)
 	}
-	if it.old.state.Digest() != ack.SentDigest {
+	if !ack.covers(it.old.state) {
 		return false, nil
 	}
 	before := it.new

@@ -18,7 +18,7 @@ var replicationEdits = []edit{
 		"HintAck{Hint: hints[i], SentDigest: state.Digest(), DropIfHandedOff: !p.opts.Sender.IsLocalOwner(hints[i].Key)}"),
 	replace("hinted/pass.go", "errs[i] == nil {\n\t\t\tacked",
 		`errs[i] == nil || planted.Is("delete-batch-on-error") { acked`),
-	extendExpr("storage/hint_ack.go", "it.old.state.Digest() != ack.SentDigest",
+	extendExpr("storage/hint_ack.go", "!ack.covers(it.old.state)",
 		`&& !planted.Is("settle-changed-hint")`),
 
 	// The hint-overwrites bug passes a flag from the peer request down to the store.
