@@ -28,7 +28,7 @@ func (c *Cluster) TryStart(i int) error {
 	m := c.members[i]
 	d := newDialer(c.sockets, i)
 	o := node.Options{
-		OpenArchive: c.opts.OpenArchive,
+		OpenArchive: c.archiveOpener(d),
 		Config:      m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.opts.ManualRebalance,
 		MemoryLimit: c.opts.MemoryLimit,
 		Console:     c.opts.Console,

@@ -24,11 +24,12 @@ type linkOutage struct {
 	hangs bool
 }
 
-// open returns the archive as the node sees it.
-func (l *archiveLink) open(direct *store.Store) *store.Store {
+// open returns the archive as one process of the node sees it.
+func (l *archiveLink) open(direct *store.Store, hasCrashed func() bool) *store.Store {
 	var s memarchive.Overrides
 	s.Create = func(ctx context.Context, name string, object io.Reader, size int64) error {
 		switch o := l.outage.Load(); {
+		case hasCrashed(): // it is still shutting down, on a disk whose unsynced data is lost
 		case o == nil || time.Now().Before(o.from):
 			return direct.Create(ctx, name, object, size)
 		case o.hangs:

@@ -189,16 +189,16 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	crashes := m.crashes.Load()
 	n, err := node.Start(context.Background(), node.Options{
 		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand, MemoryLimit: c.memoryLimit, API: c.api,
 		MaxChunkItems:       4, // so that anti-entropy divides the simulation's small leaves
 		MinCachedDeadItems:  1, // so that queries cache its short runs of tombstones
-		TransactionObserver: stepObserver{c, m, m.crashes.Load()},
+		TransactionObserver: stepObserver{c, m, crashes},
 		Listen:              func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
 		Dial:                c.dialer(m),
 		OpenArchive: func(string, store.Options) (*store.Store, error) {
-			return m.archiveConn.open(c.archive.Store()),
-				nil
+			return m.archiveConn.open(c.archive.Store(), func() bool { return m.crashes.Load() != crashes }), nil
 		},
 		GossipTransport: transport, Logger: slog.New(slog.NewTextHandler(c.trace.writer(m.host), &slog.HandlerOptions{
 			Level: slog.LevelInfo, ReplaceAttr: dropTime,

@@ -39,3 +39,20 @@ func TestRestoreTimeMovesToFirstFullBackup(t *testing.T) {
 		}
 	})
 }
+
+func TestCrashedNodeUploadsNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScriptedCluster(t, 0, nil, func(*cluster) {})
+		s.must((&run{plan: s.plan, c: s.c, trace: s.c.trace}).enableArchive())
+		time.Sleep(5 * time.Second)
+		s.put("item")
+		before := len(s.c.archive.Names())
+		for i := range s.c.members {
+			s.c.crash(i, 0)
+		}
+		time.Sleep(10 * time.Second)
+		if after := len(s.c.archive.Names()); after != before {
+			t.Errorf("the archive grew from %d to %d objects", before, after)
+		}
+	})
+}
