@@ -2,7 +2,8 @@
 // item must hold identical bytes, including causal histories. Other nodes must hold no copy,
 // because fallbacks delete theirs after hinted handoff. All hints must be delivered within
 // [MaxHandoffTime]. A node that never returned excuses remaining hints and fallback copies, but not
-// differences between owners. Only the marks of retries may need a repair in addition to the hints.
+// differences between owners. Only the marks of retries may need a repair in addition to the hints. If a hint
+// was lost, the request ID of a retry under last-write-wins may stay on some owners only.
 package converged
 
 import (
@@ -24,6 +25,10 @@ const MaxHandoffTime = 60 * time.Second
 
 // UnhintedMark means that a lookup has marked only some owners. A mark gets no hint, and waits for a repair.
 const UnhintedMark history.Excuse = "mark without a hint"
+
+// UnhintedRequestID means that a retry has added its ID to the history of a last-write-wins version, and that the
+// hint for an owner was lost. Only the retry's quorum needs the ID, and repairs do not compare histories.
+const UnhintedRequestID history.Excuse = "request ID without a hint"
 
 const (
 	removedNode      history.Excuse = "removed node"
@@ -79,6 +84,9 @@ func (c *checker) checkReplicas(f history.FinalState) {
 			c.tally.Count(history.Purged, 1)
 		case f.CopiesPrecedeRead && differOnlyInMarks(afterGC(first.State, c.run.PurgedBefore), afterGC(replica.State, c.run.PurgedBefore)):
 			c.tally.Count(UnhintedMark, 1)
+		case !f.CopiesPrecedeRead && c.run.Buckets[f.Key.Bucket].Policy == history.LWW &&
+			bytes.Equal(withoutReplacedIDs(first.State), withoutReplacedIDs(replica.State)):
+			c.tally.Count(UnhintedRequestID, 1)
 		default:
 			c.tally.Judge(1)
 			c.report(f.Key, "owners differ: %s has %d bytes: %s; %s has %d bytes: %s%s",
@@ -140,6 +148,16 @@ func differOnlyInMarks(a, b []byte) bool {
 		return causal.AppendState(nil, s)
 	}
 	return len(marked.Marks) > 0 && bytes.Equal(withoutMarks(x), withoutMarks(y))
+}
+
+// withoutReplacedIDs removes the request IDs from the history of an encoded state that has one version.
+func withoutReplacedIDs(b []byte) []byte {
+	s, err := causal.DecodeState(b)
+	if err != nil || len(s.Versions) != 1 {
+		return b
+	}
+	s.Versions[0].Past = causal.NewPast(s.Versions[0].Past.Vector(), nil)
+	return causal.AppendState(nil, s)
 }
 
 func formatVersions(versions []history.Version) string {
