@@ -104,7 +104,7 @@
 // Locks are acquired in this order:
 //
 //  1. The latch of leafMaintenanceStripe, or Segment.readMu.
-//  2. Item latches in ascending order, or the latch of metaStripe.
+//  2. Item latches in ascending order (in any order without waiting), or the latch of metaStripe.
 //  3. BackupChangeLog.mu.
 //  4. The mutexes of in-memory structures, such as the hint quota totals and the shards of the
 //     cache, the Merkle leaves and a backup log segment.

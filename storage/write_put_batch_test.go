@@ -383,8 +383,11 @@ func TestGroupGivesUpOnBusyLatch(t *testing.T) {
 		}
 		holdLatch(time.Minute)
 		start := time.Now()
-		if _, _, err := s.PutBatch(t.Context(), puts); err == nil || time.Since(start) > 100*time.Millisecond {
-			t.Fatalf("the group ended after %v with the error %v", time.Since(start), err)
+		if n := countWritten(s.putBatch(t, puts)); n != len(puts)-1 || time.Since(start) > 100*time.Millisecond {
+			t.Fatalf("the group wrote %d of %d items in %v", n, len(puts), time.Since(start))
+		}
+		for i := range puts {
+			puts[i].Write = s.newWrite("again")
 		}
 		holdLatch(10 * time.Millisecond)
 		if n := countWritten(s.putBatch(t, puts)); n != len(puts) {
