@@ -1,6 +1,10 @@
 package storage
 
-import "context"
+import (
+	"context"
+
+	"github.com/starling-db/starling/internal/bufpool"
+)
 
 // maxContendedLatches is the number of latches at which a part that has met a busy one stops growing.
 // Otherwise, a few large batches would hold nearly all latches.
@@ -96,17 +100,25 @@ func itemsInStripes(n int, token func(int) uint64, stripes []int) []int {
 	return items
 }
 
-// gather returns the elements of all that belong to p. Pass the result to scatter after changing it.
-func gather[T any](p latchedPart, all []T) []T {
+// gather returns the elements of all that belong to p. The caller passes them to scatter if it changes
+// them, and then releases loan.
+func gather[T any](p latchedPart, all []T, pool *bufpool.Lists[T]) (some []T, loan *bufpool.List[T]) {
 	if p.items == nil {
-		return all
+		return all, nil
 	}
-	some := make([]T, len(p.items))
+	loan = pool.Get(len(p.items))
 	for i, at := range p.items {
-		some[i] = all[at]
+		loan.Items[i] = all[at]
 	}
-	return some
+	return loan.Items, loan
 }
+
+var (
+	putLists       bufpool.Lists[PutRequest]
+	putResultLists bufpool.Lists[BatchPutResult]
+	mergeLists     bufpool.Lists[MergeRequest]
+	errorLists     bufpool.Lists[error]
+)
 
 // scatter copies the result of gather back into all.
 func scatter[T any](p latchedPart, all, some []T) {

@@ -162,3 +162,14 @@ func TestSplitBatchesSurviveCrash(t *testing.T) {
 		})
 	})
 }
+
+func BenchmarkConcurrentBatches(b *testing.B) {
+	s := openTestStore(b, vfs.NewMem(), func(o *Options) { o.MemTableBytes = 64 << 20 })
+	var batches atomic.Int64
+	b.SetParallelism(8)
+	b.RunParallel(func(pb *testing.PB) {
+		for pb.Next() {
+			s.putBatch(b, s.newPuts(fmt.Sprint(batches.Add(1), "-"), 150, "v"))
+		}
+	})
+}
