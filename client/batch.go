@@ -318,7 +318,8 @@ func (d *discovery) groupByNode(op callSpec, items []batchItem) [][]batchItem {
 		items = items[len(sameKey):]
 		to := op.target
 		to.partitionKey = sameKey[0].partitionKey
-		addr := d.route(to)[0]
+		route, _ := d.routeStart(to)
+		addr := route[0]
 		o, ok := openByAddr[addr]
 		o.size.add(sameKey...)
 		if !ok || !o.size.fits() {

@@ -152,7 +152,7 @@ func sendHedged[T any](
 		h.wg.Wait()
 	}
 	if h.sent {
-		p.routeIndex = (p.routeIndex + 1) % len(p.route)
+		p.advanceRoute()
 		p.numAttempts++
 	}
 	if err == nil || !h.succeeded {

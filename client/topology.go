@@ -179,6 +179,8 @@ type routeTarget struct {
 	// roundRobin selects round-robin among the owners. Otherwise the first live owner is used, so
 	// that all writes to an item have the same coordinator.
 	roundRobin bool
+	// turn is the call's place in the round-robin, or 0 if it has none yet.
+	turn uint64
 	// avoidAddr is the address of a node to try last.
 	avoidAddr string
 	// seedsFirst tries the addresses passed to Open first, in order, because a user who inspects
@@ -200,10 +202,7 @@ func (d *discovery) route(to routeTarget) []string {
 	if len(nodes) == 0 {
 		nodes, owners, to.roundRobin = t.nodes, len(t.nodes), true
 	}
-	offset := 0
-	if to.roundRobin && owners > 0 {
-		offset = int(d.roundRobin.Add(1) % uint64(owners))
-	}
+	offset := d.firstOwner(&to, owners)
 	r := routeBuilder{
 		now: time.Now(), pool: d.pool, avoidAddr: to.avoidAddr, addedAddrs: make(map[string]bool, len(nodes)+len(d.seeds)),
 	}
