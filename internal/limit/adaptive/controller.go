@@ -13,6 +13,8 @@ import "time"
 type Options struct {
 	// Min and Max bound the limit. Initial is its initial value.
 	Min, Initial, Max int
+	// MaxQueuedBytes limits the memory of the requests that wait in Limiter.AcquireFair.
+	MaxQueuedBytes int
 }
 
 // EnsureDefaults adjusts the fields so that 1 <= Min <= Initial <= Max.
@@ -105,11 +107,21 @@ const (
 // TryAcquire admits a request if the limit allows it. It returns the resulting in-flight count,
 // which must be passed to Release, or 0 if the request is rejected.
 func (c *Controller) TryAcquire(now time.Time) (inFlightAtStart int) {
+	return c.tryAcquireIgnoring(now, 0)
+}
+
+// tryAcquireIgnoring is like TryAcquire, but does not count numIgnored of the requests in flight.
+func (c *Controller) tryAcquireIgnoring(now time.Time, numIgnored int) (inFlightAtStart int) {
 	c.maybeEndWindow(now)
-	if c.inFlight >= c.limit {
+	if c.inFlight-numIgnored >= c.limit {
 		c.hitLimit = true
 		return 0
 	}
+	return c.admit()
+}
+
+// admit is like TryAcquire, regardless of the limit.
+func (c *Controller) admit() (inFlightAtStart int) {
 	c.inFlight++
 	c.peakInFlight = max(c.peakInFlight, c.inFlight)
 	return c.inFlight

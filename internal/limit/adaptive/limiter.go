@@ -39,10 +39,8 @@ type Limiter struct {
 	mu         sync.Mutex
 	controller *Controller
 	allowance  time.Duration // see SetAllowance
-	// waiters is the queue of blocked Acquire calls, in arrival order.
-	waiters []*waiter
-	// numGrants counts the permits that were given to waiters.
-	numGrants uint64
+	waitQueue                // of Acquire
+	fair       fairQueue
 
 	// oldest and newest are the ends of a linked list of active permits in start order, which is
 	// also expiry order. One timer serves them all, because most permits end long before they
@@ -51,11 +49,18 @@ type Limiter struct {
 	expiryTimer    *time.Timer // nil when no timer is pending
 }
 
-// waiter is a blocked Acquire call. permitCh receives its permit, or nil if the call is evicted
+// waitQueue holds blocked calls.
+type waitQueue struct {
+	waiters   []*waiter // in arrival order
+	numGrants uint64    // the permits that were given to waiters
+}
+
+// waiter is a blocked call. permitCh receives its permit, or nil if the call is evicted
 // from a full queue.
 type waiter struct {
 	enqueuedAt time.Time
 	permitCh   chan *Permit
+	bytes      int // set only by AcquireFair
 }
 
 // Permit represents one in-flight request. The holder must call Release.
@@ -69,12 +74,13 @@ type Permit struct {
 
 	// The following fields are guarded by Limiter.mu.
 	released   bool
+	user       *userQueue // nil unless AcquireFair issued the permit
 	prev, next *Permit
 }
 
 // NewLimiter returns a Limiter that measures latency with the clock now.
 func NewLimiter(o Options, now func() time.Time) *Limiter {
-	return &Limiter{now: now, controller: NewController(o, now())}
+	return &Limiter{now: now, controller: NewController(o, now()), fair: fairQueue{users: map[string]*userQueue{}}}
 }
 
 // SetAllowance adds d to the latency thresholds and to the lifetime of permits. It is the time that
@@ -147,10 +153,14 @@ func (l *Limiter) cancelWait(w *waiter) {
 // tryAcquireLocked returns a permit, or nil if the limit is reached. The caller must hold l.mu.
 func (l *Limiter) tryAcquireLocked() *Permit {
 	now := l.now()
-	inFlightAtStart := l.controller.TryAcquire(now)
+	inFlightAtStart := l.controller.tryAcquireIgnoring(now, l.fair.numPermits)
 	if inFlightAtStart == 0 {
 		return nil
 	}
+	return l.newPermitLocked(now, inFlightAtStart)
+}
+
+func (l *Limiter) newPermitLocked(now time.Time, inFlightAtStart int) *Permit {
 	ttl := permitTTL + l.allowance
 	p := &Permit{limiter: l, inFlightAtStart: inFlightAtStart, start: now, expiresAt: time.Now().Add(ttl),
 		prev: l.newest}
@@ -223,6 +233,10 @@ func (p *Permit) releaseLocked(outcome Outcome) {
 	l.remove(p)
 	now := l.now()
 	l.controller.Release(now, max(now.Sub(p.start)-l.allowance, 0), p.inFlightAtStart, outcome)
+	if p.user != nil {
+		l.fair.release(p.user)
+	}
+	l.grantFairLocked(now)
 	for len(l.waiters) > 0 {
 		next := l.tryAcquireLocked()
 		if next == nil {
@@ -234,18 +248,18 @@ func (p *Permit) releaseLocked(outcome Outcome) {
 	}
 }
 
-// nextWaiter returns the index of the waiter to serve next. The caller must hold l.mu.
+// nextWaiter returns the index of the waiter to serve next.
 //
 // A waiter is stale if it has waited longer than waiterStaleAfter. nextWaiter normally picks the
 // oldest waiter that is not stale. It picks the newest stale waiter, which has the most time left,
 // in two cases: if all waiters are stale, and periodically so that stale waiters do not starve
 // under slight overload.
-func (l *Limiter) nextWaiter(now time.Time) int {
-	l.numGrants++
-	i, _ := slices.BinarySearchFunc(l.waiters, now.Add(-waiterStaleAfter), func(w *waiter, at time.Time) int {
+func (q *waitQueue) nextWaiter(now time.Time) int {
+	q.numGrants++
+	i, _ := slices.BinarySearchFunc(q.waiters, now.Add(-waiterStaleAfter), func(w *waiter, at time.Time) int {
 		return w.enqueuedAt.Compare(at)
 	})
-	if i == len(l.waiters) || i > 0 && l.numGrants%grantStaleWaiterEveryN == 0 {
+	if i == len(q.waiters) || i > 0 && q.numGrants%grantStaleWaiterEveryN == 0 {
 		return i - 1
 	}
 	return i
