@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/transport/inprocess"
+	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -96,6 +97,7 @@ func (b *APIBackend) CheckRequest(ctx context.Context, method string, request an
 func (b *APIBackend) ReserveMemory(
 	ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64, maxWait time.Duration,
 ) error {
+	admission.ReleaseAdaptivePermit(ctx)
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	if err := quota.Grow(ctx, pool, size); err != nil {

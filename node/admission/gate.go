@@ -4,8 +4,9 @@
 // checks that the node is ready, enforces concurrency limits, sets a deadline, and records metrics,
 // audit entries and slow-request reports. A [Call] carries the per-request state in the context.
 //
-// A request that exceeds a concurrency limit is rejected immediately with OVERLOADED. Large
-// requests wait for a memory quota, and paced work for its user's rate quota.
+// A request that exceeds a concurrency limit is rejected with OVERLOADED, after a bounded wait if its
+// client does not throttle itself. Large requests wait for a memory quota, and paced work for its
+// user's rate quota.
 // The node's own work has separate limits; see [WithPriority].
 package admission
 
@@ -164,7 +165,7 @@ func New(o Options) *Gate {
 		denials:              denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		dryRunDenials:        denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		adaptiveLimit: adaptive.NewLimiter(adaptive.Options{
-			Min: minAdaptiveLimit, Initial: initialAdaptiveLimit, Max: o.MaxInFlight,
+			Min: minAdaptiveLimit, Initial: initialAdaptiveLimit, Max: o.MaxInFlight, MaxQueuedBytes: queueBytes(o),
 		}, o.Now),
 	}
 }
@@ -358,13 +359,8 @@ func (g *Gate) enterDataRequest(
 	if kind == inflight.ShortRequest && allowance > 0 {
 		kind = inflight.RemoteRequest
 	}
-	userSlot, err := g.acquireUserSlot(ctx, kind, now)
+	userSlot, release, err := g.reserveForClient(ctx, call, req, kind, allowance, now)
 	if err != nil {
-		return nil, nil, finish(err)
-	}
-	release, err := g.reserveCapacity(ctx, call, size, isSmallPointRequest(op, size), allowance)
-	if err != nil {
-		userSlot.ReleaseRejected(g.concurrencyLimitFunc(kind), now)
 		return nil, nil, finish(err)
 	}
 	ctx, cancel := g.WithRequestDeadline(ctx)
@@ -379,6 +375,35 @@ func (g *Gate) enterDataRequest(
 		}
 		return finish(err)
 	}, nil
+}
+
+// reserveForClient applies the per-user and node-wide concurrency limits to a data request.
+func (g *Gate) reserveForClient(
+	ctx context.Context, call *Call, req any, kind inflight.RequestKind, allowance time.Duration, now time.Time,
+) (userSlot inflight.UserSlot, release func(error), err error) {
+	op, _, size := classifyRequest(req)
+	if kind == inflight.ShortRequest && waitsInQueue(ctx, call, req) {
+		release, err = g.reserveQueued(ctx, call, size) // the queue divides the limit between users
+		return userSlot, release, err
+	}
+	permit := apiPermit(ctx)
+	isCovered := permit.covers(op, kind, allowance) && !HasPriority(ctx)
+	if isCovered {
+		kind = inflight.LongRequest // a permit can cover many calls, so users must still share --max-in-flight
+	}
+	if userSlot, err = g.acquireUserSlot(ctx, kind, now); err != nil {
+		return userSlot, nil, err
+	}
+	if isCovered {
+		release, err = g.reserveCovered(permit, size)
+	} else {
+		permit.abandon()
+		release, err = g.reserveCapacity(ctx, call, size, isSmallPointRequest(op, size), allowance)
+	}
+	if err != nil {
+		userSlot.ReleaseRejected(g.concurrencyLimitFunc(kind), now)
+	}
+	return userSlot, release, err
 }
 
 // resultLabel returns the metric label for a failed request. The error does not show that the caller
@@ -491,6 +516,11 @@ func (g *Gate) reserveCapacity(
 		free()
 		return nil, g.RejectOverloaded(err)
 	}
+	return holdPermit(call, slot, free), nil
+}
+
+// holdPermit gives slot to call, which may be nil. release releases slot and calls free.
+func holdPermit(call *Call, slot *adaptive.Permit, free func()) (release func(error)) {
 	done := adaptive.Done
 	if call != nil {
 		call.limiterPermit = slot
@@ -506,14 +536,6 @@ func (g *Gate) reserveCapacity(
 		}
 		slot.Release(outcome)
 		free()
-	}, nil
-}
-
-// ReleaseAdaptivePermit stops counting the client call in ctx, if any, toward the adaptive concurrency
-// limit. The call still counts toward --max-in-flight.
-func ReleaseAdaptivePermit(ctx context.Context) {
-	if c := ClientCallFromContext(ctx); c != nil {
-		c.limiterPermit.Release(adaptive.Failed)
 	}
 }
 

@@ -74,6 +74,8 @@ type Call struct {
 	// Traceparent is the request's W3C traceparent header, if any.
 	Traceparent           string
 	user                  string        // the authenticated caller, if known
+	isUnary               bool          // the call has a goroutine of its own, and so can wait
+	messageBytes          int           // the encoded size of a unary request
 	traced                bool          // the request was sampled for tracing
 	admissionDecided      bool          // Gate.Enter has admitted or rejected the request
 	memoryWaitBeforeAdmit time.Duration // time spent waiting for memory before admission
@@ -162,7 +164,7 @@ func (g *Gate) ReserveMemory(ctx context.Context, size int) error {
 		return TooLargeForSessionError(size)
 	}
 	c.requestedMemoryQuota.Store(true)
-	c.limiterPermit.Release(adaptive.Failed)
+	ReleaseAdaptivePermit(ctx)
 	return g.waitForQuota(ctx, c, &c.MemoryQuota, g.opts.MemoryPool, quotaBytes(size))
 }
 
@@ -317,7 +319,7 @@ func (g *Gate) dataServiceDesc(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 			if err != nil {
 				return nil, err
 			}
-			call := &Call{Context: ctx, user: user}
+			call := &Call{Context: ctx, user: user, isUnary: true}
 			if g.opts.Tracer != nil {
 				call.Traceparent = incomingTraceparent(ctx)
 			}

@@ -156,6 +156,7 @@ func (g *Gate) pace(ctx context.Context, user *quota.User, api *APIRateState, w 
 	if paid, ok := user.TryPace(w); ok {
 		return paid, nil
 	}
+	ReleaseAdaptivePermit(ctx)
 	// A write that starts just before its deadline would have an unknown outcome, unlike a rejected one.
 	limit := maxPacingDelay
 	if deadline, ok := ctx.Deadline(); ok {

@@ -60,6 +60,7 @@ func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) erro
 	} else if err != nil {
 		return err
 	}
+	call.messageBytes = m.raw.Len()
 	return m.decode(req)
 }
 

@@ -18,6 +18,7 @@ func (g *Gate) enterWaitChange(ctx context.Context, req any) (_ context.Context,
 	if call := ClientCallFromContext(ctx); call != nil {
 		call.admissionDecided = true
 	}
+	ReleaseAdaptivePermit(ctx)
 	start := g.opts.Now()
 	caller := ctx // done cancels the context that replaces ctx below
 	finish := func(err error) error {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/node/admission"
 )
 
 // targetPrefix precedes the operation's name in the X-Amz-Target header.
@@ -29,6 +30,13 @@ var (
 type operation struct {
 	requestLimits
 	handler
+	queueAs admission.APIRequest
+}
+
+// queued returns an operation that waits for capacity before it is decoded; see admission.APIRequest.
+func (o operation) queued(label string, rateItems int) operation {
+	o.queueAs = admission.APIRequest{Op: label, RateItems: rateItems}
+	return o
 }
 
 type handler interface {
@@ -48,24 +56,24 @@ func (h typedHandler[Input]) run(r *request, ctx context.Context, body []byte) (
 }
 
 func newOperation[Input any](limits requestLimits, h typedHandler[Input]) operation {
-	return operation{limits, h}
+	return operation{requestLimits: limits, handler: h}
 }
 
 // jsonObject is a JSON object in a response.
 type jsonObject = map[string]any
 
 var operations = map[string]operation{
-	"GetItem":    newOperation(itemOpLimits, (*request).getItem),
-	"PutItem":    newOperation(itemOpLimits, (*request).putItem),
-	"UpdateItem": newOperation(itemOpLimits, (*request).updateItem),
-	"DeleteItem": newOperation(itemOpLimits, (*request).deleteItem),
+	"GetItem":    newOperation(itemOpLimits, (*request).getItem).queued("get", 1),
+	"PutItem":    newOperation(itemOpLimits, (*request).putItem).queued("put", 1),
+	"UpdateItem": newOperation(itemOpLimits, (*request).updateItem).queued("change", 2),
+	"DeleteItem": newOperation(itemOpLimits, (*request).deleteItem).queued("delete", 0),
 
-	"Query":              newOperation(multiItemOpLimits, (*request).query),
-	"Scan":               newOperation(multiItemOpLimits, (*request).scan),
-	"BatchGetItem":       newOperation(multiItemOpLimits, (*request).batchGetItem),
-	"BatchWriteItem":     newOperation(multiItemOpLimits, (*request).batchWriteItem),
-	"TransactGetItems":   newOperation(itemOpLimits, (*request).transactGetItems),
-	"TransactWriteItems": newOperation(itemOpLimits, (*request).transactWriteItems),
+	"Query":              newOperation(multiItemOpLimits, (*request).query).queued("query", 1),
+	"Scan":               newOperation(multiItemOpLimits, (*request).scan).queued("scan", 0),
+	"BatchGetItem":       newOperation(multiItemOpLimits, (*request).batchGetItem).queued("batch_get", 0),
+	"BatchWriteItem":     newOperation(multiItemOpLimits, (*request).batchWriteItem).queued("batch_put", 0),
+	"TransactGetItems":   newOperation(itemOpLimits, (*request).transactGetItems).queued("transact_get", 0),
+	"TransactWriteItems": newOperation(itemOpLimits, (*request).transactWriteItems).queued("transact", 0),
 
 	"CreateTable":       newOperation(tableOpLimits, (*request).createTable),
 	"DescribeTable":     newOperation(tableOpLimits, (*request).describeTable),

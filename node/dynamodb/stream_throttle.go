@@ -8,6 +8,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/admission"
 )
 
 // While a shard lags, its writers get half of the rate at which it is published, so that it catches up. A
@@ -102,7 +103,11 @@ func (a *api) throttleForStreams(ctx context.Context, writes ...*itemWrite) erro
 			return errStreamLags
 		}
 	}
-	if delay > 0 && !workers.Sleep(ctx, delay) {
+	if delay == 0 {
+		return nil
+	}
+	admission.ReleaseAdaptivePermit(ctx)
+	if !workers.Sleep(ctx, delay) {
 		return errStreamLags
 	}
 	return nil

@@ -11,6 +11,7 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,6 +47,8 @@ type request struct {
 	http      *http.Request
 	route     *route               // nil until the request is routed
 	bodyQuota inflight.Reservation // memory reserved for a large request body or scan response
+	permit    admission.APIPermit
+	hasQueued bool
 	// contextWrites identifies the versions that the context in the response was made from.
 	contextWrites []client.RequestID
 }
@@ -54,6 +57,7 @@ type request struct {
 func (a *api) ServeHTTP(w http.ResponseWriter, httpRequest *http.Request) {
 	r := &request{api: a, w: w, http: httpRequest}
 	defer r.bodyQuota.Release()
+	defer r.permit.Release()
 	if err := r.serve(); err != nil {
 		r.sendProblem(err)
 	}
@@ -96,6 +100,12 @@ func (r *request) serve() (err error) {
 	}
 	if strings.HasSuffix(r.route.pattern, "/leases/{key}") {
 		ctx = admission.WithLeasePriority(ctx)
+	}
+	ctx = admission.WithAPIPermit(ctx, &r.permit)
+	if !slices.Contains(r.route.allowedParams, "body") { // otherwise readBody waits
+		if err := r.queueOnce(ctx, 0); err != nil {
+			return err
+		}
 	}
 	return r.route.handle(r, ctx)
 }

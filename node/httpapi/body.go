@@ -59,7 +59,7 @@ func (r *request) readJSON(ctx context.Context, limit int64, v any) error {
 
 // readBody reads a body of at most limit bytes before the deadline of ctx. For a large body, it
 // first reserves memory for the given number of copies. The request holds that memory until it
-// ends.
+// ends. readBody then waits until the node has capacity for the request.
 func (r *request) readBody(ctx context.Context, limit, copies int64) ([]byte, error) {
 	deadline, _ := ctx.Deadline()
 	body, err := r.node.ReadBody(r.w, r.http, nodehttp.BodyOptions{
@@ -69,7 +69,10 @@ func (r *request) readBody(ctx context.Context, limit, copies int64) ([]byte, er
 			return r.node.ReserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size, r.timeout/2)
 		},
 	})
-	return body, r.bodyError(err)
+	if err != nil {
+		return nil, r.bodyError(err)
+	}
+	return body, r.queueOnce(ctx, len(body))
 }
 
 // hasEmptyChunkedBody detects the empty body that some clients send with every POST or PUT.

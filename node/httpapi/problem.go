@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -112,6 +113,11 @@ func toProblem(err error) *problem {
 	default:
 		s := status.Convert(err)
 		e = &client.Error{Code: s.Code(), Message: s.Message()}
+		for _, detail := range s.Details() {
+			if info, ok := detail.(*errdetails.ErrorInfo); ok {
+				e.Reason, e.Metadata = info.GetReason(), info.GetMetadata()
+			}
+		}
 	}
 	defaults := statusAndReasonByCode[e.Code]
 	reason := cmp.Or(e.Reason, defaults.reason, reasonInternal)

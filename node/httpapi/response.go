@@ -16,6 +16,7 @@ import (
 
 // writeHeader starts the response. Every response passes through it.
 func (r *request) writeHeader(status int, contentType string) {
+	r.permit.Release()
 	if contentType != "" {
 		r.w.Header().Set("Content-Type", contentType)
 	}

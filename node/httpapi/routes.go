@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/admission"
 )
 
 type routeKind int
@@ -30,6 +31,7 @@ type route struct {
 	// allowedParams lists the supported query parameters and option headers. It includes "body" if the
 	// route takes a request body. A request that uses an unlisted one is rejected.
 	allowedParams []string
+	queueAs       admission.APIRequest
 }
 
 // Space-separated lists of query parameters and headers, for the accepts argument of newRoute. The
@@ -132,7 +134,7 @@ var routes = []*route{
 func newRoute(method, path string, kind routeKind, handle handler, accepts string) *route {
 	return &route{
 		pattern: method + " " + path, method: method, segments: strings.Split(path, "/"),
-		kind: kind, handle: handle, allowedParams: strings.Fields(accepts),
+		kind: kind, handle: handle, allowedParams: strings.Fields(accepts), queueAs: classifyRoute(method, path),
 	}
 }
 

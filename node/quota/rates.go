@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -24,6 +25,9 @@ const (
 	peerDemandLifetime = 10 * time.Second
 	// throttledLifetime is how long a user counts as throttled after a rejection.
 	throttledLifetime = 5 * time.Minute
+	// rejectionRate and rejectionBurst are the token bucket of User.RejectionDelay.
+	rejectionRate  = 200
+	rejectionBurst = 1000
 )
 
 // The names of a user's two limits, in errors and metrics.
@@ -193,8 +197,9 @@ func (r *Rates) Throttled() (out []*pb.ThrottledUser) {
 
 // User limits one user's requests on this node. It is safe for concurrent use.
 type User struct {
-	rates *Rates
-	name  string
+	rates      *Rates
+	name       string
+	rejections *rate.Limiter
 
 	mu                      sync.Mutex
 	allowances              [numClasses]allowance
@@ -208,7 +213,8 @@ type User struct {
 
 func newUser(r *Rates, name string) *User {
 	now := time.Now()
-	u := &User{rates: r, name: name, refilledAt: now, windowStart: now}
+	u := &User{rates: r, name: name, refilledAt: now, windowStart: now,
+		rejections: rate.NewLimiter(rejectionRate, rejectionBurst)}
 	for class := range u.allowances {
 		u.allowances[class].head = make(chan struct{}, 1)
 	}
@@ -286,6 +292,30 @@ func (u *User) Admit(class Class, items, bytes int) error {
 	}
 	u.chargeLocked(class, items, bytes)
 	return nil
+}
+
+// RejectIfInDebt is like Admit for an Ordinary request, but charges nothing.
+func (u *User) RejectIfInDebt(items int) error {
+	u.lockAndUpdate()
+	defer u.mu.Unlock()
+	if a := &u.allowances[Ordinary]; a.wait() > 0 {
+		return u.rejectLocked(a, items, 0)
+	}
+	return nil
+}
+
+// RejectionDelay returns how long to hold back a rejection, up to limit, so that a client that never backs off
+// cannot keep the node busy. Its connections become free one by one, so it can still use its quota.
+func (u *User) RejectionDelay(limit time.Duration) time.Duration {
+	u.mu.Lock() // only the latest reservation can be canceled in full
+	defer u.mu.Unlock()
+	now := time.Now()
+	r := u.rejections.ReserveN(now, 1)
+	delay := r.DelayFrom(now)
+	if delay > limit {
+		r.CancelAt(now)
+	}
+	return min(delay, limit)
 }
 
 // rejectLocked counts a request as demand, and returns its error.
