@@ -48,7 +48,7 @@ await Scan -> Items: []`)
 }
 
 // newUser grants permissions to a user, and returns a new access key once all nodes accept it.
-func (c *cluster) newUser(t *testing.T, name string, grants ...string) (key accessKey) {
+func (c *cluster) newUser(t testing.TB, name string, grants ...string) (key accessKey) {
 	for _, grant := range grants {
 		c.cli(t, "user grant "+name+" "+grant)
 	}

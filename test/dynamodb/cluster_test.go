@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"flag"
 	"fmt"
 	"log"
 	"net/http"
@@ -29,6 +30,17 @@ import (
 )
 
 const clusterName = "dynamodb"
+
+var binaryFlag = flag.String("binary", "", "path of the starling binary to run instead of a new build")
+
+func binary(t testing.TB) string {
+	if *binaryFlag != "" {
+		return *binaryFlag
+	}
+	path, err := proctest.Binary()
+	must(t, err)
+	return path
+}
 
 func TestMain(m *testing.M) {
 	if err := os.Setenv("AWS_EC2_METADATA_DISABLED", "true"); err != nil {
@@ -73,7 +85,7 @@ func startTLSCluster(t testing.TB) *cluster {
 
 func launchCluster(t testing.TB, scheme string, args []string) *cluster {
 	long.Test(t)
-	processes, addrs := proctest.StartWithAPI(t, proctest.Options{Nodes: 3, Name: clusterName, Args: args})
+	processes, addrs := proctest.StartWithAPI(t, proctest.Options{Binary: binary(t), Nodes: 3, Name: clusterName, Args: args})
 	c := &cluster{Cluster: processes, transport: &http.Transport{MaxIdleConnsPerHost: numIncrementers}}
 	t.Cleanup(c.transport.CloseIdleConnections)
 	for _, addr := range addrs {
@@ -127,9 +139,7 @@ func (c *cluster) cli(t testing.TB, command string, args ...string) string {
 
 func runStarling(t testing.TB, args ...string) string {
 	t.Helper()
-	binary, err := proctest.Binary()
-	must(t, err)
-	out, err := runProgram(t, nil, binary, args...)
+	out, err := runProgram(t, nil, binary(t), args...)
 	must(t, err)
 	return out
 }
