@@ -41,7 +41,7 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 			return err
 		}
 	}
-	if slices.ContainsFunc(s.opts.measurements, usesHTTP) {
+	if s.opts.suite == apiSuite || slices.ContainsFunc(s.opts.measurements, usesHTTP) {
 		if s.apiAddrs[name], err = spawn.FreeAddrs(len(c.Servers)); err != nil {
 			return err
 		}

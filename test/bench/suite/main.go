@@ -56,7 +56,7 @@ const help = `Benchmark a cluster of real processes on loopback. Runs are interl
 and the last table compares the medians with their targets. Rows marked as "reference" do not affect
 the exit code.
 
---release checks for regressions against another starling binary. In the ycsb, bulk and size suites,
+--release checks for regressions against another starling binary. In the ycsb, bulk, size and api suites,
 each measurement may use at most 1.1 times that binary's server CPU time per operation, and must
 reach 0.85 times its throughput.
 
@@ -91,6 +91,9 @@ Pebble runs the lookups, the scans and the copying of a join. --measure offers m
   reclaim                 The disk space that the old nodes free after a join.
 
 The last five start each run from a copy of the loaded cluster, and are not profiled.
+
+--suite api measures the DynamoDB API (get-item, query, update-item, put-item) and the HTTP API on an
+lww bucket (http-get, http-put). Items have 1 KiB and are chosen uniformly; a query returns ten.
 
 --suite growth runs each request type and background job with one and ten times the items, the deleted
 items and the buckets. Its target is that no count more than doubles without a known reason.

@@ -20,6 +20,7 @@ const (
 	ycsbSuite = "ycsb"
 	bulkSuite = "bulk"
 	sizeSuite = "size"
+	apiSuite  = "api"
 
 	growthSuite    = "growth"
 	queueSuite     = "queue"
@@ -38,16 +39,17 @@ var (
 	allWorkloads = []string{"a", "b", "c", "w"}
 	// allMeasurements lists the measurements of all suites in print order.
 	allMeasurements = slices.Concat(
-		allWorkloads, []string{writesWithoutReads}, bulkMeasurements, sizeMeasurements, []string{rescanRows})
+		allWorkloads, []string{writesWithoutReads}, bulkMeasurements, sizeMeasurements, []string{rescanRows},
+		apiMeasurements)
 )
 
 // suitesByFlag maps each flag that applies to only some suites to those suites.
 var suitesByFlag = map[string][]string{
 	"floor": {ycsbSuite}, "nats": {ycsbSuite}, "etcd": {ycsbSuite}, "redis": {ycsbSuite, bulkSuite},
-	"workloads": {ycsbSuite}, "items": {ycsbSuite}, "value-bytes": {ycsbSuite},
+	"workloads": {ycsbSuite}, "items": {ycsbSuite, apiSuite}, "value-bytes": {ycsbSuite},
 	"conflict": {ycsbSuite}, "rate": {ycsbSuite}, "production": {ycsbSuite},
-	"duration": {ycsbSuite, sizeSuite}, "warmup": {ycsbSuite, sizeSuite}, "clients": {ycsbSuite, sizeSuite},
-	"measure":    {bulkSuite, sizeSuite, queueSuite},
+	"duration": timedSuites, "warmup": timedSuites, "clients": timedSuites,
+	"measure":    {bulkSuite, sizeSuite, apiSuite, queueSuite},
 	"small-rows": {bulkSuite}, "large-rows": {bulkSuite}, "import-rows": {bulkSuite},
 	"rows": {sizeSuite}, "scan-rows": {sizeSuite}, "overwrites": {sizeSuite},
 	"cache-mib": {sizeSuite}, "join-time": {sizeSuite}, "reclaim-time": {sizeSuite},
@@ -60,7 +62,10 @@ var suitesByFlag = map[string][]string{
 }
 
 // comparingSuites lists the suites that compare several stores.
-var comparingSuites = []string{ycsbSuite, bulkSuite, sizeSuite}
+var comparingSuites = []string{ycsbSuite, bulkSuite, sizeSuite, apiSuite}
+
+// timedSuites lists the suites whose runs have a fixed duration.
+var timedSuites = []string{ycsbSuite, sizeSuite, apiSuite}
 
 // options holds the command-line flags.
 type options struct {
@@ -90,7 +95,7 @@ type options struct {
 
 func (o *options) addCommonFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk, size, growth, queue or endurance")
+	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk, size, api, growth, queue or endurance")
 	f.StringVar(&o.starlingBinary, "starling", "", "path of the starling binary (default: built by the script)")
 	f.StringVar(&o.releaseBinary, "release", "", `starling binary to check for regressions against (the store "release")`)
 	f.StringSliceVar(&o.settings, "setting", nil,
@@ -127,6 +132,7 @@ func (o *options) addSuiteFlags(cmd *cobra.Command) {
 		"run the nodes with TLS, access control, continuous backup and a memory limit of 1 GiB (Linux only)")
 	f.StringSliceVar(&o.measurements, "measure", nil, "measurements, in the order in which they run: "+
 		strings.Join(bulkMeasurements, ", ")+"; or "+strings.Join(allSizeMeasurements, ", ")+"; or "+
+		strings.Join(apiMeasurements, ", ")+"; or "+
 		strings.Join(growth.QueueKinds, ", ")+"; or all (default: all, but in the size suite only "+
 		strings.Join(defaultSizeMeasurements, ", ")+")")
 	f.IntVar(&o.smallRows, "small-rows", 300_000, "number of 16-byte rows to load and to read")
@@ -150,7 +156,7 @@ func usagef(format string, args ...any) error { return usageError{fmt.Errorf(for
 // validateAndResolve validates the flags and fills in the values that derive from them.
 func (o *options) validateAndResolve(cmd *cobra.Command) error {
 	if suiteStores[o.suite] == nil {
-		return usagef("--suite %s: want ycsb, bulk, size, growth, queue or endurance", o.suite)
+		return usagef("--suite %s: want ycsb, bulk, size, api, growth, queue or endurance", o.suite)
 	}
 	for _, name := range slices.Sorted(maps.Keys(suitesByFlag)) {
 		if cmd.Flags().Changed(name) && !slices.Contains(suitesByFlag[name], o.suite) {
@@ -170,6 +176,11 @@ func (o *options) validateAndResolve(cmd *cobra.Command) error {
 	switch o.suite {
 	case queueSuite:
 		return o.resolveMeasurements(growth.QueueKinds)
+	case apiSuite:
+		if o.rows = o.items; o.items < queryItems {
+			return usagef("--items must be at least %d for the api suite", queryItems)
+		}
+		return o.resolveMeasurements(apiMeasurements)
 	case bulkSuite:
 		return o.resolveMeasurements(bulkMeasurements)
 	case sizeSuite:
@@ -217,7 +228,7 @@ func (o *options) checkValues() error {
 	return o.scaling.validate()
 }
 
-// resolveMeasurements validates --measure and --profile for the bulk, size and queue suites.
+// resolveMeasurements validates --measure and --profile for the bulk, size, api and queue suites.
 func (o *options) resolveMeasurements(all []string) error {
 	if len(o.measurements) == 0 || slices.Equal(o.measurements, []string{"all"}) {
 		o.measurements = all

@@ -141,6 +141,7 @@ var suiteStores = map[string][]string{
 	},
 	bulkSuite: {storeStarling, storeRelease, storePebble, storeRedis},
 	sizeSuite: {storeStarling, storeRelease, storePebble},
+	apiSuite:  {storeStarling, storeRelease},
 
 	growthSuite: {storeStarling}, queueSuite: {storeStarling}, enduranceSuite: {storeStarling},
 }

@@ -77,6 +77,8 @@ type suite struct {
 // measure runs the selected suite.
 func (s *suite) measure(ctx context.Context) error {
 	switch s.opts.suite {
+	case apiSuite:
+		return s.measureAPI(ctx)
 	case bulkSuite:
 		return s.measureBulk(ctx)
 	case sizeSuite:
