@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"unicode/utf8"
 
 	"github.com/starling-db/starling/node/dynamodb/attr"
@@ -25,7 +26,7 @@ var attributeValueType = reflect.TypeFor[attr.Value]()
 func checkFields(v reflect.Value) error {
 	switch v = reflect.Indirect(v); v.Kind() {
 	case reflect.Slice, reflect.Map:
-		if v.Type().Elem() == attributeValueType { // already validated by package attr
+		if v.Len() == 0 || v.Type().Elem() == attributeValueType { // package attr validates its values
 			return nil
 		}
 		for _, element := range v.Seq2() {
@@ -34,10 +35,11 @@ func checkFields(v reflect.Value) error {
 			}
 		}
 	case reflect.Struct:
-		for field, value := range v.Fields() {
-			for constraint := range strings.SplitSeq(field.Tag.Get("check"), ",") {
+		for i, field := range parametersOf(v.Type()) {
+			value := v.Field(i)
+			for _, constraint := range field.constraints {
 				if err := checkConstraint(constraint, value); err != nil {
-					return fmt.Errorf("%s %w", parameterName(field), err)
+					return fmt.Errorf("%s %w", field.name, err)
 				}
 			}
 			if err := checkFields(value); err != nil {
@@ -46,6 +48,28 @@ func checkFields(v reflect.Value) error {
 		}
 	}
 	return nil
+}
+
+// parameter is a struct field with its parsed tags.
+type parameter struct {
+	name        string
+	constraints []string
+}
+
+var parametersByType sync.Map
+
+// parametersOf describes each field of a struct type.
+func parametersOf(t reflect.Type) []parameter {
+	if cached, ok := parametersByType.Load(t); ok {
+		return cached.([]parameter)
+	}
+	parameters := make([]parameter, t.NumField())
+	for i := range parameters {
+		field := t.Field(i)
+		parameters[i] = parameter{parameterName(field), strings.Split(field.Tag.Get("check"), ",")}
+	}
+	parametersByType.Store(t, parameters)
+	return parameters
 }
 
 func parameterName(field reflect.StructField) string {

@@ -1,0 +1,65 @@
+package dynamodb
+
+import (
+	"bytes"
+	"encoding/json"
+)
+
+// encodeResponse appends the JSON of output to body. It copies the items of GetItem, Query and Scan
+// directly, because package attr has already parsed or produced them, and encoding/json would validate
+// every byte again.
+func encodeResponse(body *bytes.Buffer, output any) error {
+	const otherMembersBytes = 256 // an estimate
+	switch out := output.(type) {
+	case getItemOutput:
+		if out.Item == nil {
+			break
+		}
+		body.Grow(len(out.Item) + otherMembersBytes)
+		body.WriteString(`{"Item":`)
+		body.Write(out.Item)
+		out.Item = nil
+		return finishObject(body, out)
+	case pageOutput:
+		if out.Items == nil {
+			break
+		}
+		size := otherMembersBytes
+		for _, item := range out.Items {
+			size += len(item) + len(",")
+		}
+		body.Grow(size)
+		body.WriteString(`{"Items":[`)
+		for i, item := range out.Items {
+			if i > 0 {
+				body.WriteByte(',')
+			}
+			body.Write(item)
+		}
+		body.WriteByte(']')
+		out.Items = nil
+		return finishObject(body, out)
+	}
+	return encodeJSON(body, output)
+}
+
+// finishObject adds the members of the struct rest to the open, nonempty object in body, and closes it.
+func finishObject(body *bytes.Buffer, rest any) error {
+	start := body.Len()
+	if err := encodeJSON(body, rest); err != nil {
+		return err
+	}
+	if added := body.Bytes()[start:]; string(added) != "{}\n" {
+		added[0] = ','
+		return nil
+	}
+	body.Truncate(start)
+	body.WriteString("}\n")
+	return nil
+}
+
+func encodeJSON(body *bytes.Buffer, v any) error {
+	encoder := json.NewEncoder(body)
+	encoder.SetEscapeHTML(false)
+	return encoder.Encode(v)
+}
