@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"sync"
 
 	"github.com/starling-db/starling/causal"
@@ -41,6 +42,13 @@ func (ls *preparedBallotCache) take(key string) *preparedBallot {
 	return ballot
 }
 
+// peek returns an item's prepared ballot, or nil. The caller must not propose with it.
+func (ls *preparedBallotCache) peek(key string) *preparedBallot {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return cmp.Or(ls.youngGen[key], ls.oldGen[key])
+}
+
 // put caches an item's prepared ballot, unless the item's state is too large.
 func (ls *preparedBallotCache) put(key string, ballot *preparedBallot) {
 	size := ballot.Value.Size()
@@ -54,6 +62,31 @@ func (ls *preparedBallotCache) put(key string, ballot *preparedBallot) {
 	}
 	ls.youngGen[key] = ballot
 	ls.youngGenBytes += size
+}
+
+// cachedBallotReader is an optional extension of LocalReplica.
+type cachedBallotReader interface {
+	// CachedBallot returns the ballot of the item's cached version, or zero. It must not block.
+	CachedBallot(causal.ItemKey) causal.Ballot
+}
+
+// isOvertaken reports whether the local replica shows that another coordinator has written the item since
+// the ballot was prepared. A proposal would then cost a round trip and a backoff, only to be rejected.
+func (c *Coordinator) isOvertaken(item causal.ItemKey, prepared *preparedBallot) bool {
+	local, ok := c.localReplica.(cachedBallotReader)
+	return ok && local.CachedBallot(item).Compare(prepared.Ballot) > 0
+}
+
+// WillPrepare predicts whether this node would coordinate a write to a linearizable item itself, and begin
+// with the prepare phase. Such a write reads from a majority before it proposes anything, so it fails
+// without effect if no majority is reachable.
+func (c *Coordinator) WillPrepare(item causal.ItemKey, group int) bool {
+	pl := c.itemPlacement(item, group, nil)
+	if pl.selfIndex < 0 || pl.selfIndex >= pl.numOwners || pl.epoch.Joint() || measureOwners(c, pl).farthest != 0 {
+		return false
+	}
+	prepared := c.preparedBallots.peek(queueKey(item))
+	return prepared == nil || c.isOvertaken(item, prepared)
 }
 
 // ballotGenerator generates increasing Paxos ballots. Each new ballot is higher than every earlier

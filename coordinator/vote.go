@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator/quorum"
 	"github.com/starling-db/starling/internal/register"
 	"github.com/starling-db/starling/ring"
 )
@@ -51,13 +52,14 @@ type voteObserver interface {
 }
 
 // broadcast sends a Paxos message to all owners and delivers their responses to votes, which must
-// have capacity for two votes per owner (see fetchEpochAndRequeueVote). observer may be nil.
+// have capacity for two votes per owner (see fetchEpochAndRequeueVote). observer may be nil. Only
+// a query may have skipped owners.
 //
 // An accept message goes to this node first, because this node passes the proposal to the backup
 // archive. The archive must not lack a value that other owners have accepted.
 func (c *Coordinator) broadcast(
 	ctx context.Context, item causal.ItemKey, pl *placement, m register.Message[causal.State],
-	votes chan<- vote, observer voteObserver,
+	skipped quorum.ReplicaSet, votes chan<- vote, observer voteObserver,
 ) {
 	req := &VoteRequest{Item: item, Group: pl.group, Message: m, Epoch: pl.epoch.Number}
 	if m.Kind == register.Accept {
@@ -66,6 +68,9 @@ func (c *Coordinator) broadcast(
 	}
 	msgCtx := c.messageContext(ctx)
 	send := func(replica int) {
+		if skipped.Has(replica) {
+			return
+		}
 		req := req
 		if m.Kind == register.Accept && pl.full.Has(replica) && pl.needsFullOwners() {
 			req = new(*req)

@@ -30,12 +30,15 @@ var actionByKind = map[register.MessageKind]traceAction{
 	register.Query: actionRead, register.Prepare: actionPrepare, register.Accept: actionAccept,
 }
 
-// recordBroadcast records a message to all owners.
-func (p *voteRecorder) recordBroadcast(pl *placement, kind register.MessageKind) {
+// recordBroadcast records a message to the owners that are not in skipped.
+func (p *voteRecorder) recordBroadcast(pl *placement, kind register.MessageKind, skipped quorum.ReplicaSet) {
 	if p.nodes == nil {
 		p.nodes = p.nodesBuf[:0]
 	}
 	for replica, id := range pl.nodes[:pl.numOwners] {
+		if skipped.Has(replica) {
+			continue
+		}
 		at := slices.Index(p.nodes, id)
 		if at < 0 {
 			at = len(p.nodes)

@@ -390,6 +390,10 @@ var singleItemBugs = []Bug{
 		Description: "an owner's Merkle hashes let a handover omit writes that are not on its disk",
 	},
 	{
+		Name: "nearest-owners-suffice", DetectingSeed: 7,
+		Description: "a linearizable read returns although the nearest majority disagrees",
+	},
+	{
 		Name: "keep-lead", DetectingSeed: 7, SeedSchedule: 4,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
