@@ -151,6 +151,11 @@ func (b *APIBackend) ShortenContext(bucket string, partitionKey, sortKey, token 
 	return b.node.kv.ShortenContext(bucket, partitionKey, sortKey, token, keep)
 }
 
+// WillPrepare calls [coordinator.Coordinator.WillPrepare].
+func (b *APIBackend) WillPrepare(item causal.ItemKey, group int) bool {
+	return b.node.coordinator.WillPrepare(item, group)
+}
+
 // APIJob is implemented by a handler of the API port that also does background work.
 type APIJob interface {
 	// Run does the work until ctx is canceled. The node calls it once, and waits for it at shutdown.

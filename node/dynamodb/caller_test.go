@@ -67,6 +67,7 @@ func startClusterAtLevel(t *testing.T, nodes int, certDir string, featureLevel *
 		Nodes: nodes, SkipWaitReady: certDir != "", FeatureLevel: featureLevel,
 		Configure: func(_ int, cfg *config.Config) {
 			cfg.Certs, cfg.Partitions, cfg.RequestTimeout = certDir, 16, 20*time.Second
+			cfg.ItemCacheBytes = 16 << 20 // large enough for an item with its request IDs
 		},
 		API: func(backend *node.APIBackend) http.Handler {
 			if backend.Config.Name != "n1" {

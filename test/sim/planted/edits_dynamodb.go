@@ -23,6 +23,10 @@ var dynamoDBBugs = []Bug{
 		Description: "a write uses another user's permissions",
 	},
 	{
+		Name: "ddb-trust-local-copy", DetectingTest: "TestOptimisticCommit/stale_copy",
+		Description: "a condition fails on a stale local copy",
+	},
+	{
 		Name: "ddb-read-one", DetectingTest: "TestIsolatedNodeRejectsRequests",
 		Description: "GetItem reads a single replica",
 	},
@@ -120,6 +124,8 @@ var dynamoDBEdits = []edit{
 		`if w.err != nil && planted.Is("ddb-answer-early") { continue }`),
 	insertBefore("node/dynamodb/write_queue.go", "queued := &queuedWrite{",
 		`if planted.Is("ddb-shared-queue") { key.accessKeyID = "" }`),
+	insertBefore("node/dynamodb/write_optimistic.go", "var value []byte",
+		`if len(changes) == 0 && planted.Is("ddb-trust-local-copy") { return group, nil }`),
 	replace("node/dynamodb/get.go", "stored, err := r.client.Get(ctx, read.table.Name, read.key)",
 		`level := client.Quorum
 		if planted.Is("ddb-read-one") { level = client.One }
