@@ -4,9 +4,9 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 
@@ -67,9 +67,9 @@ func (s *suite) measureAPI(ctx context.Context) error {
 // measureAPILoad runs all rounds of one measurement.
 func (s *suite) measureAPILoad(ctx context.Context, name string, clients map[string]*apiClient) error {
 	workload := readShare(0) // gives every operation a value, which reads ignore
-	workload.UsesSortKeys = apiLoads[name].usesTable
 	measure := func(store string) (report, error) {
 		return s.measureOperations(ctx, store, workload, func(ctx context.Context, worker int, op bench.Op) error {
+			op.Key.Sort = apiSortKey(rand.IntN(queryItems))
 			return apiLoads[name].send(clients[store], ctx, worker, op)
 		})
 	}
@@ -113,20 +113,26 @@ func (s *suite) loadThroughAPI(ctx context.Context, store string, c *apiClient) 
 }
 
 func (s *suite) putAllItems(ctx context.Context, c *apiClient, put apiLoad) error {
-	keys, err := bench.NewKeySpace(uint64(s.opts.rows), put.usesTable, 0)
+	keys, err := bench.NewKeySpace(uint64(s.opts.rows), false, 0)
 	if err != nil {
 		return err
 	}
 	all, ctx := errgroup.WithContext(ctx)
 	for worker := range s.opts.clients {
 		all.Go(func() (err error) {
-			for i := worker; i < s.opts.rows && err == nil; i += s.opts.clients {
+			random := rand.NewChaCha8([32]byte{byte(worker)})
+			for i := worker; i < s.opts.rows*queryItems && err == nil; i += s.opts.clients {
 				value := make([]byte, largeValueBytes)
-				_, _ = rand.Read(value) // never fails
-				err = put.send(c, ctx, worker, bench.Op{Key: keys.Key(uint64(i)), Value: value})
+				_, _ = random.Read(value) // never fails
+				key := keys.Key(uint64(i % s.opts.rows))
+				key.Sort = apiSortKey(i / s.opts.rows)
+				err = put.send(c, ctx, worker, bench.Op{Key: key, Value: value})
 			}
 			return err
 		})
 	}
 	return all.Wait()
 }
+
+// apiSortKey returns one of the queryItems sort keys that each partition key has.
+func apiSortKey(i int) []byte { return fmt.Append(nil, i) }

@@ -55,7 +55,7 @@ func (c *apiClient) send(ctx context.Context, worker int, r apiRequest) error {
 }
 
 func itemPath(key bench.Key) string {
-	return fmt.Sprintf("/v1/buckets/%s/items/%s?strict=true", bucketName, key.Partition)
+	return fmt.Sprintf("/v1/buckets/%s/items/%s?sort=%s&strict=true", bucketName, key.Partition, key.Sort)
 }
 
 func (c *apiClient) httpGet(ctx context.Context, worker int, op bench.Op) error {
@@ -96,8 +96,7 @@ func (c *apiClient) getItem(ctx context.Context, worker int, op bench.Op) error 
 
 func (c *apiClient) query(ctx context.Context, worker int, op bench.Op) error {
 	return c.callTable(ctx, worker, "Query", queryItems, fmt.Sprintf(
-		`"KeyConditionExpression":"pk = :p","ExpressionAttributeValues":{":p":{"S":"%s"}},"Limit":%d`,
-		op.Key.Partition, queryItems))
+		`"KeyConditionExpression":"pk = :p","ExpressionAttributeValues":{":p":{"S":"%s"}}`, op.Key.Partition))
 }
 
 func (c *apiClient) putItem(ctx context.Context, worker int, op bench.Op) error {

@@ -177,7 +177,7 @@ func (o *options) validateAndResolve(cmd *cobra.Command) error {
 	case queueSuite:
 		return o.resolveMeasurements(growth.QueueKinds)
 	case apiSuite:
-		if o.rows = o.items; o.items < queryItems {
+		if o.rows = o.items / queryItems; o.rows == 0 { // the number of partition keys
 			return usagef("--items must be at least %d for the api suite", queryItems)
 		}
 		return o.resolveMeasurements(apiMeasurements)
