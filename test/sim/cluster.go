@@ -113,6 +113,9 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 		// A tap could fail a compressed request only by resetting its connection.
 		m.cfg.PeerCompression = !p.hasFault(StalledRangeDrop) && !p.hasFault(StalledTransfer)
 		m.cfg.CacheBytes, m.cfg.MemTableBytes, m.cfg.ItemCacheBytes = 1<<20, config.Bytes(p.MemTableBytes), 1<<20
+		if p.Seed%4 == 3 {
+			m.cfg.ItemCacheBytes = 16 << 20 // the smaller cache admits no linearizable item
+		}
 		m.cfg.DrainTimeout = 5 * time.Second
 		if m.cfg.RepairInterval = p.RepairInterval; p.RepairInterval == 0 {
 			m.cfg.ScrubRate = 0 // scrubbing rebuilds leaves, which would hide bugs in them
