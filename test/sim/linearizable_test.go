@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -29,6 +30,7 @@ func TestPaxosRules(t *testing.T) {
 	for name, scenario := range map[string]func(*paxosCluster){
 		"RepairIsNotAccept":         repairDoesNotCountAsAccept,
 		"RolledBackOwnerIsExcluded": rolledBackOwnerIsExcluded, "RetryOvertakes": retryOvertakesFirstAttempt,
+		"BusyReadsPassStaleOwner": busyReadsPassStaleOwner,
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -203,5 +205,29 @@ func retryOvertakesFirstAttempt(l *paxosCluster) {
 	l.must(<-done)
 	if first.GetNumber() != 11 || retry.GetNumber() != 11 {
 		l.Errorf("the attempts of one add report %d and %d, want 11", first.GetNumber(), retry.GetNumber())
+	}
+}
+
+// busyReadsPassStaleOwner lets each owner in turn miss a write. Concurrent reads query only the nearest
+// majority at first, and must return the write even if that majority includes the stale owner.
+func busyReadsPassStaleOwner(l *paxosCluster) {
+	owners := []int{l.a, l.b, l.c}
+	for i, stale := range owners {
+		l.dropRequests(func(m message) bool {
+			return matchRequests(-1, stale, "Vote")(m) && m.request.GetVote().GetKind() == pb.VoteKind_VOTE_KIND_ACCEPT
+		})
+		want := "missed by " + nodeName(stale)
+		l.must(l.compareAndSet(owners[(i+1)%len(owners)], "", want))
+		var reads sync.WaitGroup
+		for via := range l.scriptedCluster.c.members {
+			for range 4 {
+				reads.Go(func() {
+					if got, err := l.read(via); err != nil || got != want {
+						l.Errorf("a read through %s returned %q, %v; want %q", nodeName(via), got, err, want)
+					}
+				})
+			}
+		}
+		reads.Wait()
 	}
 }

@@ -390,7 +390,7 @@ var singleItemBugs = []Bug{
 		Description: "an owner's Merkle hashes let a handover omit writes that are not on its disk",
 	},
 	{
-		Name: "nearest-owners-suffice", DetectingSeed: 7,
+		Name: "nearest-owners-suffice", DetectingTest: linearizableTest,
 		Description: "a linearizable read returns although the nearest majority disagrees",
 	},
 	{
