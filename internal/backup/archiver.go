@@ -38,8 +38,9 @@ type Archiver struct {
 	isStopping bool
 
 	mu      sync.Mutex
-	started bool // backups are enabled, and this node is recording its changes
-	isNew   bool // this process started without a cluster, and has not recorded changes yet
+	started bool         // backups are enabled, and this node is recording its changes
+	isNew   bool         // this process started without a cluster, and has not recorded changes yet
+	quiet   archive.Span // the latest run of empty segments
 	spool   *spool.Spool
 	// ledger tracks how far each member has archived its writes.
 	ledger           *progressLedger
@@ -141,7 +142,9 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	}
 	l.logStart, l.archivedUntil = from, from
 	if state != nil {
-		from = a.resumeFromSavedState(l, state, s)
+		if from = a.resumeFromSavedState(l, state, s); !state.GetComplete() && s.NumQuarantined() == 0 {
+			from = a.skipQuietPeriod(from)
+		}
 		l.savedAbsences = a.loadAbsences()
 		l.absences = l.savedAbsences
 	} else if from == snap.Archiving.LogStart { // a node that joins later takes the log from its peers

@@ -89,6 +89,8 @@ func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) e
 		if hasChanges {
 			lastWrite = segment.End
 		}
+	} else if !overflowed {
+		a.recordEmptySegment(segment)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ type outage struct {
 	losesArchive                bool
 	crashesBefore, crashesAfter bool // relative to the bad writes
 	restartsAlone               bool
+	writesLast                  bool // just before the crash, after a long time without writes
 }
 
 // TestUndoAfterPartition checks that the return of a node leaves every exact second exact, and that an undo
@@ -32,6 +34,7 @@ func TestUndoAfterPartition(t *testing.T) {
 		{"NoArchive", outage{losesArchive: true}},
 		{"Down", outage{crashesBefore: true}},
 		{"Crashed", outage{losesArchive: true, crashesAfter: true}},
+		{"CrashedAfterWrite", outage{losesArchive: true, crashesAfter: true, writesLast: true}},
 		{"RestartedAlone", outage{losesArchive: true, crashesBefore: true, restartsAlone: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -83,6 +86,14 @@ func (o outage) undoAfterward(t *testing.T) {
 	window := client.UndoRequest{Bucket: "default", From: time.Now().Truncate(time.Second), Apply: true}
 	write("", "bad", 2)
 	window.To = time.Now().Truncate(time.Second)
+	if o.writesLast {
+		time.Sleep(time.Until(window.To.Add(1500 * time.Millisecond)))
+		for _, k := range keys {
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+			_, _ = client.Through(s.c.members[victim].conn).Put(ctx, "default", client.NewKey(k.Partition, "last"), nil, client.W(client.One))
+			cancel()
+		}
+	}
 	if o.crashesAfter {
 		s.c.crash(victim, 0)
 	}
