@@ -190,7 +190,7 @@ var singleItemBugs = []Bug{
 		Description: "a candidate's term is compared only with the query's bounds",
 	},
 	{
-		Name: "drop-hints", DetectingSeed: 15, SeedSchedule: 2,
+		Name: "drop-hints", DetectingSeed: 15, SeedSchedule: 3,
 		Description: "one hint in 100 is deleted without being sent",
 	},
 	{
@@ -198,11 +198,11 @@ var singleItemBugs = []Bug{
 		Description: "a whole batch of hints is deleted although some were not acknowledged",
 	},
 	{
-		Name: "hint-overwrites", DetectingSeed: 2,
+		Name: "hint-overwrites", DetectingSeed: 2, SeedSchedule: 2,
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
-		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 12,
+		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 3,
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
@@ -394,11 +394,11 @@ var singleItemBugs = []Bug{
 		Description: "a linearizable read returns although the nearest majority disagrees",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 7, SeedSchedule: 4,
+		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 1,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
-		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 12,
+		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 1,
 		Description: "a rejection is not recorded although an earlier attempt may still take effect",
 	},
 	{
