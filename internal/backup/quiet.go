@@ -9,7 +9,7 @@ import (
 
 // An empty segment leaves no spool file. After a crash, the first segment would therefore reach back over all
 // the seconds without changes, and make them inexact. A node that may be cut off saves that period, because
-// its peers cannot vouch for its writes.
+// its peers may lack its writes.
 
 const quietPeriodMetaKey = "node/archive-quiet"
 

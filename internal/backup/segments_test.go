@@ -148,8 +148,8 @@ func TestOverflowIsNotDrained(t *testing.T) {
 	}
 }
 
-// Reports from the other side of a partition, and the disk of a crashed node, understate what is archived.
-func TestStaleNewsArchivesNothingAgain(t *testing.T) {
+// A stale progress report, or the saved state of a crashed node, must not cause a period to be archived again.
+func TestStaleProgressArchivesNothingAgain(t *testing.T) {
 	const process, successor = 7, 8
 	peer := testNodeID(2)
 	ended := func(process uint64, archived causal.HLC, own bool) *pb.ArchiveReport {
