@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -128,8 +130,8 @@ func (c *replayConn) roundTrip(request []byte) (err error) {
 	return err
 }
 
-// grpcSenders use generated clients, with one connection per node.
-func (c *cluster) grpcSenders(b *testing.B, user loadUser, writes bool) func(int) sender {
+// dialGRPC returns a generated client for each node, and the context for its calls.
+func (c *cluster) dialGRPC(b *testing.B, user loadUser) (context.Context, []pb.KVClient) {
 	security := insecure.NewCredentials()
 	if config := c.tlsConfig(); config != nil {
 		security = credentials.NewTLS(config)
@@ -141,8 +143,19 @@ func (c *cluster) grpcSenders(b *testing.B, user loadUser, writes bool) func(int
 		b.Cleanup(func() { _ = conn.Close() })
 		clients = append(clients, pb.NewKVClient(conn))
 	}
-	ctx := metadata.AppendToOutgoingContext(b.Context(), "authorization", user.authorization)
-	value := []byte(benchItem(0))
+	return metadata.AppendToOutgoingContext(b.Context(), "authorization", user.authorization), clients
+}
+
+func (c *cluster) grpcSenders(b *testing.B, user loadUser, writes bool) func(int) sender {
+	return c.unarySenders(b, user, writes, []byte(benchItem(0)))
+}
+
+func (c *cluster) mediumSenders(b *testing.B, user loadUser, writes bool) func(int) sender {
+	return c.unarySenders(b, user, writes, make([]byte, mediumValueBytes))
+}
+
+func (c *cluster) unarySenders(b *testing.B, user loadUser, writes bool, value []byte) func(int) sender {
+	ctx, clients := c.dialGRPC(b, user)
 	return func(id int) sender {
 		return func(i int) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, senderTimeout)
@@ -156,6 +169,56 @@ func (c *cluster) grpcSenders(b *testing.B, user loadUser, writes bool) func(int
 			return err
 		}
 	}
+}
+
+// sessionSenders share one Session stream per node. Unlike the Go client, they do not throttle themselves.
+func (c *cluster) sessionSenders(b *testing.B, user loadUser, writes bool) func(int) sender {
+	ctx, clients := c.dialGRPC(b, user)
+	sessions := mapSlice(clients, func(kv pb.KVClient) *loadSession { return openLoadSession(ctx, b, kv) })
+	value := []byte(benchItem(0))
+	return func(id int) sender {
+		s, result := sessions[id%len(sessions)], make(chan error, 1)
+		s.results.Store(uint64(id), result)
+		return func(i int) error {
+			key := &pb.ItemKey{PartitionKey: []byte(benchKey(i))}
+			call := &pb.SessionRequest{Id: uint64(id), Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: "native", Key: key}}}
+			if writes {
+				call.Body = &pb.SessionRequest_Put{Put: &pb.PutRequest{Bucket: "native", Key: key, Value: value}}
+			}
+			s.sendLock <- struct{}{}
+			_ = s.stream.Send(&pb.SessionRequests{Requests: []*pb.SessionRequest{call}}) // an error ends the stream
+			<-s.sendLock
+			select {
+			case err := <-result:
+				return err
+			case <-s.stream.Context().Done():
+				return s.stream.Context().Err()
+			}
+		}
+	}
+}
+
+type loadSession struct {
+	stream   pb.KV_SessionClient
+	sendLock chan struct{}
+	results  sync.Map // call ID to chan error
+}
+
+func openLoadSession(ctx context.Context, b *testing.B, kv pb.KVClient) *loadSession {
+	stream, err := kv.Session(ctx)
+	must(b, err)
+	s := &loadSession{stream: stream, sendLock: make(chan struct{}, 1)}
+	var wg sync.WaitGroup
+	b.Cleanup(wg.Wait)
+	wg.Go(func() {
+		for frame, err := stream.Recv(); err == nil; frame, err = stream.Recv() {
+			for _, reply := range frame.GetReplies() {
+				result, _ := s.results.Load(reply.GetId())
+				result.(chan error) <- status.ErrorProto(reply.GetError())
+			}
+		}
+	})
+	return s
 }
 
 // sdkSenders share an AWS SDK client with the default retries. Each sender has its own connection.
