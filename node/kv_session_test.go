@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
@@ -403,6 +404,32 @@ func testSessionClientDisconnect(c *cluster) {
 	s.expectReply(2, reasonOK)
 	s.cancel()
 	s.expectEnd(codes.Canceled, "")
+}
+
+func TestSessionPacesRejections(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: func(i int, cfg *config.Config) {
+			withLongSlowReplicaWait(i, cfg)
+			cfg.MaxInFlight = 1
+		}})
+		s := c.openSession(0)
+		c.sendBlockedCall(s, 0, 1)
+		const want = 2000 + 100 + 1 // the burst, and a tenth of the rate
+		for start, n := time.Now(), 0; time.Since(start) < 100*time.Millisecond; n++ {
+			if n > want {
+				t.Fatalf("more than %d rejections", want)
+			}
+			s.send(putCall(2, "k", "v"))
+			s.expectReply(2, pb.Reason_REASON_OVERLOADED)
+		}
+		// A draining session still delivers a delayed rejection.
+		s.send(putCall(2, "k", "v"))
+		if err := s.CloseSend(); err != nil {
+			t.Fatal(err)
+		}
+		s.expectReply(2, pb.Reason_REASON_OVERLOADED)
+		c.Heal()
+	})
 }
 
 // A stopping node answers in-flight calls and rejects new ones with NOT_READY.

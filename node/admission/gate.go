@@ -58,6 +58,8 @@ type Gate struct {
 	// it carries at most LargeMessageBytes of values.
 	smallRequestLimiter *inflight.Gate
 	adaptiveLimit       *adaptive.Limiter // concurrency limit for single-item requests with small values
+	mediumLimit         *adaptive.Limiter // the same for queued requests up to LargeMessageBytes
+	delayedRejections   *inflight.Gate    // limits the memory of the requests in delayRejection
 	priority            priorityLimits    // replaces the concurrency limits above for priority work
 	// denials logs periodic summaries of denied calls. dryRunDenials does the same for allowed
 	// calls that would be denied if TLS were required.
@@ -167,6 +169,10 @@ func New(o Options) *Gate {
 		adaptiveLimit: adaptive.NewLimiter(adaptive.Options{
 			Min: minAdaptiveLimit, Initial: initialAdaptiveLimit, Max: o.MaxInFlight, MaxQueuedBytes: queueBytes(o),
 		}, o.Now),
+		mediumLimit: adaptive.NewLimiter(adaptive.Options{
+			Min: minAdaptiveLimit, Initial: initialMediumLimit, Max: o.MaxInFlight, MaxQueuedBytes: queueBytes(o),
+		}, o.Now),
+		delayedRejections: inflight.New(maxQueuedBytes/adaptive.WaiterOverheadBytes, int64(queueBytes(o))),
 	}
 }
 
@@ -366,8 +372,8 @@ func (g *Gate) enterDataRequest(
 	ctx, cancel := g.WithRequestDeadline(ctx)
 	return ctx, func(err error) error {
 		cancel()
-		release(err)
 		userSlot.Release()
+		release(err)
 		if kind == inflight.ShortRequest && (call == nil || !call.requestedMemoryQuota.Load()) {
 			// Only admitted requests are sampled: an immediate rejection says nothing about
 			// latency.
@@ -382,9 +388,8 @@ func (g *Gate) reserveForClient(
 	ctx context.Context, call *Call, req any, kind inflight.RequestKind, allowance time.Duration, now time.Time,
 ) (userSlot inflight.UserSlot, release func(error), err error) {
 	op, _, size := classifyRequest(req)
-	if kind == inflight.ShortRequest && waitsInQueue(ctx, call, req) {
-		release, err = g.reserveQueued(ctx, call, size) // the queue divides the limit between users
-		return userSlot, release, err
+	if isPointOp(op) && allowance == 0 && mayWait(ctx, call, req) {
+		return g.reserveQueued(ctx, call, size)
 	}
 	permit := apiPermit(ctx)
 	isCovered := permit.covers(op, kind, allowance) && !HasPriority(ctx)
@@ -429,6 +434,7 @@ func isInterruption(f *rpcerr.Fault) bool {
 const (
 	minAdaptiveLimit     = 16
 	initialAdaptiveLimit = 256
+	initialMediumLimit   = 64
 )
 
 // MaxSmallValueBytes is the largest value size for which a single-item request is subject to the
@@ -438,9 +444,12 @@ const MaxSmallValueBytes = 64 << 10
 // isSmallPointRequest reports whether a request is a single-item operation with a small value. Such
 // requests have similar costs, so their latency indicates the node's load.
 func isSmallPointRequest(op string, size int) bool {
-	return size <= MaxSmallValueBytes &&
-		(op == "get" || op == "digest" || op == "put" || op == "delete" || op == "change" || op == "touch" ||
-			op == "increment")
+	return size <= MaxSmallValueBytes && isPointOp(op)
+}
+
+func isPointOp(op string) bool {
+	return op == "get" || op == "digest" || op == "put" || op == "delete" || op == "change" || op == "touch" ||
+		op == "increment"
 }
 
 // maxDeadlineMargin limits how much earlier than its caller the node times out a request. The node's
@@ -534,8 +543,8 @@ func holdPermit(call *Call, slot *adaptive.Permit, free func()) (release func(er
 		if err != nil {
 			outcome = adaptive.Failed
 		}
+		free() // first, because the waiter that gets the permit needs this capacity
 		slot.Release(outcome)
-		free()
 	}
 }
 

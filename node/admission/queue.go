@@ -9,7 +9,6 @@ import (
 	"github.com/starling-db/starling/internal/limit/adaptive"
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -17,15 +16,18 @@ import (
 // connection or stream for the next request, until the node does nothing but reject. Their requests therefore
 // wait for the adaptive limit, which costs no CPU time and slows the sender.
 //
-// Calls on a Session stream do not wait, because the Go client has its own queue. Nor do forwarded writes, which
-// another node has admitted, and lease requests. A backlog takes no capacity from any of these.
+// Calls on a Session stream do not wait, because the Go client has its own queue; see SessionRejections. Nor do
+// forwarded writes, which another node has admitted, and lease requests. A backlog takes no capacity from these.
+//
+// Medium requests, above MaxSmallValueBytes, have their own limit and queue, because their latency would lower
+// the limit of short requests. Those above LargeMessageBytes wait for a memory quota instead.
 
 const (
 	// maxQueueWait limits the wait for the adaptive limit. Recent requests go first, so it hardly affects the
 	// latency of successes. It is long because HTTP, TLS and a signature cost almost half as much as a read,
 	// and each connection can cause one rejection in this time.
 	maxQueueWait = 4 * time.Second
-	// maxQueuedBytes limits the memory of the waiting requests.
+	// maxQueuedBytes limits the memory of the requests in each queue.
 	maxQueuedBytes = 128 << 20
 )
 
@@ -44,39 +46,55 @@ func (g *Gate) queueWait(ctx context.Context) time.Duration {
 	return min(maxQueueWait, g.opts.RequestTimeout/2)
 }
 
-// waitForPermit returns a permit of the adaptive limit, or OVERLOADED. size is the memory of the request.
-func (g *Gate) waitForPermit(ctx context.Context, user string, size int) (*adaptive.Permit, error) {
+// waitForPermit returns a permit of an adaptive limit, or OVERLOADED. size is the memory of the request.
+func (g *Gate) waitForPermit(ctx context.Context, user string, size int, isMedium bool) (*adaptive.Permit, error) {
+	limiter := g.adaptiveLimit
+	if isMedium {
+		limiter = g.mediumLimit
+	}
 	if !g.opts.EnforcePermissions {
 		user = "" // any caller can act as any user
 	}
-	permit, err := g.adaptiveLimit.AcquireFair(ctx, user, size, g.queueWait(ctx))
+	permit, err := limiter.AcquireFair(ctx, user, size, g.queueWait(ctx))
 	if err != nil {
 		return nil, g.RejectOverloaded(err)
 	}
 	return permit, nil
 }
 
-// waitsInQueue reports whether a short request is a unary gRPC call that waits for the adaptive limit.
-func waitsInQueue(ctx context.Context, call *Call, req any) bool {
-	return call != nil && call.isUnary && apiRateState(ctx) == nil && !HasPriority(ctx) && !isLeaseRequest(req)
+// mayWait reports whether req is a unary gRPC call that the node may hold back to slow its sender.
+func mayWait(ctx context.Context, call *Call, req any) bool {
+	return call != nil && call.isUnary && call.messageBytes <= LargeMessageBytes &&
+		apiRateState(ctx) == nil && !HasPriority(ctx) && !isLeaseRequest(req)
 }
 
-// reserveQueued is like reserveCapacity for a call for which waitsInQueue is true.
-func (g *Gate) reserveQueued(ctx context.Context, call *Call, size int) (release func(error), _ error) {
-	permit, err := g.waitForPermit(ctx, call.user, call.messageBytes)
+// reserveQueued implements reserveForClient for a local single-item request that may wait.
+func (g *Gate) reserveQueued(
+	ctx context.Context, call *Call, size int,
+) (userSlot inflight.UserSlot, release func(error), err error) {
+	permit, err := g.waitForPermit(ctx, call.user, call.messageBytes, size > MaxSmallValueBytes)
 	if err != nil {
-		return nil, err
+		return userSlot, nil, err
 	}
+	defer func() {
+		if err != nil {
+			permit.Release(adaptive.Failed)
+		}
+	}()
 	if err := g.CheckServing(); err != nil { // readiness may have ended during the wait
-		permit.Release(adaptive.Failed)
-		return nil, err
+		return userSlot, nil, err
+	}
+	// Calls that wait for a dead replica or a lock outlast their permits, so users must still share --max-in-flight.
+	now := g.opts.Now()
+	if userSlot, err = g.acquireUserSlot(ctx, inflight.LongRequest, now); err != nil {
+		return userSlot, nil, err
 	}
 	free, err := g.tryAcquireInFlight(size)
 	if err != nil {
-		permit.Release(adaptive.Failed)
-		return nil, g.RejectOverloaded(err)
+		userSlot.ReleaseRejected(g.concurrencyLimitFunc(inflight.LongRequest), now)
+		return userSlot, nil, g.RejectOverloaded(err)
 	}
-	return holdPermit(call, permit, free), nil
+	return userSlot, holdPermit(call, permit, free), nil
 }
 
 // APIRequest describes a request of the API port that has been received, but not decoded.
@@ -93,6 +111,7 @@ type APIRequest struct {
 type APIPermit struct {
 	permit    atomic.Pointer[adaptive.Permit]
 	succeeded atomic.Bool // a call has succeeded, so the latency is that of real work
+	isMedium  bool        // set before permit
 }
 
 type apiPermitKey struct{}
@@ -119,7 +138,10 @@ func (p *APIPermit) Release() {
 // covers reports whether a call runs under p, which may be nil. A query of an API request usually returns a
 // few items, and so counts as short.
 func (p *APIPermit) covers(op string, kind inflight.RequestKind, allowance time.Duration) bool {
-	return p != nil && p.permit.Load() != nil && allowance == 0 && (kind == inflight.ShortRequest || op == "query")
+	if p == nil || p.permit.Load() == nil || allowance > 0 {
+		return false
+	}
+	return kind == inflight.ShortRequest || op == "query" || p.isMedium && (isPointOp(op) || op == "batch_put")
 }
 
 // reserveCovered is like reserveCapacity for a call that p covers.
@@ -167,15 +189,17 @@ func (g *Gate) QueueAPIRequest(ctx context.Context, r APIRequest, bodyBytes int)
 		g.recordAPIRejection(r, err)
 		return err
 	}
-	if bodyBytes > MaxSmallValueBytes {
+	if bodyBytes > LargeMessageBytes {
 		return nil
 	}
-	permit, err := g.waitForPermit(ctx, user, 0) // the connection limit bounds the memory of small bodies
+	p := apiPermit(ctx)
+	p.isMedium = bodyBytes > MaxSmallValueBytes
+	permit, err := g.waitForPermit(ctx, user, bodyBytes, p.isMedium)
 	if err != nil {
 		g.recordAPIRejection(r, err)
 		return err
 	}
-	apiPermit(ctx).permit.Store(permit)
+	p.permit.Store(permit)
 	return nil
 }
 
@@ -193,10 +217,8 @@ func (g *Gate) rejectIfOverQuota(ctx context.Context, name string, items, bodyBy
 		return nil
 	}
 	err := user.RejectIfInDebt(items)
-	if err != nil && bodyBytes <= MaxSmallValueBytes { // others may be waiting for the memory of a large body
-		if delay := user.RejectionDelay(g.queueWait(ctx)); delay > 0 {
-			workers.Sleep(ctx, delay)
-		}
+	if err != nil {
+		g.delayRejection(ctx, user, bodyBytes)
 	}
 	return err
 }

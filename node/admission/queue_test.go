@@ -2,12 +2,18 @@ package admission
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/internal/leaseitem"
+	"github.com/starling-db/starling/internal/limit/adaptive"
+	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/security/auth"
+	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -99,4 +105,119 @@ func TestOnlyShortCallsKeepAPIPermit(t *testing.T) {
 			}
 		})
 	}
+}
+
+func asUser(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, callerKey{}, name)
+}
+
+func queuing(bodyBytes int) admitFunc {
+	return func(ctx context.Context, g *Gate) error {
+		ctx = WithAPIPermit(WithAPIRateState(ctx, new(APIRateState)), new(APIPermit))
+		if err := g.QueueAPIRequest(ctx, APIRequest{Op: "put", RateItems: 1}, bodyBytes); err != nil {
+			return err
+		}
+		return unaryPut(bodyBytes)(ctx, g)
+	}
+}
+
+func unaryPut(size int) admitFunc {
+	put := entering(pb.KV_Put_FullMethodName, &pb.PutRequest{Value: make([]byte, size)})
+	return func(ctx context.Context, g *Gate) error {
+		return put(&Call{Context: ctx, isUnary: true, messageBytes: size}, g)
+	}
+}
+
+// countWaiting starts n requests, and returns how many of them block. It then cancels those.
+func (admit admitFunc) countWaiting(ctx context.Context, g *Gate, n int) int {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var numReturned atomic.Int64
+	for range n {
+		wg.Go(func() {
+			_ = admit(ctx, g)
+			numReturned.Add(1)
+		})
+		synctest.Wait()
+	}
+	return n - int(numReturned.Load())
+}
+
+func TestWaitingRequestsFillOnlyTheirMemory(t *testing.T) {
+	for name, put := range map[string]func(int) admitFunc{"API": queuing, "unary": unaryPut} {
+		for _, size := range []int{MaxSmallValueBytes, 2 * MaxSmallValueBytes} {
+			for _, user := range []string{"unlimited", "limited"} {
+				synctest.Test(t, func(t *testing.T) {
+					g := newLimitedGate()
+					quotas := map[string]auth.Quota{"limited": {RequestsPerSecond: 1}}
+					g.opts.Rates = quota.NewRates(func() map[string]auth.Quota { return quotas })
+					want := queueBytes(g.opts) / (size + adaptive.WaiterOverheadBytes)
+					for range 2 { // the second flood would reveal a leak
+						if got := put(size).countWaiting(asUser(t.Context(), user), g, 1500); got != want {
+							t.Errorf("%d %s puts of %d bytes by the %s user wait, want %d", got, name, size, user, want)
+						}
+					}
+				})
+			}
+		}
+	}
+}
+
+// usersCollide reports whether the gate's random hash gives two users the same limit.
+func usersCollide(g *Gate, a, b string) bool {
+	one := func() int { return 1 }
+	_, _ = g.userLimits.Acquire(a, inflight.Streaming, one, time.Now())
+	_, err := g.userLimits.Acquire(b, inflight.Streaming, one, time.Now())
+	return err != nil
+}
+
+func TestStuckCallsLeaveCapacityToOtherUsers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newLimitedGate()
+		for usersCollide(g, "heavy", "light") {
+			g = newLimitedGate()
+		}
+		heavy, light := asUser(t.Context(), "heavy"), asUser(t.Context(), "light")
+		_, finish, err := g.Enter(&Call{Context: heavy, isUnary: true}, pb.KV_Get_FullMethodName, &pb.GetRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		unaryGet.fill(heavy, t, g) // the permits expire, but the calls go on
+		if unaryGet(light, g) == nil {
+			t.Fatal("a call exceeded --max-in-flight")
+		}
+		_ = finish(nil)
+		if unaryGet(heavy, g) == nil {
+			t.Error("the heavy user took the free capacity")
+		}
+		if err := unaryGet(light, g); err != nil {
+			t.Errorf("the light user: %v", err)
+		}
+	})
+}
+
+// unnoticedContext is canceled without waking a waiter, as when a permit has woken it first.
+type unnoticedContext struct{ context.Context }
+
+func (unnoticedContext) Done() <-chan struct{} { return nil }
+
+func TestCallDoesNotRunAfterItsCallerLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newLimitedGate()
+		_, permit := fillWithAPIRequests(t, g)
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Millisecond, func() {
+			cancel()
+			permit.Release()
+			permit.Release()
+		})
+		if unaryGet(unnoticedContext{ctx}, g) == nil {
+			t.Error("the call was admitted")
+		}
+		if n := unaryGet.countWaiting(t.Context(), g, 3); n != 2 {
+			t.Errorf("%d of 3 calls wait for one free permit", n)
+		}
+	})
 }

@@ -17,6 +17,9 @@ const maxPacingDelay = 20 * time.Second
 // maxShortAttempt exceeds the timeout of an attempt of the Go client that has other nodes and attempts left.
 const maxShortAttempt = time.Second
 
+// isShortAttempt reports whether c may come from the Go client, which waits for a rate quota by itself.
+func (c *Call) isShortAttempt() bool { return c.timeLeft(maxPacingDelay) < maxShortAttempt }
+
 // MayDelayDeletes reports whether Enter can block for a delete.
 func (g *Gate) MayDelayDeletes() bool { return g.opts.Rates.InUse() }
 
@@ -77,12 +80,15 @@ func (g *Gate) checkRateQuota(ctx context.Context, req any) (err error) {
 		return nil
 	}
 	p, cost, inTurn := planRate(req, api), costOfRequest(req), commitsInTurn(req)
+	paid, call := p.work.Bytes, ClientCallFromContext(ctx)
 	if !p.isPaced && !(inTurn && user.TryOverdraft(p.class, cost.items, cost.bytes)) {
 		if err := admit(user, api, p.class, cost); err != nil {
+			if mayWait(ctx, call, req) && !call.isShortAttempt() {
+				g.delayRejection(ctx, user, call.messageBytes)
+			}
 			return err
 		}
 	}
-	paid, call := p.work.Bytes, ClientCallFromContext(ctx)
 	switch {
 	case !p.waits, inTurn && user.TryOverdraft(p.work.Class, p.work.Items, paid):
 	case p.isPaced && p.class == quota.Lease && tryRelease(user, p.work):
@@ -106,7 +112,7 @@ func tryRelease(user *quota.User, w quota.Work) bool {
 // waitsInClient selects paceInClient. A call with a long timeout may come from a client that does not retry.
 // One such call can wait on the node, because a client's concurrency limit is at least two.
 func waitsInClient(call *Call, user *quota.User, w quota.Work) bool {
-	return call != nil && call.OnSession && (call.timeLeft(maxPacingDelay) < maxShortAttempt || user.HasWaiting(w.Class))
+	return call != nil && call.OnSession && (call.isShortAttempt() || user.HasWaiting(w.Class))
 }
 
 // paceInClient is like pace for a delete of the Go client, which waits and retries after a rejection. That

@@ -47,6 +47,8 @@ type session struct {
 	cancel context.CancelFunc
 	callWG sync.WaitGroup // running calls; call Add only while mu is held and closed is false
 
+	rejections admission.SessionRejections
+
 	mu       sync.Mutex
 	inFlight map[uint64]struct{} // IDs of admitted calls that are running or whose reply is still queued
 	// replyQueue holds the unsent replies. It is bounded by one reply per in-flight call, plus the
@@ -86,7 +88,7 @@ type queuedReply struct {
 // Session serves a stream of calls.
 func (s *Service) Session(stream grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]) error {
 	ss := &session{
-		kv: s, stream: stream, inFlight: make(map[uint64]struct{}),
+		kv: s, stream: stream, rejections: s.gate.NewSessionRejections(), inFlight: make(map[uint64]struct{}),
 		wakeWriter: make(chan struct{}, 1), wakeReader: make(chan struct{}, 1),
 	}
 	ss.ctx, ss.cancel = context.WithCancel(stream.Context())
@@ -319,7 +321,8 @@ func (s *session) startCall(call *admission.Call, m *pb.SessionRequest, received
 		defer s.callWG.Done()
 		defer call.MemoryQuota.Release()
 		if err != nil {
-			body = errorReply(m, err)
+			s.enqueueError(call, m, err)
+			return
 		}
 		body.Id = m.GetId()
 		s.enqueueReply(m, body)

@@ -3,6 +3,7 @@ package kv
 import (
 	"runtime"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -55,6 +56,20 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	s.queuedBytes += out.size
 	nodeBytes.Add(int64(out.size))
 	workers.Notify(s.wakeWriter)
+}
+
+// enqueueError queues the reply to an admitted call that has failed. A delayed rejection keeps its place in
+// inFlight, which bounds the number of timers.
+func (s *session) enqueueError(call *admission.Call, m *pb.SessionRequest, err error) {
+	reply := errorReply(m, err)
+	delay := s.rejections.Delay(call, m, err)
+	if delay == 0 {
+		s.enqueueReply(m, reply)
+		return
+	}
+	// The timer must not retain a value. Like a read, a rejected call has written nothing.
+	rejected := &pb.SessionRequest{Id: m.GetId(), Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{}}}
+	time.AfterFunc(delay, func() { s.enqueueReply(rejected, reply) })
 }
 
 // queuedErrorReply returns an error reply to queue in place of a reply that cannot be sent.

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/time/rate"
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -199,7 +198,7 @@ func (r *Rates) Throttled() (out []*pb.ThrottledUser) {
 type User struct {
 	rates      *Rates
 	name       string
-	rejections *rate.Limiter
+	rejections *RejectionPacer
 
 	mu                      sync.Mutex
 	allowances              [numClasses]allowance
@@ -214,7 +213,7 @@ type User struct {
 func newUser(r *Rates, name string) *User {
 	now := time.Now()
 	u := &User{rates: r, name: name, refilledAt: now, windowStart: now,
-		rejections: rate.NewLimiter(rejectionRate, rejectionBurst)}
+		rejections: NewRejectionPacer(rejectionRate, rejectionBurst)}
 	for class := range u.allowances {
 		u.allowances[class].head = make(chan struct{}, 1)
 	}
@@ -307,15 +306,7 @@ func (u *User) RejectIfInDebt(items int) error {
 // RejectionDelay returns how long to hold back a rejection, up to limit, so that a client that never backs off
 // cannot keep the node busy. Its connections become free one by one, so it can still use its quota.
 func (u *User) RejectionDelay(limit time.Duration) time.Duration {
-	u.mu.Lock() // only the latest reservation can be canceled in full
-	defer u.mu.Unlock()
-	now := time.Now()
-	r := u.rejections.ReserveN(now, 1)
-	delay := r.DelayFrom(now)
-	if delay > limit {
-		r.CancelAt(now)
-	}
-	return min(delay, limit)
+	return u.rejections.Delay(limit)
 }
 
 // rejectLocked counts a request as demand, and returns its error.

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// waiterOverheadBytes estimates the memory of a waiting request apart from its message, mainly its stack.
-const waiterOverheadBytes = 16 << 10
+// WaiterOverheadBytes estimates the memory of a waiting request apart from its message, mainly its stack.
+const WaiterOverheadBytes = 16 << 10
 
 // fairQueue is the state of AcquireFair. It is guarded by Limiter.mu.
 type fairQueue struct {
@@ -41,7 +41,7 @@ func (l *Limiter) AcquireFair(ctx context.Context, user string, size int, maxWai
 		defer l.mu.Unlock()
 		return l.issueFairLocked(u, now), nil
 	}
-	w := &waiter{enqueuedAt: now, permitCh: make(chan *Permit, 1), bytes: size + waiterOverheadBytes}
+	w := &waiter{enqueuedAt: now, permitCh: make(chan *Permit, 1), bytes: size + WaiterOverheadBytes}
 	l.fair.push(u, w, l.controller.opts.MaxQueuedBytes)
 	l.mu.Unlock()
 
@@ -53,9 +53,11 @@ func (l *Limiter) AcquireFair(ctx context.Context, user string, size int, maxWai
 	case <-timeout.C:
 		p = l.endFairWait(u, w)
 	case <-ctx.Done():
-		l.endFairWait(u, w).Release(Failed)
+		p = l.endFairWait(u, w)
 	}
-	if p == nil {
+	// On a busy node, the caller can leave between the grant and this goroutine's turn to run.
+	if p == nil || ctx.Err() != nil {
+		p.Release(Failed)
 		return nil, &LimitExceededError{Limit: l.Limit()}
 	}
 	return p, nil

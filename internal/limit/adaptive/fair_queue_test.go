@@ -16,7 +16,7 @@ const (
 // testFair runs a test, and then checks that the limiter retains nothing.
 func testFair(t *testing.T, test func(*testing.T, *Limiter)) {
 	synctest.Test(t, func(t *testing.T) {
-		l := NewLimiter(Options{Min: fairLimit, Max: fairLimit, MaxQueuedBytes: fairWaiters * waiterOverheadBytes}, time.Now)
+		l := NewLimiter(Options{Min: fairLimit, Max: fairLimit, MaxQueuedBytes: fairWaiters * WaiterOverheadBytes}, time.Now)
 		test(t, l)
 		time.Sleep(3 * permitTTL)
 		l.mu.Lock()
@@ -74,7 +74,7 @@ func TestFairQueueDividesPermits(t *testing.T) {
 func TestFairQueueBoundsBytes(t *testing.T) {
 	testFair(t, func(t *testing.T, l *Limiter) {
 		ctx, cancel := context.WithCancel(t.Context())
-		r := startFair(ctx, l, "", fairLimit+fairWaiters, waiterOverheadBytes)
+		r := startFair(ctx, l, "", fairLimit+fairWaiters, WaiterOverheadBytes)
 		r.want(t, fairLimit, fairWaiters/2)
 		cancel()
 		r.want(t, fairLimit, fairWaiters)
