@@ -56,6 +56,8 @@ type Controller struct {
 	opts     Options
 	limit    int
 	inFlight int
+	// numOverdue counts the requests of Limiter.AcquireFair that still run although their permits have expired.
+	numOverdue int
 	// baselineLatency is the unloaded latency, or 0 if unknown. It is sampled only while demand is
 	// low: at most opts.Min requests are in flight, and the limit would allow more.
 	baselineLatency time.Duration
@@ -180,7 +182,10 @@ func (c *Controller) adjustLimit() {
 	switch {
 	case c.numDone == 0 && c.numExpired == 0: // no samples
 	case 2*c.numSlow > c.numDone || minFastFractionDivisor*(c.numDone-c.numSlow) < c.numDone+c.numExpired:
-		if constrained || 2*c.numShed > c.numDone { // shedding signals overload even at low concurrency
+		// Expiry caps peakInFlight at the arrivals during permitTTL, however long the backlog is. Costly requests
+		// may thus never fill half of the limit, especially after cheap ones have raised it.
+		hasBacklog := c.numOverdue > 0 && 2*(c.peakInFlight+c.numOverdue) > min(c.limit, c.opts.Initial)
+		if constrained || hasBacklog || 2*c.numShed > c.numDone { // shedding signals overload even at low concurrency
 			c.limit = max(c.opts.Min, min(c.limit, c.peakInFlight)*3/4)
 		}
 	case constrained || c.limit < c.opts.Initial:

@@ -74,6 +74,7 @@ type Permit struct {
 
 	// The following fields are guarded by Limiter.mu.
 	released   bool
+	isOverdue  bool       // counted in Controller.numOverdue
 	user       *userQueue // nil unless AcquireFair issued the permit
 	prev, next *Permit
 }
@@ -225,11 +226,19 @@ func (p *Permit) Release(outcome Outcome) {
 }
 
 func (p *Permit) releaseLocked(outcome Outcome) {
+	l := p.limiter
+	if p.isOverdue {
+		p.isOverdue = false
+		l.controller.numOverdue--
+	}
 	if p.released {
 		return
 	}
 	p.released = true
-	l := p.limiter
+	if outcome == Expired && p.user != nil {
+		p.isOverdue = true
+		l.controller.numOverdue++
+	}
 	l.remove(p)
 	now := l.now()
 	l.controller.Release(now, max(now.Sub(p.start)-l.allowance, 0), p.inFlightAtStart, outcome)
