@@ -139,13 +139,13 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 			overwritesAllVersions: items[i].effectiveContext(o) == overwriteAllContext,
 		})
 	}
-	send := func(ctx context.Context, e *endpoint, group []batchItem,
+	send := func(ctx context.Context, e *endpoint, batch []batchItem,
 		opts ...grpc.CallOption) ([]batchReply[*pb.PutResponse], error) {
 		request := &pb.BatchPutRequest{
 			Bucket: bucket, Options: o.writeOptionsProto(c.opts.datacenter),
-			Items: make([]*pb.BatchPutItem, len(group)),
+			Items: make([]*pb.BatchPutItem, len(batch)),
 		}
-		for i, w := range group {
+		for i, w := range batch {
 			item := &items[w.index]
 			request.Items[i] = &pb.BatchPutItem{
 				Key: item.Key.proto(), Value: item.Value, Context: item.effectiveContext(o).Bytes(),
@@ -210,12 +210,12 @@ func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts .
 		work[i] = batchItem{index: i, partitionKey: key.Partition,
 			requestBytes: len(key.Partition) + len(key.Sort) + 16}
 	}
-	send := func(ctx context.Context, e *endpoint, group []batchItem,
+	send := func(ctx context.Context, e *endpoint, batch []batchItem,
 		opts ...grpc.CallOption) ([]batchReply[*pb.GetResponse], error) {
 		request := &pb.BatchGetRequest{
-			Bucket: bucket, Options: o.readOptionsProto(c.opts.datacenter), Keys: make([]*pb.ItemKey, len(group)),
+			Bucket: bucket, Options: o.readOptionsProto(c.opts.datacenter), Keys: make([]*pb.ItemKey, len(batch)),
 		}
-		for i, w := range group {
+		for i, w := range batch {
 			request.Keys[i] = keys[w.index].proto()
 		}
 		reply, err := e.kv.BatchGet(ctx, request, opts...)
@@ -242,7 +242,7 @@ func firstFailure[O any](outcomes []O, failure func(O) error) error {
 	return nil
 }
 
-// batchItem describes one item of a batch call, for grouping the items into per-node requests.
+// batchItem describes one item of a batch call, for splitting the items into per-node requests.
 type batchItem struct {
 	// index is the item's position in the caller's slice.
 	index        int
@@ -275,7 +275,7 @@ func toBatchReplies[T, R any](results []T, ok func(T) R, failure func(T) *status
 	return replies
 }
 
-// runBatch groups the items by owner and sends up to maxParallelBatches groups concurrently. It
+// runBatch splits the items by owner and sends up to maxParallelBatches batches concurrently. It
 // calls done exactly once per item; calls for different items may be concurrent.
 func runBatch[R any](ctx context.Context, c *Client, op callSpec, items []batchItem,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
@@ -293,23 +293,23 @@ func runBatch[R any](ctx context.Context, c *Client, op callSpec, items []batchI
 	op.timeout = 0
 	slots := make(chan struct{}, maxParallelBatches)
 	var wg sync.WaitGroup
-	for _, group := range c.discovery.groupByNode(op, items) {
+	for _, batch := range c.discovery.splitByNode(op, items) {
 		slots <- struct{}{}
 		wg.Go(func() {
-			sendGroupWithRetries(ctx, c, op, group, send, done)
+			sendBatchWithRetries(ctx, c, op, batch, send, done)
 			<-slots
 		})
 	}
 	wg.Wait()
 }
 
-// groupByNode groups items by their preferred node, the first node on each item's route. Each group
-// becomes one request. A node gets several groups if its items exceed the size limits of a request.
-// Adjacent items with the same repeatedKey stay in one group.
-func (d *discovery) groupByNode(op callSpec, items []batchItem) [][]batchItem {
-	var groups [][]batchItem
+// splitByNode splits items by their preferred node, the first node on each item's route. Each batch
+// becomes one request. A node gets several batches if its items exceed the size limits of a request.
+// Adjacent items with the same repeatedKey stay in one batch.
+func (d *discovery) splitByNode(op callSpec, items []batchItem) [][]batchItem {
+	var batches [][]batchItem
 	type open struct {
-		group int
+		batch int
 		size  requestSize
 	}
 	openByAddr := make(map[string]open)
@@ -323,61 +323,61 @@ func (d *discovery) groupByNode(op callSpec, items []batchItem) [][]batchItem {
 		o, ok := openByAddr[addr]
 		o.size.add(sameKey...)
 		if !ok || !o.size.fits() {
-			groups = append(groups, nil)
-			o = open{group: len(groups) - 1}
+			batches = append(batches, nil)
+			o = open{batch: len(batches) - 1}
 			o.size.add(sameKey...)
 		}
-		groups[o.group] = append(groups[o.group], sameKey...)
+		batches[o.batch] = append(batches[o.batch], sameKey...)
 		openByAddr[addr] = o
 	}
-	return groups
+	return batches
 }
 
-// sendGroupWithRetries sends a group of items as one request, retrying until every item has
+// sendBatchWithRetries sends a batch of items as one request, retrying until every item has
 // succeeded or failed permanently. Items with retryable errors are resent together, with the same
 // request IDs.
-func sendGroupWithRetries[R any](ctx context.Context, c *Client, op callSpec, group []batchItem,
+func sendBatchWithRetries[R any](ctx context.Context, c *Client, op callSpec, batch []batchItem,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
 	done func(index int, reply R, err error),
 ) {
-	op.target.partitionKey = group[0].partitionKey
-	g := nodeBatch[R]{retry: newRetryState(c, op), pendingItems: group, maybeApplied: make(map[int]bool),
+	op.target.partitionKey = batch[0].partitionKey
+	b := nodeBatch[R]{retry: newRetryState(c, op), pendingItems: batch, maybeApplied: make(map[int]bool),
 		onItemDone: done}
 	for {
-		sent := g.pendingItems
+		sent := b.pendingItems
 		for i := range sent {
-			if g.maybeApplied[sent[i].index] {
+			if b.maybeApplied[sent[i].index] {
 				sent[i].attempt = pb.Attempt_ATTEMPT_RETRY
 			}
 		}
-		replies, failed := sendAttempt(ctx, g.retry,
+		replies, failed := sendAttempt(ctx, b.retry,
 			func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) ([]batchReply[R], error) {
 				replies, err := send(ctx, e, sent, opts...)
 				if err == nil && len(replies) != len(sent) {
 					return nil, grpcstatus.Errorf(codes.Internal, "received %d results for %d items",
 						len(replies), len(sent))
 				}
-				g.addr = e.addr
+				b.addr = e.addr
 				return replies, err
 			})
 		if failed == nil {
-			failed = g.handleReplies(replies)
-		} else if g.retry.mayHaveTakenEffect(*failed) {
+			failed = b.handleReplies(replies)
+		} else if b.retry.mayHaveTakenEffect(*failed) {
 			for _, item := range sent {
-				g.maybeApplied[item.index] = true
+				b.maybeApplied[item.index] = true
 			}
 		}
 		if failed == nil {
 			return
 		}
-		if !g.retry.shouldRetry(ctx, *failed) {
-			g.failPending(ctx, failed.err)
+		if !b.retry.shouldRetry(ctx, *failed) {
+			b.failPending(ctx, failed.err)
 			return
 		}
 	}
 }
 
-// nodeBatch holds the retry state of a group: the items of a batch call that are sent to one node
+// nodeBatch holds the retry state of the items of a batch call that are sent to one node
 // in a single request.
 type nodeBatch[R any] struct {
 	retry *retryState
@@ -397,52 +397,52 @@ type nodeBatch[R any] struct {
 // how to retry. It returns nil if no item is pending. If the items failed for different reasons, it
 // prefers a failure classified as retryOnceOnOtherNode, because that retry is immediate and happens
 // only once.
-func (g *nodeBatch[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
+func (b *nodeBatch[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 	var zero R
 	var failed *failedAttempt
 	var retry []batchItem
 	for i, r := range replies {
-		item := g.pendingItems[i]
+		item := b.pendingItems[i]
 		if r.err == nil {
-			g.onItemDone(item.index, r.response, nil)
+			b.onItemDone(item.index, r.response, nil)
 			continue
 		}
-		itemErr := g.retry.attemptError(g.addr, grpcstatus.FromProto(r.err), item.overwritesAllVersions)
+		itemErr := b.retry.attemptError(b.addr, grpcstatus.FromProto(r.err), item.overwritesAllVersions)
 		a := failedAttempt{err: itemErr, maybeSent: true}
-		if g.retry.mayHaveTakenEffect(a) {
-			g.maybeApplied[item.index] = true
+		if b.retry.mayHaveTakenEffect(a) {
+			b.maybeApplied[item.index] = true
 		}
-		verdict := g.retry.nextAction(a)
+		verdict := b.retry.nextAction(a)
 		if verdict == noRetry {
-			g.onItemDone(item.index, zero, g.itemError(item, a.err))
+			b.onItemDone(item.index, zero, b.itemError(item, a.err))
 			continue
 		}
 		retry = append(retry, item)
-		if verdict == retryOnceOnOtherNode || failed == nil || g.retry.nextAction(*failed) != retryOnceOnOtherNode {
+		if verdict == retryOnceOnOtherNode || failed == nil || b.retry.nextAction(*failed) != retryOnceOnOtherNode {
 			failed = &a
 		}
 	}
-	if len(retry) < len(g.pendingItems) {
-		g.retry.recordBatchProgress()
+	if len(retry) < len(b.pendingItems) {
+		b.retry.recordBatchProgress()
 	}
-	g.pendingItems = retry
+	b.pendingItems = retry
 	return failed
 }
 
 // failPending completes all pending items with an error derived from last, the error of the final
 // attempt.
-func (g *nodeBatch[R]) failPending(ctx context.Context, last *Error) {
+func (b *nodeBatch[R]) failPending(ctx context.Context, last *Error) {
 	var zero R
-	last = g.retry.finalError(ctx, last, false)
-	for _, item := range g.pendingItems {
-		g.onItemDone(item.index, zero, g.itemError(item, last))
+	last = b.retry.finalError(ctx, last, false)
+	for _, item := range b.pendingItems {
+		b.onItemDone(item.index, zero, b.itemError(item, last))
 	}
 }
 
 // itemError returns the error to report for an item: e itself, or an unknown-outcome error if an
 // earlier attempt may have taken effect.
-func (g *nodeBatch[R]) itemError(item batchItem, e *Error) error {
-	if g.maybeApplied[item.index] || item.hasCallerRequestID && e.Reason == reasonRequestTooOld {
+func (b *nodeBatch[R]) itemError(item batchItem, e *Error) error {
+	if b.maybeApplied[item.index] || item.hasCallerRequestID && e.Reason == reasonRequestTooOld {
 		return e.asOutcomeUnknown()
 	}
 	return e

@@ -22,10 +22,10 @@ func putEachConditionally(
 	// in order, so a write waits only for one that has already started.
 	fromPrevious := make(map[int]chan error)
 	toNext := make(map[int]chan error)
-	for _, group := range repeated {
-		for n, i := range group[1:] {
+	for _, sameKey := range repeated {
+		for n, i := range sameKey[1:] {
 			fromPrevious[i] = make(chan error, 1)
-			toNext[group[n]] = fromPrevious[i]
+			toNext[sameKey[n]] = fromPrevious[i]
 		}
 	}
 	return writeConcurrently(len(items), func(i int) (_ *Written, err error) {

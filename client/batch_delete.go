@@ -66,10 +66,10 @@ func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *c
 		}
 	}
 	send := func(
-		ctx context.Context, e *endpoint, group []batchItem, opts ...grpc.CallOption,
+		ctx context.Context, e *endpoint, batch []batchItem, opts ...grpc.CallOption,
 	) ([]batchReply[*pb.DeleteResponse], error) {
 		request := &pb.BatchDeleteRequest{Bucket: bucket, Options: o.writeOptionsProto(c.opts.datacenter)}
-		for _, w := range group {
+		for _, w := range batch {
 			item := &pb.BatchDeleteItem{Key: keys[w.index].proto(), RequestId: ids[w.index][:], Attempt: w.attempt}
 			request.Items = append(request.Items, item)
 		}

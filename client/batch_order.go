@@ -18,10 +18,10 @@ func splitIntoRounds(work []batchItem, items []PutItem) [][]batchItem {
 		return key.Partition, key.Sort
 	})
 	rounds := make([][]batchItem, 1)
-	for n, group := range repeated {
+	for n, sameKey := range repeated {
 		var round int
 		var size requestSize
-		for _, i := range group {
+		for _, i := range sameKey {
 			work[i].repeatedKey = n + 1
 			size.add(work[i])
 			if size.items > 1 && !size.fits() {

@@ -44,7 +44,7 @@ type incrementQueue struct {
 	writer  counterWriter
 }
 
-// incrementBatch is a group of increments that share a request.
+// incrementBatch holds the increments that share a request.
 type incrementBatch struct {
 	// The positive and the negative increments are summed separately. If a caller gives up, its
 	// increment is subtracted again, which could overflow a single sum. For example, MaxInt64-1+1
@@ -180,7 +180,7 @@ func (ic *incrementCoalescer) drain(ctx context.Context, q *incrementQueue) {
 		close(b.done)
 		// Wait until the callers of batch b have woken up, so that callers that increment in a loop
 		// can join the next batch. Otherwise they would just miss it. The callers would then form
-		// two alternating groups, and each group would wait for the other's request.
+		// two alternating batches, and each batch would wait for the other's request.
 		b.waitingCallers.Wait()
 	}
 }

@@ -52,7 +52,7 @@ type directRead struct {
 	// others are for digests.
 	calls       []directReadCall
 	inlineCalls [2]directReadCall // inline storage for calls in the common case
-	group       callGroup
+	waiter      callWaiter
 	// limiterOutcome is the result to report to the adaptive concurrency limiter.
 	limiterOutcome adaptive.Outcome
 	// lateOwnerAddr is the address of an owner that did not respond in time. If the read falls back
@@ -165,8 +165,8 @@ func areNearby(owners []ownerCandidate, datacenter string) bool {
 
 // prepareCalls encodes one call for each owner.
 func (r *directRead) prepareCalls(owners []ownerCandidate) {
-	r.calls, r.group.done = r.inlineCalls[:0], make(chan struct{}, len(owners))
-	r.group.remaining.Store(int32(len(owners)))
+	r.calls, r.waiter.done = r.inlineCalls[:0], make(chan struct{}, len(owners))
+	r.waiter.remaining.Store(int32(len(owners)))
 	for i := range owners {
 		owner := &owners[i]
 		r.request.NodeId, r.request.DigestOnly = owner.id[:], i > 0 || r.value != nil
@@ -174,7 +174,7 @@ func (r *directRead) prepareCalls(owners []ownerCandidate) {
 		r.calls[i].encode(fieldDirectRead, r.request, wire.Size(r.request))
 	}
 	for i := range r.calls {
-		r.calls[i].group = &r.group
+		r.calls[i].waiter = &r.waiter
 	}
 }
 

@@ -111,7 +111,7 @@ func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 	defer late.Stop()
 	for {
 		select {
-		case <-r.group.done:
+		case <-r.waiter.done:
 			return true
 		case <-ctx.Done():
 			return false
@@ -122,7 +122,7 @@ func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 			c := &r.calls[i]
 			silent = !c.completed.Load() && c.endpoint.directReadCooldown.startIfUnresponsive(now) || silent
 		}
-		if r.group.remaining.Load() > 0 && (silent || r.client.retryBudget.hasHeadroom() &&
+		if r.waiter.remaining.Load() > 0 && (silent || r.client.retryBudget.hasHeadroom() &&
 			r.client.hedges.trySpendToken()) {
 			return false
 		}

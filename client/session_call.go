@@ -26,8 +26,8 @@ type sessionCall struct {
 	size     int       // upper bound on the encoded size in a frame, in bytes
 	deadline time.Time // zero if the call has no deadline
 
-	done  chan struct{} // signaled on completion; nil if the caller waits on group instead
-	group *callGroup
+	done   chan struct{} // signaled on completion; nil if the caller uses waiter instead
+	waiter *callWaiter
 	// completed becomes true once the fields below are set.
 	completed atomic.Bool
 	endedAt   time.Time
@@ -35,9 +35,9 @@ type sessionCall struct {
 	err       error
 }
 
-// callGroup lets one caller wait for several calls. It wakes the caller when all calls have
+// callWaiter lets one caller wait for several calls. It wakes the caller when all calls have
 // completed, and whenever a call fails.
-type callGroup struct {
+type callWaiter struct {
 	remaining atomic.Int32  // number of calls that have not completed
 	done      chan struct{} // has capacity for one signal per call
 }
@@ -86,10 +86,10 @@ func (c *sessionCall) complete(now time.Time) {
 	c.endedAt = now
 	failed := c.err != nil || c.reply.GetError() != nil
 	c.completed.Store(true) // the waiting caller may now read the result
-	if c.group == nil {
+	if c.waiter == nil {
 		c.done <- struct{}{}
-	} else if left := c.group.remaining.Add(-1); left == 0 || failed {
-		c.group.done <- struct{}{}
+	} else if left := c.waiter.remaining.Add(-1); left == 0 || failed {
+		c.waiter.done <- struct{}{}
 	}
 }
 

@@ -24,7 +24,7 @@ func TestAPI(t *testing.T) {
 		"items": testItems, "tables": testTables, "batches": testBatches, "transactions": testTransactions,
 		"invalid": testInvalidRequests, "ttl": testTTL,
 		"paging": testPaging, "page size": testPageSize, "contention": testContention,
-		"unknown outcome": testUnknownOutcome, "failed group": testFailedGroupCommit, "index race": testIndexRace,
+		"unknown outcome": testUnknownOutcome, "failed batch": testFailedBatchCommit, "index race": testIndexRace,
 	})
 }
 

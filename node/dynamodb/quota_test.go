@@ -116,7 +116,7 @@ func TestStreamCountsTowardQuota(t *testing.T) {
 }
 
 // A delete passes even if it is committed together with puts that the quota rejects.
-func TestFullTableAllowsGroupedDeletes(t *testing.T) {
+func TestFullTableAllowsBatchedDeletes(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, "")
 		table, _ := c.createStreamedTable("full", bothImages)
@@ -189,7 +189,7 @@ func TestRateQuotaOfDeletesThatRead(t *testing.T) {
 
 // A group commit must neither exempt the writes that follow a delete, nor reject the deletes that follow
 // a write.
-func TestRateQuotaInGroupCommit(t *testing.T) {
+func TestRateQuotaInSharedCommit(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, native := startSecureCluster(t, 2)
 		c = c.withAccessKey(must(native.CreateToken(t.Context(), "admin", time.Hour, client.AsAccessKey())).AccessKey())

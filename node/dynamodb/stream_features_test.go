@@ -12,12 +12,12 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// Each write fits in a value with its record, but the group of them does not.
-func TestGroupAboveValueLimit(t *testing.T) {
-	withFakeTime(t, func(_ int, cfg *config.Config) { cfg.MaxValueBytes = 64 << 10 }, testGroupAboveValueLimit)
+// Each write fits in a value with its record, but the batch of them does not.
+func TestBatchAboveValueLimit(t *testing.T) {
+	withFakeTime(t, func(_ int, cfg *config.Config) { cfg.MaxValueBytes = 64 << 10 }, testBatchAboveValueLimit)
 }
 
-func testGroupAboveValueLimit(c *fakeTimeCluster) {
+func testBatchAboveValueLimit(c *fakeTimeCluster) {
 	table, arn := c.createStreamedTable("small", bothImages)
 	responses := make([]response, 8)
 	workers.ParallelFor(len(responses), func(i int) { responses[i] = c.putValue(table, "a", strings.Repeat(fmt.Sprint(i), 15_000)) })

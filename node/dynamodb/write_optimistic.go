@@ -38,7 +38,7 @@ func (r *request) tryOptimisticCommit(ctx context.Context, writes []*queuedWrite
 	if err != nil {
 		return r.tryCommit(ctx, writes)
 	}
-	changes, group := applyInOrder(before, writes)
+	changes, batch := applyInOrder(before, writes)
 	var value []byte
 	if len(changes) > 0 && changes[len(changes)-1].after != nil {
 		value = changes[len(changes)-1].after.Encode()
@@ -50,7 +50,7 @@ func (r *request) tryOptimisticCommit(ctx context.Context, writes []*queuedWrite
 	if errors.Is(err, client.ErrPrecondition) || wasRejectedForSpace(err) || wasRejectedAsInvalid(err) {
 		return r.tryCommit(ctx, writes)
 	}
-	return group, err
+	return batch, err
 }
 
 // mayNeedStreamRecords reports whether a write over the stored value could involve a stream. The order of

@@ -85,10 +85,10 @@ func (c apiCaller) runQueued(writeErr error, requests ...func() response) []resp
 	return responses
 }
 
-// In a group commit, a condition can fail because of an earlier write in the group. If the commit
+// In a group commit, a condition can fail because of an earlier write in the batch. If the commit
 // then fails, the request must report that error instead of the failed condition.
-func testFailedGroupCommit(c apiCaller) {
-	t := c.createTable("group")
+func testFailedBatchCommit(c apiCaller) {
+	t := c.createTable("batch")
 	remove := func() response { return c.do("DeleteItem", `%s,%s,"ReturnValues":"ALL_OLD"`, t, keyA) }
 	create := func() response {
 		return c.do("UpdateItem", `%s,%s,"ConditionExpression":"attribute_not_exists(k)"`, t, keyA)

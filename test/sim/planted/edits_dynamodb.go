@@ -15,7 +15,7 @@ var dynamoDBBugs = []Bug{
 		Description: "an update is applied again after a lost reply",
 	},
 	{
-		Name: "ddb-answer-early", DetectingTest: "TestAPI/failed_group",
+		Name: "ddb-answer-early", DetectingTest: "TestAPI/failed_batch",
 		Description: "a condition fails on an item that is never stored",
 	},
 	{
@@ -125,7 +125,7 @@ var dynamoDBEdits = []edit{
 	insertBefore("node/dynamodb/write_queue.go", "queued := &queuedWrite{",
 		`if planted.Is("ddb-shared-queue") { key.accessKeyID = "" }`),
 	insertBefore("node/dynamodb/write_optimistic.go", "var value []byte",
-		`if len(changes) == 0 && planted.Is("ddb-trust-local-copy") { return group, nil }`),
+		`if len(changes) == 0 && planted.Is("ddb-trust-local-copy") { return batch, nil }`),
 	replace("node/dynamodb/get.go", "stored, err := r.client.Get(ctx, read.table.Name, read.key)",
 		`level := client.Quorum
 		if planted.Is("ddb-read-one") { level = client.One }
