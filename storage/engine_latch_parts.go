@@ -6,9 +6,14 @@ import (
 	"github.com/starling-db/starling/internal/bufpool"
 )
 
-// maxContendedLatches is the number of latches at which a part that has met a busy one stops growing.
-// Otherwise, a few large batches would hold nearly all latches.
-const maxContendedLatches = 128
+const (
+	// maxContendedLatches is the number of latches at which a part that has met a busy one stops growing.
+	// Otherwise, a few large batches would hold nearly all latches.
+	maxContendedLatches = 64
+	// maxWaitsForLargerPart is the number of other writers that a batch lets finish before it settles for a
+	// small part. A higher number saves commits, but lowers the parallelism.
+	maxWaitsForLargerPart = 2
+)
 
 // latchedPart is the part of a batch whose latches are held.
 type latchedPart struct {
@@ -22,7 +27,11 @@ type latchedPart struct {
 //
 // Any two batches of 150 items share about 20 stripes, so batches that waited for all their latches
 // would run one at a time. A part is instead whatever is free, and no latch is held during a wait.
+// Once the first part has begun, the end of ctx stops only the waits.
 func (e *engine) forEachPart(ctx context.Context, n int, token func(int) uint64, apply func(latchedPart) error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	remaining := sortedStripes(n, token)
 	total := len(remaining)
 	for len(remaining) > 0 {
@@ -40,16 +49,33 @@ func (e *engine) forEachPart(ctx context.Context, n int, token func(int) uint64,
 			return err
 		}
 		remaining = rest
+		e.stripes.awaitLargerPart(ctx, remaining)
 	}
 	return nil
+}
+
+// awaitLargerPart waits for more of the given latches to become free, unless the free ones fill a part.
+// Without it, a batch would end in a long series of commits of one or two items.
+func (s *stripes) awaitLargerPart(ctx context.Context, indexes []int) {
+	for range maxWaitsForLargerPart {
+		numFree, lastBusy := 0, 0
+		for _, i := range indexes {
+			if len(s[i].latch) == 0 {
+				numFree++
+			} else {
+				lastBusy = i
+			}
+		}
+		if numFree >= min(len(indexes), maxContendedLatches) || s.lock(ctx, lastBusy) != nil {
+			return
+		}
+		<-s[lastBusy].latch // unlike unlock, this keeps prefetched items valid
+	}
 }
 
 // lockSomeStripes is like lockStripes, but acquires only the free latches, and waits only if there are
 // none. It overwrites indexes.
 func (e *engine) lockSomeStripes(ctx context.Context, indexes []int) (held, rest []int, err error) {
-	if err := ctx.Err(); err != nil {
-		return nil, nil, err
-	}
 	if held, rest = e.stripes.lockFree(indexes); len(held) == 0 {
 		// Latches are released in ascending order, so the holder of the last one has freed its others by
 		// the time that this wait ends. Taking those out of order cannot deadlock, since it never waits.

@@ -56,6 +56,107 @@ func TestBatchesRunInParallel(t *testing.T) {
 	}
 }
 
+// Each part is a Pebble commit, which has a fixed cost.
+func TestContendedBatchesHaveFewParts(t *testing.T) {
+	for size, limit := range map[int]float64{20: 2.8, 150: 8.5, MaxBatchPuts: 19} {
+		synctest.Test(t, func(t *testing.T) {
+			const writers, rounds = 32, 5
+			s := openTestStore(t, vfs.NewMem())
+			var parts atomic.Int64
+			var running sync.WaitGroup
+			for w := range writers {
+				running.Go(func() {
+					for round := range rounds {
+						puts := s.newPuts(fmt.Sprint(w, "-", round, "-"), size, "v")
+						token := func(i int) uint64 { return puts[i].Key.Token }
+						must(t, s.engine.forEachPart(t.Context(), size, token, func(part latchedPart) error {
+							parts.Add(1)
+							time.Sleep(time.Duration(len(part.stripes)))
+							return nil
+						}))
+					}
+				})
+			}
+			running.Wait()
+			mean := float64(parts.Load()) / (writers * rounds)
+			t.Logf("a batch of %d items has %.1f parts", size, mean)
+			if mean > limit {
+				t.Errorf("want at most %.1f parts", limit)
+			}
+		})
+	}
+}
+
+// Neither the time spent on earlier parts nor a stuck latch is a reason to skip a put whose latch is free.
+func TestSlowBatchSkipsOnlyBusyItems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openTestStore(t, vfs.NewMem())
+		clock := causal.NewClock(func() time.Time {
+			time.Sleep(time.Millisecond)
+			return s.time.now()
+		}, time.Second, 0)
+		clock.RaiseBound(causal.MaxHLC)
+		s.engine.clock.Store(clock)
+		puts := s.newPuts("k", 250, "v")
+		for i := range puts {
+			puts[i].FromClientBatch = false
+		}
+		busy := sortedStripes(len(puts), func(i int) uint64 { return puts[i].Key.Token })[0]
+		must(t, s.engine.lockStripes(t.Context(), busy))
+		defer s.engine.stripes.unlock(busy)
+		for i, r := range s.putBatch(t, puts) {
+			if want := stripeIndex(puts[i].Key.Token) != busy; r.Written != want {
+				t.Fatalf("put %d has Written %t, want %t", i, r.Written, want)
+			}
+		}
+	})
+}
+
+func TestDiskFillsBetweenParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, busy = 10, 4
+		fs := vfs.NewCrashableMem()
+		s := openWithDiskReserve(t, fs)
+		puts := s.newPuts("k", size, "v")
+		release := s.holdLatch(t, puts[busy].Key)
+		time.AfterFunc(time.Millisecond, func() {
+			s.setFreeEighths(fs, 7)
+			release()
+		})
+		results := s.putBatch(t, puts)
+		restarted := openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
+		for i, r := range results {
+			if r.Written != (i != busy) {
+				t.Errorf("put %d has Written %t", i, r.Written)
+			}
+			if r.State.Digest() != restarted.get(t, puts[i].Key).Digest() {
+				t.Errorf("the result of put %d is not the durable state", i)
+			}
+		}
+		s.checkMerkleLeaves(t)
+	})
+}
+
+func TestSegmentEndsBetweenParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openTestStore(t, vfs.NewMem())
+		s.overwrite(t, testKey("old", ""), "v")
+		must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
+		release := s.holdLatch(t, testKey("k0", ""))
+		var writer sync.WaitGroup
+		writer.Go(func() { s.putBatch(t, s.newPuts("k", 2, "v")) })
+		synctest.Wait()
+		first := s.finishSegment(t)
+		release()
+		writer.Wait()
+		s.wantSegmentItems(t, first, map[string]string{"k1": "v"})
+		s.wantSegmentItems(t, s.finishSegment(t), map[string]string{"k0": "v"})
+		if at := s.get(t, testKey("k0", "")).MaxHLC(); at <= first.End {
+			t.Errorf("the second part has the timestamp %v, within the segment that ended at %v", at, first.End)
+		}
+	})
+}
+
 // holdLatch acquires the latch of k.
 func (s *testStore) holdLatch(t *testing.T, k Key) (release func()) {
 	must(t, s.engine.lockStripes(t.Context(), stripeIndex(k.Token)))
