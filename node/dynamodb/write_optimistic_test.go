@@ -12,6 +12,7 @@ import (
 func TestOptimisticCommit(t *testing.T) {
 	runInFakeTime(t, 3, map[string]func(apiCaller){
 		"reads": testOptimisticReads, "stale copy": testStaleLocalCopy, "cut off": testUpdateJustAfterIsolation,
+		"replaced copy": testCopyReplacedAfterRead,
 	})
 }
 
@@ -46,6 +47,45 @@ func testOptimisticReads(c apiCaller) {
 	interferes.Store(true)
 	increment(0).wantOK("Attributes.n.N=6")
 	wantMajorityReads("outdated copy", 1)
+}
+
+// Each response must describe the item that another node wrote after the local read.
+func testCopyReplacedAfterRead(c apiCaller) {
+	table := c.createTable("replaced")
+	put := func(attributes string) {
+		if attributes == "" {
+			c.onNode(1).do("DeleteItem", "%s,%s", table, keyA).wantOK()
+		} else {
+			c.onNode(1).do("PutItem", `%s,"Item":{"k":{"S":"a"},%s}`, table, attributes).wantOK()
+		}
+		time.Sleep(10 * time.Millisecond) // the write reaches the third owner
+	}
+	race := func(stale, current, operation, members string) response {
+		put(stale)
+		var replaced atomic.Bool
+		c.intercept(func(request any, send func() error) error {
+			err := send()
+			if get, ok := request.(*pb.GetRequest); ok && get.GetOptions().GetR() != nil && !replaced.Swap(true) {
+				put(current)
+			}
+			return err
+		})
+		got := c.do(operation, "%s,%s,%s", table, keyA, members)
+		if !replaced.Load() {
+			c.Errorf("%s with %s did not read the local copy", operation, members)
+		}
+		return got
+	}
+	const absent, one, five, text = "", `"n":{"N":"1"}`, `"n":{"N":"5"}`, `"n":{"S":"x"}`
+	const ifExists, returnOld = `"ConditionExpression":"attribute_exists(k)",`, `"ReturnValues":"ALL_OLD"`
+	increment := incrementParams + "," + returnOld
+	race(one, five, "UpdateItem", increment).wantOK("Attributes.n.N=5")
+	race(text, five, "UpdateItem", increment).wantOK("Attributes.n.N=5")
+	race(absent, five, "UpdateItem", ifExists+increment).wantOK("Attributes.n.N=5")
+	race(one, five, "UpdateItem", `"UpdateExpression":"REMOVE m",`+returnOld).wantOK("Attributes.n.N=5")
+	race(absent, five, "DeleteItem", returnOld).wantOK("Attributes.n.N=5")
+	race(one, five, "DeleteItem", returnOld).wantOK("Attributes.n.N=5")
+	race(one, absent, "UpdateItem", ifExists+increment).wantError(conditionFailed)
 }
 
 // On the isolated node's copy, none of these requests would write anything.
