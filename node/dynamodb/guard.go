@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/table"
@@ -22,6 +23,9 @@ import (
 type adapterConn struct{ conn grpc.ClientConnInterface }
 
 func (c adapterConn) Invoke(ctx context.Context, method string, in, out any, opts ...grpc.CallOption) error {
+	if method == pb.KV_Query_FullMethodName {
+		opts = append(slices.Clip(opts), inprocess.ShareItems{})
+	}
 	return c.conn.Invoke(metadata.WithTableAccess(ctx), method, in, out, opts...)
 }
 

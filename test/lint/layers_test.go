@@ -186,7 +186,7 @@ var layers = []layer{
 		"internal/tableitem",
 		"proto", "causal", "ring", "client", "lease", "node", "internal/backoff", "internal/index",
 		"internal/limit/inflight", "internal/metadata", "internal/nodehttp", "internal/workers",
-		"internal/jsonscan",
+		"internal/jsonscan", "internal/transport/inprocess",
 	}},
 	{"examples", 10, []string{"client", "lease"}},
 
