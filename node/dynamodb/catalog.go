@@ -62,22 +62,28 @@ func newTableInfo(b *metadata.Bucket) *tableInfo {
 
 // decodeItem decodes the versions that a read of key returned. It returns nil for a missing item.
 func (t *tableInfo) decodeItem(key client.Key, versions []client.Version) (attr.Item, error) {
+	item, _, err := t.decodeStoredItem(key, versions)
+	return item, err
+}
+
+// decodeStoredItem is like decodeItem; see attr.ParseStoredItem for isNormalized.
+func (t *tableInfo) decodeStoredItem(key client.Key, versions []client.Version) (_ attr.Item, isNormalized bool, _ error) {
 	if len(versions) == 0 {
-		return nil, nil
+		return nil, true, nil
 	}
 	pending, text := tableitem.Split(versions[0].Value)
 	if pending != nil && text == nil {
-		return nil, nil
+		return nil, true, nil
 	}
-	item, err := attr.ParseItem(text)
+	item, isNormalized, err := attr.ParseStoredItem(text)
 	if err == nil {
 		itemKey, _ := t.KeyOf(item) // on error, itemKey is empty and the comparison fails
 		if bytes.Equal(itemKey.Partition, key.Partition) && bytes.Equal(itemKey.Sort, key.Sort) {
-			return item, nil
+			return item, isNormalized, nil
 		}
 		err = errors.New("its key attributes do not match its key")
 	}
-	return nil, invalidf("the value of key %s in table %s is not a DynamoDB item (%v); overwrite or delete it",
+	return nil, false, invalidf("the value of key %s in table %s is not a DynamoDB item (%v); overwrite or delete it",
 		key, t.Name, err)
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
@@ -108,5 +109,21 @@ func TestSegmentsPartitionTheRing(t *testing.T) {
 				t.Errorf("segment %v starts at %d", s, first)
 			}
 		}
+	}
+}
+
+// Release 0.3 stored native writes to a table without normalizing them.
+func testUnnormalizedValues(c apiCaller) {
+	table := c.createTable("unnormalized")
+	for stored, want := range map[string]string{
+		`{"N":"01.0"}`:       `{"N":"1"}`,
+		`{"NS":["1e1"]}`:     `{"NS":["10"]}`,
+		`{"S":"a","N":null}`: `{"S":"a"}`,
+	} {
+		must(c.api.client.Put(c.api.node.InternalContext(c.Context()), "unnormalized", client.NewKey("a", ""),
+			[]byte(`{"k":{"S":"a"},"v":`+stored+`}`)))
+		c.do("Scan", "%s", table).wantOK("Items.0.v=" + want)
+		c.do("Query", `%s,"KeyConditionExpression":"k = :k","ExpressionAttributeValues":{":k":{"S":"a"}}`, table).
+			wantOK("Items.0.v=" + want)
 	}
 }
