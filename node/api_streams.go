@@ -31,12 +31,20 @@ func (b *APIBackend) firstLiveOwner(bucketName string, partitionKey []byte) (_ r
 		return view.FirstLiveMember()
 	}
 	partition := snapshot.Epoch.PartitionOf(ring.TokenOf(bucket.ID, partitionKey))
-	nodes := snapshot.Epoch.Preference(partition, bucket.ReplicationGroup)
-	if home := b.homeOwners(snapshot.Epoch, snapshot.Epoch.ActiveOwners(partition, bucket.ReplicationGroup)); home != nil {
-		nodes = home
+	owners := snapshot.Epoch.ActiveOwners(partition, bucket.ReplicationGroup)
+	if home := b.homeOwners(snapshot.Epoch, owners); home != nil {
+		return home[0], true
 	}
+	// The preference list begins with the owners. Computing the rest of it walks the whole ring.
+	if first, ok := b.firstLive(owners); ok {
+		return first, true
+	}
+	return b.firstLive(snapshot.Epoch.Preference(partition, bucket.ReplicationGroup))
+}
+
+func (b *APIBackend) firstLive(nodes []ring.NodeID) (_ ring.NodeID, ok bool) {
 	for _, id := range nodes {
-		if id == b.node.id || view.FullyHealthy(id) {
+		if id == b.node.id || b.node.view.FullyHealthy(id) {
 			return id, true
 		}
 	}
