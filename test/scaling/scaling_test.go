@@ -8,16 +8,19 @@ import (
 	"go/token"
 	"io/fs"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/scaling/sitecount"
@@ -42,11 +45,13 @@ func TestRequestCostIgnoresClusterSize(t *testing.T) {
 		testcluster.Test(t, compareClusters)
 		return
 	}
-	binary, err := instrument(t).BuildTests(thisPackage, t.TempDir())
+	// Without compiler flags of its own, the build finds all dependencies in the cache.
+	binary, err := instrument(t).BuildTestsWith(thisPackage, t.TempDir(), "-ldflags=-w")
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), binary, "-test.v", "-test.timeout=10m", fmt.Sprint("-members=", *largeCluster))
+	timeout := flag.Lookup("test.timeout").Value.String()
+	cmd := exec.CommandContext(t.Context(), binary, "-test.v", "-test.timeout="+timeout, fmt.Sprint("-members=", *largeCluster))
 	cmd.Env = append(os.Environ(), instrumentedEnv+"=1", "GOMAXPROCS=1")
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
@@ -67,8 +72,8 @@ func addCounters(name, text string) (string, error) {
 		p := positions.Position(at)
 		calls[p.Offset] = fmt.Sprintf(`; sitecount.Add("%s at %s:%d");`, kind, name, p.Line)
 	}
-	for node := range ast.Preorder(file) {
-		switch n := node.(type) {
+	for syntax := range ast.Preorder(file) {
+		switch n := syntax.(type) {
 		case *ast.ForStmt:
 			add("loop", n.Body.Lbrace+1)
 		case *ast.RangeStmt:
@@ -148,8 +153,13 @@ func countLocks(sites map[string]int) (total int) {
 
 // requestCosts returns how often each kind of request passes each site, on all nodes together.
 func requestCosts(t *testing.T, nodes int) map[string]map[string]int {
+	var backend atomic.Pointer[node.APIBackend]
 	c := testcluster.New(t, testcluster.Options{
 		Nodes: nodes, Configure: func(_ int, c *config.Config) { c.Partitions = 256 },
+		API: func(b *node.APIBackend) http.Handler {
+			backend.Store(b)
+			return http.NotFoundHandler()
+		},
 	})
 	ctx, db := t.Context(), c.Client()
 	key := client.Key{Partition: []byte("k")}
@@ -175,6 +185,11 @@ func requestCosts(t *testing.T, nodes int) map[string]map[string]int {
 			return nil
 		})
 	}
+	costs["get and choice of a stream's publisher"] = leastCost(t, func() error {
+		backend.Load().IsFirstLiveOwner("linearizable", key.Partition)
+		_, err := db.Get(ctx, "linearizable", key)
+		return err
+	})
 	return costs
 }
 

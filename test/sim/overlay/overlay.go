@@ -58,6 +58,12 @@ func (f Files) Import(path, importPath string) {
 // BuildTests compiles the tests of a package, with invariant checks, to a new binary in dir. The flags
 // are always the same, so that every caller gets the same build and shares its cache.
 func (f Files) BuildTests(importPath, dir string) (binary string, err error) {
+	return f.BuildTestsWith(importPath, dir, "-trimpath", "-gcflags=all=-dwarf=false", "-ldflags=-w",
+		"-tags", invariants.BuildTag)
+}
+
+// BuildTestsWith is like BuildTests, but uses only the given flags and those in GOFLAGS.
+func (f Files) BuildTestsWith(importPath, dir string, flags ...string) (binary string, err error) {
 	if dir, err = os.MkdirTemp(dir, "build"); err != nil {
 		return "", err
 	}
@@ -66,8 +72,8 @@ func (f Files) BuildTests(importPath, dir string) (binary string, err error) {
 		return "", err
 	}
 	binary = filepath.Join(dir, filepath.Base(importPath)+".test")
-	cmd := exec.Command("go", "test", "-c", "-vet=off", "-trimpath", "-gcflags=all=-dwarf=false", "-ldflags=-w",
-		"-tags", invariants.BuildTag, "-overlay", index, "-o", binary, importPath)
+	cmd := exec.Command("go", "test", "-c", "-vet=off", "-overlay", index, "-o", binary, importPath)
+	cmd.Args = append(cmd.Args, flags...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the tests of %s with an overlay: %w\n%s", importPath, err, out)
