@@ -51,6 +51,18 @@ func (sl *BackupChangeLog) ResolveProposal(k Key, b causal.Ballot, chosen bool) 
 	}
 }
 
+// rotateForProposal ensures that the open segment ends after a proposal's timestamps and ballot. A rejection
+// changes only the ballot, and a restore needs only the segments that end after its full backup's low watermark.
+func (sl *BackupChangeLog) rotateForProposal(s causal.State) {
+	newest := s.MaxHLC()
+	if ballot := causal.HLC(stateBallot(s).Number); sl.needsRotation(ballot) {
+		newest = max(newest, min(ballot, sl.engine.clock.Load().PeekVerified())) // the clock may have rejected the ballot
+	}
+	if sl.needsRotation(newest) {
+		sl.rotate(newest)
+	}
+}
+
 func (l *Segment) shardFor(key []byte) *segmentShard {
 	return &l.shards[maphash.Bytes(l.segmentLog.seed, key)%segmentShards]
 }

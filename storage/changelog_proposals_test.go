@@ -3,10 +3,12 @@ package storage
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/register"
 )
 
 // A backup log segment stores an item's last chosen Paxos proposal, followed by a commit record. It
@@ -50,5 +52,29 @@ func TestSegmentRecordsProposalOutcomes(t *testing.T) {
 	must(t, s.BackupChangeLog().Disable(t.Context()))
 	if entries := s.segments.numEntries.Load(); entries != 0 {
 		t.Errorf("%d segment log entries remain", entries)
+	}
+}
+
+// A rejection keeps the item's dot. Its ballot can be in the next second if a peer's clock is ahead.
+func TestSegmentEndsAfterItsBallots(t *testing.T) {
+	for _, isStored := range []bool{true, false} {
+		s := openLinearizable(t, vfs.NewMem())
+		must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
+		s.finishSegment(t)
+		state := proposedState(causal.Ballot{Number: uint64(s.clock.Peek()), Actor: 1}, "x")
+		s.time.advance(time.Duration(950-s.clock.Peek().Millis()%1000) * time.Millisecond)
+		ahead := causal.NewHLC(s.clock.Peek().Millis()+100, 0)
+		must(t, s.clock.Observe(ahead))
+		state = state.WithBallot(causal.Ballot{Number: uint64(ahead), Actor: 1})
+		if isStored {
+			s.vote(t, testKey("k", ""), register.Message[causal.State]{Kind: register.Accept, Ballot: state.Ballot(), Value: state})
+		} else {
+			s.BackupChangeLog().RecordState(testKey("k", ""), state)
+		}
+		must(t, s.BackupChangeLog().MaybeRotate())
+		s.time.advance(100 * time.Millisecond)
+		if got := s.segmentItems(t, s.finishSegment(t), s.ProcessID())["k"]; len(got) != 1 {
+			t.Errorf("stored: %t; the segment of the ballot's second has %d states, want 1", isStored, len(got))
+		}
 	}
 }

@@ -397,9 +397,7 @@ func (sl *BackupChangeLog) RecordState(k Key, state causal.State) {
 		return // the process is exiting, so other nodes will archive its writes
 	}
 	defer sl.engine.ops.exit()
-	if newest := state.MaxHLC(); sl.needsRotation(newest) {
-		sl.rotate(newest)
-	}
+	sl.rotateForProposal(state)
 	sl.mu.RLock()
 	defer sl.mu.RUnlock()
 	if sl.openSegment == nil {

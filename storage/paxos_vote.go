@@ -51,9 +51,7 @@ func (acc *Acceptor) StartVote(ctx context.Context, v VoteRequest) (register.Rep
 		return none, Commit{}, err
 	}
 	defer acc.engine.ops.exit()
-	if newest := v.Value.MaxHLC(); acc.engine.segments.needsRotation(newest) {
-		acc.engine.segments.rotate(newest)
-	}
+	acc.engine.segments.rotateForProposal(v.Value)
 	stripe := stripeIndex(v.Key.Token)
 	if err := acc.engine.lockStripes(ctx, stripe); err != nil {
 		return none, Commit{}, err

@@ -164,10 +164,17 @@ func (c *ConsistentCut) read(
 		})
 	}
 	for _, n := range h.logs {
-		if !c.replays(n) {
-			continue
+		switch {
+		case c.replays(n):
+			group.Go(func() error { return c.damagedObjects.recordIfDamaged(c.readLogObject(ctx, n, selected, visitLog)) })
+		case n.From < c.at && n.End > c.lookbackStart():
+			group.Go(func() error { // the archive need not keep this object
+				if err := c.readLogObject(ctx, n, selected, visitLog); !isDamaged(err) && !errors.Is(err, store.ErrNotFound) {
+					return err
+				}
+				return nil
+			})
 		}
-		group.Go(func() error { return c.damagedObjects.recordIfDamaged(c.readLogObject(ctx, n, selected, visitLog)) })
 	}
 	if err := group.Wait(); err != nil {
 		return err
@@ -180,6 +187,15 @@ func (c *ConsistentCut) replays(n archive.Name) bool {
 	return n.From < c.at && n.End > c.minBackupWatermark
 }
 
+// lookbackStart returns the time after which segments can hold a change that the full backups lack. Up to
+// release 0.5, a rejection can be in a segment that ends before its ballot.
+func (c *ConsistentCut) lookbackStart() causal.HLC {
+	if !c.bucket.Linearizable || len(c.backups.ranges) == 0 {
+		return c.minBackupWatermark
+	}
+	return causal.NewHLC(max(0, c.minBackupWatermark.Millis()-clockOffsetMargin.Milliseconds()), 0)
+}
+
 // readLogObject calls visit with the item versions in a log object. It skips changes made after the
 // snapshot time, and changes that the item's full backup already includes.
 func (c *ConsistentCut) readLogObject(
@@ -190,7 +206,7 @@ func (c *ConsistentCut) readLogObject(
 	if err != nil {
 		return err
 	}
-	for _, p := range blockRangesBetween(log.Segments, c.minBackupWatermark, at) {
+	for _, p := range blockRangesBetween(log.Segments, c.lookbackStart(), at) {
 		err := forEachState(o, p[0], p[1], b, func(leaf int, key []byte, s causal.State) error {
 			if !selected(leaf) {
 				return nil

@@ -24,9 +24,11 @@ import (
 // descends from it.
 
 // rejectionLookahead is how far past the restore time the log is searched for rejections of earlier
-// writes. A write can only be rejected within its retry window; the rest is a margin for clock
-// offsets.
-const rejectionLookahead = causal.RetryWindow + 5*time.Second
+// writes. A write can only be rejected within its retry window.
+const rejectionLookahead = causal.RetryWindow + clockOffsetMargin
+
+// clockOffsetMargin allows for the differences between the nodes' clocks.
+const clockOffsetMargin = 5 * time.Second
 
 // rejectionFilter removes from a cut the Paxos proposals that were rejected after the cut's time.
 type rejectionFilter struct {

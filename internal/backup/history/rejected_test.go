@@ -29,7 +29,10 @@ func packState(t *testing.T, s causal.State) (*archive.BlockWriter, *bytes.Buffe
 
 // writeStateToLog writes a log object that contains s and covers the second of s's ballot timestamp.
 func (w *archiveWriter) writeStateToLog(t *testing.T, s causal.State) {
-	from := causal.HLC(s.Ballot().Number).Boundary()
+	w.writeStateToSegment(t, s, causal.HLC(s.Ballot().Number).Boundary())
+}
+
+func (w *archiveWriter) writeStateToSegment(t *testing.T, s causal.State, from causal.HLC) {
 	end := causal.NewHLC(from.Millis()+1001, 0).Boundary()
 	p, blocks := packState(t, s)
 	w.lastObjectNumber++
@@ -72,9 +75,10 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 	rival := put(first, 8, "rival")
 	type states = []causal.State
 	for name, c := range map[string]struct {
-		base causal.State
-		log  states
-		want string // at second 7
+		base  causal.State
+		log   states
+		early states // in the segment that ends at the low watermark
+		want  string // at second 7
 	}{
 		"never rejected":         {log: states{first, proposal, put(proposal, 8, "next")}, want: "proposal"},
 		"rejected after the cut": {log: states{first, proposal, rival, refuse(rival, 9)}, want: "first"},
@@ -89,12 +93,19 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 		"the full backup has the proposal": {
 			base: put(none, 4, "proposal"), log: states{refuse(first, 9)}, want: "first",
 		},
+		"the rejection's ballot is later than its segment": {
+			base: put(first, 2, "proposal"), want: "first",
+			early: states{causal.RecordRejection(first, causal.Dot{}, requestIDAt(t, withinSecond(2))).WithBallot(ballot(3))},
+		},
 		"the log lacks the predecessor": {log: states{proposal, refuse(first, 9)}, want: "first"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 1}
 			if len(c.base.Versions) > 0 {
 				w.writeStateToBackup(t, c.base)
+			}
+			for _, s := range c.early {
+				w.writeStateToSegment(t, s, boundaryAt(2))
 			}
 			for _, s := range c.log {
 				w.writeStateToLog(t, s)
