@@ -8,8 +8,7 @@ import (
 )
 
 // An empty segment leaves no spool file. After a crash, the first segment would therefore reach back over all
-// the seconds without changes, and make them inexact. A node that may be cut off saves that period, because
-// its peers may lack its writes.
+// the seconds without changes, and make them inexact. The node therefore saves that period.
 
 const quietPeriodMetaKey = "node/archive-quiet"
 
@@ -20,13 +19,11 @@ func (a *Archiver) recordEmptySegment(segment *storage.Segment) {
 		a.quiet.From = segment.Start
 	}
 	a.quiet.End = segment.End
-	quiet, mayBeCutOff := a.quiet, len(a.ledger.endedProcesses) > 0
+	quiet := a.quiet
 	a.mu.Unlock()
-	if mayBeCutOff {
-		b := binary.BigEndian.AppendUint64(nil, uint64(quiet.From))
-		// The next write syncs the record. Without the record, the first segment is merely longer.
-		_ = a.opts.Store.SetMetaNoSync(quietPeriodMetaKey, binary.BigEndian.AppendUint64(b, uint64(quiet.End)))
-	}
+	b := binary.BigEndian.AppendUint64(nil, uint64(quiet.From))
+	// The next write syncs the record. Without the record, the first segment is merely longer.
+	_ = a.opts.Store.SetMetaNoSync(quietPeriodMetaKey, binary.BigEndian.AppendUint64(b, uint64(quiet.End)))
 }
 
 // skipQuietPeriod returns the end of the saved period if it includes from, and otherwise from.

@@ -23,7 +23,7 @@ const (
 // segments hold what it hides. If inexact is true, the first result is the next time that may be exact.
 func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
 	c := exactnessCheck{
-		history: h, at: at, nextEnd: make(map[[16]byte]causal.HLC), nodeByProcess: make(map[uint64][16]byte),
+		history: h, at: at, nextEnd: make(map[[16]byte]causal.HLC),
 		headers: make(map[archive.Name]archive.LogHeader),
 	}
 	segments, err := c.findSegments(ctx)
@@ -33,7 +33,6 @@ func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.
 	if err != nil {
 		return 0, false, err
 	}
-	var relevant []locatedSegment
 	for _, s := range segments {
 		harmless := false
 		if s.spans(at) && !s.IsOverflow() {
@@ -41,12 +40,7 @@ func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.
 				return 0, false, err
 			}
 		}
-		if !harmless {
-			relevant = append(relevant, s)
-		}
-	}
-	for _, s := range relevant {
-		if s.spans(at) && !c.isCoveredByTakeover(s, relevant) {
+		if s.spans(at) && !harmless {
 			until, inexact = max(until, s.End), true
 		}
 	}
@@ -71,8 +65,7 @@ type exactnessCheck struct {
 	history *History
 	at      causal.HLC
 	// nextEnd holds the first time, from at on, at which each node is known to have ended a segment.
-	nextEnd       map[[16]byte]causal.HLC
-	nodeByProcess map[uint64][16]byte
+	nextEnd map[[16]byte]causal.HLC
 	// laterLogs holds each node's first objects that reach at, by end time. It includes packed objects,
 	// whose headers the pack has dropped.
 	laterLogs []archive.Name
@@ -80,7 +73,7 @@ type exactnessCheck struct {
 	bytesRead int
 }
 
-// findSegments returns the segments that span c.at or end there.
+// findSegments returns the segments that span c.at.
 func (c *exactnessCheck) findSegments(ctx context.Context) (out []locatedSegment, err error) {
 	c.indexNames()
 	for _, n := range c.history.logs {
@@ -103,7 +96,7 @@ func (c *exactnessCheck) findSegments(ctx context.Context) (out []locatedSegment
 				continue
 			}
 			c.nextEnd[n.Node] = min(c.nextEnd[n.Node], s.End)
-			if s.From < c.at {
+			if s.From < c.at && c.at < s.End {
 				out = append(out, locatedSegment{s, n.Node, o, first, end})
 			}
 		}
@@ -114,7 +107,6 @@ func (c *exactnessCheck) findSegments(ctx context.Context) (out []locatedSegment
 func (c *exactnessCheck) indexNames() {
 	counts := make(map[[16]byte]int)
 	for _, n := range c.history.listedLogs {
-		c.nodeByProcess[n.ProcessID] = n.Node
 		if n.End >= c.at && counts[n.Node] < maxProofHeadersPerNode {
 			counts[n.Node]++
 			c.nextEnd[n.Node] = cmp.Or(c.nextEnd[n.Node], n.End)
@@ -128,8 +120,9 @@ func (c *exactnessCheck) indexNames() {
 func (c *exactnessCheck) isHarmless(ctx context.Context, s locatedSegment) (bool, error) {
 	// If an earlier segment of the node reached c.at, the node's own writes do not depend on s, which goes
 	// back only for the sake of an ended process. The frontier alone would not prove that, because it
-	// also advances without a node that is cut off.
-	if c.nextEnd[s.node] < s.End || c.predatesNode(s) {
+	// also advances without a node that is cut off. Nor would a takeover, because the peers lack the writes
+	// that only this node held.
+	if c.nextEnd[s.node] < s.End || c.predatesNode(ctx, s) {
 		if complete, err := c.wasCompleteWithout(ctx, s); complete || err != nil {
 			return complete, err
 		}
@@ -139,7 +132,7 @@ func (c *exactnessCheck) isHarmless(ctx context.Context, s locatedSegment) (bool
 
 // predatesNode reports whether s is the first segment of a node that was created after c.at. Up to release
 // 0.5, a node that starts before it is added dates that segment from when backups were enabled.
-func (c *exactnessCheck) predatesNode(s locatedSegment) bool {
+func (c *exactnessCheck) predatesNode(ctx context.Context, s locatedSegment) bool {
 	if s.End.Time().Sub(c.at.Time()) < maxRestartOverlap {
 		return false // the node may already have coordinated writes
 	}
@@ -150,7 +143,23 @@ func (c *exactnessCheck) predatesNode(s locatedSegment) bool {
 	}
 	return slices.ContainsFunc(c.history.nodeLogs, func(l nodeLog) bool {
 		return l.node == s.node && l.names[0].FirstSeqNum() == 1 && l.start() >= s.From.Next().Boundary()
-	})
+	}) && !c.mayHaveJustJoined(ctx, s)
+}
+
+// mayHaveJustJoined reports whether a peer's first header from c.at on lists the node of s, well before s ends.
+// The node may then have written at c.at, and crashed before its first upload.
+func (c *exactnessCheck) mayHaveJustJoined(ctx context.Context, s locatedSegment) bool {
+	seen := map[[16]byte]bool{s.node: true}
+	for _, n := range c.laterLogs {
+		if seen[n.Node] || n.End >= s.End.Boundary() {
+			continue
+		}
+		seen[n.Node] = true
+		if header, err := c.header(ctx, n); err != nil || header.HasMember(s.node) {
+			return true
+		}
+	}
+	return false
 }
 
 // wasCompleteWithout reports whether the frontier reaches c.at according to the headers whose writers
@@ -226,23 +235,4 @@ func lastChange(item archive.Item) causal.HLC {
 		return causal.MaxHLC
 	}
 	return max(state.MaxHLC(), causal.HLC(state.Ballot().Number))
-}
-
-// isCoveredByTakeover reports whether the node of s crashed, and its peers archived the writes of the
-// crashed process in segments that end at c.at. A takeover of the process that wrote s does not count: that
-// process was alive, and may have had writes that its peers lacked.
-func (c *exactnessCheck) isCoveredByTakeover(s locatedSegment, segments []locatedSegment) bool {
-	covered := make(map[[16]byte]bool)
-	for _, o := range segments {
-		if o.node != s.node {
-			isTakeover := c.nodeByProcess[o.ProcessID] == s.node && o.ProcessID != s.ProcessID
-			covered[o.node] = covered[o.node] || isTakeover && o.End == c.at
-		}
-	}
-	for _, ok := range covered {
-		if !ok {
-			return false
-		}
-	}
-	return len(covered) > 0
 }

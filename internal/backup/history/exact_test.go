@@ -80,3 +80,23 @@ func TestExactnessBeforeJoin(t *testing.T) {
 		}
 	}
 }
+
+// Node 1 joins in second 3, and crashes in second 4 before its first upload.
+func TestExactnessAfterCrashOfNewNode(t *testing.T) {
+	place := memarchive.New()
+	members := []archive.MemberProgress{{Node: [16]byte{2}}, {Node: [16]byte{1}}}
+	node, peer := &archiveWriter{t, place, 1, 11, 0, nil}, &archiveWriter{t, place, 2, 22, 0, members[:1]}
+	peer.writeLogObject(boundaryAt(2), boundaryAt(2), nil)
+	peer.members = members
+	peer.writeLogObject(boundaryAt(3), boundaryAt(5), nil)
+	peer.members = members[:1]
+	peer.writeLogObject(boundaryAt(20), boundaryAt(20), nil)
+	node.writeLogObject(0, boundaryAt(30), map[archive.Segment][]testWrite{segmentBetween(0, 30): {{1, "x", withinSecond(4)}}})
+	for second, want := range map[int]bool{2: false, 4: true, 5: false} {
+		_, inexact, err := mustReadHistory(t, place).IsInexactAt(t.Context(), boundaryAt(second))
+		must(t, err)
+		if inexact != want {
+			t.Errorf("second %d is inexact: %t, want %t", second, inexact, want)
+		}
+	}
+}

@@ -280,14 +280,15 @@ func TestFrontierWaitsForMembers(t *testing.T) {
 	}
 }
 
+// A takeover makes no time exact, because the crashed node may have held a write that its peers lacked.
 func TestIsInexactAt(t *testing.T) {
 	for name, c := range map[string]struct {
 		covers []archive.Segment // segments that peers archived on behalf of process 33
 		want   map[int]int       // 0: exact
 	}{
 		"no peer archived the writes":         {nil, map[int]int{1: 0, 2: 5, 4: 5, 5: 0, 6: 0}},
-		"peers archived each second":          {[]archive.Segment{segmentBetween(1, 2), segmentBetween(2, 3)}, map[int]int{1: 0, 2: 0, 3: 0, 4: 5, 5: 0}},
-		"peers archived a two-second segment": {[]archive.Segment{segmentBetween(1, 3)}, map[int]int{1: 0, 2: 5, 3: 0}},
+		"peers archived each second":          {[]archive.Segment{segmentBetween(1, 2), segmentBetween(2, 3)}, map[int]int{1: 0, 2: 5, 3: 5, 4: 5, 5: 0}},
+		"peers archived a two-second segment": {[]archive.Segment{segmentBetween(1, 3)}, map[int]int{1: 0, 2: 5, 3: 5}},
 	} {
 		place := memarchive.New()
 		a, b := &archiveWriter{t, place, 1, 11, 0, nil}, &archiveWriter{t, place, 2, 22, 0, nil}
