@@ -130,6 +130,16 @@ type segmentEntry struct {
 // item with a later timestamp, regardless of when the item was stored. Start does nothing if
 // segments are already enabled.
 func (sl *BackupChangeLog) Start(ctx context.Context, from causal.HLC) error {
+	return sl.start(ctx, from, true)
+}
+
+// StartNew is like Start for a store in which no earlier process has stored items. The first segment can
+// then end at the next boundary.
+func (sl *BackupChangeLog) StartNew(ctx context.Context, from causal.HLC) error {
+	return sl.start(ctx, from, false)
+}
+
+func (sl *BackupChangeLog) start(ctx context.Context, from causal.HLC, mayHaveRestarted bool) error {
 	clock := sl.engine.clock.Load()
 	if clock == nil {
 		return ErrNoClock
@@ -158,7 +168,11 @@ func (sl *BackupChangeLog) Start(ctx context.Context, from causal.HLC) error {
 		// segment's database snapshot must contain nothing newer than the segment's end, so make
 		// the first segment end after those timestamps. Use the HLC, because the wall clock may be
 		// wrong.
-		sl.lastBoundary.Store(uint64(max(from, addMaxOffset(clock.Latest()).Boundary(), 1)))
+		newest := clock.Latest()
+		if mayHaveRestarted {
+			newest = addMaxOffset(newest)
+		}
+		sl.lastBoundary.Store(uint64(max(from, newest.Boundary(), 1)))
 	}
 	return nil
 }

@@ -136,9 +136,10 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 		return err
 	}
 	l := newProgressLedger(a.opts.Self, a.opts.Store.ProcessID())
-	from := archiveStartTime(snap, a.opts.Self)
+	from, startLog := archiveStartTime(snap, a.opts.Self), a.opts.Store.BackupChangeLog().Start
 	if _, wasMember := snap.Departed[a.opts.Self]; a.isNew && !wasMember && !snap.IsMember(a.opts.Self) {
-		from = max(from, beforeSnap.Boundary()) // it has stored nothing, and earlier times must stay exact
+		// It has stored nothing, and the times before it joins must stay exact.
+		from, startLog = max(from, beforeSnap.Boundary()), a.opts.Store.BackupChangeLog().StartNew
 	}
 	l.logStart, l.archivedUntil = from, from
 	if state != nil {
@@ -154,7 +155,7 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	// the first log segment ends no earlier than the time passed to BackupChangeLog.Start below.
 	_ = a.opts.Clock.Observe(from)
 	a.opts.Store.BackupChangeLog().SetArchivedUpTo(0, nil) // hold back tombstone GC until the peers' progress is known
-	if err := a.opts.Store.BackupChangeLog().Start(ctx, from); err != nil {
+	if err := startLog(ctx, from); err != nil {
 		return err
 	}
 	s.SetMaxEndBeforeRestart(from)

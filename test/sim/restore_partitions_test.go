@@ -48,14 +48,8 @@ func TestUndoAfterPartition(t *testing.T) {
 
 func (o outage) undoAfterward(t *testing.T) {
 	const victim, numItems = 3, 12
-	s := newScriptedCluster(t, 0, nil, func(*cluster) {})
-	r := &run{
-		plan: s.plan, c: s.c, trace: s.c.trace, result: new(Result), coverage: new(history.Coverage),
-		in: newInjector(s.c, s.plan, s.c.trace, s.itemPlacement),
-	}
+	s, r := newArchivedCluster(t, 0)
 	db := client.Through(s.c.members[0].conn)
-	s.must(r.enableArchive())
-	time.Sleep(20 * time.Second) // for the first full backup
 	var keys []history.Key
 	for i := range numItems {
 		keys = append(keys, history.Key{Partition: fmt.Sprint(i)})

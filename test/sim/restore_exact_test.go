@@ -1,0 +1,96 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/history"
+)
+
+// newArchivedCluster starts a scripted cluster, and waits for its first full backup.
+func newArchivedCluster(t *testing.T, spare int) (*scriptedCluster, *run) {
+	s := newScriptedCluster(t, spare, nil, func(*cluster) {})
+	r := &run{
+		plan: s.plan, c: s.c, trace: s.c.trace, result: new(Result), coverage: new(history.Coverage),
+		in: newInjector(s.c, s.plan, s.c.trace, s.itemPlacement),
+	}
+	s.must(r.enableArchive())
+	time.Sleep(20 * time.Second)
+	return s, r
+}
+
+// wantExact checks the seconds strictly between two times.
+func (r *scriptedCluster) wantExact(from, until time.Time) {
+	seconds := partitionSpan{from: from, until: until}.seconds()
+	exact, err := exactSeconds(r.c.archive, seconds)
+	r.must(err)
+	for _, at := range seconds {
+		if !slices.ContainsFunc(exact, at.Equal) {
+			r.Errorf("the time %v before %v is inexact", until.Sub(at), until)
+		}
+	}
+}
+
+// A node alone holds a write, overwrites it in the next second, and crashes before it spools either.
+func TestCrashHidesNoWriteSilently(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, r := newArchivedCluster(t, 0)
+		victim, key := s.owners(s.key("k"))[0], client.NewKey("k", "")
+		db := client.Through(s.c.members[victim].conn)
+		at := time.Now().Truncate(time.Second).Add(5 * time.Second)
+		time.Sleep(time.Until(at) - 200*time.Millisecond)
+		heal := r.in.startFault(t.Context(), Fault{Kind: Isolate, Nodes: []int{victim}})
+		written, err := db.Put(t.Context(), "default", key, []byte("first"), client.W(client.One))
+		s.must(err)
+		time.Sleep(time.Until(at))
+		_, err = db.Put(t.Context(), "default", key, []byte("second"), client.W(client.One), client.WithContext(written.Context))
+		s.must(err)
+		s.c.crash(victim, 0)
+		time.Sleep(20 * time.Second)
+		heal()
+		s.must(s.c.start(victim))
+		time.Sleep(20 * time.Second)
+
+		past, err := db.GetAt(t.Context(), "default", key, at)
+		s.must(err)
+		if past.Found() {
+			t.Fatal("the node spooled the first write before it crashed")
+		}
+		if !past.Uncertain {
+			t.Error("an acknowledged write is missing at an exact time")
+		}
+		s.wantExact(at.Add(-10*time.Second), at)
+		s.wantExact(at, at.Add(15*time.Second))
+	})
+}
+
+// A node joins in the second in which it starts its log.
+func TestJoinKeepsEarlierTimesExact(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, r := newArchivedCluster(t, 1)
+		start := time.Now().Truncate(time.Second).Add(time.Second)
+		time.Sleep(time.Until(start))
+		r.in.activate(joiner)
+		time.Sleep(500 * time.Millisecond)
+		admin, join := s.c.admin(0), &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: nodeName(joiner)}
+		_, err := admin.StageChanges(t.Context(), &pb.StageChangesRequest{Changes: []*pb.RingChange{join}})
+		s.must(err)
+		time.Sleep(500 * time.Millisecond)
+		_, err = admin.PlanChanges(t.Context(), &pb.PlanChangesRequest{})
+		s.must(err)
+		joined := time.Now()
+		_, err = admin.ApplyChanges(t.Context(), &pb.ApplyChangesRequest{})
+		s.must(err)
+		for i := range 60 {
+			s.put(fmt.Sprint(i))
+			time.Sleep(50 * time.Millisecond)
+		}
+		time.Sleep(10 * time.Second)
+		s.wantExact(joined.Add(-10*time.Second), joined)
+	})
+}
