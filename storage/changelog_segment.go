@@ -394,7 +394,7 @@ func (sl *BackupChangeLog) addEntry(ch *recordChange, own bool) {
 		key: ch.dbKey, token: binary.BigEndian.Uint64(ch.dbKey[9:]), processID: ch.processID,
 		extraState: ch.removedState,
 	}
-	if own && !ch.skipCache && !needsScan && sl.retainedBytes.Load() < maxRetainedRecordBytes {
+	if own && !ch.skipCache && ch.hasRecord() && !needsScan && sl.retainedBytes.Load() < maxRetainedRecordBytes {
 		n.record = ch.value()
 		sl.retainedBytes.Add(int64(len(n.record)))
 	}

@@ -49,6 +49,8 @@ type recordChange struct {
 	// existed is set if the batch overwrites a record. The cache favors such items: an item that
 	// was written twice is often written again, and each write first reads the record.
 	existed bool
+	// referenced is the CLOCK reference bit of the new cache entry.
+	referenced bool
 	// leafDelta is the change to the item's Merkle leaf.
 	leafDelta Leaf
 	cacheEntry

@@ -210,6 +210,23 @@ func (c *itemCache) admitsFromBatch(sizeBytes int) bool {
 	return sizeBytes >= minBulkCachedBytes && c.bytes.Load() < c.shardCapacityBytes*stripeCount/4*3
 }
 
+// admitsBlindOverwrite decides whether to cache the record of an overwrite that did not read the old
+// one, or only its digest. Only the coordinator reads an item before each write. For the other owners,
+// such a write does not count as a use: it evicts no other record, and leaves the reference bit as it is.
+// A full cache thus keeps only the records that this node reads.
+func (c *itemCache) admitsBlindOverwrite(stripe int, key []byte, sizeBytes int) (admitsRecord, referenced bool) {
+	if len(c.shards) == 0 {
+		return false, false
+	}
+	hash, sh := maphash.Bytes(c.seed, key), &c.shards[stripe]
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if s := &sh.slots[sh.find(hash, key)]; s.hasRecord() {
+		return true, s.recordReferenced
+	}
+	return sizeBytes < minBulkCachedBytes || sh.bytes < c.shardCapacityBytes/4*3, false
+}
+
 // add inserts an entry whose key is not cached, evicting others as needed. referenced is the
 // entry's initial CLOCK reference bit. The caller must hold the shard's lock.
 func (c *itemCache) add(sh *cacheShard, entry cacheEntry, referenced bool) {
@@ -440,7 +457,7 @@ func (c *itemCache) endWrite(b *batch, failed bool) {
 		sh.seqlock += sh.seqlock % 2
 		c.remove(sh, ch.key())
 		if !ch.skipCache && !failed && (ch.existed || c.admitsOnFirstWrite(sh, &ch.cacheEntry)) {
-			c.add(sh, ch.cacheEntry, ch.existed)
+			c.add(sh, ch.cacheEntry, ch.referenced)
 		}
 		sh.mu.Unlock()
 	}

@@ -124,6 +124,11 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		cacheEntry: cacheEntry{keyAndRecord: it.dbKey, keySize: len(it.dbKey)},
 		existed:    it.exists,
 	}
+	cachesRecord := !it.skipCache
+	ch.referenced = it.exists
+	if it.oldRecordInferred {
+		cachesRecord, ch.referenced = t.engine.cache.admitsBlindOverwrite(ch.stripe, it.dbKey, it.newSize())
+	}
 	if err := b.reserve(it.newSize()); err != nil {
 		return err
 	}
@@ -135,7 +140,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 			ch.removedState = &gone
 		}
 		err = b.Delete(it.dbKey, nil)
-	case it.skipCache:
+	case !cachesRecord:
 		b.encodeBuf = appendRecord(b.encodeBuf[:0], it.dbKey, &it.new)
 		ch.digest, encoded = it.new.state.Digest(), b.encodeBuf
 		err = b.Set(it.dbKey, encoded, nil)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -126,5 +127,33 @@ func TestPredecessorsDoNotChangeResults(t *testing.T) {
 	replica.checkMerkleLeaves(t)
 	if inferred < 100 {
 		t.Errorf("only %d merges could use their predecessor", inferred)
+	}
+}
+
+// Overwrites that a replica does not read must not evict the records that it serves.
+func TestBlindOverwritesKeepReadRecordsCached(t *testing.T) {
+	const shardBytes, numItems = 16 << 10, 30
+	coordinator, replica := openWithVerifiedLeaves(t), openTestStore(t, vfs.NewMem(), withItemCache(shardBytes*stripeCount))
+	_, err := replica.MerkleTrees().Recount(t.Context(), LeafRange{WholeStore: true}, noDelay)
+	must(t, err)
+	overwriteAll := func(letter string) string {
+		value := strings.Repeat(letter, 1000)
+		for i := range numItems {
+			replica.merge(t, coordinator.coordinatePut(t, keyInSameLeaf("p", i), causal.LastWriteWins, value))
+		}
+		return value
+	}
+	served := keyInSameLeaf("p", 0)
+	for round, letter := range []string{"a", "b", "c", "d"} {
+		before := replica.engine.cache.misses.Load()
+		want := overwriteAll(letter)
+		wantValues(t, replica.get(t, served), want)
+		if misses := replica.engine.cache.misses.Load() - before; round > 1 && misses != 0 {
+			t.Errorf("round %d had %d cache misses, want none", round, misses)
+		}
+	}
+	want := overwriteAll("e")
+	for i := range numItems {
+		wantValues(t, replica.get(t, keyInSameLeaf("p", i)), want)
 	}
 }
