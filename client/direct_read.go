@@ -183,8 +183,8 @@ func (r *directRead) prepareCalls(owners []ownerCandidate) {
 // owners in the client's datacenter.
 //
 // Normally, a given item is always requested from the same owner, so the other owners need not
-// cache its value. That owner is the second of the nearest owners in preference list order, because
-// the first already coordinates the item's writes. If an owner is unhealthy or need is 1, the
+// cache its value. That owner is the first of the nearest owners in preference list order, which
+// caches the value anyway to coordinate its writes. If an owner is unhealthy or need is 1, the
 // choice is round-robin instead, so that a hot key does not overload one node.
 func (d *directReader) orderOwners(owners []ownerCandidate, need, numLocal int) {
 	c := d.client
@@ -193,12 +193,12 @@ func (d *directReader) orderOwners(owners []ownerCandidate, need, numLocal int) 
 	for numTied < len(owners) && byProximity(c.opts.datacenter)(owners[0], owners[numTied]) == 0 {
 		numTied++
 	}
-	offset := 1
+	offset := 0
 	if need == 1 || numTied < numLocal {
 		offset = int(c.discovery.roundRobin.Add(1) % uint64(numTied))
 	}
-	valueOwner := owners[offset%numTied]
-	copy(owners[1:], owners[:offset%numTied])
+	valueOwner := owners[offset]
+	copy(owners[1:], owners[:offset])
 	owners[0] = valueOwner
 	slices.SortStableFunc(owners[1:], byProximity(valueOwner.datacenter))
 }
