@@ -94,7 +94,7 @@ The last five start each run from a copy of the loaded cluster, and are not prof
 
 --suite api measures the DynamoDB API (get-item, query, update-item, put-item) and the HTTP API on an
 lww bucket (http-get, http-put). Items have 1 KiB and are chosen uniformly; a query returns the
-ten items of a partition key.
+ten items of a partition key. --rate measures their cost at a fixed rate.
 
 --suite growth runs each request type and background job with one and ten times the items, the deleted
 items and the buckets. Its target is that no count more than doubles without a known reason.

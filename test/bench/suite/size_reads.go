@@ -168,11 +168,11 @@ func (s *suite) warmUpRunner(
 	return runner, ctx.Err()
 }
 
-// measureOperations runs a workload in this process for --duration, as fast as possible.
+// measureOperations runs a workload in this process for --duration, at --rate.
 func (s *suite) measureOperations(
 	ctx context.Context, store string, w bench.Workload, execute bench.ExecuteFunc,
 ) (report, error) {
-	runner, err := s.warmUpRunner(ctx, w, 0, execute)
+	runner, err := s.warmUpRunner(ctx, w, float64(s.opts.rate), execute)
 	if err != nil {
 		return report{}, err
 	}
