@@ -1,6 +1,6 @@
 // Package growth measures how the cost of requests and background jobs depends on the data around
 // them. The same table of work runs on server processes for scripts/bench, and on in-memory nodes
-// in this package's tests. See docs/reference/benchmarks.md.
+// in this package's tests. See test/bench/README.md.
 package growth
 
 import (

@@ -1,6 +1,6 @@
 package growth
 
-// Known reasons for growth. docs/reference/benchmarks.md lists those that are limits of the design.
+// Known reasons for growth. test/bench/README.md lists those that are limits of the design.
 var (
 	copiesAllData = reasons{Items: "copies all data", Deleted: "copies all data", Buckets: "copies all data"}
 	purgesAll     = reasons{Deleted: "purges every deleted item"}
