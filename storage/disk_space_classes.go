@@ -59,10 +59,9 @@ func classOfChange(before, after causal.State) WriteClass {
 }
 
 // admitItem accounts for the write of an item's new record, or rejects it with *DiskFullError.
-// stagedBytes is the size of the batch that the write joins.
-func (t *itemTable) admitItem(it *itemUpdate, class WriteClass, stagedBytes int) error {
+func (t *itemTable) admitItem(it *itemUpdate, class WriteClass) error {
 	space := t.engine.space
-	err := space.admit(class, it.newSize(), stagedBytes)
+	err := space.admit(class, it.newSize(), 0)
 	if err == nil {
 		return nil
 	}
@@ -70,16 +69,16 @@ func (t *itemTable) admitItem(it *itemUpdate, class WriteClass, stagedBytes int)
 		return err
 	}
 	if earned := classOfChange(it.old.state, it.new.state); earned != ClassGrowing {
-		err = space.admit(class.orLater(earned), it.newSize(), stagedBytes)
+		err = space.admit(class.orLater(earned), it.newSize(), 0)
 	}
 	return space.countRejection(class, err)
 }
 
 // admitPut is admitItem for the version that p has created. A client's new value must shrink the item
 // to use the reserve. Overwrites of equal size would exhaust it faster than compactions restore it.
-func (t *itemTable) admitPut(it *itemUpdate, p *PutRequest, stagedBytes int) error {
+func (t *itemTable) admitPut(it *itemUpdate, p *PutRequest) error {
 	if p.Write.Tombstone || p.TTLUpdate.IsTouch() {
-		return t.admitItem(it, ClassRecovery, stagedBytes)
+		return t.admitItem(it, ClassRecovery)
 	}
 	if p.MustNotGrow {
 		if err := t.loadForComparison(it); err != nil {
@@ -91,7 +90,7 @@ func (t *itemTable) admitPut(it *itemUpdate, p *PutRequest, stagedBytes int) err
 		}
 	}
 	space := t.engine.space
-	err := space.admit(ClassGrowing, it.newSize(), stagedBytes)
+	err := space.admit(ClassGrowing, it.newSize(), 0)
 	if err == nil && p.MustShrink {
 		err = ErrMustShrink
 	}
@@ -102,7 +101,7 @@ func (t *itemTable) admitPut(it *itemUpdate, p *PutRequest, stagedBytes int) err
 		return err
 	}
 	if it.new.state.ValueBytes() < it.old.state.ValueBytes() {
-		err = space.admit(ClassShrinking, it.newSize(), stagedBytes)
+		err = space.admit(ClassShrinking, it.newSize(), 0)
 	}
 	return space.countRejection(ClassGrowing, err)
 }

@@ -40,6 +40,7 @@ type spaceMonitor struct {
 	effectiveReserve atomic.Uint64 // bytes to keep free, as of the last poll
 	bytesSincePoll   atomic.Uint64 // bytes written since the last poll
 	bufferedBytes    atomic.Int64  // bytes in write buffers, which count as used
+	stagedBytes      atomic.Int64  // bytes in the batches that countStaged has seen
 	heldBytes        atomic.Int64  // size of the background writes in progress
 	rejectedWrites   atomic.Uint64
 	becameFull       atomic.Bool   // the disk became full and tick has not yet reported it
@@ -199,11 +200,19 @@ func (w *spaceMonitor) ensureBallast() {
 // addWritten counts n bytes that were or will be written.
 func (w *spaceMonitor) addWritten(n int) { w.bytesSincePoll.Add(uint64(n)) }
 
+// countStaged makes all writes leave room for the contents of b, which a poll cannot see because they are
+// not on the disk yet. The caller must defer forgetStaged.
+func (w *spaceMonitor) countStaged(b *batch) {
+	w.stagedBytes.Add(int64(b.Len() - b.countedBytes))
+	b.countedBytes = b.Len()
+}
+
+func (w *spaceMonitor) forgetStaged(b *batch) { w.stagedBytes.Add(int64(-b.countedBytes)) }
+
 // admit accounts for a write of n bytes, or rejects it with *DiskFullError. Call it before making
-// any change. stagedBytes is the size of the batch that the write joins. A poll cannot see those
-// bytes, because they are not on the disk yet.
+// any change. stagedBytes is the size of the batch that the write joins, unless countStaged covers it.
 func (w *spaceMonitor) admit(class WriteClass, n, stagedBytes int) error {
-	size := uint64(n + stagedBytes)
+	size := uint64(n+stagedBytes) + uint64(w.stagedBytes.Load())
 	floor := w.floors[class].Load()
 	var fits bool
 	switch class {

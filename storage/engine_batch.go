@@ -24,6 +24,7 @@ type batch struct {
 	hasHintsOrQuarantine  bool            // a written record has hints or is quarantined
 	hasIndexedItems       bool            // a written record belongs to a bucket with a secondary index
 	largestRecordBytes    int             // the size of the largest written item record
+	countedBytes          int             // see spaceMonitor.countStaged
 	promiseChanges        []promiseChange // updates to the Bloom filter of Paxos promises
 	summaryChanges        []summaryChange // updates to the value-less copies of large records
 	purgeChanges          []purgeChange   // updates to the purge queue

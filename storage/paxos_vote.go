@@ -152,7 +152,7 @@ func (acc *Acceptor) storeRegister(
 	it.promise.ballot = r.Promised
 	if r.Accepted != stateBallot(it.old.state) || r.StoredWithoutVote != it.old.storedWithoutVote {
 		it.new.state, it.new.storedWithoutVote, it.processID = r.Value, r.StoredWithoutVote, from
-		if err := acc.items.admitItem(it, class, 0); err != nil {
+		if err := acc.items.admitItem(it, class); err != nil {
 			return nil, err
 		}
 		return acc.items.writeItem(it, nil, false, true)

@@ -315,7 +315,7 @@ func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causa
 		}
 		return s.engine.syncBarrier(stripe)
 	}
-	if err := s.items.admitPut(it, &p, 0); err != nil {
+	if err := s.items.admitPut(it, &p); err != nil {
 		return nil, err
 	}
 	return s.items.writeItem(it, p.FallbackFor, false, p.Sync)

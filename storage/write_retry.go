@@ -43,7 +43,7 @@ func (s *Store) Lookup(ctx context.Context, r LookupRequest) (causal.Lookup, err
 	}
 	it.new.state = it.old.state.WithMarks(r.ID)
 	// The write may be a delete that is meant to free a full disk, but the mark itself frees nothing.
-	if err := s.items.admitItem(it, ClassRecovery, 0); err != nil {
+	if err := s.items.admitItem(it, ClassRecovery); err != nil {
 		return causal.LookupNone, err
 	}
 	_, err = s.items.writeItem(it, nil, false, true)
