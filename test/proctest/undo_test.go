@@ -10,15 +10,16 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestDocumentedUndoCommand recovers from a bad deployment with the command in docs/operate/backup.md.
+// TestDocumentedUndoCommand recovers from a bad deployment with the commands in docs/operate/backup.md.
 func TestDocumentedUndoCommand(t *testing.T) {
 	long.Test(t)
 	blocks := shellBlocks(t, "docs/operate/backup.md")
-	i := slices.IndexFunc(blocks, func(block string) bool { return strings.HasPrefix(block, "starling undo ") })
-	if i < 0 || strings.Count(blocks[i], "\n") != 1 {
-		t.Fatalf("the page has no block with a single undo command: %q", blocks)
+	i := slices.IndexFunc(blocks, func(block string) bool { return strings.HasPrefix(block, "starling history ") })
+	if i < 0 || strings.Count(blocks[i], "\n") != 2 {
+		t.Fatalf("the page has no block with a history and an undo command: %q", blocks)
 	}
-	undo := strings.NewReplacer("2026-05-04T12:03:00Z", "$from", "2026-05-04T12:10:00Z", "$to", "\n", "").Replace(blocks[i])
+	recoverItem := strings.NewReplacer("2026-05-04T12:03:00Z", "$from", "2026-05-04T12:10:00Z", "$to").Replace(blocks[i])
+	undo := strings.Replace(strings.Split(recoverItem, "\n")[1], " --key cart:42", "", 1)
 	out := runWithBackupsEnabled(t, `
 now() { sleep 1; date -u +%Y-%m-%dT%H:%M:%SZ; }
 {
@@ -44,6 +45,14 @@ for args in "carts --from $to --to $from" "carts --from $from --to 2999-01-01T00
 	starling undo $args || echo "exit $?"
 done
 starling task list | grep -c undo
+starling set cart:42 apples -b carts >&2
+from=$(now)
+starling set cart:42 pears -b carts >&2
+to=$(now)
+starling undo carts --from $from --to $to >&2 # waits for the archive
+{
+`+recoverItem+`} | grep -o -e apples -e pears | sort -u
+starling get cart:42 -b carts; echo
 `)
 	want := "skipped\twritten-since\tupdated\trepaired\t\n" +
 		"would-revert\t\tcreated\tcreated\t\n" +
@@ -65,6 +74,9 @@ exit 2
 exit 5
 exit 5
 4
+apples
+pears
+apples
 `
 	if !strings.HasSuffix(out, want) {
 		t.Errorf("got\n%s\nwant it to end with\n%s", out, want)
