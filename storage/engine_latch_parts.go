@@ -2,12 +2,13 @@ package storage
 
 import (
 	"context"
+	"slices"
 
 	"github.com/starling-db/starling/internal/bufpool"
 )
 
 const (
-	// maxContendedLatches is the number of latches at which a part that has met a busy one stops growing.
+	// maxContendedLatches is the number of latches at which a part stops growing if any other is busy.
 	// Otherwise, a few large batches would hold nearly all latches.
 	maxContendedLatches = 64
 	// maxWaitsForLargerPart is the number of other writers that a batch lets finish before it settles for a
@@ -96,9 +97,11 @@ func (e *engine) lockSomeStripes(ctx context.Context, indexes []int) (held, rest
 // lockFree acquires those of the given latches that are free, subject to maxContendedLatches.
 // held reuses the memory of indexes.
 func (s *stripes) lockFree(indexes []int) (held, rest []int) {
+	// Look ahead, because a part that met its first busy latch late would already hold hundreds.
+	isContended := slices.ContainsFunc(indexes, func(i int) bool { return len(s[i].latch) > 0 })
 	held = indexes[:0]
 	for n, i := range indexes {
-		if len(rest) > 0 && len(held) >= maxContendedLatches {
+		if isContended && len(held) >= maxContendedLatches {
 			return held, append(rest, indexes[n:]...)
 		}
 		select {
