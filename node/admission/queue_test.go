@@ -184,7 +184,7 @@ func TestStuckCallsLeaveCapacityToOtherUsers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		unaryGet.fill(heavy, t, g) // the permits expire, but the calls go on
+		unaryGet.fill(heavy, t, g) // the permits expire, but the calls continue
 		if unaryGet(light, g) == nil {
 			t.Fatal("a call exceeded --max-in-flight")
 		}
