@@ -54,6 +54,10 @@ func (n *Node) becomeReady(ctx context.Context) {
 		}
 	}
 	n.clockGuard.MarkWallClockVerified()
+	if n.clockSkew.Corroborated() && !n.clockSkew.Suspect() {
+		n.status.SetNotServing("spooling the changes from before the restart")
+		_ = n.backup.Archiver.SpoolDowntime(ctx) // the archiver retries, and reports a lasting error
+	}
 	if !n.status.StartServingPeers() {
 		return
 	}

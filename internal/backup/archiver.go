@@ -32,8 +32,9 @@ type Archiver struct {
 	restores *restoreTable // this node's restore progress, which Report sends to peers
 
 	// spooledUntil is the time up to which all nonempty log segments have been written to the
-	// on-disk spool. Only Start, tick and Shutdown modify it, under mu.
+	// on-disk spool. Only Start, Shutdown and the holder of tickSem modify it, under mu.
 	spooledUntil causal.HLC
+	tickSem      chan struct{} // serializes tick and SpoolDowntime
 	// isStopping is set by Shutdown, when tickLoop and uploadLoop have ended.
 	isStopping bool
 
@@ -102,7 +103,7 @@ func newArchiver(o *Options, conn *archiveConn, u *Uploader, peers *peerReports,
 		ledger: newProgressLedger(o.Self, o.Store.ProcessID()), takeoverRequests: make(map[uint64]causal.HLC),
 		problems:  map[string]error{problemUnreachable: errArchiveNotContacted},
 		spooledCh: make(chan struct{}, 1), tickCh: make(chan struct{}, 1), reportCh: make(chan struct{}, 1),
-		packCh: make(chan packJob, 1), fullBackupCh: make(chan struct{}, 1),
+		packCh: make(chan packJob, 1), fullBackupCh: make(chan struct{}, 1), tickSem: make(chan struct{}, 1),
 	}
 }
 
@@ -329,6 +330,11 @@ func (a *Archiver) reportLoop(ctx context.Context) {
 // tick spools the finished segments and updates the archive frontier. It runs every second, and
 // also when a peer fails.
 func (a *Archiver) tick(ctx context.Context) error {
+	release, err := workers.Acquire(ctx, a.tickSem)
+	if err != nil {
+		return err
+	}
+	defer release()
 	snap := a.opts.Metadata.Snapshot()
 	switch {
 	case snap.Archiving.Enabled && !a.started:

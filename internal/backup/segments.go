@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
@@ -18,6 +19,8 @@ const (
 	// this node uses the segment to find and archive the peer's writes. Without the segment, it
 	// must scan the database for writes from that period.
 	maxRetainedSegments = 20
+	// spoolDowntimeTimeout limits how long a scan for the first segment delays the node's start.
+	spoolDowntimeTimeout = 3 * time.Second
 )
 
 // processTakeover tracks archiving on behalf of another server process. That process ended, or is
@@ -35,15 +38,40 @@ type processTakeover struct {
 // spoolPendingSegments writes the finished log segments to the spool (the on-disk upload queue). It
 // also spools the writes that this node received from ended server processes (see processTakeover).
 func (a *Archiver) spoolPendingSegments(ctx context.Context) error {
+	if err := a.spoolFinishedSegments(ctx); err != nil {
+		return err
+	}
+	return a.handleOverflow(a.takeOverEndedProcesses(ctx))
+}
+
+func (a *Archiver) spoolFinishedSegments(ctx context.Context) error {
 	for _, segment := range a.unspooledSegments() {
 		if err := a.writeSegment(ctx, segment); err != nil {
 			return a.handleOverflow(err)
 		}
 	}
-	if err := a.takeOverEndedProcesses(ctx); err != nil {
-		return a.handleOverflow(err)
-	}
 	return nil
+}
+
+// SpoolDowntime spools the first segment, which spans the node's downtime. A node calls it before it
+// serves, if peers have confirmed its clock. Otherwise, a second crash would leave a segment that mixes the
+// last changes before the downtime with later ones, which makes the whole downtime inexact. After an error,
+// the next tick spools the segment.
+func (a *Archiver) SpoolDowntime(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, spoolDowntimeTimeout)
+	defer cancel()
+	release, err := workers.Acquire(ctx, a.tickSem)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if !a.started {
+		return nil
+	}
+	if err := a.opts.Store.BackupChangeLog().MaybeRotate(); err != nil {
+		return err
+	}
+	return a.spoolFinishedSegments(ctx)
 }
 
 // handleOverflow returns err unchanged unless err means that the spool (the on-disk upload queue)

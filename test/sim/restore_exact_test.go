@@ -94,3 +94,30 @@ func TestJoinKeepsEarlierTimesExact(t *testing.T) {
 		s.wantExact(joined.Add(-10*time.Second), joined)
 	})
 }
+
+// A node returns after a crash, stores a write, and crashes again within the same second.
+func TestSecondCrashKeepsDowntimeExact(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, _ := newArchivedCluster(t, 0)
+		victim, crashed := s.owners(s.key("k"))[0], time.Now()
+		s.put("k")
+		s.c.crash(victim, 0)
+		returned := crashed.Truncate(time.Second).Add(20 * time.Second)
+		time.Sleep(time.Until(returned) + 10*time.Millisecond)
+		s.must(s.c.start(victim))
+		for db := client.Through(s.c.members[victim].conn); ; time.Sleep(10 * time.Millisecond) {
+			_, err := db.Put(t.Context(), "default", client.NewKey("k", ""), nil)
+			if time.Since(returned) >= time.Second {
+				t.Fatalf("the node took no write before its first tick: %v", err)
+			}
+			if err == nil {
+				break
+			}
+		}
+		s.c.crash(victim, 0)
+		time.Sleep(5 * time.Second)
+		s.must(s.c.start(victim))
+		time.Sleep(20 * time.Second)
+		s.wantExact(crashed, returned)
+	})
+}
