@@ -297,21 +297,6 @@ func (s *Store) SpaceStats() SpaceStats {
 	}
 }
 
-// watchSpace polls the disk until the store closes.
-func (e *engine) watchSpace() {
-	defer close(e.watchSpaceDone)
-	ticker := time.NewTicker(spacePollInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			e.checkDiskSpace()
-		case <-e.closed:
-			return
-		}
-	}
-}
-
 // checkDiskSpace polls the disk. When the disk becomes full, checkDiskSpace uses the reserve to
 // flush the memtable, so that a restart on the full disk has little write-ahead log to replay.
 func (e *engine) checkDiskSpace() {

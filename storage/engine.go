@@ -30,6 +30,7 @@ type engine struct {
 	space           *spaceMonitor    // rejects writes when the disk is nearly full
 	valueSeparation *valueSeparation // policy for storing large values in blob files
 	scheduler       *compactionScheduler
+	l0              l0Deferral
 	throttle        writeThrottle   // delays writes while compactions are behind
 	stalls          *StallDetector  // notices when the disk stops responding
 	summaries       summaryValidity // validity of the value-less copies of large records
@@ -75,9 +76,9 @@ type engine struct {
 	noSyncMetaWritten, noSyncMetaDurable atomic.Uint64
 
 	// syncQueue queues the applied batches for syncLoop, which waits for their fsyncs.
-	syncQueue      chan *inFlightCommit
-	syncLoopDone   chan struct{}
-	watchSpaceDone chan struct{}
+	syncQueue    chan *inFlightCommit
+	syncLoopDone chan struct{}
+	pollingDone  chan struct{}
 
 	requests requestLog // recent request IDs that their items no longer hold
 }
@@ -97,7 +98,7 @@ func openEngine(o Options) (*engine, error) {
 		largeReadMemory: semaphore.NewWeighted(o.LargeReadMemoryBytes),
 		cache:           newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
 		ops: newOpTracker(), syncQueue: make(chan *inFlightCommit, commitQueueSize),
-		syncLoopDone: make(chan struct{}), watchSpaceDone: make(chan struct{}),
+		syncLoopDone: make(chan struct{}), pollingDone: make(chan struct{}),
 	}
 	e.segments, e.logPosition = newBackupChangeLog(e), &LogPosition{engine: e}
 	e.stalls = &StallDetector{engine: e}
@@ -109,13 +110,7 @@ func openEngine(o Options) (*engine, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.lock.Close())
 	}
-	if reportsDiskUsage {
-		// Create the ballast file now, because the disk may fill up as soon as requests arrive.
-		e.checkDiskSpace()
-		go e.watchSpace()
-	} else {
-		close(e.watchSpaceDone)
-	}
+	e.startPolling(reportsDiskUsage)
 	return e, nil
 }
 
@@ -125,7 +120,7 @@ func (e *engine) shutdown() error {
 	close(e.syncQueue)
 	<-e.syncLoopDone
 	close(e.closed)
-	<-e.watchSpaceDone
+	<-e.pollingDone
 	err := errors.Join(segmentErr, dbOf(e).Close(), e.syncLog.close())
 	if e.diskHealth != nil {
 		err = errors.Join(err, e.diskHealth.Close())

@@ -21,17 +21,14 @@ const pebbleFormat = pebble.FormatValueSeparation
 const bloomBitsPerKey = 10
 
 func pebbleOptions(o Options, fs *failStopFS, h *health, cache *pebble.Cache) *pebble.Options {
-	// L0CompactionThreshold is low on purpose. A higher value would reduce compactions, but reads
-	// would search more SSTables.
 	po := &pebble.Options{
 		Cache:                       cache,
 		FS:                          fs,
 		FormatMajorVersion:          pebbleFormat,
 		MemTableSize:                uint64(o.MemTableBytes),
 		MemTableStopWritesThreshold: 4,
-		L0CompactionThreshold:       2,
 		L0StopWritesThreshold:       1000,
-		LBaseMaxBytes:               64 << 20,
+		LBaseMaxBytes:               baseLevelBytes,
 		MaxOpenFiles:                o.MaxOpenFiles,
 		BytesPerSync:                512 << 10,
 		WALBytesPerSync:             512 << 10,
@@ -43,9 +40,7 @@ func pebbleOptions(o Options, fs *failStopFS, h *health, cache *pebble.Cache) *p
 	// of data would exceed the limit on open files. Lower levels keep their default sizes, so that
 	// a compaction fits in the disk reserve.
 	po.TargetFileSizes[0], po.TargetFileSizes[1], po.TargetFileSizes[2] = 8<<20, 8<<20, 8<<20
-	// Start a second compaction before L0 is deep enough to throttle writes. Otherwise L0 would wait
-	// for compactions of the lower levels.
-	po.Experimental.L0CompactionConcurrency = maxHealthySublevels
+	setL0Thresholds(po, 0) // until updateL0Deferral runs
 	po.Experimental.CompactionScheduler = fs.scheduler
 	po.Experimental.SpanPolicyFunc = fs.space.spanPolicy
 	po.Experimental.ValueSeparationPolicy = fs.valueSeparation.currentPolicy

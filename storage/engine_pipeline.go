@@ -59,6 +59,7 @@ func (e *engine) beforeVisible(b *batch) {
 // writeToLog writes b through the write-ahead log, without waiting for the fsync. The backup log
 // segment and the hint totals change under locks of their own, which must cover the write.
 func (e *engine) writeToLog(b *batch, sync bool) error {
+	e.l0.countWrite(b.Len())
 	return e.segments.applyInSegment(b, func() error {
 		return e.hintTotals.applyWithTotals(b, func() error {
 			if sync {

@@ -40,7 +40,8 @@ const (
 	blobRewriteStarvedAfter = time.Second
 )
 
-// compactionBacklog describes the background work that the LSM tree needs.
+// compactionBacklog describes the background work that the LSM tree needs. It omits the sublevels
+// whose compaction was deferred on purpose (see l0Deferral).
 type compactionBacklog struct {
 	sublevels int // number of L0 sublevels
 	readAmp   int // read amplification: L0 sublevels plus nonempty lower levels
@@ -85,6 +86,7 @@ type writeThrottle struct {
 	// sample. recentBlobBytes estimates how many of those bytes are in files that are too recent for
 	// Pebble to rewrite (see RewriteMinimumAge). It is an exponentially decaying sum.
 	flushedBytes, recentBlobBytes uint64
+	deferredSublevels             int // as of the last sample
 }
 
 // throttleWrite delays a write of the given size if compactions are behind. It returns early if ctx
@@ -141,8 +143,12 @@ func (e *engine) sampleBacklog(elapsed time.Duration) compactionBacklog {
 	decay := math.Exp(-elapsed.Seconds() / e.opts.valueSeparation.RewriteMinimumAge.Seconds())
 	flushed := m.Levels[0].BlobBytesFlushed
 	t.recentBlobBytes, t.flushedBytes = uint64(float64(t.recentBlobBytes)*decay)+flushed-t.flushedBytes, flushed
+	// When a deferral ends, its sublevels stay exempt until they are compacted.
+	sublevels := int(m.Levels[0].Sublevels)
+	t.deferredSublevels = min(sublevels, max(t.deferredSublevels, int(e.l0.sublevels.Load())))
 	b := compactionBacklog{
-		sublevels: int(m.Levels[0].Sublevels), readAmp: m.ReadAmp(), valueBytes: m.BlobFiles.ValueSize,
+		sublevels: sublevels - t.deferredSublevels, readAmp: m.ReadAmp() - t.deferredSublevels,
+		valueBytes: m.BlobFiles.ValueSize,
 	}
 	if e.valueSeparation.rewritesIdleFor(blobRewriteStarvedAfter) {
 		b.garbageBytes = saturatingSub(m.BlobFiles.ValueSize, m.BlobFiles.ReferencedValueSize+t.recentBlobBytes)

@@ -77,7 +77,7 @@ func (s *testStore) putDelay(ctx context.Context, t *testing.T, sizeBytes int) t
 func openThrottled(t *testing.T) *testStore {
 	s := openTestStore(t, vfs.NewMem())
 	s.engine.valueSeparation.blobsVerified.Store(false) // the scheduler now grants no compactions
-	for range maxHealthySublevels + 1 {
+	for range maxDeferredSublevels + maxHealthySublevels + 1 {
 		if d := s.putDelay(t.Context(), t, 1<<10); d != 0 {
 			t.Fatalf("a write was delayed by %v with %+v", d, s.engine.sampleBacklog(0))
 		}

@@ -169,5 +169,6 @@ func (is *IndexStore) UnexpiredEntries(
 		return nil, false, err
 	}
 	defer is.engine.ops.exit()
+	is.engine.l0.countRangeRead(0)
 	return is.readEntries(ctx, id, r, limit, maxIndexPageBytes, asOf)
 }

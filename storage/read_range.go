@@ -91,6 +91,7 @@ func (s *Store) ReadPage(ctx context.Context, r RangeRequest, skip *deadspan.Opt
 	if err == nil && p.page.Exhausted && !bounds.empty() {
 		err = p.readAll(ctx, bounds)
 	}
+	s.engine.l0.countRangeRead(p.page.ReadBytes)
 	if p.endLongRead != nil {
 		p.endLongRead()
 	}

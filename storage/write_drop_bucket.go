@@ -35,7 +35,9 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 		return err
 	}
 	if hadItems {
-		// Pebble deletes fully covered SSTables only after the range tombstone is flushed.
+		// Pebble deletes fully covered SSTables only after the range tombstone is flushed, and the others
+		// when it leaves L0.
+		s.engine.l0.suspend()
 		if err := s.engine.startFlush(); err != nil {
 			return s.engine.fail(fmt.Errorf("failed to flush the memtable: %w", err))
 		}

@@ -19,7 +19,7 @@ func steadyLoad(phase string) sustainedLoad {
 	}
 	for i := 1; i <= 90; i++ {
 		debt := float64(min(i, 30)+i%5) * 1e6
-		l.Samples = append(l.Samples, loadSample{1000 * i, float64(i), storageSample{debt, 5}})
+		l.Samples = append(l.Samples, loadSample{1000 * i, float64(i), storageSample{debt, 8}})
 	}
 	return l
 }
@@ -35,7 +35,7 @@ func TestEvaluateSizeTargets(t *testing.T) {
 		{"slightly slower end", loadPhase, func(l *sustainedLoad) { l.Samples[89].Seconds += 3.8 }, ""},
 		{"slow end", loadPhase, func(l *sustainedLoad) { l.Samples[89].Seconds += 3.9 },
 			"rate of the last tenth relative to the first"},
-		{"one spike", loadPhase, func(l *sustainedLoad) { l.Samples[40].ReadAmplification = 6 },
+		{"one spike", loadPhase, func(l *sustainedLoad) { l.Samples[40].ReadAmplification = 9 },
 			"peak read amplification"},
 		{"growing debt", overwritePhase, func(l *sustainedLoad) {
 			for i := range l.Samples {
@@ -69,11 +69,11 @@ func TestReadAmplificationOfRuns(t *testing.T) {
 			{scanRows, storeRelease, report{Storage: &storageSample{ReadAmplification: other}}},
 		}}
 	}
-	if rows := evaluateSizeTargets(nil, []round{makeRound(5, 50)}); len(rows) != 1 || anyTargetMissed(rows) {
+	if rows := evaluateSizeTargets(nil, []round{makeRound(8, 50)}); len(rows) != 1 || anyTargetMissed(rows) {
 		t.Errorf("want one target, met:%s", renderTargets(rows))
 	}
 	if rows := evaluateSizeTargets(nil,
-		[]round{makeRound(2, 2), makeRound(6, 2), makeRound(2, 2)}); !anyTargetMissed(rows) {
+		[]round{makeRound(2, 2), makeRound(9, 2), makeRound(2, 2)}); !anyTargetMissed(rows) {
 		t.Errorf("want the peak to miss the target:%s", renderTargets(rows))
 	}
 }

@@ -35,8 +35,9 @@ func regressionTargets(label string, limit float64, metric func(report) float64)
 
 // Absolute targets of the size suite. Each is evaluated once, rather than once per run.
 const (
-	// maxReadAmplification applies to every sample of every node.
-	maxReadAmplification = 5
+	// maxReadAmplification applies to every sample of every node. It includes the three L0 sublevels
+	// that a node defers while writes dominate.
+	maxReadAmplification = 5 + 3
 	// minLastTenthRatio is the rate of the last tenth of the load relative to the first.
 	minLastTenthRatio = 0.7
 	// maxDebtGrowth is in bytes of debt per byte written. It is not 0, because even a stable debt

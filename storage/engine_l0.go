@@ -1,0 +1,99 @@
+package storage
+
+import (
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Keys are hashed, so a flush spans all of them, and each compaction of L0 rewrites the whole level
+// below. Compacting several flushes together shares that cost, but a range read must seek in each of
+// them, and the compaction needs more space. The store therefore defers these compactions only while
+// writes dominate and the disk has room.
+
+const (
+	// maxDeferredSublevels is the number of L0 sublevels that may wait for another flush.
+	maxDeferredSublevels = 3
+	// baseLevelBytes is the target size of the level below L0.
+	baseLevelBytes = 64 << 20
+	// seekWeightBytes is the amount of writes that outweighs one seek, which loads a block per sublevel.
+	seekWeightBytes = 4 << 10
+	// maxIdleDeferral is how long a store without writes keeps its sublevels.
+	maxIdleDeferral = 10 * time.Minute
+	// suspensionPolls is long enough to flush the memtable and to compact L0.
+	suspensionPolls = 30
+)
+
+// l0Deferral decides when L0 is compacted.
+type l0Deferral struct {
+	// netWritten is the bytes written since the last poll, less the weight of the range reads.
+	netWritten     atomic.Int64
+	credit         int64        // see nextL0Credit; only the poll uses it
+	sublevels      atomic.Int32 // how many may wait now
+	suspendedPolls atomic.Int32 // how many polls remain of a suspension
+}
+
+// suspend gets the next flush compacted, because that frees much space.
+func (d *l0Deferral) suspend() { d.suspendedPolls.Store(suspensionPolls) }
+
+func (d *l0Deferral) countWrite(bytes int) { d.netWritten.Add(int64(bytes)) }
+
+// countRangeRead counts a read that no Bloom filter keeps from searching every sublevel.
+func (d *l0Deferral) countRangeRead(bytes int) { d.netWritten.Add(-int64(seekWeightBytes + bytes)) }
+
+// nextL0Credit returns by how many bytes recent writes outweigh range reads, one poll later. The
+// bounds make the store forget an earlier workload quickly.
+func nextL0Credit(credit, netWritten, memTableBytes int64) int64 {
+	decay := memTableBytes / int64(maxIdleDeferral/spacePollInterval)
+	return min(max(credit+netWritten-decay, 0), memTableBytes)
+}
+
+// hasRoomToDeferL0 reports whether the deferred sublevels could be compacted before the disk is nearly
+// full. From then on, compactions must be small (see updateSplitKeys).
+func (w *spaceMonitor) hasRoomToDeferL0() bool {
+	compactionBytes := (maxDeferredSublevels+1)*w.memTableBytes + baseLevelBytes
+	return !w.isMeasured() || !w.isFull() && w.usableBytes.Load() >= 2*(w.effectiveReserve.Load()+compactionBytes)
+}
+
+// updateL0Deferral adapts Pebble's threshold to the workload and the free space.
+func (e *engine) updateL0Deferral() {
+	d := &e.l0
+	d.credit = nextL0Credit(d.credit, d.netWritten.Swap(0), e.opts.MemTableBytes)
+	var sublevels int32
+	if d.suspendedPolls.Load() > 0 {
+		d.suspendedPolls.Add(-1)
+	} else if d.credit > 0 && e.space.hasRoomToDeferL0() {
+		sublevels = maxDeferredSublevels
+	}
+	if d.sublevels.Swap(sublevels) != sublevels {
+		changeOptions(dbOf(e), func(po *pebble.Options) { setL0Thresholds(po, int(sublevels)) })
+		e.checkBlobGarbage() // Pebble then looks for compactions of any kind
+	}
+}
+
+// setL0Thresholds lets the given number of sublevels wait.
+func setL0Thresholds(po *pebble.Options, deferred int) {
+	po.L0CompactionThreshold = 2 * (deferred + 1) // Pebble counts each sublevel twice
+	// Start a second compaction before L0 is deep enough to throttle writes. Otherwise L0 would wait
+	// for compactions of the lower levels.
+	po.Experimental.L0CompactionConcurrency = deferred + maxHealthySublevels
+}
+
+// changeOptions calls change with an open database's private copy of its options, under the DB mutex.
+// Pebble has no API for this, and a CompactionScheduler cannot postpone L0 without blocking the manual
+// compactions and blob file rewrites that Pebble picks after it. change may set only options that Pebble
+// reads under that mutex, as it does those of setL0Thresholds. If an upgrade of Pebble changes either
+// field, every test that opens a store panics here.
+func changeOptions(db *pebble.DB, change func(*pebble.Options)) {
+	addressOf := func(field reflect.Value) any {
+		return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Interface()
+	}
+	fields := reflect.ValueOf(db).Elem()
+	mu := addressOf(fields.FieldByName("mu").FieldByName("Mutex")).(*sync.Mutex)
+	mu.Lock()
+	defer mu.Unlock()
+	change(*addressOf(fields.FieldByName("opts")).(**pebble.Options))
+}

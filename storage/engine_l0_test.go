@@ -1,0 +1,124 @@
+package storage
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster/memdisk"
+)
+
+// flushesPerLevel is about the size of the level below L0 relative to a flush of small items.
+const flushesPerLevel = 6
+
+// flushItems writes and flushes one of flushesPerLevel sets of n scattered items.
+func (s *testStore) flushItems(t testing.TB, round, n, size int) {
+	puts, random := s.newPuts(fmt.Sprint(round%flushesPerLevel, "-"), n, ""), seededReader(uint64(round))
+	for i := range puts {
+		puts[i].Policy, puts[i].Write.Value = causal.LastWriteWins, make([]byte, size)
+		_, _ = random.Read(puts[i].Write.Value)
+	}
+	s.putBatch(t, puts)
+	must(t, dbOf(s.engine).Flush())
+}
+
+func (s *testStore) numSublevels() int { return int(dbOf(s.engine).Metrics().Levels[0].Sublevels) }
+
+// smallDisk returns a disk that is too small to defer compactions.
+func smallDisk() vfs.FS { return memdisk.New(2 * baseLevelBytes).Mount(vfs.NewMem()) }
+
+func TestDeferredL0CompactsLess(t *testing.T) {
+	compactedBytes := func(newFS func() vfs.FS, size int) (n uint64) {
+		synctest.Test(t, func(t *testing.T) {
+			s := openTestStore(t, newFS(), withDefaultSeparation)
+			for round := range 20 {
+				if round == 8 { // all items exist, and L0 is empty
+					n = s.Metrics().BytesCompacted
+				}
+				s.flushItems(t, round, 100, size)
+				time.Sleep(spacePollInterval)
+				synctest.Wait()
+			}
+			n = s.Metrics().BytesCompacted - n
+			if delay := s.Metrics().WriteDelay; delay != 0 {
+				t.Errorf("writes were delayed by %v", delay)
+			}
+		})
+		return n
+	}
+	for _, size := range []int{16, 2000} {
+		eager, deferred := compactedBytes(smallDisk, size), compactedBytes(func() vfs.FS { return vfs.NewMem() }, size)
+		t.Logf("values of %d bytes: compactions wrote %d bytes instead of %d", size, deferred, eager)
+		if deferred == 0 || deferred > eager*7/10 {
+			t.Error("want some compactions, and at most 0.7 of the bytes")
+		}
+	}
+}
+
+func TestL0DeferralEnds(t *testing.T) {
+	const reserve = 8 << 20
+	for name, cause := range map[string]func(*testing.T, *testStore, *memdisk.Disk){
+		"idle":          func(*testing.T, *testStore, *memdisk.Disk) { time.Sleep(maxIdleDeferral) },
+		"filling":       func(_ *testing.T, _ *testStore, d *memdisk.Disk) { d.LeaveFree(2*reserve + baseLevelBytes) },
+		"suddenly full": func(_ *testing.T, _ *testStore, d *memdisk.Disk) { d.LeaveFree(reserve / 2) },
+		"queries": func(t *testing.T, s *testStore, _ *memdisk.Disk) {
+			for range s.engine.opts.MemTableBytes / seekWeightBytes {
+				_, _, err := s.Range(t.Context(), RangeRequest{Bucket: 7, LimitItems: 1})
+				must(t, err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				disk := memdisk.New(1 << 30)
+				s := openTestStore(t, disk.Mount(vfs.NewMem()), func(o *Options) { o.DiskReserve = reserve })
+				wantSublevels := func(want int) {
+					t.Helper()
+					time.Sleep(2 * spacePollInterval)
+					synctest.Wait()
+					if got := s.numSublevels(); got != want {
+						t.Fatalf("L0 has %d sublevels, want %d", got, want)
+					}
+				}
+				for round := range maxDeferredSublevels {
+					s.flushItems(t, round, 20, 16)
+				}
+				wantSublevels(maxDeferredSublevels)
+				cause(t, s, disk)
+				wantSublevels(0)
+
+				disk.SetFiller(0)
+				wantSublevels(0)
+				s.putMany(t, 20, 2000)
+				wantSublevels(0)
+				must(t, dbOf(s.engine).Flush())
+				wantSublevels(1)
+			})
+		})
+	}
+}
+
+func TestThrottleFollowsL0Deferral(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openTestStore(t, vfs.NewMem())
+		for _, wantDelay := range []bool{false, true} { // the first sublevels were deferred, and the others are late
+			s.engine.scheduler.hold(time.Hour)
+			for round := range maxHealthySublevels + 1 {
+				s.flushItems(t, round, 2, 16)
+				s.putDelay(t.Context(), t, 1)
+			}
+			s.engine.l0.countRangeRead(1 << 30)
+			time.Sleep(spacePollInterval)
+			if d := s.putDelay(t.Context(), t, 1); d > 0 != wantDelay {
+				t.Errorf("the delay is %v, want one: %t", d, wantDelay)
+			}
+			s.engine.scheduler.hold(0)
+			time.Sleep(spacePollInterval)
+			s.putDelay(t.Context(), t, 1)
+		}
+	})
+}
