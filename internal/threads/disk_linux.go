@@ -1,6 +1,7 @@
 package threads
 
 import (
+	"runtime"
 	"syscall"
 	"unsafe"
 
@@ -18,12 +19,15 @@ func SyncData(file syscall.RawConn) error {
 	return err
 }
 
+// readYields is shared by all files, because a node has one disk and one scheduler.
+var readYields yieldPolicy
+
 // ReadAt reads len(p) bytes from the file at offset and reports whether it filled p. If it did not,
 // the caller should use an ordinary read to get the error. If the data is not in the page cache,
 // ReadAt releases the caller's Go scheduler processor (P) to other goroutines before it waits for
 // the disk.
 //
-// The drawback is that a read that misses the page cache needs two system calls.
+// The drawback is that a read that misses the page cache needs at least two system calls.
 func ReadAt(file syscall.RawConn, p []byte, offset int64) (filled bool) {
 	if len(p) == 0 || offset < 0 { // the kernel treats -1 as the current file position
 		return false
@@ -31,6 +35,16 @@ func ReadAt(file syscall.RawConn, p []byte, offset int64) (filled bool) {
 	_ = file.Control(func(fd uintptr) { // fails for a closed file, which leaves filled false
 		n, err := unix.Preadv2(int(fd), [][]byte{p}, offset, unix.RWF_NOWAIT)
 		if filled = err == nil && n == len(p); filled {
+			return
+		}
+		// The call has started the disk read, unless the file system does not support the flag.
+		isPending := err == unix.EAGAIN || err == nil && n > 0
+		filled = isPending && readYields.retry(func() bool {
+			runtime.Gosched()
+			n, err := unix.Preadv2(int(fd), [][]byte{p}, offset, unix.RWF_NOWAIT)
+			return err == nil && n == len(p)
+		})
+		if filled {
 			return
 		}
 		iov := unix.Iovec{Base: &p[0]}
