@@ -82,9 +82,12 @@ cluster runs at a time. The other is suspended, so each store pays for its own c
 Pebble runs the lookups, the scans and the copying of a join. --measure offers more measurements:
 
   cached-read, http-read  Reads from the item cache, and uniform reads through the HTTP API.
-  cold-read, cold-http-read, cold-scan
+  cold-read, cold-http-read, cold-scan, cold-update
                           The store's files are evicted from the page cache (Linux only).
   leaf-read               95% reads and 5% deletes in a second bucket with large Merkle leaves.
+  range-query, mixed-query
+                          Queries of ten rows in that bucket; in the second, with as many updates.
+  queue                   Each operation appends to a queue, queries its head and deletes it.
   join, differing-join    A node joins at full speed; in the second, 0.1% of the rows differ.
   rebuild                 A node that has lost all rows rebuilds its replicas.
   loaded-join             A node joins with default settings under a light load.

@@ -47,7 +47,7 @@ var (
 var suitesByFlag = map[string][]string{
 	"floor": {ycsbSuite}, "nats": {ycsbSuite}, "etcd": {ycsbSuite}, "redis": {ycsbSuite, bulkSuite},
 	"workloads": {ycsbSuite}, "items": {ycsbSuite, apiSuite}, "value-bytes": {ycsbSuite},
-	"conflict": {ycsbSuite}, "rate": {ycsbSuite, apiSuite}, "production": {ycsbSuite},
+	"conflict": {ycsbSuite}, "rate": timedSuites, "production": {ycsbSuite},
 	"duration": timedSuites, "warmup": timedSuites, "clients": timedSuites,
 	"measure":    {bulkSuite, sizeSuite, apiSuite, queueSuite},
 	"small-rows": {bulkSuite}, "large-rows": {bulkSuite}, "import-rows": {bulkSuite},

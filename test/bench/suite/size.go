@@ -29,6 +29,10 @@ const (
 	loadedJoin    = "loaded-join"
 	reclaimDisk   = "reclaim"
 	leafRead      = "leaf-read"
+	rangeQuery    = "range-query"
+	mixedQuery    = "mixed-query"
+	queueCycle    = "queue"
+	coldUpdate    = "cold-update"
 	uniformUpdate = "uniform-update"
 	zipfianUpdate = "zipfian-update"
 	// rescanRows repeats scanRows on the current build after the overwrites.
@@ -39,7 +43,7 @@ var (
 	// allSizeMeasurements lists writes last, so that the others do not pay for their compactions.
 	allSizeMeasurements = slices.Concat(
 		[]string{uniformRead, zipfianRead, cachedRead, httpRead, scanRows, coldRead, coldHTTPRead, coldScan},
-		copyMeasurements, []string{leafRead, uniformUpdate, zipfianUpdate})
+		copyMeasurements, []string{rangeQuery, mixedQuery, queueCycle, leafRead, uniformUpdate, zipfianUpdate, coldUpdate})
 	// defaultSizeMeasurements run if --measure is not set.
 	defaultSizeMeasurements = []string{uniformRead, zipfianRead, scanRows, uniformUpdate, zipfianUpdate}
 	// sizeMeasurements lists the measurements in which all builds do the same work, so that their throughput
@@ -158,7 +162,7 @@ func (s *suite) measureInterleaved(ctx context.Context, name string) error {
 			if store == storePebble && !runsOnPebble(name) {
 				continue
 			}
-			if name == leafRead && i == 0 {
+			if i == 0 && s.isFirstOnLeafBucket(name) {
 				if err := s.whileResumed(ctx, store, func() error { return s.loadLeafBucket(ctx, store) }); err != nil {
 					return fmt.Errorf("load %s: %w", store, err)
 				}
@@ -224,6 +228,14 @@ func (s *suite) runSizeMeasurement(ctx context.Context, store, name string) (_ r
 		return s.measureHTTPReads(ctx, store)
 	case leafRead:
 		return s.measureLeafReads(ctx, store)
+	case rangeQuery:
+		return s.measureQueries(ctx, store, readsOnly)
+	case mixedQuery:
+		return s.measureQueries(ctx, store, readShare(50))
+	case queueCycle:
+		return s.measureQueueCycles(ctx, store)
+	case coldUpdate:
+		return s.benchLoadedRows(ctx, store, "w", "uniform")
 	case scanRows, coldScan:
 		return s.measureScan(ctx, store)
 	case uniformUpdate, zipfianUpdate:
