@@ -203,6 +203,9 @@ type NodeTroubles struct {
 	DiskForecast *DiskForecast `json:",omitempty"`
 	// DataSetAside is true if the node keeps the data of a damaged predecessor in the directory "set-aside".
 	DataSetAside bool
+	// WantedCacheBytes is 0 unless the node's block cache is too small for its Bloom filters. It is then a
+	// sufficient value for --cache-bytes.
+	WantedCacheBytes uint64 `json:",omitempty"`
 }
 
 // Ring is one node's view of the consistent hashing ring.
@@ -354,8 +357,8 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		return nil
 	}
 	return &NodeTroubles{
-		DataSetAside: t.DataSetAside,
-		Shed:         t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
+		DataSetAside: t.DataSetAside, WantedCacheBytes: t.WantedCacheBytes,
+		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords, UDPBlocked: t.UdpBlocked,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
 		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,

@@ -141,7 +141,7 @@ func BenchmarkColdKeys(b *testing.B) {
 			filters := round%2 == 1
 			b.Run(fmt.Sprintf("%s/filters=%t", op.name, filters), func(b *testing.B) {
 				flushAndCompact()
-				if s.engine.opts.CacheBytes = 0; filters { // the filters are used only if they fit in the cache
+				if s.engine.opts.CacheBytes = items; filters { // the filters are used only if they fit in the cache
 					s.engine.opts.CacheBytes = cache
 				}
 				before := s.Metrics().CacheMisses

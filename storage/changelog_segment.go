@@ -555,6 +555,9 @@ func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []
 	if last := entries[len(entries)-1]; last.record != nil {
 		return errors.Join(l.segmentLog.emitRecord(key, last.record, emit), emitExtraStates(entries, emit))
 	}
+	if l.segmentLog.engine.usableFilters() == noFilters {
+		return errors.Join(l.emitWithoutFilters(key, emit), emitExtraStates(entries, emit))
+	}
 	value, closer, err := snapshotOf(l).Get(key)
 	l.segmentLog.engine.reads.countLookup(key, value)
 	switch {
@@ -569,6 +572,13 @@ func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []
 		}
 	}
 	return emitExtraStates(entries, emit)
+}
+
+// emitWithoutFilters emits the snapshot's record under key, if there is one, and loads no Bloom filter.
+func (l *Segment) emitWithoutFilters(key []byte, emit func(uint64, []byte, []byte) error) error {
+	end := append(key[:len(key):len(key)], 0)
+	return forEachRecordIn(context.Background(), l.segmentLog.engine, snapshotOf(l), key, end, false,
+		func(_, value []byte) (bool, error) { return false, l.segmentLog.emitRecord(key, value, emit) })
 }
 
 // emitExtraStates emits the item states that are held in the entries themselves, because the

@@ -62,6 +62,7 @@ type engine struct {
 	logPosition  *LogPosition     // write-ahead log position, to detect disk rollbacks
 
 	reads        readCounters
+	filters      filterSizes
 	refusals     recentRefusals
 	deletedBytes atomic.Int64            // size of the records deleted since the reclaimer's last flush
 	overwrites   overwriteLedger         // the overwritten records whose space the reclaimer may free

@@ -9,6 +9,7 @@ func (e *engine) startPolling(reportsDiskUsage bool) {
 			e.checkDiskSpace()
 		}
 		e.updateL0Deferral()
+		e.pollFilterSizes()
 	}
 	e.l0.credit = e.opts.MemTableBytes // a node begins by catching up on writes
 	// Create the ballast file now, because the disk may fill up as soon as requests arrive.

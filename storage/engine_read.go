@@ -39,7 +39,7 @@ func (e *engine) viewValue(key []byte, visit func([]byte) error) error {
 // viewValueUpTo is like viewValue, but returns *TooLargeError for a value larger than maxBytes. Zero
 // means no limit.
 func (e *engine) viewValueUpTo(key []byte, maxBytes int, visit func([]byte) error) error {
-	if e.opts.LargeReadMemoryBytes > 0 || maxBytes > 0 && e.refusals.checkSizeFirst(key) {
+	if e.usableFilters() == noFilters || e.opts.LargeReadMemoryBytes > 0 || maxBytes > 0 && e.refusals.checkSizeFirst(key) {
 		return e.viewWithinBudget(key, maxBytes, visit)
 	}
 	value, closer, err := dbOf(e).Get(key)

@@ -5,8 +5,6 @@ import (
 	"context"
 	"hash/crc32"
 	"sync/atomic"
-
-	"github.com/cockroachdb/pebble/v2"
 )
 
 // largeRecordBytes is the size above which loading a record counts toward Options.LargeReadMemoryBytes.
@@ -29,13 +27,10 @@ func (s *Store) RecordSize(k Key) int {
 	if e.keyFilter.Load().isAbsent(key) {
 		return 0
 	}
-	it, err := dbOf(e).NewIter(&pebble.IterOptions{
-		UseL6Filters: bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes),
-	})
-	if err != nil {
+	r := pointReader{engine: e}
+	if r.open(e.usableFilters()) != nil {
 		return 0
 	}
-	r := pointReader{engine: e, it: it}
 	defer r.close()
 	if !r.seek(key) {
 		return 0
@@ -78,11 +73,14 @@ func (r *recentRefusals) checkSizeFirst(key []byte) bool {
 // does not allow, so it uses an iterator. A large value is in a blob file or a memtable, so the
 // seek does not load it. If maxBytes is positive, a larger value yields *TooLargeError.
 func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) error) error {
-	it, err := dbOf(e).NewIter(&pebble.IterOptions{})
-	if err != nil {
+	filters := e.usableFilters()
+	if filters == allFilters {
+		filters = upperFilters // the key probably exists
+	}
+	r := pointReader{engine: e}
+	if err := r.open(filters); err != nil {
 		return e.readError(key, err)
 	}
-	r := pointReader{engine: e, it: it}
 	defer r.close()
 	found := r.seek(key)
 	if found && maxBytes > 0 && r.valueSize() > maxBytes {

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/workers"
 )
@@ -173,8 +171,7 @@ func readInParallel(e *engine, n int, read func(i int, r *pointReader)) {
 func (r *pointReader) readIfAtMost(key []byte, maxBytes int) (value []byte, size int, err error) {
 	e := r.engine
 	if r.it == nil {
-		useFilters := bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes)
-		if r.it, err = dbOf(e).NewIter(&pebble.IterOptions{UseL6Filters: useFilters}); err != nil {
+		if err := r.open(e.usableFilters()); err != nil {
 			return nil, 0, e.readError(key, err)
 		}
 	}

@@ -6,13 +6,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// bloomFiltersFitCache reports whether the Bloom filters for the given number of items fit in a
-// quarter of the block cache. A filter covers a whole SSTable and is read in full, so an uncached
-// filter costs more than the block read that it saves.
-func bloomFiltersFitCache(items, cacheBytes int64) bool {
-	return items >= 0 && items <= cacheBytes/4*8/bloomBitsPerKey
-}
-
 // readForWrite reads the record of an item that is about to be written and may not exist.
 func (e *engine) readForWrite(key []byte) ([]byte, error) {
 	r := pointReader{engine: e}
@@ -33,6 +26,7 @@ type pointReader struct {
 	// maxBytes, if positive, makes the read method return *TooLargeError instead of a larger record.
 	maxBytes int
 	it       *pebble.Iterator // opened by the first read
+	filters  filterUse        // those that the iterator uses
 	hasRead  bool             // a lookup has reached Pebble
 }
 
@@ -50,11 +44,11 @@ func (r *pointReader) lookup(key []byte) (value []byte, err error) {
 	r.hasRead = true
 	allowSummary := r.allowSummary && e.summaries.inUse.Load()
 	if r.it == nil {
-		useFilters := bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes)
-		if !useFilters && !allowSummary {
+		filters := e.usableFilters()
+		if filters == upperFilters && !allowSummary {
 			return e.readUpTo(key, r.maxBytes)
 		}
-		if r.it, err = dbOf(e).NewIter(&pebble.IterOptions{UseL6Filters: useFilters}); err != nil {
+		if err := r.open(filters); err != nil {
 			return nil, e.readError(key, err)
 		}
 	}
@@ -79,6 +73,12 @@ func isIntactSummary(key, value []byte) bool {
 
 // seek moves the iterator to key, and reports whether the key exists.
 func (r *pointReader) seek(key []byte) bool {
+	if r.filters == noFilters {
+		r.engine.l0.countRangeRead(0)
+		// Without an upper bound, the seek of an absent key would pass all deleted keys that follow it.
+		r.it.SetBounds(key, append(key[:len(key):len(key)], 0))
+		return r.it.First()
+	}
 	return r.it.SeekPrefixGE(key) && bytes.Equal(r.it.Key(), key)
 }
 

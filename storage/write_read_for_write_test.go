@@ -10,20 +10,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-func TestBloomFiltersFitCache(t *testing.T) {
-	for _, c := range []struct {
-		items, cache int64
-		want         bool
-	}{
-		{0, 0, true}, {1, 0, false}, {-1, 1 << 30, false},
-		{6_710_886, 32 << 20, true}, {6_710_887, 32 << 20, false},
-	} {
-		if got := bloomFiltersFitCache(c.items, c.cache); got != c.want {
-			t.Errorf("%d items, %d bytes: %t", c.items, c.cache, got)
-		}
-	}
-}
-
 // Writes of new keys use Bloom filters to avoid reads, even if all existing items are in the last
 // level.
 func TestNewKeyWritesUseBloomFilters(t *testing.T) {

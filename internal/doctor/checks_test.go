@@ -99,6 +99,9 @@ func TestDiagnose(t *testing.T) {
 			s.status.Nodes[0].Troubles.DiskForecast = &client.DiskForecast{FullIn: time.Hour, BytesPerHour: 2 << 30}
 		}, "disks", StateWarn, "disk of a will be full 1h 2.0 GiB no bucket other programs"},
 		{func(s *clusterState) {
+			s.status.Nodes[0].Troubles.WantedCacheBytes = 70 << 20
+		}, "caches", StateWarn, "cache of a too small --cache-bytes 70MiB"},
+		{func(s *clusterState) {
 			s.status.Nodes[0].Troubles.DiskForecast = &client.DiskForecast{
 				FullIn: 1053 * time.Minute, BytesPerHour: 2 << 30,
 				Buckets: []client.BucketGrowth{{Bucket: "events", BytesPerHour: 1 << 30}},

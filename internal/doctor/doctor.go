@@ -102,6 +102,7 @@ var checks = []struct {
 	{"network", checkNetwork, "no responding node reports a broken, lossy or slow link, or blocked UDP"},
 	{"load", checkLoad, "no responding node is shedding load"},
 	{"disks", checkDiskGrowth, "no responding node predicts that its disk will fill up"},
+	{"caches", checkCaches, ""},
 	{"gossip", checkGossip, "no responding node has received gossip from another cluster"},
 	{"versions", checkVersions, "all nodes run the same Starling version"},
 	{"replicas", checkReplicas, "replicas are on separate nodes, and in separate zones if zones are configured"},

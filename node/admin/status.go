@@ -308,6 +308,7 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 		StuckLocks:    uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
 		DiskForecast:       s.diskForecast(),
 		DataSetAside:       s.store.HasSetAside(),
+		WantedCacheBytes:   s.store.Disk().WantedCacheBytes(),
 		ForeignGossipAgoMs: gossip.ForeignClusterTrafficAgo.Milliseconds(),
 		RejectedNodesAgoMs: gossip.RefusedNodesAgo.Milliseconds(),
 	}

@@ -3428,9 +3428,11 @@ type NodeTroubles struct {
 	// The time since rejected_nodes last increased, in milliseconds.
 	RejectedNodesAgoMs int64 `protobuf:"varint,26,opt,name=rejected_nodes_ago_ms,json=rejectedNodesAgoMs,proto3" json:"rejected_nodes_ago_ms,omitempty"`
 	// True if the node keeps the data of a damaged predecessor in the directory `set-aside`.
-	DataSetAside  bool `protobuf:"varint,27,opt,name=data_set_aside,json=dataSetAside,proto3" json:"data_set_aside,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DataSetAside bool `protobuf:"varint,27,opt,name=data_set_aside,json=dataSetAside,proto3" json:"data_set_aside,omitempty"`
+	// If the node's block cache is too small for its Bloom filters, a sufficient `--cache-bytes`; otherwise 0.
+	WantedCacheBytes uint64 `protobuf:"varint,28,opt,name=wanted_cache_bytes,json=wantedCacheBytes,proto3" json:"wanted_cache_bytes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *NodeTroubles) Reset() {
@@ -3615,6 +3617,13 @@ func (x *NodeTroubles) GetDataSetAside() bool {
 		return x.DataSetAside
 	}
 	return false
+}
+
+func (x *NodeTroubles) GetWantedCacheBytes() uint64 {
+	if x != nil {
+		return x.WantedCacheBytes
+	}
+	return 0
 }
 
 // LinkTrouble is a node's view of another member that it cannot reach, or reaches poorly.
@@ -6593,7 +6602,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xb6\a\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xe4\a\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
@@ -6619,7 +6628,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"udpBlocked\x121\n" +
 	"\x15foreign_gossip_ago_ms\x18\x19 \x01(\x03R\x12foreignGossipAgoMs\x121\n" +
 	"\x15rejected_nodes_ago_ms\x18\x1a \x01(\x03R\x12rejectedNodesAgoMs\x12$\n" +
-	"\x0edata_set_aside\x18\x1b \x01(\bR\fdataSetAside\"\xfa\x01\n" +
+	"\x0edata_set_aside\x18\x1b \x01(\bR\fdataSetAside\x12,\n" +
+	"\x12wanted_cache_bytes\x18\x1c \x01(\x04R\x10wantedCacheBytes\"\xfa\x01\n" +
 	"\vLinkTrouble\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\fR\x06nodeId\x121\n" +
 	"\bliveness\x18\x02 \x01(\x0e2\x15.starling.v1.LivenessR\bliveness\x12\x1b\n" +
