@@ -50,7 +50,7 @@ func (e *engine) countDeleted(it *itemUpdate, remove bool) {
 const rangeDeletionBytes = 1
 
 // RunReclaimer returns the space of deleted records to the file system while the store receives few
-// writes, when the disk is nearly full, and after large drops. It runs until ctx is done, which must happen
+// writes, when the disk is nearly full, and after drops. It runs until ctx is done, which must happen
 // before the store is closed.
 func (d Disk) RunReclaimer(ctx context.Context) {
 	r := reclaimer{engine: d.store.engine, sweepFrom: sweepStart}
@@ -190,7 +190,8 @@ func (r *reclaimer) compactBestRange(ctx context.Context, oversized *oversizedWo
 		}
 		return true, err
 	}
-	if t := pickReclaimTable(levels, maxCost, oversized.tables); t != nil {
+	except := append(r.tablesLeftToPass(levels), oversized.tables...)
+	if t := pickReclaimTable(levels, maxCost, except); t != nil {
 		e.space.compactions.hasGarbage.Store(true)
 		_, err := r.compact(ctx, divideRange(levels, t.Smallest.UserKey, append(slices.Clone(t.Largest.UserKey), 0)))
 		if errors.Is(err, errRangeTooLarge) {
@@ -198,7 +199,7 @@ func (r *reclaimer) compactBestRange(ctx context.Context, oversized *oversizedWo
 		}
 		return true, err
 	}
-	if t := pickUnpinnedTable(levels, r.earliestSnapshot(), maxCost, oversized.tables); t != nil {
+	if t := pickUnpinnedTable(levels, r.earliestSnapshot(), maxCost, except); t != nil {
 		e.space.compactions.hasGarbage.Store(true)
 		oversized.tables = append(oversized.tables, t.FileNum)
 		return true, r.rewriteItemTable(ctx, t)
@@ -293,6 +294,11 @@ func (r *reclaimer) compactStep(ctx context.Context, lower, upper []byte) error 
 			return err
 		}
 	}
+	return r.compactWithTimeout(ctx, lower, upper)
+}
+
+func (r *reclaimer) compactWithTimeout(ctx context.Context, lower, upper []byte) error {
+	e := r.engine
 	// A step that lacks space must not keep further deletions from being flushed.
 	stepCtx, cancel := context.WithTimeout(ctx, reclaimInterval)
 	defer cancel()

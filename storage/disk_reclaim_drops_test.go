@@ -102,7 +102,7 @@ func TestDroppedRangesFreeTheirSpace(t *testing.T) {
 					t.Error("want at most 82%")
 				}
 				policy := s.engine.valueSeparation.currentPolicy()
-				if n := s.engine.dropped.bytes.Load(); n != 0 || policy != defaultValueSeparation {
+				if n := s.engine.dropped.ledger.Load().bytes; n != 0 || policy != defaultValueSeparation {
 					t.Errorf("the pass has not ended: %d bytes are pending, and the policy is %+v", n, policy)
 				}
 			})
@@ -148,14 +148,126 @@ func TestPassYieldsWhenDiskFills(t *testing.T) {
 		mem := vfs.NewMem()
 		s := openWithDiskReserve(t, mem)
 		s.fillSpread(t, 1<<20, 1<<10)
-		r := reclaimer{engine: s.engine, pass: dropPass{covered: 1, from: itemKeysStart}}
+		s.dropQuarter(t)
+		before := s.engine.dropped.ledger.Load()
+		r := reclaimer{engine: s.engine, pass: dropPass{covered: before.bytes}}
+		must(t, r.preparePass(t.Context()))
 		setFreeDiskBytes(mem, testDiskReserve*9/10)
 		s.engine.space.poll(0)
 		if !s.engine.space.isFull() || !r.canFlush() {
 			t.Fatal("want a full disk with room for a compaction")
 		}
-		if err := r.compactDropped(t.Context()); !errors.Is(err, errReclaimInterrupted) || r.pass.from == nil {
+		err := r.compactDropped(t.Context())
+		if !errors.Is(err, errReclaimInterrupted) || s.engine.dropped.ledger.Load() != before {
 			t.Errorf("the pass went on: %v", err)
 		}
 	})
+}
+
+func newDropModel(t *testing.T, valueBytes int) *dropModel {
+	m := &dropModel{valueBytes: valueBytes, oneIn: 4}
+	m.open(t, vfs.NewCrashableMem())
+	m.fill(t, 2<<20/(valueBytes+100))
+	m.compact(t)
+	return m
+}
+
+// finishPass runs passes, but none of the reclaimer's other work, as on a busy store.
+func (m *dropModel) finishPass(t *testing.T, r *reclaimer, maxBytes uint64) {
+	t.Helper()
+	for range 10 {
+		time.Sleep(reclaimInterval)
+		r.logBytes = dbOf(m.engine).Metrics().WAL.BytesIn
+		if err := r.reclaimDropped(t.Context()); !errors.Is(err, errReclaimInterrupted) {
+			must(t, err)
+		}
+	}
+	if n := m.dataFileBytes(); n > maxBytes {
+		t.Errorf("%d bytes remain, want at most %d", n, maxBytes)
+	}
+}
+
+func TestPassKeepsItsPaceAndResumes(t *testing.T) {
+	for _, valueBytes := range []int{300, 2000} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newDropModel(t, valueBytes)
+			before := m.dataFileBytes()
+			m.engine.valueSeparation.pace.bytesPerSecond = 1 << 10
+			m.drop(t)
+			initial := *m.engine.dropped.ledger.Load()
+			m.reclaimFor(t, dropSettleTime+time.Duration(valueBytes/10)*time.Second)
+			l := *m.engine.dropped.ledger.Load()
+			t.Logf("%d bytes written; %d ranges remain", m.fs.written.Load(), len(l.ranges))
+			if l.budget == 0 || l.budget == initial.budget {
+				t.Fatalf("the budget went from %d to %d, want a pass in progress", initial.budget, l.budget)
+			}
+			m.crash(t)
+			if got := *m.engine.dropped.ledger.Load(); fmt.Sprint(got) != fmt.Sprint(l) {
+				t.Errorf("the crash changed the ledger from %v to %v", l, got)
+			}
+			m.finishPass(t, &reclaimer{engine: m.engine}, before*82/100)
+		})
+	}
+}
+
+// Release 0.5 changes the size of the drops without recording their ranges.
+func TestPassCoversDropsOfRelease05(t *testing.T) {
+	_, stale := dropLedger{}.with(droppedLeaves(0, 0, 100)).encode()
+	for _, ranges := range [][]byte{nil, stale} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newDropModel(t, 2000)
+			before := m.dataFileBytes()
+			m.drop(t)
+			must(t, m.engine.commitMeta(t.Context(), true, func(b *batch) error { return b.setMeta(droppedRangesKey, ranges) }))
+			m.crash(t)
+			m.finishPass(t, &reclaimer{engine: m.engine}, before*82/100)
+		})
+	}
+}
+
+func TestPassOutlastsSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newDropModel(t, 2000)
+		before, r := m.dataFileBytes(), &reclaimer{engine: m.engine}
+		snapshot := dbOf(m.engine).NewSnapshot()
+		m.drop(t)
+		m.compact(t) // the last level now holds the records and their deletions
+		m.fs.written.Store(0)
+		m.finishPass(t, r, 2*before)
+		if n := m.fs.written.Load(); n > 0 {
+			t.Errorf("wrote %d bytes while the snapshot kept the records", n)
+		}
+		must(t, snapshot.Close())
+		m.finishPass(t, r, before*82/100)
+	})
+}
+
+func TestPassKeepsConcurrentDrop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newDropModel(t, 2000)
+		before := m.dataFileBytes()
+		m.drop(t)
+		m.fs.onCompaction.Store(new(sync.OnceFunc(func() {
+			_, err := m.DropRange(t.Context(), []uint64{stringIndex.Bucket}, 0, LeafCount/4-1, always, noThrottle)
+			if err != nil {
+				t.Error(err)
+			}
+		})))
+		m.finishPass(t, &reclaimer{engine: m.engine}, before*62/100)
+	})
+}
+
+// A crash during a long drop must not hide what it has removed.
+func TestUnfinishedDropReachesLedger(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem(), withDefaultSeparation)
+	s.fillSpread(t, 2<<20, 8<<10)
+	var noted int64
+	_, err := s.DropRange(t.Context(), []uint64{plainBucket}, 0, LeafCount-1, always, func(int) error {
+		noted = s.engine.dropped.ledger.Load().bytes
+		return nil
+	})
+	must(t, err)
+	if noted < 1<<20 {
+		t.Errorf("the ledger had %d bytes before the drop returned", noted)
+	}
 }

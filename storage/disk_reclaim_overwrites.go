@@ -38,9 +38,10 @@ func (e *engine) countOverwritten(it *itemUpdate) {
 }
 
 // countRemoved notes a deleted record if it is large enough for a blob file. Pebble's statistics assume
-// that it had the average size, which is far too little among many small records.
+// that it had the average size, which is far too little among many small records. The pass after a drop
+// covers the dropped ones, but does not run on a full disk.
 func (e *engine) countRemoved(it *itemUpdate) {
-	if it.oldSize() >= defaultValueSeparation.MinimumSize {
+	if it.oldSize() >= defaultValueSeparation.MinimumSize && (!it.isDropped || e.space.isNearlyFull()) {
 		e.overwrites.addRecord(it)
 	}
 }

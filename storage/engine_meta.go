@@ -53,6 +53,8 @@ var (
 	discardedUpToKey = append([]byte{systemPrefix}, "discarded-to"...)
 	// droppedBytesKey holds the size of the dropped ranges whose space has yet to be reclaimed.
 	droppedBytesKey = append([]byte{systemPrefix}, "dropped"...)
+	// droppedRangesKey holds the rest of the dropLedger.
+	droppedRangesKey = append([]byte{systemPrefix}, "dropped-ranges"...)
 )
 
 // SetMeta durably stores a named metadata record. The name must have 1 to 255 bytes, and the value

@@ -50,6 +50,10 @@ func pebbleOptions(o Options, fs *failStopFS, h *health, cache *pebble.Cache) *p
 		po.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
 		po.Levels[i].BlockSize = 4 << 10
 	}
+	po.LBaseMaxBytes >>= o.levelSizeShift
+	for i := 1; i < len(po.TargetFileSizes); i++ {
+		po.TargetFileSizes[i] >>= o.levelSizeShift
+	}
 	return po
 }
 

@@ -40,6 +40,7 @@ type valueSeparation struct {
 	lastRewriteEnd atomic.Pointer[time.Time]
 	// eagerRewriteBytes is the size of the values that may still be rewritten at afterDropGarbageRatio.
 	eagerRewriteBytes atomic.Int64
+	pace              passPace // of those rewrites, and of the compactions before them
 	// blobsVerified is set once Open has checked that no blob file is missing. No compaction starts
 	// before then, because reading a missing file would make Pebble panic.
 	blobsVerified atomic.Bool
@@ -59,7 +60,7 @@ const blobRewriteBackoff = time.Minute
 // after one has failed.
 func (s *valueSeparation) currentPolicy() pebble.ValueSeparationPolicy {
 	p := s.policy
-	if s.eagerRewriteBytes.Load() > 0 {
+	if s.eagerRewriteBytes.Load() > 0 && s.pace.delay() == 0 {
 		p.TargetGarbageRatio = min(p.TargetGarbageRatio, afterDropGarbageRatio)
 	}
 	if s.space != nil && s.space.isNearlyFull() {
@@ -104,7 +105,8 @@ func (s *valueSeparation) onRewriteBegin(i pebble.BlobFileRewriteInfo) {
 func (s *valueSeparation) onRewriteEnd(i pebble.BlobFileRewriteInfo, h *health) {
 	s.lastRewriteEnd.Store(new(time.Now()))
 	s.isRewriting.Store(false)
-	if i.Err == nil {
+	if i.Err == nil && s.eagerRewriteBytes.Load() > 0 {
+		s.pace.charge(int64(i.Output.Size))
 		s.eagerRewriteBytes.Add(-int64(i.Input.ValueSize))
 	}
 	if i.Err == nil || errors.Is(i.Err, pebble.ErrCancelledCompaction) || h.hasFailed() {

@@ -207,9 +207,11 @@ func (d *rangeDrop) stageRangeDeletions(b *batch, r LeafRange) (err error) {
 func (d *rangeDrop) countDropped(step LeafRange, dropped Usage) {
 	e, size := d.store.engine, dropped.Bytes+dropped.Items*storedOverheadBytes
 	d.stats.DroppedItems += int(dropped.Items)
-	d.droppedBytes += size
+	d.addUnnoted(step, size)
 	e.deletedBytes.Add(max(size, rangeDeletionBytes))
-	e.overwrites.add(step.Bucket, overwrittenRange{bytes: uint64(size), first: step.First, last: step.Last})
+	if e.space.isNearlyFull() { // the pass after a drop does not run on a full disk
+		e.overwrites.add(step.Bucket, overwrittenRange{bytes: uint64(size), first: step.First, last: step.Last})
+	}
 }
 
 // limitRangeDeletions starts a flush if drops have reached maxUnflushedRangeDeletions.

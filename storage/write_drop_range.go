@@ -50,7 +50,7 @@ func (s *Store) DropRange(
 			break
 		}
 	}
-	return d.stats, cmp.Or(err, s.engine.noteDrop(d.droppedBytes))
+	return d.stats, cmp.Or(err, s.engine.noteDrops(d.unnoted.ranges))
 }
 
 // rangeDrop is one call of DropRange.
@@ -59,8 +59,28 @@ type rangeDrop struct {
 	canDrop  func() bool
 	throttle func(bytes int) error
 
-	stats        DropStats
-	droppedBytes int64 // the approximate size of the removed records
+	stats       DropStats
+	stagedBytes int64      // the size of the records that stageRemoval has added to the current batch
+	unnoted     dropLedger // the removals that the store's ledger lacks
+}
+
+// addUnnoted counts records of about the given size that were removed from r.
+func (d *rangeDrop) addUnnoted(r LeafRange, size int64) {
+	if size > 0 {
+		lower, upper := r.bounds(itemPrefix)
+		d.unnoted.bytes += size
+		d.unnoted.ranges = insertRange(d.unnoted.ranges, droppedRange{keyRange{lower, upper}, size})
+	}
+}
+
+// afterBatch runs between batches, without latches. It updates the store's ledger once per memtable of removed
+// records, which bounds both the cost of the updates and the space that a crash hides from the reclaimer.
+func (d *rangeDrop) afterBatch(ctx context.Context, bytesRead int) (err error) {
+	if e := d.store.engine; d.unnoted.bytes >= e.opts.MemTableBytes || len(d.unnoted.ranges) >= maxDroppedRanges {
+		err = e.noteDrops(d.unnoted.ranges)
+		d.unnoted = dropLedger{}
+	}
+	return errors.Join(err, ctx.Err(), d.throttle(bytesRead))
 }
 
 // dropLeaves drops r in steps of one shard of the purge queue.
@@ -88,7 +108,7 @@ func (d *rangeDrop) dropStep(ctx context.Context, step LeafRange) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(ctx.Err(), d.throttle(0), d.store.engine.limitRangeDeletions()); err != nil {
+	if err := errors.Join(d.afterBatch(ctx, 0), d.store.engine.limitRangeDeletions()); err != nil {
 		return err
 	}
 	for _, r := range remaining {
@@ -123,7 +143,7 @@ func (d *rangeDrop) readAndDrop(ctx context.Context, r LeafRange) error {
 				return err
 			}
 			d.stats.BytesRead += int64(read)
-			if err := errors.Join(ctx.Err(), d.throttle(read)); err != nil {
+			if err := d.afterBatch(ctx, read); err != nil {
 				return err
 			}
 			from = next
@@ -145,6 +165,7 @@ func (d *rangeDrop) dropItemBatch(ctx context.Context, r LeafRange, from []byte)
 		return nil, 0, ErrDropCanceled
 	}
 	b, visited := e.newBatch(), 0
+	d.stagedBytes = 0
 	_, upper := r.bounds(itemPrefix)
 	err = e.forEachRecord(from, upper, func(key, value []byte) (bool, error) {
 		visited++
@@ -162,6 +183,7 @@ func (d *rangeDrop) dropItemBatch(ctx context.Context, r LeafRange, from []byte)
 		return nil, read, err
 	}
 	d.stats.DroppedItems += dropped
+	d.addUnnoted(r, d.stagedBytes)
 	return next, read, nil
 }
 
@@ -178,7 +200,7 @@ func (d *rangeDrop) stageRemoval(b *batch, dbKey, value []byte) error {
 		d.stats.SkippedItems++
 		return nil
 	}
-	d.droppedBytes += int64(len(dbKey) + len(value))
-	it := &itemUpdate{key: key, dbKey: dbKey, old: old, oldDigest: old.state.Digest(), exists: true}
+	d.stagedBytes += int64(len(dbKey) + len(value))
+	it := &itemUpdate{key: key, dbKey: dbKey, old: old, oldDigest: old.state.Digest(), exists: true, isDropped: true}
 	return d.store.items.stage(b, it, nil, true)
 }

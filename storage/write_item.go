@@ -33,6 +33,7 @@ type itemUpdate struct {
 	inferredBytes     uint32 // the logical size of an inferred record
 	// skipCache keeps the new record out of the item cache.
 	skipCache        bool
+	isDropped        bool // DropRange removes the record
 	segmentLogLocked bool // the caller holds BackupChangeLog.mu for reading
 	// processID identifies the node process that made the change, for continuous backup. It is 0 if
 	// no version was written or received.
