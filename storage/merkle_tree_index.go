@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"unsafe"
 )
 
 const numLeafShards = 64
@@ -16,6 +17,8 @@ type leafIndex struct {
 	occupancy leafOccupancy // counts nonempty leaves, so that queries can skip empty ranges
 	// numItems is the approximate number of items in all buckets.
 	numItems atomic.Int64
+	// shardBytes is the memory of all shardBlocks.
+	shardBytes atomic.Int64
 }
 
 type leafShard struct {
@@ -23,34 +26,73 @@ type leafShard struct {
 	blocks map[uint64]*shardBlocks // by bucket
 }
 
-// shardBlocks holds one shard's blocks of one bucket.
-type shardBlocks [LeafCount / leavesPerBlock / numLeafShards]leafBlock
+const blocksPerShard = LeafCount / leavesPerBlock / numLeafShards
 
-func (s *shardBlocks) block(k leafID) *leafBlock { return &s[k.leaf/leavesPerBlock/numLeafShards] }
-
-// leafBlock is a sparse array of leavesPerBlock consecutive leaves.
-type leafBlock struct {
-	present uint64      // bit i is set if the leaf at offset i is nonempty
-	leaves  []sizedLeaf // one for each set bit, in order
+// shardBlocks is a sparse array of one shard's leaves of one bucket. Its blocks share a slice, because a
+// slice for each block would add a quarter to the memory of a sparse bucket.
+type shardBlocks struct {
+	leaves  []sizedLeaf            // the nonempty leaves, in order
+	present [blocksPerShard]uint64 // bit i is set if the block's leaf at offset i is nonempty
+	starts  [blocksPerShard]uint16 // the position in leaves at which each block begins
 }
 
-// find returns the position in b.leaves at which leaf k is, or would be inserted.
-func (b *leafBlock) find(k leafID) (i int, found bool) {
-	return bits.OnesCount64(b.present & (k.blockBit() - 1)), b.present&k.blockBit() != 0
-}
+// blockInShard and blockBit locate the leaf in shardBlocks.present.
+func (k leafID) blockInShard() int { return int(k.leaf / leavesPerBlock / numLeafShards) }
+func (k leafID) blockBit() uint64  { return 1 << (k.leaf % leavesPerBlock) }
 
-// blockBit returns the leaf's bit in leafBlock.present.
-func (k leafID) blockBit() uint64 { return 1 << (k.leaf % leavesPerBlock) }
-
-// all yields the nonempty leaves with their offsets in the block.
-func (b *leafBlock) all(yield func(int, sizedLeaf) bool) {
-	rest := b.present
-	for _, l := range b.leaves {
-		if !yield(bits.TrailingZeros64(rest), l) {
-			return
-		}
-		rest &= rest - 1
+// find returns the position in s.leaves at which leaf k is, or would be inserted. s may be nil.
+func (s *shardBlocks) find(k leafID) (i int, found bool) {
+	if s == nil {
+		return 0, false
 	}
+	present := s.present[k.blockInShard()]
+	return int(s.starts[k.blockInShard()]) + bits.OnesCount64(present&(k.blockBit()-1)), present&k.blockBit() != 0
+}
+
+func (s *shardBlocks) insert(i int, k leafID, l sizedLeaf) {
+	if len(s.leaves) == cap(s.leaves) {
+		s.reallocate()
+	}
+	s.leaves = slices.Insert(s.leaves, i, l)
+	s.present[k.blockInShard()] |= k.blockBit()
+	for block := k.blockInShard() + 1; block < blocksPerShard; block++ {
+		s.starts[block]++
+	}
+}
+
+func (s *shardBlocks) remove(i int, k leafID) {
+	s.leaves = slices.Delete(s.leaves, i, i+1)
+	s.present[k.blockInShard()] &^= k.blockBit()
+	for block := k.blockInShard() + 1; block < blocksPerShard; block++ {
+		s.starts[block]--
+	}
+	if n := len(s.leaves); cap(s.leaves) > n+n/4+2 {
+		s.reallocate()
+	}
+}
+
+// reallocate moves the leaves to the allocator's smallest size class that has space for one more. append
+// would double the capacity.
+func (s *shardBlocks) reallocate() {
+	s.leaves = append(slices.Grow([]sizedLeaf(nil), len(s.leaves)+1), s.leaves...)
+}
+
+// memoryBytes returns the memory of s, which may be nil, and of its entry in leafShard.blocks.
+func (s *shardBlocks) memoryBytes() int64 {
+	if s == nil {
+		return 0
+	}
+	const mapEntryBytes = 40
+	return mapEntryBytes + int64(unsafe.Sizeof(*s)) + int64(cap(s.leaves))*int64(unsafe.Sizeof(sizedLeaf{}))
+}
+
+// memoryBytes returns the memory of all leaves.
+func (t *leafIndex) memoryBytes() int64 {
+	total := t.shardBytes.Load()
+	for range t.occupancy.buckets.Range {
+		total += int64(unsafe.Sizeof(occupiedLeafCounts{}))
+	}
+	return total
 }
 
 func newLeafIndex() *leafIndex {
@@ -72,12 +114,8 @@ func (t *leafIndex) getSized(k leafID) sizedLeaf {
 	sh.mu.RLock()
 	defer sh.mu.RUnlock()
 	blocks := sh.blocks[k.bucket]
-	if blocks == nil {
-		return sizedLeaf{}
-	}
-	b := blocks.block(k)
-	if i, found := b.find(k); found {
-		return b.leaves[i]
+	if i, found := blocks.find(k); found {
+		return blocks.leaves[i]
 	}
 	return sizedLeaf{}
 }
@@ -101,10 +139,14 @@ func (t *leafIndex) forEachInBlock(bucket uint64, first, last int, visit func(nu
 	if blocks == nil {
 		return
 	}
-	for offset, l := range blocks.block(k).all {
-		if number := first - first%leavesPerBlock + offset; number >= first && number <= last {
-			visit(number, l)
+	i, _ := blocks.find(k)
+	for rest := blocks.present[k.blockInShard()] >> (first % leavesPerBlock); rest != 0; rest &= rest - 1 {
+		number := first + bits.TrailingZeros64(rest)
+		if number > last {
+			return
 		}
+		visit(number, blocks.leaves[i])
+		i++
 	}
 }
 
@@ -114,36 +156,29 @@ func (t *leafIndex) set(k leafID, l sizedLeaf) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	blocks := sh.blocks[k.bucket]
-	if blocks == nil {
-		blocks = new(shardBlocks)
-		sh.blocks[k.bucket] = blocks
-	}
-	b := blocks.block(k)
-	i, existed := b.find(k)
+	i, existed := blocks.find(k)
 	var before sizedLeaf
 	if existed {
-		before = b.leaves[i]
+		before = blocks.leaves[i]
 	}
 	t.numItems.Add(l.Items - before.Items)
+	bytesBefore := blocks.memoryBytes()
 	switch {
 	case existed && l.Leaf != (Leaf{}):
-		b.leaves[i] = l
+		blocks.leaves[i] = l
+		return
 	case existed:
-		b.leaves = slices.Delete(b.leaves, i, i+1)
-		b.present &^= k.blockBit()
-		if b.present == 0 {
-			b.leaves = nil
-		}
+		blocks.remove(i, k)
 		t.occupancy.add(k, -1)
 	case l.Leaf != (Leaf{}):
-		if n := len(b.leaves); n == cap(b.leaves) {
-			const growth = 4 // append would double the capacity
-			b.leaves = append(make([]sizedLeaf, 0, n+growth), b.leaves...)
+		if blocks == nil {
+			blocks = new(shardBlocks)
+			sh.blocks[k.bucket] = blocks
 		}
-		b.leaves = slices.Insert(b.leaves, i, l)
-		b.present |= k.blockBit()
+		blocks.insert(i, k, l)
 		t.occupancy.add(k, 1)
 	}
+	t.shardBytes.Add(blocks.memoryBytes() - bytesBefore)
 }
 
 // drop removes a bucket's Merkle leaves from memory.
@@ -152,6 +187,7 @@ func (t *leafIndex) drop(bucket uint64) {
 		sh := &t.shards[i]
 		sh.mu.Lock()
 		t.numItems.Add(-sh.blocks[bucket].sum().Items)
+		t.shardBytes.Add(-sh.blocks[bucket].memoryBytes())
 		delete(sh.blocks, bucket)
 		sh.mu.Unlock()
 	}
@@ -173,10 +209,8 @@ func (s *shardBlocks) sum() (total Leaf) {
 	if s == nil {
 		return Leaf{}
 	}
-	for i := range s {
-		for _, l := range s[i].leaves {
-			total = total.plus(l.Leaf)
-		}
+	for _, l := range s.leaves {
+		total = total.plus(l.Leaf)
 	}
 	return total
 }

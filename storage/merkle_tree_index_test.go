@@ -2,11 +2,11 @@ package storage
 
 import (
 	"math/rand/v2"
+	"runtime"
 	"testing"
-	"unsafe"
 )
 
-// The leaf index behaves like a map, and needs at most twice the size of its leaves.
+// The leaf index behaves like a map.
 func TestLeafIndex(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, steps := range []int{8_000, 80_000} {
@@ -30,14 +30,47 @@ func TestLeafIndex(t *testing.T) {
 		if got := index.sum(1).Items; got != items {
 			t.Errorf("%d items, want %d", got, items)
 		}
-		size := unsafe.Sizeof(occupiedLeafCounts{})
-		for i := range index.shards {
-			for _, b := range index.shards[i].blocks[1] {
-				size += unsafe.Sizeof(b) + uintptr(cap(b.leaves))*unsafe.Sizeof(sizedLeaf{})
+	}
+}
+
+// The test measures the heap, so that the allocator's rounding counts and a larger leaf cannot raise the limit.
+func TestLeafMemory(t *testing.T) {
+	liveHeap := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pools
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	order := rand.New(rand.NewPCG(1, 2)).Perm(LeafCount)
+	for _, c := range []struct{ buckets, filled, kept, maxBytesPerLeaf int }{
+		{40, 2000, 2000, 48}, {20, 6550, 6550, 40}, {10, 30_000, 6550, 44}, {2, LeafCount, LeafCount, 34},
+	} {
+		index := newLeafIndex()
+		before := liveHeap()
+		for bucket := range uint64(c.buckets) {
+			for _, leaf := range order[:c.filled] {
+				index.set(leafID{bucket, uint16(leaf)}, sizedLeaf{Leaf: Leaf{Items: 1}})
+			}
+			for _, leaf := range order[c.kept:c.filled] {
+				index.set(leafID{bucket, uint16(leaf)}, sizedLeaf{})
 			}
 		}
-		if int64(size) > 2*int64(unsafe.Sizeof(sizedLeaf{}))*nonempty {
-			t.Errorf("%d bytes for %d leaves", size, nonempty)
+		used := liveHeap() - before
+		perLeaf := float64(used) / float64(c.buckets*c.kept)
+		t.Logf("%+v: %.1f bytes per leaf", c, perLeaf)
+		if perLeaf > float64(c.maxBytesPerLeaf) {
+			t.Errorf("%+v: the leaves take too much memory", c)
+		}
+		if got := index.memoryBytes(); got < used*9/10 || got > used*11/10 {
+			t.Errorf("%+v: the index reports %d bytes, but takes %d", c, got, used)
+		}
+		for bucket := range uint64(c.buckets) {
+			index.drop(bucket)
+		}
+		if got := index.memoryBytes(); got != 0 {
+			t.Errorf("%+v: the index reports %d bytes after the drops", c, got)
 		}
 	}
+	runtime.KeepAlive(order)
 }

@@ -35,11 +35,11 @@ func (s *testStore) recountedLeaves(t testing.TB) map[leafID]sizedLeaf {
 func (s *testStore) inMemoryLeaves() map[leafID]sizedLeaf {
 	leaves := make(map[leafID]sizedLeaf)
 	for i := range s.engine.merkleLeaves.shards {
-		for bucket, blocks := range s.engine.merkleLeaves.shards[i].blocks {
-			for j := range blocks {
-				for offset, l := range blocks[j].all {
-					leaves[leafID{bucket, uint16((j*numLeafShards+i)*leavesPerBlock + offset)}] = l
-				}
+		for bucket := range s.engine.merkleLeaves.shards[i].blocks {
+			for first := i * leavesPerBlock; first < LeafCount; first += numLeafShards * leavesPerBlock {
+				s.engine.merkleLeaves.forEachInBlock(bucket, first, first+leavesPerBlock-1, func(number int, l sizedLeaf) {
+					leaves[leafID{bucket, uint16(number)}] = l
+				})
 			}
 		}
 	}
