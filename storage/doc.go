@@ -22,7 +22,7 @@
 //	HintStore        hints that await handoff (hint_store.go)
 //	IndexStore       [Store.Indexes] secondary indexes (index.go)
 //	LogPosition      detection of disk rollbacks (engine_position.go)
-//	MerkleTrees      leaves for anti-entropy, recounts and scrubs (merkle_tree.go, merkle_scrub.go)
+//	MerkleTrees      leaves for anti-entropy, recounts and scrubs (merkle_tree.go, merkle_recount.go)
 //	Purger           garbage collection of tombstones and expired values (purge.go)
 //	Quarantine       isolation and repair of corrupt items (quarantine_item.go, quarantine_damage.go)
 //	StallDetector    [Store.Stalls] detection of a stalled disk (disk_stall.go)
@@ -103,8 +103,9 @@
 //
 // Locks are acquired in this order:
 //
-//  1. The latch of leafMaintenanceStripe, or Segment.readMu.
+//  1. Segment.readMu.
 //  2. Item latches in ascending order (in any order without waiting), or the latch of metaStripe.
+//     The latch of quarantineStripe follows an item latch.
 //  3. BackupChangeLog.mu.
 //  4. The mutexes of in-memory structures, such as the hint quota totals and the shards of the
 //     cache, the Merkle leaves and a backup log segment.

@@ -43,6 +43,7 @@ type engine struct {
 	processID       uint64
 	wasClosed       bool                // the previous process shut down cleanly
 	randMu          sync.Mutex          // serializes reads of opts.Rand
+	measurements    driftMeasurements   // of the running recounts and quarantines
 	stripes         *stripes            // striped locks (latches) that serialize changes to items
 	corruptKeys     *corruptKeySet      // corrupt records that await quarantine
 	largeReadMemory *semaphore.Weighted // enforces Options.LargeReadMemoryBytes

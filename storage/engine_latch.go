@@ -34,15 +34,14 @@ type stripe struct {
 	leafWrites atomic.Uint64
 }
 
-// stripes holds the item stripes, followed by metaStripe and leafMaintenanceStripe.
+// stripes holds the item stripes, followed by metaStripe and quarantineStripe.
 type stripes [stripeCount + 2]stripe
 
 const (
 	// metaStripe serializes changes to metadata and system records.
 	metaStripe = stripeCount
-	// leafMaintenanceStripe makes Merkle leaf recounts, quarantines and bucket drops mutually
-	// exclusive. Its latch is acquired before all others.
-	leafMaintenanceStripe = stripeCount + 1
+	// quarantineStripe serializes quarantines. Its latch is acquired after that of the item.
+	quarantineStripe = stripeCount + 1
 )
 
 func newStripes() *stripes {

@@ -100,6 +100,9 @@ func (e *engine) afterVisible(b *batch, err error) {
 	if b.droppedBucket != nil {
 		e.forgetBucket(*b.droppedBucket)
 	}
+	for _, r := range b.droppedLeaves {
+		e.measurements.invalidate(r, nil)
+	}
 	e.chunks.publish(b)
 	e.publishLeaves(b)
 	e.endLeafWrites(b)
@@ -116,5 +119,6 @@ func (e *engine) afterVisible(b *batch, err error) {
 func (e *engine) forgetBucket(bucket uint64) {
 	e.chunks.dropBucket(bucket)
 	e.merkleLeaves.drop(bucket)
+	e.measurements.invalidate(LeafRange{Bucket: bucket, Last: LeafCount - 1}, nil)
 	e.purgeQueue.dropBucket(bucket)
 }

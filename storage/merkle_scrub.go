@@ -16,7 +16,7 @@ type ScrubPosition struct {
 }
 
 // One scrub step covers about scrubStepItems items and at most scrubStepLeaves leaves. The limits
-// bound how long the step holds its snapshot and blocks other operations.
+// bound how long the step holds its snapshot, but a step always covers a whole leaf.
 const (
 	scrubStepItems  = 1024
 	scrubStepLeaves = 256

@@ -139,7 +139,7 @@ func TestCountSizesOfOldDirectory(t *testing.T) {
 	key := func(i int) Key { return Key{Bucket: 7, Token: uint64(i) << (64 - LeafBits), Partition: []byte("k")} }
 	for i := range 100 {
 		s.put(t, key(i), s.newWrite(incompressible(999)))
-		must(t, s.trees.correctLeaf(t.Context(), leafID{7, uint16(i)}, sizedLeaf{bytes: -uncountedBytes}))
+		must(t, s.FaultInjector().addToLeaf(t.Context(), leafID{7, uint16(i)}, sizedLeaf{bytes: uncountedBytes}))
 	}
 	mustClose(t, s)
 
@@ -174,7 +174,7 @@ func TestScrubCorrectsSize(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	k := testKey("k", "")
 	s.put(t, k, s.newWrite("value"))
-	must(t, s.trees.correctLeaf(t.Context(), leafIDForItem(AppendKey(nil, k)), sizedLeaf{bytes: -100}))
+	must(t, s.FaultInjector().addToLeaf(t.Context(), leafIDForItem(AppendKey(nil, k)), sizedLeaf{bytes: 100}))
 	s.wantUsage(t, Usage{1, 106})
 	scrub := func() { s.wantCleanRecount(t, 0) }
 	if invariants.Enabled {

@@ -4,10 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"slices"
 	"sync/atomic"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/invariants"
@@ -160,7 +157,6 @@ type MerkleTrees struct {
 	purger *Purger // purges the garbage that recounts come across
 	// needsRecount is set if the leaves may disagree with their items.
 	needsRecount atomic.Bool
-	recounting   atomic.Pointer[LeafRange] // the range of the running recount, if any
 }
 
 // decodeLeaf is the inverse of putLeaf. modifiedAt is an upper bound on the leaf's modification
@@ -193,6 +189,9 @@ func decodeLeaf(key, value []byte) (k leafID, l sizedLeaf, modifiedAt causal.HLC
 // NeedsRecount reports whether the Merkle leaves may disagree with their items, because a leaf is
 // corrupt, the database is new, or release 0.1, 0.2 or 0.3 crashed. If so, call Recount for all leaves.
 func (mt *MerkleTrees) NeedsRecount() bool { return mt.needsRecount.Load() }
+
+// MemoryBytes returns the memory that the Merkle leaves of all buckets occupy. No cache size bounds it.
+func (mt *MerkleTrees) MemoryBytes() int64 { return mt.engine.merkleLeaves.memoryBytes() }
 
 // Leaves appends the Merkle leaves first through last to dst, each summed over the given buckets.
 // Each leaf is read atomically, but the range as a whole is not.
@@ -267,9 +266,7 @@ func (r RecountStats) plus(o RecountStats) RecountStats {
 }
 
 // Recount recomputes the Merkle leaves in r from their items and corrects any that are wrong.
-// Writes continue meanwhile: Recount measures each leaf's error in a snapshot, and subtracts it
-// from the current leaf. A concurrent Recount or DropBucket would invalidate the measurement, so
-// they are serialized.
+// It holds no latch while it reads, so writes, drops, quarantines and other recounts continue.
 //
 // Recount periodically calls throttle with the number of bytes read since the previous call.
 // throttle may block, and its error aborts the recount.
@@ -314,88 +311,6 @@ func (mt *MerkleTrees) nextBucket(from uint64) (next uint64, found bool, err err
 		}
 	}
 	return next, found, nil
-}
-
-// recount implements Recount for a range of one bucket's leaves.
-func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(int) error) (RecountStats, error) {
-	if err := mt.engine.lockStripes(ctx, leafMaintenanceStripe); err != nil {
-		return RecountStats{}, err
-	}
-	defer mt.engine.stripes.unlock(leafMaintenanceStripe)
-	mt.recounting.Store(&r)
-	defer mt.recounting.Store(nil)
-	stripes := r.stripes()
-	if err := mt.engine.lockStripes(ctx, stripes...); err != nil {
-		return RecountStats{}, err
-	}
-	snapshot := dbOf(mt.engine).NewSnapshot()
-	drift := make(map[leafID]sizedLeaf) // stored value minus recomputed value
-	for leaf := r.First; leaf <= r.Last; leaf++ {
-		k := leafID{r.Bucket, uint16(leaf)}
-		if l := mt.engine.merkleLeaves.getSized(k); l.Leaf != (Leaf{}) {
-			drift[k] = l
-		}
-	}
-	mt.engine.stripes.unlock(stripes...)
-	found, err := computeLeafDrift(ctx, mt, snapshot, r, drift, throttle)
-	if cerr := snapshot.Close(); err == nil && cerr != nil {
-		err = mt.engine.readError(nil, cerr)
-	}
-	if err != nil {
-		return found, err
-	}
-	for k, l := range drift {
-		if l == (sizedLeaf{}) {
-			continue
-		}
-		if err := mt.correctLeaf(ctx, k, l); err != nil {
-			return found, err
-		}
-		if l.Leaf != (Leaf{}) {
-			found.CorrectedLeaves++
-		}
-		mt.reportSizeDrift(k, l)
-	}
-	return found, nil
-}
-
-// computeLeafDrift reads the items of r from a snapshot, and subtracts each item's contribution from
-// its Merkle leaf's entry in drift. The map initially holds the stored leaves, so a nonzero
-// remainder is the amount by which a leaf is wrong.
-func computeLeafDrift(
-	ctx context.Context, mt *MerkleTrees, from *pebble.Snapshot, r LeafRange,
-	drift map[leafID]sizedLeaf, throttle func(int) error,
-) (found RecountStats, err error) {
-	sweep := garbageSweep{purger: mt.purger}
-	err = forEachItemInLeaves(ctx, mt.engine, from, r, sweep.flushBefore(ctx, throttle), func(key, value []byte) {
-		found.Items++
-		rec, err := decodeRecord(key, value)
-		switch {
-		case err != nil:
-			found.CorruptItems++
-			mt.engine.logger.Error("corrupt item", "key", slices.Clone(key), "error", err)
-			mt.engine.corruptKeys.add(key)
-		case rec.quarantined:
-			found.QuarantinedItems++
-		default:
-			k := leafIDForItem(key)
-			sweep.observe(key, &rec)
-			drift[k] = drift[k].minus(rec.leafShare(key, rec.state.Digest()))
-		}
-	})
-	return found, err
-}
-
-// correctLeaf subtracts drift, the stored value minus the correct value, from Merkle leaf k.
-func (mt *MerkleTrees) correctLeaf(ctx context.Context, k leafID, drift sizedLeaf) error {
-	if err := mt.engine.lockStripes(ctx, k.stripe()); err != nil {
-		return err
-	}
-	defer mt.engine.stripes.unlock(k.stripe())
-	b := mt.engine.newBatch()
-	b.addLeafDelta(k, correction(mt.engine.merkleLeaves.getSized(k), drift))
-	_, err := mt.engine.apply(b, false, k.stripe())
-	return err
 }
 
 // leavesCoverAllItems reports whether every item is counted in a Merkle leaf. The result is false

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/starling-db/starling/causal"
 )
 
@@ -192,16 +194,20 @@ func (pt *promiseTable) loadFilter() error {
 // dropBucket stages the removal of a bucket's promises.
 func (pt *promiseTable) dropBucket(b *batch, bucket uint64) error {
 	start := bucketPrefix(promisePrefix, bucket)
-	found := false
-	err := pt.engine.forEachValueSize(start, prefixEnd(start), func(key []byte, _ int) (bool, error) {
-		found = true
-		b.promiseChanges = append(b.promiseChanges, promiseChange{pt.filterCounter(key), -1})
-		return true, nil
-	})
-	if err != nil || !found {
+	if found, err := pt.engine.hasKeys(start, prefixEnd(start)); err != nil || !found {
 		return err
 	}
 	return b.DeleteRange(start, prefixEnd(start), nil)
+}
+
+// uncountDroppedPromises removes the promises of a dropped bucket from the filter, given a snapshot from just
+// before the drop. It needs no latch, because a counter that is too high only causes needless lookups.
+func uncountDroppedPromises(pt *promiseTable, before *pebble.Snapshot, bucket uint64) error {
+	start := bucketPrefix(promisePrefix, bucket)
+	return walk(context.Background(), pt.engine, before, start, prefixEnd(start), false, func(it *pebble.Iterator) (bool, error) {
+		pt.filterCounter(it.Key()).Add(-1)
+		return true, nil
+	})
 }
 
 // purge removes the promises at or below the closed timestamp, which are redundant because the node

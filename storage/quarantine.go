@@ -19,9 +19,9 @@ const (
 )
 
 // quarantineLog tracks the copies of corrupt records that are kept for diagnosis. An entry's key is
-// 'q', the bucket and a sequence number. The in-memory list is changed under the latch of
-// leafMaintenanceStripe, while the matching batch is built. It needs no rollback, because a failed
-// batch fails the store.
+// 'q', the bucket and a sequence number. The in-memory list is changed while the matching batch is
+// built, under all item latches or under one and that of quarantineStripe. It needs no rollback, because a
+// failed batch fails the store.
 type quarantineLog struct {
 	maxBytes   int64
 	entries    []quarantineEntry // oldest first

@@ -85,5 +85,9 @@ func (f *FaultInjector) InjectLeafError(ctx context.Context, bucket uint64, leaf
 		return err
 	}
 	defer f.engine.ops.exit()
-	return f.trees.correctLeaf(ctx, leafID{bucket, uint16(leaf)}, sizedLeaf{Leaf: Leaf{}.minus(delta)})
+	return f.addToLeaf(ctx, leafID{bucket, uint16(leaf)}, sizedLeaf{Leaf: delta})
+}
+
+func (f *FaultInjector) addToLeaf(ctx context.Context, k leafID, delta sizedLeaf) error {
+	return f.trees.correctLeaf(ctx, k, &driftMeasurement{drift: map[leafID]sizedLeaf{k: sizedLeaf{}.minus(delta)}})
 }

@@ -3,7 +3,6 @@ package storage
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 )
 
@@ -13,8 +12,7 @@ type Quarantine struct {
 	items    *itemTable
 	promises *promiseTable
 	trees    *MerkleTrees
-	// savedRecords tracks the copies of corrupt records that are kept for diagnosis. It is guarded
-	// by the latch of leafMaintenanceStripe.
+	// savedRecords tracks the copies of corrupt records that are kept for diagnosis.
 	savedRecords quarantineLog
 }
 
@@ -30,42 +28,64 @@ func (q *Quarantine) AddCorruptRecord(ctx context.Context, key []byte) (quaranti
 	if len(key) < minItemKeySize || key[0] != itemPrefix {
 		return false, nil
 	}
-	// The record's contribution to its leaf is unknown, so the Merkle leaf must be recomputed. The
-	// latch of leafMaintenanceStripe keeps MerkleTrees.Recount from running at the same time.
-	if err := q.engine.lockStripes(ctx, leafMaintenanceStripe); err != nil {
+	if err := q.engine.enterOp(); err != nil {
 		return false, err
 	}
-	defer q.engine.stripes.unlock(leafMaintenanceStripe)
-	stripe := stripeIndex(binary.BigEndian.Uint64(key[9:]))
-	err = q.engine.commitSync(ctx, func() (c *inFlightCommit, err error) {
-		c, quarantined, err = q.applyQuarantine(ctx, key, stripe)
-		return c, err
-	}, stripe)
-	return quarantined && err == nil, err
+	defer q.engine.ops.exit()
+	for {
+		if quarantined, err = q.tryQuarantine(ctx, key); !errors.Is(err, errStaleDrift) {
+			return quarantined && err == nil, err
+		}
+	}
 }
 
-// applyQuarantine writes the batch that replaces the corrupt record under key, and reports whether the
-// item was quarantined. The caller must hold the item's latch.
-func (q *Quarantine) applyQuarantine(ctx context.Context, key []byte, stripe int) (*inFlightCommit, bool, error) {
-	value, err := q.engine.read(key)
+// tryQuarantine makes one attempt at AddCorruptRecord. It may return errStaleDrift.
+func (q *Quarantine) tryQuarantine(ctx context.Context, key []byte) (quarantined bool, err error) {
+	e, leaf := q.engine, leafIDForItem(key)
+	value, err := e.read(key)
+	if err != nil {
+		return false, err
+	}
+	_, keyErr := DecodeKey(key)
+	if _, err := decodeRecord(key, value); value == nil || err == nil && keyErr == nil {
+		// The record is no longer corrupt, but its Merkle leaf may be wrong. A write that replaced the
+		// record without reading it has subtracted its hash from the leaf. A recount that found it
+		// corrupt has done the same, or is about to.
+		e.measurements.invalidate(leaf.asRange(), nil)
+		_, err := q.trees.recount(ctx, leaf.asRange(), noThrottle)
+		return false, err
+	}
+	if err := e.space.admit(ClassRecovery, len(key)+len(value), 0); err != nil {
+		return false, err
+	}
+	// The record's share of its leaf is unknown, so it is measured as the drift of the leaf without it.
+	m := &driftMeasurement{leaves: leaf.asRange(), excludedKey: key}
+	err = q.trees.withDrift(ctx, m, noThrottle, func() error {
+		return e.commitSync(ctx, func() (c *inFlightCommit, err error) {
+			c, quarantined, err = q.applyQuarantine(key, value, m)
+			return c, err
+		}, leaf.stripe(), quarantineStripe)
+	})
+	return quarantined, err
+}
+
+// applyQuarantine writes the batch that replaces a corrupt record, and reports whether the item was
+// quarantined. The caller must hold the latches of the item and of quarantineStripe.
+func (q *Quarantine) applyQuarantine(key, value []byte, m *driftMeasurement) (*inFlightCommit, bool, error) {
+	switch current, err := q.engine.read(key); {
+	case err != nil:
+		return nil, false, err
+	case current == nil || !bytes.Equal(current, value): // a write has replaced the record
+		return nil, false, errStaleDrift
+	}
+	leaf := leafIDForItem(key)
+	change, err := q.trees.claimCorrection(leaf, m)
 	if err != nil {
 		return nil, false, err
 	}
 	itemKey, keyErr := DecodeKey(key)
-	if _, err := decodeRecord(key, value); value == nil || err == nil && keyErr == nil {
-		// The record is no longer corrupt, but its Merkle leaf may be wrong. A Recount that found
-		// the record corrupt has subtracted the record's hash from the leaf. A write that then
-		// replaced the record without reading it would have subtracted the hash again.
-		return nil, false, q.trees.recomputeLeaf(ctx, leafIDForItem(key))
-	}
-	if err := q.engine.space.admit(ClassRecovery, len(key)+len(value), 0); err != nil {
-		return nil, false, err
-	}
-	b := q.engine.newBatch()
-	actual, err := q.trees.sumLeafExcluding(ctx, leafIDForItem(key), key)
-	if err == nil {
-		err = q.savedRecords.stage(b, key, value)
-	}
+	b, stripe := q.engine.newBatch(), leaf.stripe()
+	err = q.savedRecords.stage(b, key, value)
 	quarantined := true
 	switch cached := q.items.cachedItem(itemKey, key, stripe); {
 	case err != nil:
@@ -73,7 +93,7 @@ func (q *Quarantine) applyQuarantine(ctx context.Context, key []byte, stripe int
 		err = b.Delete(key, nil)
 	case cached != nil:
 		quarantined = false
-		actual = actual.plus(cached.oldLeafShare())
+		change = change.plus(cached.oldLeafShare())
 		err = q.items.stage(b, cached, nil, false)
 	default:
 		q.engine.corruptKeys.mayHaveQuarantined.Store(true)
@@ -82,10 +102,8 @@ func (q *Quarantine) applyQuarantine(ctx context.Context, key []byte, stripe int
 	if err != nil {
 		return nil, false, errors.Join(err, b.Close())
 	}
-	// Nothing staged above changes the Merkle leaf, so set it to the recomputed value here.
-	leaf := leafIDForItem(key)
-	if delta := actual.minus(q.engine.merkleLeaves.getSized(leaf)); delta != (sizedLeaf{}) {
-		b.addLeafDelta(leaf, delta)
+	if change != (sizedLeaf{}) { // nothing staged above changes the leaf
+		b.addLeafDelta(leaf, change)
 	}
 	c, err := q.engine.apply(b, true, stripe)
 	return c, quarantined && err == nil, err
@@ -103,30 +121,4 @@ func (t *itemTable) cachedItem(itemKey Key, key []byte, stripe int) *itemUpdate 
 		return nil
 	}
 	return &itemUpdate{key: itemKey, dbKey: key, old: r, oldDigest: k.digest, exists: true, new: r}
-}
-
-// recomputeLeaf corrects a Merkle leaf if it disagrees with its items. The caller must hold the
-// latches of the leaf and of leafMaintenanceStripe.
-func (mt *MerkleTrees) recomputeLeaf(ctx context.Context, k leafID) error {
-	actual, err := mt.sumLeafExcluding(ctx, k, nil)
-	delta := actual.minus(mt.engine.merkleLeaves.getSized(k))
-	if err != nil || delta == (sizedLeaf{}) {
-		return err
-	}
-	b := mt.engine.newBatch()
-	b.addLeafDelta(k, delta)
-	_, err = mt.engine.apply(b, false, k.stripe())
-	return err
-}
-
-// sumLeafExcluding computes Merkle leaf k from its items, omitting the one under excludeKey. The
-// caller must hold the leaf's latch.
-func (mt *MerkleTrees) sumLeafExcluding(ctx context.Context, k leafID, excludeKey []byte) (sum sizedLeaf, err error) {
-	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
-	err = forEachItemInLeaves(ctx, mt.engine, dbOf(mt.engine), r, noThrottle, func(key, value []byte) {
-		if r, err := decodeRecord(key, value); err == nil && !r.quarantined && !bytes.Equal(key, excludeKey) {
-			sum = sum.plus(r.leafShare(key, r.state.Digest()))
-		}
-	})
-	return sum, err
 }

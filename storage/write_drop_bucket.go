@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
 )
 
 // DropBucket durably removes all items of a bucket, and then their hints (see HintStore.dropBucket).
@@ -14,9 +16,6 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 		return err
 	}
 	defer s.engine.ops.exit()
-	if err := s.engine.lockStripes(ctx, leafMaintenanceStripe); err != nil {
-		return err
-	}
 	all := make([]int, stripeCount)
 	for i := range all {
 		all[i] = i
@@ -24,13 +23,20 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 	// Lock every item stripe. Otherwise a writer that read a record before the drop could write it
 	// back afterward.
 	hadItems := false
+	var before *pebble.Snapshot
 	err := s.engine.commitSync(ctx, func() (c *inFlightCommit, err error) {
+		before = dbOf(s.engine).NewSnapshot()
 		c, hadItems, err = s.applyDrop(bucket, all)
 		return c, err
 	}, all...)
+	if err == nil {
+		err = uncountDroppedPromises(s.promises, before, bucket)
+	}
+	if before != nil {
+		err = errors.Join(err, before.Close())
+	}
 	s.conflicts.dropBucket(bucket)
 	s.engine.overwrites.take(bucket)
-	s.engine.stripes.unlock(leafMaintenanceStripe)
 	if err != nil {
 		return err
 	}

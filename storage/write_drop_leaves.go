@@ -48,11 +48,10 @@ func (d *rangeDrop) closeBallots(ctx context.Context, r LeafRange) error {
 // the others. step must lie within one shard of the purge queue.
 func (d *rangeDrop) dropWithoutReading(ctx context.Context, step LeafRange) (remaining []LeafRange, err error) {
 	e, stripes := d.store.engine, step.stripes()
-	unlock, err := d.lockAgainstRecount(ctx, step, stripes)
-	if err != nil {
+	if err := e.lockStripes(ctx, stripes...); err != nil {
 		return nil, err
 	}
-	defer unlock()
+	defer e.stripes.unlock(stripes...)
 	if !d.canDrop() {
 		return nil, ErrDropCanceled
 	}
@@ -84,24 +83,6 @@ func (d *rangeDrop) dropWithoutReading(ctx context.Context, step LeafRange) (rem
 	return remaining, nil
 }
 
-// lockAgainstRecount acquires the latches of step, once no recount covers it. A recount subtracts the
-// error that it has measured in a leaf, and would thus undo the reset of that leaf.
-func (d *rangeDrop) lockAgainstRecount(ctx context.Context, step LeafRange, stripes []int) (unlock func(), err error) {
-	e := d.store.engine
-	if err := e.lockStripes(ctx, stripes...); err != nil {
-		return nil, err
-	}
-	if r := d.store.trees.recounting.Load(); r == nil || !r.overlaps(step) {
-		return func() { e.stripes.unlock(stripes...) }, nil
-	}
-	e.stripes.unlock(stripes...)
-	if err := e.lockStripes(ctx, leafMaintenanceStripe); err != nil {
-		return nil, err
-	}
-	defer e.stripes.unlock(leafMaintenanceStripe) // the next recount waits for the latches
-	return func() { e.stripes.unlock(stripes...) }, e.lockStripes(ctx, stripes...)
-}
-
 // leavesToRead reports for each leaf of step whether its items must be dropped one by one. The caller must
 // hold the latches.
 func (d *rangeDrop) leavesToRead(step LeafRange) (mustRead []bool, err error) {
@@ -120,13 +101,20 @@ func (d *rangeDrop) leavesToRead(step LeafRange) (mustRead []bool, err error) {
 	if !e.corruptKeys.mayHaveQuarantined.Load() {
 		return mustRead, nil
 	}
-	lower, upper := step.bounds(quarantineIndexPrefix)
-	return mustRead, e.forEachValueSize(lower, upper, func(key []byte, _ int) (bool, error) {
-		if len(key) >= minItemKeySize {
-			mustRead[int(leafIDForItem(key).leaf)-step.First] = true
-		}
-		return true, nil
-	})
+	for rest := step; err == nil && rest.First <= rest.Last; {
+		lower, upper := rest.bounds(quarantineIndexPrefix)
+		rest.First = rest.Last + 1
+		err = e.forEachValueSize(lower, upper, func(key []byte, _ int) (bool, error) {
+			if len(key) < minItemKeySize {
+				return true, nil
+			}
+			leaf := int(leafIDForItem(key).leaf)
+			mustRead[leaf-step.First] = true
+			rest.First = leaf + 1 // skip the leaf's other entries, of which there can be any number
+			return false, nil
+		})
+	}
+	return mustRead, err
 }
 
 // splitIntoRuns divides step into runs of leaves that agree in mustRead, and omits the empty runs.
