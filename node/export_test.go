@@ -180,6 +180,9 @@ func (n *Node) ExhaustMemoryQuota(t interface{ Fatal(...any) }) (release func())
 	return s.Release
 }
 
+// LargeRequestMemory returns the current bound on the memory quotas of large requests.
+func (n *Node) LargeRequestMemory() int64 { return n.admission.MemoryPool().Limit() }
+
 // ClusterKeyState returns the number of shared cluster keys and the 1-based index of the key that encrypts
 // gossip, or 0 if gossip is not encrypted.
 func (n *Node) ClusterKeyState() (shared, inUse int) {

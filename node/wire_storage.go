@@ -37,6 +37,8 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 		return err
 	}
 	n.store, n.id = store, ring.NodeID(store.Identity().NodeID)
+	leaves := n.leafMemory()
+	n.memory = n.cfg.MemoryBudgetWithLeaves(n.memory.Limit, leaves, leaves)
 	bound := max(store.HLCBound(), store.WatermarkStore().ClosedTimestamp())
 	n.clock = causal.NewClock(n.opts.Now, n.cfg.MaxClockOffset, bound)
 	n.clockGuard = clockguard.New(n.clock, store, n.metrics, n.opts.Elapsed, n.cfg.RequestTimeout)

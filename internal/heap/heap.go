@@ -36,6 +36,15 @@ func gcPercent(live, target uint64) int {
 	return max(minGCPercent, int((target-live)*100/live))
 }
 
+// gcPercentBeside is like gcPercent if external bytes of the target lie outside the heap. It allows as much
+// garbage as if they were in the heap, so that collections are no more frequent.
+func gcPercentBeside(external, live, target uint64) int {
+	if live == 0 {
+		return maxGCPercent
+	}
+	return int(min(uint64(gcPercent(live+external, target))*(live+external)/live, maxGCPercent))
+}
+
 // ConfiguredByEnv reports whether GOGC or GOMEMLIMIT is set in the environment.
 func ConfiguredByEnv() bool { return os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" }
 
@@ -67,9 +76,9 @@ func CollectIfNeeded(size int64) {
 	}
 }
 
-// RunGCTuner keeps the heap near target bytes until ctx is done, and then restores the original
-// GOGC. The setting is process-wide, so only one RunGCTuner may run at a time.
-func RunGCTuner(ctx context.Context, target uint64) {
+// RunGCTuner keeps the heap, plus external bytes outside it, near target bytes until ctx is done, and then
+// restores the original GOGC. The setting is process-wide, so only one RunGCTuner may run at a time.
+func RunGCTuner(ctx context.Context, external uint64, target func() uint64) {
 	original := debug.SetGCPercent(maxGCPercent)
 	defer debug.SetGCPercent(original)
 	current := maxGCPercent
@@ -78,8 +87,9 @@ func RunGCTuner(ctx context.Context, target uint64) {
 	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for {
 		metrics.Read(sample)
+		next := gcPercentBeside(external, sample[0].Value.Uint64(), target())
 		// SetGCPercent briefly stops the world, so skip changes of 10% or less.
-		if next := gcPercent(sample[0].Value.Uint64(), target); math.Abs(float64(next-current)) > float64(current)/10 {
+		if math.Abs(float64(next-current)) > float64(current)/10 {
 			debug.SetGCPercent(next)
 			current = next
 		}

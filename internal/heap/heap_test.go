@@ -34,6 +34,14 @@ func TestGCPercent(t *testing.T) {
 	}
 }
 
+func TestGCPercentBesideExternalMemory(t *testing.T) {
+	for external, want := range map[uint64]int{0: 100, 600: 40, 1000: 50, 100_000: 100} {
+		if got := gcPercentBeside(external, 1000, 2000); got != want {
+			t.Errorf("%d external bytes: got %d, want %d", external, got, want)
+		}
+	}
+}
+
 var liveHeap [][]byte
 
 // When the live heap approaches the target, RunGCTuner keeps the heap goal near the target. It
@@ -45,7 +53,7 @@ func TestTune(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		RunGCTuner(ctx, 64<<20)
+		RunGCTuner(ctx, 8<<20, func() uint64 { return 72 << 20 })
 	}()
 	for range 48 {
 		liveHeap = append(liveHeap, make([]byte, 1<<20))

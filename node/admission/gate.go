@@ -182,6 +182,14 @@ func (g *Gate) InFlight() (requests, bytes int64) { return g.inFlightLimiter.InF
 // MemoryPool returns the pool that provides the memory quotas of large requests.
 func (g *Gate) MemoryPool() *inflight.MemoryPool { return g.opts.MemoryPool }
 
+// ResizeMemoryPools applies the bounds of a memory budget that can change while the node runs.
+func (g *Gate) ResizeMemoryPools(b config.MemoryBudget) {
+	g.opts.MemoryPool.SetLimit(int64(b.LargeRequests))
+	g.undecodedRequestPool.SetLimit(int64(b.Receiving))
+	g.forwardedWritePool.SetLimit(int64(b.Forwarded))
+	g.transactionStepPool.SetLimit(int64(b.Forwarded))
+}
+
 // AdaptiveLimit returns the current concurrency limit for short requests (single-item operations
 // with small values).
 func (g *Gate) AdaptiveLimit() int { return g.adaptiveLimit.Limit() }

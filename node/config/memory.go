@@ -14,11 +14,13 @@ import (
 // Forwarded, PeerReplies, RecordLoads. The other bounds reject the request instead.
 type MemoryBudget struct {
 	// Limit is the hard limit on the memory of the process, and GoLimit is the soft limit for the Go
-	// runtime. Both are 0 if the process has no limit.
+	// runtime and Pebble together. Both are 0 if the process has no limit.
 	Limit, GoLimit Bytes
 	// Shortfall is the amount by which the required memory exceeds GoLimit. The node requires
-	// memory for full caches and memtables, plus one write of the maximum size.
+	// memory for full caches and memtables and for MerkleLeaves, plus one write of the maximum size.
 	Shortfall Bytes
+	// MerkleLeaves is the memory that is set aside for the leaves of the Merkle trees.
+	MerkleLeaves Bytes
 
 	// LargeRequests bounds the memory quotas of client requests that read or write more than 1 MiB.
 	// Receiving bounds the large requests that are being received or are waiting for their quota.
@@ -81,7 +83,21 @@ const (
 // PeerQueue and PeerReplies for only one connection. It does not count large items that are being
 // read or held for peers or locked by transactions, writes that are buffered for relaying within a
 // datacenter, or the HTTP API's memory pools (which together are as large as Receiving).
-func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
+func (c Config) MemoryBudget(limit Bytes) MemoryBudget { return c.MemoryBudgetWithLeaves(limit, 0, 0) }
+
+// MemoryBudgetWithLeaves is like MemoryBudget, but also subtracts the memory of the node's Merkle leaves.
+// Their size at startup lowers all bounds. A running node can lower only LargeRequests, Receiving and
+// Forwarded, so these bounds alone make up for later growth.
+func (c Config) MemoryBudgetWithLeaves(limit, atStartup, current Bytes) MemoryBudget {
+	const adjustableShares = 8 + 4 + 2
+	b, now := c.divideMemory(limit, atStartup), c.divideMemory(limit, current)
+	lowered := c.divideMemory(limit, atStartup+max(current-atStartup, 0)*32/adjustableShares)
+	b.LargeRequests, b.Receiving, b.Forwarded = lowered.LargeRequests, lowered.Receiving, lowered.Forwarded
+	b.Shortfall, b.MerkleLeaves = now.Shortfall, now.MerkleLeaves
+	return b
+}
+
+func (c Config) divideMemory(limit, leaves Bytes) MemoryBudget {
 	peers := transport.DefaultLimits
 	b := MemoryBudget{
 		LargeRequests: c.MaxInFlightBytes, Receiving: c.MaxInFlightBytes,
@@ -92,8 +108,8 @@ func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	if limit <= 0 {
 		return b
 	}
-	b.Limit, b.GoLimit = limit, limit-limit/5
-	available := b.GoLimit - c.CacheBytes - c.ItemCacheBytes - c.heapWithoutCaches()
+	b.Limit, b.GoLimit, b.MerkleLeaves = limit, limit-limit/5, leaves
+	available := b.GoLimit - c.CacheBytes - c.ItemCacheBytes - c.heapWithoutCaches() - leaves
 	b.Shortfall = max(0, max(minRequestMemory, copiesPerLargeWrite*c.MaxValueBytes)-available)
 	share := floorMiB(max(available, minRequestMemory) / 32)
 	// Each peer bound must hold the largest item plus 1 MiB of other messages. Otherwise that item

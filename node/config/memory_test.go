@@ -60,3 +60,21 @@ func TestMemoryBudgetShortfall(t *testing.T) {
 		t.Errorf("the shortfall is %s, want 512MiB", got)
 	}
 }
+
+// The bounds give up the memory that the Merkle leaves take, apart from rounding and minimums.
+func TestMemoryBudgetCountsLeaves(t *testing.T) {
+	const limit, leaves = 1 << 30, 140 << 20
+	c := Default()
+	total := func(b MemoryBudget) Bytes {
+		return b.LargeRequests + b.Receiving + b.Forwarded + b.SmallRequests + b.RecordLoads +
+			b.PeerRequests + b.PeerQueue + b.PeerReplies
+	}
+	for atStartup, want := range map[Bytes]Bytes{0: leaves, leaves: leaves * 3 / 4} {
+		if got := total(c.MemoryBudget(limit)) - total(c.MemoryBudgetWithLeaves(limit, atStartup, leaves)); got < want {
+			t.Errorf("with %s at startup, the bounds fell by %s, want at least %s", atStartup, got, want)
+		}
+	}
+	if got := c.MemoryBudgetWithLeaves(1000<<20, 0, 500<<20).Shortfall; got != 44<<20 {
+		t.Errorf("the shortfall is %s, want 44MiB", got)
+	}
+}

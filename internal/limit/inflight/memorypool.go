@@ -3,7 +3,9 @@ package inflight
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
@@ -15,6 +17,8 @@ import (
 type MemoryPool struct {
 	capacity int64
 	sem      *semaphore.Weighted
+	// withheld is the part of capacity that SetLimit has taken away.
+	withheld atomic.Int64
 	// newRequestGate gives priority to requests that enlarge an existing reservation. New requests
 	// must hold newRequestGate while they wait for sem, so at most one of them is in sem's queue. A
 	// growing request skips newRequestGate. It needs priority because it gives up its reservation
@@ -28,12 +32,30 @@ func NewMemoryPool(bytes int64) *MemoryPool {
 	return &MemoryPool{capacity: bytes, sem: semaphore.NewWeighted(bytes), newRequestGate: semaphore.NewWeighted(1)}
 }
 
+// SetLimit changes the total size of the reservations that the pool admits, up to its capacity. It does
+// not affect those that are already held or waiting.
+func (r *MemoryPool) SetLimit(bytes int64) { r.withheld.Store(max(r.capacity-max(bytes, 1), 0)) }
+
+// Limit returns the capacity, or the lower value that SetLimit has set.
+func (r *MemoryPool) Limit() int64 { return r.capacity - r.withheld.Load() }
+
+// weight returns the part of sem that a reservation takes. A lower limit makes reservations heavier. If it
+// made sem smaller, a waiting request might never fit, and would block all behind it.
+func (r *MemoryPool) weight(bytes int64) int64 {
+	limit := r.Limit()
+	if limit == r.capacity {
+		return bytes
+	}
+	return int64(math.Ceil(min(float64(bytes)/float64(limit), 1) * float64(r.capacity)))
+}
+
 // Reservation is the memory that one request holds in a MemoryPool. The zero value holds no memory.
 // It is safe for concurrent use.
 type Reservation struct {
 	mu       sync.Mutex
 	pool     *MemoryPool
 	bytes    int64
+	weight   int64         // the part of pool.sem that is held
 	growDone chan struct{} // non-nil while a goroutine waits for the pool; closed when that wait ends
 	// frozen is set by Freeze and Release. A frozen reservation cannot grow.
 	frozen bool
@@ -88,18 +110,19 @@ func (s *Reservation) TryGrow(pool *MemoryPool, bytes int64) bool {
 	bytes = min(bytes, pool.capacity)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	weight := max(pool.weight(bytes), s.weight)
 	switch {
 	case s.frozen || s.growDone != nil:
 		return false
 	case s.bytes >= bytes:
 		return true
-	case !pool.sem.TryAcquire(bytes - s.bytes):
+	case !pool.sem.TryAcquire(weight - s.weight):
 		return false
 	}
 	if invariants.Enabled && s.bytes > 0 && s.pool != pool {
 		invariants.Failf("a reservation of %d bytes grows in another pool", s.bytes)
 	}
-	s.pool, s.bytes = pool, bytes
+	s.pool, s.bytes, s.weight = pool, bytes, weight
 	return true
 }
 
@@ -124,14 +147,15 @@ func (s *Reservation) acquireLocked(ctx context.Context, pool *MemoryPool, bytes
 	s.releaseLocked()
 	s.growDone = make(chan struct{})
 	s.mu.Unlock()
-	err := pool.acquire(ctx, bytes, goesLast)
+	weight := pool.weight(bytes)
+	err := pool.acquire(ctx, weight, goesLast)
 	s.mu.Lock()
 	close(s.growDone)
 	s.growDone = nil
 	if err != nil {
 		return pool.overloadError(bytes)
 	}
-	s.pool, s.bytes = pool, bytes
+	s.pool, s.bytes, s.weight = pool, bytes, weight
 	if s.frozen {
 		s.releaseLocked()
 		return ErrReservationFrozen
@@ -141,8 +165,8 @@ func (s *Reservation) acquireLocked(ctx context.Context, pool *MemoryPool, bytes
 
 func (s *Reservation) releaseLocked() {
 	if s.bytes > 0 {
-		s.pool.sem.Release(s.bytes)
-		s.bytes = 0
+		s.pool.sem.Release(s.weight)
+		s.bytes, s.weight = 0, 0
 	}
 }
 
@@ -161,16 +185,16 @@ func (s *Reservation) Release() {
 	s.releaseLocked()
 }
 
-func (r *MemoryPool) acquire(ctx context.Context, bytes int64, goesLast bool) error {
+func (r *MemoryPool) acquire(ctx context.Context, weight int64, goesLast bool) error {
 	if goesLast {
 		if err := r.newRequestGate.Acquire(ctx, 1); err != nil {
 			return err
 		}
 		defer r.newRequestGate.Release(1)
 	}
-	return r.sem.Acquire(ctx, bytes)
+	return r.sem.Acquire(ctx, weight)
 }
 
 func (r *MemoryPool) overloadError(bytes int64) error {
-	return &OverloadError{Kind: MemoryLimit, Limit: r.capacity, Requested: bytes}
+	return &OverloadError{Kind: MemoryLimit, Limit: r.Limit(), Requested: bytes}
 }

@@ -178,3 +178,32 @@ func TestGrowingRequestSkipsQueue(t *testing.T) {
 		}
 	})
 }
+
+func TestSetLimit(t *testing.T) {
+	r := NewMemoryPool(100)
+	var earlier, oversized Reservation
+	mustGrow(t, &earlier, r, 60)
+	r.SetLimit(50)
+	earlier.Release()
+	mustGrow(t, &oversized, r, 80) // runs alone
+	r.SetLimit(100)
+	oversized.Release()
+	for limit, want := range map[int64]int{0: 1, 25: 2, 50: 5, 1000: 10} {
+		r.SetLimit(limit)
+		held, admitted := make([]Reservation, 20), 0
+		for i := range held {
+			if held[i].TryGrow(r, 4) && held[i].TryGrow(r, 10) {
+				admitted++
+			}
+		}
+		if admitted != want {
+			t.Errorf("limit %d: admitted %d requests of 10 bytes, want %d", limit, admitted, want)
+		}
+		for i := range held {
+			held[i].Release()
+		}
+	}
+	if left := freeBytes(r); left != 100 {
+		t.Errorf("%d bytes are left at the end", left)
+	}
+}

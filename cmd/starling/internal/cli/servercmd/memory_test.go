@@ -27,7 +27,7 @@ func TestApplyMemoryLimit(t *testing.T) {
 			[]string{"go_limit=270MiB", "caches_and_memtables=216MiB shortfall=144MiB"}},
 	} {
 		var out strings.Builder
-		_, restore := applyMemoryLimit(config.Default(), sysmem.Limit{Bytes: c.limit, Source: "cgroup"},
+		_, restore := newProcessMemory(config.Default(), false).applyLimit(sysmem.Limit{Bytes: c.limit, Source: "cgroup"},
 			c.hasGOMEMLIMIT, slog.New(slog.NewTextHandler(&out, nil)))
 		if got := debug.SetMemoryLimit(-1); got != c.wantSoftLimit {
 			t.Errorf("%s: the soft limit is %d, want %d", c.name, got, c.wantSoftLimit)
@@ -51,9 +51,33 @@ func TestBudgetFollowsGOMEMLIMITAndWarnsOfLoweredSetting(t *testing.T) {
 	c := config.Default()
 	c.MaxInFlightBytes = 512 << 20
 	var out strings.Builder
-	limit, restore := applyMemoryLimit(c, sysmem.Limit{Bytes: 8 << 30}, true, slog.New(slog.NewTextHandler(&out, nil)))
+	limit, restore := newProcessMemory(c, false).applyLimit(
+		sysmem.Limit{Bytes: 8 << 30}, true, slog.New(slog.NewTextHandler(&out, nil)))
 	restore()
 	if limit != 1000<<20 || !strings.Contains(out.String(), "configured=512MiB effective=144MiB") {
 		t.Errorf("got a limit of %s and log %q", limit, out.String())
+	}
+}
+
+// Under a limit of 1000 MiB, Go and Pebble may use 800. Of the target of 216, Pebble allocates 104.
+func TestSoftLimitCountsMallocAndLeaves(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	for _, c := range []struct {
+		usesMalloc               bool
+		gomemlimit, leaves, want int64 // in MiB
+	}{
+		{true, 0, 0, 696}, {true, 900, 0, 796}, {true, 750, 0, 696}, {true, 500, 0, 500},
+		{false, 0, 100, 800}, {false, 0, 504, 900}, {true, 0, 504, 796}, {false, 750, 504, 750},
+	} {
+		if c.gomemlimit > 0 {
+			debug.SetMemoryLimit(c.gomemlimit << 20)
+		}
+		m := newProcessMemory(config.Default(), c.usesMalloc)
+		m.applyLimit(sysmem.Limit{Bytes: 1000 << 20}, c.gomemlimit > 0, slog.New(slog.DiscardHandler))
+		stop := m.followLeaves(func() int64 { return c.leaves << 20 })
+		stop()
+		if got := debug.SetMemoryLimit(-1) >> 20; got != c.want {
+			t.Errorf("%+v: the soft limit is %d MiB", c, got)
+		}
 	}
 }

@@ -73,14 +73,15 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	if err != nil {
 		return wrapStartupError(c, log, err)
 	}
-	memoryLimit, restoreSoftLimit := applyMemoryLimit(c, sysmem.Read().Cgroup, os.Getenv("GOMEMLIMIT") != "", log)
+	memory := newProcessMemory(c, pebbleUsesMalloc)
+	memoryLimit, restoreSoftLimit := memory.applyLimit(sysmem.Read().Cgroup, os.Getenv("GOMEMLIMIT") != "", log)
 	defer restoreSoftLimit()
 	var background sync.WaitGroup
 	defer background.Wait()
 	if !heap.ConfiguredByEnv() {
 		heapCtx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		background.Go(func() { heap.RunGCTuner(heapCtx, uint64(c.HeapTarget())) })
+		background.Go(func() { heap.RunGCTuner(heapCtx, uint64(memory.external), memory.target) })
 	}
 	if err := threads.RaiseTimerSlack(); err != nil {
 		log.Debug("failed to increase timer slack; CPU usage may be slightly higher", "error", err)
@@ -88,7 +89,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	systemd := newSystemdNotifier(env, log)
 	defer systemd.close()
 	for {
-		wiped, err := runNode(ctx, env, c, memoryLimit, log, systemd, hangup)
+		wiped, err := runNode(ctx, env, c, memory, memoryLimit, log, systemd, hangup)
 		if waits && node.NeedsOperator(err) {
 			waitForOperator(ctx, c, log, systemd, err)
 		} else if c.WaitWhenRemoved && errors.Is(err, node.ErrRemoved) {
@@ -108,8 +109,8 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 // runNode runs a node until ctx is done or the node stops. wiped is true if the node had left the
 // cluster and its data directory was wiped so that it can rejoin.
 func runNode(
-	ctx context.Context, env *cmdenv.Env, c config.Config, memoryLimit config.Bytes, log *slog.Logger,
-	systemd *systemdNotifier, hangup <-chan os.Signal,
+	ctx context.Context, env *cmdenv.Env, c config.Config, memory *processMemory, memoryLimit config.Bytes,
+	log *slog.Logger, systemd *systemdNotifier, hangup <-chan os.Signal,
 ) (wiped bool, err error) {
 	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
 	n, err := startWhenResolvable(ctx, node.Options{
@@ -125,6 +126,7 @@ func runNode(
 	if err := recordCrashes(c.Dir, n.Logger()); err != nil {
 		log.Warn("failed to open the crash report file", "error", err)
 	}
+	defer memory.followLeaves(n.Store().MerkleTrees().MemoryBytes)()
 	for running := true; running; {
 		// Report readiness to systemd as soon as the ports are open. Otherwise systemd would kill a
 		// node that waits a long time for the other bootstrap nodes.
