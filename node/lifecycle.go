@@ -109,6 +109,9 @@ func (n *Node) stopComponents(ctx context.Context) {
 		n.audit.Info("audit", "event", "SelfHeal", "target", "stop "+n.cfg.Name+" to set its data aside", "outcome", "done")
 	}
 	n.metadataManager.Close()
+	if n.err == nil {
+		n.store.FlushBeforeClose(ctx)
+	}
 	n.writeFailureMarker()
 	errs = append(errs, n.membership.Close(), n.httpSrv.Close(ctx), n.store.Close(), n.closeTracing(), n.audit.Close())
 	if err := errors.Join(errs...); err != nil && n.err == nil && n.store.Err() == nil {
