@@ -55,7 +55,7 @@ func TestFirstSegmentCostFollowsChanges(t *testing.T) {
 
 func TestJournalListsIngestedItems(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s, archived := openWithWideLeaf(t, fs, 1)
+	s, archived := openWithWideLeaf(t, fs, 0)
 	merges := newBulkMergeRequests(t, s)
 	if !s.bulkMerge(t, merges) {
 		t.Fatal("the items were not ingested")

@@ -56,6 +56,35 @@ func (b *batch) canIngest() bool {
 	return true
 }
 
+// shouldIngest reports whether the batch of a bulk merge is cheaper to ingest than to log.
+func (e *engine) shouldIngest(b *batch) bool {
+	if !b.canIngest() {
+		return false
+	}
+	pause := &e.ingestWriter.pauseBytes
+	if e.hasItemsAmong(b) {
+		// Pebble would put the SSTable above those items, after flushing the memtable if it holds one.
+		// Either makes it rewrite the level below for the sake of one small batch.
+		//
+		// The next batch shares a Merkle leaf with this one, so ingesting it would force a flush too. The
+		// pause allows only one such flush for each memtable of data.
+		pause.Store(int64(e.opts.MemTableBytes))
+		return false
+	}
+	return pause.Add(-int64(b.Len())) < 0
+}
+
+// hasItemsAmong reports whether the store may have an item from the first to the last key of b, which
+// must satisfy canIngest.
+func (e *engine) hasItemsAmong(b *batch) (found bool) {
+	first, last := b.recordChanges[0].key(), b.recordChanges[len(b.recordChanges)-1].key()
+	err := e.forEachValueSize(first, append(bytes.Clone(last), 0), func([]byte, int) (bool, error) {
+		found = true
+		return false, nil
+	})
+	return found || err != nil
+}
+
 // ingest writes b as SSTables and adds them to the database, bypassing the write-ahead log. b must
 // satisfy canIngest. The caller must hold the latches of its items. The batch is durable when ingest
 // returns.
@@ -90,6 +119,7 @@ type ingestWriter struct {
 	fs              vfs.FS // the database's file system
 	options         handle // see writerOptionsOf
 	numFilesCreated atomic.Uint64
+	pauseBytes      atomic.Int64 // if positive, the size of the batches to log before the next ingestion
 }
 
 // writeTables writes the batch as SSTables, one for each kind of record (the first byte of the

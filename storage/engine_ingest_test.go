@@ -65,7 +65,12 @@ func TestIngestMatchesMerge(t *testing.T) {
 		tables bool
 	}{
 		"empty store": {tables: true, before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest { return merges }},
-		"some items exist": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+		"the first and last items exist": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+			s.merge(t, merges[0])
+			s.merge(t, merges[len(merges)-1])
+			return merges
+		}},
+		"some items exist": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			must(t, errors.Join(s.Merge(ctx, merges[10:20])...))
 			return merges
 		}},
@@ -73,7 +78,7 @@ func TestIngestMatchesMerge(t *testing.T) {
 			must(t, errors.Join(s.Merge(ctx, merges)...))
 			return merges
 		}},
-		"other versions": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+		"other versions": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			for i := 0; i < len(merges); i += 3 {
 				other := merges[i]
 				other.State = merges[(i+1)%len(merges)].State
@@ -172,6 +177,35 @@ func TestIngestedTablesDoNotOverlap(t *testing.T) {
 	s.checkMerkleLeaves(t)
 }
 
+// Batches that share Merkle leaves, and of which every other one overlaps an item, force no flushes.
+// Ingestion resumes a memtable after the last overlap.
+func TestOverlapPausesIngestion(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	merges := newBulkMergeRequests(t, s)
+	token := uint64(0)
+	advance := func() {
+		for i := range merges {
+			token++
+			merges[i].Key.Token = token
+		}
+	}
+	for i := range 4 {
+		advance()
+		if i%2 == 0 {
+			s.merge(t, merges[80])
+		}
+		if s.bulkMerge(t, merges) {
+			t.Fatalf("batch %d was ingested", i)
+		}
+	}
+	for range int(s.engine.opts.MemTableBytes) / minIngestBytes {
+		if advance(); s.bulkMerge(t, merges) {
+			return
+		}
+	}
+	t.Error("ingestion did not resume")
+}
+
 // Ingestion and concurrent puts to the same items do not lose each other's versions.
 func TestIngestWithConcurrentWrites(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
@@ -211,7 +245,7 @@ func TestIngestSyncsExistingItems(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openTestStore(t, fs)
 	merges := newBulkMergeRequests(t, s)
-	existing := merges[7]
+	existing := merges[0]
 	existing.Sync = false
 	s.merge(t, existing)
 	if !s.bulkMerge(t, merges) {
@@ -256,7 +290,7 @@ func TestCrashDuringIngest(t *testing.T) {
 		// An earlier unsynced write to the same leaf, which must not be lost if the ingested
 		// SSTables survive.
 		before := merges[0].Key
-		before.Token, before.Partition = before.Token^1, []byte("before")
+		before.Token, before.Partition = before.Token-1, []byte("before")
 		must(t, errors.Join(s.Merge(context.Background(), []MergeRequest{{Key: before, State: s.remoteState(t, "x")}})...))
 		withLock(func() { on = true })
 		if !s.bulkMerge(t, merges) {

@@ -67,7 +67,11 @@ func TestKeyFilterIncludesEveryKindOfWrite(t *testing.T) {
 	if !s.accept(t, testKey("vote", ""), ballot(1, 1), "v") {
 		t.Fatal("the proposal was rejected")
 	}
-	if !s.bulkMerge(t, newBulkMergeRequests(t, s)) {
+	merges := newBulkMergeRequests(t, s)
+	for i := range merges {
+		merges[i].Key.Token = uint64(i) // below the other items
+	}
+	if !s.bulkMerge(t, merges) {
 		t.Fatal("the bulk merge was not ingested")
 	}
 	s.checkKeyFilter(t)
