@@ -47,7 +47,7 @@ func (p rebuildPeer) Call(
 	reply, err := p.Peer.Call(ctx, id, epoch, req)
 	// The replies do not say whether the peer has clients, so a rebuild always begins with slow start.
 	if items, ranges := reply.GetCompareItems(), reply.GetCompareRanges(); items != nil || ranges != nil {
-		p.limiter.ObserveSourceLoad(true, items.GetSlow() || ranges.GetSlow())
+		p.limiter.ObserveSourceLoad(budget.Load{Active: true, Timed: true, Slow: items.GetSlow() || ranges.GetSlow()})
 	}
 	return reply, err
 }

@@ -244,3 +244,6 @@ func (n *Node) AdmitsFeatureLevel(level uint32) bool {
 
 // PeerLatency returns the failure detector's smoothed round-trip time to a peer.
 func (n *Node) PeerLatency(peer ring.NodeID) time.Duration { return n.failureDetector.Latency(peer) }
+
+// HasClientTraffic reports whether the node's background work yields to clients.
+func (n *Node) HasClientTraffic() bool { return n.backgroundBudget.ClientLoad().Active }

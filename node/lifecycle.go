@@ -5,11 +5,13 @@ import (
 	"errors"
 	"log/slog"
 	"time"
+
+	"github.com/starling-db/starling/internal/callopts"
 )
 
 // startJobs starts the background jobs. stopComponents cancels them and waits for them to exit.
 func (n *Node) startJobs() {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(callopts.WithBackground(context.Background()))
 	n.cancelJobs = cancel
 	newEventRouter(n).subscribe()
 	for _, job := range n.jobs() {

@@ -19,7 +19,7 @@ func (n *Node) openAdmission() {
 		Distances:          n.view,
 		Load:               n.load,
 		Rates:              n.userRates,
-		Latency:            n.backgroundBudget,
+		Traffic:            n.backgroundBudget,
 		RequireAuth:        n.cfg.PortTLS() == config.TLSRequire,
 		EnforcePermissions: n.cfg.Rights(), DryRunPermissions: n.cfg.RightsLater(),
 		Stopping: n.stoppingCtx, ReportOptions: n.requestReportOptions(),

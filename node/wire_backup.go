@@ -14,7 +14,7 @@ func (n *Node) openBackup(ctx context.Context) error {
 		Config: backupConfig(n.cfg), Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager,
 		Log: n.log, FS: n.opts.FS, Now: n.opts.Now, Rand: n.opts.Rand,
 		OpenStore: n.opts.OpenArchive, Access: n.accessControl.Manager(), Budget: n.backgroundBudget,
-		Members: n.view, Status: n.status, Peers: n.peers, Prober: n.prober, Replicas: n.replicas,
+		Members: n.view, Status: n.status, Peers: n.peers, Prober: n.prober,
 		Rounds: n.watermarkRounds, Sessions: n.repairSessions, Purger: n.tombstonePurger, Restored: n.restoredBuckets,
 		BucketUsage: func(ctx context.Context, ids []uint64) map[uint64]storage.Usage {
 			return n.admin.BucketUsage(ctx, ids) // n.admin is created later

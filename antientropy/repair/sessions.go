@@ -208,13 +208,13 @@ func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequ
 	case *pb.PeerRequest_CompareRanges:
 		reply, err := responder.CompareRanges(ctx, body.CompareRanges)
 		if err == nil {
-			_, reply.Slow = s.opts.Budget.RecordPeerRepairRead()
+			reply.Slow = s.opts.Budget.RecordPeerRepairRead().Slow
 		}
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareRanges{CompareRanges: reply}}, err
 	default:
 		reply, err := responder.CompareItems(ctx, m.GetCompareItems())
 		if err == nil {
-			_, reply.Slow = s.opts.Budget.RecordPeerRepairRead()
+			reply.Slow = s.opts.Budget.RecordPeerRepairRead().Slow
 		}
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareItems{CompareItems: reply}}, err
 	}

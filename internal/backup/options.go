@@ -42,7 +42,6 @@ type Options struct {
 	Status   Status // this node's startup state and clock health
 	Peers    Peers
 	Prober   Prober   // sends this node's archiving progress to its peers
-	Replicas Replicas // write load on this node's replicas
 	Rounds   Rounds   // watermark rounds
 	Sessions Sessions // anti-entropy sessions
 	Purger   Purger   // tombstone garbage collection
@@ -89,12 +88,6 @@ type Prober interface {
 	// BroadcastBackupProgress pings all live members, so that they learn this node's archiving
 	// progress right away. It does nothing in a very large cluster.
 	BroadcastBackupProgress(context.Context)
-}
-
-// Replicas reports the write load on this node's replicas.
-type Replicas interface {
-	// HasRecentWrites reports whether the replicas have received foreground writes recently.
-	HasRecentWrites() bool
 }
 
 // Rounds runs the watermark rounds, which advance the partitions' low watermarks.

@@ -30,7 +30,7 @@ func New(options Options) *Service {
 	conn, peers, restores := &archiveConn{opts: o}, newPeerReports(), newRestoreTable(o.Store.ProcessID())
 	uploader := &Uploader{opts: o, conn: conn, peers: peers, proxySem: make(chan struct{}, maxProxiedUploads)}
 	archiver := newArchiver(o, conn, uploader, peers, restores)
-	throttle := &restoreThrottle{budget: o.Budget, replicas: o.Replicas}
+	throttle := &restoreThrottle{budget: o.Budget}
 	full := &fullBackupRunner{opts: o, archiver: archiver, uploader: uploader, restoreThrottle: throttle}
 	drills := &Drills{opts: o, conn: conn}
 	planner := &Planner{opts: o, conn: conn, archiver: archiver}

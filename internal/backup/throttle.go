@@ -9,15 +9,13 @@ import (
 // restoreThrottle rate-limits a restore only while there is foreground traffic. Otherwise the
 // restore runs at full speed, because the bucket is unusable until it finishes.
 type restoreThrottle struct {
-	budget   *budget.Budget
-	replicas Replicas
+	budget *budget.Budget
 }
 
 // hasForegroundTraffic reports whether there is foreground traffic that background work could
 // delay.
 func (t *restoreThrottle) hasForegroundTraffic() bool {
-	active, _ := t.budget.ClientLoad()
-	return active || t.replicas.HasRecentWrites()
+	return t.budget.ClientLoad().Active
 }
 
 // wait blocks until the client load permits work of the given size in bytes.

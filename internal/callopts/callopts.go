@@ -2,7 +2,8 @@
 // adapters, and the node itself, use them to change how the node treats a call.
 //
 // The options are a context value. Context values do not cross the network, so a remote caller
-// cannot set an option, and a request that is forwarded to another node carries only Priority.
+// cannot set an option, and a request that is forwarded to another node carries only Priority
+// and Background.
 package callopts
 
 import "context"
@@ -26,6 +27,8 @@ type Options struct {
 
 	// Priority admits the call outside the limits that clients can fill. See admission.WithPriority.
 	Priority bool
+	// Background keeps the call from counting as client traffic. See WithBackground.
+	Background bool
 	// ExtendedTransactionLimit raises the size limit of transactions and snapshots, because the
 	// adapter enforces its own. See transaction.WithExtendedLimit.
 	ExtendedTransactionLimit bool
@@ -63,4 +66,10 @@ func With(ctx context.Context, set func(*Options)) context.Context {
 	o := From(ctx)
 	set(&o)
 	return context.WithValue(ctx, optionsKey{}, o)
+}
+
+// WithBackground returns a context for the node's own work. Neither this node nor the replicas count its
+// reads and writes as client traffic, to which background work would yield.
+func WithBackground(ctx context.Context) context.Context {
+	return With(ctx, func(o *Options) { o.Background = true })
 }

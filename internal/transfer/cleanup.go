@@ -106,8 +106,7 @@ func (mv *Mover) cleanupThrottle(ctx context.Context) func(int) error {
 
 // hasForegroundWork reports whether this node is serving client requests or streaming ranges to a peer.
 func (mv *Mover) hasForegroundWork() bool {
-	clients, _ := mv.opts.Budget.ClientLoad()
-	return clients || mv.isServingStream()
+	return mv.opts.Budget.ClientLoad().Active || mv.isServingStream()
 }
 
 // isServingStream reports whether a peer requested a page of streamed items from this node within

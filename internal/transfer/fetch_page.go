@@ -82,7 +82,8 @@ func (mv *Mover) HandlePullRange(
 	if err != nil {
 		return nil, toStreamError(err)
 	}
-	reply.Clients, reply.Slow = mv.opts.Budget.RecordPeerRepairRead()
+	load := mv.opts.Budget.RecordPeerRepairRead()
+	reply.ClientTraffic, reply.Clients, reply.Slow = load.Active, load.Timed, load.Slow
 	return reply, nil
 }
 

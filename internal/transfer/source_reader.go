@@ -261,7 +261,9 @@ func (sr *sourceReader) fetch(
 	if page, err = sr.streamer.opts.Fetcher.FetchPage(ctx, sr.source, sr.epoch, req); err != nil {
 		return nil, watermarks, err
 	}
-	sr.streamer.opts.Budget.Stream.ObserveSourceLoad(page.GetClients(), page.GetSlow())
+	sr.streamer.opts.Budget.Stream.ObserveSourceLoad(budget.Load{
+		Active: page.GetClientTraffic() || page.GetClients(), Timed: page.GetClients(), Slow: page.GetSlow(),
+	})
 	watermarks = causal.State{Floor: causal.HLC(page.GetFloor()), PurgeLevel: causal.HLC(page.GetPurgeLevel())}
 	switch {
 	case page == nil:

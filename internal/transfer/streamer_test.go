@@ -182,11 +182,12 @@ func (m *mergeRecorder) StartBulkMerge(ctx context.Context, merges []storage.Mer
 // a source, each page is merged on arrival.
 func TestPagesAreBufferedOnlyWhenIdle(t *testing.T) {
 	for name, c := range map[string]struct {
-		clients, sources, wantBuffered bool
+		clients, sources, untimed, wantBuffered bool
 	}{
 		"no clients":          {wantBuffered: true},
 		"clients":             {clients: true},
 		"clients of a source": {sources: true},
+		"batches at a source": {untimed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWithFixture(t, func(t *testing.T, r *streamFixture) {
@@ -195,7 +196,9 @@ func TestPagesAreBufferedOnlyWhenIdle(t *testing.T) {
 				if c.clients {
 					r.simulateClients()
 				}
-				r.interceptReply = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) { page.Clients = c.sources }
+				r.interceptReply = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) {
+					page.Clients, page.ClientTraffic = c.sources, c.untimed
+				}
 				store := &mergeRecorder{Store: r.store}
 				p := r.newStreamer()
 				p.opts.Store = store

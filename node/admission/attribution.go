@@ -13,6 +13,7 @@ import (
 func (g *Gate) RecordLoad(ctx context.Context, req, reply any, err error) {
 	if !IsLargeReadRejection(err) {
 		g.recordItems(ctx, req, reply)
+		g.observeResult(ctx, numRangeDeletes(reply), max(BytesRead(ctx), responseBytes(reply)))
 	}
 }
 

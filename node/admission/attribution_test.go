@@ -33,7 +33,7 @@ func TestRecordLoad(t *testing.T) {
 			&pb.QueryResponse{Items: []*pb.Item{{Key: key, Versions: versions}}}, nil, 1, 15},
 		{&pb.StatusRequest{}, &pb.StatusResponse{}, nil, 0, 0},
 	} {
-		g := &Gate{opts: Options{Load: top.NewRecorder(func() top.Buckets { return snapshot })}}
+		g := &Gate{opts: Options{Traffic: &fakeNode{}, Load: top.NewRecorder(func() top.Buckets { return snapshot })}}
 		g.RecordLoad(ctx, c.req, c.reply, c.err)
 		_, users := g.opts.Load.Totals()
 		var total top.Total

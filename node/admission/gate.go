@@ -92,7 +92,7 @@ type Options struct {
 	Status         Status          // reports whether the node is ready to serve
 	Access         Access          // verifies credentials and permissions
 	ExposurePolicy ExposurePolicy  // decides whether callers at public IP addresses must authenticate
-	Latency        LatencyObserver // receives the latency of small single-item requests
+	Traffic        TrafficObserver // paces background work
 	Load           *top.Recorder   // counts requests by bucket, user and key; may be nil
 	Rates          *quota.Rates    // enforces the users' rate quotas; may be nil
 	// RequireAuth requires all callers to connect with TLS and authenticate.
@@ -138,10 +138,6 @@ type Access interface {
 
 // ExposurePolicy reports whether callers with public IP addresses must authenticate.
 type ExposurePolicy interface{ RequiresTLS() bool }
-
-// LatencyObserver receives the latency of each short request (a single-item operation with a small
-// value).
-type LatencyObserver interface{ ObserveLatency(time.Duration) }
 
 // New returns a Gate with the given options.
 func New(o Options) *Gate {
@@ -250,7 +246,8 @@ func (g *Gate) RecordCachedRead(ctx context.Context, req, reply any, elapsed tim
 	if traced || g.opts.SlowThreshold > 0 && elapsed > g.opts.SlowThreshold {
 		g.reportCall(&Call{Context: ctx, traced: traced}, op, req, elapsed, "ok")
 	}
-	g.opts.Latency.ObserveLatency(elapsed)
+	g.opts.Traffic.ObserveTraffic(1, responseBytes(reply))
+	g.opts.Traffic.ObserveLatency(elapsed)
 	g.opts.Metrics.RecordRequest(op, ConsistencyLabel(level), "ok", elapsed)
 }
 
@@ -377,15 +374,16 @@ func (g *Gate) enterDataRequest(
 	if err != nil {
 		return nil, nil, finish(err)
 	}
+	isTraffic := g.observeRequest(ctx, req, size)
 	ctx, cancel := g.WithRequestDeadline(ctx)
 	return ctx, func(err error) error {
 		cancel()
 		userSlot.Release()
 		release(err)
-		if kind == inflight.ShortRequest && (call == nil || !call.requestedMemoryQuota.Load()) {
+		if isTraffic && kind == inflight.ShortRequest && (call == nil || !call.requestedMemoryQuota.Load()) {
 			// Only admitted requests are sampled: an immediate rejection says nothing about
 			// latency.
-			g.opts.Latency.ObserveLatency(g.opts.Now().Sub(start))
+			g.opts.Traffic.ObserveLatency(g.opts.Now().Sub(start))
 		}
 		return finish(err)
 	}, nil

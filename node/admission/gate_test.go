@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -27,6 +28,12 @@ type fakeNode struct {
 	Access
 	notReadyReason string
 	latency        time.Duration // last value passed to ObserveLatency
+	items, bytes   atomic.Int64  // sums of the values passed to ObserveTraffic
+}
+
+func (n *fakeNode) ObserveTraffic(items, bytes int) {
+	n.items.Add(int64(items))
+	n.bytes.Add(int64(bytes))
 }
 
 func (n *fakeNode) NotReadyReason() string                               { return n.notReadyReason }
@@ -44,7 +51,7 @@ func TestEnterRequiresReadiness(t *testing.T) {
 	g := New(Options{
 		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now,
 		Metrics: telemetry.NewMetrics("test"),
-		Status:  node, Latency: node, Cluster: node,
+		Status:  node, Traffic: node, Cluster: node,
 	})
 	for _, ready := range []bool{false, true} {
 		if ready {
@@ -92,7 +99,7 @@ func TestLatencyIncludesQueueTime(t *testing.T) {
 	g := New(Options{
 		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now,
 		Metrics: telemetry.NewMetrics("test"),
-		Status:  node, Latency: node, Cluster: node,
+		Status:  node, Traffic: node, Cluster: node,
 	})
 	_, done, err := g.Enter(&Call{Context: t.Context(), ReceivedAt: time.Now().Add(-time.Hour)},
 		auth.DirectReadMethod, &pb.OwnRequest{})
@@ -159,7 +166,7 @@ func newGate(perUser bool) *Gate {
 	return New(Options{
 		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 8, MaxInFlightBytes: 1 << 20, Now: time.Now,
 		Metrics: telemetry.NewMetrics("test"), RequireAuth: true,
-		Status: node, Latency: node, Cluster: node, Access: node, EnforcePermissions: perUser,
+		Status: node, Traffic: node, Cluster: node, Access: node, EnforcePermissions: perUser,
 	})
 }
 
@@ -258,7 +265,7 @@ func TestCanceledRequestsAreNotFailures(t *testing.T) {
 			node, metrics := &fakeNode{}, telemetry.NewMetrics("test")
 			g := New(Options{
 				RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now,
-				Metrics: metrics, Status: node, Latency: node, Cluster: node,
+				Metrics: metrics, Status: node, Traffic: node, Cluster: node,
 			})
 			ctx, cancel := context.WithCancel(t.Context())
 			_, done, err := g.Enter(ctx, method, req)

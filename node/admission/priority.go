@@ -15,7 +15,7 @@ import (
 // WithPriority returns a context whose calls are priority work, on this node and on the nodes to
 // which they are forwarded. It must not be used for a call that a client has asked for.
 func WithPriority(ctx context.Context) context.Context {
-	return callopts.With(ctx, func(o *callopts.Options) { o.Priority = true })
+	return callopts.With(ctx, func(o *callopts.Options) { o.Priority, o.Background = true, true })
 }
 
 // HasPriority reports whether ctx belongs to priority work.

@@ -32,7 +32,7 @@ func newLimitedGate() *Gate {
 		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: testMaxInFlight, MaxInFlightBytes: 256 << 20,
 		Memory: memory, MemoryPool: inflight.NewMemoryPool(int64(memory.LargeRequests)), EnforcePermissions: true,
 		Now: time.Now, Metrics: telemetry.NewMetrics("test"), Distances: remoteBucket("far"),
-		Status: node, Latency: node, Cluster: node,
+		Status: node, Traffic: node, Cluster: node,
 	})
 }
 

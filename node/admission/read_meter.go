@@ -82,6 +82,9 @@ func (m *streamMeter) settle(messageBytes int) {
 	defer m.mu.Unlock()
 	m.sent += messageBytes
 	total := max(m.sent, int(m.read.Load()))
+	if total > m.attributed {
+		m.gate.observeResult(m, 1, total-m.attributed)
+	}
 	if load := m.gate.opts.Load; load != nil && total > m.attributed {
 		load.Record(&top.Access{User: CallerName(m), Bucket: m.bucket, Bytes: total - m.attributed})
 	}

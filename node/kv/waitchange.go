@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
@@ -68,7 +69,8 @@ func (s *Service) WaitChange(ctx context.Context, req *pb.WaitChangeRequest) (*p
 // pollItem performs a linearizable read for the WaitChange calls that wait on an item, and computes
 // the delay until the next poll.
 func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResult, err error) {
-	ctx, cancel := context.WithTimeout(s.stopping, s.cfg.RequestTimeout)
+	// Polls continue while nothing changes, so they must not slow background work.
+	ctx, cancel := context.WithTimeout(callopts.WithBackground(s.stopping), s.cfg.RequestTimeout)
 	defer cancel()
 	result.nextPollDelay = nonOwnerPollInterval
 	b, err := s.buckets.Bucket(metadata.WithTableAccess(ctx), bucket) // WaitChange has checked each caller

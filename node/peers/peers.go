@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -107,8 +108,16 @@ func (p *Peers) callVia(
 		return nil, err
 	}
 	start := p.now()
-	reply, err := send(ctx, to, req)
+	reply, err := send(ctx, to, markBackground(ctx, req))
 	return p.recordOutcome(id, req, start, reply, err)
+}
+
+// markBackground returns req, or a marked copy if ctx belongs to this node's own work.
+func markBackground(ctx context.Context, req *pb.PeerRequest) *pb.PeerRequest {
+	if !callopts.From(ctx).Background {
+		return req
+	}
+	return &pb.PeerRequest{Epoch: req.Epoch, Background: true, Body: req.Body}
 }
 
 func (p *Peers) resolvePeer(id ring.NodeID) (transport.Peer, error) {
@@ -166,7 +175,7 @@ func (p *Peers) StartCall(ctx context.Context, id ring.NodeID, req *pb.PeerReque
 	if !ok {
 		deadline = time.Now().Add(p.requestTimeout)
 	}
-	p.pool.CallAsync(deadline, to, req, func(reply *pb.PeerReply, err error) {
+	p.pool.CallAsync(deadline, to, markBackground(ctx, req), func(reply *pb.PeerReply, err error) {
 		done(p.recordOutcome(id, req, start, reply, err))
 	})
 }

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
@@ -173,9 +172,6 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 		len(m.GetTimestamps())); err != nil {
 		req.Fail(rpcerr.ToPeer(err))
 		return
-	}
-	if !isRepair(m) {
-		s.lastWriteNanos.Store(time.Now().UnixNano())
 	}
 	scope := coordinator.BatchSettings{
 		Bucket: m.GetBucketId(), Group: int(m.GetN()), Epoch: req.Message.GetEpoch(),

@@ -138,7 +138,7 @@ func (s *Service) ServeRelay(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 		Durability: w.GetDurability(), N: w.GetN(), Fresh: w.GetFresh(), Predecessor: w.GetPredecessor(),
 	}
 	reply, err := s.peers.Call(ctx, to, &pb.PeerRequest{
-		Epoch: request.GetEpoch(), Body: &pb.PeerRequest_Write{Write: write},
+		Epoch: request.GetEpoch(), Background: request.GetBackground(), Body: &pb.PeerRequest_Write{Write: write},
 	})
 	if err == nil && decodeMissingMarks(reply) != nil {
 		err = rpcerr.NotReady("the write must be sent directly, because the replica has seen a concurrent retry")

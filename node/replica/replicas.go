@@ -15,7 +15,6 @@ import (
 	"math"
 	"runtime"
 	"sync/atomic"
-	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
@@ -33,22 +32,12 @@ import (
 // directly and sends peer requests to remote ones.
 type Replicas struct {
 	*replica
-	gate           *admission.Gate // admission control; reserves memory for large reads
-	relays         *relayBuffer    // writes to pass on to other owners in this datacenter
-	arrivals       arrivals        // offered items that other nodes are sending
-	lastWriteNanos atomic.Int64    // time of the last client write from a remote coordinator, in Unix nanoseconds
+	gate     *admission.Gate // admission control; reserves memory for large reads
+	relays   *relayBuffer    // writes to pass on to other owners in this datacenter
+	arrivals arrivals        // offered items that other nodes are sending
 
 	log               *slog.Logger
 	loggedUndecodable atomic.Bool // see decodeWrittenState
-}
-
-// recentWriteWindow is how long HasRecentWrites stays true after a client write.
-const recentWriteWindow = 5 * time.Second
-
-// HasRecentWrites reports whether a remote coordinator has recently sent a client write to this
-// node.
-func (p *Replicas) HasRecentWrites() bool {
-	return time.Since(time.Unix(0, p.lastWriteNanos.Load())) < recentWriteWindow
 }
 
 // New returns a Replicas with the given dependencies.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math"
 	"sync/atomic"
-	"time"
 
 	"google.golang.org/grpc/codes"
 
@@ -41,9 +40,6 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 		}
 		if numTargets := req.Message.GetWrite().GetRelays(); numTargets > 0 {
 			s.relays.tryAdd(w.State.Digest(), req.Message, int(min(numTargets, ring.MaxReplicas)))
-		}
-		if w.NewVersionHLC != 0 {
-			s.lastWriteNanos.Store(time.Now().UnixNano())
 		}
 		writes, pending = append(writes, w), append(pending, req)
 	}

@@ -51,9 +51,11 @@ type Budget struct {
 	// tick. peerClientsSlow is set if a peer reported that repair is slowing down its clients.
 	repairRanSinceTick, peerClientsSlow atomic.Bool
 	// clientLatencyHigh is true if client latency was too high in the last complete sample.
-	// recentRequests is the number of client requests in the last tickInterval.
+	// recentRequests is the number of short requests in the last tickInterval.
 	clientLatencyHigh atomic.Bool
 	recentRequests    atomic.Int64
+	// The volume of all client traffic (see ObserveTraffic), since the last tick and in the interval before it.
+	volumeSinceTick, recentVolume atomic.Int64
 	// adaptiveLimiter slows repair down to throttle.rate, which is derived from client latency.
 	// While throttle.rate is at its maximum, adaptiveLimiter is unlimited, because each job's own
 	// limiter already enforces the configured rate.
@@ -63,8 +65,9 @@ type Budget struct {
 	throttle throttle
 	// Client latencies are accumulated over one or more ticks (see tickInterval) into a sample,
 	// which then adjusts the throttle. These fields hold the unfinished sample: its latency
-	// histogram, its age in ticks, and whether repair ran during it.
+	// histogram, its volume, its age in ticks, and whether repair ran during it.
 	sampleHistogram   [numLatencyBuckets]uint32
+	sampleVolume      int
 	sampleAgeTicks    int
 	repairRanInSample bool
 }

@@ -54,15 +54,10 @@ func (b *Budget) ObserveLatency(latency time.Duration) {
 // ReportPeerClientsSlow records that repair driven by this node is slowing down a peer's clients.
 func (b *Budget) ReportPeerClientsSlow() { b.peerClientsSlow.Store(true) }
 
-// ClientLoad reports whether this node has active clients and whether their latency is too high.
-func (b *Budget) ClientLoad() (active, slow bool) {
-	return b.recentRequests.Load() >= minActiveRequestsPerTick, b.clientLatencyHigh.Load()
-}
-
 // RecordPeerRepairRead records that this node read data for a peer's background job, which counts as repair
 // activity. It returns the result of ClientLoad. The caller includes that result in its reply, so
 // that the peer can slow down.
-func (b *Budget) RecordPeerRepairRead() (active, slow bool) {
+func (b *Budget) RecordPeerRepairRead() Load {
 	b.repairRanSinceTick.Store(true)
 	return b.ClientLoad()
 }
@@ -94,19 +89,23 @@ func (b *Budget) tick() {
 		total, recent = total+int(b.sampleHistogram[i]), recent+int(count)
 	}
 	b.recentRequests.Store(int64(recent))
+	volume := b.volumeSinceTick.Swap(0)
+	b.recentVolume.Store(volume)
+	b.sampleVolume += int(volume)
 	b.sampleAgeTicks++
 	remoteSlow := b.peerClientsSlow.Swap(false)
-	if total < targetSampleRequests && b.sampleAgeTicks < maxSampleTicks && !remoteSlow {
+	isFull := total >= targetSampleRequests || total == 0 && b.sampleVolume >= targetSampleRequests
+	if !isFull && b.sampleAgeTicks < maxSampleTicks && !remoteSlow {
 		return
 	}
-	s := latencySample{requests: total, repairIdle: !b.repairRanInSample, peerClientsSlow: remoteSlow}
+	s := latencySample{requests: total, volume: b.sampleVolume, repairIdle: !b.repairRanInSample, peerClientsSlow: remoteSlow}
 	for i, tail := numLatencyBuckets-1, total/100; i >= 0; i-- {
 		if tail -= int(b.sampleHistogram[i]); tail < 0 {
 			s.p99 = bucketUpperBound(i)
 			break
 		}
 	}
-	b.sampleHistogram, b.sampleAgeTicks, b.repairRanInSample = [numLatencyBuckets]uint32{}, 0, false
+	b.sampleHistogram, b.sampleVolume, b.sampleAgeTicks, b.repairRanInSample = [numLatencyBuckets]uint32{}, 0, 0, false
 	b.clientLatencyHigh.Store(b.throttle.observe(s))
 	if b.throttle.rate >= b.throttle.maxRate {
 		b.adaptiveLimiter.SetLimit(rate.Inf)

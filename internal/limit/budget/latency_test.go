@@ -85,7 +85,7 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 		simulateSecond(200, normalLatency, 1, true)
 		wantApprox("no longer slow", measureWait(4<<20), 32*time.Second*4/5)
 
-		if _, slow := b.RecordPeerRepairRead(); slow {
+		if b.RecordPeerRepairRead().Slow {
 			t.Error("clients are still reported as slow")
 		}
 		simulateSecond(200, 2*normalLatency, 0, false)

@@ -79,6 +79,8 @@ type slowStart struct {
 	// latency. A single report is too noisy to act on: its p99 may be based on only 50 requests, so
 	// one outlier is enough, and among several nodes there is nearly always one outlier.
 	numReports, numSlowReports int
+	// hadClients is set if any node had clients in the current interval, even without a latency to report.
+	hadClients bool
 }
 
 // restart returns to the floor.
@@ -86,21 +88,25 @@ func (g *slowStart) restart(now time.Time) {
 	*g = slowStart{floor: g.floor, ceiling: g.ceiling, rate: g.floor, intervalStart: now}
 }
 
-func (g *slowStart) observe(slow bool) {
-	if g.numReports++; slow {
+func (g *slowStart) observe(l Load) {
+	g.hadClients = g.hadClients || l.Active
+	if !l.Timed {
+		return // nodes that serve only as replicas must not outvote those whose clients are slow
+	}
+	if g.numReports++; l.Slow {
 		g.numSlowReports++
 	}
 }
 
 // maybeAdjust updates the rate once per rampInterval. If more than half of the client load reports
 // were slow, client latency has reached its limit (see throttle.isSlow), and the rate is halved. If at
-// most a third were slow, the rate is doubled. Without reports, the rate stays as it is.
+// most a third were slow, the rate is doubled. Without clients, the rate stays as it is.
 func (g *slowStart) maybeAdjust(now time.Time) {
 	if now.Sub(g.intervalStart) < rampInterval {
 		return
 	}
 	switch {
-	case g.numReports == 0:
+	case !g.hadClients:
 	case 2*g.numSlowReports > g.numReports:
 		g.rate, g.heldBack = max(g.rate/2, g.floor), true
 	case 3*g.numSlowReports > g.numReports:
@@ -108,7 +114,7 @@ func (g *slowStart) maybeAdjust(now time.Time) {
 	default:
 		g.rate, g.heldBack = g.rate+min(g.rate, g.ceiling-g.rate), false
 	}
-	g.intervalStart, g.numReports, g.numSlowReports = now, 0, 0
+	g.intervalStart, g.numReports, g.numSlowReports, g.hadClients = now, 0, 0, false
 }
 
 // limit returns the reason for the current rate.
@@ -178,20 +184,17 @@ func (p *StreamLimiter) UpdateRates() {
 // ObserveSourceLoad records a source node's report of whether it has active clients and whether
 // their latency is too high. If neither the sources nor this node have clients, slow start is
 // skipped and the rate rises to the configured maximum at once.
-func (p *StreamLimiter) ObserveSourceLoad(hasClients, slow bool) {
+func (p *StreamLimiter) ObserveSourceLoad(source Load) {
 	p.budget.repairRanSinceTick.Store(true) // the latency during this work is no baseline
-	localClients, localSlow := p.budget.ClientLoad()
 	now := p.budget.settings.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sourceRepliedAt = now
-	if hasClients {
+	if source.Active {
 		p.sourceHadClientsAt = now
-		p.slowStart.observe(slow)
 	}
-	if localClients {
-		p.slowStart.observe(localSlow)
-	}
+	p.slowStart.observe(source)
+	p.slowStart.observe(p.budget.ClientLoad())
 	p.updateRatesLocked(now)
 }
 
@@ -204,8 +207,7 @@ func (p *StreamLimiter) ClientsIdle() bool {
 }
 
 func (p *StreamLimiter) clientsIdleLocked() bool {
-	localClients, _ := p.budget.ClientLoad()
-	return !localClients && p.sourceRepliedAt.Sub(p.sourceHadClientsAt) >= sourceLoadReportTTL
+	return !p.budget.ClientLoad().Active && p.sourceRepliedAt.Sub(p.sourceHadClientsAt) >= sourceLoadReportTTL
 }
 
 // updateRatesLocked sets the rates of byteLimiter and requestLimiter. If Settings.StreamRate is 0,

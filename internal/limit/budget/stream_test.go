@@ -26,7 +26,8 @@ func TestSlowStartAdjustsRate(t *testing.T) {
 		{90, 90, 10, LimitFloor}, {90, 30, 20, LimitSlowStart},
 	} {
 		for i := range step.samples {
-			g.observe(i < step.slow)
+			g.observe(Load{Active: true, Timed: true, Slow: i < step.slow})
+			g.observe(Load{Active: true}) // a replica has no vote
 		}
 		before := g
 		if g.maybeAdjust(now.Add(rampInterval - 1)); g != before {
@@ -66,7 +67,7 @@ func (l streamLoad) run(p *StreamLimiter, d time.Duration) (bytesPerSecond float
 				done := p.TrackFetch()
 				time.Sleep(l.fetch)
 				done()
-				p.ObserveSourceLoad(l.clients, l.slow)
+				p.ObserveSourceLoad(Load{Active: l.clients, Timed: l.clients, Slow: l.slow})
 				if p.WaitBytes(ctx, l.pageBytes) == nil {
 					total.Add(int64(l.pageBytes))
 				}
@@ -156,14 +157,14 @@ func TestSourceLoadExpiresOnlyWithReplies(t *testing.T) {
 			}
 		}
 		expect("before the first reply", false)
-		p.ObserveSourceLoad(false, false)
+		p.ObserveSourceLoad(Load{})
 		expect("without clients", true)
-		p.ObserveSourceLoad(true, true)
-		p.ObserveSourceLoad(false, false)
+		p.ObserveSourceLoad(Load{Active: true})
+		p.ObserveSourceLoad(Load{})
 		expect("one source has clients", false)
 		time.Sleep(sourceLoadReportTTL)
 		expect("without further replies", false)
-		p.ObserveSourceLoad(false, false)
+		p.ObserveSourceLoad(Load{})
 		expect("the clients have gone", true)
 	})
 }

@@ -24,9 +24,10 @@ type throttle struct {
 // latencySample summarizes recent client requests.
 type latencySample struct {
 	p99             time.Duration // 99th percentile latency
-	requests        int
-	repairIdle      bool // no repair ran during the sample
-	peerClientsSlow bool // a peer reported that this node's repair slows its clients
+	requests        int           // the short requests, from which p99 is taken
+	volume          int           // all traffic; see Budget.ObserveTraffic
+	repairIdle      bool          // no repair ran during the sample
+	peerClientsSlow bool          // a peer reported that this node's repair slows its clients
 }
 
 const (
@@ -50,8 +51,8 @@ func (t *throttle) observe(s latencySample) (slow bool) {
 	if t.maxSlowdown == 0 {
 		return false
 	}
-	busy := s.requests >= minSampleRequests
-	if busy {
+	busy := max(s.requests, s.volume) >= minSampleRequests
+	if s.requests >= minSampleRequests {
 		t.updateBaseline(s)
 		slow = t.isSlow(s.p99)
 	}

@@ -65,6 +65,8 @@ func decodeRequest(b []byte, loans *Loans) (m *pb.PeerRequest) {
 	readVarintField(&r, 1, &id)
 	readVarintField(&r, 2, &timeout)
 	readVarintField(&r, 3, &epoch)
+	var background bool
+	r.boolField(5, &background)
 	switch {
 	case r.consumeTag(10, wireBytes):
 		var alloc struct {
@@ -112,7 +114,7 @@ func decodeRequest(b []byte, loans *Loans) (m *pb.PeerRequest) {
 	if m == nil || !r.fullyConsumed() {
 		return nil
 	}
-	m.Id, m.TimeoutUs, m.Epoch = id, timeout, epoch
+	m.Id, m.TimeoutUs, m.Epoch, m.Background = id, timeout, epoch, background
 	return m
 }
 

@@ -176,6 +176,7 @@ func (w *writer) encodePeerRequest(m *pb.PeerRequest) {
 		w.encodeItemAddress(read.Item)
 		w.prependHeader(11, end)
 	}
+	w.boolField(5, m.Background)
 	w.fixed64Field(4, m.Ticket)
 	w.varintField(3, m.Epoch)
 	w.varintField(2, m.TimeoutUs)
