@@ -68,8 +68,9 @@ func (e *engine) updateL0Deferral() {
 	} else if d.credit > 0 && e.space.hasRoomToDeferL0() {
 		sublevels = maxDeferredSublevels
 	}
-	if d.sublevels.Swap(sublevels) != sublevels {
-		changeOptions(dbOf(e), func(po *pebble.Options) { setL0Thresholds(po, int(sublevels)) })
+	setThresholds := func(po *pebble.Options) { setL0Thresholds(po, int(sublevels)) }
+	if d.sublevels.Load() != sublevels && changeOptions(dbOf(e), setThresholds) {
+		d.sublevels.Store(sublevels)
 		e.checkBlobGarbage() // Pebble then looks for compactions of any kind
 	}
 }
@@ -85,15 +86,36 @@ func setL0Thresholds(po *pebble.Options, deferred int) {
 // changeOptions calls change with an open database's private copy of its options, under the DB mutex.
 // Pebble has no API for this, and a CompactionScheduler cannot postpone L0 without blocking the manual
 // compactions and blob file rewrites that Pebble picks after it. change may set only options that Pebble
-// reads under that mutex, as it does those of setL0Thresholds. If an upgrade of Pebble changes either
-// field, every test that opens a store panics here.
-func changeOptions(db *pebble.DB, change func(*pebble.Options)) {
-	addressOf := func(field reflect.Value) any {
-		return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Interface()
+// reads under that mutex, as it does those of setL0Thresholds.
+//
+// An embedding program may be built with a version of Pebble that lacks these fields. changeOptions then
+// returns false, and the store defers no compactions.
+func changeOptions[DB any](db *DB, change func(*pebble.Options)) bool {
+	mu, opts := privateField[sync.Mutex](db, "mu", "Mutex"), privateField[*pebble.Options](db, "opts")
+	if mu == nil || opts == nil || *opts == nil {
+		return false
 	}
-	fields := reflect.ValueOf(db).Elem()
-	mu := addressOf(fields.FieldByName("mu").FieldByName("Mutex")).(*sync.Mutex)
 	mu.Lock()
 	defer mu.Unlock()
-	change(*addressOf(fields.FieldByName("opts")).(**pebble.Options))
+	change(*opts)
+	return true
+}
+
+// privateField returns the address of a nested field of *s, or nil if there is no such field of type T.
+func privateField[T, S any](s *S, path ...string) *T {
+	v := reflect.ValueOf(s).Elem()
+	for _, name := range path {
+		if v.Kind() != reflect.Struct {
+			return nil
+		}
+		field, _ := v.Type().FieldByName(name)
+		if len(field.Index) != 1 { // it is missing, or belongs to an embedded struct
+			return nil
+		}
+		v = v.Field(field.Index[0])
+	}
+	if v.Type() != reflect.TypeFor[T]() {
+		return nil
+	}
+	return (*T)(v.Addr().UnsafePointer())
 }

@@ -2,10 +2,14 @@ package storage
 
 import (
 	"fmt"
+	"os"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
@@ -17,13 +21,17 @@ const flushesPerLevel = 6
 
 // flushItems writes and flushes one of flushesPerLevel sets of n scattered items.
 func (s *testStore) flushItems(t testing.TB, round, n, size int) {
-	puts, random := s.newPuts(fmt.Sprint(round%flushesPerLevel, "-"), n, ""), seededReader(uint64(round))
+	s.putRandomItems(t, round%flushesPerLevel, round, n, size)
+	must(t, dbOf(s.engine).Flush())
+}
+
+func (s *testStore) putRandomItems(t testing.TB, set, seed, n, size int) {
+	puts, random := s.newPuts(fmt.Sprint(set, "-"), n, ""), seededReader(uint64(seed))
 	for i := range puts {
 		puts[i].Policy, puts[i].Write.Value = causal.LastWriteWins, make([]byte, size)
 		_, _ = random.Read(puts[i].Write.Value)
 	}
 	s.putBatch(t, puts)
-	must(t, dbOf(s.engine).Flush())
 }
 
 func (s *testStore) numSublevels() int { return int(dbOf(s.engine).Metrics().Levels[0].Sublevels) }
@@ -121,4 +129,86 @@ func TestThrottleFollowsL0Deferral(t *testing.T) {
 			s.putDelay(t.Context(), t, 1)
 		}
 	})
+}
+
+// Another program fills the disk while full sublevels wait. The sizes are a 32nd of the defaults.
+func TestDeletesFreeSpaceBehindDeferredL0(t *testing.T) {
+	const reserve, n, size = flushHeadroomMemTables << 20, 8000, 400
+	scaled := func(o *Options) { o.DiskReserve, o.levelSizeShift = reserve, 5 }
+	for _, free := range []int64{reserve - 1, 0} {
+		for _, restart := range []bool{false, true} {
+			t.Run(fmt.Sprintf("free=%d,restart=%t", free, restart), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					disk, mem := memdisk.New(1<<30), vfs.NewMem()
+					s := openTestStore(t, disk.Mount(mem), withDefaultSeparation, scaled)
+					s.fillCompacted(t, 7, n, size, NodeID{})
+					for round := 0; round <= maxDeferredSublevels || s.numSublevels() < maxDeferredSublevels; round++ {
+						if round > 20 {
+							t.Fatal("no compaction was deferred")
+						}
+						for part := range 4 {
+							s.putRandomItems(t, round*4+part, round*4+part, 300, size)
+						}
+						must(t, dbOf(s.engine).Flush())
+						time.Sleep(spacePollInterval)
+						synctest.Wait()
+					}
+					before := s.dataFileBytes()
+					s.deleteFilled(t, 7, n, 4)
+					if disk.LeaveFree(free); restart {
+						mustClose(t, s)
+						s = openTestStore(t, disk.Mount(mem), withDefaultSeparation, scaled)
+						synctest.Wait()
+						disk.LeaveFree(min(disk.FreeBytes(), reserve*3/4)) // the start has deleted old logs
+					}
+					s.reclaimFor(t, 10*reclaimInterval)
+					must(t, s.Err())
+					if after := s.dataFileBytes(); after > before-n/8*size {
+						t.Errorf("%d of %d bytes remain, in %d sublevels", after, before, s.numSublevels())
+					}
+					disk.SetFiller(0)
+					s.reclaimFor(t, reclaimInterval)
+					must(t, s.tryPut(testKey("k", ""), "v"))
+				})
+			})
+		}
+	}
+}
+
+func TestChangeOptionsKnowsOurPebble(t *testing.T) {
+	if !changeOptions(dbOf(openTestStore(t, vfs.NewMem()).engine), func(*pebble.Options) {}) {
+		t.Error("pebble.DB lacks the expected fields, so no compaction is deferred")
+	}
+	mod, err := os.ReadFile("../go.mod")
+	must(t, err)
+	if !strings.Contains(string(mod), "cockroachdb/pebble/v2 v2.1.7\n") {
+		t.Error("check that the new Pebble reads the options of setL0Thresholds only under DB.mu, and update this test")
+	}
+}
+
+func TestChangeOptionsDeclinesOtherLayouts(t *testing.T) {
+	type mutex struct{ sync.Mutex }
+	opts := new(pebble.Options)
+	for layout, changed := range map[string]bool{
+		"no fields":        changeOptions(&struct{}{}, nil),
+		"other mutex":      changesLayout[struct{ sync.RWMutex }](opts),
+		"mutex pointer":    changesLayout[*mutex](opts),
+		"embedded pointer": changesLayout[struct{ *mutex }](opts),
+		"other options":    changesLayout[mutex](0),
+		"nil options":      changesLayout[mutex, *pebble.Options](nil),
+	} {
+		if changed {
+			t.Errorf("%s: the options were changed", layout)
+		}
+	}
+	if !changesLayout[mutex](opts) {
+		t.Error("the known layout was declined")
+	}
+}
+
+func changesLayout[M, O any](opts O) bool {
+	return changeOptions(&struct {
+		mu   M
+		opts O
+	}{*new(M), opts}, func(*pebble.Options) {})
 }
