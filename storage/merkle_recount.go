@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -25,8 +24,9 @@ var errStaleDrift = errors.New("storage: a Merkle leaf was corrected or dropped 
 // driftMeasurement is one attempt to measure the drift of a range of leaves.
 type driftMeasurement struct {
 	leaves LeafRange
-	// excludedKey, if set, is the database key of a record that is measured as if it were absent.
-	excludedKey []byte
+	// excluded maps the keys of records that are measured as if they were absent to the hashes of their values.
+	// It is nil except in a quarantine.
+	excluded map[string]uint64
 
 	drift map[leafID]sizedLeaf
 	found RecountStats
@@ -119,12 +119,12 @@ func subtractItems(
 	return forEachItemInLeaves(ctx, mt.engine, from, m.leaves, sweep.flushBefore(ctx, throttle), func(key, value []byte) {
 		m.found.Items++
 		rec, err := decodeRecord(key, value)
-		switch {
-		case bytes.Equal(key, m.excludedKey):
+		switch _, isExcluded := m.excluded[string(key)]; {
+		case isExcluded:
 		case err != nil:
 			m.found.CorruptItems++
 			mt.engine.corruptKeys.add(key)
-			if m.excludedKey == nil { // otherwise, each quarantine would log all others in its leaf
+			if m.excluded == nil { // otherwise, each quarantine would log all others in its leaf
 				mt.engine.logger.Error("corrupt item", "key", slices.Clone(key), "error", err)
 			}
 		case rec.quarantined:
@@ -177,5 +177,7 @@ func (mt *MerkleTrees) claimCorrection(k leafID, m *driftMeasurement) (sizedLeaf
 		return sizedLeaf{}, errStaleDrift
 	}
 	mt.engine.measurements.invalidate(k.asRange(), m)
-	return correction(mt.engine.merkleLeaves.getSized(k), m.drift[k]), nil
+	change := correction(mt.engine.merkleLeaves.getSized(k), m.drift[k])
+	delete(m.drift, k) // further claims have nothing to remove
+	return change, nil
 }

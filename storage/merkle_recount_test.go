@@ -113,6 +113,11 @@ func TestJobsReadFewRecordsPerLatchHold(t *testing.T) {
 		s.vote(t, k, register.Message[causal.State]{Kind: register.Prepare, Ballot: ballot(1, 1)})
 	}
 	check("bucket drop with promises", func() { must(t, s.DropBucket(ctx, 8)) })
+	s.wantNoCountedPromises(t)
+}
+
+func (s *testStore) wantNoCountedPromises(t *testing.T) {
+	t.Helper()
 	for i := range s.promises.filterCounts {
 		if n := s.promises.filterCounts[i].Load(); n != 0 {
 			t.Fatalf("counter %d of the promise filter is %d after the drop", i, n)
@@ -130,6 +135,12 @@ func TestLeafChangesDuringRecount(t *testing.T) {
 	jobs := map[string]action{
 		"recount": (*testStore).recountTestLeaf, "quarantine": quarantine(corrupt),
 		"restore from the cache": quarantine(cached),
+		"joint quarantine": func(s *testStore, t *testing.T) {
+			for _, k := range []Key{corrupt, alsoCorrupt, cached} {
+				s.engine.corruptKeys.add(AppendKey(nil, k))
+			}
+			s.quarantineCorrupt(t)
+		},
 	}
 	events := map[string]action{
 		"recount": (*testStore).recountTestLeaf, "quarantine": quarantine(corrupt),
@@ -185,4 +196,42 @@ func TestLeafChangesDuringRecount(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestCorruptRecordsOfALeafShareItsReads(t *testing.T) {
+	const items, corrupt = 1000, 100
+	s := openTestStore(t, vfs.NewMem())
+	s.fillTestLeaf(t, items)
+	for i := range corrupt {
+		must(t, s.FaultInjector().InjectCorruption(t.Context(), testLeafKey(i)))
+	}
+	s.engine.corruptKeys.add(AppendKey(nil, testLeafKey(0))) // its quarantine finds the others
+	quarantined, before := 0, s.engine.reads.records.Load()
+	for range 4 {
+		quarantined += s.quarantineCorrupt(t)
+	}
+	if quarantined != corrupt {
+		t.Errorf("quarantined %d records, want %d", quarantined, corrupt)
+	}
+	if read := s.engine.reads.records.Load() - before; read > 3*items {
+		t.Errorf("read %d records of a leaf of %d", read, items)
+	}
+	s.checkMerkleLeaves(t)
+}
+
+// A purge has listed a bucket's promises when the bucket is dropped. Only one of them may uncount each.
+func TestBucketDropDuringPromisePurge(t *testing.T) {
+	s := openLinearizable(t, vfs.NewMem())
+	for i := range 10 {
+		s.vote(t, testLeafKey(i), register.Message[causal.State]{Kind: register.Prepare, Ballot: ballot(1, 1)})
+	}
+	s.promises.watermarks.durableClosedTimestamp.durable.Store(ballot(1, 1).Number)
+	observe := &s.engine.reads.observe
+	observe.Store(new(func(uint64) {
+		observe.Store(nil)
+		must(t, s.promises.purgeKey(t.Context(), promiseKey(AppendKey(nil, testLeafKey(0)))))
+		must(t, s.DropBucket(t.Context(), testLeaf.bucket))
+	}))
+	must(t, s.promises.purge(t.Context()))
+	s.wantNoCountedPromises(t)
 }

@@ -63,7 +63,7 @@ func (e *engine) trackCorruption(err error) error {
 func (q *Quarantine) CorruptionDetected() <-chan struct{} { return q.engine.corruptKeys.wake }
 
 // TakeCorruptKeys returns the sorted database keys of up to 1,024 items that were found corrupt
-// since the last call. Pass them to AddCorruptRecord.
+// since the last call. Pass them to AddCorruptRecords.
 func (q *Quarantine) TakeCorruptKeys() [][]byte {
 	q.engine.corruptKeys.mu.Lock()
 	defer q.engine.corruptKeys.mu.Unlock()

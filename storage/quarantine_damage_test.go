@@ -17,15 +17,9 @@ import (
 // quarantined.
 func (s *testStore) quarantineCorrupt(t testing.TB) int {
 	t.Helper()
-	n := 0
-	for _, k := range s.Quarantine().TakeCorruptKeys() {
-		damaged, err := s.Quarantine().AddCorruptRecord(context.Background(), k)
-		must(t, err)
-		if damaged {
-			n++
-		}
-	}
-	return n
+	done, err := s.Quarantine().AddCorruptRecords(context.Background(), s.Quarantine().TakeCorruptKeys())
+	must(t, err)
+	return len(done)
 }
 
 // wantQuarantined checks that exactly the given items are quarantined.

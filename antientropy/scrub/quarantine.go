@@ -86,21 +86,16 @@ func (s *Scrubber) waitForRepairWork(ctx context.Context, backoff *time.Duration
 // quarantineCorrupt quarantines the records that the store has found corrupt and returns their
 // number.
 func (s *Scrubber) quarantineCorrupt(ctx context.Context) (numQuarantined int) {
-	for _, key := range s.opts.Store.Quarantine().TakeCorruptKeys() {
-		damaged, err := s.opts.Store.Quarantine().AddCorruptRecord(ctx, key)
-		switch {
-		case ctx.Err() != nil:
-			return numQuarantined
-		case err != nil:
-			s.opts.Logger.Error("failed to quarantine a corrupt record; will retry",
-				"key", storage.LoggedKey(key), "error", err)
-		case damaged:
-			numQuarantined++
-			s.numQuarantined.Add(1)
-			s.opts.Logger.Error("quarantined a corrupt record", "key", storage.LoggedKey(key))
-		}
+	q := s.opts.Store.Quarantine()
+	quarantined, err := q.AddCorruptRecords(ctx, q.TakeCorruptKeys())
+	for _, key := range quarantined {
+		s.numQuarantined.Add(1)
+		s.opts.Logger.Error("quarantined a corrupt record", "key", storage.LoggedKey(key))
 	}
-	return numQuarantined
+	if err != nil && ctx.Err() == nil {
+		s.opts.Logger.Error("failed to quarantine a corrupt record; will retry", "error", err)
+	}
+	return len(quarantined)
 }
 
 // repairAllDamaged tries to repair every quarantined item. It returns the number of unrepaired
