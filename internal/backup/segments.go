@@ -38,19 +38,12 @@ type processTakeover struct {
 // spoolPendingSegments writes the finished log segments to the spool (the on-disk upload queue). It
 // also spools the writes that this node received from ended server processes (see processTakeover).
 func (a *Archiver) spoolPendingSegments(ctx context.Context) error {
-	if err := a.spoolFinishedSegments(ctx); err != nil {
-		return err
-	}
-	return a.handleOverflow(a.takeOverEndedProcesses(ctx))
-}
-
-func (a *Archiver) spoolFinishedSegments(ctx context.Context) error {
 	for _, segment := range a.unspooledSegments() {
 		if err := a.writeSegment(ctx, segment); err != nil {
 			return a.handleOverflow(err)
 		}
 	}
-	return nil
+	return a.handleOverflow(a.takeOverEndedProcesses(ctx))
 }
 
 // SpoolDowntime spools the first segment, which spans the node's downtime. A node calls it before it
@@ -71,7 +64,17 @@ func (a *Archiver) SpoolDowntime(ctx context.Context) error {
 	if err := a.opts.Store.BackupChangeLog().MaybeRotate(); err != nil {
 		return err
 	}
-	return a.spoolFinishedSegments(ctx)
+	// Only a tick may begin an overflow, because it first frees what space it can. Only a tick may end one,
+	// because the timeout would abandon a segment between its parts. Such a segment is inexact anyway.
+	for _, segment := range a.unspooledSegments() {
+		if overflowed, err := a.replacesDiscardedSegments(segment); overflowed || err != nil {
+			return err
+		}
+		if err := a.writeSegment(ctx, segment); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // handleOverflow returns err unchanged unless err means that the spool (the on-disk upload queue)

@@ -119,6 +119,33 @@ func TestOverflowKeepsThePeriodOfATakeover(t *testing.T) {
 	}
 }
 
+// Space may be free by the first tick, so a starting node must not give up on the exact segment.
+func TestSpoolDowntimeStartsNoOverflow(t *testing.T) {
+	r := newSpoolingRig(t)
+	r.opts.Store.BackupChangeLog().RecordState(storage.Key{Bucket: 1}, causal.State{})
+	r.seconds.Add(1)
+	r.spool.MaxPendingBytes = 0
+	if err := r.SpoolDowntime(t.Context()); !errors.As(err, new(*spool.FullError)) {
+		t.Fatalf("got %v, want a full spool", err)
+	}
+	r.spool.MaxPendingBytes = 1 << 20
+	r.spoolNextSecond()
+	if files := r.spool.PendingFiles(); len(files) != 1 || files[0].IsOverflow() {
+		t.Errorf("the spool has %+v, want one ordinary segment", files)
+	}
+}
+
+// The timeout would abandon a segment after some of its parts, which the next tick would write again.
+func TestSpoolDowntimeLeavesOverflowToTick(t *testing.T) {
+	r := newSpoolingRig(t)
+	r.overflow()
+	r.seconds.Add(1)
+	r.must(r.SpoolDowntime(t.Context()))
+	if n := len(r.unspooledSegments()); n != 1 {
+		t.Errorf("%d segments await the tick, want 1", n)
+	}
+}
+
 // Segments finish while a large one is spooled, so a takeover can start with a backlog.
 func TestTakeoverWaitsForItsSegment(t *testing.T) {
 	r := newSpoolingRig(t)
