@@ -76,12 +76,9 @@ func (e *engine) shouldIngest(b *batch) bool {
 
 // hasItemsAmong reports whether the store may have an item from the first to the last key of b, which
 // must satisfy canIngest.
-func (e *engine) hasItemsAmong(b *batch) (found bool) {
+func (e *engine) hasItemsAmong(b *batch) bool {
 	first, last := b.recordChanges[0].key(), b.recordChanges[len(b.recordChanges)-1].key()
-	err := e.forEachValueSize(first, append(bytes.Clone(last), 0), func([]byte, int) (bool, error) {
-		found = true
-		return false, nil
-	})
+	found, err := e.hasKeys(first, append(bytes.Clone(last), 0))
 	return found || err != nil
 }
 

@@ -206,6 +206,22 @@ func TestOverlapPausesIngestion(t *testing.T) {
 	t.Error("ingestion did not resume")
 }
 
+// A restore's concurrent writers commit adjacent batches in any order, between the items of other buckets.
+func TestAdjacentBatchesOfNewBucketAreIngested(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	merges := newBulkMergeRequests(t, s)
+	for _, batch := range []int{1, 0, 3, 2} {
+		s.overwrite(t, bucketKey(6, "k", ""), "v")
+		s.overwrite(t, bucketKey(8, "k", ""), "v")
+		for i := range merges {
+			merges[i].Key.Token = uint64(batch*len(merges) + i)
+		}
+		if !s.bulkMerge(t, merges) {
+			t.Errorf("batch %d was not ingested", batch)
+		}
+	}
+}
+
 // Ingestion and concurrent puts to the same items do not lose each other's versions.
 func TestIngestWithConcurrentWrites(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
