@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -98,6 +99,10 @@ func TestDamagedBlob(t *testing.T) {
 			return nil
 		},
 	}
+	readers["get without filters"] = func(s *testStore) error {
+		s.skipFilters()
+		return readers["get"](s)
+	}
 	for damage, change := range damages {
 		for reader, read := range readers {
 			t.Run(damage+"/"+reader, func(t *testing.T) {
@@ -127,6 +132,12 @@ func TestDamagedBlob(t *testing.T) {
 }
 
 func TestSegmentWithDamagedBlob(t *testing.T) {
+	for _, skipFilters := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) { testSegmentWithDamagedBlob(t, skipFilters) })
+	}
+}
+
+func testSegmentWithDamagedBlob(t *testing.T, skipFilters bool) {
 	mem := vfs.NewMem()
 	s := openTestStore(t, mem)
 	must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
@@ -138,6 +149,9 @@ func TestSegmentWithDamagedBlob(t *testing.T) {
 	must(t, err)
 	_, err = blob.WriteAt([]byte("damage"), 100)
 	must(t, errors.Join(err, blob.Close()))
+	if skipFilters {
+		s.skipFilters()
+	}
 	err = segment.ForEachItem(t.Context(), func(uint64) bool { return true }, func(uint64, []byte, []byte) error { return nil })
 	if err == nil {
 		t.Error("the segment was read without an error")

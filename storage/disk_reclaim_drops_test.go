@@ -242,6 +242,37 @@ func TestPassOutlastsSnapshot(t *testing.T) {
 	})
 }
 
+// Under continuous backup or back-to-back scrubs, some snapshot is always open.
+func TestPassEndsAmongOverlappingSnapshots(t *testing.T) {
+	for _, load := range []int{0, 200} {
+		synctest.Test(t, func(t *testing.T) {
+			s := openTestStore(t, vfs.NewMem(), withDefaultSeparation)
+			must(t, s.trees.setNeedsRecount(t.Context(), false))
+			s.fillSpread(t, 2<<20, 1<<10)
+			before, snapshot := s.dataFileBytes(), dbOf(s.engine).NewSnapshot()
+			var reader sync.WaitGroup
+			defer reader.Wait()
+			reader.Go(func() {
+				for range 7 {
+					time.Sleep(100 * time.Second)
+					previous := snapshot
+					snapshot = dbOf(s.engine).NewSnapshot()
+					_ = previous.Close()
+				}
+				_ = snapshot.Close()
+			})
+			s.dropQuarter(t)
+			s.reclaimUnderLoad(t, 10*time.Minute, load)
+			if after := s.dataFileBytes(); after > before*82/100 {
+				t.Errorf("load %d: %d of %d bytes remain", load, after, before)
+			}
+			if l := s.engine.dropped.ledger.Load(); l.bytes != 0 {
+				t.Errorf("load %d: the pass has not ended: %+v", load, l)
+			}
+		})
+	}
+}
+
 func TestPassKeepsConcurrentDrop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newDropModel(t, 2000)

@@ -1,13 +1,20 @@
 package storage
 
 import (
+	"bytes"
 	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
 func TestChooseFilters(t *testing.T) {
@@ -95,6 +102,58 @@ func TestLookupsSkipFiltersThatDoNotFit(t *testing.T) {
 		time.Sleep(maxIdleDeferral + time.Minute) // the tables move to the last level
 		if got := s.Disk().WantedCacheBytes(); got != 0 {
 			t.Errorf("after compactions, the store wants a cache of %d bytes", got)
+		}
+	})
+}
+
+// skipFilters lasts until the next poll.
+func (s *testStore) skipFilters() { s.engine.filters.upperBytes.Store(s.engine.opts.CacheBytes) }
+
+// One iterator serves lookups in any order, and goes on after errors that do not fail the store.
+func TestReadErrorsWithoutFiltersAreNotAbsence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var failing atomic.Bool
+		var reads atomic.Int32
+		fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpFileReadAt && failing.Load() && reads.Add(1)%3 == 0 {
+				return syscall.ENOMEM
+			}
+			return nil
+		}))
+		s := openTestStore(t, fs, withDefaultSeparation)
+		s.flushItems(t, 0, 300, 300)
+		s.flushItems(t, 1, 300, 300)
+		s.compact(t)
+		s.flushItems(t, flushesPerLevel, 300, 300)
+		want := s.itemRecords(t)
+		var keys [][]byte
+		for key := range want {
+			keys = append(keys, []byte(key), fmt.Append(nil, key, "absent"))
+		}
+		slices.SortFunc(keys, bytes.Compare)
+		shuffle := func(k [][]byte) {
+			rand.New(rand.NewPCG(1, 2)).Shuffle(len(k), func(i, j int) { k[i], k[j] = k[j], k[i] })
+		}
+		for _, reorder := range []func([][]byte){slices.Reverse[[][]byte], slices.Reverse[[][]byte], shuffle} {
+			reorder(keys)
+			mustClose(t, s)
+			s = openTestStore(t, fs, withDefaultSeparation)
+			synctest.Wait()
+			s.skipFilters()
+			r, failed := pointReader{engine: s.engine}, 0
+			failing.Store(true)
+			for i, key := range keys {
+				if value, err := r.lookup(key); err != nil {
+					failed++
+				} else if string(value) != want[string(key)] {
+					t.Errorf("lookup %d returned %d wrong bytes after %d errors", i, len(value), failed)
+					break
+				}
+			}
+			failing.Store(false)
+			if r.close(); failed == 0 {
+				t.Error("no lookup failed")
+			}
 		}
 	})
 }
