@@ -20,9 +20,9 @@ type Bucket struct {
 	Name string
 	// ID is assigned by the cluster.
 	ID uint64
-	// N is the replication factor, from 1 to 7. When creating a bucket, 0 selects the cluster's
-	// [BucketDefaults] or else 3, or the number of members if there are fewer. Use
-	// [Client.StageChanges] to change it later.
+	// N is the replication factor, from 1 to 7, or to 15 with Datacenters. When creating a bucket, 0
+	// selects the cluster's [BucketDefaults] or else 3, or the number of members if there are fewer.
+	// Use [Client.StageChanges] to change it later.
 	N int
 	// NextN is the replication factor after the rebalance in progress, or 0 if it is not changing.
 	// It is set only in responses.

@@ -371,7 +371,8 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 //
 // Supported options: [Timeout].
 func (c *Client) Ring(ctx context.Context, opts ...CallOption) (*Ring, error) {
-	reply, err := invokeCluster(ctx, c, newAdminCall("ring", kindRead, opts), pb.ClusterClient.Ring, &pb.RingRequest{})
+	reply, err := invokeCluster(ctx, c, newAdminCall("ring", kindRead, opts), pb.ClusterClient.Ring,
+		&pb.RingRequest{WidePlacements: true})
 	if err != nil {
 		return nil, err
 	}

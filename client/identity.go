@@ -202,7 +202,7 @@ func (k *clusterVerifier) verify(ctx context.Context) error {
 func (k *clusterVerifier) fetchRingAndVerify(ctx context.Context, knownEpoch *uint64) (*pb.RingResponse, error) {
 	var conn uint64
 	reply, err := k.cluster.Ring(context.WithValue(ctx, verifyCallContextKey{}, &conn),
-		&pb.RingRequest{KnownEpoch: knownEpoch})
+		&pb.RingRequest{KnownEpoch: knownEpoch, WidePlacements: true})
 	if err != nil {
 		return nil, err
 	}

@@ -125,7 +125,7 @@ func RandomFrom(r io.Reader) Option {
 //
 //   - An option that it does not support, such as [TTL] on a delete or [W] on a get.
 //   - A nil option.
-//   - A replica count below 1 or above 7 ([Replicas]). This error also matches
+//   - A replica count below 1 or above 15 ([Replicas]). This error also matches
 //     [ErrInvalidConsistency].
 //   - A [TTL] that is zero, negative or longer than 36,500 days.
 //   - A request ID that is not a UUIDv7 ([WithRequestID]).

@@ -65,12 +65,12 @@ func (o *callOptions) validateWrite() *Error {
 
 // validateLevel rejects replica counts that no bucket can satisfy. name is "R" or "W".
 func validateLevel(name string, l Level) *Error {
-	if l <= ring.MaxReplicas && l > invalidLevel {
+	if l <= ring.MaxPlacedReplicas && l > invalidLevel {
 		return nil
 	}
 	return invalidOptionError(reasonInvalidConsistency,
 		"invalid consistency level (%s = %v): must be a replica count from 1 to %d or a named level", name, l,
-		ring.MaxReplicas)
+		ring.MaxPlacedReplicas)
 }
 
 // validateTTL rejects a TTL that is out of range.

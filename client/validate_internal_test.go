@@ -12,7 +12,7 @@ import (
 // replication factor.
 func TestClientValidationMatchesServer(t *testing.T) {
 	for l := Level(-10); l <= 300; l++ {
-		_, ok := metadata.ResolveConsistency(l.proto(), ring.MaxReplicas)
+		_, ok := metadata.ResolveConsistency(l.proto(), ring.MaxPlacedReplicas)
 		if l == Default {
 			ok = true // no level is sent, so the bucket's default applies
 		}

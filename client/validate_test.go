@@ -90,10 +90,10 @@ func TestInvalidCallOptions(t *testing.T) {
 		}{
 			{client.R(client.Replicas(0)), client.ErrInvalidConsistency, "invalid consistency level (R = invalid)",
 				sliceOf(read)},
-			{client.Consistency(8), client.ErrInvalidConsistency, "invalid consistency level (R = 8)", sliceOf(read)},
+			{client.Consistency(16), client.ErrInvalidConsistency, "invalid consistency level (R = 16)", sliceOf(read)},
 			{client.W(client.Replicas(-1)), client.ErrInvalidConsistency, "invalid consistency level (W = invalid)",
 				sliceOf(put, remove)},
-			{client.Consistency(8), client.ErrInvalidConsistency, "invalid consistency level (W = 8)",
+			{client.Consistency(16), client.ErrInvalidConsistency, "invalid consistency level (W = 16)",
 				sliceOf(put, remove)},
 			{client.TTL(0), client.ErrInvalidArgument, "invalid TTL of 0 ms", sliceOf(put)},
 			{client.TTL(-time.Second), client.ErrInvalidArgument, "invalid TTL of -1000 ms", sliceOf(put)},

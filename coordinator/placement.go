@@ -40,6 +40,12 @@ type placement struct {
 	linearizable bool
 }
 
+// The build fails if the owners, fallbacks and datacenters of two layouts outgrow package quorum's sets.
+const (
+	_ = quorum.ReplicaSet(1 << (2 * 2 * ring.MaxPlacedReplicas))
+	_ = uint(quorum.MaxOwnerSets - 2*ring.MaxPlacedDatacenters)
+)
+
 // itemPlacement computes an item's placement. Nodes in avoid are treated as down.
 func (c *Coordinator) itemPlacement(item causal.ItemKey, group int, avoid []ring.NodeID) *placement {
 	return c.tokenPlacement(item.Bucket, ring.TokenOf(item.Bucket, item.Partition), group, avoid)

@@ -13,7 +13,7 @@ import (
 // voteRecorder records the Paxos messages and votes of a request for its trace.
 type voteRecorder struct {
 	traceRecorder
-	traceIndexes [ring.MaxReplicas * 2]int // per replica: trace entry of the last message
+	traceIndexes [ring.MaxPlacedReplicas * 2]int32 // per replica: trace entry of the last message
 	nodeFailures []NodeFailure
 	// nodes lists the recipients of the messages, and traceEntry.replicaIndex is an index into it.
 	// Placement indexes cannot be used, because they refer to different nodes after a ring change.
@@ -44,7 +44,7 @@ func (p *voteRecorder) recordBroadcast(pl *placement, kind register.MessageKind,
 			at = len(p.nodes)
 			p.nodes = append(p.nodes, id)
 		}
-		p.traceIndexes[replica] = p.recordSend(traceEntry{replicaIndex: uint8(at), action: actionByKind[kind]})
+		p.traceIndexes[replica] = int32(p.recordSend(traceEntry{replicaIndex: uint8(at), action: actionByKind[kind]}))
 	}
 }
 
@@ -55,7 +55,7 @@ func (p *voteRecorder) recordVote(v vote) {
 		p.nodeFailures = append(p.nodeFailures, NodeFailure{Err: v.err})
 		cause = len(p.nodeFailures)
 	}
-	p.recordAnswer(p.traceIndexes[v.replica], cause)
+	p.recordAnswer(int(p.traceIndexes[v.replica]), cause)
 }
 
 // trace returns the trace for one request, or nil if none is wanted. All requests in a Paxos batch

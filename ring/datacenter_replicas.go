@@ -31,6 +31,13 @@ func (c Centers) String() string {
 
 // Fault explains why c is not a valid placement of n replicas. It returns "" if c is valid.
 func (c Centers) Fault(n int) string {
+	if len(c) == 0 && n > MaxReplicas {
+		return fmt.Sprintf("the replication factor must be 1 to %d, got %d; "+
+			"for up to %d, give the replicas per datacenter, such as eu=3,us=3,ap=3", MaxReplicas, n, MaxPlacedReplicas)
+	}
+	if len(c) > MaxPlacedDatacenters {
+		return fmt.Sprintf("too many datacenters: %d (maximum %d)", len(c), MaxPlacedDatacenters)
+	}
 	sum := 0
 	for name, replicas := range c {
 		switch {
@@ -40,8 +47,8 @@ func (c Centers) Fault(n int) string {
 			return fmt.Sprintf("invalid replica count for datacenter %q: got %d, must be 1 to %d",
 				name, replicas, MaxReplicas)
 		}
-		if sum += int(replicas); sum > MaxReplicas {
-			return fmt.Sprintf("per-datacenter replica counts %v add up to more than the maximum of %d", c, MaxReplicas)
+		if sum += int(replicas); sum > MaxPlacedReplicas {
+			return fmt.Sprintf("per-datacenter replica counts %v add up to more than the maximum of %d", c, MaxPlacedReplicas)
 		}
 	}
 	if c != nil && sum != n {

@@ -18,10 +18,10 @@ import (
 func DecodeEpoch(b []byte) (*Epoch, error) {
 	d := decoder{strict.Reader{B: b, Sentinel: ErrEncoding}}
 	format := d.Byte("format")
-	if d.Err == nil && (format < epochFormat || format > datacenterReplicasFormat) {
+	if d.Err == nil && (format < epochFormat || format > wideGroupsFormat) {
 		d.FailAt(0,
 			"unsupported format %d (this version supports %d to %d); use the Starling version that wrote the data, or a newer version",
-			format, epochFormat, datacenterReplicasFormat)
+			format, epochFormat, wideGroupsFormat)
 	}
 	kind := d.Byte("kind")
 	if kind > kindJoint {

@@ -66,18 +66,18 @@ func (d *decoder) dedicatedGroups(e *Epoch, format byte) {
 		e.dedicatedGroups = append(e.dedicatedGroups, c)
 	}
 	if d.Err == nil && e.format() != format {
-		d.Fail("an epoch without per-datacenter replica counts must use format %d", dedicatedGroupsFormat)
+		d.Fail("an epoch with these replica counts must use format %d", e.format())
 	}
 }
 
 // datacenterReplicas decodes the replica counts per datacenter. It returns nil if there are none.
 func (d *decoder) datacenterReplicas(format byte) Centers {
-	if format != datacenterReplicasFormat {
+	if format < datacenterReplicasFormat {
 		return nil
 	}
 	var centers Centers
 	last := ""
-	for i := range int(d.Uvarint("number of datacenters", 0, MaxReplicas)) {
+	for i := range int(d.Uvarint("number of datacenters", 0, MaxPlacedDatacenters)) {
 		name := string(d.Bytes("datacenter name", int(d.Uvarint("datacenter name length", 0, MaxZoneBytes))))
 		if i > 0 && name <= last {
 			d.Fail("datacenters are not sorted: %q follows %q", name, last)
@@ -93,8 +93,8 @@ func (d *decoder) datacenterReplicas(format byte) Centers {
 // replicaCount decodes a one-byte number of replicas. field names the value in error messages.
 func (d *decoder) replicaCount(field string) int {
 	n := int(d.Byte(field))
-	if n < 1 || n > MaxReplicas {
-		d.Fail("invalid %s %d: must be 1 to %d", field, n, MaxReplicas)
+	if n < 1 || n > MaxPlacedReplicas {
+		d.Fail("invalid %s %d: must be 1 to %d", field, n, MaxPlacedReplicas)
 	}
 	return n
 }

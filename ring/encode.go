@@ -30,12 +30,13 @@ import (
 //
 // Format 2 adds "dedicated": the replication groups of buckets whose replication was changed. At
 // least one group must be present. Format 3 also adds "centers": replica counts per datacenter,
-// which at least one group must have. An epoch uses the lowest format that can represent it, so
-// that older releases can read it.
+// which at least one group must have. Format 4 allows an N above MaxReplicas. An epoch uses the lowest
+// format that can represent it, so that older releases can read it.
 const (
 	epochFormat              = 1 // the basic format: layouts and ownership history
 	dedicatedGroupsFormat    = 2 // adds the buckets whose replication was changed
 	datacenterReplicasFormat = 3 // adds replica counts per datacenter
+	wideGroupsFormat         = 4 // allows up to MaxPlacedReplicas replicas
 	kindStable               = 0 // the epoch has one layout
 	kindJoint                = 1 // a rebalance is in progress, so the epoch has two layouts
 )
@@ -43,6 +44,8 @@ const (
 // format returns the lowest encoding format that can represent e.
 func (e *Epoch) format() byte {
 	switch {
+	case slices.ContainsFunc(e.dedicatedGroups, dedicatedGroup.Wide):
+		return wideGroupsFormat
 	case slices.ContainsFunc(e.dedicatedGroups, func(c dedicatedGroup) bool {
 		return c.Centers != nil || c.NextCenters != nil
 	}):
@@ -86,7 +89,7 @@ func AppendEpoch(dst []byte, e *Epoch) []byte {
 // counts per datacenter.
 func appendReplicas(dst []byte, n int, centers Centers, format byte) []byte {
 	dst = append(dst, byte(n))
-	if format != datacenterReplicasFormat {
+	if format < datacenterReplicasFormat {
 		return dst
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(centers)))

@@ -146,7 +146,7 @@ func TestDecodeEpochRejectsInvalidFields(t *testing.T) {
 		t.Fatalf("valid baseline encoding: %v", err)
 	}
 	for name, text := range map[string]string{
-		"newer format":              "04" + good[2:],
+		"newer format":              "05" + good[2:],
 		"no datacenter":             "03" + good[2:] + "01" + "0000000000000001" + "030002" + "00" + "0200" + "0200",
 		"counts sum to less than N": "03" + good[2:] + "01" + "0000000000000001" + "030002" + "01016101" + "0200" + "0200",
 		"duplicate datacenter":      "03" + good[2:] + "01" + "0000000000000001" + "030002" + "02016101016101" + "0200" + "0200",

@@ -8,8 +8,13 @@ import (
 
 // Limits of a layout, enforced by the planner and the decoder.
 const (
-	// MaxReplicas is the maximum length of an owner list, and so the highest replication factor.
+	// MaxReplicas is the maximum length of an owner list, and so the highest replication factor
+	// without replica counts per datacenter. It also limits each of those counts.
 	MaxReplicas = 7
+	// MaxPlacedReplicas is the highest replication factor with replica counts per datacenter.
+	MaxPlacedReplicas = 15
+	// MaxPlacedDatacenters is the maximum number of datacenters that hold replicas of one item.
+	MaxPlacedDatacenters = MaxReplicas
 	// MaxPartitions is the maximum number of partitions.
 	MaxPartitions = 1 << 16
 	// MaxMembers is the maximum number of nodes.

@@ -221,9 +221,9 @@ func (e *Epoch) validateResize(r Resize, duplicate bool) error {
 	case duplicate:
 		return e.transitionErrorf("the replication factor of bucket %016x would be changed twice; keep only one of the changes",
 			r.Bucket)
-	case r.To < 1 || r.To > MaxReplicas:
+	case r.To < 1 || r.To > MaxPlacedReplicas:
 		return e.transitionErrorf("invalid replication factor for bucket %016x: got %d, must be 1 to %d",
-			r.Bucket, r.To, MaxReplicas)
+			r.Bucket, r.To, MaxPlacedReplicas)
 	case r.To == current.N && maps.Equal(r.Centers, current.Centers):
 		return e.transitionErrorf("bucket %016x already has N=%d", r.Bucket, r.To)
 	}

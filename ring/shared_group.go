@@ -26,7 +26,7 @@ func (e *Epoch) SharedGroup(centers Centers) (group int, ok bool) {
 // NewSharedGroup returns the argument with which [Epoch.Begin] adds a shared group.
 func (e *Epoch) NewSharedGroup(centers Centers) Resize {
 	n := centers.Replicas()
-	return Resize{Bucket: uint64(e.Columns() + 1), Made: n, To: n, Centers: centers}
+	return Resize{Bucket: uint64(e.Columns() + 1), Made: min(n, MaxReplicas), To: n, Centers: centers}
 }
 
 // AddsSharedGroup reports whether e begins the rebalance that adds a shared group.
@@ -55,8 +55,8 @@ func (e *Epoch) admitsNewBuckets(group int) bool {
 	return group >= 1 && group <= MaxReplicas
 }
 
-// ForClients returns an epoch with the same owners that clients of every release can decode. It
-// does not record which shared group a bucket has left, which only nodes need to know.
+// ForClients returns an epoch with the same owners for clients. It does not record which shared
+// group a bucket has left, which only nodes need to know and releases before 0.4 cannot decode.
 func (e *Epoch) ForClients() *Epoch {
 	out := &Epoch{Number: e.Number, Base: e.Base, Next: e.Next}
 	out.ownerHistory = e.ownerHistory

@@ -23,7 +23,7 @@ const (
 	// summaryFormat marks a summary, a record whose values are omitted. See write_summary.go.
 	// Release 0.4 uses format 4, which lacks the size of the values. Each release ignores the other's.
 	summaryFormat = 5
-	// maxHintTargets bounds the hint targets of one record. An item has at most seven owners, or
+	// maxHintTargets bounds the hint targets of one record. An item has at most 15 owners, or
 	// twice as many during a topology change.
 	maxHintTargets = 64
 	// headerSize is the size of the format byte and checksum that start every value.

@@ -31,8 +31,8 @@ func (s *OwnerSet) effectiveWriteBackQuorum() int {
 	return 1
 }
 
-// ReplicaSet is a bit set of replica indexes. A request involves at most 28 replicas: 7 owners and
-// 7 fallbacks in each of the two ring layouts of a rebalance.
+// ReplicaSet is a bit set of replica indexes. A request involves at most 60 replicas: 15 owners and
+// 15 fallbacks in each of the two ring layouts of a rebalance.
 type ReplicaSet uint64
 
 // With returns the set with replica added. replica must not be negative.
@@ -44,8 +44,8 @@ func (p ReplicaSet) Has(replica int) bool { return p>>replica&1 == 1 }
 // firstNReplicas returns the set of the replicas 0 to n-1.
 func firstNReplicas(n int) ReplicaSet { return 1<<max(0, n) - 1 }
 
-// MaxOwnerSets is the maximum number of owner sets in a request. An item has at most 7 owners, each
-// of which can be in a different datacenter and so form its own set. A rebalance involves two ring
+// MaxOwnerSets is the maximum number of owner sets in a request. An item's owners are in at most
+// 7 datacenters, each of which can form its own set. A rebalance involves two ring
 // layouts, which gives 2 × 7 sets.
 const MaxOwnerSets = 14
 

@@ -41,6 +41,8 @@ func AdaptSettings(archived, existing *pb.Bucket, members int, canPlace bool) (*
 	b.SharedGroup = 0
 	if canPlace {
 		b.Datacenters = maps.Clone(archived.GetDatacenters())
+	} else {
+		b.N = min(b.N, ring.MaxReplicas)
 	}
 	if existing != nil {
 		if !canPlace && len(archived.GetDatacenters()) > 0 && len(existing.GetDatacenters()) > 0 {
@@ -55,6 +57,9 @@ func AdaptSettings(archived, existing *pb.Bucket, members int, canPlace bool) (*
 	switch n, archivedValue := b.GetN(), archived.GetN(); {
 	case n < archivedValue && int(n) == members:
 		notes = append(notes, fmt.Sprintf("N is lowered from %d to %d, the number of nodes in this cluster",
+			archivedValue, n))
+	case n < archivedValue && existing == nil:
+		notes = append(notes, fmt.Sprintf("N is lowered from %d to %d, the maximum without replicas per datacenter",
 			archivedValue, n))
 	case n != archivedValue:
 		notes = append(notes, fmt.Sprintf(
@@ -92,8 +97,8 @@ func checkDestinationSettings(want, existing *pb.Bucket) error {
 // and write quorums overlapped before, they still overlap afterwards.
 func adaptQuorums(b *pb.Bucket, oldN int) (notes []string) {
 	n := int(b.GetN())
-	r, _ := metadata.ResolveConsistency(b.GetR(), metadata.MaxReplicas)
-	w, _ := metadata.ResolveConsistency(b.GetW(), metadata.MaxReplicas)
+	r, _ := metadata.ResolveConsistency(b.GetR(), ring.MaxPlacedReplicas)
+	w, _ := metadata.ResolveConsistency(b.GetW(), ring.MaxPlacedReplicas)
 	overlap := func(n int) bool { return ring.RequiredResponses(r, n)+ring.RequiredResponses(w, n) > n }
 	if overlap(oldN) && !overlap(n) && !ring.IsPerDatacenter(r) && !ring.IsPerDatacenter(w) {
 		quorum := &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}}

@@ -37,6 +37,10 @@ func TestAdaptSettings(t *testing.T) {
 		"datacenters": {archived: &pb.Bucket{N: 3, R: quorum, W: quorum, Datacenters: map[string]uint32{"b": 1, "a": 2}},
 			members: 3, n: 3, r: ring.Majority, w: ring.Majority,
 			wantNotes: "the replicas per datacenter (a=2, b=1) are not restored; starling cluster replicas sets them"},
+		"nine replicas": {archived: &pb.Bucket{N: 9, R: count(2), W: count(8), Datacenters: map[string]uint32{"a": 5, "b": 4}},
+			members: 12, n: 7, r: 2, w: 7,
+			wantNotes: "N is lowered from 9 to 7, the maximum without replicas per datacenter|" +
+				"the replicas per datacenter (a=5, b=4) are not restored; starling cluster replicas sets them|W is lowered from 8 to 7"},
 		"evacuated": {archived: &pb.Bucket{N: 3, R: quorum, W: quorum, Datacenters: map[string]uint32{"us": 3}},
 			existing: &pb.Bucket{N: 2, Datacenters: map[string]uint32{"eu": 2}}, members: 5, n: 2, r: ring.Majority, w: ring.Majority,
 			wantNotes: "N is 2 instead of 3 because the bucket already exists; starling cluster replicas changes it|" +

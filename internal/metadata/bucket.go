@@ -29,8 +29,8 @@ const (
 	TableLeaseBucket = "dynamodb:leases"
 	// MaxBucketNameBytes is the maximum length of a bucket name in bytes.
 	MaxBucketNameBytes = 255
-	// MaxReplicas is the maximum replication factor (N).
-	MaxReplicas = 7
+	// MaxReplicas is the maximum replication factor (N) without replicas per datacenter.
+	MaxReplicas = ring.MaxReplicas
 	// MaxBuckets is the maximum number of buckets in a cluster.
 	MaxBuckets = 4096
 	// maxBucketEntriesBytes limits the encoded size of all bucket entries, including dropped
@@ -144,7 +144,7 @@ func effectiveBucket(w *pb.Bucket, epoch *ring.Epoch) (effective *pb.Bucket, gro
 	if epoch != nil {
 		group = epoch.Column(w.GetId(), cmp.Or(int(w.GetSharedGroup()), group))
 	}
-	if group == int(w.GetN()) {
+	if epoch == nil || group <= MaxReplicas {
 		return w, group
 	}
 	effective = proto.CloneOf(w)
@@ -163,8 +163,8 @@ func effectiveBucket(w *pb.Bucket, epoch *ring.Epoch) (effective *pb.Bucket, gro
 // apply at epoch. epoch may be nil.
 func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 	w, group := effectiveBucket(e.GetBucket(), epoch)
-	r, _ := ResolveConsistency(w.GetR(), MaxReplicas)
-	writeLevel, _ := ResolveConsistency(w.GetW(), MaxReplicas)
+	r, _ := ResolveConsistency(w.GetR(), ring.MaxPlacedReplicas)
+	writeLevel, _ := ResolveConsistency(w.GetW(), ring.MaxPlacedReplicas)
 	b := &Bucket{
 		ID: w.GetId(), Name: w.GetName(), Generation: e.GetGeneration(),
 		N: int(w.GetN()), ReplicationGroup: group, R: r, W: writeLevel,
@@ -216,7 +216,7 @@ func ResolveConsistency(c *pb.Consistency, n int) (level int, ok bool) {
 	replicas := 0
 	switch k := c.GetKind().(type) {
 	case *pb.Consistency_Replicas:
-		if k.Replicas > MaxReplicas {
+		if k.Replicas > ring.MaxPlacedReplicas {
 			return 0, false
 		}
 		replicas = int(k.Replicas)
@@ -299,7 +299,7 @@ func normalizeBucket(in *pb.Bucket, members int) (*pb.Bucket, error) {
 		return nil, &InvalidSettingError{out.Name, "n",
 			fmt.Sprintf("is %d, which exceeds the number of cluster members (%d)", out.N, members)}
 	}
-	return out, checkSettings(out, int(min(out.GetN(), MaxReplicas)))
+	return out, checkSettings(out, int(min(out.GetN(), ring.MaxPlacedReplicas)))
 }
 
 // levelOrQuorum returns a copy of c, or the quorum level if c is unset.
@@ -322,8 +322,9 @@ func checkSettings(b *pb.Bucket, n int) error {
 		return err
 	}
 	invalid := func(setting, reason string) error { return &InvalidSettingError{b.GetName(), setting, reason} }
-	if b.GetN() < 1 || b.GetN() > MaxReplicas {
-		return invalid("n", fmt.Sprintf("must be 1 to %d, got %d", MaxReplicas, b.GetN()))
+	if !isValidReplicationFactor(b.GetN(), b.GetDatacenters()) {
+		return invalid("n", fmt.Sprintf("must be 1 to %d, or up to %d with replicas per datacenter, got %d",
+			MaxReplicas, ring.MaxPlacedReplicas, b.GetN()))
 	}
 	if _, ok := ResolveConsistency(b.GetR(), n); !ok {
 		return invalid("r", "must be a known consistency level or a replica count from 1 to the replication factor (n)")
@@ -363,8 +364,8 @@ func checkSettings(b *pb.Bucket, n int) error {
 // invalidLinearizableSetting returns the name of the first setting that a linearizable bucket does
 // not allow, or "" if there is none.
 func invalidLinearizableSetting(b *pb.Bucket) string {
-	r, _ := ResolveConsistency(b.GetR(), MaxReplicas)
-	w, _ := ResolveConsistency(b.GetW(), MaxReplicas)
+	r, _ := ResolveConsistency(b.GetR(), ring.MaxPlacedReplicas)
+	w, _ := ResolveConsistency(b.GetW(), ring.MaxPlacedReplicas)
 	switch {
 	case r != ring.Majority:
 		return "r"

@@ -60,6 +60,9 @@ func (s *Snapshot) WithDefaults(in *pb.Bucket) (*pb.Bucket, error) {
 	case out.N != 0 || len(out.Datacenters) > 0:
 	case exists:
 		out.N = source.GetN()
+		if out.N > MaxReplicas { // valid only together with its placement
+			out.Datacenters = source.GetDatacenters()
+		}
 	default:
 		var err error
 		out.N, out.Datacenters, err = fitPlacement(source, s.Epoch.Base)
@@ -101,7 +104,7 @@ func levelOrDefault(requested, def *pb.Consistency, n int) *pb.Consistency {
 	if !isConsistencyUnset(requested) {
 		return requested
 	}
-	if count, ok := ResolveConsistency(def, MaxReplicas); ok && count > n {
+	if count, ok := ResolveConsistency(def, ring.MaxPlacedReplicas); ok && count > n {
 		return &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: uint32(n)}}
 	}
 	return def

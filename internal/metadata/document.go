@@ -204,10 +204,13 @@ func checkEntry(name string, e *pb.BucketEntry) error {
 	if b.GetName() != name {
 		return malformedErrorf("the entry stored under bucket name %q describes a bucket with a different name", name)
 	}
-	// Check R and W against MaxReplicas, because the entry holds only the bucket's original N. The
+	// Check R and W against the maximum, because the entry holds only the bucket's original N. The
 	// current N is in the epoch.
-	if err := checkSettings(b, MaxReplicas); err != nil {
+	if err := checkSettings(b, ring.MaxPlacedReplicas); err != nil {
 		return malformedErrorf("invalid bucket settings: %w", err)
+	}
+	if b.GetN() > MaxReplicas && b.GetSharedGroup() == 0 { // N would be taken for the number of another group
+		return malformedErrorf("bucket %q has %d replicas but no replication group", name, b.GetN())
 	}
 	if g := e.GetGeneration(); g == 0 || g > maxGeneration || b.GetId() != BucketID(name, g) {
 		return malformedErrorf("bucket %q has an invalid generation or id", name)

@@ -13,9 +13,25 @@ import (
 // FeatureSharedGroups means that a bucket can be created with replicas per datacenter.
 const FeatureSharedGroups = FeatureHandover
 
+// FeatureWidePlacements means that the replicas per datacenter can add up to more than MaxReplicas.
+const FeatureWidePlacements = FeatureRetryMarks
+
+// placementFeature returns the feature level that b's replicas per datacenter need.
+func placementFeature(b *pb.Bucket) uint32 {
+	if ring.Centers(b.GetDatacenters()).Replicas() > MaxReplicas {
+		return FeatureWidePlacements
+	}
+	return FeatureSharedGroups
+}
+
+// isValidReplicationFactor reports whether n is in range for a bucket with the given placement, if any.
+func isValidReplicationFactor(n uint32, centers ring.Centers) bool {
+	return n >= 1 && (n <= MaxReplicas || len(centers) > 0 && n <= ring.MaxPlacedReplicas)
+}
+
 // CanPlace reports whether a new bucket can have b's replicas per datacenter now.
 func (s *Snapshot) CanPlace(b *pb.Bucket) bool {
-	if s.CheckFeature(FeatureSharedGroups) != nil || checkPlacementFits(b, s.Epoch.Base) != nil {
+	if s.CheckFeature(placementFeature(b)) != nil || checkPlacementFits(b, s.Epoch.Base) != nil {
 		return false
 	}
 	_, exists := s.Epoch.SharedGroup(b.GetDatacenters())
@@ -50,7 +66,7 @@ func (c *Catalog) PreparePlacement(ctx context.Context, in *pb.Bucket) error {
 	if _, err := normalizeBucket(in, len(epoch.Base.Members())); err != nil {
 		return err
 	}
-	return c.meta.enableFeature(ctx, FeatureSharedGroups)
+	return c.meta.enableFeature(ctx, placementFeature(in))
 }
 
 // checkPlacementFits checks that each datacenter has a node for each of b's replicas there.

@@ -44,7 +44,8 @@ func (c *Catalog) EnableTransactions(ctx context.Context) error {
 }
 
 // newTxnRecordBucket returns the settings for the bucket of transaction records. It gets the default
-// replicas per datacenter or, without them, at least as many replicas as any linearizable bucket.
+// replicas per datacenter or, without them, at least as many replicas as any linearizable bucket. More
+// than MaxReplicas are possible only in a shared group, because a transaction cannot wait for a rebalance.
 func (s *Snapshot) newTxnRecordBucket() *pb.Bucket {
 	out := &pb.Bucket{Name: TransactionBucket, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR, Internal: true}
 	if placed, err := s.WithDefaults(out); err == nil && len(placed.GetDatacenters()) > 0 {
@@ -52,10 +53,15 @@ func (s *Snapshot) newTxnRecordBucket() *pb.Bucket {
 			return placed
 		}
 	}
-	n := max(defaultReplicas, int(s.BucketDefaults.GetN()))
+	n := min(max(defaultReplicas, int(s.BucketDefaults.GetN())), MaxReplicas)
 	for _, b := range s.Buckets() {
-		if b.Policy == causal.Linear {
-			n = max(n, b.N)
+		if b.Policy != causal.Linear {
+			continue
+		}
+		n = max(n, min(b.N, MaxReplicas))
+		_, isShared := s.Epoch.SharedGroup(b.wire.GetDatacenters())
+		if b.N > n && isShared && checkPlacementFits(b.wire, s.Epoch.Base) == nil {
+			n, out.Datacenters = b.N, b.wire.GetDatacenters()
 		}
 	}
 	out.N = uint32(min(n, len(s.Epoch.Base.Members())))

@@ -201,7 +201,11 @@ func (s *statusHandler) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingRe
 		BucketDefaults: snap.BucketDefaults, BucketLimits: snap.BucketLimits(),
 	}
 	if req.KnownEpoch == nil || req.GetKnownEpoch() != snap.Epoch.Number {
-		resp.Epoch = ring.AppendEpoch(nil, snap.Epoch.ForClients())
+		forCaller := snap.Epoch.ForNarrowClients
+		if req.GetWidePlacements() {
+			forCaller = snap.Epoch.ForClients
+		}
+		resp.Epoch = ring.AppendEpoch(nil, forCaller())
 	}
 	for _, m := range snap.Members() {
 		a := s.view.Attributes(m.ID)

@@ -255,7 +255,7 @@ func topologyRPCError(err error) *rpcerr.Fault {
 	case errors.Is(err, consensus.ErrOutcomeUnknown):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
 	case errors.Is(err, planner.ErrRefused), errors.Is(err, metadata.ErrRebalancing),
-		errors.Is(err, consensus.ErrProposalLost),
+		errors.Is(err, consensus.ErrProposalLost), errors.As(err, new(*metadata.UnsupportedFeatureError)),
 		errors.Is(err, ring.ErrInvalidChange), errors.Is(err, ring.ErrInvalidPlanInput),
 		errors.Is(err, ring.ErrInvalidTransition):
 		return rpcerr.Rejected(codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE, err)

@@ -27,7 +27,6 @@ import (
 
 	"github.com/starling-db/starling/internal/limit/adaptive"
 	"github.com/starling-db/starling/internal/limit/inflight"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/workers"
@@ -592,7 +591,7 @@ func (g *Gate) notReadyError(reason string) error {
 func ConsistencyLabel(c *pb.Consistency) string {
 	switch k := c.GetKind().(type) {
 	case *pb.Consistency_Replicas:
-		if k.Replicas > metadata.MaxReplicas {
+		if k.Replicas > ring.MaxPlacedReplicas {
 			return "invalid" // keep label cardinality bounded for any client input
 		}
 		return strconv.Itoa(int(k.Replicas))

@@ -55,7 +55,7 @@ func (w *ringWatcher) observe(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	current, err := cluster.Ring(ctx, &pb.RingRequest{})
+	current, err := cluster.Ring(ctx, &pb.RingRequest{WidePlacements: true})
 	if err != nil {
 		return
 	}

@@ -67,7 +67,7 @@ type placement struct {
 func loadPlacement(c *cluster, buckets []Bucket, ids map[string]uint64) (*placement, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	resp, err := c.admin(c.activeNodes()[0]).Ring(ctx, &pb.RingRequest{})
+	resp, err := c.admin(c.activeNodes()[0]).Ring(ctx, &pb.RingRequest{WidePlacements: true})
 	if err != nil {
 		return nil, fmt.Errorf("read the ring: %w", err)
 	}

@@ -489,7 +489,7 @@ func (r *run) layout(i int) (history.LayoutView, error) {
 	view := history.LayoutView{Node: nodeName(i), N: 3}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	resp, err := r.c.admin(i).Ring(ctx, &pb.RingRequest{})
+	resp, err := r.c.admin(i).Ring(ctx, &pb.RingRequest{WidePlacements: true})
 	if err != nil {
 		return view, err
 	}

@@ -26,15 +26,15 @@ func (v *View) validateReplicasChange(req *pb.RingChange) (*pb.RingChange, error
 	if err != nil {
 		return nil, err
 	}
-	n, perDatacenter := int(min(req.GetN(), ring.MaxReplicas+1)), datacenterReplicas(req)
+	n, perDatacenter := int(min(req.GetN(), ring.MaxPlacedReplicas+1)), datacenterReplicas(req)
 	if n == 0 {
-		n = min(perDatacenter.Replicas(), ring.MaxReplicas+1)
+		n = min(perDatacenter.Replicas(), ring.MaxPlacedReplicas+1)
 	}
 	resized, _ := v.Epoch.Resized(b.Group)
 	switch {
-	case n < 1 || n > ring.MaxReplicas:
-		return nil, refusef("invalid replication factor for bucket %s: got %d, must be 1 to %d",
-			b.Name, max(int(req.GetN()), perDatacenter.Replicas()), ring.MaxReplicas)
+	case n < 1 || n > ring.MaxPlacedReplicas:
+		return nil, refusef("invalid replication factor for bucket %s: got %d, must be 1 to %d, or up to %d with replicas per datacenter",
+			b.Name, max(int(req.GetN()), perDatacenter.Replicas()), ring.MaxReplicas, ring.MaxPlacedReplicas)
 	case perDatacenter.Fault(n) != "":
 		return nil, refusef("bucket %s: %s", b.Name, perDatacenter.Fault(n))
 	case n == b.N && maps.Equal(perDatacenter, resized.Centers):

@@ -141,7 +141,9 @@ func TestReplicasByDatacenter(t *testing.T) {
 		{map[string]uint32{"eu": 2, "asia": 1}, 0, "", `"asia", which has 0 nodes`},
 		{map[string]uint32{"eu": 2, "us": 1}, 4, "must add up to the replication factor 4", ""},
 		{map[string]uint32{"eu": 2, "us": 0}, 2, "got 0, must be 1 to 7", ""},
-		{map[string]uint32{"eu": 4, "us": 4}, 0, "1 to 7", ""},
+		{map[string]uint32{"eu": 4, "us": 4}, 0, "", "only 4 nodes"},
+		{map[string]uint32{"eu": 8, "us": 1}, 0, "got 8, must be 1 to 7", ""},
+		{map[string]uint32{"eu": 7, "us": 7, "ap": 2}, 0, "up to 15", ""},
 		{map[string]uint32{"eu": 1 << 31, "us": 1 << 31}, 0, "1 to 7", ""},
 	} {
 		v := newTestViewWithBuckets(t)

@@ -4435,9 +4435,12 @@ func (x *PartitionLag) GetColumn() uint32 {
 type RingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The epoch that the caller already has. If it is still current, the response omits the layout.
-	KnownEpoch    *uint64 `protobuf:"varint,1,opt,name=known_epoch,json=knownEpoch,proto3,oneof" json:"known_epoch,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KnownEpoch *uint64 `protobuf:"varint,1,opt,name=known_epoch,json=knownEpoch,proto3,oneof" json:"known_epoch,omitempty"`
+	// True if the caller can decode placements of more than seven replicas. Otherwise the epoch lists
+	// only seven of their owners, which is enough to route requests but not to count a quorum.
+	WidePlacements bool `protobuf:"varint,2,opt,name=wide_placements,json=widePlacements,proto3" json:"wide_placements,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RingRequest) Reset() {
@@ -4475,6 +4478,13 @@ func (x *RingRequest) GetKnownEpoch() uint64 {
 		return *x.KnownEpoch
 	}
 	return 0
+}
+
+func (x *RingRequest) GetWidePlacements() bool {
+	if x != nil {
+		return x.WidePlacements
+	}
+	return false
 }
 
 // The response message for `Cluster.Ring`.
@@ -5117,9 +5127,9 @@ type Bucket struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Output only. The ID that the cluster assigned to the bucket.
 	Id uint64 `protobuf:"fixed64,2,opt,name=id,proto3" json:"id,omitempty"`
-	// The replication factor (N), from 1 to 7 and at most the number of members. If 0 at creation, it
-	// defaults to 3 or to the number of members, whichever is lower. Changing it requires a topology
-	// change; see `RingChange`.
+	// The replication factor (N), from 1 to 7 (15 with `datacenters`) and at most the number of members.
+	// If 0 at creation, it defaults to 3 or to the number of members, whichever is lower. Changing it
+	// requires a topology change; see `RingChange`.
 	N uint32 `protobuf:"varint,3,opt,name=n,proto3" json:"n,omitempty"`
 	// The default consistency level for reads. If unset at creation, it defaults to quorum.
 	R *Consistency `protobuf:"bytes,4,opt,name=r,proto3" json:"r,omitempty"`
@@ -6704,10 +6714,11 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"rebuilding\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06bucket\x18\x06 \x01(\tR\x06bucket\x12\x16\n" +
-	"\x06column\x18\a \x01(\rR\x06column\"C\n" +
+	"\x06column\x18\a \x01(\rR\x06column\"l\n" +
 	"\vRingRequest\x12$\n" +
 	"\vknown_epoch\x18\x01 \x01(\x04H\x00R\n" +
-	"knownEpoch\x88\x01\x01B\x0e\n" +
+	"knownEpoch\x88\x01\x01\x12'\n" +
+	"\x0fwide_placements\x18\x02 \x01(\bR\x0ewidePlacementsB\x0e\n" +
 	"\f_known_epoch\"\xe5\x02\n" +
 	"\fRingResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +

@@ -318,7 +318,8 @@ type RingChange struct {
 	Bucket string `protobuf:"bytes,11,opt,name=bucket,proto3" json:"bucket,omitempty"`
 	// Output only. For KIND_REPLICAS, the ID of the bucket.
 	BucketId uint64 `protobuf:"fixed64,12,opt,name=bucket_id,json=bucketId,proto3" json:"bucket_id,omitempty"`
-	// For KIND_REPLICAS, the new replication factor, from 1 to 7 and at most the number of members.
+	// For KIND_REPLICAS, the new replication factor, from 1 to 7 (15 with `datacenters`) and at most
+	// the number of members.
 	N uint32 `protobuf:"varint,13,opt,name=n,proto3" json:"n,omitempty"`
 	// For KIND_REPLICAS, the number of replicas per datacenter, keyed by datacenter name. Datacenters
 	// that are not listed get no replicas. If this field is set, `n` may be omitted. If it is empty,

@@ -152,7 +152,7 @@ func TestClusterReplicas(t *testing.T) {
 		{cmdenv.ExitPrecondition, "already", []string{"default", "3"}},
 		{cmdenv.ExitUsage, "eu=3,us=2", []string{"default", "eu=3,2"}},
 		{cmdenv.ExitUsage, "twice", []string{"default", "eu=3,eu=2"}},
-		{cmdenv.ExitPrecondition, "1 to 7", []string{"default", "eu=4,us=4"}},
+		{cmdenv.ExitPrecondition, "1 to 7", []string{"default", "eu=8,us=4"}},
 	} {
 		if r := c.run(t, append([]string{"cluster", "replicas"}, refused.args...)...); r.code != refused.code ||
 			!strings.Contains(r.stderr, refused.want) {

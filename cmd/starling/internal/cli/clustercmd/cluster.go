@@ -198,7 +198,8 @@ such as quorum adapt to the new N. All nodes must run a version that supports th
 
 By default, replicas are spread evenly across datacenters. Use DATACENTER=N to set the number of
 replicas per datacenter; a datacenter that you omit holds none. A node's datacenter is the part of
-its zone before the slash. Each datacenter needs at least one node for each of its replicas.`,
+its zone before the slash. Each datacenter needs at least one node for each of its replicas.
+The counts can add up to 15, in at most 7 datacenters.`,
 		Example: `  starling cluster replicas carts 5
   starling cluster replicas carts eu=3,us=2`,
 		Args: cobra.ExactArgs(2),
