@@ -237,3 +237,14 @@ func TestRejectedGossipIsReportedOnlyWhileItLasts(t *testing.T) {
 		}
 	}
 }
+
+// A plain replication factor above seven would be refused.
+func TestAdviceForRecordsOfWideBucket(t *testing.T) {
+	findings := txnRecordReplicationFindings([]client.Bucket{
+		{Name: "_transactions", N: 7, Internal: true},
+		{Name: "accounts", N: 8, Datacenters: client.Datacenters{"eu": 4, "us": 4}, Conflict: client.ConflictLinear},
+	})
+	if len(findings) != 1 || !strings.Contains(findings[0].Help, "eu=4,us=4") {
+		t.Errorf("got %+v, want advice with the placement", findings)
+	}
+}

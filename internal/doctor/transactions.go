@@ -7,6 +7,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/ring"
 )
 
 // stuckTransactionFindings reports the nodes that failed to recover abandoned transactions.
@@ -50,12 +51,16 @@ func txnRecordReplicationFindings(buckets []client.Bucket) []Finding {
 	if largest.N == records.N {
 		return nil
 	}
+	counts := strconv.Itoa(largest.N)
+	if largest.N > ring.MaxReplicas {
+		counts = largest.Datacenters.String()
+	}
 	return []Finding{{
 		State: StateWarn,
 		Message: fmt.Sprintf("the internal bucket %s has fewer replicas (%d) than bucket %s (%d), "+
 			"so a failure that the latter tolerates can block its transactions and locked items",
 			records.Name, records.N, largest.Name, largest.N),
-		Help: "run starling cluster replicas " + quoteArgs(records.Name, strconv.Itoa(largest.N)) +
+		Help: "run starling cluster replicas " + quoteArgs(records.Name, counts) +
 			", then run starling cluster plan",
 	}}
 }
