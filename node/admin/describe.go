@@ -204,5 +204,5 @@ func transactionBucketWarnings(snap *metadata.Snapshot, joint *ring.Epoch) []str
 		return nil
 	}
 	return []string{fmt.Sprintf("the internal bucket %s has N=%d, which exceeds the number of nodes; "+
-		"run starling cluster replicas %[1]s %[3]d", b.Name, n, nodes)}
+		"run starling cluster replicas %[1]s %[3]d", b.Name, n, min(nodes, ring.MaxReplicas))}
 }
