@@ -74,7 +74,8 @@ type ownerCandidate struct {
 	nodeRoute
 	endpoint *endpoint
 	// slow is true if the node is slow or has failed recently (see endpoint.shouldAvoid).
-	slow bool
+	slow      bool
+	allowance time.Duration // grows with the distance of the owner's datacenter
 }
 
 // get attempts a client-coordinated read. If the caller must fall back to a
@@ -137,7 +138,8 @@ func (d *directReader) prepareRead(bucket string, key Key, o *callOptions, now t
 	owners, numLocal := buf[:0], 0
 	for _, id := range ids {
 		if row, known := t.nodesByID[id]; known && row.liveness == rankAlive {
-			owners = append(owners, ownerCandidate{id: id, nodeRoute: row})
+			allowance := t.allowanceBetween(c.opts.datacenter, row.datacenter)
+			owners = append(owners, ownerCandidate{id: id, nodeRoute: row, allowance: allowance})
 			if c.opts.datacenter == "" || c.opts.datacenter == row.datacenter {
 				numLocal++
 			}
@@ -204,7 +206,7 @@ func (d *directReader) orderOwners(owners []ownerCandidate, need, numLocal int) 
 }
 
 // byProximity returns a comparison function that orders owners in the given datacenter first, then
-// remote owners, then slow ones. If datacenter is empty, all owners count as local.
+// remote owners from near to far, then slow ones. If datacenter is empty, all owners count as local.
 func byProximity(datacenter string) func(a, b ownerCandidate) int {
 	distance := func(o *ownerCandidate) int {
 		switch {
@@ -215,7 +217,9 @@ func byProximity(datacenter string) func(a, b ownerCandidate) int {
 		}
 		return 0
 	}
-	return func(a, b ownerCandidate) int { return distance(&a) - distance(&b) }
+	return func(a, b ownerCandidate) int {
+		return cmp.Or(distance(&a)-distance(&b), cmp.Compare(a.allowance, b.allowance))
+	}
 }
 
 // requiredOwners returns the number of owners that a read at level l must contact. def is the

@@ -44,7 +44,7 @@ func (t *topology) ringLevel(to routeTarget) int {
 	return int(level)
 }
 
-// remoteAllowanceOf returns the extra time for calls that wait for another datacenter.
+// remoteAllowanceOf returns the extra time for calls that wait for the farthest datacenter.
 func remoteAllowanceOf(nodes []*pb.NodeAddress) time.Duration {
 	var farthest time.Duration
 	spansDatacenters := false
@@ -77,10 +77,44 @@ func (d *discovery) allowance(to routeTarget) time.Duration {
 		node := t.nodesByID[id]
 		return node.datacenter == d.datacenter && node.liveness == rankAlive
 	}
-	if wan.Crosses(t.ringLevel(to), owners, isLocal) {
+	level := t.ringLevel(to)
+	if !wan.Crosses(level, owners, isLocal) {
+		return 0
+	}
+	return wan.QuorumAllowance(level, b.conflict == ConflictLinear, owners, func(id ring.NodeID) time.Duration {
+		node, known := t.nodesByID[id]
+		if to.partitionKey == nil || !known || node.liveness != rankAlive {
+			return t.remoteAllowance
+		}
+		return t.allowanceBetween(d.datacenter, node.datacenter)
+	})
+}
+
+// allowanceBetween returns the extra time for a call from the Client's datacenter to another.
+func (t *topology) allowanceBetween(home, other string) time.Duration {
+	if t.remoteAllowance == 0 || home == other && home != "" {
+		return 0
+	}
+	// The round trips apply to the Client only if a nearby node has measured them.
+	toHome, known := t.roundTrips[home]
+	if home == "" || !known || wan.IsDistant(toHome) || t.roundTrips[other] == 0 {
 		return t.remoteAllowance
 	}
-	return 0
+	return wan.Allowance(t.roundTrips[other])
+}
+
+// nodeAllowance returns the extra time for an attempt on the node at addr, which may be farther away than
+// the owners that the call needs.
+func (d *discovery) nodeAllowance(addr string) time.Duration {
+	t := d.topology.Load()
+	if t.remoteAllowance == 0 {
+		return 0
+	}
+	i := slices.IndexFunc(t.nodes, func(node nodeRoute) bool { return node.addr == addr })
+	if i < 0 {
+		return t.remoteAllowance
+	}
+	return t.allowanceBetween(d.datacenter, t.nodes[i].datacenter)
 }
 
 // limiterFor returns the concurrency limiter for a call with the given allowance.
@@ -88,7 +122,7 @@ func (c *Client) limiterFor(allowance time.Duration) *adaptive.Limiter {
 	if allowance == 0 {
 		return c.limiter
 	}
-	c.remoteLimiter.SetAllowance(allowance)
+	c.remoteLimiter.SetAllowance(c.discovery.topology.Load().remoteAllowance) // calls to all datacenters share it
 	return c.remoteLimiter
 }
 

@@ -15,8 +15,11 @@ type topology struct {
 	nodes     []nodeRoute
 	nodesByID map[ring.NodeID]nodeRoute
 	buckets   map[string]bucketRoute
-	// remoteAllowance is the extra time for calls that wait for another datacenter.
+	// remoteAllowance is the extra time for calls that wait for the farthest datacenter.
 	remoteAllowance time.Duration
+	// roundTrips holds the responding node's round trip to each datacenter that has a live node. It is 0
+	// if none has been measured.
+	roundTrips map[string]time.Duration
 }
 
 // nodeRoute holds the routing information for a node.
@@ -62,9 +65,10 @@ func rankLiveness(l pb.Liveness) livenessRank {
 // node.
 func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) {
 	t := &topology{
-		nodes:     make([]nodeRoute, 0, len(reply.GetNodes())),
-		nodesByID: make(map[ring.NodeID]nodeRoute, len(reply.GetNodes())),
-		buckets:   make(map[string]bucketRoute, len(reply.GetBuckets())),
+		nodes:      make([]nodeRoute, 0, len(reply.GetNodes())),
+		nodesByID:  make(map[ring.NodeID]nodeRoute, len(reply.GetNodes())),
+		buckets:    make(map[string]bucketRoute, len(reply.GetBuckets())),
+		roundTrips: make(map[string]time.Duration),
 	}
 	t.remoteAllowance = remoteAllowanceOf(reply.GetNodes())
 	switch {
@@ -92,6 +96,10 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 			if name, member := t.epoch.DatacenterOf(ring.NodeID(n.GetId())); member {
 				node.datacenter = name
 			}
+		}
+		if node.liveness == rankAlive {
+			roundTrip := time.Duration(n.GetRoundTripUs()) * time.Microsecond
+			t.roundTrips[node.datacenter] = max(t.roundTrips[node.datacenter], roundTrip)
 		}
 		t.nodes = append(t.nodes, node)
 		if known {

@@ -96,7 +96,7 @@ func (b *APIBackend) WakeFirstLiveOwner(
 	if !ok || first == b.node.id {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, wakeTimeout+b.node.view.RemoteAllowance())
+	ctx, cancel := context.WithTimeout(ctx, wakeTimeout+b.node.view.NodeAllowance(first))
 	defer cancel()
 	reply, _ := b.node.peers.Call(ctx, first, &pb.PeerRequest{Body: &pb.PeerRequest_WakePublisher{WakePublisher: req}})
 	return reply.GetWakePublisher()

@@ -3,6 +3,7 @@
 package wan
 
 import (
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/ring"
@@ -45,4 +46,26 @@ func Crosses(level int, owners []ring.NodeID, isLocal func(ring.NodeID) bool) bo
 		return numLocal < len(owners)
 	}
 	return numLocal < ring.RequiredResponses(level, len(owners))
+}
+
+// QuorumAllowance returns the allowance for the nearest owners that satisfy a level for which Crosses
+// is true. allowanceOf returns that of one owner. For an owner that is down, it must return the highest.
+//
+// A linearizable request gets the allowance of all owners, because any of them may be the proposer.
+func QuorumAllowance(
+	level int, linearizable bool, owners []ring.NodeID, allowanceOf func(ring.NodeID) time.Duration,
+) time.Duration {
+	if len(owners) == 0 {
+		return 0
+	}
+	allowances := make([]time.Duration, 0, ring.MaxPlacedReplicas)
+	for _, id := range owners {
+		allowances = append(allowances, allowanceOf(id))
+	}
+	slices.Sort(allowances)
+	required := len(owners)
+	if level != ring.EachQuorum && !linearizable {
+		required = min(required, ring.RequiredResponses(level, len(owners)))
+	}
+	return allowances[required-1]
 }

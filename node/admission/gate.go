@@ -520,7 +520,7 @@ func (g *Gate) reserveCapacity(
 			freeTotal()
 		}
 		limiter = g.Remote.adaptive
-		limiter.SetAllowance(allowance)
+		limiter.SetAllowance(g.Remote.distances.RemoteAllowance()) // requests to all datacenters share it
 	}
 	if !short {
 		return func(error) { free() }, nil

@@ -20,8 +20,11 @@ type remoteBucket string
 
 func (remoteBucket) RemoteAllowance() time.Duration { return time.Second }
 
-func (b remoteBucket) NeedsRemote(bucket string, _ []byte, _ *pb.Consistency, _ bool) bool {
-	return bucket == string(b)
+func (b remoteBucket) RequestAllowance(bucket string, _ []byte, _ *pb.Consistency, _ bool) time.Duration {
+	if bucket != string(b) {
+		return 0
+	}
+	return b.RemoteAllowance()
 }
 
 // newLimitedGate returns the Gate of a node that has permissions and a memory limit.

@@ -12,10 +12,10 @@ import (
 
 // Distances describes the node's distance from other datacenters.
 type Distances interface {
-	// RemoteAllowance returns the extra time for requests that wait for another datacenter, or 0.
+	// RemoteAllowance returns the extra time for requests that wait for the farthest datacenter, or 0.
 	RemoteAllowance() time.Duration
-	// NeedsRemote reports whether a read or write must wait for another datacenter.
-	NeedsRemote(bucket string, partitionKey []byte, level *pb.Consistency, write bool) bool
+	// RequestAllowance returns the extra time for the datacenters that a read or write must wait for.
+	RequestAllowance(bucket string, partitionKey []byte, level *pb.Consistency, write bool) time.Duration
 }
 
 // RemoteLimits limits the requests that wait for another datacenter. They are slow even on an idle
@@ -43,14 +43,10 @@ func (r *RemoteLimits) Limit() int { return r.adaptive.Limit() }
 // Allowance returns the extra time that a data request or forwarded write gets because it waits
 // for another datacenter. It is 0 for a local request.
 func (r *RemoteLimits) Allowance(req any) time.Duration {
-	if r.distances == nil {
+	if r.distances == nil || r.distances.RemoteAllowance() == 0 {
 		return 0
 	}
-	allowance := r.distances.RemoteAllowance()
-	if allowance == 0 || !r.isRemote(req) {
-		return 0
-	}
-	return allowance
+	return r.requestAllowance(req)
 }
 
 type readRequest interface {
@@ -63,28 +59,28 @@ type writeRequest interface {
 	GetOptions() *pb.WriteOptions
 }
 
-// isRemote classifies a request. One partition stands for all those of a multi-item request.
-func (r *RemoteLimits) isRemote(req any) bool {
+// requestAllowance classifies a request. One partition stands for all those of a multi-item request.
+func (r *RemoteLimits) requestAllowance(req any) time.Duration {
 	var key []byte
 	if keyed, ok := req.(interface{ GetKey() *pb.ItemKey }); ok {
 		key = keyed.GetKey().GetPartitionKey()
 	}
 	switch m := req.(type) {
 	case readRequest:
-		return r.distances.NeedsRemote(cmp.Or(m.GetBucket(), metadata.DefaultBucket), key, m.GetOptions().GetR(), false)
+		return r.distances.RequestAllowance(cmp.Or(m.GetBucket(), metadata.DefaultBucket), key, m.GetOptions().GetR(), false)
 	case writeRequest:
-		return r.distances.NeedsRemote(cmp.Or(m.GetBucket(), metadata.DefaultBucket), key, m.GetOptions().GetW(), true)
+		return r.distances.RequestAllowance(cmp.Or(m.GetBucket(), metadata.DefaultBucket), key, m.GetOptions().GetW(), true)
 	case *pb.Forward:
 		message := m.ProtoReflect()
 		field := message.WhichOneof(message.Descriptor().Oneofs().ByName("request"))
 		if field == nil || field.Message() == nil {
-			return false
+			return 0
 		}
-		return r.isRemote(message.Get(field).Message().Interface())
+		return r.requestAllowance(message.Get(field).Message().Interface())
 	case *pb.GuaranteedForward:
-		return r.isRemote(m.GetWrite())
+		return r.requestAllowance(m.GetWrite())
 	case *pb.TransactRequest, *pb.TransactGetRequest, *pb.TransactionStep:
-		return true
+		return r.distances.RemoteAllowance()
 	}
-	return false
+	return 0
 }

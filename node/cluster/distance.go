@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"cmp"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/wan"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -41,17 +43,25 @@ func (v *View) UpdateRemoteAllowance() {
 	v.remoteAllowanceNanos.Store(int64(wan.Allowance(farthest)))
 }
 
-// RemoteAllowance returns the extra time for requests that wait for another datacenter, or 0 if no
+// RemoteAllowance returns the extra time for requests that wait for the farthest datacenter, or 0 if no
 // datacenter is distant.
 func (v *View) RemoteAllowance() time.Duration { return time.Duration(v.remoteAllowanceNanos.Load()) }
 
-// NeedsRemote reports whether a read or write must wait for another datacenter. An unset
-// consistency level selects the bucket's default.
-func (v *View) NeedsRemote(bucket string, partitionKey []byte, c *pb.Consistency, write bool) bool {
+// NodeAllowance returns the extra time for a request to a node, or 0 if the node is not distant.
+func (v *View) NodeAllowance(id ring.NodeID) time.Duration {
+	if !v.IsDistant(id) {
+		return 0
+	}
+	return cmp.Or(wan.Allowance(v.RoundTrip(id)), v.RemoteAllowance())
+}
+
+// RequestAllowance returns the extra time for the datacenters that a read or write must wait for. An
+// unset consistency level selects the bucket's default. partitionKey is nil for a multi-item request.
+func (v *View) RequestAllowance(bucket string, partitionKey []byte, c *pb.Consistency, write bool) time.Duration {
 	snap := v.Snapshot()
 	b, known := snap.Bucket(bucket)
 	if !known || snap.Epoch == nil {
-		return false
+		return 0
 	}
 	level := b.R
 	if write {
@@ -63,8 +73,17 @@ func (v *View) NeedsRemote(bucket string, partitionKey []byte, c *pb.Consistency
 	epoch := snap.Epoch
 	home, _ := epoch.DatacenterOf(v.self)
 	owners := epoch.Owners(epoch.PartitionOf(ring.TokenOf(b.ID, partitionKey)), b.ReplicationGroup)
-	return wan.Crosses(level, owners, func(id ring.NodeID) bool {
+	crosses := wan.Crosses(level, owners, func(id ring.NodeID) bool {
 		name, _ := epoch.DatacenterOf(id)
 		return name == home && v.Alive(id)
+	})
+	if !crosses {
+		return 0
+	}
+	return wan.QuorumAllowance(level, b.Policy == causal.Linear, owners, func(id ring.NodeID) time.Duration {
+		if partitionKey == nil || !v.Alive(id) { // the owners of other partitions, or a fallback, can be anywhere
+			return v.RemoteAllowance()
+		}
+		return v.NodeAllowance(id)
 	})
 }

@@ -8,9 +8,12 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 )
 
 func (*ringChangeNode) SinceOutage() time.Duration { return 10 * time.Second }
+
+func (*ringChangeNode) NodeAllowance(ring.NodeID) time.Duration { return 0 }
 
 func TestClassifyAttempt(t *testing.T) {
 	const lww, first, ms = causal.LastWriteWins, pb.Attempt_ATTEMPT_FIRST, time.Millisecond

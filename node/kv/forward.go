@@ -27,7 +27,7 @@ func (s *Service) forward(
 ) (*pb.ForwardReply, error) {
 	if timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout+s.gate.Remote.Allowance(req))
+		ctx, cancel = context.WithTimeout(ctx, timeout+max(s.gate.Remote.Allowance(req), s.cluster.NodeAllowance(id)))
 		defer cancel()
 	}
 	if admission.HasPriority(ctx) && !req.GetPriority() { // an earlier attempt may still be reading req

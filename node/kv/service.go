@@ -97,6 +97,8 @@ type Cluster interface {
 	Epoch() *ring.Epoch
 	Name(ring.NodeID) string
 	Zone(ring.NodeID) string
+	// NodeAllowance returns the extra time for a request to a distant node, or 0.
+	NodeAllowance(ring.NodeID) time.Duration
 	// SinceOutage returns the time since this node may last have missed writes.
 	SinceOutage() time.Duration
 }
