@@ -72,6 +72,9 @@ type Status struct {
 	// Replication holds the replication lag for each datacenter and bucket, sorted in that order. It
 	// is empty if the cluster has one datacenter or the node runs a release before 0.4.
 	Replication []ReplicationLag
+	// SilentDatacenters lists the datacenters in which no node reports its writes. The bounds in Replication
+	// do not advance meanwhile, and hold even if these datacenters are lost too.
+	SilentDatacenters []string
 	// PartitionHealth counts the partitions that lack replicas. It is nil if the cluster is not
 	// bootstrapped or the node runs a release before 0.5.
 	PartitionHealth *PartitionHealth `json:",omitempty"`
@@ -309,7 +312,8 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 		Node: nodeIDFromBytes(reply.NodeId), Version: reply.Version, Time: time.UnixMilli(reply.ServerTimeMs),
 		Nodes: mapSlice(reply.Nodes, nodeStatusFromProto), OpenTo: reply.OpenTo,
 		Replication: replicationLagsFromProto(reply), PartitionHealth: partitionHealthFromProto(reply.PartitionHealth),
-		Links: linkTroublesFromProto(reply), ExpiringTokens: expiringTokensFromProto(reply),
+		SilentDatacenters: reply.SilentDatacenters,
+		Links:             linkTroublesFromProto(reply), ExpiringTokens: expiringTokensFromProto(reply),
 		ThrottledUsers: throttledUsersFromProto(reply), SelfHealing: selfHealingFromProto(reply.SelfHealing),
 		BlockedRebalance: blockedRebalanceFromProto(reply.BlockedRebalance),
 	}

@@ -11,7 +11,8 @@ import (
 func (m metricSource) addReplicationStats(s *telemetry.Sample) {
 	snap := m.n.view.Snapshot()
 	worst := make(map[string]time.Duration)
-	for _, l := range m.n.replicationLag.Lags() {
+	lags, _ := m.n.replicationLag.Lags()
+	for _, l := range lags {
 		b, exists := snap.Bucket(l.Bucket)
 		if !exists || l.Unreplicated || b.Restore != nil {
 			continue

@@ -3,6 +3,7 @@ package humanize
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/starling-db/starling/client"
@@ -19,16 +20,34 @@ type DatacenterLag struct {
 	Severity client.Severity
 }
 
-// ReplicationLags returns one summary per datacenter. lags must be sorted by datacenter.
-func ReplicationLags(lags []client.ReplicationLag) (out []DatacenterLag) {
-	first := 0
+// ReplicationLags returns one summary per datacenter.
+func ReplicationLags(s *client.Status) (out []DatacenterLag) {
+	lags, first := s.Replication, 0
 	for i, l := range lags {
 		if i+1 == len(lags) || lags[i+1].Datacenter != l.Datacenter {
 			out = append(out, datacenterLag(lags[first:i+1]))
 			first = i + 1
 		}
 	}
+	if silent := s.SilentDatacenters; len(silent) > 0 && len(out)-len(silent) > 1 {
+		for i, l := range out {
+			if !slices.Contains(silent, l.Datacenter) {
+				out[i] = l.unknownWithout(silent)
+			}
+		}
+	}
 	return out
+}
+
+// unknownWithout describes a datacenter that keeps replicating to another while further ones are silent.
+// Its bound stands still, and so says nothing about that replication.
+func (l DatacenterLag) unknownWithout(silent []string) DatacenterLag {
+	if l.Lag == "-" || l.Lag == "unknown" {
+		return l
+	}
+	note := fmt.Sprintf("at most %s, because %s may have unreported writes", l.Lag, strings.Join(silent, ", "))
+	l.Lag, l.Note = "unknown", strings.TrimSuffix(note+"; "+l.Note, "; ")
+	return l
 }
 
 func datacenterLag(lags []client.ReplicationLag) DatacenterLag {

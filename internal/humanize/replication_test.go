@@ -14,12 +14,12 @@ func TestReplicationLags(t *testing.T) {
 			Datacenter: datacenter, Bucket: bucket, SafeBefore: time.Unix(1e9, 0).Add(-lag), Lag: lag, RPO: rpo,
 		}
 	}
-	got := ReplicationLags([]client.ReplicationLag{
+	got := ReplicationLags(&client.Status{Replication: []client.ReplicationLag{
 		known("af", "a", time.Second, time.Minute), known("af", "b", 2*time.Second, 0),
 		{Datacenter: "ap", Bucket: "a", Unreplicated: true, RPO: time.Minute},
 		known("eu", "a", time.Second, 0), {Datacenter: "eu", Bucket: "b", Reason: "the ring is changing"},
 		known("us", "a", 2*time.Minute, time.Minute), known("us", "b", 2*time.Minute, time.Hour),
-	})
+	}})
 	want := []DatacenterLag{
 		{"af", "2s", "", client.Green},
 		{"ap", "-", "no replica elsewhere: a", client.Green},

@@ -21,6 +21,8 @@ type LossContext struct {
 	Abandoned map[ring.NodeID]bool
 	// Lags holds the bounds on the writes that would be lost with each datacenter.
 	Lags []*pb.ReplicationLag
+	// SilentDatacenters lists the datacenters on whose replicas Lags does not rely.
+	SilentDatacenters []string
 }
 
 // AcceptLoss is like DeclareDead, but the cluster also stops waiting for the nodes' data. It records
@@ -106,18 +108,32 @@ func newLossAssessment(snap *Snapshot, nodes []ring.NodeID, facts LossContext) *
 		a.hasFormerMember = a.hasFormerMember || !snap.IsMember(id)
 	}
 	maps.Copy(a.gone, a.lost)
-	// A bound assumes that all nodes of the other datacenters survive.
-	datacenters := make(map[string]bool)
+	var datacenters []string
 	for id := range a.gone {
 		name, _ := snap.Epoch.Base.DatacenterOf(id)
-		datacenters[name] = true
+		datacenters = append(datacenters, name)
 	}
+	bounding, isBounded := BoundingDatacenter(datacenters, facts.SilentDatacenters)
 	for _, lag := range facts.Lags {
-		if len(datacenters) == 1 && datacenters[lag.GetDatacenter()] {
+		if isBounded && lag.GetDatacenter() == bounding {
 			a.safeBeforeMs[lag.GetBucket()] = lag.GetSafeBeforeMs()
 		}
 	}
 	return a
+}
+
+// BoundingDatacenter returns the datacenter whose replication lag bounds a loss of nodes in the given
+// datacenters. A datacenter's bound relies on the replicas in all others, except the silent ones, so
+// there is none if two of the given datacenters still answer.
+func BoundingDatacenter(lost, silent []string) (name string, ok bool) {
+	if len(lost) == 0 {
+		return "", false
+	}
+	answering := slices.DeleteFunc(slices.Clone(lost), func(name string) bool { return slices.Contains(silent, name) })
+	if len(answering) == 0 {
+		return slices.Min(lost), true
+	}
+	return answering[0], len(slices.Compact(answering)) == 1
 }
 
 // affectedBuckets groups the affected buckets by extent and bound.

@@ -15,9 +15,10 @@ import (
 // that is being evacuated, if any.
 func (s *statusHandler) lossContext(ctx context.Context, evacuated string) metadata.LossContext {
 	facts := metadata.LossContext{
-		EvacuatedDatacenter: evacuated, Lags: s.replicationLag.Lags(),
-		Rebuilding: make(map[ring.NodeID]bool), Abandoned: make(map[ring.NodeID]bool),
+		EvacuatedDatacenter: evacuated,
+		Rebuilding:          make(map[ring.NodeID]bool), Abandoned: make(map[ring.NodeID]bool),
 	}
+	facts.Lags, facts.SilentDatacenters = s.replicationLag.Lags()
 	for id, lag := range s.collectReports(ctx, true, false).lags {
 		facts.Rebuilding[id] = lag.GetRebuilding() > 0
 	}

@@ -80,8 +80,9 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 	snap := s.metadataManager.Snapshot()
 	resp := &pb.StatusResponse{
 		Cluster: snap.Cluster, NodeId: s.self[:], Version: s.version, ServerTimeMs: s.clock.WallTime().UnixMilli(),
-		OpenTo: s.exposurePolicy.DescribeOpenAccess(), Replication: s.replicationLag.Lags(),
+		OpenTo: s.exposurePolicy.DescribeOpenAccess(),
 	}
+	resp.Replication, resp.SilentDatacenters = s.replicationLag.Lags()
 	if snap.Bootstrapped() {
 		resp.ClusterId, resp.Epoch, resp.Partitions = snap.ClusterID[:], snap.Epoch.Number,
 			uint32(snap.Epoch.Partitions())

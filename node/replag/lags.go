@@ -11,11 +11,12 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Lags returns the replication lag for each datacenter and bucket, as of the last poll.
-func (m *Monitor) Lags() (lags []*pb.ReplicationLag) {
+// Lags returns the replication lag for each datacenter and bucket, as of the last poll. silent lists
+// the datacenters that did not answer it. No bound relies on their replicas.
+func (m *Monitor) Lags() (lags []*pb.ReplicationLag, silent []string) {
 	snap := m.opts.View.Snapshot()
 	if !hasSeveralDatacenters(snap) {
-		return nil
+		return nil, nil
 	}
 	latest := m.latest.Load()
 	reports := map[ring.NodeID]*pb.DeliveryReport{
@@ -32,7 +33,20 @@ func (m *Monitor) Lags() (lags []*pb.ReplicationLag) {
 	slices.SortFunc(lags, func(a, b *pb.ReplicationLag) int {
 		return cmp.Or(cmp.Compare(a.Datacenter, b.Datacenter), cmp.Compare(a.Bucket, b.Bucket))
 	})
-	return lags
+	return lags, latest.silentDatacenters(snap.Epoch, m.opts.View.Self())
+}
+
+func (r *pollResult) silentDatacenters(e *ring.Epoch, self ring.NodeID) []string {
+	if r.reports == nil {
+		return nil // the first poll has not ended
+	}
+	answered := make(map[string]bool)
+	for _, m := range e.Base.Members() {
+		if _, ok := r.reports[m.ID]; ok || m.ID == self {
+			answered[ring.Datacenter(m.Zone)] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(e.Base.Datacenters()), func(name string) bool { return answered[name] })
 }
 
 // bucketLags returns the lag of each bucket for the loss of one datacenter.

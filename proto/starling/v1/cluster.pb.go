@@ -2692,8 +2692,12 @@ type StatusResponse struct {
 	// Set if a rebalance is blocked, even if self-healing is off. Unset if the request asked for the
 	// local view only, or if the responding node runs release 0.5 or earlier.
 	BlockedRebalance *BlockedRebalance `protobuf:"bytes,14,opt,name=blocked_rebalance,json=blockedRebalance,proto3" json:"blocked_rebalance,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The datacenters in which no node has answered the latest poll for `replication`, sorted. The bounds
+	// do not advance meanwhile, and hold even if these datacenters are lost too. Releases up to 0.5 do
+	// not set this field.
+	SilentDatacenters []string `protobuf:"bytes,15,rep,name=silent_datacenters,json=silentDatacenters,proto3" json:"silent_datacenters,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -2820,6 +2824,13 @@ func (x *StatusResponse) GetSelfHealing() *SelfHealingStatus {
 func (x *StatusResponse) GetBlockedRebalance() *BlockedRebalance {
 	if x != nil {
 		return x.BlockedRebalance
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetSilentDatacenters() []string {
+	if x != nil {
+		return x.SilentDatacenters
 	}
 	return nil
 }
@@ -6534,7 +6545,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\bR\n" +
-	"partitions\"\xe6\x04\n" +
+	"partitions\"\x95\x05\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -6553,7 +6564,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vreplication\x18\v \x03(\v2\x1b.starling.v1.ReplicationLagR\vreplication\x12G\n" +
 	"\x10partition_health\x18\f \x01(\v2\x1c.starling.v1.PartitionHealthR\x0fpartitionHealth\x12A\n" +
 	"\fself_healing\x18\r \x01(\v2\x1e.starling.v1.SelfHealingStatusR\vselfHealing\x12J\n" +
-	"\x11blocked_rebalance\x18\x0e \x01(\v2\x1d.starling.v1.BlockedRebalanceR\x10blockedRebalance\"\x8f\x01\n" +
+	"\x11blocked_rebalance\x18\x0e \x01(\v2\x1d.starling.v1.BlockedRebalanceR\x10blockedRebalance\x12-\n" +
+	"\x12silent_datacenters\x18\x0f \x03(\tR\x11silentDatacenters\"\x8f\x01\n" +
 	"\x0fPartitionHealth\x12)\n" +
 	"\x10under_replicated\x18\x01 \x01(\rR\x0funderReplicated\x12 \n" +
 	"\vunavailable\x18\x02 \x01(\rR\vunavailable\x12/\n" +

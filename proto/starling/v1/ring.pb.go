@@ -1541,7 +1541,7 @@ type AcceptedLoss struct {
 	AcceptedHlc uint64 `protobuf:"fixed64,1,opt,name=accepted_hlc,json=acceptedHlc,proto3" json:"accepted_hlc,omitempty"`
 	// The operation that accepted the loss.
 	Kind AcceptedLoss_Kind `protobuf:"varint,2,opt,name=kind,proto3,enum=starling.v1.AcceptedLoss_Kind" json:"kind,omitempty"`
-	// For KIND_EVACUATE, the datacenter.
+	// For KIND_EVACUATE, the datacenter. Commas separate several.
 	Datacenter string `protobuf:"bytes,3,opt,name=datacenter,proto3" json:"datacenter,omitempty"`
 	// The IDs of the lost nodes (16 bytes each).
 	NodeIds [][]byte `protobuf:"bytes,4,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`

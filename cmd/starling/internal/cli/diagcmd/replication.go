@@ -11,7 +11,7 @@ import (
 
 // showReplicationLag prints a row for each datacenter, if the cluster has several.
 func showReplicationLag(env *cmdenv.Env, s *client.Status) {
-	lags := humanize.ReplicationLags(s.Replication)
+	lags := humanize.ReplicationLags(s)
 	if len(lags) == 0 {
 		return
 	}

@@ -35,7 +35,7 @@ import (
 var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Status](): "cluster cluster_id epoch partitions answered_by=Node version time nodes " +
 		"partition_lags=Lags? open_to? replication? partition_health? links? expiring_tokens? throttled_users? " +
-		"self_healing? blocked_rebalance?",
+		"self_healing? blocked_rebalance? silent_datacenters?",
 	reflect.TypeFor[client.BlockedRebalance](): "reason detail remedy",
 	reflect.TypeFor[client.SelfHealing](): "on state detail? reason? remedy? dead? delay_ms max_per_day actions_last_day " +
 		"suspended_until? blocking_buckets? expendable_buckets?",
