@@ -60,7 +60,7 @@ type AcceptedLoss struct {
 	Time time.Time
 	// Kind is the operation that accepted the loss.
 	Kind LossKind
-	// Datacenter is the evacuated datacenter, if Kind is [LossByEvacuation].
+	// Datacenter is the evacuated datacenter, if Kind is [LossByEvacuation]. Commas separate several.
 	Datacenter string
 	// Nodes lists the names of the lost nodes.
 	Nodes []string

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -11,8 +12,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// lossContext collects the facts for the record of an accepted loss. evacuated names the datacenter
-// that is being evacuated, if any.
+// lossContext collects the facts for the record of an accepted loss. evacuated names the datacenters
+// that are being evacuated, if any, separated by commas.
 func (s *statusHandler) lossContext(ctx context.Context, evacuated string) metadata.LossContext {
 	facts := metadata.LossContext{
 		EvacuatedDatacenter: evacuated,
@@ -23,7 +24,7 @@ func (s *statusHandler) lossContext(ctx context.Context, evacuated string) metad
 		facts.Rebuilding[id] = lag.GetRebuilding() > 0
 	}
 	for _, m := range s.metadataManager.Snapshot().Members() {
-		facts.Abandoned[m.ID] = evacuated != "" && ring.Datacenter(m.Zone) == evacuated
+		facts.Abandoned[m.ID] = evacuated != "" && strings.Contains(","+evacuated+",", ","+ring.Datacenter(m.Zone)+",")
 	}
 	return facts
 }

@@ -203,7 +203,7 @@ var layers = []layer{
 		"cmd/starling/internal/timestamp",
 	}},
 	{"cmd/starling/internal/cli", 14, []string{
-		"internal/tableitem", "internal/metadata", "internal/backup/export",
+		"internal/tableitem", "internal/metadata", "internal/backup/export", "internal/survival",
 		"internal/backoff", "cmd/starling/internal/cli/cmdenv", "cmd/starling/internal/cli/cmdflag",
 		"cmd/starling/internal/cli/render", "client", "lease", "node", "node/console", "internal/backup",
 		"internal/backup/archive", "internal/backup/history", "internal/backup/maintenance",

@@ -263,3 +263,67 @@ func TestEvacuateDuringRebalance(t *testing.T) {
 		}
 	})
 }
+
+const (
+	threeRegions = "eu eu eu us us us ap ap ap"
+	nineReplicas = "ap=3,eu=3,us=3"
+)
+
+// TestEvacuateTwoOfThreeRegions loses ap, and us half a minute later.
+func TestEvacuateTwoOfThreeRegions(t *testing.T) {
+	long.Test(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := startRegions(t, threeRegions)
+		w := newRegionWorkload(t, c, "n1", nineReplicas)
+		w.round(t)
+		before := c.bucketSettings(t)
+		time.Sleep(time.Minute) // the lag is known after a watermark round
+		c.wantLine(t, "cluster evacuate us ap", cmdenv.ExitOK, "writes of any age")
+		c.wantLine(t, "cluster evacuate us mars", cmdenv.ExitNotFound)
+		c.wantDiagnosis(t, `quorum survives 4 node failures, survives losing "ap" or "eu" or "us"`)
+
+		c.stopNodes(7, 8, 9)
+		firstLoss := time.Now()
+		time.Sleep(30 * time.Second)
+		w.round(t)
+		c.wantDiagnosis(t, `unavailable, quorum survives 1 node failure, fails without "eu" or "us"`)
+		if out := c.run(t, "status").out; strings.Count(out, "because ap may have unreported writes") != 2 {
+			t.Errorf("want an unknown lag for eu and us in\n%s", out)
+		}
+		time.Sleep(time.Second)
+
+		c.stopNodes(4, 5, 6)
+		time.Sleep(10 * time.Second)
+		c.wantLine(t, "cluster evacuate us", cmdenv.ExitOK, "Survivors: n1, n2, n3\nDown: n7, n8, n9")
+		c.wantLine(t, evacuateUS, cmdenv.ExitPrecondition, "run: starling cluster evacuate us ap")
+		r := c.evacuationReport(t, evacuateUS+" ap")
+		losses := c.recordedLosses(t)
+		if len(losses) != 1 || losses[0].Datacenter != "ap,us" {
+			t.Fatalf("the records are %+v", losses)
+		}
+		for _, bound := range []time.Time{r.Buckets[0].SafeBefore, losses[0].Buckets[0].SafeBefore} {
+			if lag := firstLoss.Sub(bound); lag < 0 || lag > 5*time.Second {
+				t.Errorf("the bound is %v before the first loss", lag)
+			}
+		}
+		w.round(t)
+		c.wantLine(t, evacuateUS+" ap", cmdenv.ExitOK, `"ap" is evacuated`, `"us" is evacuated`)
+
+		for _, name := range r.Nodes {
+			c.cluster.StartNode(t, func(o *node.Options) { o.Config.Name = name })
+		}
+		time.Sleep(10 * time.Second)
+		c.mustRunLines(t, r.Failback...)
+		if after := c.bucketSettings(t); after != before {
+			t.Errorf("settings after the failback:\n%s\nwant:\n%s", after, before)
+		}
+		w.round(t)
+	})
+}
+
+func (c cli) wantDiagnosis(t *testing.T, want string) {
+	t.Helper()
+	if out := c.run(t, "doctor").out; !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
+		t.Errorf("want %q in\n%s", want, out)
+	}
+}

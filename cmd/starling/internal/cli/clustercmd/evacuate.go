@@ -29,9 +29,9 @@ func clusterEvacuateCommand(env *cmdenv.Env) *cobra.Command {
 	var request evacuationRequest
 	var apply, force bool
 	cmd := &cobra.Command{
-		Use:   "evacuate DATACENTER",
+		Use:   "evacuate DATACENTER...",
 		Short: "Restore full service after the loss of a datacenter",
-		Long: `Remove all nodes of a lost datacenter, and fit every bucket to the remaining nodes. Without --apply,
+		Long: `Remove all nodes of lost datacenters, and fit every bucket to the remaining nodes. Without --apply,
 the command changes nothing. It shows which writes each bucket may lose, the flags that --apply
 needs, and the commands that restore the current settings once the datacenter is rebuilt. Once
 the evacuation is complete, it prints the commands that restore lost partitions from the backup archive.
@@ -43,11 +43,11 @@ If the command is interrupted, run it again. The exit code is 2 if a required fl
 the datacenter is unknown, and 7 if one of its nodes is still reachable or the data does not fit on
 the survivors.`,
 		Example: `  starling cluster evacuate us
-  starling cluster evacuate us --apply --accept-loss --unsafe
+  starling cluster evacuate us ap --apply --accept-loss --unsafe
   starling cluster evacuate us --apply --accept-loss --to eu -o json`,
-		Args: cobra.ExactArgs(1),
+		Args: cobra.MinimumNArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
-			request.datacenter = args[0]
+			request.datacenters = slices.Compact(slices.Sorted(slices.Values(args)))
 			e := evacuator{env: env, c: c, request: request, force: force}
 			return e.run(ctx, apply)
 		}),
@@ -57,7 +57,7 @@ the survivors.`,
 		"accept the loss of writes that reached only the lost nodes")
 	cmd.Flags().BoolVar(&request.unsafe, "unsafe", false,
 		"continue without a majority of the members, as starling cluster recover does")
-	cmd.Flags().StringVar(&request.destination, "to", "", "new `DATACENTER` of the buckets that are placed only in the lost one")
+	cmd.Flags().StringVar(&request.destination, "to", "", "new `DATACENTER` of the buckets that are placed only in lost ones")
 	addForceFlag(cmd, &force)
 	return cmd
 }
@@ -235,7 +235,7 @@ func (e *evacuator) skip(ctx context.Context, nodes []client.NodeStatus) error {
 	if !e.request.acceptLoss {
 		return e.c.SkipNodes(ctx, nodeIDs(nodes), false, false)
 	}
-	_, err := e.c.AcceptLoss(ctx, nodeIDs(nodes), false, client.Evacuating(e.request.datacenter))
+	_, err := e.c.AcceptLoss(ctx, nodeIDs(nodes), false, client.Evacuating(e.request.recordedName()))
 	return err
 }
 
@@ -298,7 +298,7 @@ func (e *evacuator) step(ctx context.Context, r *client.RingDescription, p *evac
 	case p.needsRecovery && !e.recovered:
 		e.progressf("Recovering the cluster with %s.", strings.Join(nodeNames(p.survivors), ", "))
 		_, err := recoverCluster(ctx, e.env, slices.Concat(p.survivors, p.joining), nodeIDs(p.survivors),
-			client.Evacuating(p.datacenter))
+			client.Evacuating(p.recordedName()))
 		e.recovered = err == nil
 		return err
 	case p.abortsRebalance:

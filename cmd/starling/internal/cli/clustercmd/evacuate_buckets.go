@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -68,17 +69,24 @@ func (b evacuatedBucket) toleratesFailure(survivors int) bool {
 	return hasSpare(ringLevel(b.R)) && hasSpare(ringLevel(b.W))
 }
 
-func (p *evacuation) planBuckets(s evacuationState) {
-	epoch := s.routing.Epoch
+// lossBounds returns the bound on the lost writes of each bucket.
+func (p *evacuation) lossBounds(s evacuationState) map[string]client.ReplicationLag {
+	var affected []string
+	for _, n := range slices.Concat(p.lost, p.departing) {
+		affected = append(affected, s.datacenterOf(n))
+	}
+	bounding, isBounded := metadata.BoundingDatacenter(affected, s.status.SilentDatacenters)
 	bounds := make(map[string]client.ReplicationLag)
 	for _, lag := range s.status.Replication {
-		if lag.Datacenter == p.datacenter {
+		if isBounded && lag.Datacenter == bounding {
 			bounds[lag.Bucket] = lag
 		}
 	}
-	if slices.ContainsFunc(p.lost, func(n client.NodeStatus) bool { return s.datacenterOf(n) != p.datacenter }) {
-		clear(bounds) // a bound assumes that all nodes of the other datacenters survive
-	}
+	return bounds
+}
+
+func (p *evacuation) planBuckets(s evacuationState) {
+	epoch, bounds := s.routing.Epoch, p.lossBounds(s)
 	exposures := make(map[ring.Quorums]exposure)
 	spareGroups := epoch.SpareGroups()
 	byUrgency := func(a, b client.Bucket) int { return cmp.Or(resizeRank(a)-resizeRank(b), cmp.Compare(a.Name, b.Name)) }
@@ -169,7 +177,7 @@ func (p *evacuation) fitReplicas(n int, placed client.Datacenters) (nextN int, n
 	}
 	moves = nextN == 0
 	if moves && p.destination != "" {
-		nextN = min(n, p.capacity[p.destination])
+		nextN = min(n, p.capacity[p.destination], ring.MaxReplicas)
 		next[p.destination] = nextN
 	}
 	return nextN, next, moves

@@ -3,18 +3,34 @@ package clustercmd
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/survival"
 	"github.com/starling-db/starling/ring"
 )
 
 // evacuationRequest holds the operator's arguments.
 type evacuationRequest struct {
-	datacenter, destination string
-	acceptLoss, unsafe      bool
+	datacenters        []string // sorted
+	destination        string
+	acceptLoss, unsafe bool
+}
+
+// recordedName names the datacenters in the record of the loss, as far as they fit.
+func (r evacuationRequest) recordedName() string {
+	const maxBytes = 255
+	name := r.datacenters[0]
+	for _, next := range r.datacenters[1:] {
+		if longer := name + "," + next; len(longer) <= maxBytes {
+			name = longer
+		}
+	}
+	return name
 }
 
 // evacuationState is the state of the cluster from which an evacuation is planned.
@@ -26,10 +42,10 @@ type evacuationState struct {
 	responding map[client.NodeID]bool
 }
 
-// evacuation describes what remains to be done to evacuate a datacenter.
+// evacuation describes what remains to be done to evacuate datacenters.
 type evacuation struct {
 	evacuationRequest
-	// lost lists the members to remove: those of the datacenter, and those whose removal the operator
+	// lost lists the members to remove: those of the datacenters, and those whose removal the operator
 	// has staged. survivors lists the other members. It is sorted by name, so that an interrupted
 	// recovery resumes on the node on which it began.
 	lost, survivors []client.NodeStatus
@@ -39,6 +55,8 @@ type evacuation struct {
 	departing []client.NodeStatus
 	// reachable names the lost nodes that respond, and down names the survivors that do not.
 	reachable, down []string
+	// running is the number of survivors in each datacenter that are not down.
+	running map[string]int
 	// capacity is the number of survivors in each datacenter.
 	capacity map[string]int
 	// layout is the ring before the evacuation.
@@ -58,16 +76,20 @@ type evacuation struct {
 // planEvacuation decides what an evacuation must change. It does no I/O.
 func planEvacuation(s evacuationState, request evacuationRequest) (*evacuation, error) {
 	epoch := s.routing.Epoch
-	if !s.knowsDatacenter(request.datacenter) {
-		return nil, cmdenv.UnknownDatacenter(request.datacenter, epoch.Base.Datacenters())
+	for _, name := range request.datacenters {
+		if !s.knowsDatacenter(name) {
+			return nil, cmdenv.UnknownDatacenter(name, epoch.Base.Datacenters())
+		}
 	}
-	p := &evacuation{evacuationRequest: request, capacity: make(map[string]int), layout: epoch.Base}
+	p := &evacuation{
+		evacuationRequest: request, capacity: make(map[string]int), running: make(map[string]int), layout: epoch.Base,
+	}
 	byName := func(a, b client.NodeStatus) int { return cmp.Compare(a.Name, b.Name) }
 	for _, n := range slices.SortedFunc(slices.Values(s.status.Nodes), byName) {
 		p.classifyNode(s, n)
 	}
 	if len(p.survivors) == 0 {
-		return nil, refuseEvacuation("the cluster has no members outside datacenter %q", p.datacenter)
+		return nil, refuseEvacuation("the cluster has no members outside datacenter %s", survival.Alternatives(p.datacenters))
 	}
 	if p.destination != "" && p.capacity[p.destination] == 0 {
 		return nil, cmdenv.Usagef("invalid --to %q: must be a surviving datacenter", p.destination)
@@ -107,7 +129,7 @@ func (p *evacuation) classifyNode(s evacuationState, n client.NodeStatus) {
 	}
 	departing := slices.ContainsFunc(s.ring.Members, func(m client.RingMember) bool { return m.ID == n.ID && m.Departing })
 	removed := member && slices.ContainsFunc(s.ring.Staged, func(c client.RingChange) bool { return c.Gone && c.Node == n.Name })
-	lost := removed || s.datacenterOf(n) == p.datacenter
+	lost := removed || slices.Contains(p.datacenters, s.datacenterOf(n))
 	switch {
 	case !member && !inNext && !departing:
 		return
@@ -120,6 +142,8 @@ func (p *evacuation) classifyNode(s evacuationState, n client.NodeStatus) {
 		p.capacity[s.datacenterOf(n)]++
 		if !s.responding[n.ID] && n.Liveness != client.Alive {
 			p.down = append(p.down, n.Name)
+		} else {
+			p.running[s.datacenterOf(n)]++
 		}
 	case !lost && inNext && s.responding[n.ID]:
 		p.joining = append(p.joining, n)
@@ -181,12 +205,13 @@ func (p *evacuation) requiredFlags() (flags []requiredFlag) {
 // check returns the reason why the evacuation must not proceed, if any.
 func (p *evacuation) check() error {
 	if len(p.reachable) > 0 {
-		return refuseEvacuation("datacenter %q is still reachable (%s); stop these nodes first, "+
-			"or decommission them without data loss (starling cluster leave)", p.datacenter, strings.Join(p.reachable, ", "))
+		return refuseEvacuation("datacenter %s is still reachable (%s); stop these nodes first, "+
+			"or decommission them without data loss (starling cluster leave)",
+			survival.Alternatives(p.datacenters), strings.Join(p.reachable, ", "))
 	}
 	if len(p.down) > 0 {
-		return refuseEvacuation("nodes outside datacenter %q are down; start them, or if they are lost too, "+
-			"first run: starling cluster remove %s", p.datacenter, strings.Join(p.down, " "))
+		return refuseEvacuation("nodes outside datacenter %s are down; start them, or if they are lost too, %s",
+			survival.Alternatives(p.datacenters), p.remedyForDownNodes())
 	}
 	var missing []string
 	for _, f := range p.requiredFlags() {
@@ -198,6 +223,20 @@ func (p *evacuation) check() error {
 		return cmdenv.Usagef("--apply requires %s", strings.Join(missing, ", "))
 	}
 	return nil
+}
+
+// remedyForDownNodes returns the command that includes the nodes that are down in the evacuation.
+func (p *evacuation) remedyForDownNodes() string {
+	down := slices.DeleteFunc(slices.Sorted(maps.Keys(p.capacity)), func(name string) bool { return p.running[name] > 0 })
+	if len(down) == 0 {
+		return "first run: starling cluster remove " + strings.Join(p.down, " ")
+	}
+	return "run: " + shellquote.Command("starling cluster evacuate", slices.Concat(p.datacenters, down))
+}
+
+// runningSurvivors names the survivors that are not down.
+func (p *evacuation) runningSurvivors() []string {
+	return slices.DeleteFunc(nodeNames(p.survivors), func(name string) bool { return slices.Contains(p.down, name) })
 }
 
 func refuseEvacuation(format string, args ...any) error {

@@ -16,8 +16,12 @@ import (
 
 func printEvacuation(env *cmdenv.Env, p *evacuation) {
 	if !p.done {
-		fmt.Fprintf(env.Stdout, "Nodes to remove: %s\nSurvivors: %s\n\n",
-			cmp.Or(strings.Join(nodeNames(p.lost), ", "), "none"), strings.Join(nodeNames(p.survivors), ", "))
+		fmt.Fprintf(env.Stdout, "Nodes to remove: %s\nSurvivors: %s\n",
+			cmp.Or(strings.Join(nodeNames(p.lost), ", "), "none"), strings.Join(p.runningSurvivors(), ", "))
+		if len(p.down) > 0 {
+			fmt.Fprintf(env.Stdout, "Down: %s (the table assumes that they return)\n", strings.Join(p.down, ", "))
+		}
+		fmt.Fprintln(env.Stdout)
 		t := render.NewTable("BUCKET", "REPLICAS", "AFTER", "MAY LOSE")
 		for _, b := range p.buckets {
 			after := "needs --to"
@@ -37,7 +41,9 @@ func printEvacuation(env *cmdenv.Env, p *evacuation) {
 
 func printEvacuationOutcome(env *cmdenv.Env, p *evacuation) {
 	if p.done {
-		env.FlushNotef("Datacenter %q is evacuated. starling cluster history shows the earlier replica counts.", p.datacenter)
+		for _, name := range p.datacenters {
+			env.FlushNotef("Datacenter %q is evacuated. starling cluster history shows the earlier replica counts.", name)
+		}
 		printAftermath(env, p.aftermath)
 		return
 	}
@@ -52,7 +58,7 @@ func printEvacuationOutcome(env *cmdenv.Env, p *evacuation) {
 		}
 	}
 	env.FlushNotef("Nothing has changed. To evacuate, run: %s",
-		shellquote.Command("starling cluster evacuate", []string{p.datacenter}, flags...))
+		shellquote.Command("starling cluster evacuate", p.datacenters, flags...))
 }
 
 // replicasArgument formats a placement as starling cluster replicas accepts it.
@@ -178,7 +184,8 @@ func evacuationJSON(p *evacuation) map[string]any {
 		buckets = append(buckets, fields)
 	}
 	return map[string]any{
-		"datacenter": p.datacenter, "done": p.done, "nodes": nodeNames(p.lost), "survivors": nodeNames(p.survivors),
+		"datacenter": strings.Join(p.datacenters, ","), "done": p.done,
+		"nodes": nodeNames(p.lost), "survivors": p.runningSurvivors(),
 		"reachable": p.reachable, "down": p.down, "requires": requires, "buckets": buckets,
 		"warnings": append(p.warnings(), p.aftermath.warnings...), "failback": p.failback(),
 		"restore": p.aftermath.commands(),

@@ -42,10 +42,18 @@ func (e *evacuator) planAftermath(ctx context.Context, p *evacuation) (a afterma
 		a.warnings = []string{fmt.Sprintf("cannot list the buckets to restore (%v); run the command again", err)}
 		return a
 	}
-	removal, losses := lossesOfDatacenter(r, p.datacenter)
+	var removedAt time.Time
+	var losses []client.AcceptedLoss
+	for _, name := range p.datacenters {
+		removal, own := lossesOfDatacenter(r, name)
+		if losses = append(losses, own...); removal.Time.After(removedAt) {
+			removedAt = removal.Time
+		}
+	}
+	slices.SortStableFunc(losses, func(a, b client.AcceptedLoss) int { return a.Time.Compare(b.Time) })
 	if len(losses) == 0 && p.acceptLoss && len(p.lost) > 0 {
 		a.warnings = append(a.warnings, unrecordedLossWarning)
-		losses = []client.AcceptedLoss{p.unrecordedLoss(removal.Time)}
+		losses = []client.AcceptedLoss{p.unrecordedLoss(removedAt)}
 	}
 	a.restores = restoresFor(losses)
 	if len(a.restores) == 0 {
