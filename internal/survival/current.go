@@ -37,7 +37,20 @@ func Remaining(e *ring.Epoch, group int, missing map[ring.NodeID]bool) (t Tolera
 			d.OnlyCopy = d.OnlyCopy || count > 0 && count == present
 		}
 	}
+	// A datacenter that is missing altogether cannot be lost again. With two datacenters, the description of
+	// the other one needs both.
+	if remaining := withPresentNodes(t.Datacenters, e.Base, missing); len(remaining) > 1 {
+		t.Datacenters = remaining
+	}
 	return t, affected
+}
+
+func withPresentNodes(datacenters []Datacenter, l *ring.Layout, missing map[ring.NodeID]bool) []Datacenter {
+	return slices.DeleteFunc(slices.Clone(datacenters), func(d Datacenter) bool {
+		return !slices.ContainsFunc(l.Members(), func(m ring.Member) bool {
+			return !missing[m.ID] && ring.Datacenter(m.Zone) == d.Name
+		})
+	})
 }
 
 // Health counts the partitions that lack replicas for at least one of several quorum settings.
