@@ -124,6 +124,27 @@ func TestDrillFailoverOfRegion(t *testing.T) {
 	}
 }
 
+func TestDrillFailoverOfRegionWithNineReplicas(t *testing.T) {
+	long.Test(t)
+	s := scenario{dir: t.TempDir()}
+	configureArchive := s.withArchive(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := cli{cluster: memcluster.StartWith(t, func(cfg *config.Config) {
+			configureArchive(cfg)
+			cfg.Drills, cfg.Partitions = config.DrillsOn, 16
+		}, regionZones(threeRegions)...)}
+		c.mustRunLines(t, "bucket create wide -n "+nineReplicas)
+		time.Sleep(10 * time.Second)
+		listed := make(chan string, 1)
+		time.AfterFunc(time.Second, func() { listed <- c.run(t, "bucket", "list").out })
+		c.wantLine(t, "drill failover --region us --duration 5s --fault isolate -o json", cmdenv.ExitOK,
+			"Every bucket keeps its quorum", `"quorum"`)
+		if buckets := <-listed; strings.Count(buckets, nineReplicas) != 2 {
+			t.Errorf("want a temporary bucket with nine replicas in\n%s", buckets)
+		}
+	})
+}
+
 func TestDrillFailoverOfRegionRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.StartWith(t, func(cfg *config.Config) {

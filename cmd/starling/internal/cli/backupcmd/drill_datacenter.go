@@ -60,13 +60,33 @@ func planDatacenterDrill(r *client.Ring, failing, local string) (*datacenterDril
 	}
 	members := len(r.Epoch.Base.Members())
 	p.keepsMajority = 2*len(p.ids) < members
-	n := min(members, 3*len(all), ring.MaxReplicas)
-	level := client.LocalQuorum
-	if r.Epoch.HasQuorumWithout(failing, n, ring.Majority) {
-		level = client.Quorum
-	}
-	p.bucket = client.Bucket{N: n, R: level, W: level}
+	p.bucket = drillBucket(r, failing, p.survivor)
 	return p, nil
+}
+
+// drillBucket returns the settings of the temporary bucket, which has three replicas per datacenter if
+// possible. More than ring.MaxReplicas need a placement. A new one would change the ring, so the drill
+// borrows the largest that exists.
+func drillBucket(r *client.Ring, failing, survivor string) client.Bucket {
+	layout := r.Epoch.Base
+	group := min(len(layout.Members()), 3*len(layout.Datacenters()), ring.MaxReplicas)
+	out := client.Bucket{N: group, R: client.LocalQuorum, W: client.LocalQuorum}
+	for _, b := range r.Buckets {
+		if b.N <= max(out.N, ring.MaxReplicas) || b.Datacenters[failing] == 0 || b.Datacenters[survivor] == 0 {
+			continue
+		}
+		fitting := make(ring.Centers)
+		for name, n := range b.Datacenters {
+			fitting[name] = uint32(min(n, layout.NodesIn(name)))
+		}
+		if shared, exists := r.Epoch.SharedGroup(fitting); exists && fitting.Replicas() == b.N {
+			out.N, out.Datacenters, group = b.N, b.Datacenters, shared
+		}
+	}
+	if r.Epoch.HasQuorumWithout(failing, group, ring.Majority) {
+		out.R, out.W = client.Quorum, client.Quorum
+	}
+	return out
 }
 
 // failDatacenter runs the drill for all nodes of a datacenter. It injects no fault unless every one
