@@ -427,7 +427,7 @@ func (t *healingTruth) checkPlacement(e *ring.Epoch, earlier ...*ring.Epoch) str
 	datacenterOf := func(id ring.NodeID) string { return ring.Datacenter(zoneOf(id)) }
 	for _, b := range t.buckets {
 		group := replicationGroup(e, b)
-		minZones, minDatacenters := ring.MaxReplicas, ring.MaxReplicas
+		minZones, minDatacenters := ring.MaxPlacedReplicas, ring.MaxPlacedReplicas
 		for _, before := range earlier {
 			for p := range before.Partitions() {
 				minZones = min(minZones, len(countBy(before.Owners(p, group), zoneOf)))

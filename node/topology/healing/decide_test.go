@@ -77,6 +77,27 @@ func (w *world) setBucket(n, r, write int) {
 	w.View.Buckets[0] = planner.Bucket{ID: 1, Name: "default", N: n, Group: n, R: r, W: write}
 }
 
+// placeNineReplicas gives the bucket three replicas in each of eu, us and ap.
+func (w *world) placeNineReplicas(t *testing.T, level int) {
+	centers := ring.Centers{"eu": 3, "us": 3, "ap": 3}
+	w.View.StagedChanges = []*pb.RingChange{
+		{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "default", BucketId: 1, N: 9, Datacenters: centers},
+	}
+	w.setBucket(3, ring.Majority, ring.Majority)
+	e, err := w.View.PlanRebalance()
+	if err == nil {
+		e, err = e.Commit()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.View.Epoch, w.View.StagedChanges = e, nil
+	w.View.Buckets[0] = planner.Bucket{ID: 1, Name: "default", N: 9, Group: e.Column(1, 3), R: level, W: level}
+	for n := range w.View.Nodes {
+		w.edit(func(r *Report) { r.Epoch = e.Number }, n+1)
+	}
+}
+
 // outcome describes the decision, and the result of planning each of its options.
 func (w *world) outcome() string {
 	d := Decide(&w.Input)
@@ -97,6 +118,7 @@ func (w *world) outcome() string {
 
 func TestDecide(t *testing.T) {
 	const five, seven = "a a b b c", "a a a b b c c"
+	const nine = "eu/a eu/b eu/c us/a us/b us/c ap/a ap/b ap/c"
 	removedBy := func(automatic bool) func(*Outsider) {
 		return func(o *Outsider) { o.Predecessor = metadata.Departure{Epoch: 2, Automatic: automatic, Zone: "b"} }
 	}
@@ -141,6 +163,16 @@ func TestDecide(t *testing.T) {
 		{"too few nodes for a majority", "a a a", func(w *world) { w.setBucket(2, 2, 2); w.kill(delay, 1) }, "...lose its majority"},
 		{"last node of a needed zone", five, func(w *world) { w.kill(delay, 5) }, "...share a zone"},
 		{"last node of a spare zone", "a b c d", func(w *world) { w.kill(delay, 1) }, removal},
+		{"nine replicas on nine nodes", nine, func(w *world) { w.placeNineReplicas(t, ring.Majority); w.kill(delay, 1) },
+			"...only 8 of its 9 replicas"},
+		{"nine replicas on ten nodes", nine + " eu/a", func(w *world) { w.placeNineReplicas(t, ring.LocalQuorum); w.kill(delay, 1) }, removal},
+		{"nine replicas and a spare", nine, func(w *world) {
+			w.placeNineReplicas(t, ring.LocalQuorum)
+			w.kill(delay, 1)
+			w.start("s1", "eu/a")
+		}, "...HEALING  | -[n1] +[s1]"},
+		{"nine replicas without a local quorum", nine, func(w *world) { w.placeNineReplicas(t, ring.LocalQuorum); w.kill(delay, 1, 2) },
+			"...n1, n2 may hold the only copies"},
 		{"placement of new buckets", "eu/a eu/a us/a us/a", func(w *world) {
 			w.setBucket(2, 2, 2)
 			w.View.Defaults = ring.Centers{"eu": 2}

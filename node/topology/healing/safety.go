@@ -224,8 +224,8 @@ func (s *domainSpread) add(replicasByDomain map[string]int) {
 }
 
 func spreadOf(l *ring.Layout, owners func(p int) []ring.NodeID) spread {
-	widest := domainSpread{spanned: ring.MaxReplicas}
-	s := spread{ring.MaxReplicas, widest, widest}
+	widest := domainSpread{spanned: ring.MaxPlacedReplicas}
+	s := spread{ring.MaxPlacedReplicas, widest, widest}
 	zones, datacenters := make(map[string]int), make(map[string]int)
 	for p := range l.Partitions() {
 		clear(zones)
