@@ -162,6 +162,8 @@ func (p Policy) SingleVersion() bool { return p == LWW || p == Linear }
 type Bucket struct {
 	Policy Policy `json:"policy"`
 	N      int    `json:"n"`
+	// SharedGroup is the replication group of a bucket that was created with replicas per datacenter.
+	SharedGroup int `json:"shared_group,omitempty"`
 	// R and W are the default levels, as numbers of replicas. Zero is a majority.
 	R int `json:"r,omitempty"`
 	W int `json:"w,omitempty"`

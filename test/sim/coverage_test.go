@@ -90,6 +90,15 @@ var dataTypeMinimums = minimums{
 	reached: map[string]int{pathPurge: 2500},
 }
 
+var threeRegionMinimums = []minimums{
+	{seeds: 2, reached: map[string]int{
+		pathResizeToNine: 1, pathResizeFromNine: 1, pathNineLocal: 2, pathNineLinear: 2, pathNineNearQuorum: 20,
+	}},
+	{seeds: 10, reached: map[string]int{
+		pathRegionOutage(0): 3, pathRegionOutage(1): 3, pathRegionOutage(2): 3, pathRegionReplaced: 1,
+	}},
+}
+
 // withEachFault adds a minimum for each kind of fault.
 func withEachFault(reached map[string]int) map[string]int {
 	for _, kind := range slices.Concat(commonFaults, corruptionFaults, []FaultKind{Clone, StalledRangeDrop, StalledTransfer}) {

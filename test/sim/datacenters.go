@@ -44,7 +44,7 @@ func (s *session) consistencyLevel(n int) *pb.Consistency {
 		return quorum()
 	case s.UseDatacenterLevels && n == localQuorumSize:
 		return &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_LOCAL_QUORUM}}
-	case s.UseDatacenterLevels && n == eachQuorumSize:
+	case s.UseDatacenterLevels && (n == eachQuorumSize || n == eachQuorumOfNine):
 		return &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_EACH_QUORUM}}
 	}
 	return replicaCountLevel(n)

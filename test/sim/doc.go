@@ -78,6 +78,10 @@
 // clients in each region. The delay includes gossip and lasts for the whole run. Each seed cuts off
 // a region together with its clients, and steps all clocks of a region.
 //
+// TestThreeRegionSeeds keeps three replicas in each of three regions at unequal distances. Each seed
+// resizes a bucket to and from nine replicas, and cuts off or crashes a region. Every fourth then
+// destroys that region's disks and replaces its nodes.
+//
 // The usual checkers apply, but they would accept a livelock. Scripted tests (runInRegions)
 // therefore check progress in fake time: the round trips of each request, the writes of each
 // contending region, and that no load is shed.

@@ -139,7 +139,7 @@ func (s *session) recordChangeResult(op *history.Op, resp *pb.ChangeResponse) {
 		}
 		return
 	}
-	op.Acks = int(resp.GetAcknowledged())
+	op.Acks = s.modeledCount(resp.GetAcknowledged())
 	if resp.GetDot() == nil {
 		return // overwritten by a later write
 	}

@@ -60,6 +60,9 @@ func (o *operator) runChange(ctx context.Context, m TopologyChange, rng *rand.Ra
 	if err != nil {
 		return err
 	}
+	if m.Kind == ReplaceRegion {
+		return o.replaceRegion(ctx, m.Region)
+	}
 	if m.Kind == ConcurrentChanges {
 		return o.applyConcurrently(ctx, view, rng)
 	}
@@ -138,33 +141,35 @@ func (o *operator) callAnyNode(ctx context.Context, do func(ctx context.Context,
 	}
 }
 
-// startRebalance replaces all staged changes with change and applies it. It retries rejections, which may
+// startRebalance replaces all staged changes and applies the new ones. It retries rejections, which may
 // clear once the failure detector catches up.
-func (o *operator) startRebalance(ctx context.Context, change *pb.RingChange) error {
+func (o *operator) startRebalance(ctx context.Context, changes ...*pb.RingChange) error {
 	for {
 		err := o.callAnyNode(ctx, func(ctx context.Context, at int) error {
-			return o.stageAndApply(ctx, at, true, change)
+			return o.stageAndApply(ctx, at, true, changes...)
 		})
 		if err == nil {
 			return nil
 		}
 		if sleep(ctx, 500*time.Millisecond) != nil {
-			return fmt.Errorf("%v %s: %w", change.GetKind(), change.GetNode(), err)
+			return fmt.Errorf("%v %s: %w", changes[0].GetKind(), changes[0].GetNode(), err)
 		}
 	}
 }
 
-// stageAndApply makes one attempt to stage and apply a change through one node.
-func (o *operator) stageAndApply(ctx context.Context, at int, withdrawOthers bool, change *pb.RingChange) error {
+// stageAndApply makes one attempt to stage and apply changes through one node.
+func (o *operator) stageAndApply(ctx context.Context, at int, withdrawOthers bool, changes ...*pb.RingChange) error {
 	_, err := o.c.admin(at).StageChanges(ctx,
-		&pb.StageChangesRequest{WithdrawAll: withdrawOthers, Changes: []*pb.RingChange{change}})
+		&pb.StageChangesRequest{WithdrawAll: withdrawOthers, Changes: changes})
 	if err != nil {
 		return err
 	}
 	begun, err := o.c.admin(at).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 	if err == nil {
-		o.trace.add(clientHost, "rebalance started at epoch %d: %v %s %s", begun.GetEpoch(), change.GetKind(),
-			change.GetNode(), change.GetWith())
+		for _, change := range changes {
+			o.trace.add(clientHost, "rebalance started at epoch %d: %v %s %s", begun.GetEpoch(), change.GetKind(),
+				change.GetNode(), change.GetWith())
+		}
 		o.in.mu.Lock()
 		o.in.numRebalances++
 		o.in.mu.Unlock()

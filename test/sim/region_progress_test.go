@@ -33,6 +33,9 @@ func runInRegions(t *testing.T, regions Regions, script func(*testing.T, *cluste
 			{Name: linearBucket, Policy: history.Linear, N: p.Nodes},
 			{Name: "home", Policy: history.Linear, N: 5, Datacenters: map[string]uint32{"dc1": 3, "dc2": 2}},
 		}
+		if p.Nodes == nineReplicas {
+			p.Buckets[0].Datacenters, p.Buckets[1].Datacenters = placed(3, 3, 3), placed(3, 3, 3)
+		}
 		c, err := newCluster(p, newTestTrace(t))
 		must(err)
 		defer time.Sleep(time.Minute) // lets memberlist's last probe time out
@@ -83,6 +86,35 @@ func TestRegionRoundTrips(t *testing.T) {
 				return err
 			})
 			if math.Abs(write-float64(tc.write)) > 0.2 || math.Abs(read-float64(tc.read)) > 0.2 {
+				t.Errorf("%+v: a write takes %.1f round trips, and a read %.1f", tc, write, read)
+			}
+		}
+	})
+}
+
+// TestQuorumsUseTheNearerRegion counts round trips from a region whose neighbors are one and three away.
+func TestQuorumsUseTheNearerRegion(t *testing.T) {
+	long.Test(t)
+	runInRegions(t, threeRegionsAt(150, 400, 450), func(t *testing.T, _ *cluster, clients []*client.Client) {
+		for i, tc := range []struct {
+			bucket      string
+			level       client.Level
+			write, read float64
+		}{
+			{"wide", client.LocalQuorum, 0, 0},
+			{"wide", client.EachQuorum, 3, 3},
+			{"wide", client.Quorum, 1, 1},
+			{linearBucket, client.Quorum, 2, 1},
+		} {
+			write := meanRoundTrips(t, i, func(key client.Key) error {
+				_, err := clients[0].Put(t.Context(), tc.bucket, key, []byte("v"), client.W(tc.level))
+				return err
+			})
+			read := meanRoundTrips(t, i, func(key client.Key) error {
+				_, err := clients[0].Get(t.Context(), tc.bucket, key, client.R(tc.level))
+				return err
+			})
+			if math.Abs(write-tc.write) > 0.2 || math.Abs(read-tc.read) > 0.2 {
 				t.Errorf("%+v: a write takes %.1f round trips, and a read %.1f", tc, write, read)
 			}
 		}

@@ -18,7 +18,14 @@ const RegionCut FaultKind = "region-cut"
 type Regions struct {
 	// Sizes holds the number of nodes in each region. Nodes are numbered region by region.
 	Sizes []int
-	// RoundTrip is the round-trip time between any two regions.
+	// RoundTrip is the round-trip time between two regions, unless Nearer has a shorter one.
+	RoundTrip time.Duration
+	Nearer    []RegionPair
+}
+
+// RegionPair is the round-trip time between two regions.
+type RegionPair struct {
+	A, B      int
 	RoundTrip time.Duration
 }
 
@@ -72,6 +79,13 @@ func (c *cluster) setRegions(r Regions) {
 	for region := range r.Sizes {
 		for _, l := range r.borderLinks(r.nodes(region)[0]) {
 			c.network.SetDistance(l.from.ip(), l.to.ip(), r.RoundTrip)
+		}
+	}
+	for _, pair := range r.Nearer {
+		for _, a := range r.addresses(pair.A) {
+			for _, b := range r.addresses(pair.B) {
+				c.network.SetDistance(a, b, pair.RoundTrip)
+			}
 		}
 	}
 }

@@ -17,3 +17,16 @@ func TestRegionSeeds(t *testing.T) {
 		return withRepairFlag(NewRegionPlan(seed))
 	}))
 }
+
+var numThreeRegionSeedsFlag = flag.Int("three-region-seeds", 2, "how many seeds TestThreeRegionSeeds runs")
+
+// TestThreeRegionSeeds checks the safety guarantees of nine replicas while a region fails and a bucket is resized.
+func TestThreeRegionSeeds(t *testing.T) {
+	long.Test(t)
+	all := runPlans(t, plansOf(min(*numSeedsFlag, *numThreeRegionSeedsFlag), func(seed uint64) *Plan {
+		return withRepairFlag(NewThreeRegionPlan(seed))
+	}))
+	for _, m := range threeRegionMinimums {
+		m.check(t, all)
+	}
+}

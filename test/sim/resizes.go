@@ -65,3 +65,11 @@ func (p *Plan) AddReplicationChanges() {
 func (p *Plan) hasResizes() bool {
 	return slices.ContainsFunc(p.TopologyChanges, func(c TopologyChange) bool { return c.Kind == Resize })
 }
+
+// modeledCount converts a number of replicas in a reply. A resized bucket may have more than the checkers assume.
+func (s *session) modeledCount(replicas uint32) int {
+	if s.mayBeResized {
+		return min(int(replicas), minReplicas)
+	}
+	return int(replicas)
+}

@@ -84,6 +84,7 @@ type run struct {
 	healing *healingRun
 
 	bucketIDs       map[string]uint64
+	sharedGroups    map[string]int
 	workloadEnd     time.Time // when the last session finished
 	handoffDuration time.Duration
 	samples         []history.Sample
@@ -307,9 +308,9 @@ func (r *run) makeBuckets() error {
 	if err != nil {
 		return fmt.Errorf("list buckets: %w", err)
 	}
-	r.bucketIDs = map[string]uint64{}
+	r.bucketIDs, r.sharedGroups = map[string]uint64{}, map[string]int{}
 	for _, b := range list.GetBuckets() {
-		r.bucketIDs[b.GetName()] = b.GetId()
+		r.bucketIDs[b.GetName()], r.sharedGroups[b.GetName()] = b.GetId(), int(b.GetSharedGroup())
 	}
 	return nil
 }
@@ -361,7 +362,8 @@ func (r *run) runWorkload() error {
 	numbers := new(lines.IncrementGenerator)
 	for i, s := range r.plan.Sessions {
 		sess := &session{
-			Session: s, index: i, bucket: r.plan.bucket(s.Bucket), mayBeResized: r.plan.hasResizes(),
+			Session: s, index: i, bucket: r.plan.bucket(s.Bucket),
+			mayBeResized:        r.plan.hasResizes() && r.plan.bucket(s.Bucket).N != nineReplicas,
 			keyRotationInterval: r.plan.KeyRotationInterval, numPartitionKeys: r.plan.NumPartitionKeys,
 			c: r.c, log: r.log, rng: r.plan.rng("session", i),
 			requestIDSource:  newSeededReader(r.plan.rng("ids", i)),
@@ -464,7 +466,7 @@ func (r *run) keys() []history.Key {
 func (r *run) initHistory() {
 	r.result.History = &history.Run{Buckets: map[string]history.Bucket{}, Coverage: r.coverage}
 	for _, b := range r.plan.Buckets {
-		r.result.History.Buckets[b.Name] = history.Bucket{Policy: b.Policy, N: b.N}
+		r.result.History.Buckets[b.Name] = history.Bucket{Policy: b.Policy, N: b.N, SharedGroup: r.sharedGroups[b.Name]}
 	}
 	for _, key := range r.keys() {
 		r.result.History.Finals = append(r.result.History.Finals, history.FinalState{Key: key})

@@ -128,6 +128,9 @@ func (r *run) countWorkloadPaths() {
 	c.Reach(pathDiskLost, r.in.disksLost)
 	c.Reach(pathTopologyChange, r.in.numRebalances)
 	c.Reach(pathDeparture, r.in.numDeparted)
+	if r.plan.hasBucket(resizedBucket) {
+		r.countThreeRegionPaths()
+	}
 	if r.plan.hasBatches() {
 		c.Reach(pathBatchRun, 1)
 		c.Reach(pathBatchWrite, int(r.c.batches.writes.Load()))

@@ -20,10 +20,11 @@ const (
 	Resize            TopologyChangeKind = "resize"     // a bucket's replication factor changes
 	RemoveOffline     TopologyChangeKind = "removeAway" // a member is removed while down, then restarts and must depart
 	// Changes in which a member loses its disk.
-	RemoveDead           TopologyChangeKind = "removeDead"  // the member is removed
-	ReplaceDead          TopologyChangeKind = "replaceDead" // it rejoins under the same name with an empty disk
-	ReplaceDeadWithSpare TopologyChangeKind = "supplantOld" // a spare node replaces it
-	LeaveAndDie          TopologyChangeKind = "leaveAndDie" // it dies while leaving or handing off its data
+	RemoveDead           TopologyChangeKind = "removeDead"    // the member is removed
+	ReplaceDead          TopologyChangeKind = "replaceDead"   // it rejoins under the same name with an empty disk
+	ReplaceDeadWithSpare TopologyChangeKind = "supplantOld"   // a spare node replaces it
+	LeaveAndDie          TopologyChangeKind = "leaveAndDie"   // it dies while leaving or handing off its data
+	ReplaceRegion        TopologyChangeKind = "replaceRegion" // like ReplaceDead, for all nodes of a region
 )
 
 // TopologyChange is a planned topology change. By default, its target is chosen at run time among
@@ -41,6 +42,8 @@ type TopologyChange struct {
 	Bucket      string
 	N           int
 	Datacenters map[string]uint32
+	// Region is the target of a ReplaceRegion.
+	Region int
 }
 
 func (m TopologyChange) String() string {

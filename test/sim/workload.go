@@ -373,10 +373,8 @@ func (s *session) finishWrite(op *history.Op, w *pb.PutResponse, err error) {
 	delete(s.lastWriteContext, op.Key)
 	if err == nil {
 		op.Dot = dotOf(w.GetDot())
-		op.Acks, op.Fallbacks, op.Repeated = int(w.GetAcknowledged()), int(w.GetFallbacks()), w.GetRepeated()
-		if s.mayBeResized { // a resized bucket may have more replicas than the checkers assume
-			op.Acks, op.Fallbacks = min(op.Acks, minReplicas), min(op.Fallbacks, minReplicas)
-		}
+		op.Acks, op.Fallbacks = s.modeledCount(w.GetAcknowledged()), s.modeledCount(w.GetFallbacks())
+		op.Repeated = w.GetRepeated()
 		op.AckedBy = ackedBy(w.GetExplain())
 		overtaken := s.bucket.Policy == history.Linear && op.Dot == (causal.Dot{}) // the context covers later writes
 		if len(w.GetContext()) > 0 && !overtaken {

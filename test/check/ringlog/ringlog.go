@@ -71,8 +71,8 @@ func (l Log) OwnerChanges(run *history.Run, bucketIDs map[string]uint64) []histo
 	for _, key := range slices.SortedFunc(maps.Keys(spans), func(a, b history.Key) int {
 		return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Partition, b.Partition))
 	}) {
-		id, excuse := bucketIDs[key.Bucket], history.NoExcuse
-		for _, c := range l.changesOf(id, run.Buckets[key.Bucket].N, ring.TokenOf(id, []byte(key.Partition))) {
+		id, b, excuse := bucketIDs[key.Bucket], run.Buckets[key.Bucket], history.NoExcuse
+		for _, c := range l.changesOf(id, cmp.Or(b.SharedGroup, b.N), ring.TokenOf(id, []byte(key.Partition))) {
 			if s := spans[key]; c.Start <= s.end && c.Streamed >= s.start {
 				c.Bucket, c.Partition = key.Bucket, key.Partition
 				out = append(out, c)
@@ -89,7 +89,7 @@ func (l Log) OwnerChanges(run *history.Run, bucketIDs map[string]uint64) []histo
 	return out
 }
 
-// changesOf returns the owner changes of a token, in a bucket that was created with n replicas.
+// changesOf returns the owner changes of a token, in a bucket that was created in replication group n.
 func (l Log) changesOf(bucket uint64, n int, token ring.Token) []history.OwnerChange {
 	var (
 		out       []history.OwnerChange
