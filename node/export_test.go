@@ -247,3 +247,6 @@ func (n *Node) PeerLatency(peer ring.NodeID) time.Duration { return n.failureDet
 
 // HasClientTraffic reports whether the node's background work yields to clients.
 func (n *Node) HasClientTraffic() bool { return n.backgroundBudget.ClientLoad().Active }
+
+// Allowance returns the extra time that a request gets because it waits for other datacenters.
+func (n *Node) Allowance(req any) time.Duration { return n.admission.Remote.Allowance(req) }

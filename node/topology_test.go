@@ -91,7 +91,8 @@ func (c *cluster) waitItemsOnlyOnOwners(keys []storage.Key) {
 					holders = append(holders, c.ID(i))
 				}
 			}
-			owners := slices.SortedFunc(slices.Values(e.Owners(e.PartitionOf(ring.Token(k.Token)), 3)), ring.NodeID.Compare)
+			p, group := e.PartitionOf(ring.Token(k.Token)), e.Column(k.Bucket, 3)
+			owners := slices.SortedFunc(slices.Values(e.Owners(p, group)), ring.NodeID.Compare)
 			if slices.SortFunc(holders, ring.NodeID.Compare); !slices.Equal(owners, holders) {
 				return false
 			}
