@@ -26,6 +26,11 @@ type Explain struct {
 	Duration time.Duration
 	// Replicas lists the requests to replicas in the order in which they were sent.
 	Replicas []ReplicaTrace
+	// StalenessProof tells how a read with [MaxStaleness] proved its bound: "replica", "all_nodes" or
+	// "linearizable". It is empty for other calls.
+	StalenessProof string `json:",omitempty"`
+	// Staleness is the bound that the replica proved, if StalenessProof is "replica".
+	Staleness time.Duration `json:",omitempty"`
 }
 
 // ReplicaTrace describes one request from the coordinator to a replica, and its outcome.
@@ -61,7 +66,8 @@ func explainFromProto(x *pb.Explain) *Explain {
 		Coordinator: x.Coordinator, ReceivedBy: x.ReceivedBy, Token: x.Token, Partition: int(x.Partition),
 		Epoch: x.Epoch,
 		N:     int(x.N), Required: int(x.Required), Received: int(x.Received), Mode: Mode(x.Mode),
-		Duration: durationFromMicros(x.DurationUs),
+		Duration:       durationFromMicros(x.DurationUs),
+		StalenessProof: x.StalenessProof, Staleness: durationFromMillis(int64(x.StalenessMs)),
 		Replicas: mapSlice(x.Replicas, func(r *pb.ReplicaTrace) ReplicaTrace {
 			return ReplicaTrace{
 				Node: r.Node, Zone: r.Zone, Fallback: r.Fallback, HintFor: r.HintFor, Hedged: r.Hedged,

@@ -117,9 +117,12 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 // [Result.Found].
 //
 // Supported options: [R], [Consistency], [Sloppy], [Strict], [Timeout], [WithResolver],
-// [InSession] and [WithExplain].
+// [InSession], [MaxStaleness] and [WithExplain].
 func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOption) (res *Result, err error) {
-	o := (getOptions | optSession).parse(opts)
+	o := (getOptions | optSession | optMaxStaleness).parse(opts)
+	if o.maxStaleness != 0 {
+		return c.getBounded(ctx, bucket, key, &o)
+	}
 	to := routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true, level: o.readLevel()}
 	op := callSpec{
 		opName: "get", target: to, timeout: o.timeout, attemptTimeout: attemptTimeout(0), allowHedge: true,

@@ -35,6 +35,7 @@ const (
 	optAttempt
 	optArchiveProgress
 	optDecimalKeys
+	optMaxStaleness
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -92,6 +93,7 @@ var optionKinds = []struct {
 	{optExplain, "WithExplain", func(o *callOptions) bool { return o.explain }},
 	{optResolver, "WithResolver", func(o *callOptions) bool { return o.resolver != nil }},
 	{optSession, "InSession", func(o *callOptions) bool { return o.session != nil }},
+	{optMaxStaleness, "MaxStaleness", func(o *callOptions) bool { return o.maxStaleness != 0 }},
 	{optLocalOnly, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
 	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},

@@ -19,6 +19,10 @@ func TestSessionGuaranteePermissions(t *testing.T) {
 		name := "user" + string(rune('a'+granted))
 		g.grant(&pb.Grant{To: name, Right: granted, Bucket: "default"})
 		service := pb.NewGuaranteesClient(g.dialClientPort(g.tlsConfigFor(userIdentity(name), time.Hour)))
+		_, err := service.GetBounded(t.Context(), &pb.BoundedGetRequest{Get: &pb.GetRequest{Key: key}, MaxStalenessMs: 1})
+		if denied := status.Code(err) == codes.PermissionDenied; denied == (granted == pb.Right_RIGHT_READ) {
+			t.Errorf("a bounded read with %v: %v", granted, err)
+		}
 		for req, needed := range map[*pb.GuaranteedRequest]pb.Right{
 			{}: pb.Right_RIGHT_UNSPECIFIED,
 			{Request: &pb.GuaranteedRequest_Get{Get: &pb.GetRequest{Key: key}}}:          pb.Right_RIGHT_READ,

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"github.com/starling-db/starling/hinted"
 	"github.com/starling-db/starling/node/handoff"
@@ -33,4 +34,9 @@ func (n *Node) openReplicationLag() {
 		Store: n.store, Clock: n.clock, View: n.view, Status: n.status, Peers: n.peers, Rounds: n.watermarkRounds,
 		Writes: n.coordinator.Deliveries(), Log: n.log,
 	})
+}
+
+// replicaStaleness connects the replicas to the monitor, which is created after them.
+func (n *Node) replicaStaleness(epoch uint64, group int) (time.Duration, bool) {
+	return n.replicationLag.Staleness(epoch, group)
 }

@@ -29,5 +29,6 @@ func (n *Node) openReplicas() {
 		Cluster: n.view, Store: n.store, Clock: n.clock, ClockGuard: n.clockGuard, Gate: n.admission, Peers: n.peers,
 		Workers: n.workers, Metrics: n.metrics, StreamingTracker: n.rangeStreamer, ChangeWaiters: &n.changeWaiters,
 		Restores: n.restoredBuckets, WatermarkRounds: n.watermarkRounds, Features: n.metadataManager, Logger: n.log,
+		Staleness: n.replicaStaleness,
 	})
 }

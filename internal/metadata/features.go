@@ -97,6 +97,9 @@ const (
 	// and streams.
 	FeatureBucketLimits = FeatureRetryMarks
 
+	// FeatureBoundedReads means that replicas serve reads with a bound on staleness.
+	FeatureBoundedReads = FeatureRetryMarks
+
 	// CurrentFeatureLevel is the feature level of this release.
 	CurrentFeatureLevel = FeatureRetryMarks
 )

@@ -145,6 +145,8 @@ func From(err error) *Fault {
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 	case errors.Is(err, coordinator.ErrReplicasFull):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_DISK_FULL
+	case errors.Is(err, coordinator.ErrStalenessUnproven):
+		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE
 	case errors.Is(err, coordinator.ErrSessionBehind):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_SESSION_BEHIND
 	case errors.Is(err, coordinator.ErrTransactionConflict):

@@ -16,6 +16,13 @@ func (g *Gate) GuaranteesServiceDesc() *grpc.ServiceDesc {
 // which adds session guarantees such as read-your-writes to KV requests. The call then gets the
 // same permissions, limits and metrics as the plain KV call. Other calls are returned unchanged.
 func unwrapSessionGuarantee(method string, req any) (string, any) {
+	if bounded, ok := req.(*pb.BoundedGetRequest); ok {
+		// The read may have to wait for every datacenter, so it gets the time and the limit of level all.
+		return pb.KV_Get_FullMethodName, &pb.GetRequest{
+			Bucket: bounded.GetGet().GetBucket(), Key: bounded.GetGet().GetKey(),
+			Options: &pb.ReadOptions{R: &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_ALL}}},
+		}
+	}
 	wrapper, _ := req.(*pb.GuaranteedRequest)
 	switch r := wrapper.GetRequest().(type) {
 	case *pb.GuaranteedRequest_Get:

@@ -43,7 +43,7 @@ func TestEveryDataRequestIsClientTraffic(t *testing.T) {
 		"Session", "Call", // wrap other requests
 		"CreateIndex", "ListIndexes", "DropIndex",
 	}
-	timed := []protoreflect.Name{"Get", "Put", "Delete", "Change", "Touch", "Increment"}
+	timed := []protoreflect.Name{"Get", "GetBounded", "Put", "Delete", "Change", "Touch", "Increment"}
 	methods := dataMethods()
 	if len(methods) <= len(exempt)+len(timed) {
 		t.Fatalf("found only %d methods", len(methods))
@@ -55,7 +55,8 @@ func TestEveryDataRequestIsClientTraffic(t *testing.T) {
 		}
 		for isClient, ctx := range map[bool]context.Context{true: t.Context(), false: WithPriority(t.Context())} {
 			g, node := newObservedGate()
-			_, done, err := g.Enter(ctx, "/"+string(m.Parent().FullName())+"/"+string(m.Name()), input.New().Interface())
+			method, req := unwrapSessionGuarantee("/"+string(m.Parent().FullName())+"/"+string(m.Name()), input.New().Interface())
+			_, done, err := g.Enter(ctx, method, req)
 			if err != nil {
 				t.Fatalf("%s: %v", m.Name(), err)
 			}

@@ -131,7 +131,7 @@ type jsonObject = map[string]any
 
 // newExplainJSON converts the coordinator's trace of a request to JSON.
 func newExplainJSON(x *client.Explain) jsonObject {
-	return jsonObject{
+	out := jsonObject{
 		"coordinator": x.Coordinator, "partition": x.Partition, "epoch": x.Epoch, "mode": x.Mode.String(),
 		"n": x.N, "required": x.Required, "received": x.Received, "duration_us": x.Duration.Microseconds(),
 		"replicas": mapSlice(x.Replicas, func(t client.ReplicaTrace) jsonObject {
@@ -142,6 +142,10 @@ func newExplainJSON(x *client.Explain) jsonObject {
 			}
 		}),
 	}
+	if x.StalenessProof != "" {
+		out["staleness_proof"], out["staleness_ms"] = x.StalenessProof, x.Staleness.Milliseconds()
+	}
+	return out
 }
 
 // mapSlice applies convert to each element of in. It never returns nil, so that an empty list

@@ -126,6 +126,13 @@ components:
       in: query
       schema: {type: boolean}
       description: Whether to return a trace in the Starling-Explain header.
+    max_staleness: &max_staleness
+      name: max_staleness
+      in: query
+      schema: {type: string}
+      description: >-
+        A duration such as 5s. The result reflects every write that was acknowledged longer ago, or the read
+        fails. It cannot be combined with r, strict, at or a session.
     siblings: &siblings
       name: siblings
       in: query
@@ -467,7 +474,7 @@ paths:
       operationId: getItem
       summary: Read an item. Responses 200, 300 and 404 carry a causal context.
       x-permissions: [read]
-      parameters: [*if_match, *if_none_match, *session, *wait, *at]
+      parameters: [*if_match, *if_none_match, *session, *wait, *at, *max_staleness]
       responses:
         "200": &value {$ref: "#/components/responses/Value"}
         "300":

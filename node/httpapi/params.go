@@ -223,6 +223,9 @@ func (p *params) parseCallOption(name, text string) (_ client.CallOption, err er
 	case "w":
 		level, err := client.ParseLevel(text)
 		return client.W(level), err
+	case "max_staleness":
+		bound, err := timespan.Parse(text)
+		return client.MaxStaleness(bound), err
 	case "strict":
 		return optionIfTrue(text, client.Strict())
 	case "explain":

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -20,6 +21,9 @@ const (
 type completeness struct {
 	epoch    uint64
 	beforeMs []int64
+	// provenBefore holds the bounds that this process has proved by polls at the epoch, on its monotonic
+	// clock. They depend on no wall clock. They are not stored, so they cannot outlast a disk rollback.
+	provenBefore []time.Time
 }
 
 // at returns the bounds if they still apply to the node's replicas at epoch e. The start of a

@@ -34,7 +34,8 @@ func (a answer) deliveredBefore() time.Time {
 // coverage is what a poll proves: the polling node has received every write that was acknowledged
 // before beforeMs, unless the write's timestamp is at most gap.
 type coverage struct {
-	beforeMs int64 // Unix milliseconds, or 0 if the poll proves nothing
+	beforeMs int64     // Unix milliseconds, or 0 if the poll proves nothing
+	before   time.Time // the same instant on the local monotonic clock, or zero
 	gap      causal.HLC
 	reason   string // why beforeMs is not recent, or ""
 }
@@ -62,6 +63,7 @@ func combine(e *ring.Epoch, answers []answer, silent []string) coverage {
 			slowest = a
 		}
 	}
+	c.before = slowest.deliveredBefore()
 	c.beforeMs = math.MaxInt64
 	for _, a := range answers {
 		c.beforeMs = min(c.beforeMs, a.report.WallMs-a.received.Sub(slowest.deliveredBefore()).Milliseconds()-1)

@@ -129,6 +129,7 @@ func (m *Monitor) poll(ctx context.Context, snap *metadata.Snapshot) {
 // advance returns the new local bounds, and the reason if any of them is held back.
 func (m *Monitor) advance(snap *metadata.Snapshot, c coverage) (completeness, string) {
 	next := completeness{epoch: snap.Epoch.Number, beforeMs: make([]int64, snap.Epoch.Columns()+1)}
+	next.provenBefore = make([]time.Time, len(next.beforeMs))
 	previous := m.latest.Load().local.at(snap.Epoch)
 	reason := c.reason
 	quarantined, err := m.opts.Store.Quarantine().List(nil, 1)
@@ -141,8 +142,12 @@ func (m *Monitor) advance(snap *metadata.Snapshot, c coverage) (completeness, st
 			continue
 		}
 		bound := max(groupBound(previous, group), watermarkBound(lowest, m.opts.Clock.WallTime(), m.opts.Clock.MaxOffset()))
+		next.provenBefore[group] = m.provenBefore(snap.Epoch.Number, group)
 		if lowest >= c.gap {
 			bound = max(bound, c.beforeMs)
+			if c.before.After(next.provenBefore[group]) {
+				next.provenBefore[group] = c.before
+			}
 		} else if reason == "" {
 			reason = "waiting for a watermark round"
 		}

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"log/slog"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
@@ -30,6 +31,9 @@ type Options struct {
 	WatermarkRounds  WatermarkRounds // schedules anti-entropy passes
 	Features         Features
 	Logger           *slog.Logger
+	// Staleness returns an age such that the replicas that this node owns at an epoch have every older write
+	// of a replication group. It must not block.
+	Staleness func(epoch uint64, group int) (age time.Duration, known bool)
 }
 
 // Cluster is the node's view of the cluster.

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"time"
 
 	"google.golang.org/grpc/codes"
 
@@ -40,6 +41,7 @@ type replica struct {
 	changeWaiters    ChangeWaiters    // calls that wait for a linearizable item to change
 	watermarkRounds  WatermarkRounds  // schedules anti-entropy passes
 	hintReplayer     HintReplayer     // set after construction, by Replicas.SetHintReplayer
+	staleness        func(epoch uint64, group int) (age time.Duration, known bool)
 }
 
 // StorageKey returns the storage key of item, which includes its ring token.
@@ -337,10 +339,18 @@ func (r *replica) startRead(
 	if err := r.checkEpoch(epoch, req.Epoch, partition, key.Bucket, req.Group); err != nil {
 		return reply, commit, err
 	}
+	if req.ExactEpoch && req.Epoch < epoch.Number {
+		return reply, commit, r.peers.RejectStaleEpoch(req.Epoch, epoch)
+	}
 	before := r.store.WatermarksFor(req.Group, key.Token)
 	incomplete, excluded := r.checkCoverage(epoch, key.Bucket, partition, req.Group, before)
 	if excluded != nil && !opts.allowRebuilding {
 		return reply, commit, excluded
+	}
+	if req.MaxStalenessMs > 0 {
+		if reply.StalenessMs, err = r.proveStaleness(epoch, partition, &req, incomplete); err != nil {
+			return reply, commit, err
+		}
 	}
 	reply.StillStreaming = incomplete
 	req.WantsLeafHash = req.WantsLeafHash && !incomplete

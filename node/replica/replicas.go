@@ -46,7 +46,7 @@ func New(o Options) *Replicas {
 		self: o.Cluster.Self(), cluster: o.Cluster, store: o.Store, clock: o.Clock, clockGuard: o.ClockGuard,
 		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, streamingTracker: o.StreamingTracker,
 		restores: o.Restores, changeWaiters: o.ChangeWaiters, watermarkRounds: o.WatermarkRounds, features: o.Features,
-		rangeSlots: newRangeSlots(runtime.GOMAXPROCS(0)),
+		rangeSlots: newRangeSlots(runtime.GOMAXPROCS(0)), staleness: o.Staleness,
 	}
 	return &Replicas{replica: local, gate: o.Gate, relays: newRelayBuffer(), log: o.Logger}
 }
@@ -218,6 +218,7 @@ func (p *Replicas) ReadRemote(
 	m := &pb.ReadState{
 		Item: ItemAddress(req.Item), DigestOnly: req.DigestOnly, N: uint32(req.Group),
 		Rebuilding: allowRebuilding, MostBytes: uint64(req.MaxBytes), WantsLeafHash: req.WantsLeafHash,
+		MaxStalenessMs: req.MaxStalenessMs, ExactEpoch: req.ExactEpoch,
 	}
 	encodeLookup(m, req.Lookup)
 	read := &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Read{Read: m}}
@@ -235,6 +236,10 @@ func (p *Replicas) decodeReadReply(
 ) (coordinator.ReadReply, error) {
 	out := coordinator.ReadReply{StillStreaming: reply.GetRead().GetIncomplete()}
 	out.Lookup = causal.Lookup(reply.GetRead().GetLookup())
+	out.StalenessMs = reply.GetRead().GetStalenessMs()
+	if req.MaxStalenessMs > 0 && out.StalenessMs == 0 { // the node was downgraded, and has ignored the bound
+		return out, rpcerr.MalformedReply(p.cluster.Name(id), "no bound on staleness")
+	}
 	if req.WantsLeafHash {
 		out.LeafHash = leafhash.FromBytes(reply.GetRead().GetLeafHash())
 	}

@@ -158,6 +158,7 @@ func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 	readReq := coordinator.ReadRequest{
 		Item: item, Group: int(m.GetN()), DigestOnly: m.GetDigestOnly(), Epoch: req.Message.GetEpoch(),
 		MaxBytes: int(min(m.GetMostBytes(), math.MaxInt32)), WantsLeafHash: m.GetWantsLeafHash(), Lookup: lookup,
+		MaxStalenessMs: m.GetMaxStalenessMs(), ExactEpoch: m.GetExactEpoch(),
 	}
 	var replied atomic.Bool
 	reply := func(got coordinator.ReadReply, err error) {
@@ -199,6 +200,7 @@ func (s *Service) reserveReadMemory(req *transport.Request, item causal.ItemKey)
 // sendReadReply answers a peer's read with the item's digest or leaf hash and, if requested, its state.
 func sendReadReply(req *transport.Request, m *pb.ReadState, got coordinator.ReadReply) {
 	reply := &pb.ReadStateReply{LeafHash: got.LeafHash.Bytes(), Incomplete: got.StillStreaming, Lookup: uint32(got.Lookup)}
+	reply.StalenessMs = got.StalenessMs
 	if !got.IsLeafHashOnly {
 		reply.Digest = got.Digest[:]
 	}

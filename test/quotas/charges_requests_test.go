@@ -92,6 +92,9 @@ func itemRequests() []request {
 		row("Guarantees.Call", lww, func(f *fixture) {
 			must(f.admin.Get(f.t.Context(), f.bucket, f.keys[0], client.InSession(f.admin.NewSession())))
 		}),
+		row("Guarantees.GetBounded", linear, func(f *fixture) {
+			must(f.admin.Get(f.t.Context(), f.bucket, f.keys[0], client.MaxStaleness(time.Second)))
+		}),
 		row("Transactions.Transact", empty("linearizable"), func(f *fixture) {
 			must(f.admin.Transactions().Write(f.t.Context(), []client.Action{ref(f, key(1)).Put(value), ref(f, key(2)).Put(value)}))
 		}),

@@ -45,6 +45,7 @@ var optionCells = map[string]cells{
 	"WithAttempt":    {"no: a command makes its own retries", "Starling-Attempt"},
 	"WithResolver":   neither("it is a Go function; the caller receives the siblings instead"),
 	"InSession":      {"session", "Starling-Session"},
+	"MaxStaleness":   {"max-staleness", "max_staleness"},
 	"IfAbsent":       {"if-absent", "If-None-Match"},
 	"IfPresent":      {"if-present", "If-Match"},
 	"IfVersion":      {"if-version", "If-Match"},

@@ -57,7 +57,7 @@ var supportedOptions = func() map[string]string {
 }()
 
 var dataMethodOptions = map[string]string{
-	"Get":         inSession + getOptions,
+	"Get":         inSession + getOptions + "MaxStaleness",
 	"BatchGet":    getOptions,
 	"Query":       getOptions,
 	"Count":       commonReadOptions,
@@ -172,6 +172,7 @@ func (m *matrix) samples() map[string]optionSample {
 		"IfValue":        {client.IfValue([]byte("v")), `"condition":{"value":"dg=="}`},
 		"IfAtLeast":      {client.IfAtLeast(3), `"condition":{"atLeast":"3"}`},
 		"InSession":      {client.InSession(session), `"sessionToken":`},
+		"MaxStaleness":   {client.MaxStaleness(7 * time.Second), `"maxStalenessMs":"7000"`},
 		"LocalOnly":      {client.LocalOnly(), `"local":true`},
 		"WithUsage":      {client.WithUsage(), `"usage":true`},
 		"OnlyBucket":     {client.OnlyBucket("b"), `"name":"b"`},

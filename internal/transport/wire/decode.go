@@ -104,6 +104,8 @@ func decodeRequest(b []byte, loans *Loans) (m *pb.PeerRequest) {
 		in.bytesField(7, &read.LookupId)
 		in.boolField(8, &read.DeclaredRetry)
 		readVarintField(&in, 9, &read.Conflict)
+		readVarintField(&in, 10, &read.MaxStalenessMs)
+		in.boolField(11, &read.ExactEpoch)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, read
 	case r.consumeVoteTag():
@@ -158,6 +160,7 @@ func decodeReply(b []byte) (m *pb.PeerReply) {
 		in.boolField(3, &alloc.read.Incomplete)
 		in.bytesField(4, &alloc.read.LeafHash)
 		readVarintField(&in, 5, &alloc.read.Lookup)
+		readVarintField(&in, 6, &alloc.read.StalenessMs)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, &alloc.read
 	case r.consumeVoteTag():

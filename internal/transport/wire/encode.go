@@ -165,6 +165,8 @@ func (w *writer) encodePeerRequest(m *pb.PeerRequest) {
 		w.prependHeader(10, end)
 	default:
 		w.prependRaw(read.Unknown())
+		w.boolField(11, read.ExactEpoch)
+		w.varintField(10, read.MaxStalenessMs)
 		w.varintField(9, uint64(read.Conflict))
 		w.boolField(8, read.DeclaredRetry)
 		w.bytesField(7, read.LookupId)
@@ -211,6 +213,7 @@ func (w *writer) encodePeerReply(m *pb.PeerReply) {
 		w.prependHeader(10, end)
 	default:
 		w.prependRaw(read.Unknown())
+		w.varintField(6, read.StalenessMs)
 		w.varintField(5, uint64(read.Lookup))
 		w.bytesField(4, read.LeafHash)
 		w.boolField(3, read.Incomplete)

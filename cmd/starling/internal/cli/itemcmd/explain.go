@@ -25,6 +25,14 @@ func showExplain(w *bufio.Writer, x *client.Explain) {
 		"\ncoordinated by %s%s in %s: %d of %d required answers, N=%d, %s, partition %d, token %s, epoch %d\n\n",
 		x.Coordinator, via, x.Duration.Round(time.Microsecond), x.Received, x.Required, x.N,
 		x.Mode, x.Partition, humanize.Hex(x.Token), x.Epoch)
+	switch x.StalenessProof {
+	case "replica":
+		fmt.Fprintf(w, "staleness: at most %s, as one replica proved\n\n", x.Staleness)
+	case "all_nodes":
+		fmt.Fprint(w, "staleness: none; no replica proved the bound, so all nodes were read\n\n")
+	case "linearizable":
+		fmt.Fprint(w, "staleness: none; the read was linearizable\n\n")
+	}
 	t := render.NewTable("NODE", "ZONE", "ROLE", "ACTION", "ASKED", "ANSWERED", "OUTCOME", "VERSIONS").AlignRight(4, 5)
 	for _, r := range x.Replicas {
 		answered := "-"

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -23,6 +24,7 @@ type getFlags struct {
 	outputFile   string
 	siblingsMode string
 	at           string
+	maxStaleness time.Duration
 }
 
 func getCommand(env *cmdenv.Env) *cobra.Command {
@@ -55,6 +57,10 @@ cover --at.`,
 			if err != nil {
 				return err
 			}
+			bounded := cmdflag.Changed(cmd, "max-staleness")
+			if bounded && (len(keys) > 1 || cmdflag.Changed(cmd, "at")) {
+				return cmdenv.Usagef("--max-staleness requires exactly one KEY, and cannot be combined with --at")
+			}
 			if cmdflag.Changed(cmd, "at") {
 				return f.getAt(cmd, keys)
 			}
@@ -66,6 +72,9 @@ cover --at.`,
 				if len(keys) > 1 {
 					f.warnIfBucketName(cmd, c, keys...)
 					return showResults(env, &f, keys, c.BatchGet(ctx, f.bucket, stored, opts...))
+				}
+				if bounded {
+					opts = append(opts, client.MaxStaleness(f.maxStaleness))
 				}
 				result, err := c.Get(ctx, f.bucket, stored[0], opts...)
 				if err != nil {
@@ -88,6 +97,8 @@ cover --at.`,
 			"otherwise 'all')")
 	cmd.Flags().StringVar(&f.at, "at", "",
 		"read the item as of this time: 2026-05-04T12:03:06Z, or 15m for 15 minutes ago")
+	cmd.Flags().DurationVar(&f.maxStaleness, "max-staleness", 0,
+		"reflect every write that is older than this, such as 5s, from one nearby replica if possible")
 	f.addItemFlags(cmd)
 	f.AddReadFlags(cmd)
 	f.addExplainFlag(cmd)

@@ -149,7 +149,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[LeaseList]():     "leases",
 	reflect.TypeFor[ReleasedLease](): "name token",
 	reflect.TypeFor[client.Explain](): "coordinator received_by? token partition epoch n required received " +
-		"mode duration_us replicas",
+		"mode duration_us replicas staleness_proof? staleness_ms?",
 	reflect.TypeFor[client.ReplicaTrace](): "node zone action outcome asked_us answered_us fallback hint_for? " +
 		"hedged repaired versions",
 	reflect.TypeFor[client.Dot](): "actor hlc",

@@ -1,0 +1,21 @@
+package replag
+
+import "time"
+
+// Staleness returns an age such that the replicas that this node owns at an epoch have every write of a
+// replication group that was acknowledged longer ago. It does not block.
+func (m *Monitor) Staleness(epoch uint64, group int) (age time.Duration, known bool) {
+	before := m.provenBefore(epoch, group)
+	// The monotonic clock stops while the machine is suspended, and the wall clock can be set back.
+	// Round(0) selects the wall clock.
+	return max(time.Since(before), time.Since(before.Round(0))), !before.IsZero()
+}
+
+// provenBefore returns the latest bound of a group, or zero if there is none for the epoch.
+func (m *Monitor) provenBefore(epoch uint64, group int) time.Time {
+	c := &m.latest.Load().local
+	if c.epoch != epoch || group >= len(c.provenBefore) {
+		return time.Time{}
+	}
+	return c.provenBefore[group]
+}
