@@ -17,9 +17,27 @@ var lagBugs = []Bug{
 		Name: "lag-ignores-restart", DetectingTest: "TestReplicationLagPaths/CrashBeforeHint",
 		Description: "the replication lag omits the writes that were in flight during a crash",
 	},
+	{
+		Name: "staleness-ignores-age", DetectingTest: "TestStalenessSeeds",
+		Description: "a replica answers a bounded read with a proof that is up to 3 s too old",
+	},
+	{
+		Name: "staleness-ignores-gaps", DetectingTest: "TestStalenessPaths/CrashBeforeHint",
+		Description: "a replica proves a bound on staleness before its watermarks have passed a restart",
+	},
+	{
+		Name: "staleness-reads-only-owners", DetectingTest: "TestStalenessPaths/OnlyOnFallback",
+		Description: "a bounded read without a proof asks all owners, but no other nodes",
+	},
 }
 
 var lagEdits = []edit{
+	extendExpr("node/replica/staleness.go", "if ms > req.MaxStalenessMs",
+		`&& (ms > req.MaxStalenessMs+3000 || !planted.Is("staleness-ignores-age"))`),
+	insertBefore("node/replag/monitor.go", "next.beforeMs[group] = bound",
+		`if planted.Is("staleness-ignores-gaps") { next.provenBefore[group] = c.before }`),
+	insertAfter("coordinator/get_bounded.go", "others := slices.DeleteFunc(slices.Clone(nodes), r.isOwner)",
+		`if planted.Is("staleness-reads-only-owners") { others = nil }`),
 	extendExpr("node/replag/coverage.go", "if len(silent) > 0", `&& !planted.Is("lag-ignores-lost-nodes")`),
 	extendExpr("node/replag/sender.go", "HasHints(storage.NodeID(target))", `&& !planted.Is("lag-ignores-hints")`),
 	extendExpr("node/replag/sender.go", "h.Target == storage.NodeID(target)",
