@@ -6,7 +6,16 @@
 //	}
 //
 // Check only conditions that a bug alone can violate. Invalid input and corrupt data need an error.
-// A check must have no side effects, and should not allocate unless it fails.
+// A check must have no side effects, and should not allocate unless it fails. Test each one with
+// invariantstest.WantViolation. These are the main invariants:
+//
+//   - Merged siblings are sorted and concurrent.
+//   - A record is written under its latch and can be decoded. Latches are acquired in order.
+//   - A Merkle leaf changes under its latch, and subtracts the digest of the replaced state.
+//   - Outside a rebuild, watermarks advance or are cleared. A rebuilding replica has no low watermark.
+//   - Each replica of a write quorum is written once and counts once.
+//   - Peer requests release the memory that they reserved, and a reservation stays in one pool.
+//   - A ballot has one value, and a lower ballot never replaces a vote.
 package invariants
 
 import "fmt"

@@ -86,6 +86,10 @@
 // therefore check progress in fake time: the round trips of each request, the writes of each
 // contending region, and that no load is shed.
 //
+// TestReplicationLagSeeds (-lag-seeds) compares the lag's bounds with the replicas every second. It
+// then destroys a region, restarts the survivors and checks every write again. TestStalenessSeeds
+// (-staleness-seeds) judges bounded reads by the true time.
+//
 // # Self-healing
 //
 // TestHealingSeeds runs five to seven members and up to two spares, with self-healing on and a delay
@@ -158,8 +162,10 @@
 // # Scripted tests
 //
 // Scripted tests cover edge cases that random faults rarely trigger. Examples are
-// TestRebalanceGuarantees, TestLowWatermarkInvariant, TestPaxosRules, TestHotKeys and
-// TestFormerOwnerReturns. TestCrashAtEachWatermarkRoundStep and TestCrashAtEachRebalanceStep crash a
+// TestRebalanceGuarantees, TestLowWatermarkInvariant, TestPaxosRules, TestTransactionRules,
+// TestHotKeys and TestFormerOwnerReturns.
+//
+// TestCrashAtEachWatermarkRoundStep and TestCrashAtEachRebalanceStep crash a
 // node at each step of a protocol. They watch network messages, so the server needs no test hooks.
 //
 // Each bubble runs in a process of its own, so a test starts one bubble and makes its assertions
