@@ -9,10 +9,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/replica"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage"
 )
 
 var boundedKey = client.NewKey("k", "")
@@ -85,4 +88,48 @@ func TestBoundedReadOnIsolatedNode(t *testing.T) {
 		time.Sleep(time.Minute)
 		want(time.Hour, codes.Unavailable)
 	})
+}
+
+// A former owner can still have watermarks after it has deleted its copy of an item.
+func TestBoundedReadBesideFormerOwners(t *testing.T) {
+	const written, purged, partitionBits = 1 << 20, 1 << 40, 4
+	type itemCopy struct {
+		hasVersion                bool
+		lowWatermark, gcThreshold causal.HLC
+	}
+	holder, purger := itemCopy{hasVersion: true}, itemCopy{lowWatermark: purged, gcThreshold: purged}
+	for name, copies := range map[string][3]itemCopy{ // the owner comes first, and is right
+		"live on a new owner":      {holder, purger, {}},
+		"purged by the owner":      {purger, holder, {lowWatermark: purged}},
+		"purged by a former owner": {{}, holder, purger},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) {
+				c := &cluster{newBoundedCluster(t), t}
+				c.createBucket(&pb.Bucket{Name: "single", N: 1})
+				k := replica.StorageKey(causal.ItemKey{Bucket: c.Node(0).BucketID("single"), Partition: []byte("k")})
+				state := causal.State{Versions: []causal.Version{{Dot: causal.Dot{Actor: 1, HLC: written}, Value: []byte("v")}}}
+				owners, _ := c.Owners("single", k.Partition)
+				for i, held := range copies {
+					store := c.Node((owners[0] + i) % 3).Store()
+					if held.hasVersion {
+						must(t, store.Merge(t.Context(), []storage.MergeRequest{{Key: k, State: state, Sync: true}})[0])
+					}
+					must(t, store.WatermarkStore().Set(t.Context(), partitionBits, []storage.Watermarks{{
+						Group: 1, Partition: int(k.Token >> (64 - partitionBits)),
+						LowWatermark: held.lowWatermark, GCThreshold: held.gcThreshold,
+					}}))
+				}
+				reader := (owners[0] + 1) % 3
+				c.SetLinkDelay(owners[0], reader, 50*time.Millisecond) // the owner answers last
+				got, err := pb.NewGuaranteesClient(c.Conn(reader)).GetBounded(t.Context(), &pb.BoundedGetRequest{
+					Get: &pb.GetRequest{Bucket: "single", Key: key("k", "")}, MaxStalenessMs: 1,
+				})
+				must(t, err)
+				if found := len(got.GetVersions()) > 0; found != copies[0].hasVersion {
+					t.Errorf("found the item: %v, want %v", found, !found)
+				}
+			})
+		})
+	}
 }
