@@ -32,10 +32,11 @@ const (
 func pathRegionOutage(region int) string { return "outage of region " + regionName(region) }
 
 // threeRegionsAt returns regions of which 0 and 1 are nearest to each other, and 0 and 2 farthest.
-func threeRegionsAt(nearMs, middleMs, farMs time.Duration) Regions {
+func threeRegionsAt(nearMs, middleMs, farMs int) Regions {
+	ms := func(n int) time.Duration { return time.Duration(n) * time.Millisecond }
 	return Regions{
-		Sizes: []int{3, 3, 3}, RoundTrip: farMs * time.Millisecond,
-		Nearer: []RegionPair{{0, 1, nearMs * time.Millisecond}, {1, 2, middleMs * time.Millisecond}},
+		Sizes: []int{3, 3, 3}, RoundTrip: ms(farMs),
+		Nearer: []RegionPair{{0, 1, ms(nearMs)}, {1, 2, ms(middleMs)}},
 	}
 }
 
