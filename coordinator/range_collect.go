@@ -85,6 +85,9 @@ func (r *inflightRange) send(actions []quorum.Action, hedged bool) {
 		r.awaitedReplicas = append(r.awaitedReplicas, a.Replica)
 		r.c.spawn(func() {
 			reply, err := r.c.replicas.Range(ctx, to.node, request)
+			if to.isFallback() { // a former owner's watermarks can outlast its items
+				reply.Watermarks = reply.Watermarks.WithoutWatermarks()
+			}
 			answers <- rangeAnswer{a.Replica, handle, reply, err}
 		})
 	}

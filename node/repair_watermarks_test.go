@@ -45,6 +45,12 @@ func TestWatermarksDuringPartitionSplit(t *testing.T) {
 	}
 	_ = n.DropPartition(t.Context(), stable, changed) // the epoch is stale, so the items are kept
 	want(false)
+
+	// A drop that is planned during the split clears the watermarks too.
+	must(t, n.AdvanceLowWatermark(t.Context(), 0, math.MaxUint64, lowWatermark))
+	first, last = split.PartitionRange(changed)
+	must(t, n.DropPartition(t.Context(), split, changed))
+	want(false)
 }
 
 // A split renumbers the partitions. The rebuild progress recorded for partition 5 before the split

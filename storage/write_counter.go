@@ -6,7 +6,7 @@ import "github.com/starling-db/starling/causal"
 // creates a version even for a retry of a request that was already applied. The caller must hold
 // the item's latch, and BackupChangeLog.mu for reading.
 func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
-	watermarks := s.watermarks.For(p.Group, p.Key.Token)
+	watermarks := s.watermarksForPut(&p)
 	state := s.mergeWithBaseState(it, &p)
 	// A reset cancels the increments that the coordinator read from the replicas, which are in
 	// w.ReadState. Merge w.ReadState into the item instead of p.BaseState. Skipping p.BaseState is
@@ -18,7 +18,7 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 	if err := s.watermarks.checkDerivable(clock, it, &p, state); err != nil {
 		return PutResult{}, err
 	}
-	state = state.WithWatermarksFrom(watermarks.stateForSending())
+	state = state.WithWatermarksFrom(watermarks)
 	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
 	if err != nil {

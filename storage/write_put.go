@@ -189,7 +189,16 @@ func (s *Store) afterPutApplied(it *itemUpdate, p *PutRequest, before causal.Sta
 		received = *p.BaseState
 	}
 	s.engine.requests.record(it, p.Policy, before, received)
-	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).stateForSending())
+	result.State = result.State.WithWatermarksFrom(s.watermarksForPut(p))
+}
+
+// watermarksForPut returns the watermarks to send with the result of p. A fallback sends none. It may
+// have those of a former owner, although handoff has deleted its copy of the item.
+func (s *Store) watermarksForPut(p *PutRequest) causal.State {
+	if len(p.FallbackFor) > 0 {
+		return causal.State{}
+	}
+	return s.watermarks.For(p.Group, p.Key.Token).stateForSending()
 }
 
 // createVersion computes the new version and the item's new state, or detects a repeated request.
@@ -215,7 +224,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	// The low watermark (Floor) asserts that the state reflects every write up to that time.
 	// Reading it after the state is safe only because the item's latch is held, so no write can
 	// have been merged in between.
-	watermarks := s.watermarks.For(p.Group, p.Key.Token).stateForSending()
+	watermarks := s.watermarksForPut(&p)
 	after := max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.watermarks.ClosedTimestamp(),
 		p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)

@@ -120,10 +120,8 @@ func (mv *Mover) isServingStream() bool {
 // crash cannot leave records that claim the presence of deleted items. DropRange retains items that
 // have pending hints, and stops if the epoch changes. It returns the number of deleted items.
 func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) (int, error) {
-	if e.Partitions() == e.Base.Partitions() {
-		if err := mv.opts.Watermarks.ClearRange(ctx, r); err != nil {
-			return 0, err
-		}
+	if err := mv.opts.Watermarks.ClearRange(ctx, r); err != nil {
+		return 0, err
 	}
 	transfers, err := mv.opts.Store.TransferLog().Within(r.Group, r.FirstToken, r.LastToken)
 	if err != nil {
