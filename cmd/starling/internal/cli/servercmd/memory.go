@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"math"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -129,3 +130,11 @@ func (m *processMemory) applyLimit(
 
 // formatWholeMiB formats a size, rounded up to a multiple of 1 MiB.
 func formatWholeMiB(size config.Bytes) string { return ((size + 1<<20 - 1) >> 20 << 20).String() }
+
+// pebbleUsesMalloc reports whether Pebble's block cache and memtables lie outside the Go heap. With the race
+// detector, Pebble chooses its allocator at random. Wrongly assuming malloc would leave the heap too little.
+func pebbleUsesMalloc() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"}) &&
+		!slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+}

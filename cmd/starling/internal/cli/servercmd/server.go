@@ -73,7 +73,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	if err != nil {
 		return wrapStartupError(c, log, err)
 	}
-	memory := newProcessMemory(c, pebbleUsesMalloc)
+	memory := newProcessMemory(c, pebbleUsesMalloc())
 	memoryLimit, restoreSoftLimit := memory.applyLimit(sysmem.Read().Cgroup, os.Getenv("GOMEMLIMIT") != "", log)
 	defer restoreSoftLimit()
 	var background sync.WaitGroup
