@@ -23,6 +23,9 @@ const (
 	seekWeightBytes = 4 << 10
 	// maxIdleDeferral is how long a store without writes keeps its sublevels.
 	maxIdleDeferral = 10 * time.Minute
+	// Scans, such as those at startup, step over deletions until they are compacted. If more than one in
+	// maxEntriesPerDeletion entries of L0 is a deletion, it waits only while the reclaimer would.
+	maxEntriesPerDeletion = 20
 	// suspensionPolls is long enough to flush the memtable and to compact L0.
 	suspensionPolls = 30
 )
@@ -32,6 +35,7 @@ type l0Deferral struct {
 	// netWritten is the bytes written since the last poll, less the weight of the range reads.
 	netWritten     atomic.Int64
 	credit         int64        // see nextL0Credit; only the poll uses it
+	hasDeletions   bool         // see hasManyDeletions; only the poll uses it
 	sublevels      atomic.Int32 // how many may wait now
 	suspendedPolls atomic.Int32 // how many polls remain of a suspension
 }
@@ -51,6 +55,15 @@ func nextL0Credit(credit, netWritten, memTableBytes int64) int64 {
 	return min(max(credit+netWritten-decay, 0), memTableBytes)
 }
 
+func hasManyDeletions(tables []pebble.SSTableInfo) bool {
+	var entries, deletions uint64
+	for i := range tables {
+		entries += tables[i].TableStats.NumEntries
+		deletions += tables[i].TableStats.NumDeletions
+	}
+	return deletions*maxEntriesPerDeletion > entries
+}
+
 // hasRoomToDeferL0 reports whether the deferred sublevels could be compacted before the disk is nearly
 // full. From then on, compactions must be small (see updateSplitKeys).
 func (w *spaceMonitor) hasRoomToDeferL0() bool {
@@ -61,7 +74,11 @@ func (w *spaceMonitor) hasRoomToDeferL0() bool {
 // updateL0Deferral adapts Pebble's threshold to the workload and the free space.
 func (e *engine) updateL0Deferral() {
 	d := &e.l0
-	d.credit = nextL0Credit(d.credit, d.netWritten.Swap(0), e.opts.MemTableBytes)
+	netWritten := d.netWritten.Swap(0)
+	if d.hasDeletions {
+		netWritten -= e.opts.MemTableBytes / int64(reclaimInterval/spacePollInterval)
+	}
+	d.credit = nextL0Credit(d.credit, netWritten, e.opts.MemTableBytes)
 	var sublevels int32
 	if d.suspendedPolls.Load() > 0 {
 		d.suspendedPolls.Add(-1)

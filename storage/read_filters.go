@@ -49,6 +49,8 @@ func (e *engine) pollFilterSizes() {
 		return
 	}
 	levels, _ := dbOf(e).SSTables() // it fails only when asked for properties
+	// This shares the listing, which is costly in a large store.
+	e.l0.hasDeletions = hasManyDeletions(levels[0])
 	var upperKeys, totalKeys int64
 	for _, tables := range levels {
 		upperKeys = totalKeys
