@@ -202,7 +202,7 @@ var singleItemBugs = []Bug{
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
-		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 3,
+		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 5,
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
@@ -250,7 +250,7 @@ var singleItemBugs = []Bug{
 		Description: "a quorum read returns before its result is stored on a quorum",
 	},
 	{
-		Name: "compare-nothing", DetectingSeed: 1,
+		Name: "compare-nothing", DetectingSeed: 1, SeedSchedule: 7,
 		Description: "a client-coordinated read ignores digest mismatches between replicas",
 	},
 	{
@@ -374,7 +374,7 @@ var singleItemBugs = []Bug{
 		Description: "a former owner deletes writes that it has not sent to the current owners",
 	},
 	{
-		Name: "derive-from-stale-replica", SwarmSeed: 49,
+		Name: "derive-from-stale-replica", SwarmSeed: 49, SeedSchedule: 2,
 		Description: "a former owner increments its copy of a counter that was deleted and purged",
 	},
 	{
@@ -394,11 +394,11 @@ var singleItemBugs = []Bug{
 		Description: "a linearizable read returns although the nearest majority disagrees",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 1,
+		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 6,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
-		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 1,
+		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 12,
 		Description: "a rejection is not recorded although an earlier attempt may still take effect",
 	},
 	{
