@@ -33,7 +33,7 @@ func (q *Quarantine) AddCorruptRecord(ctx context.Context, key []byte) (quaranti
 }
 
 // AddCorruptRecords is like AddCorruptRecord for sorted keys, but reads a Merkle leaf only once for all of its
-// records. It returns the keys that it has quarantined, and the first error, after which it goes on.
+// records. It returns the keys that it has quarantined, and the first error. It continues after errors.
 func (q *Quarantine) AddCorruptRecords(ctx context.Context, keys [][]byte) (quarantined [][]byte, firstErr error) {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k []byte) bool { return len(k) < minItemKeySize || k[0] != itemPrefix })
 	for len(keys) > 0 {

@@ -109,7 +109,7 @@ func TestLookupsSkipFiltersThatDoNotFit(t *testing.T) {
 // skipFilters lasts until the next poll.
 func (s *testStore) skipFilters() { s.engine.filters.upperBytes.Store(s.engine.opts.CacheBytes) }
 
-// One iterator serves lookups in any order, and goes on after errors that do not fail the store.
+// One iterator serves lookups in any order, and continues after errors that do not fail the store.
 func TestReadErrorsWithoutFiltersAreNotAbsence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var failing atomic.Bool
