@@ -98,12 +98,9 @@ func (b *Budget) tick() {
 	if !isFull && b.sampleAgeTicks < maxSampleTicks && !remoteSlow {
 		return
 	}
-	s := latencySample{requests: total, volume: b.sampleVolume, repairIdle: !b.repairRanInSample, peerClientsSlow: remoteSlow}
-	for i, tail := numLatencyBuckets-1, total/100; i >= 0; i-- {
-		if tail -= int(b.sampleHistogram[i]); tail < 0 {
-			s.p99 = bucketUpperBound(i)
-			break
-		}
+	s := latencySample{
+		p99: b.slowestAfterLocked(total / 100), secondSlowest: b.slowestAfterLocked(1),
+		requests: total, volume: b.sampleVolume, repairIdle: !b.repairRanInSample, peerClientsSlow: remoteSlow,
 	}
 	b.sampleHistogram, b.sampleVolume, b.sampleAgeTicks, b.repairRanInSample = [numLatencyBuckets]uint32{}, 0, 0, false
 	b.clientLatencyHigh.Store(b.throttle.observe(s))
@@ -112,4 +109,14 @@ func (b *Budget) tick() {
 	} else {
 		b.adaptiveLimiter.SetLimit(rate.Limit(b.throttle.rate))
 	}
+}
+
+// slowestAfterLocked returns the highest latency in the current sample, apart from the n highest.
+func (b *Budget) slowestAfterLocked(n int) time.Duration {
+	for i := numLatencyBuckets - 1; i >= 0; i-- {
+		if n -= int(b.sampleHistogram[i]); n < 0 {
+			return bucketUpperBound(i)
+		}
+	}
+	return 0
 }

@@ -65,7 +65,7 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 			}
 		}
 		wantApprox("no clients", measureWait(1<<30), 0)
-		simulateSecond(200, normalLatency, 1, false)
+		simulateSecond(minIdleRequests, normalLatency, 1, false)
 		if baseline := b.throttle.baselineP99; baseline < normalLatency || baseline > 13*time.Millisecond {
 			t.Errorf("baseline = %v", baseline)
 		}

@@ -12,22 +12,25 @@ import "time"
 type throttle struct {
 	maxRate     float64 // bytes per second
 	maxSlowdown float64 // allowed latency as a multiple of baselineP99; 0 disables the throttle
-	// baselineP99 is the usual p99 latency, or 0 if unknown. hasIdleSample is true once client
-	// latency has been measured while no repair was running.
-	baselineP99   time.Duration
-	hasIdleSample bool
-	rate          float64 // current limit in bytes per second
+	// baselineP99 is the usual p99 latency, or 0 if unknown. idleRequests counts the requests that were
+	// measured while no repair was running, up to minIdleRequests.
+	baselineP99  time.Duration
+	idleRequests int
+	rate         float64 // current limit in bytes per second
 	// hadClientLoad is whether the previous sample had at least minSampleRequests requests.
 	hadClientLoad bool
 }
 
 // latencySample summarizes recent client requests.
 type latencySample struct {
-	p99             time.Duration // 99th percentile latency
-	requests        int           // the short requests, from which p99 is taken
-	volume          int           // all traffic; see Budget.ObserveTraffic
-	repairIdle      bool          // no repair ran during the sample
-	peerClientsSlow bool          // a peer reported that this node's repair slows its clients
+	p99 time.Duration // 99th percentile latency
+	// secondSlowest is the latency that two requests reached. In a sample of fewer than 100 requests, p99
+	// is the slowest request, and one outlier does not show that repair slows clients.
+	secondSlowest   time.Duration
+	requests        int  // the short requests, from which p99 is taken
+	volume          int  // all traffic; see Budget.ObserveTraffic
+	repairIdle      bool // no repair ran during the sample
+	peerClientsSlow bool // a peer reported that this node's repair slows its clients
 }
 
 const (
@@ -38,6 +41,9 @@ const (
 	// The baseline is a moving average over about baselineSamples samples. Each sample is capped at
 	// twice the baseline, so that a latency spike does not distort it.
 	baselineSamples = 8
+	// minIdleRequests is the number of requests that a baseline needs before it can be frozen. Fewer
+	// may miss the tail altogether, and every later sample would then look slow.
+	minIdleRequests = 500
 	// With active clients, repair starts at 1/16 of the maximum rate. It never drops below 1/256,
 	// so that it finishes even if requests are slow for another reason.
 	startRateDivisor = 16
@@ -54,7 +60,7 @@ func (t *throttle) observe(s latencySample) (slow bool) {
 	busy := max(s.requests, s.volume) >= minSampleRequests
 	if s.requests >= minSampleRequests {
 		t.updateBaseline(s)
-		slow = t.isSlow(s.p99)
+		slow = t.isSlow(min(s.p99, s.secondSlowest))
 	}
 	switch start := t.maxRate / startRateDivisor; {
 	case busy && s.repairIdle && !s.peerClientsSlow:
@@ -73,17 +79,19 @@ func (t *throttle) observe(s latencySample) (slow bool) {
 }
 
 // updateBaseline adds s to the moving average in t.baselineP99. Normally it uses only samples taken
-// while repair was idle. But repair may never be idle, so until the first such sample, it also uses
-// samples taken while repair ran at or below its starting rate.
+// while repair was idle. But repair may never be idle, so until those samples have minIdleRequests
+// requests, it also uses samples taken while repair ran at or below its starting rate.
 func (t *throttle) updateBaseline(s latencySample) {
 	switch {
-	case !s.repairIdle && (t.hasIdleSample || t.rate > t.maxRate/startRateDivisor):
-	case t.baselineP99 == 0, s.repairIdle && !t.hasIdleSample:
+	case !s.repairIdle && (t.idleRequests >= minIdleRequests || t.rate > t.maxRate/startRateDivisor):
+	case t.baselineP99 == 0, s.repairIdle && t.idleRequests == 0:
 		t.baselineP99 = s.p99
 	default:
 		t.baselineP99 += (min(s.p99, 2*t.baselineP99) - t.baselineP99) / baselineSamples
 	}
-	t.hasIdleSample = t.hasIdleSample || s.repairIdle
+	if s.repairIdle {
+		t.idleRequests = min(t.idleRequests+s.requests, minIdleRequests)
+	}
 }
 
 // isSlow reports whether p99 is too high. The threshold is halfway between the baseline and the

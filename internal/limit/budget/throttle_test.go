@@ -22,7 +22,7 @@ func repeat(times int, o loadSample) (all []loadSample) {
 // TestThrottle checks the repair rate after a series of client latency samples. The maximum rate is
 // 256, the initial rate is 16, and the minimum rate is 1.
 func TestThrottle(t *testing.T) {
-	normal := loadSample{10, 100, true}
+	normal := loadSample{10, minIdleRequests, true}
 	concat := func(parts ...[]loadSample) (all []loadSample) {
 		for _, p := range parts {
 			all = append(all, p...)
@@ -97,6 +97,9 @@ func TestThrottle(t *testing.T) {
 		"never idle: later samples do not": {
 			seen: concat(repeat(2, loadSample{10, 100, false}), repeat(40, loadSample{14, 100, false})), want: 256,
 		},
+		"a baseline of few requests is corrected": {
+			seen: concat(seq(loadSample{2, 50, true}), repeat(40, loadSample{10, 100, false})), want: 256,
+		},
 		"first idle sample sets baseline": {
 			seen: seq(loadSample{90, 100, false}, loadSample{90, 100, false}, normal, loadSample{21, 100, false}),
 			want: 8,
@@ -113,10 +116,8 @@ func TestThrottle(t *testing.T) {
 		}
 		th := throttle{maxRate: 256, rate: 256, maxSlowdown: slowdown}
 		for _, o := range test.seen {
-			th.observe(latencySample{
-				p99:      time.Duration(o.p99Ms * float64(time.Millisecond)),
-				requests: o.requests, repairIdle: o.repairWasIdle,
-			})
+			p99 := time.Duration(o.p99Ms * float64(time.Millisecond))
+			th.observe(latencySample{p99: p99, secondSlowest: p99, requests: o.requests, repairIdle: o.repairWasIdle})
 		}
 		if th.rate != test.want {
 			t.Errorf("%s: %v, want %v; baseline %v", name, th.rate, test.want, th.baselineP99)
@@ -136,18 +137,19 @@ func TestThrottleOnPeerLatency(t *testing.T) {
 	if th.observe(latencySample{}); th.rate != 256 {
 		t.Errorf("%v", th.rate)
 	}
-	th.observe(latencySample{p99: 10 * time.Millisecond, requests: 100, repairIdle: true})
+	th.observe(latencySample{p99: 10 * time.Millisecond, requests: minIdleRequests, repairIdle: true})
 	th.observe(latencySample{p99: 10 * time.Millisecond, requests: 100, peerClientsSlow: true})
 	if th.rate != 8 {
 		t.Errorf("%v", th.rate)
 	}
 	for ms, want := range map[int]bool{15: false, 16: true} {
 		after := th
-		if got := after.observe(latencySample{p99: time.Duration(ms) * time.Millisecond, requests: 20}); got != want {
+		sample := latencySample{p99: time.Second, secondSlowest: time.Duration(ms) * time.Millisecond, requests: 20}
+		if got := after.observe(sample); got != want {
 			t.Errorf("%d ms is slow: %v", ms, got)
 		}
 	}
-	if th.observe(latencySample{p99: time.Second, requests: 19}) {
+	if th.observe(latencySample{p99: time.Second, secondSlowest: time.Second, requests: 19}) {
 		t.Error("a sample with too few requests counted as slow")
 	}
 }

@@ -34,7 +34,7 @@ func TestUntimedTraffic(t *testing.T) {
 			t.Errorf("%+v: the rates are %v", step, got)
 		}
 	}
-	if b.throttle.hasIdleSample || b.throttle.baselineP99 != 0 {
+	if b.throttle.idleRequests > 0 || b.throttle.baselineP99 != 0 {
 		t.Errorf("the throttle has a baseline: %+v", b.throttle)
 	}
 }
