@@ -74,6 +74,38 @@ func TestCausalityCheck(t *testing.T) {
 	}
 }
 
+// A context that contains an actor's dot also covers that actor's earlier dots. The writer cannot have
+// seen those that tombstone GC had removed, and covering them loses nothing.
+func TestCoveringPurgedWrites(t *testing.T) {
+	const afterPurge = 2 * causal.RetryWindow
+	for _, c := range []struct {
+		name         string
+		first        history.Kind
+		lastStart    time.Duration
+		purgedBefore int64
+		want         string // substring of the violation, or empty for none
+	}{
+		{"purged tombstone", history.Delete, afterPurge, 15, ""},
+		{"tombstone above the cutoff", history.Delete, afterPurge, 5, "had not seen"},
+		{"tombstone purged only after the write", history.Delete, 3 * time.Second, 15, "had not seen"},
+		{"live value", history.Put, afterPurge, 15, "had not seen"},
+	} {
+		first, second, last := ackedPut(1, dot(7, 10)), ackedPut(2, dot(7, 20)), ackedPut(3, dot(8, 30), 2)
+		first.Kind, last.Start, last.End = c.first, c.lastStart, c.lastStart+1
+		state := causal.State{Versions: []causal.Version{{
+			Dot: last.Dot, Past: causal.NewPast([]causal.Dot{second.Dot}, nil), RequestID: requestID(3), Value: []byte("d"),
+		}}}
+		run := &history.Run{
+			Buckets: map[string]history.Bucket{"b": {Policy: history.Siblings, N: 3}},
+			Ops:     []history.Op{first, second, last}, PurgedBefore: causal.NewHLC(c.purgedBefore, 0),
+			Finals: []history.FinalState{{Key: key, Copies: []history.ReplicaState{
+				{Node: "n1", Owner: true, State: causal.AppendState(nil, state)},
+			}}},
+		}
+		t.Run(c.name, func(t *testing.T) { wantViolation(t, causality.Check(run), c.want) })
+	}
+}
+
 // TestReadsAreCausallyClosed checks that the result of a read must be causally closed.
 func TestReadsAreCausallyClosed(t *testing.T) {
 	first, second := ackedPut(1, dot(7, 10)), ackedPut(2, dot(8, 20))

@@ -64,8 +64,16 @@ func checkState(it *item.Item, tally history.Tally, node string, state causal.St
 			continue // package phantom reports unrecorded writes
 		}
 		covered := coveredWrites(it, v.Past)
-		tally.Count(it.MissingExcuse([]int{p}, covered), 1)
-		for _, x := range it.Missing([]int{p}, covered) {
+		unseen, excuse := it.Missing([]int{p}, covered), it.MissingExcuse([]int{p}, covered)
+		if len(unseen) > 0 {
+			// A later dot of the same actor also covers writes that were purged before the writer read.
+			unseen = slices.DeleteFunc(unseen, func(x int) bool { return it.MayBePurgedBy(x, it.Writes[p].Op) })
+			if len(unseen) == 0 {
+				excuse = history.Purged
+			}
+		}
+		tally.Count(excuse, 1)
+		for _, x := range unseen {
 			if x == p {
 				continue
 			}
