@@ -110,6 +110,10 @@ type copyPass struct {
 	src, dst         *inventory
 	result           *CopyResult
 	srcCompleteUntil causal.HLC // src lists every object needed to restore up to this time
+	// proofLogs holds the log objects that keep times exact. Those in packedProofs are also in a pack, so
+	// the log is complete without them.
+	proofLogs    map[archive.Name]causal.HLC
+	packedProofs map[archive.Name]bool
 	// initialCoverage holds the time ranges for which the destination's log is already complete,
 	// and finalCoverage holds those for which it will be complete after the pass.
 	initialCoverage, finalCoverage archive.Spans
@@ -155,9 +159,7 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 		n += len(batch)
 		upTo := c.srcCompleteUntil
 		if n < len(missing) {
-			// missing is sorted by start time, so every object that starts before missing[n] has
-			// been processed.
-			upTo = min(upTo, missing[n].From)
+			upTo = min(upTo, c.neededAfter(missing[n])) // missing is in this order
 		}
 		c.result.LatestRestorable = upTo
 		if err := c.dst.writeCoverage(ctx, archive.Union(
@@ -170,7 +172,7 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 
 // missingObjects returns the objects that the destination lacks, except those already skipped.
 // Cluster metadata and snapshots of the users and permissions come first, followed by the other
-// objects in order of start time.
+// objects in the order of neededAfter.
 func (c *copyPass) missingObjects() (out []Object) {
 	present := make(map[archive.Name]bool)
 	for _, objects := range [][]Object{c.dst.accessCopyObjects, c.dst.metadata, c.dst.fullBackups, c.dst.logs,
@@ -179,7 +181,14 @@ func (c *copyPass) missingObjects() (out []Object) {
 			present[o.Name] = true
 		}
 	}
-	for _, o := range slices.Concat(c.src.accessCopyObjects, c.src.metadata, c.src.fullBackups, c.src.logs) {
+	wanted := slices.Concat(c.src.accessCopyObjects, c.src.metadata, c.src.fullBackups, c.src.logs)
+	c.proofLogs, c.packedProofs = c.src.proofLogs(c.src.coverage), make(map[archive.Name]bool)
+	for _, o := range c.src.alreadyMergedLogs {
+		if _, ok := c.proofLogs[o.Name]; ok {
+			wanted, c.packedProofs[o.Name] = append(wanted, o), true
+		}
+	}
+	for _, o := range wanted {
 		if present[o.Name] {
 			continue
 		}
@@ -192,8 +201,16 @@ func (c *copyPass) missingObjects() (out []Object) {
 		}
 		out = append(out, o)
 	}
-	slices.SortStableFunc(out, func(a, b Object) int { return cmp.Compare(a.From, b.From) })
+	slices.SortStableFunc(out, func(a, b Object) int { return cmp.Compare(c.neededAfter(a), c.neededAfter(b)) })
 	return out
+}
+
+// neededAfter returns the last time whose restore does not depend on o.
+func (c *copyPass) neededAfter(o Object) causal.HLC {
+	if from, ok := c.proofLogs[o.Name]; ok {
+		return min(from, o.From)
+	}
+	return o.From
 }
 
 // copyOtherEntries copies retention rules and objects that this release does not recognize.
@@ -241,7 +258,7 @@ func (c *copyPass) copyOne(ctx context.Context, o Object) error {
 // copying.
 func (c *copyPass) skip(o Object, err error) {
 	c.result.Skipped[o.Path()] = err
-	if o.Kind == archive.KindLog {
+	if o.Kind == archive.KindLog && !c.packedProofs[o.Name] {
 		c.finalCoverage = c.finalCoverage.Subtract(archive.Spans{{From: o.From, End: o.End}})
 	}
 }

@@ -19,7 +19,7 @@ func (p *PrunePlan) ExtendObjectLocks(ctx context.Context, period time.Duration)
 	s, a := p.inventory, p.inventory.archive
 	unneeded := make(map[string]bool)
 	for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata, s.alreadyMergedLogs) {
-		unneeded[o.Path()] = true
+		unneeded[o.Path()] = !p.isProof(o)
 	}
 	names := []string{archive.MarkerName}
 	for e, err := range s.store.List(ctx, "", "") {

@@ -40,6 +40,7 @@ type PrunePlan struct {
 	inventory     *inventory     // listing of the archive on which the plan is based
 	logGaps       []archive.Span // periods whose log is missing
 	objectsToKeep *requiredObjects
+	proofLogs     map[archive.Name]causal.HLC // the log objects that keep retained times exact
 }
 
 // PlanPrune finds the objects that can be deleted, without modifying the archive. The retention
@@ -105,6 +106,7 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	}
 	p.objectsToKeep = s.findRequiredObjects(headers, tl.lifetimes, times)
 	s.requireAllUsable(p.objectsToKeep, times.Intersect(tl.coldTimes))
+	p.proofLogs = s.proofLogs(times)
 	p.selectUnneeded(headers)
 	return p, nil
 }
@@ -161,6 +163,7 @@ func (p *PrunePlan) selectUnneeded(headers []*archive.FullBackupHeader) {
 			p.UnneededLogs = append(p.UnneededLogs, o)
 		}
 	}
+	p.UnneededLogs = slices.DeleteFunc(p.UnneededLogs, p.isProof)
 	for i, o := range s.metadata {
 		if isOld(o) && !p.objectsToKeep.logSpans.Overlaps(restoreTimesUsingMetadata(s.metadata, i)) {
 			p.UnneededMetadata = append(p.UnneededMetadata, o)
@@ -172,6 +175,11 @@ func (p *PrunePlan) selectUnneeded(headers []*archive.FullBackupHeader) {
 		}
 	}
 	p.NumRetained -= len(p.UnneededFullBackups) + len(p.UnneededLogs) + len(p.UnneededMetadata)
+}
+
+func (p *PrunePlan) isProof(o Object) bool {
+	_, ok := p.proofLogs[o.Name]
+	return ok
 }
 
 // ErrRulesChanged indicates that the retention rules changed after the plan was made.

@@ -50,6 +50,17 @@ func (s *inventory) findRequiredObjects(
 	return n
 }
 
+// proofLogs returns the log objects that can prove the given times exact; see history.ProofLogs.
+func (s *inventory) proofLogs(times archive.Spans) map[archive.Name]causal.HLC {
+	names := make([]archive.Name, 0, len(s.logs)+len(s.alreadyMergedLogs))
+	for _, objects := range [][]Object{s.logs, s.alreadyMergedLogs} {
+		for _, o := range objects {
+			names = append(names, o.Name)
+		}
+	}
+	return history.ProofLogs(names, times)
+}
+
 // newestFullBackups reports, for each full backup, whether it is the newest backup of at least one
 // token range. headers must be sorted newest first. Pruning never deletes these backups, even if no
 // known bucket needs them.
