@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +20,7 @@ import (
 func TestDevWatch(t *testing.T) {
 	long.Test(t)
 	dir, other := filepath.Join(t.TempDir(), "dev"), t.TempDir()
+	switchWarning := regexp.MustCompile(`.* level=WARN msg="the archive was changed;.*\n`)
 	for i, archive := range []string{"", "", other, "", "off", ""} {
 		d := startDev(t, "--dir", dir, "--nodes", "1", "--archive="+archive)
 		var want error
@@ -28,7 +30,11 @@ func TestDevWatch(t *testing.T) {
 		if err := watchOwnWrite(t.Context(), d.addr, fmt.Sprint("key", i)); !errors.Is(err, want) {
 			t.Errorf("run %d: got %v, want %v", i, err, want)
 		}
-		if stderr := d.stop(); i == 3 { // the run that omits the other archive
+		stderr := d.stop()
+		if i >= 2 { // the node's check runs once per second, so it may notice a change only in a later run
+			stderr = switchWarning.ReplaceAllString(stderr, "")
+		}
+		if i == 3 { // the run that omits the other archive
 			if !strings.Contains(stderr, "The previous run used "+other) {
 				t.Errorf("run %d: the change of archive was not reported: %s", i, stderr)
 			}

@@ -511,12 +511,13 @@ func TestDoctorFindsRuntimeProblems(t *testing.T) {
 	for n := 0; nodes[1].Err() == nil && n < 1000; n++ {
 		client.run(t, "set", fmt.Sprint("item-", n), "x", "-w", "one")
 	}
-	expectDiagnosis(t, addrs, "b has stopped", "run starling doctor node")
-	expectDiagnosis(t, addrs, "other nodes store hints for any writes that it misses", "starling cluster replace b")
+	expectDiagnosis(t, addrs, "b is stopped after a storage failure", "starling cluster replace b")
 
-	if err := servercmd.CloseNode(nodes[2], 0); err != nil {
+	if err := servercmd.CloseNode(nodes[2], first.DrainTimeout); err != nil {
 		t.Fatal(err)
 	}
+	expectDiagnosis(t, addrs, "c has stopped", "run starling doctor node")
+	expectDiagnosis(t, addrs, "other nodes store hints for any writes that it misses", "starling cluster replace c")
 	expectDiagnosis(t, addrs,
 		"2 nodes are down, so a quorum may be unavailable for items that have two replicas on those nodes",
 		"starling ring KEY")
