@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -21,6 +22,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/spawn"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
@@ -112,21 +114,28 @@ func (w *prometheusServer) instantQuery(query string) ([]float64, error) {
 	return values, nil
 }
 
+// runWorkload writes and reads items, one at a time. A client that may retry cuts an attempt short if the
+// machine stalls, and nodes count that as a failed request, so each call has a single attempt.
+func runWorkload(t *testing.T, c *proctest.Cluster, duration time.Duration) {
+	db := c.Client(client.MaxTries(1))
+	for i, end := 0, time.Now().Add(duration); time.Now().Before(end); i++ {
+		key := client.NewKey(strconv.Itoa(i%1000), "")
+		_, setErr := db.Set(t.Context(), "default", key, make([]byte, 1<<10))
+		_, getErr := db.Get(t.Context(), "default", key)
+		if err := errors.Join(setErr, getErr); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
 // TestHealthyClusterChartsAndAlerts runs a workload on five healthy nodes, and checks that every
 // chart has data and that no alert condition holds.
 func TestHealthyClusterChartsAndAlerts(t *testing.T) {
 	long.Test(t)
 	c := proctest.New(t, proctest.Options{Name: "watched"})
-	bench := func(args ...string) {
-		args = append([]string{"bench", "--addr", c.Servers[0].Client, "--items", "1000"}, args...)
-		if out, err := exec.CommandContext(t.Context(), c.Binary, args...).CombinedOutput(); err != nil {
-			t.Fatalf("%v:\n%s", err, out)
-		}
-	}
-	// Loading has no rate limit and can overload a busy machine, so it precedes the first scrape.
-	bench("--load-only")
 	w := startPrometheus(t, c)
-	bench("--skip-load", "--rate", "300", "--warmup", "0s", "--duration", "25s")
+	runWorkload(t, c, 25*time.Second)
 	if up, err := w.instantQuery(`up{job="starling"}`); err != nil || !slices.Equal(up, []float64{1, 1, 1, 1, 1}) {
 		t.Fatalf("nodes that are scraped: %v, %v", up, err)
 	}
