@@ -336,6 +336,13 @@ func (h *healingRun) finish() bool {
 	supervisor.Go(func() { h.in.superviseLoop(ctx) })
 	h.awaitHealed(ctx)
 	if !h.hasFailed() {
+		// The cluster may yet replace a member that the workload kept crashing, but the checks need a fixed ring.
+		if err := h.await("the end of flapping", healingTimeout, h.noMemberFlaps); err != nil {
+			h.violated(livenessChecker, "%v", err)
+		}
+	}
+	h.awaitHealed(ctx)
+	if !h.hasFailed() {
 		h.checkRingHistory(ctx)
 	}
 	cancel()
@@ -346,6 +353,17 @@ func (h *healingRun) finish() bool {
 		h.in.disksLost, h.in.diskLossTimes = 1, h.in.diskLossTimes[n-1:]
 	}
 	return !h.hasFailed()
+}
+
+// noMemberFlaps returns an error while a member's series of crashes has not expired.
+func (h *healingRun) noMemberFlaps(ctx context.Context) error {
+	status, err := h.clusterStatus(ctx)
+	for _, n := range status.GetNodes() {
+		if n.GetMember() && n.GetFlapping() && !n.GetStorageFailed() {
+			return fmt.Errorf("%s is flapping", n.GetName())
+		}
+	}
+	return err
 }
 
 // checkGCAdvances checks that the tombstone GC threshold of every replica passes the end of the workload.
