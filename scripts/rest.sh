@@ -75,9 +75,17 @@ long_tests_of() {
 fuzz() {
   local package target
   go run ./test/long/list fuzz "$1" | while read -r package target; do
-    step "fuzz $package $target" go test -vet=off -run '^$' -fuzz "^$target\$" -fuzztime "$fuzz_time" \
-      -fuzzminimizetime 5s "$package"
+    step "fuzz $package $target" fuzz_target "$package" "$target"
   done
+}
+
+# fuzz_target PACKAGE TARGET fuzzes one target. Because of a race in Go 1.26, the fuzzer sometimes reports
+# the end of its time as a failure, without a failing input. Only such a run is repeated, once.
+fuzz_target() {
+  local command=(go test -vet=off -run '^$' -fuzz "^$2\$" -fuzztime "$fuzz_time" -fuzzminimizetime 5s "$1")
+  "${command[@]}" 2>&1 | tee "$scratch/fuzz" && return
+  grep -q -x ' *context deadline exceeded' "$scratch/fuzz" && ! grep -q 'Failing input' "$scratch/fuzz" &&
+    "${command[@]}"
 }
 
 # contains WORD LIST... succeeds if the list has the word.
