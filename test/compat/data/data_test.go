@@ -29,7 +29,9 @@ func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 
 // newCluster returns a cluster of stopped nodes, with their data directories in dir and their clocks set
 // to now.
-func newCluster(t *testing.T, r release.Release, dir string, now time.Time) *testcluster.Cluster {
+func newCluster(
+	t *testing.T, r release.Release, dir string, now time.Time, change ...func(*config.Config),
+) *testcluster.Cluster {
 	t.Helper()
 	c := testcluster.New(t, testcluster.Options{
 		Nodes: numNodes, RealDisk: true, SkipWaitReady: true,
@@ -39,6 +41,9 @@ func newCluster(t *testing.T, r release.Release, dir string, now time.Time) *tes
 			o.ScrubRate = 0 // see checkScrub
 			configureArchive(dir, o)
 			configureZone(r, i, o)
+			for _, f := range change {
+				f(o)
+			}
 		},
 	})
 	for i := range numNodes {
@@ -111,7 +116,8 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 		checkFormat(t, dir, 6)
 		checkQueues(t, dir)
 	}
-	c := newCluster(t, r, dir, openTime)
+	// Watermark rounds would let the nodes purge the golden tombstones before a slow run has checked them.
+	c := newCluster(t, r, dir, openTime, func(o *config.Config) { o.RepairInterval = 0 })
 	for i := range numNodes {
 		c.Start(i)
 	}
