@@ -123,7 +123,8 @@ func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 						key.Partition, names[id], ok, names[owners[0]], firstHasItem)
 				}
 			case !sameVersions(first, state):
-				report("%q: owner %s holds %v, owner %s %v", key.Partition, names[owners[0]], dots(first), names[id], dots(state))
+				report("%q: owner %s holds %v (%.400x), owner %s %v (%.400x)", key.Partition, names[owners[0]], dots(first),
+					causal.AppendState(nil, first), names[id], dots(state), causal.AppendState(nil, state))
 			}
 		}
 	}
