@@ -3,6 +3,7 @@
 package proctest
 
 import (
+	"bytes"
 	"context"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/check/converged"
 	"github.com/starling-db/starling/test/workload"
 )
 
@@ -109,18 +111,13 @@ func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 		}
 		partition := epoch.Base.PartitionOf(ring.Token(key.Token))
 		owners := epoch.Base.Owners(partition, b.N)
-		first, firstHasItem := disks[owners[0]][rangeKey]
+		first := disks[owners[0]][rangeKey]
 		for id, d := range disks {
 			state, ok := d[rangeKey]
 			switch {
 			case !epoch.Base.IsOwner(partition, b.N, id):
 				if ok {
 					report("%q: stored on %s, which is not an owner", key.Partition, names[id])
-				}
-			case !ok || !firstHasItem:
-				if id != owners[0] || ok != firstHasItem {
-					report("%q: owner %s has it: %t; owner %s: %t",
-						key.Partition, names[id], ok, names[owners[0]], firstHasItem)
 				}
 			case !sameVersions(first, state):
 				report("%q: owner %s holds %v (%.400x), owner %s %v (%.400x)", key.Partition, names[owners[0]], dots(first),
@@ -134,9 +131,11 @@ func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 	return len(union)
 }
 
-// sameVersions reports whether two states have identical encodings.
+// sameVersions reports whether two states have identical encodings, except for marks. The lookup of a retry that
+// is then abandoned marks only some owners, and leaves no hint (see converged.UnhintedMark).
 func sameVersions(a, b causal.State) bool {
-	return string(causal.AppendState(nil, a)) == string(causal.AppendState(nil, b))
+	x, y := causal.AppendState(nil, a), causal.AppendState(nil, b)
+	return bytes.Equal(x, y) || converged.DifferOnlyInMarks(x, y)
 }
 
 func dots(s causal.State) (out []causal.Dot) {

@@ -82,7 +82,7 @@ func (c *checker) checkReplicas(f history.FinalState) {
 			c.tally.Judge(1)
 		case bytes.Equal(afterGC(first.State, c.run.PurgedBefore), afterGC(replica.State, c.run.PurgedBefore)):
 			c.tally.Count(history.Purged, 1)
-		case f.CopiesPrecedeRead && differOnlyInMarks(afterGC(first.State, c.run.PurgedBefore), afterGC(replica.State, c.run.PurgedBefore)):
+		case f.CopiesPrecedeRead && DifferOnlyInMarks(afterGC(first.State, c.run.PurgedBefore), afterGC(replica.State, c.run.PurgedBefore)):
 			c.tally.Count(UnhintedMark, 1)
 		case !f.CopiesPrecedeRead && c.run.Buckets[f.Key.Bucket].Policy == history.LWW &&
 			bytes.Equal(withoutReplacedIDs(first.State), withoutReplacedIDs(replica.State)):
@@ -134,9 +134,9 @@ func afterGC(b []byte, before causal.HLC) []byte {
 	}
 }
 
-// differOnlyInMarks reports whether two encoded states are equal but for their marks, and the marked request IDs
+// DifferOnlyInMarks reports whether two encoded states are equal but for their marks, and the marked request IDs
 // that their versions have inherited.
-func differOnlyInMarks(a, b []byte) bool {
+func DifferOnlyInMarks(a, b []byte) bool {
 	x, _ := causal.DecodeState(a) // another checker reports undecodable states
 	y, _ := causal.DecodeState(b)
 	marked := x.WithMarks(y.Marks...)
