@@ -141,8 +141,8 @@ func (w *writer) encodeFrame(m *pb.Frame) {
 }
 
 func (w *writer) encodePeerRequest(m *pb.PeerRequest) {
-	write, read, vote := m.GetWrite(), m.GetRead(), m.GetVote()
-	if write == nil && read == nil && vote == nil {
+	write, read, vote, handoff := m.GetWrite(), m.GetRead(), m.GetVote(), m.GetHandoff()
+	if write == nil && read == nil && vote == nil && handoff == nil {
 		w.encodeSlowPath(m)
 		return
 	}
@@ -151,6 +151,8 @@ func (w *writer) encodePeerRequest(m *pb.PeerRequest) {
 	switch {
 	case vote != nil:
 		w.encodeVote(vote)
+	case handoff != nil:
+		w.encodeHandoff(handoff)
 	case write != nil:
 		w.prependRaw(write.Unknown())
 		w.fixed64Field(10, write.CoordinatorProcess)
@@ -199,8 +201,9 @@ func (w *writer) encodeItemAddress(m *pb.ItemAddress) {
 }
 
 func (w *writer) encodePeerReply(m *pb.PeerReply) {
-	write, read, vote := m.GetWrite(), m.GetRead(), m.GetVote()
-	if m.GetError() != nil || len(write.GetMissingMarks()) > 0 || write == nil && read == nil && vote == nil {
+	write, read, vote, compared := m.GetWrite(), m.GetRead(), m.GetVote(), m.GetCompareItems()
+	if m.GetError() != nil || len(write.GetMissingMarks()) > 0 ||
+		write == nil && read == nil && vote == nil && compared == nil {
 		w.encodeSlowPath(m)
 		return
 	}
@@ -209,6 +212,8 @@ func (w *writer) encodePeerReply(m *pb.PeerReply) {
 	switch {
 	case vote != nil:
 		w.encodeVoteReply(vote)
+	case compared != nil:
+		w.encodeCompareItemsReply(compared)
 	case write != nil:
 		w.prependRaw(write.Unknown())
 		w.prependHeader(10, end)

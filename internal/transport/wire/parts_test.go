@@ -20,6 +20,9 @@ func TestEncodePartsAliasesLargeStates(t *testing.T) {
 	vote := &pb.PeerRequest{Body: &pb.PeerRequest_Vote{Vote: &pb.VoteItem{State: large}}}
 	handoff := &pb.PeerRequest{Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{State: large}}}
 	read := &pb.PeerReply{Body: &pb.PeerReply_Read{Read: &pb.ReadStateReply{State: large}}}
+	compared := &pb.PeerReply{Body: &pb.PeerReply_CompareItems{CompareItems: &pb.CompareItemsReply{
+		Items: []*pb.ComparedItem{{Key: []byte("a")}, {Key: []byte("b"), State: large}}, Lacks: []uint64{0, 1},
+	}}}
 	for i, c := range []struct {
 		frame   *pb.Frame
 		aliased int
@@ -27,8 +30,9 @@ func TestEncodePartsAliasesLargeStates(t *testing.T) {
 		{&pb.Frame{}, 0},
 		{&pb.Frame{Hlc: 5, Requests: []*pb.PeerRequest{write([]byte("small"))}}, 0},
 		{&pb.Frame{Hlc: 5, Acknowledged: 6, Requests: []*pb.PeerRequest{write(large)}}, 1},
-		{&pb.Frame{Requests: []*pb.PeerRequest{handoff, write(large), write(nil), vote, handoff}}, 2},
+		{&pb.Frame{Requests: []*pb.PeerRequest{handoff, write(large), write(nil), vote, handoff}}, 4},
 		{&pb.Frame{Replies: []*pb.PeerReply{read, read}}, 2},
+		{&pb.Frame{Replies: []*pb.PeerReply{compared}}, 1},
 	} {
 		parts, err := EncodeParts(c.frame)
 		var got pb.Frame

@@ -149,6 +149,20 @@ func TestRandomMessagesMatchProtobuf(t *testing.T) {
 	}
 }
 
+// Random frames rarely have these bodies, because later cases of the oneof replace them.
+func TestRandomRepairMessagesMatchProtobuf(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 2000 {
+		handoff, compared := new(pb.Handoff), new(pb.CompareItemsReply)
+		fillRandomFields(r, handoff.ProtoReflect(), 2, true)
+		fillRandomFields(r, compared.ProtoReflect(), 2, true)
+		compareEncoders(t, &pb.Frame{
+			Requests: []*pb.PeerRequest{{Id: 1, Background: true, Body: &pb.PeerRequest_Handoff{Handoff: handoff}}},
+			Replies:  []*pb.PeerReply{{Id: 2, Body: &pb.PeerReply_CompareItems{CompareItems: compared}}},
+		}, false)
+	}
+}
+
 // The common messages must take the fast path. A codec that always fell back to the standard one
 // would pass the other tests.
 func TestCommonMessagesUseFastPath(t *testing.T) {

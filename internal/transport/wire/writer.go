@@ -51,14 +51,17 @@ func (w *writer) boolField(num byte, v bool) {
 }
 
 func (w *writer) fixed64Field(num byte, v uint64) {
-	if v == 0 {
-		return
+	if v != 0 {
+		w.fixed64(v)
+		w.tag(num, wireFixed64)
 	}
+}
+
+func (w *writer) fixed64(v uint64) {
 	w.pos -= 8
 	if w.b != nil {
 		binary.LittleEndian.PutUint64(w.encodedTail(), v)
 	}
-	w.tag(num, wireFixed64)
 }
 
 func (w *writer) bytesField(num byte, v []byte) {
