@@ -130,7 +130,8 @@ func (sess *session) pushDiffering(
 ) error {
 	var push []storage.MergeRequest
 	size, keyBytes := 0, 0
-	for _, d := range items {
+	for i, d := range items {
+		items[i].remote = causal.State{} // a push can take long, and the peer's state may be large
 		state, err := sess.stateToPush(ctx, shared, watermarks, d)
 		if isCorrupt(err) {
 			continue // the item became corrupt after it was listed

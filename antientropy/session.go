@@ -292,6 +292,7 @@ func (sess *session) syncItems(
 		if sess.scope.DryRun {
 			resp, err = sess.reportPage(ctx, shared, page, local, resp, items)
 		} else {
+			resp.Items = nil // items has the states, which pushDiffering releases
 			err = sess.reconcile(ctx, shared, watermarks, local, resp, items)
 		}
 		if err != nil {

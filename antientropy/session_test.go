@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/goleak"
@@ -561,4 +563,36 @@ func TestFullInitiatorFetchesAllDeletes(t *testing.T) {
 	p.stores[0].Disk().MeasureSpace()
 	p.sync()
 	p.requireEqual()
+}
+
+type pushHookPeer struct {
+	Peer
+	beforePush func()
+}
+
+func (p pushHookPeer) Push(ctx context.Context, id ring.NodeID, items []storage.MergeRequest) []error {
+	p.beforePush()
+	return p.Peer.Push(ctx, id, items)
+}
+
+func TestSessionReleasesFetchedStateBeforePush(t *testing.T) {
+	p := newReplicaPair(t)
+	k := itemKey(bucketB, "p", "")
+	for _, store := range []int{1, 0} { // the initiator has the newer version
+		p.put(k, p.newState(string(make([]byte, 4<<20))), store)
+	}
+	var fetched weak.Pointer[byte]
+	p.mutateReply = func(reply *pb.CompareItemsReply) {
+		for _, item := range reply.GetItems() {
+			fetched = weak.Make(&item.State[0])
+		}
+	}
+	p.opts.Peer = pushHookPeer{p, func() {
+		if runtime.GC(); fetched.Value() != nil {
+			t.Error("the peer's state is still in memory")
+		}
+	}}
+	if report := p.sync(); report.Fetched != 1 || report.Pushed != 1 {
+		t.Errorf("%+v", report)
+	}
 }
