@@ -49,7 +49,8 @@ type fakeNode struct {
 	writes       int
 	syncErr      error
 
-	rangeIncomplete bool // marks its range replies as incomplete
+	rangeIncomplete bool               // marks its range replies as incomplete
+	onWrite         func(WriteRequest) // sees the writes that the node sends
 }
 
 var errDown = errors.New("connection refused")
@@ -117,6 +118,9 @@ func (n *fakeNode) replicas() *fakeReplicas {
 			}
 			if err := to.checkItemEpoch(req.Epoch, req.Item, req.Group); err != nil {
 				return err
+			}
+			if n.onWrite != nil {
+				n.onWrite(req)
 			}
 			to.merge(req.Item, req.State, req.HintFor)
 			return nil

@@ -224,6 +224,26 @@ func TestGetRepairsDivergentReplicas(t *testing.T) {
 	})
 }
 
+func TestWriteBacksShareOneEncoding(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, nodes := c.itemAndNodes("k", 3)
+		for i, n := range nodes { // each has another sibling
+			n.merge(item, createVersionOn(causal.State{}, causal.Actor(9+i), 2000, testWrite(byte(1+i), "v", causal.Past{})), ring.NodeID{})
+		}
+		encodings := make(chan []byte, len(nodes))
+		nodes[0].onWrite = func(req WriteRequest) { encodings <- req.Encode() }
+		got, err := nodes[0].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Strict: true})
+		if err != nil || len(encodings) < 2 {
+			t.Fatalf("got %d write-backs and the error %v", len(encodings), err)
+		}
+		a, b := <-encodings, <-encodings
+		if &a[0] != &b[0] || !slices.Equal(a, causal.AppendState(nil, got.State)) {
+			t.Errorf("the write-backs have %x at %p and %x at %p", a, a, b, b)
+		}
+	})
+}
+
 func TestReadFailsIfWriteBackFails(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)

@@ -77,7 +77,7 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 			p.writeAfterEncoding(ctx, id, req, done)
 			return
 		}
-		req.EncodedState = causal.AppendState(nil, req.State)
+		req.EncodedState = req.Encode()
 	}
 	wantsMissingMarks := req.WantsMissingMarks
 	p.peers.StartCall(ctx, id, newPeerWriteRequest(&req), func(reply *pb.PeerReply, err error) {
@@ -93,7 +93,7 @@ func (p *Replicas) writeInBackground(
 	ctx context.Context, id ring.NodeID, req coordinator.WriteRequest, done func(error),
 ) {
 	p.workers.Go(func() {
-		req.EncodedState = causal.AppendState(nil, req.State)
+		req.EncodedState = req.Encode()
 		done(p.peers.SendState(ctx, id, req.State, newPeerWriteRequest(&req)))
 	})
 }
@@ -104,7 +104,7 @@ func (p *Replicas) writeAfterEncoding(
 	ctx context.Context, id ring.NodeID, req coordinator.WriteRequest, done func(error),
 ) {
 	p.workers.Go(func() {
-		req.EncodedState = causal.AppendState(nil, req.State)
+		req.EncodedState = req.Encode()
 		p.Write(ctx, id, req, done)
 	})
 }
