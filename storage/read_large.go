@@ -5,6 +5,8 @@ import (
 	"context"
 	"hash/crc32"
 	"sync/atomic"
+
+	"github.com/starling-db/starling/internal/heap"
 )
 
 // largeRecordBytes is the size above which loading a record counts toward Options.LargeReadMemoryBytes.
@@ -90,6 +92,14 @@ func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) e
 	return r.viewValue(key, found, visit)
 }
 
+// collectBeforeCopying makes room under a memory limit for the two copies that loading or storing a large
+// record takes. Replica writes and repairs pass no admission control that would do so.
+func (e *engine) collectBeforeCopying(recordBytes int) {
+	if recordBytes > largeRecordBytes && e.opts.LargeReadMemoryBytes > 0 {
+		heap.CollectIfNeeded(2 * int64(recordBytes))
+	}
+}
+
 // viewValue calls visit with the current value, unless the last seek found nothing. visit must not
 // retain the value or read another record. key is used only in error messages.
 func (r *pointReader) viewValue(key []byte, found bool, visit func([]byte) error) error {
@@ -107,6 +117,7 @@ func (r *pointReader) viewValue(key []byte, found bool, visit func([]byte) error
 		size = min(size, e.opts.LargeReadMemoryBytes)
 		_ = e.largeReadMemory.Acquire(context.Background(), size)
 		defer e.largeReadMemory.Release(size)
+		e.collectBeforeCopying(r.valueSize())
 	}
 	value, err := r.it.ValueAndErr()
 	// Every value has a header, so an empty value means that Pebble failed to read the blob file.

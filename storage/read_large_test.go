@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -138,5 +139,36 @@ func TestRecordSizeIsNotACacheHit(t *testing.T) {
 	before := s.engine.cache.hits.Load()
 	if size := s.RecordSize(k); size == 0 || s.engine.cache.hits.Load() != before {
 		t.Errorf("got %d bytes and %d cache hits", size, s.engine.cache.hits.Load()-before)
+	}
+}
+
+func TestLargeRecordsCollectGarbageNearMemoryLimit(t *testing.T) {
+	s, k := openWithLargeItem(t)
+	large := strings.Repeat("w", largeValueBytes)
+	load := func() {
+		if _, err := s.Get(t.Context(), k); err != nil {
+			t.Error(err)
+		}
+	}
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	for _, tc := range []struct {
+		name     string
+		limit    int64
+		run      func()
+		collects bool
+	}{
+		{"load", 2 * largeValueBytes, load, true},
+		{"store", 2 * largeValueBytes, func() { s.put(t, testKey("other", ""), s.newWrite(large)) }, true},
+		{"small record", 2 * largeValueBytes, func() { s.put(t, testKey("small", ""), s.newWrite("v")) }, false},
+		{"far from the limit", 1 << 40, load, false},
+	} {
+		debug.SetMemoryLimit(tc.limit)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		tc.run()
+		runtime.ReadMemStats(&after)
+		if got := after.NumForcedGC > before.NumForcedGC; got != tc.collects {
+			t.Errorf("%s: collected: %t, want %t", tc.name, got, tc.collects)
+		}
 	}
 }

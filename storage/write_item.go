@@ -130,7 +130,9 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	if it.oldRecordInferred {
 		cachesRecord, ch.referenced = t.engine.cache.admitsBlindOverwrite(ch.stripe, it.dbKey, it.newSize())
 	}
-	if err := b.reserve(it.newSize()); err != nil {
+	size := it.newSize()
+	t.engine.collectBeforeCopying(size)
+	if err := b.reserve(size); err != nil {
 		return err
 	}
 	var encoded []byte

@@ -71,7 +71,7 @@ var layers = []layer{
 	{"internal/wan", 2, []string{"ring"}},
 	{"storage", 2, []string{
 		"causal", "internal/index", "internal/merkle", "internal/register", "internal/threads", "internal/workers",
-		"internal/bufpool", "internal/deadspan", "internal/leafhash", "internal/strict",
+		"internal/bufpool", "internal/deadspan", "internal/leafhash", "internal/strict", "internal/heap",
 	}},
 	{"internal/metadata", 2, []string{
 		"internal/tableitem", "internal/callopts",
