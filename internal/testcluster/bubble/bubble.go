@@ -49,7 +49,9 @@ func (w *watchdog) run(t *testing.T, f func(*testing.T)) {
 	defer watching.Wait()
 	done := make(chan struct{})
 	defer close(done)
-	watching.Go(func() { w.watch(done) })
+	// A process's first timer takes a lock. If the bubble had to wait for it, a replay would diverge.
+	timer := time.NewTimer(w.interval)
+	watching.Go(func() { w.watch(timer, done) })
 	synctest.Test(t, func(t *testing.T) {
 		w.bubbleID.Store(currentBubbleID())
 		stop := make(chan struct{})
@@ -74,14 +76,15 @@ func (w *watchdog) countTicks(stop <-chan struct{}) {
 }
 
 // watch runs outside the bubble.
-func (w *watchdog) watch(done <-chan struct{}) {
+func (w *watchdog) watch(timer *time.Timer, done <-chan struct{}) {
 	var previous time.Duration
 	var stalledChecks, blockedChecks int
 	for checks := 1; ; checks++ {
+		timer.Reset(w.interval)
 		select {
 		case <-done:
 			return
-		case <-time.After(w.interval):
+		case <-timer.C:
 		}
 		elapsed := time.Duration(w.ticks.Load()) * tick
 		if elapsed != previous {
