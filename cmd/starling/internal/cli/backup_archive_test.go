@@ -58,9 +58,12 @@ func populatedArchive(t *testing.T) (dir, key string, at time.Time) {
 	for _, k := range []string{"a", "b", "c"} {
 		cmd.mustRun(t, "set", k, k)
 	}
-	cluster.EventuallyWithin(2*time.Minute, "every node has uploaded a full backup", func() bool {
-		fullBackups, err := filepath.Glob(filepath.Join(dir, "*", "base", "*", "*", "*"))
-		return err == nil && len(fullBackups) >= 3
+	if _, err := cluster.Admin(0).StartFullBackup(t.Context(), &pb.StartFullBackupRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	cluster.EventuallyWithin(2*time.Minute, "every partition has a full backup", func() bool {
+		resp, err := cluster.Admin(0).DescribeArchive(t.Context(), &pb.DescribeArchiveRequest{})
+		return err == nil && resp.GetFullBackup().GetDone()
 	})
 	at = time.Now().Truncate(time.Second).Add(2 * time.Second) // the full backup ends before this time
 	cluster.EventuallyWithin(time.Minute, "that second begins", func() bool { return time.Now().After(at) })
