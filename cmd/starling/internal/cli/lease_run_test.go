@@ -80,6 +80,12 @@ func startLeaseRun(t *testing.T, cluster *clienttest.Cluster, script string, fla
 // readFirstLine returns the first and only line that the command writes to the FIFO.
 func (l *leaseProcess) readFirstLine(t *testing.T) string {
 	t.Helper()
+	giveUp := time.AfterFunc(time.Minute, func() {
+		if w, err := os.OpenFile(l.fifoPath, os.O_WRONLY|syscall.O_NONBLOCK, 0); err == nil {
+			_ = w.Close() // the reader gets EOF
+		}
+	})
+	defer giveUp.Stop()
 	var err error
 	if l.fifo, err = os.Open(l.fifoPath); err != nil { // blocks until the command opens the FIFO
 		t.Fatal(err)
@@ -87,7 +93,7 @@ func (l *leaseProcess) readFirstLine(t *testing.T) string {
 	t.Cleanup(func() { _ = l.fifo.Close() }) // opened read-only
 	line, err := bufio.NewReader(l.fifo).ReadString('\n')
 	if err != nil {
-		t.Fatalf("the command did not start: %v, %v", err, l.Wait())
+		t.Fatalf("the command did not start: %v, %v: %s", err, l.Wait(), &l.stderrText)
 	}
 	return strings.TrimSpace(line)
 }
@@ -195,11 +201,11 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 func TestLeaseRunWithoutCluster(t *testing.T) {
 	cluster, _ := startLeaseCluster(t)
 	handlesSIGTERM := startLeaseRun(t, cluster, `trap "echo asked >&2; exit 0" TERM; echo; while :; do sleep 0.1; done`,
-		"a", "--ttl", "3s")
-	ignoresSIGTERM := startLeaseRun(t, cluster, ignoreSIGTERMScript, "b", "--ttl", "3s")
+		"a", "--ttl", "10s")
+	ignoresSIGTERM := startLeaseRun(t, cluster, ignoreSIGTERMScript, "b", "--ttl", "10s")
 	// The guard is the helper process that kills the command before the lease expires. In this
 	// third case, the test suspends the guard with SIGSTOP.
-	guardStopped := startLeaseRun(t, cluster, ignoreSIGTERMScript, "c", "--ttl", "3s")
+	guardStopped := startLeaseRun(t, cluster, ignoreSIGTERMScript, "c", "--ttl", "10s")
 	handlesSIGTERM.readFirstLine(t)
 	ignoresSIGTERM.readFirstLine(t)
 	guard, err := strconv.Atoi(guardStopped.readFirstLine(t))
