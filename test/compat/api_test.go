@@ -19,6 +19,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/dynamodb"
 	"github.com/starling-db/starling/node/httpapi"
+	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -50,6 +51,7 @@ func TestAPIsAreCompatible(t *testing.T) {
 			if want := snapshotFormats[r]; n.format != want {
 				t.Errorf("the directory has format %d, want %d", n.format, want)
 			}
+			n.awaitIndexCounts()
 			n.compare(r, "read", "update")
 		})
 		run("users", apiNodeOptions{oldData: true, requireTLS: true}, func(t *testing.T, n *apiNode) {
@@ -83,6 +85,7 @@ const apiAddr = "127.0.0.1:7404"
 type apiNode struct {
 	apiSession
 	admin  *client.Client
+	store  *storage.Store
 	format uint64 // of the data directory at startup
 }
 
@@ -125,7 +128,8 @@ func startAPINode(t *testing.T, r release.Release, opts apiNodeOptions) *apiNode
 			o.Config.StreamShards = snapshotShards // an existing stream must keep its shards without the setting
 		}
 	}, snapshotZone(r))
-	n.format = c.Nodes[0].Real().Store().Identity().Format
+	n.store = c.Nodes[0].Real().Store()
+	n.format = n.store.Identity().Format
 	tlsConfig, err := client.LoadTLS(filepath.Join(dir, snapshotCerts))
 	must(t, err)
 	n.admin, err = client.Open(t.Context(), c.Addrs(), client.DialWith(c.Dial), client.WithTLS(tlsConfig))
@@ -138,6 +142,20 @@ func startAPINode(t *testing.T, r release.Release, opts apiNodeOptions) *apiNode
 		DialContext:     func(ctx context.Context, _, addr string) (net.Conn, error) { return c.Dial(ctx, addr) },
 	}}
 	return n
+}
+
+// awaitIndexCounts waits until the node has counted the items of its indexes, which it does after an upgrade.
+func (n *apiNode) awaitIndexCounts() {
+	store := n.store.Indexes()
+	deadline := time.Now().Add(10 * time.Second)
+	for id := range store.Progress() {
+		for _, counted := store.Counts(id); !counted; _, counted = store.Counts(id) {
+			if time.Now().After(deadline) {
+				n.t.Fatalf("index %v has no counts", id)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
 }
 
 func (n *apiNode) compare(r release.Release, scripts ...string) {
