@@ -4,6 +4,7 @@ import (
 	"errors"
 	"runtime"
 	"runtime/debug"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -145,6 +146,11 @@ func TestRecordSizeIsNotACacheHit(t *testing.T) {
 func TestLargeRecordsCollectGarbageNearMemoryLimit(t *testing.T) {
 	s, k := openWithLargeItem(t)
 	large := strings.Repeat("w", largeValueBytes)
+	numStored := 0
+	store := func() {
+		numStored++
+		s.put(t, testKey("other", strconv.Itoa(numStored)), s.newWrite(large))
+	}
 	load := func() {
 		if _, err := s.Get(t.Context(), k); err != nil {
 			t.Error(err)
@@ -158,15 +164,18 @@ func TestLargeRecordsCollectGarbageNearMemoryLimit(t *testing.T) {
 		collects bool
 	}{
 		{"load", 2 * largeValueBytes, load, true},
-		{"store", 2 * largeValueBytes, func() { s.put(t, testKey("other", ""), s.newWrite(large)) }, true},
+		{"store", 2 * largeValueBytes, store, true},
 		{"small record", 2 * largeValueBytes, func() { s.put(t, testKey("small", ""), s.newWrite("v")) }, false},
 		{"far from the limit", 1 << 40, load, false},
 	} {
 		debug.SetMemoryLimit(tc.limit)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		tc.run()
-		runtime.ReadMemStats(&after)
+		// A collection does not count as forced if the runtime has just begun one of its own.
+		for try := 0; try == 0 || tc.collects && after.NumForcedGC == before.NumForcedGC && try < 100; try++ {
+			tc.run()
+			runtime.ReadMemStats(&after)
+		}
 		if got := after.NumForcedGC > before.NumForcedGC; got != tc.collects {
 			t.Errorf("%s: collected: %t, want %t", tc.name, got, tc.collects)
 		}
