@@ -87,6 +87,7 @@ type RoundLeader struct {
 	// for every partition at that time. A round that starts earlier does not satisfy the request,
 	// so its partitions become due again at requestedRoundTime.
 	requestedRoundTime time.Time
+	lastPeerUp         time.Time                       // see OnPeerUp
 	failures           map[GroupPartition]RoundFailure // partitions whose last round failed
 	stats              RoundStats
 	// wake signals Run to check for due partitions. It has capacity 1.
@@ -124,6 +125,23 @@ func (r *RoundLeader) ShortenBackoff() {
 	}
 	r.mu.Unlock()
 	workers.Notify(r.wake)
+}
+
+// OnPeerUp postpones the rounds that are about to start. It does not block.
+//
+// A round skips a partition that has hints, but only if they are older than MaxWriteDuration. Right
+// after an outage, it would therefore fetch the newest items while hinted handoff is sending them.
+func (r *RoundLeader) OnPeerUp() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lastPeerUp = r.opts.Now()
+}
+
+// awaitsOlderHints reports whether OnPeerUp has postponed a round that is overdue. However often peers
+// flap, the round waits no longer than after a failure. The caller must hold mu.
+func (r *RoundLeader) awaitsOlderHints(now, dueAt time.Time) bool {
+	wait := min(r.opts.MaxWriteDuration, retryDelay)
+	return now.Sub(r.lastPeerUp) < wait && now.Sub(dueAt) < wait
 }
 
 // ScheduleAllAt requests a watermark round at the given time for every partition that this node
@@ -206,7 +224,7 @@ func (r *RoundLeader) duePartitions(all RoundAssignment) RoundAssignment {
 			dueAt = firstDue
 			r.nextDue[s.GroupPartition] = firstDue
 		}
-		if !dueAt.After(now) {
+		if !dueAt.After(now) && !r.awaitsOlderHints(now, dueAt) {
 			out.Partitions = append(out.Partitions, s)
 		}
 	}

@@ -297,6 +297,41 @@ func TestScheduleAllAt(t *testing.T) {
 	})
 }
 
+// A round waits until the hints from an outage are old enough to block it.
+func TestRoundWaitsAfterOutage(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		peerUpAt  []int // seconds after the round was scheduled for second 20
+		wantStart int
+	}{
+		"no outage":      {nil, 20},
+		"old outage":     {[]int{4}, 20},
+		"recent outage":  {[]int{12}, 27},
+		"flapping peers": {[]int{12, 19, 26, 33, 40}, 35},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				rng := rand.New(rand.NewPCG(3, 4))
+				c := &fakeRoundCluster{rng: rng, parts: randomParticipants(rng, 8), advanceCounts: map[GroupPartition]int{}}
+				r := c.startLeader(t, time.Hour)
+				time.Sleep(time.Minute) // the first round
+				r.ScheduleAllAt(time.Now().Add(20 * time.Second))
+				start := 0
+				for synctest.Wait(); r.Stats().Rounds == 1 && start < 60; start++ {
+					if slices.Contains(test.peerUpAt, start) {
+						r.OnPeerUp()
+					}
+					time.Sleep(time.Second)
+					synctest.Wait()
+				}
+				if start != test.wantStart {
+					t.Errorf("the round started after %d s, want %d", start, test.wantStart)
+				}
+			})
+		})
+	}
+}
+
 // TestRoundLeaderRepeatsAndRetries checks that rounds repeat and run their steps in order.
 // Partitions blocked by a down node are retried soon, without repeating the round for the others.
 func TestRoundLeaderRepeatsAndRetries(t *testing.T) {

@@ -111,6 +111,7 @@ func (r *eventRouter) onHealthChange(c membership.StateChange) {
 		r.pool.ResetBackoff(transport.NodeID(c.Node))
 		r.hintReplayer.Wake(c.Node)
 		r.repairSessions.ScheduleNow(c.Node)
+		r.watermarkRounds.OnPeerUp()
 		r.wakeBlockedWork()
 	} else {
 		r.archiver.OnPeerDown()

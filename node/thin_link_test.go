@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -265,6 +266,19 @@ func thinHints(t *testing.T, load thinLoad) {
 	c.check(c.handOff(load, 0))
 }
 
+// thinHintsBesideRounds has watermark rounds due while the hints are too recent to block them.
+func thinHintsBesideRounds(t *testing.T, load thinLoad) {
+	c := newThinCluster(t, 3, 2*time.Second)
+	c.checkUndisturbed(c.handOff(load, 0))
+	time.Sleep(time.Minute) // sessions log when they end
+	fetchedFromEU := regexp.MustCompile(`peer=n[123] fetched=[1-9].*`)
+	for _, i := range c.us {
+		if found := fetchedFromEU.FindString(c.Log(i)); found != "" {
+			t.Errorf("%s fetched items that had hints: %s", c.Name(i), found)
+		}
+	}
+}
+
 func thinSharedHints(t *testing.T, load thinLoad) {
 	c := newThinCluster(t, 3, time.Hour)
 	c.check(c.handOff(load, c.eu...))
@@ -392,6 +406,7 @@ func TestThinLinkWithOtherSizes(t *testing.T) {
 	runThinLinkCases(t, map[string]thinLinkCase{
 		"hints of 100 bytes":     {thinHints, smallValues},
 		"hints of 10 KB":         {thinHints, mediumValues},
+		"hints beside rounds":    {thinHintsBesideRounds, mediumValues},
 		"shared hints of 16 MiB": {thinSharedHints, thinLoad{16 << 20, 1}},
 		"repair of 100 bytes":    {thinRepair, thinLoad{100, 60_000}},
 		"repair of 10 KB":        {thinRepair, thinLoad{10_000, 1800}},

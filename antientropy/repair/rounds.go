@@ -52,6 +52,9 @@ func (r *Rounds) Run(ctx context.Context) {
 // does not block.
 func (r *Rounds) ShortenBackoff() { r.leader.ShortenBackoff() }
 
+// OnPeerUp briefly postpones rounds, which would compete with hinted handoff. It does not block.
+func (r *Rounds) OnPeerUp() { r.leader.OnPeerUp() }
+
 // Stats returns the cumulative counters of the rounds that this node led.
 func (r *Rounds) Stats() antientropy.RoundStats { return r.leader.Stats() }
 
