@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -67,6 +69,11 @@ func crashBy(kind string) {
 	os.Exit(1)
 }
 
+func hasRaceDetector() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+}
+
 // TestCrashAbortsAndIsLoggedOnce checks that each kind of crash ends the server with a signal
 // instead of exit code 2, and that the next start logs only the failing stack, once.
 func TestCrashAbortsAndIsLoggedOnce(t *testing.T) {
@@ -79,6 +86,9 @@ func TestCrashAbortsAndIsLoggedOnce(t *testing.T) {
 	} {
 		t.Run(c.kind+"/"+c.gotraceback, func(t *testing.T) {
 			t.Parallel()
+			if strings.HasPrefix(c.kind, "SIG") && hasRaceDetector() {
+				t.Skip("Go's traceback crashes if the signal interrupts the race detector's C code")
+			}
 			self, err := os.Executable()
 			if err != nil {
 				t.Fatal(err)
