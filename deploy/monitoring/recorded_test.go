@@ -107,9 +107,18 @@ func (r *metricsRecorder) failStorage(i int) {
 	}
 }
 
+// restart waits until the peers know that the nodes are ready, because a phase would prolong the brief
+// state in which a node is alive but still counts as down.
 func (r *metricsRecorder) restart(nodes ...int) {
 	r.c.Restart(nodes...)
 	r.c.WaitReady()
+	for _, n := range r.c.Servers {
+		r.c.Within(proctest.WaitTimeout, n.Name+" to count every replica", func() bool {
+			metrics, _ := probe.Metrics(r.t.Context(), n) // a failed scrape is retried
+			missing, ok := metrics["starling_partitions_under_replicated"]
+			return ok && missing == 0
+		})
+	}
 }
 
 func (r *metricsRecorder) runCLI(args ...string) {
