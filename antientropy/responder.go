@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"

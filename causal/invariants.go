@@ -1,6 +1,6 @@
 package causal
 
-import "github.com/starling-db/starling/internal/invariants"
+import "github.com/starling-db/starling/internal/base/invariants"
 
 // maxAssertedVersions limits assertCanonical, which compares all pairs of versions.
 const maxAssertedVersions = 8

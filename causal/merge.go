@@ -3,7 +3,7 @@ package causal
 import (
 	"slices"
 
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 )
 
 // Policy is a bucket's conflict resolution policy. It is fixed when the bucket is created.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/starling-db/starling/internal/batchkeys"
+	"github.com/starling-db/starling/internal/protocol/batchkeys"
 )
 
 // putEachConditionally implements putBatch for writes with a condition or a fencing token. The

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/starling-db/starling/internal/batchkeys"
+	"github.com/starling-db/starling/internal/protocol/batchkeys"
 )
 
 // A node orders the writes of one key within a request. The client therefore sends them in the same

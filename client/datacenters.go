@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/starling-db/starling/internal/spelling"
+	"github.com/starling-db/starling/internal/encoding/spelling"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/internal/limit/adaptive"
+	"github.com/starling-db/starling/internal/protocol/leafhash"
 	"github.com/starling-db/starling/internal/transport/wire"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/internal/limit/adaptive"
+	"github.com/starling-db/starling/internal/protocol/leafhash"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/limit/adaptive"
-	"github.com/starling-db/starling/internal/wan"
+	"github.com/starling-db/starling/internal/protocol/wan"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )

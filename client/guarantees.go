@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/starling-db/starling/internal/sessiontoken"
+	"github.com/starling-db/starling/internal/protocol/sessiontoken"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/limit/adaptive"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 )
 
 // These constants bound the adaptive concurrency limit. The limit applies to single-item calls with

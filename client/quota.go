@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/starling-db/starling/internal/callopts"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

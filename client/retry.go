@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/base/backoff"
 )
 
 // retrySafety classifies a call by whether it is safe to retry.

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

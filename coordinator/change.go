@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // ChangeRequest is a write, possibly conditional, to one item of a linearizable bucket.

@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/delivery"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/delivery"
+	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/ring"
 )
 

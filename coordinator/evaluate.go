@@ -6,8 +6,8 @@ import (
 	"strconv"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/register"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/register"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 )
 
 // Change describes a write to an item in a linearizable bucket.

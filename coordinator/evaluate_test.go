@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // baseMillis is the base timestamp of the evaluation tests, in milliseconds.

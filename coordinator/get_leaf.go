@@ -3,7 +3,7 @@ package coordinator
 import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator/quorum"
-	"github.com/starling-db/starling/internal/leafhash"
+	"github.com/starling-db/starling/internal/protocol/leafhash"
 	"github.com/starling-db/starling/ring"
 )
 

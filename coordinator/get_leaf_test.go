@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/leafhash"
+	"github.com/starling-db/starling/internal/protocol/leafhash"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backoff"
-	"github.com/starling-db/starling/internal/sessiontoken"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/protocol/sessiontoken"
 	"github.com/starling-db/starling/ring"
 )
 

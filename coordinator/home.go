@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backoff"
-	"github.com/starling-db/starling/internal/wan"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/protocol/wan"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/register"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator/quorum"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // A linearizable read first queries only the nearest majority of the owners. Paxos cannot distinguish

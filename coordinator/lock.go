@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backoff"
-	"github.com/starling-db/starling/internal/register"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // This file locks and unlocks single items for transactions, and makes single-item requests respect

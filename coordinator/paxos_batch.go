@@ -8,7 +8,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator/quorum"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // This file evaluates the changes of a Paxos round and builds their results.

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 const (

@@ -2,8 +2,8 @@ package coordinator
 
 import (
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/leaseitem"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/leaseitem"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 )
 
 // quotaError returns the error for a write that adds data to item, or nil if its bucket is not full.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/deadspan"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
 )
 
 const (

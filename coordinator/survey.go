@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/ring"
 )
 

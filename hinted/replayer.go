@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/starling-db/starling/internal/backoff"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // Election elects one leader among several processes. The leader is the process that holds the

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/leaseitem"
+	"github.com/starling-db/starling/internal/protocol/leaseitem"
 )
 
 // Info describes a lease and its holder.

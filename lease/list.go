@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/callopts"
-	"github.com/starling-db/starling/internal/leaseitem"
+	"github.com/starling-db/starling/internal/protocol/callopts"
+	"github.com/starling-db/starling/internal/protocol/leaseitem"
 )
 
 // Get returns the current holder of the named lease, or nil if the lease is free. It returns an

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/leaseitem"
+	"github.com/starling-db/starling/internal/protocol/leaseitem"
 )
 
 // Limits and defaults.

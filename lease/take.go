@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // Take acquires the named lease without renewing it automatically. The caller must call [Renew]

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/starling-db/starling/internal/limit/inflight"
-	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 )
 
 // ReadBody is like nodehttp.ReadBody, but rejects a stalled upload with OVERLOADED.

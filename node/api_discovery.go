@@ -3,7 +3,7 @@ package node
 import (
 	"time"
 
-	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/ring"
 )
 

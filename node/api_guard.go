@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/internal/security/tlsconn"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 )
 
 // apiSecurityHeaders keep browsers from caching, executing or embedding a response.

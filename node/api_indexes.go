@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/ring"
 )
 

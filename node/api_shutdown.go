@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 const (

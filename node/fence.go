@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/transport"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/storage"
 )
 

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/starling-db/starling/internal/callopts"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 )
 
 // startJobs starts the background jobs. stopComponents cancels them and waits for them to exit.

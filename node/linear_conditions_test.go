@@ -10,7 +10,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/fault"

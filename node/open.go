@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/starling-db/starling/internal/heap"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/heap"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/fault"
 	"github.com/starling-db/starling/node/security"

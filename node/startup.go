@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/membership"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -3,7 +3,7 @@ package node
 import (
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/undo"
-	"github.com/starling-db/starling/internal/task"
+	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/node/activity"
 	"github.com/starling-db/starling/node/admin"
 	"github.com/starling-db/starling/node/diskgrowth"

@@ -4,7 +4,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 	"github.com/starling-db/starling/node/replica"
 )
 

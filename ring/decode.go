@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"strings"
 
-	"github.com/starling-db/starling/internal/strict"
+	"github.com/starling-db/starling/internal/encoding/strict"
 )
 
 // DecodeEpoch decodes the output of [AppendEpoch]. Any other input, such as trailing bytes, a

@@ -9,7 +9,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/starling-db/starling/internal/strict"
+	"github.com/starling-db/starling/internal/encoding/strict"
 )
 
 // encodedTestEpochs returns encoded genesis and rebalance epochs of various sizes.

@@ -11,7 +11,7 @@ GOFLAGS="$(go env GOFLAGS) -trimpath '-toolexec=env GOGC=400' '-gcflags=all=-dwa
 for pattern in std github.com/klauspost/... github.com/starling-db/starling/{causal,ring,client,internal/transport/wire}; do
   GOFLAGS+=" -gcflags=$pattern=-dwarf=false"
 done
-# The tag enables the checks of internal/invariants, also in the servers that tests build.
+# The tag enables the checks of internal/base/invariants, also in the servers that tests build.
 GOFLAGS+=" -tags=starling_invariants"
 export GOFLAGS CGO_ENABLED=0
 

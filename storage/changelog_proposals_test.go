@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // A backup log segment stores an item's last chosen Paxos proposal, followed by a commit record. It

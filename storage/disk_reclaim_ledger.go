@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/starling-db/starling/internal/strict"
+	"github.com/starling-db/starling/internal/encoding/strict"
 )
 
 // maxDroppedRanges bounds the ranges of a dropLedger.

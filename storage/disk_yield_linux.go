@@ -5,7 +5,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/starling-db/starling/internal/threads"
+	"github.com/starling-db/starling/internal/base/threads"
 )
 
 // yielding wraps the operating system's file system so that goroutines release the Go scheduler's

@@ -2,7 +2,7 @@ package storage
 
 import (
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/bufpool"
+	"github.com/starling-db/starling/internal/base/bufpool"
 )
 
 // batch is a Pebble batch together with its effects on the store's in-memory state.

@@ -2,7 +2,7 @@ package storage
 
 import (
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 )
 
 // assertLatched checks that some goroutine holds the latch of a stripe.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 )
 
 // stripeCount is the number of latches (striped locks) that guard the items, a power of two. With

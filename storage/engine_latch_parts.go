@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/starling-db/starling/internal/bufpool"
+	"github.com/starling-db/starling/internal/base/bufpool"
 )
 
 const (

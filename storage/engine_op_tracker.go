@@ -3,7 +3,7 @@ package storage
 import (
 	"sync/atomic"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // opTracker counts in-flight operations and rejects new ones once it is closed. It ensures that

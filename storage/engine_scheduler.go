@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // compactionCheckInterval is how often the scheduler checks whether more compactions may run. The

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/starling-db/starling/internal/deadspan"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
 )
 
 // keyRange is the range [lower, upper) of database keys.

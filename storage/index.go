@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 )
 
 // IndexStore holds the node's secondary indexes. It keeps its own copy of the index definitions, so

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 )
 
 // indexCountFormat is the format of the records that store an indexCounter. Sizes are in bytes:

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/deadspan"
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
+	"github.com/starling-db/starling/internal/protocol/index"
 )
 
 const (

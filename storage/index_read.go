@@ -7,9 +7,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/deadspan"
-	"github.com/starling-db/starling/internal/index"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
+	"github.com/starling-db/starling/internal/protocol/index"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 )
 
 func numberedItem(i int) (Key, string) { return testKey(fmt.Sprint(i), ""), fmt.Sprintf(`"%05d"`, i) }

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 )
 
 // indexScrubMetaName names the metadata record that holds the position of an unfinished index

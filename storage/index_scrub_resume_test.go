@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 )
 
 func addNumberIndex(t *testing.T, s *testStore, id IndexID) *localIndex {

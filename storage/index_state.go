@@ -6,7 +6,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 )
 
 // indexStateFormat is the format byte of the record that holds an index's definition and build

@@ -7,8 +7,8 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/starling-db/starling/internal/index"
-	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/protocol/index"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 )
 
 const (

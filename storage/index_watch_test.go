@@ -10,9 +10,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/index"
-	"github.com/starling-db/starling/internal/merkle"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/index"
+	"github.com/starling-db/starling/internal/protocol/merkle"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // TestTokenEvidenceIsComplete compares TokenEntries with the records after random batches. It must list

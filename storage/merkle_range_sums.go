@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/starling-db/starling/internal/invariants"
-	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/base/invariants"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 )
 
 const (

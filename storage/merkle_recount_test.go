@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/index"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/index"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // testLeaf is the Merkle leaf that holds all items of the tests in this file.

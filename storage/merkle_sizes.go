@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 )
 
 // Each Merkle leaf also holds the logical size of its items. The size changes in the same batch as

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 	"github.com/starling-db/starling/test/fake/invariantstest"
 )
 

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/invariants"
-	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/base/invariants"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 )
 
 // LeafBits is the number of high token bits that select a Merkle leaf. It is independent of the

@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 func TestLockIndex(t *testing.T) {

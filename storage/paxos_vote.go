@@ -7,8 +7,8 @@ import (
 	"math"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/invariants"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/base/invariants"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // Acceptor is the CASPaxos acceptor for the items of linearizable buckets. An item's register

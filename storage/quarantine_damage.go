@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // errQuarantined is returned by reads of a quarantined item until the item is repaired.

@@ -6,7 +6,7 @@ import (
 	"sort"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/deadspan"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
 )
 
 // The cost of a key range is the number of records and Pebble tombstones that a scan of it visits.

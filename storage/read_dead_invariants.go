@@ -5,8 +5,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/starling-db/starling/internal/deadspan"
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
 )
 
 // assertShardMatchesRecords checks the small chunks that a read of r would use. Checking the large ones too

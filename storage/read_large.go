@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"sync/atomic"
 
-	"github.com/starling-db/starling/internal/heap"
+	"github.com/starling-db/starling/internal/base/heap"
 )
 
 // largeRecordBytes is the size above which loading a record counts toward Options.LargeReadMemoryBytes.

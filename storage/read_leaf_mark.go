@@ -1,8 +1,8 @@
 package storage
 
 import (
-	"github.com/starling-db/starling/internal/leafhash"
-	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/protocol/leafhash"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 )
 
 // LeafMark is the hash of an item's Merkle leaf at one moment. See package leafhash, which also has a

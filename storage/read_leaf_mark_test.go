@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/leafhash"
-	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/protocol/leafhash"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 )
 
 // hashOfLoneItem returns the hash of a leaf that holds only the given state of k.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // Hinted handoff and anti-entropy read an item before they lock it, so that client writes do not

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/deadspan"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
 )
 
 // RangeRequest asks for the items of a bucket between two keys in the encoding of AppendRangeKey.

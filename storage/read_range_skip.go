@@ -9,8 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/starling-db/starling/internal/deadspan"
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
 )
 
 const (

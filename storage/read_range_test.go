@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/deadspan"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
 )
 
 // TestRangeOracle compares Range with a map, using random buckets, bounds, limits and directions.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 )
 
 // itemTable loads item records, and stages changes to them together with their hints, promises and

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 )
 
 // A replica normally reads an item before overwriting it, which costs a disk access if the item is

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/antientropy"
-	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )

@@ -9,8 +9,8 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )

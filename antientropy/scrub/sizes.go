@@ -3,8 +3,8 @@ package scrub
 import (
 	"context"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
-	"github.com/starling-db/starling/internal/workers"
 )
 
 // RunSizeCount counts the sizes of the items that a release up to 0.4 wrote, and then returns. It

@@ -1,7 +1,7 @@
 package watermark
 
 import (
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 	"github.com/starling-db/starling/storage"
 )
 

@@ -1,6 +1,6 @@
 package quorum
 
-import "github.com/starling-db/starling/internal/invariants"
+import "github.com/starling-db/starling/internal/base/invariants"
 
 // assertCount checks that each counted acknowledgment comes from a replica of its own.
 func (p *Put) assertCount(count Count) {

@@ -3,7 +3,7 @@ package quorum
 import (
 	"slices"
 
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 )
 
 // PutPlan is the input of a put. Replica indexes refer to the eligible coordinators in preference

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/probe"
 	"github.com/starling-db/starling/test/proctest"

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // The segment that ends a spool overflow can be larger than the spool's limit or the disk's free space.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 )
 
 // WithoutPendingRecords returns the state of an item of b without the unpublished stream records that a

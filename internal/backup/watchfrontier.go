@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/ring"
 )
 

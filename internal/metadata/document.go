@@ -7,7 +7,7 @@ import (
 
 	"github.com/spaolacci/murmur3"
 
-	"github.com/starling-db/starling/internal/protolimit"
+	"github.com/starling-db/starling/internal/encoding/protolimit"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )

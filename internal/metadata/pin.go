@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/starling-db/starling/internal/callopts"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 )
 
 // Requests identify a bucket by name. Code that validates a request against a bucket and then calls

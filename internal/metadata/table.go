@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/index"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/index"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 )
 
 const (

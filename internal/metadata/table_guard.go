@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/callopts"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

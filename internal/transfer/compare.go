@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/starling-db/starling/internal/limit/budget"
-	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/starling-db/starling/internal/merkle"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"

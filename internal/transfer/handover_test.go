@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/starling-db/starling/internal/merkle"
+	"github.com/starling-db/starling/internal/protocol/merkle"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )

@@ -3,7 +3,7 @@ package transfer
 import (
 	"time"
 
-	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/base/backoff"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/base/backoff"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )

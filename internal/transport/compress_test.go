@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
-	"github.com/starling-db/starling/internal/protolimit"
+	"github.com/starling-db/starling/internal/encoding/protolimit"
 	"github.com/starling-db/starling/internal/transport/frames"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/documents"

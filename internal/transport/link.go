@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/base/backoff"
 )
 
 // minBackoff and maxBackoff bound the exponential backoff after a failed connection attempt.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // errStreamReplaced closes a stream that has been replaced by a new one.

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/bufpool"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/bufpool"
+	"github.com/starling-db/starling/internal/base/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/invariants"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/invariants"
+	"github.com/starling-db/starling/internal/base/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"google.golang.org/grpc"
 )

@@ -7,7 +7,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/survival"
+	"github.com/starling-db/starling/internal/protocol/survival"
 	"github.com/starling-db/starling/node/heartbeat"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"

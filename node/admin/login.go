@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/secret"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/topology/consensus"
 	"github.com/starling-db/starling/node/topology/planner"
 	pb "github.com/starling-db/starling/proto/starling/v1"

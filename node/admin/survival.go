@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/survival"
+	"github.com/starling-db/starling/internal/protocol/survival"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -25,11 +25,11 @@ import (
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	oldreflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/adaptive"
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/quota"
 	"github.com/starling-db/starling/node/telemetry"

@@ -3,8 +3,8 @@ package admission
 import (
 	"context"
 
-	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 )
 
 // Priority work is work that the cluster has already promised to do: publishing stream records,

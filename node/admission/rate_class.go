@@ -3,7 +3,7 @@ package admission
 import (
 	"slices"
 
-	"github.com/starling-db/starling/internal/leaseitem"
+	"github.com/starling-db/starling/internal/protocol/leaseitem"
 	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )

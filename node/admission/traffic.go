@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/starling-db/starling/internal/callopts"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/storage"
 )
 

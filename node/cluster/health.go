@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/membership"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/starling-db/starling/internal/sysmem"
+	"github.com/starling-db/starling/internal/base/sysmem"
 )
 
 // AutoSize, as the value of Config.CacheBytes or Config.ItemCacheBytes, derives the size of that

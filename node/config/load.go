@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/starling-db/starling/internal/spelling"
+	"github.com/starling-db/starling/internal/encoding/spelling"
 )
 
 // EnvPrefix is the prefix of the environment variables of all settings.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/starling-db/starling/internal/timespan"
+	"github.com/starling-db/starling/internal/encoding/timespan"
 )
 
 // Bytes is a size. Its text form is a number with an optional unit: "512", "64KiB", "1.5GiB",

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/doctor"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // backupsPage is the data of the Backups page, which shows the archive status and drill results.

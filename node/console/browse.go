@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/shellquote"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 )
 
 // maxConcurrentDataPages is the maximum number of pages that read items at once. Each may hold an

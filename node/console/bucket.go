@@ -8,8 +8,8 @@ import (
 	"net/url"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // bucketHeader is the heading and the navigation that the pages of a bucket share.

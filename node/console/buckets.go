@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // bucketRow is one row of the bucket table. Conflict is the conflict policy, and Objectives holds

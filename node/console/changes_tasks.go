@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // changesPage is the data of the Changes page, which shows the rebalance in progress or the plan

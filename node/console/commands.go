@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 )
 
 // placeholders are the words in suggested commands that the user must replace.

@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 )
 
 // conflictsPage is the data of the Conflicts page, which shows how often last-write-wins has

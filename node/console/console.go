@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
+	"github.com/starling-db/starling/internal/tools/doctor"
 )
 
 // Cluster is the part of the client API that the console uses. *client.Client implements it.

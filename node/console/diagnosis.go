@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
+	"github.com/starling-db/starling/internal/tools/doctor"
 )
 
 // partitionTiles returns the tiles for the partitions that lack replicas.

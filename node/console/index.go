@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 )
 
 // indexInput is the form input for the required value of one indexed field.

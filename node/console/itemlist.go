@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // A list of items ends at the first of these limits, and links to the rest.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/plaintext"
+	"github.com/starling-db/starling/internal/encoding/plaintext"
 )
 
 // KeyCodec converts between the stored form of a partition key or sort key and the text that users

@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
-	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
+	"github.com/starling-db/starling/internal/tools/doctor"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // nodePage is the data of a node's detail page.

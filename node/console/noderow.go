@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // nodeRow is one row of the node table. Share is the percentage of the ring that the node owns.

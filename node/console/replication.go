@@ -2,7 +2,7 @@ package console
 
 import (
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // replicationTiles returns a tile for each datacenter, if the cluster has several.

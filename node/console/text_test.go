@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
+	"github.com/starling-db/starling/internal/tools/doctor"
 )
 
 func TestCompareNames(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // topPage is the data of the Top page, which shows the busiest buckets, users and keys, and the largest

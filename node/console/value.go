@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/plaintext"
+	"github.com/starling-db/starling/internal/encoding/plaintext"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 const (

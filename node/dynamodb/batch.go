@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 

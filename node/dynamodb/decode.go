@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/starling-db/starling/internal/jsonscan"
+	"github.com/starling-db/starling/internal/encoding/jsonscan"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 

@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/expr"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/node/admission"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/expr"
 	"github.com/starling-db/starling/node/kv"

@@ -16,8 +16,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	pb "github.com/starling-db/starling/proto/starling/v1"

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
-	"github.com/starling-db/starling/internal/workers"
 )
 
 func TestFullTable(t *testing.T) {

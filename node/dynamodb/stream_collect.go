@@ -8,7 +8,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/node/dynamodb/stream"
 	"github.com/starling-db/starling/node/kv"
 	pb "github.com/starling-db/starling/proto/starling/v1"

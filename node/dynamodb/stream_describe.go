@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 	"github.com/starling-db/starling/node/dynamodb/stream"
 )
 

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/testcluster"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/dynamodb/stream"

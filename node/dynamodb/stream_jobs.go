@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/node"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )

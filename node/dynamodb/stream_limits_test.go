@@ -15,10 +15,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/dynamodb/attr"

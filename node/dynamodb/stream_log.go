@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/dynamodb/stream"
 	"github.com/starling-db/starling/node/dynamodb/table"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/dynamodb/table"
 	pb "github.com/starling-db/starling/proto/starling/v1"

@@ -5,9 +5,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/tableitem"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/dynamodb/table"
 )

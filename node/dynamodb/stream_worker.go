@@ -10,8 +10,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backoff"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/dynamodb/stream"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )

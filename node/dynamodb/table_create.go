@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/lease"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/dynamodb/attr"

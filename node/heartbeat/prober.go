@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/transport"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/clockguard"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"

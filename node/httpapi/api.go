@@ -19,8 +19,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/limit/inflight"
-	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/internal/transport/inprocess"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/admission"
 )

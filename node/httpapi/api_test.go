@@ -13,8 +13,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/test/long"

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/jsonscan"
-	"github.com/starling-db/starling/internal/timespan"
+	"github.com/starling-db/starling/internal/encoding/jsonscan"
+	"github.com/starling-db/starling/internal/encoding/timespan"
 )
 
 const (

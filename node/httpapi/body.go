@@ -14,8 +14,8 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/starling-db/starling/internal/jsonscan"
-	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/internal/encoding/jsonscan"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"github.com/starling-db/starling/internal/sessiontoken"
+	"github.com/starling-db/starling/internal/protocol/sessiontoken"
 )
 
 // A proxy treats oversized response headers as a failure of the node. Three headers can grow: the

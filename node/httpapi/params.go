@@ -14,7 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/timespan"
+	"github.com/starling-db/starling/internal/encoding/timespan"
 )
 
 const (

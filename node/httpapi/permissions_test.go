@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/node/config"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/starling-db/starling/internal/txnjson"
+	"github.com/starling-db/starling/internal/tools/txnjson"
 )
 
 // maxTransactionBytes limits the request body of a transaction. The keys and values may total 4

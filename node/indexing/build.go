@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/task"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/task"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/storage"
 )
 

@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/task"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/telemetry"

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/batchkeys"
+	"github.com/starling-db/starling/internal/protocol/batchkeys"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )

@@ -8,8 +8,8 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/leafhash"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/leafhash"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/node/admission"

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/callopts"
-	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/callopts"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/indexing"
 	pb "github.com/starling-db/starling/proto/starling/v1"

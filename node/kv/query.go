@@ -15,10 +15,10 @@ import (
 
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"

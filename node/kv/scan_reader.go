@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"

@@ -7,10 +7,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/sessiontoken"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/sessiontoken"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/replica"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )

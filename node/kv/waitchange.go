@@ -6,8 +6,8 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"

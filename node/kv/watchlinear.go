@@ -10,7 +10,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"

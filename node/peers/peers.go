@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/callopts"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/cluster"

@@ -11,9 +11,9 @@ import (
 
 	"github.com/starling-db/starling/antientropy/repair"
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/delivery"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/protocol/delivery"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
 	pb "github.com/starling-db/starling/proto/starling/v1"

@@ -3,7 +3,7 @@ package replica
 import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/deadspan"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )

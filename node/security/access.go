@@ -16,10 +16,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/clockguard"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/config"

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/security/tlsconn"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/config"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/transfer"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/topology/healing"
 	"github.com/starling-db/starling/node/topology/planner"
 	pb "github.com/starling-db/starling/proto/starling/v1"

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/starling-db/starling/internal/task"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/task"
+	"github.com/starling-db/starling/internal/base/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )

@@ -3,7 +3,7 @@ package transaction
 import (
 	"context"
 
-	"github.com/starling-db/starling/internal/callopts"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 )
 
 // MaxExtendedBytes replaces MaxBytes for an adapter that enforces a limit of its own on decoded items.

@@ -21,9 +21,9 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/telemetry"
 	"github.com/starling-db/starling/storage"

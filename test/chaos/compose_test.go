@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/probe"
 	"github.com/starling-db/starling/test/proctest"

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 // containerEngine holds the commands of a container engine.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // topologyChanger changes the topology during the run. It reweights nodes so that partitions move, aborts

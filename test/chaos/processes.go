@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/chaos/seam"
 	"github.com/starling-db/starling/test/probe"
 	"github.com/starling-db/starling/test/proctest"

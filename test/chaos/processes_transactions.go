@@ -9,7 +9,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/test/chaos/seam"
 	"github.com/starling-db/starling/test/check/transactions"

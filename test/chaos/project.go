@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // Timeouts for the recovery after the last fault.

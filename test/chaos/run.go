@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/test/check"
 	"github.com/starling-db/starling/test/check/datatypes"
 	"github.com/starling-db/starling/test/history"

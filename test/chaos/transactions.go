@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/test/check/transactions"
 	"github.com/starling-db/starling/test/history"

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/test/chaos/seam"
 	"github.com/starling-db/starling/test/probe"

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/proctest"
 )

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )

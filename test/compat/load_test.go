@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/check"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/proctest"

@@ -19,8 +19,8 @@ const module = "github.com/starling-db/starling"
 
 // purePackages must get the time and randomness from their callers, and must not perform I/O.
 var purePackages = []string{
-	"causal", "internal/strict", "ring", "coordinator/quorum", "internal/register", "internal/merkle",
-	"internal/paxos",
+	"causal", "internal/encoding/strict", "ring", "coordinator/quorum", "internal/protocol/register", "internal/protocol/merkle",
+	"internal/protocol/paxos",
 }
 
 // source is one parsed file.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 // exampleTimeout bounds the run time of one example.

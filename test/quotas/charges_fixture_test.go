@@ -21,7 +21,7 @@ import (
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"

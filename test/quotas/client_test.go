@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/testcluster"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/lease"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"

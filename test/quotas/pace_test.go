@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/testcluster"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/lease"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/proctest"
 )
 

@@ -3,7 +3,7 @@
 // subject:
 //
 //   - contention: transactions on the same items make progress, fairly and within the memory quota.
-//   - doctor, transaction: the cases of internal/doctor and node/transaction that need a cluster.
+//   - doctor, transaction: the cases of internal/tools/doctor and node/transaction that need a cluster.
 //   - examples: the programs in the directory examples work.
 //   - health: a node that cannot serve requests reports it on every port, in its metrics and to
 //     starling doctor.

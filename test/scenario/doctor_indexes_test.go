@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
+	"github.com/starling-db/starling/internal/tools/doctor"
 	"github.com/starling-db/starling/test/memcluster"
 )
 

@@ -20,7 +20,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
+	"github.com/starling-db/starling/internal/tools/doctor"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/dynamodb"
 	"github.com/starling-db/starling/node/httpapi"

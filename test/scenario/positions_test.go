@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/sessiontoken"
+	"github.com/starling-db/starling/internal/protocol/sessiontoken"
 	"github.com/starling-db/starling/lease"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/export"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/node/replica"
 	"github.com/starling-db/starling/node/transaction"
 	pb "github.com/starling-db/starling/proto/starling/v1"

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
 	"github.com/starling-db/starling/internal/testcluster/bubble"
+	"github.com/starling-db/starling/internal/tools/doctor"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/storage"
 )

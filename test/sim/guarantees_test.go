@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/internal/sessiontoken"
+	"github.com/starling-db/starling/internal/protocol/sessiontoken"
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	pb "github.com/starling-db/starling/proto/starling/v1"

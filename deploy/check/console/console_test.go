@@ -16,7 +16,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/node/console"
 	"github.com/starling-db/starling/test/fake/manynodes"
 	"github.com/starling-db/starling/test/proctest"

@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 // cluster is a complete Kubernetes cluster inside isolate, with CoreDNS and machines that run

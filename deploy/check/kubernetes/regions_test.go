@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // TestKubeletsTwoRegions follows the manual to span two Kubernetes clusters. Its load uses buckets with

@@ -20,7 +20,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/client/otelstarling"
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 // fakeCollector is a collector that keeps spans.

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/task"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

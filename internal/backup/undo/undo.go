@@ -18,9 +18,9 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/task"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

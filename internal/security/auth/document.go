@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/protolimit"
+	"github.com/starling-db/starling/internal/encoding/protolimit"
 	"github.com/starling-db/starling/internal/security/keyring"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"

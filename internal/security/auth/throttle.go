@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/base/backoff"
 	"github.com/starling-db/starling/internal/security/secret"
 )
 

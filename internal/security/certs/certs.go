@@ -20,9 +20,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/security/tlsconn"
-	"github.com/starling-db/starling/internal/workers"
 )
 
 // File names in the certificate directory.

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/starling-db/starling/internal/protolimit"
+	"github.com/starling-db/starling/internal/encoding/protolimit"
 	"github.com/starling-db/starling/internal/transport/wire"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 

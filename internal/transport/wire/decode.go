@@ -3,7 +3,7 @@ package wire
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/starling-db/starling/internal/protolimit"
+	"github.com/starling-db/starling/internal/encoding/protolimit"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

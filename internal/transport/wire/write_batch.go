@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/starling-db/starling/internal/bufpool"
+	"github.com/starling-db/starling/internal/base/bufpool"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 )
 
 // Record describes one change of an item.

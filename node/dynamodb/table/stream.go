@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 )
 
 // UnorderedShards is the number of shards of a stream that is not ordered.

@@ -4,7 +4,7 @@ package diagnostics
 import (
 	"runtime"
 
-	"github.com/starling-db/starling/internal/sysmem"
+	"github.com/starling-db/starling/internal/base/sysmem"
 	"github.com/starling-db/starling/node/config"
 )
 

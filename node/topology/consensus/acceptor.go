@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/paxos"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/protocol/paxos"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )

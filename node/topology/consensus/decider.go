@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/paxos"
+	"github.com/starling-db/starling/internal/protocol/paxos"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/paxos"
+	"github.com/starling-db/starling/internal/protocol/paxos"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"

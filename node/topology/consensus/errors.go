@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/paxos"
+	"github.com/starling-db/starling/internal/protocol/paxos"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"

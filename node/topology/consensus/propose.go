@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/backoff"
-	"github.com/starling-db/starling/internal/paxos"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/protocol/paxos"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )

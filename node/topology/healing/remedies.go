@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/shellquote"
 	"github.com/starling-db/starling/node/topology/planner"
 	"github.com/starling-db/starling/ring"
 )

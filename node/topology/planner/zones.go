@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/shellquote"
 	"github.com/starling-db/starling/ring"
 )
 

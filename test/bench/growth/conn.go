@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/bench"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/tools/bench"
 )
 
 // Node holds the name and the addresses of a node.

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // Store is a database under benchmark. Callers are numbered from 0, and each makes one call at a

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/starling-db/starling/internal/bench"
+	"github.com/starling-db/starling/internal/tools/bench"
 )
 
 // Measurements of the api suite.

@@ -10,7 +10,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/starling-db/starling/internal/bench"
+	"github.com/starling-db/starling/internal/tools/bench"
 )
 
 // A DynamoDB item has numAttributes strings of attributeBytes each, and a query returns queryItems items.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/starling-db/starling/internal/bench"
+	"github.com/starling-db/starling/internal/tools/bench"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) {
 	// The goroutine that spawns child processes runs until the test binary exits.
-	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/starling-db/starling/internal/spawn.startLoop"))
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/starling-db/starling/internal/tools/spawn.startLoop"))
 }
 
 func TestUsageErrors(t *testing.T) {

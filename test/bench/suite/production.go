@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/probe"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 // Measurements of the size suite.

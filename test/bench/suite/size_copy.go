@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/bench"
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/bench"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )

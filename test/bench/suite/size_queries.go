@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/bench"
+	"github.com/starling-db/starling/internal/tools/bench"
 )
 
 // isFirstOnLeafBucket reports whether a measurement must load the bucket with sort keys.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/bench"
+	"github.com/starling-db/starling/internal/tools/bench"
 )
 
 const (

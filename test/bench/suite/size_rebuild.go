@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 // emptyDirSuffix names the copy of a node's directory from before the load.

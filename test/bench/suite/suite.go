@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/starling-db/starling/internal/bench"
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/bench"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/probe"
 )
 

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/probe"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/starling-db/starling/internal/bench"
+	"github.com/starling-db/starling/internal/tools/bench"
 )
 
 // pauseAfterPreload is the pause after the initial load.

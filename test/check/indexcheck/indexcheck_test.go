@@ -3,7 +3,7 @@ package indexcheck
 import (
 	"testing"
 
-	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/protocol/index"
 )
 
 func TestCountsExceedOnlyByCorruptRecords(t *testing.T) {

@@ -1,11 +1,11 @@
-// Package invariantstest tests that the checks of internal/invariants detect violations.
+// Package invariantstest tests that the checks of internal/base/invariants detect violations.
 package invariantstest
 
 import (
 	"strings"
 	"testing"
 
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 )
 
 // WantViolation fails the test unless f violates an invariant whose message contains want. It skips

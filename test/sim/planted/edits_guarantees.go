@@ -13,6 +13,6 @@ var guaranteeEdits = []edit{
 		`if planted.Is("clock-ignores-token") {
 			return &token, nil
 		}`),
-	extendExpr("internal/sessiontoken/token.go", "return c.ReadFromMajority ||",
+	extendExpr("internal/protocol/sessiontoken/token.go", "return c.ReadFromMajority ||",
 		`planted.Is("token-ignores-horizon") ||`),
 }

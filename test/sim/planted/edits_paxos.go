@@ -21,7 +21,7 @@ var paxosEdits = []edit{
 			req = new(*req)
 			req.Epoch = epoch.Number
 		}`),
-	extendExpr("internal/register/purged.go", "if lacks", `&& !planted.Is("votes-ignore-purge")`),
+	extendExpr("internal/protocol/register/purged.go", "if lacks", `&& !planted.Is("votes-ignore-purge")`),
 	insertAfter("coordinator/range.go", "\t\tvar state causal.State\n",
 		`if planted.Is("scans-ignore-purge") { a.reply.Watermarks = state }`),
 	extendExpr("coordinator/evaluate.go", "holds = !seen.SawValue()", `|| planted.Is("context-outlives-purge")`),

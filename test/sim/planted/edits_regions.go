@@ -20,7 +20,7 @@ var regionBugs = []Bug{
 }
 
 var regionEdits = []edit{
-	extendExpr("internal/wan/wan.go", "if !IsDistant(roundTrip)", `|| planted.Is("region-distance-is-overload")`),
+	extendExpr("internal/protocol/wan/wan.go", "if !IsDistant(roundTrip)", `|| planted.Is("region-distance-is-overload")`),
 	extendExpr("coordinator/home.go", "homeIsRemote := hasHome", `&& !planted.Is("region-has-no-home")`),
 	extendExpr("coordinator/home.go", "if !wan.IsDistant(farthest)", `|| planted.Is("region-proposers-compete")`),
 	extendExpr("node/fence.go", "!f.WasRemoved(peer)", `&& !planted.Is("region-returns-unfenced")`),

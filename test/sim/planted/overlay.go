@@ -34,7 +34,7 @@ func extendExpr(file, anchor, code string) edit { return replace(file, anchor, a
 
 // invariantEdits keep an invariant check from ending a run before the checkers have seen the bug.
 var invariantEdits = []edit{
-	insertBefore("internal/invariants/invariants.go", "panic(MessagePrefix", "if planted.IgnoresInvariants() { return }"),
+	insertBefore("internal/base/invariants/invariants.go", "panic(MessagePrefix", "if planted.IgnoresInvariants() { return }"),
 }
 
 // Overlay returns copies of the source files under root with all bugs planted. It fails if an edit's anchor

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/internal/invariants"
+	"github.com/starling-db/starling/internal/base/invariants"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/sim/overlay"
 	"github.com/starling-db/starling/test/sim/replay/patched"

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 )
 
 const (

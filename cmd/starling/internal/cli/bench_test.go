@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/bench"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/internal/tools/bench"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"

@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // completionTimeout limits how long a shell completion waits for the cluster, because the user's

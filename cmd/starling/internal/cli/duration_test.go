@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/starling-db/starling/internal/timespan"
+	"github.com/starling-db/starling/internal/encoding/timespan"
 )
 
 // Every duration flag in the command tree, including the server's settings, accepts days.

@@ -1,6 +1,6 @@
 package cli
 
-import "github.com/starling-db/starling/internal/bench"
+import "github.com/starling-db/starling/internal/tools/bench"
 
 // This file restates the output formats and file names that the end-to-end tests depend on. Users
 // depend on them too, so the tests do not share these definitions with the commands.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/tableitem"
+	"github.com/starling-db/starling/internal/protocol/tableitem"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/table"
 )

@@ -25,7 +25,7 @@ import (
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(300) // at the default, garbage collection takes a fifth of the CPU time
 	// Package spawn starts all processes from one long-lived goroutine.
-	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/starling-db/starling/internal/spawn.startLoop"),
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/starling-db/starling/internal/tools/spawn.startLoop"),
 		goleak.Cleanup(func(code int) {
 			if err := proctest.RemoveBinary(); err != nil {
 				fmt.Fprintln(os.Stderr, err)

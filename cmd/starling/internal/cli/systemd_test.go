@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 // TestSystemdNotifications starts nodes as systemd does. Both must report that they have started,

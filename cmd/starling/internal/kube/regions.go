@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // The Controllers of different regions share no Kubernetes API, so they serialize their steps with a

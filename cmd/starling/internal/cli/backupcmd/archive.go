@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/maintenance"
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/internal/timespan"
+	"github.com/starling-db/starling/internal/encoding/timespan"
 )
 
 // locationHelp is the help text for the LOCATION argument, the address of a backup archive.

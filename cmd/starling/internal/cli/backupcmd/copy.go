@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/backup/maintenance"
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 func backupCopyCommand(env *cmdenv.Env) *cobra.Command {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // trafficInterval is the delay between consecutive writes, and between consecutive reads.

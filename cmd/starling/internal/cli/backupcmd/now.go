@@ -9,8 +9,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 func backupNowCommand(env *cmdenv.Env) *cobra.Command {

@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/backup"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // warnAboutDamage prints the missing and damaged archive parts that a restore plan lists. If

@@ -3,7 +3,7 @@ package backupcmd
 import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // printSpaceNeeded prints the disk space that a node needs for the restores of a dry run. A node

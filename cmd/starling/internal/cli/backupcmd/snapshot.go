@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/export"
 	"github.com/starling-db/starling/internal/backup/maintenance"
-	"github.com/starling-db/starling/internal/humanize"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // SnapshotFlags holds the flags with which starling export reads an archive instead of a cluster.

@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/tablekey"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 func undoCommand(env *cmdenv.Env) *cobra.Command {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/bench"
-	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/internal/tools/bench"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 )
 
 // maxMetricsBytes limits the size of one node's metrics page, in bytes.

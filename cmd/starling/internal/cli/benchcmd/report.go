@@ -9,8 +9,8 @@ import (
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
-	"github.com/starling-db/starling/internal/bench"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/bench"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // benchReport is the JSON form of a benchmark's results.

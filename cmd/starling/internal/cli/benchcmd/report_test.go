@@ -9,7 +9,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/bench"
+	"github.com/starling-db/starling/internal/tools/bench"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden file")

@@ -10,7 +10,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
-	"github.com/starling-db/starling/internal/jsonscan"
+	"github.com/starling-db/starling/internal/encoding/jsonscan"
 )
 
 // exportKeyFields names the JSON fields that hold an item's key in the output of "starling export

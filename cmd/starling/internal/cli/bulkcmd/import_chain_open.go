@@ -10,7 +10,7 @@ import (
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/rows"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // lateWriteWindow is how long after an import's last save one of its writes can still take effect. Nodes

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backoff"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 const (

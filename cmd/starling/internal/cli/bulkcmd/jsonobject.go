@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/cmd/starling/internal/rows"
-	"github.com/starling-db/starling/internal/jsonscan"
+	"github.com/starling-db/starling/internal/encoding/jsonscan"
 )
 
 // jsonObject is valid JSON text whose fields are looked up in place, because a map of many short fields

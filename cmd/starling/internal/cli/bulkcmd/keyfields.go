@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/jsonscan"
+	"github.com/starling-db/starling/internal/encoding/jsonscan"
 )
 
 // keyFields names the fields of a JSON object that form an item's key.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/shellquote"
-	"github.com/starling-db/starling/internal/survival"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
+	"github.com/starling-db/starling/internal/protocol/survival"
 	"github.com/starling-db/starling/ring"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/shellquote"
-	"github.com/starling-db/starling/internal/workers"
 )
 
 // restoreCheckTimeout limits the time for checking all restore commands of an evacuation.

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
-	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/timespan"
+	"github.com/starling-db/starling/internal/encoding/timespan"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // minSafeHealingDelay is the shortest delay that a reboot or a rolling restart is unlikely to exceed.

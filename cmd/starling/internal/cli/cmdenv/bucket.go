@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 // Polling limits of FindBucket. A node does not list a new bucket until it learns about the bucket

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 )
 
 // HTTPClient is a client for the nodes' HTTP ports that uses the command's certificate or token.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 )
 
 // TestHTTPClientVerifiesNode checks that the client accepts a response only from the intended node.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/schollz/progressbar/v3"
 
-	"github.com/starling-db/starling/internal/plaintext"
+	"github.com/starling-db/starling/internal/encoding/plaintext"
 )
 
 // Progress draws a progress bar if stderr is a terminal. It is safe for concurrent use.

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/starling-db/starling/internal/plaintext"
+	"github.com/starling-db/starling/internal/encoding/plaintext"
 )
 
 // ScreenSize returns the size of the terminal in characters. ok is false unless stdout is a terminal

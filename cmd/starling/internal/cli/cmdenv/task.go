@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 )
 
 // AwaitTask shows a progress bar until a task ends. If the user interrupts the wait, AwaitTask

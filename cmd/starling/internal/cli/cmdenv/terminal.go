@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"unicode/utf8"
 
-	"github.com/starling-db/starling/internal/plaintext"
+	"github.com/starling-db/starling/internal/encoding/plaintext"
 )
 
 var (

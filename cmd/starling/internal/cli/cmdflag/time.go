@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/cmd/starling/internal/timestamp"
-	"github.com/starling-db/starling/internal/timespan"
+	"github.com/starling-db/starling/internal/encoding/timespan"
 )
 
 // ParseTime parses a timestamp in any format of package timestamp, or a duration relative to now

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/starling-db/starling/internal/timespan"
+	"github.com/starling-db/starling/internal/encoding/timespan"
 )
 
 // TTL is the value of --ttl and similar flags: a positive duration, or the word "none".

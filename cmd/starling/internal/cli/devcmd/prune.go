@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/maintenance"
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // The tour tells the user what the cluster did. The functions in this file verify those statements

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/starling-db/starling/internal/spawn"
-	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 // newTourCluster configures the tour's servers without starting them. Each server is a separate

@@ -7,7 +7,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
-	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
 // tourKey is the key of the item that the tour reads and writes.

@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
-	"github.com/starling-db/starling/internal/doctor"
+	"github.com/starling-db/starling/internal/tools/doctor"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 )
 
 // A host name in one node's log must be anonymized even if only another node's settings list it.

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/doctor"
-	"github.com/starling-db/starling/internal/heap"
+	"github.com/starling-db/starling/internal/base/heap"
+	"github.com/starling-db/starling/internal/tools/doctor"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 )

@@ -24,10 +24,10 @@ import (
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
+	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
-	"github.com/starling-db/starling/internal/shellquote"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/config"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
-	"github.com/starling-db/starling/internal/doctor"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/doctor"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 func statusCommand(env *cmdenv.Env) *cobra.Command {

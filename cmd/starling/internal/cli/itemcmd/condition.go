@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
-	"github.com/starling-db/starling/internal/txnjson"
+	"github.com/starling-db/starling/internal/tools/txnjson"
 )
 
 // conditionFlags holds the flags of a conditional write to a linearizable bucket: the --if-* flags,

@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // rangeDeleteFlags holds the flags that make "starling delete" delete a range of sort keys.

@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/cmd/starling/internal/rows"
-	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/txnjson"
+	"github.com/starling-db/starling/internal/tools/humanize"
+	"github.com/starling-db/starling/internal/tools/txnjson"
 )
 
 func transactionCommand(env *cmdenv.Env) *cobra.Command {

@@ -2,7 +2,7 @@ package render
 
 import (
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // PastItem is the JSON form of an item's archived state.

@@ -5,7 +5,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // TextOrBase64 prepares arbitrary bytes for JSON, whose strings must be valid UTF-8. If b is valid

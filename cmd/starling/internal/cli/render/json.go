@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/doctor"
+	"github.com/starling-db/starling/internal/tools/humanize"
 	"github.com/starling-db/starling/lease"
 )
 

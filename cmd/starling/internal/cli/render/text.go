@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // ConflictPolicyName returns the name of a conflict policy for human-readable output. JSON output uses

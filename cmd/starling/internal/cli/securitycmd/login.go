@@ -14,8 +14,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/humanize"
 	"github.com/starling-db/starling/internal/security/secret"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // defaultAccessTokenTTL is the default lifetime of tokens and access keys.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/shellquote"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 )
 
 // checkFullyRevoked checks that a revocation was complete. It returns an error if the named user or

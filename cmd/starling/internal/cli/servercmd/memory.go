@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/starling-db/starling/internal/sysmem"
+	"github.com/starling-db/starling/internal/base/sysmem"
 	"github.com/starling-db/starling/node/config"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/starling-db/starling/internal/sysmem"
+	"github.com/starling-db/starling/internal/base/sysmem"
 	"github.com/starling-db/starling/node/config"
 )
 

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/heap"
-	"github.com/starling-db/starling/internal/sysmem"
-	"github.com/starling-db/starling/internal/threads"
+	"github.com/starling-db/starling/internal/base/heap"
+	"github.com/starling-db/starling/internal/base/sysmem"
+	"github.com/starling-db/starling/internal/base/threads"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/dynamodb"

@@ -1,0 +1,112 @@
+package doctor_test
+
+import (
+	"context"
+	"crypto/tls"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/security/certs"
+	"github.com/starling-db/starling/internal/security/identity"
+	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/internal/tools/doctor"
+	"github.com/starling-db/starling/node/config"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// problems returns the messages of one check's warnings and failures.
+func problems(t *testing.T, c *client.Client, check string) string {
+	t.Helper()
+	var messages []string
+	for _, f := range must(doctor.RunChecks(t.Context(), c)) {
+		if f.Check == check && f.State != doctor.StateOK {
+			messages = append(messages, f.Message)
+		}
+	}
+	return strings.Join(messages, "\n")
+}
+
+func TestSameDiagnosisThroughEveryNode(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := testcluster.New(t, testcluster.Options{Nodes: 3})
+		want := func(check, want string, through ...int) {
+			t.Helper()
+			for _, i := range through {
+				if got := problems(t, client.Through(c.Conn(i)), check); got != want {
+					t.Errorf("%s through %s: got %q, want %q", check, c.Name(i), got, want)
+				}
+			}
+		}
+		c.CutLink(2, 1)
+		time.Sleep(25 * time.Second)
+		want("network", "the link between n2 and n3 is broken", 0, 1, 2)
+		want("failures", "", 0, 1, 2)
+		want("nodes", "the data, load and settings of n3 were not checked, because of a broken link", 1)
+
+		c.Heal()
+		time.Sleep(20 * time.Second)
+		want("network", "", 0, 1, 2)
+
+		c.SetLinkDelay(2, 0, 80*time.Millisecond)
+		c.SetLinkDelay(2, 1, 80*time.Millisecond)
+		time.Sleep(70 * time.Second)
+		want("network", "n3 is slow", 0, 1, 2)
+
+		c.Heal()
+		c.Crash(2)
+		time.Sleep(20 * time.Second)
+		want("network", "", 0, 1)
+		want("failures", "N=3 (bucket default): with n3 unavailable, quorum survives no node failure", 0, 1)
+
+		c.Start(2)
+		c.WaitReady()
+		want("network", "", 0, 1, 2)
+	})
+}
+
+func TestExpiringTokenIsNamedOnlyToItsUserAndAdmins(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		ca, dir := must(identity.NewAuthority("test", time.Now())), t.TempDir()
+		for name, pem := range map[string][]byte{certs.CACertFile: ca.Cert, certs.CAKeyFile: ca.Key} {
+			must(0, os.WriteFile(filepath.Join(dir, name), pem, 0o600))
+		}
+		c := testcluster.New(t, testcluster.Options{
+			Nodes: 1, SkipWaitReady: true, Configure: func(_ int, c *config.Config) { c.Certs = dir },
+		})
+		c.Eventually("the node is ready", func() bool { return c.Node(0).NotReady() == "" })
+		as := func(user string, opts ...client.Option) *client.Client {
+			name := identity.Name{Cluster: "test", Kind: identity.User, Name: user}
+			pair := must(must(identity.LoadAuthority(ca.Cert, ca.Key)).Issue(name, nil, time.Now(), 24*time.Hour))
+			return c.Client(append(opts, client.WithTLS(&tls.Config{
+				InsecureSkipVerify: true, Certificates: []tls.Certificate{must(tls.X509KeyPair(pair.Cert, pair.Key))},
+			}))...)
+		}
+		admin := as("admin")
+		must(0, admin.GrantRights(t.Context(), []client.Grant{
+			{To: "app", Right: client.PermissionView}, {To: "viewer", Right: client.PermissionView},
+		}))
+		token := must(admin.CreateToken(t.Context(), "app", 72*time.Hour))
+		app := as("app", client.WithToken(func(context.Context) (string, error) { return token.Text(), nil }))
+		must(app.Status(t.Context()))
+		time.Sleep(time.Hour)
+		for _, cl := range []*client.Client{app, admin} {
+			if got := problems(t, cl, "access"); !strings.HasPrefix(got, "a token of user app is in use and expires in 2 days") {
+				t.Errorf("got %q", got)
+			}
+		}
+		got := must(as("viewer").Status(t.Context())).ExpiringTokens
+		if len(got) != 1 || got[0].User != "" || got[0].ID != "" {
+			t.Errorf("another user sees %+v", got)
+		}
+	})
+}

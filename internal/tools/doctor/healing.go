@@ -1,0 +1,115 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/tools/humanize"
+)
+
+// checkSelfHealing reports nothing while self-healing is off. The findings about dead members offer it.
+func checkSelfHealing(s *clusterState) (findings []Finding) {
+	h := s.status.SelfHealing
+	if h == nil || !h.On {
+		return nil
+	}
+	if h.State == client.SelfHealingBlocked {
+		findings = append(findings, Finding{
+			State: StateWarn, Message: humanize.SelfHealingActivity(h), Nodes: h.Dead,
+			Help: cmp.Or(humanize.Printable([]byte(h.Remedy)),
+				"remove the obstacle, or change the ring yourself; see starling cluster --help"),
+		})
+	}
+	if len(h.BlockingBuckets) > 0 {
+		findings = append(findings, Finding{
+			State: StateWarn,
+			Message: "self-healing cannot replace or remove a node that holds data of " +
+				joinBucketNames(humanize.PrintableNames(h.BlockingBuckets)) + ", because one replica meets the default R or W",
+			Help: "raise both to at least 2 replicas, for example with starling bucket alter -r quorum -w quorum " +
+				quoteArgs(h.BlockingBuckets[0]) + "; if the bucket may lose writes, run starling cluster self-healing expendable " +
+				quoteArgs(h.BlockingBuckets[0]),
+		})
+	}
+	if len(findings) == 0 {
+		findings = append(findings, Finding{State: StateOK, Message: describeSelfHealing(h)})
+	}
+	var spares []string
+	for _, n := range s.status.Nodes {
+		if s.isSpare(n) {
+			spares = append(spares, n.Name)
+		}
+	}
+	if len(spares) > 0 {
+		findings = append(findings, Finding{
+			State: StateOK, Message: "self-healing can add these nodes, which are not members: " + joinNames(spares),
+			Nodes: spares,
+		})
+	}
+	return findings
+}
+
+func describeSelfHealing(h *client.SelfHealing) string {
+	if activity := humanize.SelfHealingActivity(h); activity != "" {
+		return activity
+	}
+	if !h.SuspendedUntil.IsZero() {
+		return "self-healing is suspended until " + humanize.Time(h.SuspendedUntil)
+	}
+	return fmt.Sprintf("self-healing replaces or removes a member that has been dead for %v", h.Delay)
+}
+
+// isSpare reports whether n is a running node that self-healing may add when its zone needs it.
+func (s *clusterState) isSpare(n client.NodeStatus) bool {
+	if h := s.status.SelfHealing; h == nil || !h.On || n.Member || n.Liveness != client.Alive || s.hasMemberNamed(n.Name) {
+		return false
+	}
+	if removal, found := s.ring.LastRemoval(n.Name); found {
+		return removal.Automatic
+	}
+	return slices.ContainsFunc(s.status.Nodes, func(m client.NodeStatus) bool { return m.Member && m.Zone == n.Zone })
+}
+
+func (s *clusterState) hasMemberNamed(name string) bool {
+	return slices.ContainsFunc(s.status.Nodes, func(m client.NodeStatus) bool { return m.Member && m.Name == name })
+}
+
+// nonmemberFindings reports a running node that is not a member, unless it is a spare.
+func nonmemberFindings(s *clusterState, n client.NodeStatus) []Finding {
+	if s.isSpare(n) {
+		return nil
+	}
+	f := Finding{
+		State: StateWarn, Message: n.Name + " is running but is not a member of the cluster", Nodes: []string{n.Name},
+		Help: "to add the node, run starling cluster join " + quoteArgs(n.Name) + ", then run starling cluster plan",
+	}
+	if s.hasMemberNamed(n.Name) {
+		f.Message = "a second node named " + n.Name + " is running, with another data directory than the member"
+		f.Help = "if the member's volume failed to mount, mount it and restart the node; if the member's data is lost, " +
+			"the second node can replace the member"
+	}
+	return []Finding{f}
+}
+
+// downNodeFinding reports a member that is down, and what self-healing does about it.
+func downNodeFinding(s *clusterState, n client.NodeStatus, state, summary string) Finding {
+	f := Finding{
+		State: state, Message: summary + "; other nodes store hints for any writes that it misses",
+		Help: downNodeAdvice(n.Name), Nodes: []string{n.Name},
+	}
+	h := s.status.SelfHealing
+	if activity := humanize.SelfHealingActivity(h); activity != "" {
+		f.Message += "; " + activity
+	}
+	switch {
+	case h == nil:
+	case !h.On:
+		f.Help += "; to have the cluster replace or remove dead members by itself, see starling cluster self-healing --help"
+	case h.State == client.SelfHealingActive:
+		f.Help = "monitor the rebalance with starling cluster status"
+	case h.State == client.SelfHealingWaiting && h.SuspendedUntil.IsZero():
+		f.Help += "; if the node is down for maintenance, run starling cluster self-healing suspend DURATION"
+	}
+	return f
+}
