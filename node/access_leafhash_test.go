@@ -25,7 +25,7 @@ func testLeafHashPermission(t *testing.T, itemCacheBytes config.Bytes) {
 		}
 	}
 	b, _ := g.view.Snapshot().Bucket("default")
-	id, epoch := g.ID(), g.Ring()
+	id, epoch := g.ID(), g.Epoch()
 	for _, user := range []string{"all", "some"} {
 		key := itemKey("a " + user)
 		if _, err := g.kvClientFor("admin").Put(t.Context(), &pb.PutRequest{Key: key, Value: []byte("v")}); err != nil {

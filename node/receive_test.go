@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/transport/frames"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -42,14 +41,6 @@ func TestListsAreCountedBeforeDecoding(t *testing.T) {
 			t.Errorf("%s was decoded: %v", method, err)
 		}
 	}
-}
-
-// ReadFirstChanges reads the first page of a bucket's changes after since from the node's spool.
-func (n *Node) ReadFirstChanges(bucket string, since time.Time, maxItemBytes uint64) (*pb.ReadChangesReply, error) {
-	b, _ := n.view.Snapshot().Bucket(bucket)
-	return n.backup.Feed.ReadChanges(context.Background(), &pb.ReadChanges{
-		BucketId: b.ID, Since: uint64(archive.BoundaryBefore(since)), MaxItemBytes: maxItemBytes,
-	})
 }
 
 // rawRequest returns a message whose encoding is b.

@@ -59,7 +59,7 @@ long_tests_of() {
   local package pattern owner
   while read -r package pattern; do
     case $package in
-    ./node | ./node/*) owner=node ;;
+    ./node | ./node/* | ./test/integration) owner=node ;;
     ./cmd/*) owner=cli ;;
     ./test/proctest | ./test/compat* | ./test/s3server) owner=processes ;;
     ./test/chaos) owner=containers ;;
