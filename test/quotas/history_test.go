@@ -68,10 +68,13 @@ func TestArchiveReadsAreCharged(t *testing.T) {
 			t.Errorf("the progress had only the values %v", reported)
 		}
 
-		time.AfterFunc(measured, func() { must(0, f.admin.RevokeRights(t.Context(), manage)) })
+		// The read can fail before the revocation has returned.
+		revoked := make(chan error, 1)
+		time.AfterFunc(measured, func() { revoked <- f.admin.RevokeRights(t.Context(), manage) })
 		if _, err := app.GetAt(t.Context(), "b", key("k"), f.since); !errors.Is(err, client.ErrPermission) {
 			t.Errorf("a read whose permission was revoked meanwhile returned %v", err)
 		}
+		wantOK(t, "the revocation", <-revoked)
 	})
 }
 
