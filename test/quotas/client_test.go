@@ -65,13 +65,27 @@ func testConcurrentDeletes(t *testing.T, nodes int) {
 func TestBulkDeletesComplete(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, ctx := startSecureCluster(t), t.Context()
+		wantItems := func(when string, want int) {
+			t.Helper()
+			got := 0
+			for page, err := range c.admin.Query(ctx, "default", []byte("wide"), client.Range{}) {
+				got += len(must(page, err).Items)
+			}
+			if got != want {
+				t.Errorf("%s: %d items, want %d", when, got, want)
+			}
+		}
 		c.fill("default", 500, nil)
+		wantItems("before the range deletes", 500)
 		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 10})
 		app := c.Client(client.WithTLS(c.tlsFor("app")))
 		workers.ParallelFor(10, func(i int) {
 			digit := client.RangeDelete{Prefix: fmt.Append(nil, i)}
 			wantOK(t, "a range delete", errOf(app.DeleteRange(ctx, "default", []byte("wide"), digit)))
 		})
+		wantItems("after the range deletes", 0)
+		c.fill("default", 500, nil)
+		wantItems("before the batch", 500)
 		var keys []client.Key
 		for i := range 3000 { // one node receives them all
 			keys = append(keys, client.NewKey("wide", fmt.Sprint(i)))
@@ -81,6 +95,7 @@ func TestBulkDeletesComplete(t *testing.T) {
 				t.Fatalf("key %d of a batch: %v", i, outcome.Err)
 			}
 		}
+		wantItems("after the batch", 0)
 	})
 }
 

@@ -43,6 +43,7 @@ func dataUntil(tick int) func(Object) bool {
 }
 
 func TestColdObjectsAffectOnlyTheirTimes(t *testing.T) {
+	var coldTimes, restorableTimes int
 	for seed := range uint64(long.Rounds(20)) {
 		w := newClusterSim(t, seed, 100)
 		before := w.restoreSampledTicks(w.backend)
@@ -70,7 +71,15 @@ func TestColdObjectsAffectOnlyTheirTimes(t *testing.T) {
 			if err != nil && (!errors.Is(err, history.ErrNotRestorable) || !strings.Contains(err.Error(), "cold storage")) {
 				t.Errorf("seed %d, tick %d: the plan does not name a cold object: %v", seed, i, err)
 			}
+			if err != nil {
+				coldTimes++
+			} else if len(cold) > 0 {
+				restorableTimes++
+			}
 		}
+	}
+	if coldTimes == 0 || restorableTimes == 0 {
+		t.Errorf("archives with cold objects had %d cold and %d restorable times, want some of each", coldTimes, restorableTimes)
 	}
 }
 
