@@ -9,7 +9,7 @@ func init() {
 			&n.opts, n.clock, n.clockGuard, n.metadataManager, n.membership, n.failureDetector,
 			n.accessControl, n.peerPool, n.peers, n.admission, n.replicas, n.coordinator, n.kv, n.backup,
 			&n.undoItemStore, n.backgroundBudget, n.watermarkGuard, n.watermarks, n.rollbackDetector,
-			n.watermarkRounds, n.rebuilder, n.rangeStreamer,
+			n.watermarkRounds, n.rebuilder, n.rangeStreamer, n.admin,
 		}
 	}
 }

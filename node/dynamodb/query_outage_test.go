@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/coordinator"
@@ -262,25 +261,7 @@ func (t outageTable) readDuringOutage(a, b int, before, after *outageCounts) {
 	t.readAll(down, after, &doomed)
 	doomed.Wait()
 	t.cluster.Heal()
-	t.waitForQuietGossip()
-}
-
-// waitForQuietGossip waits until no suspicion from an outage remains. A suspicion is invisible until it
-// expires, and then declares a node dead that has long been reachable again.
-func (t outageTable) waitForQuietGossip() {
-	const maxSuspicion = 3500 * time.Millisecond // rounded up, for twelve nodes
-	deaths := func() (n int) {
-		for i := range outageNodes {
-			n += strings.Count(t.cluster.Log(i), "gossip: node is dead")
-		}
-		return n
-	}
-	t.cluster.Eventually("gossip is quiet", func() bool {
-		t.cluster.WaitReady()
-		before := deaths()
-		time.Sleep(maxSuspicion)
-		return deaths() == before
-	})
+	t.cluster.Settle()
 }
 
 const outageNodes = 12

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/testcluster"
@@ -46,24 +45,6 @@ func (c *cluster) stopAll() {
 		stopping.Go(func() { c.Stop(i) })
 	}
 	stopping.Wait()
-}
-
-// lateHintWindow slightly exceeds the time that an acknowledged write can remain in flight to a fallback.
-const lateHintWindow = 3500 * time.Millisecond
-
-// waitHintsQuiescent waits until no hints have been pending for long enough that no in-flight write can create
-// one.
-func (c *cluster) waitHintsQuiescent() {
-	c.t.Helper()
-	since := time.Now()
-	c.Eventually("no new hints appear", func() bool {
-		for i := range c.Size() {
-			if c.Node(i) != nil && c.pendingHints(i) != 0 {
-				since = time.Now()
-			}
-		}
-		return time.Since(since) > lateHintWindow
-	})
 }
 
 func (c *cluster) waitHintsDrained() {
@@ -115,7 +96,7 @@ func (c *cluster) stopAndCheckReplicas(keys ...*pb.ItemKey) {
 	for at, k := range keys {
 		owners[at], _ = c.Owners("", k.GetPartitionKey())
 	}
-	c.waitHintsQuiescent()
+	c.Settle()
 	c.stopAll()
 	disks := make([][]causal.State, c.Size())
 	for i := range disks {
