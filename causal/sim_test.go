@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 // The simulation replicates one item and compares each replica with an oracle after every step. The
@@ -369,7 +371,7 @@ func (w *sim) run(steps int) {
 }
 
 func numSimRuns() uint64 {
-	if testing.Short() {
+	if !long.Enabled() {
 		return 50
 	}
 	return 400

@@ -16,6 +16,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/protocol/register"
+	"github.com/starling-db/starling/test/long"
 )
 
 // openLinearizable opens a store whose directory format supports linearizable buckets.
@@ -695,7 +696,7 @@ func TestLinearizableDirFormat(t *testing.T) {
 // crashes.
 func TestAcceptorMatchesRegisterModel(t *testing.T) {
 	numSeeds := uint64(60)
-	if testing.Short() {
+	if !long.Enabled() {
 		numSeeds = 15
 	}
 	for seed := range numSeeds {

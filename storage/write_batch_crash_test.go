@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/test/long"
 )
 
 // crashImage is a file system after a crash, and the number of batches acknowledged before it.
@@ -111,7 +112,7 @@ func testCrashDuringBatches(t *testing.T, setUp, check func(*testStore, testing.
 	} {
 		for _, percent := range []int{0, 80, 100} {
 			t.Run(fmt.Sprintf("%s keeping %d%%", name, percent), func(t *testing.T) {
-				if percent == 80 && testing.Short() {
+				if percent == 80 && !long.Enabled() {
 					t.Skip("Pebble takes seconds to search torn log records for flipped bits")
 				}
 				r := &crashRecorder{mem: vfs.NewCrashableMem(), unsyncedPercent: percent}

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 // datacenterSizes lists the number of owners in each datacenter. Replica indexes are assigned
@@ -105,7 +107,7 @@ func quorumsIntersect(n int, a, b []OwnerSet) bool {
 // earlier write or read whose quorum must intersect its own.
 func TestDatacenterReadsSeeIntersectingWrites(t *testing.T) {
 	seeds := uint64(20000)
-	if testing.Short() {
+	if !long.Enabled() {
 		seeds /= 10
 	}
 	done, promised := 0, 0

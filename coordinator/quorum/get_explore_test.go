@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/test/long"
 )
 
 // getBounds limits the state space of one exploration.
@@ -34,7 +35,7 @@ type getBounds struct {
 // there are two digests, and either two reads are late and one message fails, or none is late and
 // any fail. With -exhaustive, N = 4 is unbounded and is also explored once without the state
 // reduction of keyOfGet. N = 5 then uses either two digests and unlimited faults, or more digests
-// and fewer faults. With -short, the longer explorations are skipped.
+// and fewer faults. In a quick run, the longer explorations are skipped.
 func TestGetExhaustive(t *testing.T) {
 	bounds := []getBounds{
 		{n: 1, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true,
@@ -56,7 +57,7 @@ func TestGetExhaustive(t *testing.T) {
 			{n: 5, maxDigests: 3, maxSlow: 0, maxFailures: unlimited, pastVerdict: true},
 			{n: 5, maxDigests: 5, maxSlow: 0, maxFailures: 0, pastVerdict: true},
 		}
-	case testing.Short():
+	case !long.Enabled():
 		bounds[3].maxSlow = 0
 	default:
 		bounds = append(bounds,

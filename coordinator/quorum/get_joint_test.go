@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 // TestGetJointExhaustive is TestGetExhaustive for two owner sets that are disjoint, overlapping,
 // equal or of different sizes. It covers every R per set and every set of unreachable owners, with
 // no fallbacks or one per unreachable owner. It uses at most five replicas, injects fewer faults in
-// the larger cases, and skips some cases with -short.
+// the larger cases, and skips some cases in a quick run.
 func TestGetJointExhaustive(t *testing.T) {
 	type walk struct {
 		jointOwners
@@ -31,7 +33,7 @@ func TestGetJointExhaustive(t *testing.T) {
 			{jointOwners{1, 2, 2}, getBounds{maxDigests: 2, maxSlow: 1, maxFailures: 1, pastVerdict: true}},
 			{jointOwners{0, 3, 3}, getBounds{maxDigests: 2, maxSlow: 1, maxFailures: 1, pastVerdict: true}},
 		}
-	case testing.Short():
+	case !long.Enabled():
 		walks = append(walks[:7],
 			walk{jointOwners{2, 1, 1}, getBounds{maxDigests: 2, maxSlow: 0, maxFailures: 1, pastVerdict: true}})
 	}

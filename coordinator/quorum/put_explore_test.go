@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 var exhaustive = flag.Bool("exhaustive", false, "walk through larger state spaces (go test -timeout 30m ./coordinator/quorum -exhaustive); takes some minutes and half a GB")
@@ -19,13 +21,13 @@ var exhaustive = flag.Bool("exhaustive", false, "walk through larger state space
 // because every intermediate state is checked.
 //
 // A preference list has at most as many fallbacks as owners. N = 1 to 3 use all of them, and N = 4
-// and 5 use one. With -exhaustive, N = 4 uses three and N = 5 two. With -short, N = 3 uses two.
+// and 5 use one. With -exhaustive, N = 4 uses three and N = 5 two. In a quick run, N = 3 uses two.
 func TestPutExhaustive(t *testing.T) {
 	bounds := []struct{ n, fallbacks int }{{1, 2}, {2, 3}, {3, 3}, {4, 1}, {5, 1}}
 	switch {
 	case *exhaustive:
 		bounds = []struct{ n, fallbacks int }{{1, 3}, {2, 4}, {3, 3}, {4, 3}, {5, 2}}
-	case testing.Short():
+	case !long.Enabled():
 		bounds = []struct{ n, fallbacks int }{{1, 2}, {2, 3}, {3, 2}, {4, 1}, {5, 1}}
 	}
 	for _, b := range bounds {

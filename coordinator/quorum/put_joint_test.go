@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 // jointOwners describes the two owner sets of a rebalance by the number of owners in both layouts, only in
@@ -43,7 +45,7 @@ func TestPutJointExhaustive(t *testing.T) {
 			jointOwners
 			fallbacks int
 		}{{jointOwners{1, 1, 1}, 3}, {jointOwners{0, 2, 2}, 3}, {jointOwners{2, 1, 1}, 3}, {jointOwners{1, 2, 2}, 2}, {jointOwners{0, 3, 3}, 1}}...)
-	case testing.Short():
+	case !long.Enabled():
 		rebalances = rebalances[:8]
 		for i := range rebalances {
 			rebalances[i].fallbacks = 1

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/test/long"
 )
 
 // TestJointQuorumsIntersect checks the Put and Get state machines against the consistency guarantee
@@ -16,7 +17,7 @@ import (
 // the data that the commit requires.
 func TestJointQuorumsIntersect(t *testing.T) {
 	seeds := uint64(20000)
-	if testing.Short() {
+	if !long.Enabled() {
 		seeds /= 10
 	}
 	done := 0

@@ -13,6 +13,7 @@ import (
 
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 )
 
 // TestQueries compares queries and scans with an oracle, on a healthy cluster and with one node
@@ -34,7 +35,7 @@ func TestQueries(t *testing.T) {
 		}
 		check("healthy")
 		c.step("tokens", func() { testPageTokens(c) })
-		if testing.Short() {
+		if !long.Enabled() {
 			return // the rest waits for the failure detector
 		}
 		c.crashAndWaitDead(2)

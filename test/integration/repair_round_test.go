@@ -93,7 +93,7 @@ func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 				t.Errorf("partition %d: %+v, %v old", p, marks, age)
 			}
 		}
-		if testing.Short() {
+		if !long.Enabled() {
 			return // the rest waits for more watermark rounds
 		}
 		failed := make([]float64, c.Size())

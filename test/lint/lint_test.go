@@ -137,6 +137,16 @@ func checkPure(s source) (problems []string) {
 	return problems
 }
 
+// checkShort reports uses of testing.Short, with which a plain go test would do the long work.
+func checkShort(s source) (problems []string) {
+	for n := range ast.Preorder(s.file) {
+		if sel, ok := n.(*ast.SelectorExpr); ok && sel.Sel.Name == "Short" && fmt.Sprint(sel.X) == "testing" && s.dir() != "test/long" {
+			problems = append(problems, s.name+": use long.Enabled instead of testing.Short")
+		}
+	}
+	return problems
+}
+
 // fileCheck is a named rule that returns the problems in one file.
 type fileCheck struct {
 	name  string
@@ -150,6 +160,7 @@ var fileChecks = []fileCheck{
 	{"panics", checkPanics},
 	{"pure", checkPure},
 	{"refreshes", checkRefreshResults},
+	{"short", checkShort},
 }
 
 // TestLint runs the per-file checks on the whole repository.
@@ -205,6 +216,7 @@ func TestFileChecksOnSamples(t *testing.T) {
 		{"layers", "node/kv/a.go", `package kv; import "github.com/starling-db/starling/node/httpapi"`,
 			"node/kv may not import node/httpapi"},
 		{"names", "internal/util/a.go", `package things`, "name util is too generic"},
+		{"short", "ring/a_test.go", `package ring; func f() bool { return testing.Short() }`, "use long.Enabled"},
 		{"names", "ring/a.go", `package helpers`, "name helpers is too generic"},
 		{"panics", "ring/a.go", `package ring; func f() { panic("TODO: the rest") }`, "panic("},
 		{"refreshes", "node/a.go", `package node; func f() { b.RefreshMetadata(ctx) }`, "is ignored"},

@@ -1,30 +1,42 @@
-// Package long marks the slow tests, which go test -short and ./scripts/test skip or shorten. CI runs
+// Package long marks the slow tests, which go test skips or shortens unless they are asked for. CI runs
 // those that ci.txt lists, and ./scripts/test --rest runs all others.
 package long
 
 import (
+	"flag"
 	"fmt"
 	"strings"
 	"testing"
 )
 
-// SkipReason is the message of a test that -short skips.
-const SkipReason = "long test: run it without -short"
+// Enabled reports whether the command line asks for the long tests. It does if it selects tests with -run,
+// or has a flag that the tests define, such as -seeds or -rewrite. The flag -short overrides both.
+func Enabled() bool {
+	asked := false
+	flag.Visit(func(f *flag.Flag) {
+		asked = asked || f.Name == "test.run" && f.Value.String() != "" || !strings.HasPrefix(f.Name, "test.")
+	})
+	return asked && !testing.Short()
+}
 
-// Test skips a slow or timing-dependent test under -short.
+// SkipReason is the message of a long test that was not asked for.
+const SkipReason = "long test: select it with -run, and without -short"
+
+// Test skips a slow or timing-dependent test unless long tests are [Enabled].
 func Test(t testing.TB) {
 	t.Helper()
-	if testing.Short() {
+	if !Enabled() {
 		t.Skip(SkipReason)
 	}
 }
 
-// Rounds returns the number of iterations that a test should run: n, or a tenth of n under -short.
+// Rounds returns the number of iterations that a test should run: n if long tests are [Enabled], and
+// otherwise a tenth of n.
 func Rounds(n int) int {
-	if testing.Short() {
-		return max(n/10, 1)
+	if Enabled() {
+		return n
 	}
-	return n
+	return max(n/10, 1)
 }
 
 // NotePrefix begins the lines that ./scripts/test shows although their test has passed.

@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	numSeedsFlag   = flag.Int("seeds", 200, "how many seeds a seed family runs; TestSeeds runs only one with -short")
+	numSeedsFlag   = flag.Int("seeds", 200, "how many seeds a seed family runs; TestSeeds runs only one in a quick run")
 	firstSeedFlag  = flag.Uint64("first", 1, "the first seed")
 	seedStrideFlag = flag.Uint64("every", 1, "the distance between two seeds")
 	swarmFlag      = flag.Bool("swarm", true, "let each seed of TestSeeds choose its features; false runs the basic plans")
@@ -24,7 +24,7 @@ var (
 // TestSeeds simulates one cluster under faults for each seed, and logs the combined statistics.
 func TestSeeds(t *testing.T) {
 	n := *numSeedsFlag
-	if testing.Short() {
+	if !long.Enabled() {
 		n = min(n, 1)
 	}
 	all := runPlans(t, plansOf(n, planForSeed))

@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/dynamodb"
 	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/long"
 )
 
 var numSchemaSeedsFlag = flag.Int("schema-seeds", 3, "how many seeds TestTableSchemaChanges runs")
@@ -25,7 +26,7 @@ var numSchemaSeedsFlag = flag.Int("schema-seeds", 3, "how many seeds TestTableSc
 // failed request must not block later ones.
 func TestTableSchemaChanges(t *testing.T) {
 	seeds, rounds := *numSchemaSeedsFlag, 8
-	if testing.Short() {
+	if !long.Enabled() {
 		seeds, rounds = 1, 2
 	}
 	runScriptedSeeds(t, seeds, "table schema", 50*rounds, func(t *testing.T, seed uint64, tally history.Tally) {

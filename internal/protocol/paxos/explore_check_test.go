@@ -4,6 +4,8 @@ import (
 	"flag"
 	"fmt"
 	"testing"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 // prune removes the messages and votes that can no longer have an effect, so that equivalent states
@@ -225,7 +227,7 @@ func (e *modelChecker) runUncontended(w modelState, proposerIndex, alive int) st
 var exhaustive = flag.Bool("exhaustive", false, "explore more states (takes about a minute)")
 
 // TestExhaustive model-checks two proposers and three acceptors. It explores one ballot per
-// proposer with one crash and no pruning, two ballots without crashes and, unless -short is set,
+// proposer with one crash and no pruning, two ballots without crashes and, in a long run,
 // two ballots with one crash. With -exhaustive, both proposers may crash.
 func TestExhaustive(t *testing.T) {
 	searches := []searchConfig{
@@ -236,7 +238,7 @@ func TestExhaustive(t *testing.T) {
 	case *exhaustive:
 		searches = append(searches, searchConfig{maxCounter: 2, incarnations: [2]int{1, 2}},
 			searchConfig{maxCounter: 2, incarnations: [2]int{2, 2}})
-	case !testing.Short():
+	case long.Enabled():
 		searches = append(searches, searchConfig{maxCounter: 2, incarnations: [2]int{2, 1}})
 	}
 	for _, x := range searches {

@@ -1,5 +1,5 @@
 // Command list divides the long tests of the module between CI and ./scripts/test --rest. A test is
-// long if -short skips it or reduces its work. CI runs those in test/long/ci.txt.
+// long if package long skips it or reduces its work. CI runs those in test/long/ci.txt.
 //
 //	go run ./test/long/list ci|rest
 //
@@ -9,6 +9,10 @@
 //
 // This form prints the Kth of N equal shares of the fuzz targets, or those with the given package or
 // name. Each line has a package and a target.
+//
+//	go run ./test/long/list changed COMMIT
+//
+// This form prints the tests that are new or changed since a commit, in the format of the first form.
 package main
 
 import (
@@ -38,8 +42,16 @@ func main() {
 		fmt.Println(strings.Join(targets, "\n"))
 		return
 	}
+	if len(os.Args) == 3 && os.Args[1] == "changed" {
+		tests, err := listChangedTests(".", os.Args[2])
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Print(formatRunPatterns(tests))
+		return
+	}
 	if len(os.Args) != 2 || os.Args[1] != "ci" && os.Args[1] != "rest" {
-		log.Fatal("usage: list ci|rest, or list fuzz K/N|PACKAGE|TARGET")
+		log.Fatal("usage: list ci|rest, list changed COMMIT, or list fuzz K/N|PACKAGE|TARGET")
 	}
 	tests, rest, err := splitLongTests(os.DirFS("."))
 	if err != nil {
@@ -93,9 +105,9 @@ func formatRunPatterns(tests []string) string {
 	return b.String()
 }
 
-// shortFlagNode is the reference graph's node for testing.Short, long.Test and long.Rounds. A test is long
+// longNode is the reference graph's node for long.Enabled, long.Test and long.Rounds. A test is long
 // if it depends on this node.
-const shortFlagNode = "-short"
+const longNode = "package long"
 
 var testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
 
@@ -104,10 +116,10 @@ func listLongTests(fsys fs.FS) ([]string, error) {
 	packages := make(map[string]referenceGraph)
 	err := walkSources(fsys, func(name string, file *ast.File) error {
 		if !strings.HasSuffix(name, "_test.go") {
-			// Reject uses of -short in non-test files: other packages could call them, and the
-			// graph does not track references across packages.
-			if len(make(referenceGraph).add(file)[shortFlagNode]) > 0 {
-				return fmt.Errorf("%s depends on -short, which only _test.go files may do", name)
+			// Reject uses of package long in non-test files: other packages could call them, and the
+			// graph does not track references across packages. Package replay only chooses the runtime by it.
+			if len(make(referenceGraph).add(file)[longNode]) > 0 && path.Dir(name) != "test/sim/replay" {
+				return fmt.Errorf("%s depends on package long, which only _test.go files may do", name)
 			}
 			return nil
 		}
@@ -119,9 +131,9 @@ func listLongTests(fsys fs.FS) ([]string, error) {
 	})
 	var tests []string
 	for dir, g := range packages {
-		for _, name := range g.dependents(shortFlagNode) {
+		for _, name := range g.dependents(longNode) {
 			if name == "TestMain" || name == "init" {
-				return nil, fmt.Errorf("%s of %s depends on -short, which only tests may do", name, dir)
+				return nil, fmt.Errorf("%s of %s depends on package long, which only tests may do", name, dir)
 			}
 			if testName.MatchString(name) {
 				tests = append(tests, "./"+dir+" "+name)
@@ -167,21 +179,26 @@ func outsideModule(fsys fs.FS, dir string) bool {
 type referenceGraph map[string][]string
 
 func (g referenceGraph) add(file *ast.File) referenceGraph {
+	forEachDeclaration(file, g.addReferences)
+	return g
+}
+
+// forEachDeclaration visits the top-level functions, methods, variables and constants of a file.
+func forEachDeclaration(file *ast.File, visit func(name string, node ast.Node)) {
 	for _, decl := range file.Decls {
 		switch d := decl.(type) {
 		case *ast.FuncDecl:
-			g.addReferences(d.Name.Name, d)
+			visit(d.Name.Name, d)
 		case *ast.GenDecl:
 			for _, spec := range d.Specs {
 				if value, ok := spec.(*ast.ValueSpec); ok {
 					for _, name := range value.Names {
-						g.addReferences(name.Name, value)
+						visit(name.Name, value)
 					}
 				}
 			}
 		}
 	}
-	return g
 }
 
 func (g referenceGraph) addReferences(from string, node ast.Node) {
@@ -190,16 +207,16 @@ func (g referenceGraph) addReferences(from string, node ast.Node) {
 		case *ast.Ident:
 			g[n.Name] = append(g[n.Name], from)
 		case *ast.SelectorExpr:
-			if x, ok := n.X.(*ast.Ident); ok && readsShort(x.Name+"."+n.Sel.Name) {
-				g[shortFlagNode] = append(g[shortFlagNode], from)
+			if x, ok := n.X.(*ast.Ident); ok && readsTier(x.Name+"."+n.Sel.Name) {
+				g[longNode] = append(g[longNode], from)
 			}
 		}
 		return true
 	})
 }
 
-func readsShort(function string) bool {
-	return function == "testing.Short" || function == "long.Test" || function == "long.Rounds"
+func readsTier(function string) bool {
+	return function == "long.Enabled" || function == "long.Test" || function == "long.Rounds"
 }
 
 // dependents returns the declarations that mention name, directly or indirectly.

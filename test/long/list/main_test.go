@@ -20,7 +20,7 @@ func TestListLongTests(t *testing.T) {
 			func TestRounds(t *testing.T) { for range long.Rounds(9) {} }
 			func TestMethod(t *testing.T) { newCluster(t).fill() }
 			func TestTable(t *testing.T) { for _, f := range table { f(t) } }
-			func FuzzShort(f *testing.F) { if testing.Short() {} }`),
+			func FuzzShort(f *testing.F) { if long.Enabled() {} }`),
 		"a/helpers_test.go": source(`
 			var table = []func(*testing.T){quick, slow}
 			func quick(t *testing.T) { quick(t) }
@@ -40,11 +40,11 @@ func TestListLongTests(t *testing.T) {
 func TestListRejectsUntraceableUses(t *testing.T) {
 	for name, text := range map[string]string{
 		"a/helper.go":    "func Start(t *testing.T) { long.Test(t) }",
-		"a/main_test.go": "func TestMain(m *testing.M) { if !testing.Short() { m.Run() } }",
+		"a/main_test.go": "func TestMain(m *testing.M) { if !long.Enabled() { m.Run() } }",
 	} {
 		if _, err := listLongTests(fstest.MapFS{name: source(text)}); err == nil ||
-			!strings.Contains(err.Error(), "-short") {
-			t.Errorf("%s: got %v, want an error about -short", name, err)
+			!strings.Contains(err.Error(), "package long") {
+			t.Errorf("%s: got %v, want an error about package long", name, err)
 		}
 	}
 }

@@ -28,13 +28,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/sim/overlay"
 	"github.com/starling-db/starling/test/sim/replay/patched"
 )
 
 var (
 	replayFlag = flag.Bool("replay", true,
-		"run each simulation in a process of its own, with a seeded Go runtime; off by default with -short, -race, -cover or a profile")
+		"run each simulation in a process of its own, with a seeded Go runtime; off by default in a quick run, and with -race, -cover or a profile")
 	scheduleFlag  = flag.Uint64("schedule", 1, "the seed of the Go runtime")
 	schedulesFlag = flag.Uint64("schedules", 1, "repeat the tests with this many consecutive schedules, until they fail")
 )
@@ -69,6 +70,10 @@ func Main(m *testing.M, edit func(moduleRoot string) (overlay.Files, error)) int
 		return code
 	}
 	if *replayFlag && !Enabled() {
+		if (isSet("replay") || isSet("schedule") || isSet("schedules")) && flagValue("test.list") == "" {
+			fmt.Fprintf(os.Stderr, "These tests cannot replay, although their flags require it: %s\n", unavailable)
+			return 1
+		}
 		fmt.Printf("These tests cannot replay, and run on the ordinary runtime: %s\n", unavailable)
 	}
 	return runSchedules(m)
@@ -106,7 +111,7 @@ func resolveFlags(hasEdits bool) error {
 	needsReplay := isSet("schedule") || isSet("schedules")
 	if !isSet("replay") && !isRebuilt {
 		// The quick tests do the same work either way, but must not wait for a second build.
-		*replayFlag = needsReplay || !isInstrumented && flagValue("test.short") != "true"
+		*replayFlag = needsReplay || !isInstrumented && long.Enabled()
 	}
 	switch {
 	case *schedulesFlag == 0:

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/encoding/shellquote"
+	"github.com/starling-db/starling/test/long"
 )
 
 const (
@@ -129,7 +130,7 @@ var progressLine = regexp.MustCompile(`(?m)^=== (RUN|PAUSE|CONT|NAME) .*\n`)
 func runChild(t *testing.T, callPath string) (log []byte, exit error) {
 	self, err := os.Executable()
 	must(t, err)
-	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run", pattern(t), "-test.short="+flagValue("test.short"))
+	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run", pattern(t), fmt.Sprint("-test.short=", !long.Enabled()))
 	if deadline, ok := t.Deadline(); ok { // the child must not outlive a parent that times out
 		cmd.Args = append(cmd.Args, "-test.timeout", max(time.Until(deadline), time.Second).String())
 	}
@@ -146,7 +147,7 @@ func runChild(t *testing.T, callPath string) (log []byte, exit error) {
 // flags and schedule. It repeats the run exactly if Enabled is true.
 func Command(t *testing.T) string {
 	words := []string{"go", "test", packageDir(), "-run", pattern(t)}
-	if flagValue("test.short") == "true" {
+	if !long.Enabled() {
 		words = append(words, "-short")
 	}
 	words = append(append(words, "-args"), ownFlags()...)

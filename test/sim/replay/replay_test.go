@@ -219,7 +219,14 @@ func TestOtherReleaseRunsWithoutReplay(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(bin, "go"), []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	output, passed := runFixture(t, []string{otherRelease, "PATH=" + bin + ":" + os.Getenv("PATH")}, "events")
+	env := []string{otherRelease, "PATH=" + bin + ":" + os.Getenv("PATH")}
+	for _, required := range []string{"-replay", "-schedule=2"} {
+		output, passed := runFixture(t, env, "events", required)
+		if find(t, `cannot replay.*not for go1.99.0`, output); passed {
+			t.Errorf("the test ignored %s:\n%s", required, output)
+		}
+	}
+	output, passed := runFixture(t, env, "events")
 	if find(t, `(?s)cannot replay.*not for go1.99.0.*digest`, output); !passed {
 		t.Errorf("the test failed:\n%s", output)
 	}
