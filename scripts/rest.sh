@@ -2,15 +2,17 @@
 
 all_parts=(
   node cli processes containers other sim sim-datatypes sim-transactions sim-healing sim-replay seeds seeds-preempted
-  dynamodb deploy kubernetes kubelets race-slow race-other chaos soak fuzz:{1..4}/4
+  planted next-go dynamodb deploy kubernetes kubelets race-slow race-other chaos soak fuzz:{1..4}/4
 )
 parts=("${all_parts[@]}")
 fuzz_time=2m
+# The newest supported Go release. go.mod names the oldest.
+next_go=go1.27.3
 
 run_part() {
   local packages
   case $1 in
-  node | cli | containers | other) long_tests_of "$1" | long_tests ;;
+  node | cli | containers | planted | other) long_tests_of "$1" | long_tests ;;
   processes)
     long_tests_of processes | long_tests
     step 'recovery point objective' tests -run '^TestRestoreAfterClusterLoss$' ./test/proctest -strict-figures
@@ -22,7 +24,7 @@ run_part() {
   sim-datatypes) simulate 'counters and sets' TestDataTypes ;;
   sim-transactions) simulate 'transactions' TestTransactions ;;
   sim-healing) simulate 'self-healing' TestHealingSeeds ;;
-  sim-replay) simulate 'replay of each family' TestEachFamilyReplays ;;
+  sim-replay) simulate 'replay of each family' TestEachFamilyReplays -replay ;;
   seeds)
     simulate 'more seeds' TestSeeds -first $((ci_seeds + 1)) -seeds 200
     simulate 'more seeds with retries' TestRetrySeeds -first $((ci_seeds + 1)) -seeds 200
@@ -31,12 +33,17 @@ run_part() {
   seeds-preempted) # a replay has no preemption
     simulate 'seeds with preemption' 'Test(Seeds|DataTypes|Transactions|HealingSeeds)' -replay=false -first 301 -seeds 25
     ;;
-  dynamodb) step 'test/dynamodb, other tests' module_tests test/dynamodb -skip "$ci_dynamodb" ./... ;;
+  next-go)
+    export GOTOOLCHAIN=$next_go
+    step "build with $next_go" go test -vet=off -run '^$' $(go list ./... | grep -E "/($only_long)\$")
+    quick
+    ;;
+  dynamodb) step 'test/dynamodb, other tests' module_tests test/dynamodb -skip "$ci_dynamodb" -run . ./... ;;
   deploy)
     packages=$(go list -C deploy/check ./... | grep -v '/kubernetes$')
-    step 'deploy/check' module_tests deploy/check $packages
+    step 'deploy/check' module_tests deploy/check $packages -run .
     ;;
-  kubernetes) step 'deploy/check/kubernetes' module_tests deploy/check -skip '^TestKubelets' ./kubernetes ;;
+  kubernetes) step 'deploy/check/kubernetes' module_tests deploy/check -run . -skip '^TestKubelets' ./kubernetes ;;
   kubelets) step 'real kubelets' module_tests deploy/check -run '^TestKubelets' ./kubernetes ;;
   race-slow) step 'race detector, slow tests' race -run "$slow_under_race" "${concurrent[@]}" ;;
   race-other)
@@ -64,6 +71,7 @@ long_tests_of() {
     ./test/proctest | ./test/compat* | ./test/s3server) owner=processes ;;
     ./test/chaos) owner=containers ;;
     ./test/sim) owner=sim ;;
+    ./test/sim/planted) owner=planted ;;
     *) owner=other ;;
     esac
     [ "$owner" != "$1" ] || echo "$package $pattern"
@@ -167,10 +175,8 @@ rest() {
   local part commit
   commit=$(./scripts/version --commit)
   timeout=2h # for hangs; a busy machine must not reach it
-  report=$scratch/report
   failed_steps=$scratch/failed
   trap 'exit 130' INT # go test handles Ctrl-C, so the shell would go on to the next part
-  go build -o "$report" ./test/long/report
   go run ./test/long/list rest >"$scratch/rest"
   touch "$scratch/log"
   for part in "${parts[@]}"; do

@@ -16,12 +16,17 @@ import (
 // fakeGo stands in for the go, chaos and soak commands. It logs its arguments, and prints
 // $FAILURE and fails if they contain $FAIL.
 const fakeGo = `#!/bin/sh
+case $GOTOOLCHAIN in go1.27*) set -- $(echo "$*" | sed 's/-short/-short(1.27)/') ;; esac
 echo "$*" >>"$LOG"
 case $* in
 *"$FAIL"*) printf %s "$FAILURE" && exit 1 ;;
 'env CC') echo sh ;;
+'env GOVERSION') echo go1.99.0 ;;
+'env GOROOT') echo "download $GOTOOLCHAIN" >>"$LOG" && dirname "$0" ;;
+'run ./test/long/list changed base') printf '%s Changed\n' ./node ./ring ;;
+'list -test'*) printf '%s\n' '9 m/big.test a ' '2 m/small.test a ' '1 m/small a ' '5 m/cluster.test m/starling/node a ' ;;
 'run ./test/long/list ci') printf '%s\n' './node CI' './test/proctest CI' './test/compat CI' './test/clients CI' './test/sim CI' ;;
-'run ./test/long/list rest') printf '%s Rest\n' ./node ./node/kv ./cmd/c ./test/proctest ./test/chaos ./test/sim ./new ;;
+'run ./test/long/list rest') printf '%s Rest\n' ./node ./node/kv ./cmd/c ./test/proctest ./test/chaos ./test/sim ./test/sim/planted ./new ;;
 'run ./test/long/list fuzz'*) echo "./ring Fuzz$4" ;;
 *'Rest ./test/chaos') echo 'skipped: TestContainers: no Docker' ;;
 'list -C deploy/check ./...') printf '%s\n' check/helm check/kubernetes ;;
@@ -49,7 +54,7 @@ func runScript(t *testing.T, fail, script string, args ...string) (commands []st
 	}
 	log := filepath.Join(bin, "log")
 	cmd := exec.Command("bash", append([]string{"../../" + script}, args...)...)
-	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "LOG="+log, "FAIL="+fail)
+	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "LOG="+log, "FAIL="+fail, "GOTOOLCHAIN=local")
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s:\n%s", script, out)
 	text, readErr := os.ReadFile(log)
@@ -69,11 +74,12 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 		{[]string{".ci/run"}, []string{
 			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./cmd/starling/internal/cli",
 			"-run CI ./node", "-run CI ./test/proctest", "--duration 20s",
-			"-run CI ./test/compat", "-C ./test/sim -run CI -seeds 12", "-replay=false -seeds 3",
+			"-run CI ./test/compat", "-C ./test/sim -run CI -seeds 12 -replay", "-replay=false -seeds 3",
 			"-cpu 1 -skip", "-cpu 1 -run ^$",
 			"-C test/dynamodb -run", "-run CI ./test/clients", "-run ^TestLibraries$ ./test/manual",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
+			"-short(1.27) ./cmd/starling/internal/cli", "Rest ./test/sim/planted",
 			"list rest", "-run Rest ./node/kv", "^TestSeeds$ -first 13", "-replay=false -first 301", "-short -replay",
 			"test -C deploy/check check/helm",
 			"-skip ^TestKubelets ./kubernetes", "-run ^TestKubelets ./kubernetes",
