@@ -10,12 +10,13 @@ import (
 	"unicode/utf8"
 
 	"github.com/starling-db/starling/internal/encoding/jsonscan"
+	"github.com/starling-db/starling/internal/encoding/stablejson"
 )
 
 // decoder is a strict JSON decoder that reads token by token. json.Unmarshal is too lenient: it
 // ignores the case of field names, and accepts duplicate fields and null. Each of those could
 // silently drop a write condition from a transaction.
-type decoder struct{ *json.Decoder }
+type decoder struct{ *stablejson.Decoder }
 
 // fieldTargets maps the field names of a JSON object to their destinations. For a list, the destination
 // is an elementDecoder. For a scalar, it is a pointer to a variable of type *string, *int64, *bool
@@ -30,8 +31,8 @@ func decode(data []byte, into fieldTargets) error {
 	if !utf8.Valid(data) {
 		return errors.New("must be UTF-8; use the _base64 fields for binary data")
 	}
-	d := decoder{json.NewDecoder(bytes.NewReader(jsonscan.TrimByteOrderMark(data)))}
-	if err := d.decodeObject(into); errors.Is(err, io.EOF) {
+	d := decoder{stablejson.NewDecoder(bytes.NewReader(jsonscan.TrimByteOrderMark(data)))}
+	if err := d.decodeObject(into); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("unexpected end of input")
 	} else if err != nil {
 		return err
@@ -102,8 +103,8 @@ func listSizeError(name string) error {
 var quotedInteger = regexp.MustCompile(`^"-?[0-9]+"$`)
 
 func (d decoder) decodeScalar(name string, target any) error {
-	var raw json.RawMessage
-	if err := d.Decode(&raw); err != nil {
+	raw, err := d.Value()
+	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if _, isInteger := target.(**int64); isInteger && quotedInteger.Match(raw) {

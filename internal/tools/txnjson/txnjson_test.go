@@ -86,6 +86,15 @@ func TestParseWriteRejectsInvalidInput(t *testing.T) {
 	}
 }
 
+func TestParseWriteReportsTruncation(t *testing.T) {
+	text := singleActionJSON(`"op":"add", "delta":-12,"if_present":true`)
+	for n := range len(text) {
+		if _, err := ParseWrite([]byte(text[:n])); fmt.Sprint(err) != "unexpected end of input" {
+			t.Errorf("%s: got %v", text[:n], err)
+		}
+	}
+}
+
 func TestParseGetLimits(t *testing.T) {
 	for n, valid := range map[int]bool{0: false, 1: true, 100: true, 101: false} {
 		list := strings.TrimSuffix(strings.Repeat("{"+itemFields+"},", n), ",")

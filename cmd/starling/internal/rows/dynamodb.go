@@ -9,6 +9,8 @@ import (
 	"io"
 	"iter"
 	"slices"
+
+	"github.com/starling-db/starling/internal/encoding/stablejson"
 )
 
 // An envelope is a JSON object that holds lists of DynamoDB items. It is either the response to a Scan
@@ -43,7 +45,7 @@ func (r *peekingReader) Read(p []byte) (int, error) {
 // startsWithEnvelope reports whether text starts with an envelope or an array of envelopes. No item
 // looks like one, because attribute values are never arrays.
 func startsWithEnvelope(text *bufio.Reader, table string) bool {
-	d := json.NewDecoder(&peekingReader{text: text})
+	d := stablejson.NewDecoder(&peekingReader{text: text})
 	next := func() json.Token {
 		token, _ := d.Token() // an error recurs when the rows are read
 		return token
@@ -61,7 +63,7 @@ func startsWithEnvelope(text *bufio.Reader, table string) bool {
 			return false
 		}
 		if isEnvelopeMetadata(name, table) {
-			if d.Decode(new(json.RawMessage)) != nil {
+			if _, err := d.Value(); err != nil {
 				return false
 			}
 			continue
@@ -84,7 +86,7 @@ func isEnvelopeMetadata(name, table string) bool {
 }
 
 // startsWithWriteRequest reports whether the next value of d is an element of a BatchWriteItem request.
-func startsWithWriteRequest(d *json.Decoder) bool {
+func startsWithWriteRequest(d *stablejson.Decoder) bool {
 	var tokens [4]json.Token
 	for i := range tokens {
 		tokens[i], _ = d.Token() // nil after an error
@@ -111,7 +113,7 @@ func openEnvelopes(text *bufio.Reader, choice *tableChoice) *Reader {
 		defer r.held.discard()
 		switch err := r.readAll(); {
 		case err == nil, errors.Is(err, errReaderClosed):
-		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		case errors.Is(err, io.ErrUnexpectedEOF):
 			yield(Row{}, fmt.Errorf("the file is truncated after value %d", r.rowNumber))
 		case errors.As(err, new(*json.SyntaxError)):
 			yield(Row{}, fmt.Errorf("after value %d: %w", r.rowNumber, ExplainTrailingComma(err)))
@@ -133,12 +135,6 @@ func (r *envelopeReader) token() (json.Token, error) {
 	return r.decoder.Token()
 }
 
-func (r *envelopeReader) value() (raw json.RawMessage, err error) {
-	r.limiter.bytesRead = 0
-	err = r.decoder.Decode(&raw)
-	return raw, err
-}
-
 func (r *envelopeReader) send(row Row) error {
 	if !r.yield(row, nil) {
 		return errReaderClosed
@@ -158,7 +154,7 @@ func (r *envelopeReader) readAll() error {
 	for {
 		token, err := r.token()
 		switch {
-		case errors.Is(err, io.EOF) && !r.inArray:
+		case errors.Is(err, io.EOF):
 			return r.finish()
 		case err != nil:
 			return err
@@ -274,7 +270,7 @@ func (r *envelopeReader) readList(name string) error {
 // beginList returns the function that handles the elements of a list. It needs the first element,
 // because a table can be named Items.
 func (r *envelopeReader) beginList(name string, first []byte) func(json.RawMessage) error {
-	isScan := name == "Items" && !startsWithWriteRequest(json.NewDecoder(bytes.NewReader(first)))
+	isScan := name == "Items" && !startsWithWriteRequest(stablejson.NewDecoder(bytes.NewReader(first)))
 	if isScan || tableName(name) == r.choice.target {
 		r.choice.hasTarget = true
 		return r.sendValue

@@ -15,6 +15,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/text/transform"
+
+	"github.com/starling-db/starling/internal/encoding/stablejson"
 )
 
 // Format identifies a file format.
@@ -232,14 +234,14 @@ func ExplainTrailingComma(err error) error {
 // jsonReader reads a sequence of JSON values or the elements of a JSON array.
 type jsonReader struct {
 	limiter   *rowSizeLimiter
-	decoder   *json.Decoder
+	decoder   *stablejson.Decoder
 	inArray   bool
 	rowNumber int
 }
 
 func newJSONReader(text *bufio.Reader) *jsonReader {
 	m := &rowSizeLimiter{r: text}
-	return &jsonReader{limiter: m, decoder: json.NewDecoder(m)}
+	return &jsonReader{limiter: m, decoder: stablejson.NewDecoder(m)}
 }
 
 func (v *jsonReader) nextRow() (Row, error) {
@@ -251,9 +253,7 @@ func (v *jsonReader) nextRow() (Row, error) {
 	}
 	if v.inArray && !v.decoder.More() {
 		if _, err := v.decoder.Token(); err != nil {
-			// Use %v rather than %w. err may be io.EOF, which callers take as the normal end of
-			// input.
-			return Row{}, fmt.Errorf("unterminated JSON array: %v", err)
+			return Row{}, v.explainError(err)
 		}
 		if _, err := v.decoder.Token(); !errors.Is(err, io.EOF) {
 			if _, readErr := v.limiter.r.Peek(1); readErr != nil && errors.Is(err, readErr) {
@@ -263,17 +263,33 @@ func (v *jsonReader) nextRow() (Row, error) {
 		}
 		return Row{}, io.EOF
 	}
-	var raw json.RawMessage
-	if err := v.decoder.Decode(&raw); err != nil {
-		if errors.Is(err, io.EOF) && v.inArray {
-			return Row{}, fmt.Errorf("unterminated JSON array: the file ends after value %d", v.rowNumber)
-		}
-		if errors.Is(err, io.EOF) {
-			return Row{}, io.EOF
-		}
-		return Row{}, fmt.Errorf("value %d: %w", v.rowNumber+1, ExplainTrailingComma(err))
+	raw, err := v.value()
+	if err != nil {
+		return Row{}, v.explainError(err)
 	}
 	return v.newRow(raw)
+}
+
+// value reads the next value, which may have up to maxRowBytes.
+func (v *jsonReader) value() (json.RawMessage, error) {
+	v.limiter.bytesRead = 0
+	raw, err := v.decoder.Value()
+	// The limiter is inexact, because the decoder reads ahead by an amount that depends on the Go release.
+	if len(raw) > maxRowBytes {
+		return nil, errRowTooLong
+	}
+	return raw, err
+}
+
+// explainError adds the position to an error of the decoder, unless it is the normal end of the input.
+func (v *jsonReader) explainError(err error) error {
+	switch {
+	case errors.Is(err, io.EOF):
+		return io.EOF
+	case errors.Is(err, io.ErrUnexpectedEOF) && v.inArray:
+		return fmt.Errorf("unterminated JSON array after value %d: %w", v.rowNumber, err)
+	}
+	return fmt.Errorf("value %d: %w", v.rowNumber+1, ExplainTrailingComma(err))
 }
 
 func (v *jsonReader) newRow(raw json.RawMessage) (Row, error) {
