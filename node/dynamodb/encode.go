@@ -3,6 +3,8 @@ package dynamodb
 import (
 	"bytes"
 	"encoding/json"
+
+	"github.com/starling-db/starling/internal/encoding/stablejson"
 )
 
 // otherMembersBytes estimates the size of a response without its items.
@@ -34,7 +36,7 @@ func encodeResponse(body *bytes.Buffer, output any) error {
 		out.Items = nil
 		return finishObject(body, out)
 	}
-	return encodeJSON(body, output)
+	return stablejson.Encode(body, output)
 }
 
 // beginItems opens an object whose first member is Items.
@@ -57,7 +59,7 @@ func beginItems(body *bytes.Buffer, items []json.RawMessage) {
 // finishObject adds the members of the struct rest to the open, nonempty object in body, and closes it.
 func finishObject(body *bytes.Buffer, rest any) error {
 	start := body.Len()
-	if err := encodeJSON(body, rest); err != nil {
+	if err := stablejson.Encode(body, rest); err != nil {
 		return err
 	}
 	if added := body.Bytes()[start:]; string(added) != "{}\n" {
@@ -67,10 +69,4 @@ func finishObject(body *bytes.Buffer, rest any) error {
 	body.Truncate(start)
 	body.WriteString("}\n")
 	return nil
-}
-
-func encodeJSON(body *bytes.Buffer, v any) error {
-	encoder := json.NewEncoder(body)
-	encoder.SetEscapeHTML(false)
-	return encoder.Encode(v)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/starling-db/starling/internal/encoding/stablejson"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
@@ -22,7 +23,7 @@ func TestEncodeResponseMatchesEncodingJSON(t *testing.T) {
 			pageOutput{[]json.RawMessage{text, text}, 2, 3, item, capacity},
 		} {
 			var got, want bytes.Buffer
-			if err := errors.Join(encodeResponse(&got, output), encodeJSON(&want, output)); err != nil {
+			if err := errors.Join(encodeResponse(&got, output), stablejson.Encode(&want, output)); err != nil {
 				t.Fatal(err)
 			}
 			if got.String() != want.String() {

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/encoding/stablejson"
 	"github.com/starling-db/starling/internal/protocol/tableitem"
 )
 
@@ -115,9 +116,8 @@ func (b Backlog) RecordBytes() (n int) {
 // Encode returns the JSON of a value of this package, on one line. Its raw messages must be valid JSON.
 func Encode[T Backlog | Batch | Head](v T) []byte {
 	var out bytes.Buffer
-	encoder := json.NewEncoder(&out)
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(v); err != nil {
+	// Every node must store the same text for Backlog.Keys, because Head.Marks is indexed by it.
+	if err := stablejson.Encode(&out, v); err != nil {
 		panic(err)
 	}
 	return bytes.TrimSuffix(out.Bytes(), []byte("\n"))
