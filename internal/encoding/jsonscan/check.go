@@ -17,6 +17,8 @@ const (
 	MaxObjects = 1000
 	// maxEntries limits other lists, and maps. It exceeds the number of attributes in a DynamoDB item.
 	maxEntries = 1 << 18
+	// longKeyBytes is the length above which a map key's value needs checkDecodes.
+	longKeyBytes = 128
 )
 
 // Error describes a value that [Check] has rejected.
@@ -36,6 +38,8 @@ func (e *Error) Error() string {
 //
 // The decoder must still reject malformed text, wrong types and unknown fields. A json.Unmarshaler is
 // responsible for the fields and lists within its own value. The type of target must not be recursive.
+//
+// Check also decodes the values of long map keys, disallowing unknown fields, and may return that error.
 func Check(text []byte, target any) error {
 	t := reflect.TypeOf(target)
 	check, found := checksByType.Load(t)
@@ -122,13 +126,29 @@ func newMapCheck(t reflect.Type) checkFunc {
 		seen := make(map[string]bool)
 		for quoted, value := range Members(text) {
 			name := string(Unquote(quoted))
-			if err := cmp.Or(checkStrings(quoted), checkUnique(seen[name]), check(value)); err != nil {
+			err := cmp.Or(checkStrings(quoted), checkUnique(seen[name]), check(value))
+			if err == nil && len(quoted) > longKeyBytes {
+				err = checkDecodes(value, t.Elem())
+			}
+			if err != nil {
 				return prependPath(err, ".%.100s", name)
 			}
 			seen[name] = true
 		}
 		return nil
 	}
+}
+
+// checkDecodes decodes the value of a map entry without its key. In Go 1.27, encoding/json builds the full
+// path of every wrong type and unknown field, so many of them under a long key would take quadratic time.
+func checkDecodes(value []byte, t reflect.Type) error {
+	decoder := json.NewDecoder(bytes.NewReader(value))
+	decoder.DisallowUnknownFields()
+	err := decoder.Decode(reflect.New(t).Interface())
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok { // its offset is not relative to the body
+		return &Error{problem: fmt.Sprintf("contains an unexpected %.100s", wrong.Value)}
+	}
+	return err
 }
 
 func newListCheck(element reflect.Type) checkFunc {

@@ -36,6 +36,20 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+func TestCheckDecodesValuesOfLongKeys(t *testing.T) {
+	key := strings.Repeat("k", longKeyBytes)
+	for value, want := range map[string]string{
+		`{"Words":["a"]}`: "<nil>",
+		`null`:            "<nil>",
+		`{"Words":[1,1]}`: key[:100] + " contains an unexpected number",
+		`{"x":1,"y":1}`:   `json: unknown field "x"`,
+	} {
+		if got := fmt.Sprint(Check([]byte(`{"`+key+`":`+value+`}`), new(map[string]document))); got != want {
+			t.Errorf("%s: got %s, want %s", value, got, want)
+		}
+	}
+}
+
 // FuzzScan compares the package with encoding/json.
 func FuzzScan(f *testing.F) {
 	for _, seed := range []string{
