@@ -2,8 +2,8 @@ package httpapi
 
 import (
 	"bytes"
-	"cmp"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"io"
@@ -31,9 +31,16 @@ func (r *request) readValue(ctx context.Context) ([]byte, error) {
 // readJSON decodes a body of at most limit bytes into v. An empty body leaves v unchanged.
 func (r *request) readJSON(ctx context.Context, limit int64, v any) error {
 	body, err := r.readBody(ctx, limit, jsonMemoryFactor)
-	body = jsonscan.TrimByteOrderMark(body)
-	if err != nil || len(body) == 0 {
+	if err != nil {
 		return err
+	}
+	return decodeJSON(body, v)
+}
+
+func decodeJSON(body []byte, v any) error {
+	body = jsonscan.TrimByteOrderMark(body)
+	if len(body) == 0 {
+		return nil
 	}
 	if !utf8.Valid(body) { // the decoder would silently replace the invalid bytes
 		return invalidf("invalid JSON body: must be UTF-8; use the _base64 fields for binary data")
@@ -43,18 +50,40 @@ func (r *request) readJSON(ctx context.Context, limit int64, v any) error {
 	}
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.DisallowUnknownFields()
-	err = decoder.Decode(v)
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		field := wrong.Field[strings.LastIndexByte(wrong.Field, '.')+1:] // the path includes names of Go types
-		return invalidf("invalid JSON body: unexpected %.100s at offset %d in %s",
-			wrong.Value, wrong.Offset, cmp.Or(field, "the body"))
-	} else if err != nil {
-		return invalidf("invalid JSON body: %.300v", err)
+	if err := decoder.Decode(v); err != nil {
+		return jsonError(err)
 	}
 	if len(bytes.TrimSpace(body[decoder.InputOffset():])) > 0 {
 		return invalidf("invalid JSON body: unexpected data after the object")
 	}
 	return nil
+}
+
+// jsonError converts an error of encoding/json to an HTTP error response.
+func jsonError(err error) error {
+	if corrupt, ok := errors.AsType[base64.CorruptInputError](err); ok {
+		err = corrupt // Go 1.27 wraps it in an UnmarshalTypeError
+	}
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return invalidf("invalid JSON body: unexpected %.100s at offset %d in %.100s",
+			wrong.Value, wrong.Offset, lastFieldName(wrong.Field))
+	}
+	return invalidf("invalid JSON body: %.300v", err)
+}
+
+// lastFieldName shortens the path of an UnmarshalTypeError, which includes names of Go types in Go 1.26
+// and array indexes in Go 1.27.
+func lastFieldName(path string) string {
+	for {
+		dot := strings.LastIndexByte(path, '.')
+		if name := path[dot+1:]; strings.Trim(name, "0123456789") != "" {
+			return name
+		}
+		if dot < 0 {
+			return "the body"
+		}
+		path = path[:dot]
+	}
 }
 
 // readBody reads a body of at most limit bytes before the deadline of ctx. For a large body, it
