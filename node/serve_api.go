@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/transport/inprocess"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -200,9 +201,9 @@ func serveAPI(n *Node, l, socket net.Listener) *apiServer {
 		ReadTimeout:       apiIOTimeout,
 		WriteTimeout:      2 * apiIOTimeout,
 		IdleTimeout:       apiIdleTimeout,
-		MaxHeaderBytes:    maxAPIHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(n.log.Handler(), slog.LevelWarn),
 	}
+	nodehttp.LimitHeaders(s.http, maxAPIHeaderBytes)
 	if job, ok := s.handler.(APIJob); ok {
 		s.wg.Go(func() { job.Run(ctx) })
 	}

@@ -1,0 +1,12 @@
+//go:build go1.27
+
+package nodehttp
+
+import "net/http"
+
+// LimitHeaders makes maxBytes the only limit on the headers of a request to s.
+func LimitHeaders(s *http.Server, maxBytes int) {
+	s.MaxHeaderBytes = maxBytes
+	// The default of 500 lines would refuse requests that a node built with Go 1.26 accepts.
+	s.MaxHeaderValueCount = maxBytes
+}
