@@ -1,12 +1,15 @@
-//go:build go1.27
-
 package nodehttp
 
-import "net/http"
+import (
+	"net/http"
+	"reflect"
+)
 
 // LimitHeaders makes maxBytes the only limit on the headers of a request to s.
 func LimitHeaders(s *http.Server, maxBytes int) {
 	s.MaxHeaderBytes = maxBytes
-	// The default of 500 lines would refuse requests that a node built with Go 1.26 accepts.
-	s.MaxHeaderValueCount = maxBytes
+	// Go 1.27 adds this field. Its default of 500 lines would refuse requests that Go 1.26 accepts.
+	if count := reflect.ValueOf(s).Elem().FieldByName("MaxHeaderValueCount"); count.IsValid() {
+		count.SetInt(int64(maxBytes))
+	}
 }
