@@ -13,7 +13,7 @@ import (
 
 // recordedHeaders lists the response headers that programs rely on.
 var recordedHeaders = strings.Fields(`Allow Content-Type Etag Starling-Context Starling-Expires Starling-Explain
-	Starling-Session X-Amz-Crc32 X-Amzn-Requestid`)
+	Starling-Session Starling-Version X-Amz-Crc32 X-Amzn-Requestid`)
 
 // volatileNames lists the headers and JSON fields whose values differ between runs or are meant for
 // people. Only their types are compared.
@@ -22,7 +22,8 @@ var volatileNames = strings.Fields(`Etag Starling-Context Starling-Expires Starl
 	token valid_for_ms version message Message Address CreationDateTime EarliestRestorableDateTime ItemCount
 	LatestRestorableDateTime TableId TableSizeBytes ApproximateCreationDateTime CreationRequestDateTime
 	EndingSequenceNumber eventID LatestStreamArn LatestStreamLabel NextShardIterator SequenceNumber ShardId
-	ShardIterator StreamArn StreamLabel LastUpdateToPayPerRequestDateTime`)
+	ShardIterator StreamArn StreamLabel LastUpdateToPayPerRequestDateTime Starling-Version at
+	cluster_id time_ms address NextToken`)
 
 // describeResponse returns the stable parts of a response as one line of JSON.
 func describeResponse(t *testing.T, response *http.Response, body string) string {

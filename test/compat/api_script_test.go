@@ -33,7 +33,8 @@ var apiLinePattern = regexp.MustCompile(`^(\S+) (\S+)((?: [A-Z][\w-]+:\S+)*) ?(.
 
 // endsScript reports whether line is a heading from which r skips the rest of a script.
 func endsScript(r release.Release, line string) bool {
-	return line == "# From release 0.4." && !r.HasPlacements || line == "# From release 0.5." && !r.HasQuotas
+	return line == "# From release 0.4." && !r.HasPlacements || line == "# From release 0.5." && !r.HasQuotas ||
+		line == "# From release 0.6." && !r.HasRetryMarks
 }
 
 // targetPrefixes maps the methods of a script to the prefixes of their X-Amz-Target headers.
@@ -113,11 +114,11 @@ func (s *apiSession) send(request *http.Request) (_ *http.Response, body string)
 }
 
 // readUntilChange returns the events of a watch up to the first change, as a JSON object that maps
-// the name of each event to its data.
+// the name of each event to its data. For an item's history, it returns the last entry.
 func (s *apiSession) readUntilChange(stream io.Reader) string {
 	events := map[string]any{}
 	var name string
-	for lines := bufio.NewScanner(stream); events["change"] == nil && lines.Scan(); {
+	for lines := bufio.NewScanner(stream); events["change"] == nil && name != "end" && lines.Scan(); {
 		field, value, _ := strings.Cut(lines.Text(), ": ")
 		switch field {
 		case "event":
@@ -126,6 +127,7 @@ func (s *apiSession) readUntilChange(stream io.Reader) string {
 			events[name] = parseIfJSON(value)
 		}
 	}
+	delete(events, "notice") // notices depend on when the node started
 	text, err := json.Marshal(events)
 	must(s.t, err)
 	return string(text)

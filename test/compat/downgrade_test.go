@@ -17,7 +17,7 @@ import (
 // TestDowngradeAndUpgrade downgrades a node to the latest release and upgrades it again. That
 // release must accept writes and read all values, including those in blob files (value separation),
 // even if it never creates such files itself. Its writes must not leave a stale bucket size behind,
-// although releases before 0.5 do not count sizes.
+// although releases before 0.5 do not count sizes. From 0.6, retries must not prevent the downgrade.
 func TestDowngradeAndUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -75,5 +75,13 @@ func downgradeAndUpgrade(t *testing.T, r release.Release) {
 			})
 		}
 		write(cl, round+1)
+		if r.HasRetryMarks {
+			_, _, err := cl.CreateBucket(t.Context(), client.Bucket{Name: "retried"})
+			must(t, err)
+			checkRetryOfReplacedWrite(t, cl, "retried", client.NewKey(fmt.Sprint(round), ""))
+			if !hasStoredMarks(t, node) {
+				t.Fatalf("start %d: the retry left no mark", round)
+			}
+		}
 	}
 }

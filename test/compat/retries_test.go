@@ -4,7 +4,6 @@ package compat
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -36,9 +35,7 @@ func TestRetriesInMixedCluster(t *testing.T) {
 				checkRetryOfReplacedWrite(t, db, bucket, client.NewKey(fmt.Sprint(numKeys), "e"))
 			}
 		}
-		identity, err := os.ReadFile(filepath.Join(c.Node(0).Dir, "STARLING"))
-		must(t, err)
-		return strings.Contains(string(identity), "format: 7")
+		return hasStoredMarks(t, c.Node(0))
 	}
 	for i := range c.Size() {
 		if retriesLeaveMarks(c.Client()) {
@@ -51,6 +48,11 @@ func TestRetriesInMixedCluster(t *testing.T) {
 	}
 	db := c.Client()
 	c.Within(proctest.WaitTimeout, "retries leave marks", func() bool { return retriesLeaveMarks(db) })
+}
+
+// hasStoredMarks reports whether a node's directory has the format that its first mark sets.
+func hasStoredMarks(t *testing.T, n *proctest.Node) bool {
+	return strings.Contains(readFile(t, filepath.Join(n.Dir, "STARLING")), "format: 7")
 }
 
 func checkRetryOfReplacedWrite(t *testing.T, db *client.Client, bucket string, key client.Key) {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/probe"
@@ -44,6 +45,29 @@ var scripts = []script{
 	{name: "indexes", releases: release.All[1:], nodes: 1, phases: indexPhases},
 	{name: "ranges", releases: release.All[3:], nodes: 1, phases: rangePhases},
 	{name: "quotas", releases: release.All[4:], nodes: 1, phases: quotaPhases},
+	{name: "history", releases: release.All[5:], nodes: 1, needsArchive: true, phases: historyPhases},
+}
+
+// historyPhases runs the commands and flags that the sixth release added.
+var historyPhases = []scriptPhase{
+	{"one node with an archive", func(*scriptCluster) {}, []string{
+		"backup enable",
+		"bucket create stock",
+		"set apple red -b stock",
+		"bucket create prices --conflict linear",
+		"set apple 3 -b prices",
+		"get apple -b prices --max-staleness 5s --explain",
+		"bucket limit st* --max-bytes 1MiB --total-bytes 2MiB",
+		"bucket limit",
+		"bucket show stock",
+		"cluster self-healing expendable stock",
+		"cluster self-healing protect stock",
+	}},
+	{"an archived write", (*scriptCluster).awaitArchivedWrites, []string{
+		"history apple -b stock --to $ARCHIVED",
+		"get apple -b stock --at $ARCHIVED",
+		"export stock --at $ARCHIVED --archive $ARCHIVE --key $KEY",
+	}},
 }
 
 // quotaPhases runs the commands and flags that the fifth release added.
@@ -233,9 +257,6 @@ var exemptCommands = []string{
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",
 	"user quota", "user revoke", "user revoke-token", "user token", "watch",
-	// No release has these yet.
-	"history",
-	"bucket limit", "cluster self-healing expendable", "cluster self-healing protect",
 }
 
 // scriptCluster is the cluster on which a script runs.
@@ -279,13 +300,24 @@ func (s *scriptCluster) awaitAntiEntropyPeers() {
 // backup for that, because it existed before backups were enabled.
 func (s *scriptCluster) awaitFullBackup() {
 	s.Within(proctest.WaitTimeout, "a full backup exists", func() bool {
-		run := func(line string) bool {
-			return runCommand(s.t, s.binary, s.Node(0).Client, strings.Fields(line)...).code == 0
-		}
 		// Keep writing, because an idle node advances the archive's restorable time only once a
 		// minute.
-		return run("set tick tock") && run("restore stock --at latest --to copy") && run("restore default --at latest --to copy")
+		return s.succeeds("set tick tock") && s.succeeds("restore stock --at latest --to copy") &&
+			s.succeeds("restore default --at latest --to copy")
 	})
+}
+
+// awaitArchivedWrites sets $ARCHIVED to a time after all writes so far, and waits until the archive reaches it.
+func (s *scriptCluster) awaitArchivedWrites() {
+	at := time.Now().Add(time.Second).UTC().Format(time.RFC3339)
+	s.vars["ARCHIVED"] = at
+	s.Within(proctest.WaitTimeout, "the archive reaches "+at, func() bool {
+		return s.succeeds("set tick tock") && s.succeeds("restore stock --to copy --at "+at)
+	})
+}
+
+func (s *scriptCluster) succeeds(line string) bool {
+	return runCommand(s.t, s.binary, s.Node(0).Client, strings.Fields(line)...).code == 0
 }
 
 // awaitOnSurvivors waits until a condition holds on the first two nodes, which are never killed.

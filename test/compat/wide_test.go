@@ -17,16 +17,20 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// Released clients cannot decode a placement of nine replicas. They must still get its quorums, and keep
-// coordinating the reads of other buckets.
+// Clients up to release 0.5 cannot decode a placement of nine replicas. They must still get its quorums, and
+// keep coordinating the reads of other buckets.
 func TestOldClientsWithNineReplicas(t *testing.T) {
 	long.Test(t)
-	release.Latest(t, useNineReplicas)
+	useNineReplicas(t, release.Fifth)
 }
 
-func TestOldClientsWithNineReplicasOlderReleases(t *testing.T) {
+func TestOldClientsWithNineReplicasOtherReleases(t *testing.T) {
 	long.Test(t)
-	release.EachOlder(t, useNineReplicas)
+	for _, r := range release.All {
+		if r != release.Fifth {
+			t.Run(r.Name, func(t *testing.T) { useNineReplicas(t, r) })
+		}
+	}
 }
 
 func useNineReplicas(t *testing.T, r release.Release) {

@@ -27,10 +27,12 @@ const cniDir = "/usr/lib/cni"
 // previousImage is the last release. Its sources are in buildPath("previous").
 const previousImage = "registry.example/starling:previous"
 
+var previousRelease = release.All[len(release.All)-1]
+
 var buildContainerImages = sync.OnceValue(func() error {
 	dir := buildPath("images")
 	if err := errors.Join(buildTools(), buildCLI(),
-		release.Fifth.ExportSources(repoRoot, buildPath("previous")),
+		previousRelease.ExportSources(repoRoot, buildPath("previous")),
 		proctest.Build(buildPath("previous"), "cmd/starling", dir+"/previous"),
 		exec.Command("cp", toolPath("pause"), dir).Run()); err != nil {
 		return err
@@ -51,7 +53,7 @@ func isolate(t *testing.T, body func()) {
 	}
 	long.Test(t)
 	skipUnlessKubeletsCanRun(t)
-	release.Fifth.RequireCommit(t, repoRoot)
+	previousRelease.RequireCommit(t, repoRoot)
 	if err := buildContainerImages(); err != nil {
 		t.Fatal(err)
 	}

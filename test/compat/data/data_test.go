@@ -92,6 +92,10 @@ func TestRegeneratedData(t *testing.T) {
 		if r.HasQuotas {
 			resumeCluster(t, r, golden)
 		}
+		if r.HasRetryMarks {
+			generateWideGolden(t, r, golden)
+			resumeWideCluster(t, golden)
+		}
 	})
 }
 
@@ -114,6 +118,9 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 		checkQueues(t, dir)
 	case release.Fifth:
 		checkFormat(t, dir, 6)
+		checkQueues(t, dir)
+	case release.Sixth:
+		checkFormat(t, dir, 7)
 		checkQueues(t, dir)
 	}
 	// Watermark rounds would let the nodes purge the golden tombstones before a slow run has checked them.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/test/compat/release"
 )
 
 // The settings of self-healing that testdata/writer chose.
@@ -15,6 +16,9 @@ const (
 	goldenDelay     = 40 * time.Second
 	goldenMaxPerDay = 5
 )
+
+// expendableBucket has one replica. It is marked as expendable from release 0.6.
+const expendableBucket = "single"
 
 // checkHealingRecords checks the settings and the suspension of self-healing, and the record of its
 // removal of n5.
@@ -38,17 +42,21 @@ func checkHealingRecords(t *testing.T, cl *client.Client) {
 
 // checkHealingActs removes the obstacles to self-healing one by one, until it removes the node that is away.
 // It does so only if the nodes remember that this node knew of the removal of n5.
-func checkHealingActs(t *testing.T, c *testcluster.Cluster) {
+func checkHealingActs(t *testing.T, r release.Release, c *testcluster.Cluster) {
 	t.Helper()
 	ctx, cl := t.Context(), c.Client()
 	_, err := cl.SetSelfHealing(ctx, client.SelfHealingChange{Resume: true})
 	must(t, err)
 	must(t, cl.SetBucketDefaults(ctx, client.BucketDefaults{}))
 	const raisedBucket = "raised" // its W was 1 when the node went away
+	kept := []string{"default", raisedBucket}
+	if r.HasRetryMarks {
+		kept = append(kept, expendableBucket)
+	}
 	buckets, err := cl.ListBuckets(ctx)
 	must(t, err)
 	for _, b := range buckets {
-		if b.Name != "default" && b.Name != raisedBucket { // most have a quorum or a placement that needs the node
+		if !slices.Contains(kept, b.Name) { // most have a quorum or a placement that needs the node
 			must(t, cl.DropBucket(ctx, b.Name))
 		}
 	}

@@ -57,7 +57,7 @@ func dumpRecords(b *bytes.Buffer, s *storage.Store) error {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(b, "  item %s\n", keyText(key))
+			fmt.Fprintf(b, "  item %s%s\n", keyText(key), marksText(item.State))
 			for _, v := range item.State.Versions {
 				b.WriteString("    " + versionText(v) + "\n")
 			}
@@ -68,6 +68,14 @@ func dumpRecords(b *bytes.Buffer, s *storage.Store) error {
 
 func keyText(k storage.Key) string {
 	return fmt.Sprintf("%016x/%016x/%q/%q", k.Bucket, k.Token, k.Partition, k.Sort)
+}
+
+// marksText includes the digest, because replicas of different releases must agree on how it covers marks.
+func marksText(s causal.State) string {
+	if len(s.Marks) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" marks %v digest %v", s.Marks, s.Digest())
 }
 
 func versionText(v causal.Version) string {

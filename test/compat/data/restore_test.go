@@ -71,6 +71,9 @@ func restoreArchive(t *testing.T, r release.Release, golden string) {
 		policies[expiredBucket] = client.ConflictSiblings
 		policies[expiredLinearBucket] = client.ConflictLinear
 	}
+	if r.HasRetryMarks {
+		policies[indexedBucket] = client.ConflictSiblings
+	}
 	for name, policy := range policies {
 		request := client.RestoreRequest{Bucket: name, To: name, Apply: true}
 		if got, err := cl.RestoreBucket(t.Context(), request, client.Timeout(time.Minute)); err != nil || got.Bucket.Conflict != policy {
@@ -97,6 +100,9 @@ func restoreArchive(t *testing.T, r release.Release, golden string) {
 		checkArchivedDiscards(t, dir)
 		checkDiscardedItems(t, cl)
 		checkRestoreAcrossLoss(t, c, loadLoss(t, dir))
+	}
+	if r.HasRetryMarks {
+		checkIndexQuota(t, c)
 	}
 }
 

@@ -33,9 +33,9 @@ const (
 	goldenQuota = 100
 )
 
-// TestEarlierClustersResume checks that quotas, losses, discarded values and self-healing stay in effect.
-// Some of that state lasts only a day, so the cluster starts on the day on which it stopped. The node that
-// was down stays down.
+// TestEarlierClustersResume checks that quotas, limits, losses, discarded values and self-healing stay in
+// effect. Some of that state lasts only a day, so the cluster starts on the day on which it stopped. The node
+// that was down stays down.
 func TestEarlierClustersResume(t *testing.T) {
 	for _, r := range release.All {
 		if r.HasQuotas {
@@ -51,7 +51,7 @@ func resumeCluster(t *testing.T, r release.Release, golden string) {
 	dir := unpackGolden(t, golden)
 	var discarded int
 	for i := range numNodes {
-		discarded += checkStore(t, dir, i)
+		discarded += checkStore(t, r, dir, i)
 	}
 	if want := 3 * discardedVersions; discarded != want {
 		t.Errorf("the nodes have %d discarded values, want %d", discarded, want)
@@ -67,19 +67,27 @@ func resumeCluster(t *testing.T, r release.Release, golden string) {
 		checkDiscardedItems(t, c.Client())
 		checkLoss(t, c.Client(), loadLoss(t, dir))
 		checkHealingRecords(t, c.Client())
-		checkHealingActs(t, c)
+		if r.HasRetryMarks {
+			checkLimits(t, c)
+			checkIndexQuota(t, c)
+			checkArchiverRecords(t, c)
+		}
+		checkHealingActs(t, r, c)
 	})
 }
 
 // checkStore checks the records of a stopped node that it would silently rebuild if it could not read them.
 // It returns the number of discarded values.
-func checkStore(t *testing.T, dir string, i int) (discarded int) {
+func checkStore(t *testing.T, r release.Release, dir string, i int) (discarded int) {
 	t.Helper()
 	s, err := storage.Open(storage.Options{Dir: filepath.Join(dir, nodeName(i))})
 	must(t, err)
 	defer func() { must(t, s.Close()) }()
 	if s.MerkleTrees().HasUncountedSizes() {
 		t.Errorf("%s has to count the sizes of its buckets again", nodeName(i))
+	}
+	if r.HasRetryMarks {
+		checkIndexCounts(t, s)
 	}
 
 	var warnings strings.Builder
@@ -99,6 +107,19 @@ func checkStore(t *testing.T, dir string, i int) (discarded int) {
 		t.Errorf("%s warns: %s", nodeName(i), &warnings)
 	}
 	return countDiscarded(t, s)
+}
+
+// checkArchiverRecords checks that the running nodes could read their absences and the ID of their archive.
+// A node that cannot only logs a warning.
+func checkArchiverRecords(t *testing.T, c *testcluster.Cluster) {
+	t.Helper()
+	for i := range away {
+		for line := range strings.Lines(c.Log(i)) {
+			if strings.Contains(line, "malformed") {
+				t.Errorf("%s logs: %s", nodeName(i), line)
+			}
+		}
+	}
 }
 
 // checkQuota checks that fullBucket has its quota and its exact size, and rejects a write.

@@ -32,6 +32,11 @@ type Release struct {
 	// HasQuotas reports whether the release supports quotas, self-healing, loss records, discarded values
 	// and ordered streams.
 	HasQuotas bool
+	// HasRetryMarks reports whether the release supports marks of retried writes, bucket limits, expendable
+	// buckets, placements of more than seven replicas, item history and PartiQL.
+	HasRetryMarks bool
+	// HasLibraries reports whether the release includes the Python and JavaScript libraries.
+	HasLibraries bool
 }
 
 var (
@@ -56,8 +61,14 @@ var (
 		Name: "eec294f3", Commit: "eec294f366397e31365a821adc2a12cc6841b008", HasLinearizable: true, HasBackups: true,
 		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true,
 	}
+	// Sixth adds data directory format 7.
+	Sixth = Release{
+		Name: "114fb7af", Commit: "114fb7af3a1eea79996577b24e7dce30709a7191", HasLinearizable: true, HasBackups: true,
+		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true, HasRetryMarks: true,
+		HasLibraries: true,
+	}
 	// All lists the releases, oldest first.
-	All = []Release{First, Second, Third, Fourth, Fifth}
+	All = []Release{First, Second, Third, Fourth, Fifth, Sixth}
 )
 
 // Each runs test as a subtest for each release.
@@ -104,11 +115,7 @@ func (r Release) RequireCommit(t testing.TB, root string) {
 // ExportSources writes the sources of the release into dir, which must not exist yet. The remaining
 // arguments name directories to replace with their current versions from root.
 func (r Release) ExportSources(root, dir string, currentDirs ...string) error {
-	archive, err := git(root, "archive", "--format=tar", r.Commit)
-	if err != nil {
-		return err
-	}
-	if err := Unpack(bytes.NewReader(archive), dir); err != nil {
+	if err := r.Export(root, dir, "."); err != nil {
 		return err
 	}
 	for _, name := range currentDirs {
@@ -118,6 +125,15 @@ func (r Release) ExportSources(root, dir string, currentDirs ...string) error {
 		}
 	}
 	return nil
+}
+
+// Export writes the release's files that match the git pathspecs into dir, which must not exist yet.
+func (r Release) Export(root, dir string, pathspecs ...string) error {
+	archive, err := git(root, append([]string{"archive", "--format=tar", r.Commit}, pathspecs...)...)
+	if err != nil {
+		return err
+	}
+	return Unpack(bytes.NewReader(archive), dir)
 }
 
 func git(root string, args ...string) ([]byte, error) {

@@ -56,7 +56,7 @@ func listRecords(b *bytes.Buffer, s *storage.Store) error {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(b, "  item %s\n", keyText(key))
+			fmt.Fprintf(b, "  item %s%s\n", keyText(key), marksText(item.State))
 			for _, v := range item.State.Versions {
 				b.WriteString("    " + versionText(v) + "\n")
 			}

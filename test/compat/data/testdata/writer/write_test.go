@@ -78,7 +78,10 @@ func TestWrite(t *testing.T) {
 	w.resize("grown", 3)
 	placed := w.writePlaced()
 	w.moreBuckets()
+	w.limitBuckets()
+	w.markExpendable()
 	w.discardValues()
+	w.retryWrites("grown")
 	linear := w.writeLinearAndArchive()
 	// Restart the nodes to flush the earlier writes to SSTables. Later writes stay in the WAL.
 	for i := range nodes {
@@ -89,8 +92,10 @@ func TestWrite(t *testing.T) {
 	items := w.read(slices.Concat(buckets[1:], linear, placed)...)
 	c.Stop(away)
 	w.miss()
+	w.retryWrites("default")
 	w.overflow()
 	w.raiseW()
+	w.awaitAbsence()
 	items = append(items, w.read(buckets[0])...)
 	settings := listBuckets(t, w.cl)
 	for i := range nodes {
