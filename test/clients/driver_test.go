@@ -83,6 +83,7 @@ func (m message) outcome() (history.Outcome, bool) {
 // driver is a process that calls a library. Its methods are safe for concurrent use.
 type driver struct {
 	library string
+	sources string // the tree that has the library and the driver
 	process *spawn.Process
 	input   io.Writer // a file, whose writes do not interleave
 
@@ -100,26 +101,29 @@ type call struct {
 }
 
 // eachLibrary runs a subtest for every library. They mostly wait, so all run at once.
-func eachLibrary(t *testing.T, test func(*testing.T, *driver)) {
+func eachLibrary(t *testing.T, test func(*testing.T, *driver)) { eachLibraryIn(t, root, test) }
+
+// eachLibraryIn is like eachLibrary for the libraries in another source tree.
+func eachLibraryIn(t *testing.T, sources string, test func(*testing.T, *driver)) {
 	var running sync.WaitGroup
 	for library := range driverCommands {
 		running.Go(func() {
-			t.Run(library, func(t *testing.T) { test(t, startDriver(t, library)) })
+			t.Run(library, func(t *testing.T) { test(t, startDriver(t, sources, library)) })
 		})
 	}
 	running.Wait()
 }
 
-func startDriver(t *testing.T, library string, env ...string) *driver {
+func startDriver(t *testing.T, sources, library string, env ...string) *driver {
 	output, childOutput, err := os.Pipe()
 	must(t, err)
 	command := driverCommands[library]
-	d := &driver{library: library}
+	d := &driver{library: library, sources: sources}
 	d.process = &spawn.Process{
 		Name: library, Binary: command[0], Args: command[1:], LogFile: filepath.Join(t.TempDir(), "log"),
 		Env: slices.Concat(spawn.ServerEnviron(), env, []string{"PYTHONPATH=clients/python/src"}),
 		BeforeStart: func(cmd *exec.Cmd) (err error) {
-			cmd.Dir, cmd.Stdout = root, childOutput
+			cmd.Dir, cmd.Stdout = sources, childOutput
 			d.input, err = cmd.StdinPipe()
 			return err
 		},

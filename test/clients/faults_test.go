@@ -47,7 +47,7 @@ func TestFaults(t *testing.T) {
 	var loads []*load
 	var feeds []*call
 	for library := range driverCommands {
-		l := newLoad(t, startDriver(t, library), c)
+		l := newLoad(t, startDriver(t, root, library), c)
 		l.intercept(loseReplies(3, attempt.forward))
 		loads = append(loads, l)
 		feeds = append(feeds, l.start("watch", fields{"options": fields{"since": "beginning"}}))

@@ -97,43 +97,47 @@ type scenario struct {
 	cluster *cluster
 }
 
+var scenarios = []struct {
+	name, conflict string
+	run            func(scenario)
+}{
+	{"buckets", "siblings", testBuckets},
+	{"levels", "siblings", testLevels},
+	{"siblings", "siblings", testSiblings},
+	{"update", "siblings", testUpdate},
+	{"codecs", "lww", testCodecs},
+	{"keys", "lww", testKeys},
+	{"ttl", "lww", testTTL},
+	{"batches", "siblings", testBatches},
+	{"pages", "lww", testPages},
+	{"counters", "counter", testCounters},
+	{"collections", "merge", testCollections},
+	{"conditions", "linearizable", testConditions},
+	{"transactions", "linearizable", testTransactions},
+	{"sessions", "lww", testSessions},
+	{"lease", "linearizable", testLease},
+	{"feed", "lww", testFeed},
+	{"failover", "lww", testFailover},
+	{"one address", "siblings", testOneAddress},
+	{"retries", "siblings", testRetries},
+	{"retry after delete", "siblings", testRetryAfterDelete},
+	{"outcomes", "siblings", testOutcomes},
+	{"overload", "lww", testOverload},
+	{"wrong clock", "siblings", testWrongClock},
+	{"connection reuse", "lww", testConnectionReuse},
+}
+
+func (c *cluster) runScenarios(t *testing.T, d *driver) {
+	for _, test := range scenarios {
+		t.Run(test.name, func(t *testing.T) {
+			p := startProxies(t, c.apis...)
+			test.run(scenario{d.open(t, nil, p.urls[0]).inNewBucket(test.conflict), p, c})
+		})
+	}
+}
+
 func TestScenarios(t *testing.T) {
 	long.Test(t)
-	c := startCluster(t)
-	eachLibrary(t, func(t *testing.T, d *driver) {
-		for _, test := range []struct {
-			name, conflict string
-			run            func(scenario)
-		}{
-			{"buckets", "siblings", testBuckets},
-			{"levels", "siblings", testLevels},
-			{"siblings", "siblings", testSiblings},
-			{"update", "siblings", testUpdate},
-			{"codecs", "lww", testCodecs},
-			{"keys", "lww", testKeys},
-			{"ttl", "lww", testTTL},
-			{"batches", "siblings", testBatches},
-			{"pages", "lww", testPages},
-			{"counters", "counter", testCounters},
-			{"collections", "merge", testCollections},
-			{"conditions", "linearizable", testConditions},
-			{"transactions", "linearizable", testTransactions},
-			{"sessions", "lww", testSessions},
-			{"lease", "linearizable", testLease},
-			{"feed", "lww", testFeed},
-			{"failover", "lww", testFailover},
-			{"one address", "siblings", testOneAddress},
-			{"retries", "siblings", testRetries},
-			{"retry after delete", "siblings", testRetryAfterDelete},
-			{"outcomes", "siblings", testOutcomes},
-			{"overload", "lww", testOverload},
-			{"wrong clock", "siblings", testWrongClock},
-			{"connection reuse", "lww", testConnectionReuse},
-		} {
-			t.Run(test.name, func(t *testing.T) {
-				p := startProxies(t, c.apis...)
-				test.run(scenario{d.open(t, nil, p.urls[0]).inNewBucket(test.conflict), p, c})
-			})
-		}
-	})
+	t.Parallel()
+	eachLibrary(t, startCluster(t).runScenarios)
 }

@@ -149,7 +149,7 @@ func testOverload(s scenario) {
 func testWrongClock(s scenario) {
 	counters := s.inNewBucket("counter")
 	for _, skew := range []time.Duration{-48 * time.Hour, 48 * time.Hour} {
-		d := startDriver(s.T, s.driver.library, fmt.Sprint("CLOCK_SKEW_MS=", skew.Milliseconds()))
+		d := startDriver(s.T, s.driver.sources, s.driver.library, fmt.Sprint("CLOCK_SKEW_MS=", skew.Milliseconds()))
 		u, k := d.open(s.T, nil, s.urls[0]).in(s.bucket), newKey("skew", skew.String())
 		s.intercept(attempt.forward)
 		feed := u.start("watch", nil)

@@ -1,0 +1,27 @@
+//go:build unix
+
+package clients
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/starling-db/starling/test/compat/release"
+	"github.com/starling-db/starling/test/long"
+)
+
+// TestReleasedLibraries runs the scenarios with the libraries of each release, against current nodes.
+func TestReleasedLibraries(t *testing.T) {
+	long.Test(t)
+	t.Parallel() // with TestScenarios, because both mostly wait
+	for _, r := range release.All {
+		if r.HasLibraries {
+			t.Run(r.Name, func(t *testing.T) {
+				r.RequireCommit(t, root)
+				sources := filepath.Join(t.TempDir(), "sources")
+				must(t, r.Export(root, sources, "clients"))
+				eachLibraryIn(t, sources, startCluster(t).runScenarios)
+			})
+		}
+	}
+}
