@@ -45,9 +45,12 @@ run_part() {
     ;;
   kubernetes) step 'deploy/check/kubernetes' module_tests deploy/check -run . -skip '^TestKubelets' ./kubernetes ;;
   kubelets) step 'real kubelets' module_tests deploy/check -run '^TestKubelets' ./kubernetes ;;
-  race-slow) step 'race detector, slow tests' race -run "$slow_under_race" "${concurrent[@]}" ;;
+  race-slow)
+    step 'race detector, slow tests' race -run "$slow_under_race" "${concurrent[@]}"
+    step 'race detector, other cluster tests' race -skip "$request_tests" "$cluster_tests"
+    ;;
   race-other)
-    packages=$(go list ./... | grep -v -x -F "$(go list "${concurrent[@]}")")
+    packages=$(go list ./... | grep -v -x -F "$(go list "${concurrent[@]}" "$cluster_tests")")
     step 'race detector, other packages' race $packages
     ;;
   chaos)

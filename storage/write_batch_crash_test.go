@@ -112,8 +112,8 @@ func testCrashDuringBatches(t *testing.T, setUp, check func(*testStore, testing.
 	} {
 		for _, percent := range []int{0, 80, 100} {
 			t.Run(fmt.Sprintf("%s keeping %d%%", name, percent), func(t *testing.T) {
-				if percent == 80 && !long.Enabled() {
-					t.Skip("Pebble takes seconds to search torn log records for flipped bits")
+				if percent == 80 {
+					long.Test(t) // Pebble takes seconds to search torn log records for flipped bits
 				}
 				r := &crashRecorder{mem: vfs.NewCrashableMem(), unsyncedPercent: percent}
 				s := openTestStore(t, errorfs.Wrap(r.mem, r))

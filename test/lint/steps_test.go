@@ -75,7 +75,7 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./cmd/starling/internal/cli",
 			"-run CI ./node", "-run CI ./test/proctest", "--duration 20s",
 			"-run CI ./test/compat", "-C ./test/sim -run CI -seeds 12 -replay", "-replay=false -seeds 3",
-			"-cpu 1 -skip", "-cpu 1 -run ^$",
+			"-cpu 1 -skip ^Test.*", "-cpu 1 -run ^Test(Items",
 			"-C test/dynamodb -run", "-run CI ./test/clients", "-run ^TestLibraries$ ./test/manual",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
@@ -84,7 +84,8 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 			"test -C deploy/check check/helm",
 			"-skip ^TestKubelets ./kubernetes", "-run ^TestKubelets ./kubernetes",
 			"list fuzz 2/4", "-fuzz ^Fuzz3/4$", "-C test/dynamodb -skip",
-			"-cpu 1 -run ^Test", "-cpu 1 ./ring", "--duration 2m --purge --target processes", "-strict-figures",
+			"-cpu 1 -run ^Test.*", "-cpu 1 -skip ^Test(Items",
+			"-cpu 1 ./ring", "--duration 2m --purge --target processes", "-strict-figures",
 		}},
 	}
 	for _, s := range scripts {
@@ -116,7 +117,7 @@ func TestCIContinuesPastFailures(t *testing.T) {
 		"list ci": {"long", "processes", "compat", "clients", "simulation"},
 	} {
 		commands, output, err := runScript(t, fail, ".ci/run")
-		if err == nil || !strings.Contains(strings.Join(commands, "\n"), "-cpu 1 -skip") {
+		if err == nil || !strings.Contains(strings.Join(commands, "\n"), "--duration 20s") {
 			t.Errorf("after %q failed: %v; want a failure, and the last part to run", fail, err)
 		}
 		if !strings.Contains(output, "--- FAILED: ") && fail != "list ci" {
