@@ -44,7 +44,7 @@ func TestExitCodes(t *testing.T) {
 		{[]string{"--min-gap", "2s", "--max-gap", "1s"}, exitUsage},
 	} {
 		cmd := rootCommand()
-		cmd.SetArgs(c.args)
+		cmd.SetArgs(append([]string{}, c.args...)) // given nil, cobra would use os.Args
 		cmd.SetOut(io.Discard)
 		cmd.SetErr(io.Discard)
 		if got := exitCode(cmd.ExecuteContext(t.Context())); got != c.want {

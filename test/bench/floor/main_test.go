@@ -44,7 +44,7 @@ func startNodes(t *testing.T) (addrs []string) {
 func runFloor(ctx context.Context, args ...string) (string, error) {
 	var out strings.Builder
 	cmd := rootCommand(&out)
-	cmd.SetArgs(args)
+	cmd.SetArgs(append([]string{}, args...)) // given nil, cobra would use os.Args
 	err := cmd.ExecuteContext(ctx)
 	return out.String(), err
 }

@@ -54,7 +54,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--starling", "s", "--suite", "size", "--measure", "rebuild", "--only", "pebble"},
 	} {
 		cmd := rootCommand()
-		cmd.SetArgs(args)
+		cmd.SetArgs(append([]string{}, args...)) // given nil, cobra would use os.Args
 		cmd.SetOut(io.Discard)
 		if err := cmd.ExecuteContext(t.Context()); exitCode(err) != exitUsage {
 			t.Errorf("%v: %v", args, err)
