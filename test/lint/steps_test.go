@@ -193,7 +193,7 @@ func TestCIEndsWithDigestOfFailures(t *testing.T) {
 		output, _, _ = strings.Cut(output, "=== CI failed")
 		return output
 	}
-	if got := digest("-race", failedTestOutput, "race"); got != wantDigest {
+	if got := digest("-cpu 1 -skip", failedTestOutput, "race"); got != wantDigest {
 		t.Errorf("got the digest\n%s\nwant\n%s", got, wantDigest)
 	}
 	if got := digest("--duration", "lost a write\n", "chaos"); !strings.Contains(got, "    lost a write\n") {
