@@ -1,13 +1,14 @@
 package node
 
 import (
+	"math"
 	"net"
 
 	"golang.org/x/sys/unix"
 )
 
-// ignoreNewConnections makes l drop SYN packets, and reports whether it succeeded. Handshakes that have
-// begun still complete. Other clients retransmit after a second, and are refused if l is closed by then.
+// ignoreNewConnections keeps new connections out of l's backlog, and reports whether it succeeded.
+// Handshakes that have begun still complete.
 func ignoreNewConnections(l net.Listener) bool {
 	tcp, ok := l.(*net.TCPListener)
 	if !ok {
@@ -17,6 +18,14 @@ func ignoreNewConnections(l net.Listener) bool {
 	if err != nil {
 		return false
 	}
+	// Without privileges, recent kernels refuse the first method, and those before 5.7 the second.
+	err = raw.Control(func(fd uintptr) { ok = dropSYNs(int(fd)) == nil || bindToNoInterface(int(fd)) == nil })
+	return err == nil && ok
+}
+
+// dropSYNs makes a listener drop SYN packets. Clients retransmit after a second, and are refused if the
+// listener is closed by then.
+func dropSYNs(fd int) error {
 	const flagsOffset, synFlag = 13, 0x02 // in the TCP header
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: flagsOffset},
@@ -25,9 +34,11 @@ func ignoreNewConnections(l net.Listener) bool {
 		{Code: unix.BPF_RET | unix.BPF_K, K: ^uint32(0)}, // keep
 	}
 	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
-	var attachErr error
-	err = raw.Control(func(fd uintptr) {
-		attachErr = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program)
-	})
-	return err == nil && attachErr == nil
+	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program)
+}
+
+// bindToNoInterface restricts a listener to an interface that does not exist, so the kernel refuses new
+// connections. Unlike dropSYNs, it resets a handshake that began with a SYN cookie.
+func bindToNoInterface(fd int) error {
+	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, math.MaxInt32)
 }
