@@ -103,8 +103,11 @@ const (
 	// FeatureRelayedProposals means that owners relay Paxos accept requests within their datacenter.
 	FeatureRelayedProposals = FeatureRetryMarks
 
+	// FeatureStrictBuckets allows buckets whose default is a strict quorum.
+	FeatureStrictBuckets uint32 = 14
+
 	// CurrentFeatureLevel is the feature level of this release.
-	CurrentFeatureLevel = FeatureRetryMarks
+	CurrentFeatureLevel = FeatureStrictBuckets
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.
