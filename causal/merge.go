@@ -51,7 +51,7 @@ func (p Policy) String() string {
 // watermark and the higher GC threshold. If both states have a version with the same dot, the two
 // copies are combined: their histories are joined, the later TTL update wins (see [Touch]), the
 // value survives unless both have discarded it, and all other fields come from a. The result has the
-// marks of both states.
+// marks of both states. A version also takes the TTL update of another attempt of its write.
 //
 // Suppose that state a has a version that state b lacks, and that the version is at or below b's GC
 // threshold. There are two cases, which also apply with a and b swapped:
@@ -79,6 +79,7 @@ func Merge(p Policy, a, b State) State {
 			out.Versions = inheritHistories(out, a, b)
 		}
 	}
+	out.Versions = inheritTouches(inheritTouches(out.Versions, a.Versions), b.Versions)
 	if invariants.Enabled {
 		assertCanonical(out.Versions)
 	}

@@ -80,8 +80,38 @@ func (v *Version) hasAbsorbed(other *Version) bool {
 	return compareTTLUpdates(v, other) >= 0 && (!v.ValueDiscarded || other.ValueDiscarded)
 }
 
+// IsSameWrite reports whether v and o are copies of one version, or attempts of one write.
+func (v *Version) IsSameWrite(o *Version) bool {
+	return v.Dot == o.Dot || v.RequestID == o.RequestID && !v.RequestID.IsZero()
+}
+
+// inheritTouches returns vs with the touches that other attempts of their writes have in from. The attempt with
+// the highest dot wins a merge, but a client may have touched another one before the winner even existed.
+func inheritTouches(vs, from []Version) []Version {
+	for i := range from {
+		if from[i].Touched == 0 || indexOfDot(vs, from[i].Dot) >= 0 {
+			continue
+		}
+		loser := from[i]
+		at := slices.IndexFunc(vs, func(v Version) bool { return v.IsSameWrite(&loser) && !v.Tombstone })
+		if at < 0 {
+			continue
+		}
+		// The format requires a touch to follow its version's dot. Moving all earlier touches to one timestamp would
+		// lose their order, so each gets one tick for each millisecond since the request. The whole retry window
+		// then fits in a millisecond.
+		ticks := min(max(loser.Touched.Millis()-loser.RequestID.Millis(), 0), RetryWindow.Milliseconds())
+		loser.Touched = max(loser.Touched, vs[at].Dot.HLC+1+HLC(ticks))
+		if loser.Touched > vs[at].Dot.HLC && !vs[at].hasAbsorbed(&loser) { // the sum can overflow
+			vs = slices.Clone(vs)
+			vs[at].absorb(&loser)
+		}
+	}
+	return vs
+}
+
 // WithTouches returns s with the TTL updates (see [Touch]) found in the given versions. A version
-// of s is updated if the list holds a version with the same dot and a later TTL update. Unlike
+// of s is updated if the list holds a version of the same write with a later TTL update. Unlike
 // [Merge], WithTouches never adds or removes a version. The copies must include their values, which
 // replace any that s has discarded.
 func (s State) WithTouches(copies []Version) State {
@@ -93,6 +123,7 @@ func (s State) WithTouches(copies []Version) State {
 			s.Versions[at].absorb(&copies[i])
 		}
 	}
+	s.Versions = inheritTouches(s.Versions, copies)
 	return s
 }
 

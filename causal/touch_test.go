@@ -183,3 +183,41 @@ func TestTouchesInSimulation(t *testing.T) {
 		}
 	}
 }
+
+func TestTouchOutlivesItsAttempt(t *testing.T) {
+	for _, p := range []Policy{Siblings, AddWins, LastWriteWins} {
+		put := Write{RequestID: testRequestID(1).WithMillis(10_000), Value: []byte("v"), TTL: 20 * time.Second}
+		retry, _ := Mint(p, State{}, 1, hlcAtSecond(11), put)
+		late, winner := Mint(p, State{}, 2, hlcAtSecond(15), put)
+		discarded, _ := p.DiscardValues(late, MaxHLC, MaxHLC)
+		long := mustTouch(t, retry, 12, time.Hour)
+		for name, tc := range map[string]struct {
+			states [3]State
+			want   HLC
+		}{
+			"extended":              {[3]State{late, retry, long}, hlcAtSecond(3612)},
+			"then made permanent":   {[3]State{late, long, mustTouch(t, long, 13, 0)}, 0},
+			"then shortened":        {[3]State{late, long, mustTouch(t, long, 13, time.Second)}, hlcAtSecond(14)},
+			"after the late one":    {[3]State{late, long, mustTouch(t, long, 16, 0)}, 0},
+			"winner touched later":  {[3]State{late, long, mustTouch(t, late, 16, time.Second)}, hlcAtSecond(17)},
+			"winner lost its value": {[3]State{discarded, retry, long}, hlcAtSecond(3612)},
+		} {
+			a, b, c := tc.states[0], tc.states[1], tc.states[2]
+			first := mergeAll(p, a, b, c)
+			if v := first.Versions[0]; v.Dot != winner.Dot || v.ExpiresAt != tc.want || string(v.Value) != "v" {
+				t.Errorf("%v, %s: got %+v, want the late attempt with its value, expiring at %v", p, name, v, tc.want)
+			}
+			if _, err := DecodeState(AppendState(nil, first)); err != nil {
+				t.Errorf("%v, %s: %v", p, name, err)
+			}
+			for i, got := range []State{
+				mergeAll(p, c, b, a), mergeAll(p, c, a, b), Merge(p, Merge(p, a, b), Merge(p, a, c)), mergeAll(p, first, a, b, c),
+				a.WithTouches(slices.Concat(b.Versions, c.Versions)),
+			} {
+				if got.Digest() != first.Digest() {
+					t.Errorf("%v, %s: order %d gives %+v, want %+v", p, name, i, got, first)
+				}
+			}
+		}
+	}
+}

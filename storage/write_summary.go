@@ -144,11 +144,13 @@ func (e *engine) stageSummaries(b *batch) (err error) {
 
 // needsOldValues reports whether the caller must call loadOldValues before it stores the given new
 // state. That applies only to an item that was loaded without its values. The values are needed if
-// the new state keeps an old version. They are also needed if the new state is empty, because
-// continuous backup records the last state of a removed item.
+// the new state keeps an old version, or another attempt of its write, which can inherit the value. They are
+// also needed if the new state is empty, because continuous backup records the last state of a removed item.
 func (it *itemUpdate) needsOldValues(next causal.State) bool {
-	return (it.old.isSummary || it.oldRecordInferred) && (len(next.Versions) == 0 ||
-		slices.ContainsFunc(next.Versions, func(v causal.Version) bool { return it.old.state.Has(v.Dot) }))
+	isStored := func(v causal.Version) bool {
+		return slices.ContainsFunc(it.old.state.Versions, func(old causal.Version) bool { return old.IsSameWrite(&v) })
+	}
+	return (it.old.isSummary || it.oldRecordInferred) && (len(next.Versions) == 0 || slices.ContainsFunc(next.Versions, isStored))
 }
 
 // errValuesNotLoaded reports a bug that would otherwise store a version without its value.
