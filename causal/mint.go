@@ -27,6 +27,9 @@ type Write struct {
 	// UnseenUntilMillis, if not zero, is the wall time after which the write needs a new Lookup, because
 	// another attempt may have overtaken this one. Mint ignores it.
 	UnseenUntilMillis int64
+	// TimeoutMillis, if not zero, is the wall time after which the client may have given up this first attempt,
+	// and completed a retry. Mint ignores it.
+	TimeoutMillis int64
 	// Counter is set for a write to a counter, which requires [WriteCounter] instead of Mint.
 	Counter *CounterWrite
 }

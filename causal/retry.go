@@ -26,6 +26,11 @@ func (a Attempt) MarkLimit() int {
 	return MaxMarks / 4
 }
 
+// HasTimedOut reports whether w is a first attempt whose retry may have completed by the given wall time.
+func (w *Write) HasTimedOut(nowMillis int64) bool {
+	return w.TimeoutMillis != 0 && nowMillis > w.TimeoutMillis
+}
+
 // ErrLookupNeeded means that a write may not create a version until its coordinator has asked the
 // replicas about its request ID.
 var ErrLookupNeeded = errors.New("causal: another attempt of the write may have taken effect")

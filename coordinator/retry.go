@@ -30,6 +30,9 @@ var (
 	// ErrTooManyRetries means that too many replicas cannot mark another request ID.
 	ErrTooManyRetries = errors.New("the item has had too many retried writes since its last " +
 		"tombstone garbage collection" + refusedRetryAdvice)
+	// ErrAttemptTimedOut means that a first attempt is late, and that no strict quorum can rule out its retry.
+	ErrAttemptTimedOut = errors.New("the write was delayed, and too few owners can confirm that no retry has " +
+		"overtaken it; if it was not retried, send it with a new request ID")
 )
 
 // MissingMarksError is returned by Replicas.Write if WriteRequest.WantsMissingMarks is set. The replica has
@@ -88,8 +91,14 @@ func (c *Coordinator) lookUp(ctx context.Context, req *PutRequest) (got GetResul
 	began = c.clock.WallTime()
 	got, err = c.Get(firstCtx, read)
 	if hasSecondChoice && errors.Is(err, ErrQuorum) && refusalIn(err) == nil && ctx.Err() == nil {
-		read.R, read.Strict, read.avoid = writeLevel, req.Strict, got.silentNodes
 		began = c.clock.WallTime()
+		if req.Write.HasTimedOut(began.UnixMilli()) {
+			// Fallbacks and a minority of the owners know nothing of a retry that a majority has acknowledged. A
+			// client that still waits has made no retry, and can safely use a new ID.
+			c.metrics.RecordRefusedRetry()
+			return got, began, ErrAttemptTimedOut
+		}
+		read.R, read.Strict, read.avoid = writeLevel, req.Strict, got.silentNodes
 		got, err = c.Get(ctx, read)
 	}
 	if refusal := refusalIn(err); refusal != nil {

@@ -136,7 +136,7 @@ func From(err error) *Fault {
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT
 		f.Message = TrimPackagePrefix(err) + "; use a causal context that was returned for this item"
 	case errors.Is(err, storage.ErrRequestIDEvicted), errors.Is(err, coordinator.ErrRetryUnverifiable),
-		errors.Is(err, coordinator.ErrTooManyRetries):
+		errors.Is(err, coordinator.ErrTooManyRetries), errors.Is(err, coordinator.ErrAttemptTimedOut):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 		f.Metadata = map[string]string{requestIDEvictedKey: "true"}
 	case errors.Is(err, storage.ErrRequestIDTooOld):

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -56,17 +57,22 @@ func (s *Service) classifyAttempt(ctx context.Context, policy causal.Policy, w *
 		w.Attempt = causal.DeclaredRetry
 	case attempt != pb.Attempt_ATTEMPT_FIRST && age > maxFreshIDAge:
 		w.Attempt = causal.SuspectedRetry
-	case policy != causal.LastWriteWins:
-	case age > s.cluster.SinceOutage() || w.Context.HasRequestID(w.RequestID):
-		w.Attempt = causal.SuspectedRetry
-	default:
+	case policy == causal.LastWriteWins:
 		// Even a first attempt would overwrite newer writes if its retry had overtaken it. The client sends that
 		// when its timeout ends, which the deadline does not show if the request has waited in a socket.
 		patience := maxFreshIDAge
 		if deadline, ok := ctx.Deadline(); ok && attempt == pb.Attempt_ATTEMPT_FIRST {
 			patience = min(max(time.Until(deadline), patience), maxFreshBatchAge)
 		}
-		w.UnseenUntilMillis = now.Add(patience - max(age, 0)).UnixMilli()
+		until := now.Add(patience - max(age, 0)).UnixMilli()
+		if attempt == pb.Attempt_ATTEMPT_FIRST {
+			w.TimeoutMillis = until
+		}
+		if age > s.cluster.SinceOutage() || w.Context.HasRequestID(w.RequestID) {
+			w.Attempt = causal.SuspectedRetry
+		} else {
+			w.UnseenUntilMillis = until
+		}
 	}
 }
 
@@ -84,13 +90,21 @@ func (w *write) mayMissEarlierAttempt() bool {
 	return !w.Strict || ring.IsLocal(w.W) || isWeakerLevel(w.W, ring.Majority, w.bucket.N)
 }
 
-// asRetry returns a copy of a forwarded write that says that it is a retry.
-func asRetry(m *pb.Forward) *pb.Forward {
+// asRetry returns a copy of a forwarded write that says that it is a retry. Its coordinator then cannot tell that
+// the client's first attempt has timed out, so such a write becomes strict to keep fallbacks out of its lookup.
+func asRetry(m *pb.Forward, hasTimedOut bool) *pb.Forward {
 	m = proto.CloneOf(m) // an earlier attempt may still be reading it
+	adjust := func(o *pb.WriteOptions) *pb.WriteOptions {
+		if hasTimedOut {
+			o = cmp.Or(o, new(pb.WriteOptions))
+			o.Mode = pb.QuorumMode_QUORUM_MODE_STRICT
+		}
+		return o
+	}
 	if put := m.GetPut(); put != nil {
-		put.Attempt = pb.Attempt_ATTEMPT_RETRY
+		put.Attempt, put.Options = pb.Attempt_ATTEMPT_RETRY, adjust(put.Options)
 	} else if deleted := m.GetDelete(); deleted != nil {
-		deleted.Attempt = pb.Attempt_ATTEMPT_RETRY
+		deleted.Attempt, deleted.Options = pb.Attempt_ATTEMPT_RETRY, adjust(deleted.Options)
 	}
 	return m
 }

@@ -204,6 +204,9 @@ func (b *writeBatch) add(ctx context.Context, i int, item batchItem, token []byt
 	}
 	policy := b.sharedSettings.bucket.Policy
 	b.s.classifyAttempt(ctx, policy, &w.Write, attempt)
+	if len(item.GetRequestId()) == 0 {
+		w.Write.TimeoutMillis = 0 // the client cannot retry with this ID
+	}
 	// Last-write-wins needs no marks, so the read that resolves a wildcard can also serve as the lookup: the write
 	// stays in the batch if a quorum agrees on an older version. That read would replace a given context.
 	needsLookup := w.Write.Attempt != causal.FirstAttempt || expiresSoon(&w.Write, b.arrival)

@@ -57,6 +57,7 @@ func (f forwarder) RecordTrace(ctx context.Context, t *coordinator.Trace) {
 type putForwarder struct {
 	forwarder
 	request  *pb.Forward
+	write    *causal.Write   // the parsed request
 	explain  bool            // the client requested the coordinator's trace
 	response *pb.PutResponse // set when Forward succeeds
 
@@ -66,7 +67,7 @@ type putForwarder struct {
 func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
 	request := withExplainIfTraced(ctx, f.request)
 	if isRetry {
-		request = asRetry(request)
+		request = asRetry(request, f.write.HasTimedOut(f.s.clock.WallTime().UnixMilli()))
 	}
 	reply, err := f.forwardWithToken(ctx, to, request, timeout, f.sessionToken)
 	if err != nil {

@@ -78,7 +78,7 @@ func (s *Service) preparePut(
 		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	if err == nil && generatedID {
-		w.idRetriesLeft = maxRetriesWithNewID
+		w.idRetriesLeft, w.Write.TimeoutMillis = maxRetriesWithNewID, 0 // the client cannot retry with this ID
 	}
 	return w, err
 }
@@ -171,7 +171,7 @@ func (s *Service) prepareDelete(
 		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	if err == nil && generatedID {
-		w.idRetriesLeft = maxRetriesWithNewID
+		w.idRetriesLeft, w.Write.TimeoutMillis = maxRetriesWithNewID, 0 // the client cannot retry with this ID
 	}
 	return w, err
 }
@@ -348,7 +348,9 @@ func (s *Service) submitWrite(
 		done = s.withNewIDRetry(ctx, w, forwardReq, done)
 	}
 	forwardReq.BucketId = w.bucket.ID
-	f := &putForwarder{forwarder: forwarder{s}, request: forwardReq, explain: w.Explain, sessionToken: w.SessionToken}
+	f := &putForwarder{
+		forwarder: forwarder{s}, request: forwardReq, write: &w.Write, explain: w.Explain, sessionToken: w.SessionToken,
+	}
 	req := s.putRequest(w)
 	finish := func(res coordinator.PutResult, err error) {
 		if f.response != nil {
