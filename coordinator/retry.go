@@ -80,12 +80,8 @@ func (c *Coordinator) lookUp(ctx context.Context, req *PutRequest) (got GetResul
 	hasSecondChoice := !req.Strict || writeLevel != quorumLevel
 	firstCtx := ctx
 	if hasSecondChoice {
-		timeout := maxQuorumLookupTime
-		if deadline, ok := ctx.Deadline(); ok {
-			timeout = min(timeout, time.Until(deadline)/2)
-		}
 		var cancel context.CancelFunc
-		firstCtx, cancel = context.WithTimeout(ctx, timeout)
+		firstCtx, cancel = withLookupTimeout(ctx, 2)
 		defer cancel()
 	}
 	began = c.clock.WallTime()
@@ -106,6 +102,15 @@ func (c *Coordinator) lookUp(ctx context.Context, req *PutRequest) (got GetResul
 		return got, began, refusal
 	}
 	return got, began, err
+}
+
+// withLookupTimeout limits a lookup to maxQuorumLookupTime, and to the request's remaining time divided by parts.
+func withLookupTimeout(ctx context.Context, parts time.Duration) (context.Context, context.CancelFunc) {
+	timeout := maxQuorumLookupTime
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/parts)
+	}
+	return context.WithTimeout(ctx, timeout)
 }
 
 // lookupLevels returns the quorum at which a write at level w looks up its ID, and the lower of that and w.

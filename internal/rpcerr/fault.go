@@ -141,7 +141,7 @@ func From(err error) *Fault {
 		f.Metadata = map[string]string{requestIDEvictedKey: "true"}
 	case errors.Is(err, storage.ErrRequestIDTooOld):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
-	case errors.Is(err, coordinator.ErrRequestIDExpired):
+	case errors.Is(err, coordinator.ErrRequestIDExpired), errors.Is(err, coordinator.ErrDeleteAmbiguous):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 	case errors.Is(err, coordinator.ErrReplicasFull):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_DISK_FULL

@@ -47,6 +47,35 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 	return got, err
 }
 
+// versionsToReplace returns the part of a read's result that w, a write without a context, may replace. That is
+// all of it, unless another attempt was acknowledged before some of those writes began.
+func (s *Service) versionsToReplace(ctx context.Context, w *write, got coordinator.GetResult) (causal.State, error) {
+	id, state := w.Write.RequestID, got.State
+	if _, known := state.FindRequest(id); known || !w.mayMissEarlierAttempt() {
+		return state, nil
+	}
+	// Request IDs come from the clocks of different clients, so their order means nothing within the clock offset.
+	requestedBy := func(d time.Duration) causal.State {
+		return state.RequestedBy(id.WithMillis(max(0, id.Millis()+d.Milliseconds())))
+	}
+	earlier, notLater := requestedBy(-s.clock.MaxOffset()), requestedBy(s.clock.MaxOffset())
+	if got.Fallbacks == 0 && (ring.IsLocal(w.W) || got.Received > w.bucket.N/2) {
+		earlier = requestedBy(0) // a quorum of the owners has seen no attempt either
+	}
+	if len(earlier.Versions) == len(state.Versions) {
+		return state, nil
+	}
+	ambiguous := causal.State{Versions: notLater.Versions[len(earlier.Versions):]}
+	switch found := s.coordinator.LookUpEverywhere(ctx, &w.PutRequest); {
+	case found == causal.LookupUnseen:
+		return state, nil
+	case found == causal.LookupInconclusive && w.Write.Tombstone && ambiguous.LiveAt(got.AsOf):
+		// A put can leave such a value as a sibling, but a delete that left it would have deleted nothing.
+		return causal.State{}, coordinator.ErrDeleteAmbiguous
+	}
+	return earlier, nil
+}
+
 // preReadLevels returns the consistency level at which readBeforeWrite reads, and optionally a
 // second level to try if that read fails.
 func (s *Service) preReadLevels(w *write, o *pb.WriteOptions) ([]int, error) {

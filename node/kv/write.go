@@ -102,7 +102,11 @@ func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.Wr
 	if err != nil {
 		return nil, err
 	}
-	w.setOverwriteContext(got.State)
+	state, err := s.versionsToReplace(ctx, w, got)
+	if err != nil {
+		return nil, err
+	}
+	w.setOverwriteContext(state)
 	return s.sealerProvider.Sealer().Seal(w.Item, w.Write.Context), nil
 }
 
@@ -110,10 +114,6 @@ func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.Wr
 // state is the result of that read.
 func (w *write) setOverwriteContext(state causal.State) {
 	_, retry := state.FindRequest(w.Write.RequestID)
-	if !retry && w.mayMissEarlierAttempt() {
-		// That attempt may have been acknowledged before the later writes began, so they must survive.
-		state = state.RequestedBy(w.Write.RequestID)
-	}
 	if retry || w.Write.KeepFullHistory {
 		w.Write.Context = state.OverwriteContext(w.Write.RequestID)
 	} else {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -28,6 +29,9 @@ type excuseScenario struct {
 	ownerA, ownerB, ownerC, fallback int
 	// omitsAttempt sets Session.OmitsAttempt in new sessions.
 	omitsAttempt bool
+	// retryDeleteAfterPut waits for putDelay before the put, and expects retryOutcome if that is set.
+	putDelay     time.Duration
+	retryOutcome history.Outcome
 }
 
 // newExcuseScenario starts four nodes. A repair interval of zero disables anti-entropy and tombstone GC.
@@ -168,17 +172,23 @@ func TestExcusedDeleteAppliedTwice(t *testing.T) {
 	})
 }
 
-// TestDeclaredDeleteSparesLaterPut is TestExcusedDeleteAppliedTwice with a retry that says that it is one.
+// TestDeclaredDeleteSparesLaterPut is TestExcusedDeleteAppliedTwice with a retry that says that it is one. If the
+// put follows within the clock offset, the retry cannot tell it from a put that it must delete.
 func TestDeclaredDeleteSparesLaterPut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		s := newExcuseScenario(t, 0)
-		s.setSplit(true, s.ownerA, s.fallback)
-		time.Sleep(15 * time.Second) // each side detects the failure of the other
-		_, second, put, _ := s.retryDeleteAfterPut(s.ownerA, s.ownerB, false)
-		s.heal(s.ownerA, s.fallback)
-		s.expectVersions(second, put)
-		s.expectExcuses(durable.Name, history.RepeatedDelete, 0)
-	})
+	for outcome, delay := range map[history.Outcome]time.Duration{history.Done: time.Second, history.Refused: 0} {
+		t.Run(string(outcome), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				s := newExcuseScenario(t, 0)
+				s.putDelay, s.retryOutcome = delay, outcome
+				s.setSplit(true, s.ownerA, s.fallback)
+				time.Sleep(15 * time.Second) // each side detects the failure of the other
+				_, second, put, _ := s.retryDeleteAfterPut(s.ownerA, s.ownerB, false)
+				s.heal(s.ownerA, s.fallback)
+				s.expectVersions(second, put)
+				s.expectExcuses(durable.Name, history.RepeatedDelete, 0)
+			})
+		})
+	}
 }
 
 // TestStrictDeleteIsAppliedOnce shows why the checkers do not excuse a strict delete. Its retry spares
@@ -202,11 +212,12 @@ func (s *excuseScenario) retryDeleteAfterPut(firstNode, retryNode int, strict bo
 	first = s.lastOp(history.Done)
 	s.client(firstNode, strict).delete(s.item, causalContext{})
 	second = s.lastOp(history.Done)
+	time.Sleep(s.putDelay)
 	s.client(s.ownerB, strict).put(s.item, causalContext{})
 	put = s.lastOp(history.Done)
 	time.Sleep(10 * time.Millisecond)
 	deleter.pinToNode(retryNode).resendOldWrite()
-	return first, second, put, s.lastOp(history.Done)
+	return first, second, put, s.lastOp(cmp.Or(s.retryOutcome, history.Done))
 }
 
 // strandAndDelete leaves the first attempt of a put on an isolated owner, and retries it after 20 ms. It overwrites
