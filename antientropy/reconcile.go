@@ -180,7 +180,7 @@ func (sess *session) stateToPush(
 		}
 		listed = storage.WithWatermarks(beforeListing, sess.opts.Store.WatermarksFor(shared.Group, k.Token), listed)
 		policy, _ := shared.policy(k.Bucket)
-		switch causal.Merge(policy, listed, d.remote).Digest() {
+		switch causal.MergeKeepingTouches(policy, listed, d.remote).Digest() {
 		case d.remote.Digest():
 			return d.remote, nil
 		case listed.Digest():

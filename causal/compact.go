@@ -26,6 +26,9 @@ const (
 	// checkpoint, asserts that every write with a timestamp up to X was overwritten by time T.
 	checkpointTimeActor
 	checkpointCutoffActor
+	// inheritedTouchActor is a reserved writer ID. Its entry holds the time of the latest touch that the version has
+	// inherited from another attempt of its write. See Version.touchTime.
+	inheritedTouchActor
 )
 
 const (
@@ -45,7 +48,7 @@ const (
 // Reserved reports whether a is a reserved ID rather than the ID of a real writer. The version
 // vector entries of reserved IDs hold the state of history compaction. No version may be created
 // with such an ID.
-func (a Actor) Reserved() bool { return a >= checkpointCutoffActor }
+func (a Actor) Reserved() bool { return a >= inheritedTouchActor }
 
 // pinActor returns a writer ID whose vector entry keeps id from being evicted. The entry stands for the dot of a
 // version that only its request ID can replace, and is pruned when an entry for that dot would be.

@@ -51,7 +51,7 @@ func (p Policy) String() string {
 // watermark and the higher GC threshold. If both states have a version with the same dot, the two
 // copies are combined: their histories are joined, the later TTL update wins (see [Touch]), the
 // value survives unless both have discarded it, and all other fields come from a. The result has the
-// marks of both states. A version also takes the TTL update of another attempt of its write.
+// marks of both states. A sibling also takes the TTL update of another attempt of its write.
 //
 // Suppose that state a has a version that state b lacks, and that the version is at or below b's GC
 // threshold. There are two cases, which also apply with a and b swapped:
@@ -78,10 +78,21 @@ func Merge(p Policy, a, b State) State {
 		if out.Marks = unionOfIDs(a.Marks, b.Marks); len(out.Marks) > 0 {
 			out.Versions = inheritHistories(out, a, b)
 		}
+		out.Versions = inheritTouches(inheritTouches(out.Versions, a.Versions), b.Versions)
 	}
-	out.Versions = inheritTouches(inheritTouches(out.Versions, a.Versions), b.Versions)
 	if invariants.Enabled {
 		assertCanonical(out.Versions)
+	}
+	return out
+}
+
+// MergeKeepingTouches is like [Merge], but the winner also inherits the touch of another attempt under
+// LastWriteWins. That step is not associative, because a third write between the attempts can replace the touched
+// one first. Replicas converge anyway: the digest covers the inherited touch, so it spreads like a new one.
+func MergeKeepingTouches(p Policy, a, b State) State {
+	out := Merge(p, a, b)
+	if p == LastWriteWins {
+		out.Versions = inheritTouches(inheritTouches(out.Versions, a.Versions), b.Versions)
 	}
 	return out
 }
@@ -138,8 +149,8 @@ func mergeSiblings(a, b State) []Version {
 	out := make([]Version, len(survivors))
 	for i, k := range survivors {
 		if out[i] = *k.v; k.otherCopy != nil {
+			out[i].absorb(k.otherCopy) // first, because the history can hold the time of a touch
 			out[i].Past = k.v.Past.Join(k.otherCopy.Past)
-			out[i].absorb(k.otherCopy)
 		}
 	}
 	return out
@@ -215,8 +226,8 @@ func mergeKeepingHighest(a, b State, compare func(a, b *Version) int) []Version 
 		return singleVersionSlice(vb, b.Versions)
 	}
 	v := *va
-	v.Past = va.Past.Join(vb.Past)
 	v.absorb(vb)
+	v.Past = va.Past.Join(vb.Past)
 	return []Version{v}
 }
 

@@ -88,7 +88,7 @@ func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
 	if !w.Tombstone {
 		v.Value, v.ExpiresAt = w.Value, expirationTime(h, w.TTL)
 	}
-	return Merge(p, s.WithoutWatermarks(), State{Versions: []Version{v}}).WithWatermarksFrom(s), v
+	return MergeKeepingTouches(p, s.WithoutWatermarks(), State{Versions: []Version{v}}).WithWatermarksFrom(s), v
 }
 
 // maxLWWRequestIDs limits the request IDs in a last-write-wins history, because every copy of the

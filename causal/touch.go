@@ -47,12 +47,24 @@ func Touch(s State, only []Dot, h HLC, ttl time.Duration) (State, *Version) {
 		if v.Tombstone || v.Expired(h) || len(only) > 0 && !slices.Contains(only, v.Dot) {
 			continue
 		}
-		v.Touched, v.ExpiresAt, last = h, expirationTime(h, ttl), v
+		v.Touched, v.ExpiresAt, last = max(h, v.earlyTouchStamp()+1), expirationTime(h, ttl), v
 	}
 	if last != nil {
 		s.Versions = versions
 	}
 	return s, last
+}
+
+// earlyTouchStamp is the value of Touched for an inherited touch that precedes v, which the encoding cannot hold.
+func (v *Version) earlyTouchStamp() HLC { return v.Dot.HLC + 1 }
+
+// touchTime returns the time at which v's touch was made. Without the true times, two early touches would tie, and
+// the result of merging them would depend on the order.
+func (v *Version) touchTime() HLC {
+	if v.Touched == v.earlyTouchStamp() {
+		return cmp.Or(v.Past.vectorEntry(inheritedTouchActor), v.Touched)
+	}
+	return v.Touched
 }
 
 // compareTTLUpdates orders two copies of one version by their last TTL update. Two nodes can update
@@ -61,7 +73,7 @@ func compareTTLUpdates(a, b *Version) int {
 	if a.Touched == 0 && b.Touched == 0 {
 		return 0
 	}
-	return cmp.Or(cmp.Compare(a.Touched, b.Touched), cmp.Compare(a.ExpiresAt, b.ExpiresAt))
+	return cmp.Or(cmp.Compare(a.touchTime(), b.touchTime()), cmp.Compare(a.ExpiresAt, b.ExpiresAt))
 }
 
 // absorb gives v the later TTL update of the two copies of one version, and the value if only other
@@ -69,6 +81,9 @@ func compareTTLUpdates(a, b *Version) int {
 func (v *Version) absorb(other *Version) {
 	if compareTTLUpdates(v, other) < 0 {
 		v.Touched, v.ExpiresAt = other.Touched, other.ExpiresAt
+	}
+	if h := other.Past.vectorEntry(inheritedTouchActor); h > v.Past.vectorEntry(inheritedTouchActor) {
+		v.Past = v.Past.withVectorEntry(inheritedTouchActor, h)
 	}
 	if v.ValueDiscarded && !other.ValueDiscarded {
 		v.Value, v.ValueDiscarded = other.Value, false
@@ -85,26 +100,27 @@ func (v *Version) IsSameWrite(o *Version) bool {
 	return v.Dot == o.Dot || v.RequestID == o.RequestID && !v.RequestID.IsZero()
 }
 
-// inheritTouches returns vs with the touches that other attempts of their writes have in from. The attempt with
+// inheritTouches returns vs after each has absorbed the other attempts of its write in from. The attempt with
 // the highest dot wins a merge, but a client may have touched another one before the winner even existed.
 func inheritTouches(vs, from []Version) []Version {
+	lacksValue := State{Versions: vs}.HasDiscardedValue()
 	for i := range from {
-		if from[i].Touched == 0 || indexOfDot(vs, from[i].Dot) >= 0 {
+		loser := &from[i]
+		if loser.Touched == 0 && !lacksValue || loser.Tombstone || indexOfDot(vs, loser.Dot) >= 0 {
 			continue
 		}
-		loser := from[i]
-		at := slices.IndexFunc(vs, func(v Version) bool { return v.IsSameWrite(&loser) && !v.Tombstone })
+		at := slices.IndexFunc(vs, func(v Version) bool { return v.IsSameWrite(loser) && !v.Tombstone && v.Paxos == nil })
 		if at < 0 {
 			continue
 		}
-		// The format requires a touch to follow its version's dot. Moving all earlier touches to one timestamp would
-		// lose their order, so each gets one tick for each millisecond since the request. The whole retry window
-		// then fits in a millisecond.
-		ticks := min(max(loser.Touched.Millis()-loser.RequestID.Millis(), 0), RetryWindow.Milliseconds())
-		loser.Touched = max(loser.Touched, vs[at].Dot.HLC+1+HLC(ticks))
-		if loser.Touched > vs[at].Dot.HLC && !vs[at].hasAbsorbed(&loser) { // the sum can overflow
+		asWinner := Version{Dot: vs[at].Dot, ExpiresAt: loser.ExpiresAt, Value: loser.Value, ValueDiscarded: loser.ValueDiscarded}
+		if h := loser.touchTime(); h != 0 && asWinner.Dot.HLC < MaxHLC {
+			asWinner.Touched = max(h, asWinner.earlyTouchStamp())
+			asWinner.Past = Past{}.withVectorEntry(inheritedTouchActor, h)
+		}
+		if !vs[at].hasAbsorbed(&asWinner) || !vs[at].Past.includes(asWinner.Past) {
 			vs = slices.Clone(vs)
-			vs[at].absorb(&loser)
+			vs[at].absorb(&asWinner)
 		}
 	}
 	return vs

@@ -186,6 +186,12 @@ func TestTouchesInSimulation(t *testing.T) {
 
 func TestTouchOutlivesItsAttempt(t *testing.T) {
 	for _, p := range []Policy{Siblings, AddWins, LastWriteWins} {
+		merge := func(states ...State) (out State) {
+			for _, s := range states {
+				out = MergeKeepingTouches(p, out, s)
+			}
+			return out
+		}
 		put := Write{RequestID: testRequestID(1).WithMillis(10_000), Value: []byte("v"), TTL: 20 * time.Second}
 		retry, _ := Mint(p, State{}, 1, hlcAtSecond(11), put)
 		late, winner := Mint(p, State{}, 2, hlcAtSecond(15), put)
@@ -203,7 +209,7 @@ func TestTouchOutlivesItsAttempt(t *testing.T) {
 			"winner lost its value": {[3]State{discarded, retry, long}, hlcAtSecond(3612)},
 		} {
 			a, b, c := tc.states[0], tc.states[1], tc.states[2]
-			first := mergeAll(p, a, b, c)
+			first := merge(a, b, c)
 			if v := first.Versions[0]; v.Dot != winner.Dot || v.ExpiresAt != tc.want || string(v.Value) != "v" {
 				t.Errorf("%v, %s: got %+v, want the late attempt with its value, expiring at %v", p, name, v, tc.want)
 			}
@@ -211,7 +217,7 @@ func TestTouchOutlivesItsAttempt(t *testing.T) {
 				t.Errorf("%v, %s: %v", p, name, err)
 			}
 			for i, got := range []State{
-				mergeAll(p, c, b, a), mergeAll(p, c, a, b), Merge(p, Merge(p, a, b), Merge(p, a, c)), mergeAll(p, first, a, b, c),
+				merge(c, b, a), merge(c, a, b), merge(merge(a, b), merge(a, c)), merge(first, a, b, c),
 				a.WithTouches(slices.Concat(b.Versions, c.Versions)),
 			} {
 				if got.Digest() != first.Digest() {

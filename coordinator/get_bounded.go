@@ -120,7 +120,7 @@ func (r *allNodesRead) run(ctx context.Context, nodes []ring.NodeID) error {
 	}
 	// A former owner's watermarks can outlast its copy. Its GC threshold would then hide a live version on an
 	// owner without a low watermark, and its low watermark would shield a version that the owners have purged.
-	r.merged = causal.Merge(r.req.Policy, r.merged, r.unowned.WithoutWatermarks())
+	r.merged = causal.MergeKeepingTouches(r.req.Policy, r.merged, r.unowned.WithoutWatermarks())
 	// Other nodes delete their copy once an owner has it. All owners, the nearest included, must therefore
 	// be asked afterward, or the read could miss a write that moves in between.
 	digests, err := r.ask(ctx, r.pl.owners(), actionDigest)
@@ -167,9 +167,9 @@ func (r *allNodesRead) ask(
 			m.AnsweredAfter, m.Versions = max(time.Since(r.start), 1), versionDots(a.reply.State)
 			digests[m.Node] = a.reply.Digest
 			if m.Fallback {
-				r.unowned = causal.Merge(r.req.Policy, r.unowned, a.reply.State)
+				r.unowned = causal.MergeKeepingTouches(r.req.Policy, r.unowned, a.reply.State)
 			} else if !read.DigestOnly {
-				r.merged = causal.Merge(r.req.Policy, r.merged, a.reply.State)
+				r.merged = causal.MergeKeepingTouches(r.req.Policy, r.merged, a.reply.State)
 			}
 		case <-ctx.Done():
 			silent := slices.IndexFunc(r.messages, func(m TraceMessage) bool { return m.AnsweredAfter == 0 })

@@ -134,7 +134,7 @@ func (c *Coordinator) catchUpToSession(
 		} else if err != nil {
 			return err
 		}
-		found.State = causal.Merge(req.Policy, found.State, got.State)
+		found.State = causal.MergeKeepingTouches(req.Policy, found.State, got.State)
 		found.ReadFromMajority, found.StoredOnMajority = true, found.State.Digest() == got.State.Digest()
 	}
 	if token.IsSatisfiedBy(*found) {
@@ -181,7 +181,7 @@ func (c *Coordinator) searchForSessionVersions(
 				c.refreshEpochForReplan(ctx, a.epoch, a.err)
 				continue
 			}
-			found.State = causal.Merge(req.Policy, found.State, a.state)
+			found.State = causal.MergeKeepingTouches(req.Policy, found.State, a.state)
 		case <-ctx.Done():
 			return ErrSessionBehind
 		case <-c.closeCtx.Done():

@@ -57,7 +57,7 @@ func (c *Coordinator) addLookup(ctx context.Context, req *PutRequest, validity t
 		return 0, err
 	}
 	if req.baseState != nil {
-		got.State = causal.Merge(req.Policy, *req.baseState, got.State)
+		got.State = causal.MergeKeepingTouches(req.Policy, *req.baseState, got.State)
 	}
 	req.baseState, req.lookup, req.cachedPlacement = &got.State, got.lookup, nil
 	if req.Policy == causal.LastWriteWins {

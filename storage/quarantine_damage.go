@@ -223,7 +223,7 @@ func (q *Quarantine) applyRepair(m *RepairRequest) (*inFlightCommit, error) {
 	if err != nil || !it.old.quarantined {
 		return nil, err
 	}
-	it.new.state, it.new.quarantined = causal.Merge(m.Policy, it.old.state, m.State).WithoutWatermarks(), false
+	it.new.state, it.new.quarantined = causal.MergeKeepingTouches(m.Policy, it.old.state, m.State).WithoutWatermarks(), false
 	q.engine.requests.restart(q.engine.clock.Load()) // the corrupt record had request IDs
 	// Attribute the change to this process, so that continuous backup archives the item. Backups
 	// omitted it while it was quarantined.

@@ -261,3 +261,23 @@ func TestLeafIsCorrectAfterOverwritingACorruptRecord(t *testing.T) {
 	wantValues(t, s.get(t, k), "new")
 	s.checkMerkleLeaves(t)
 }
+
+// A late attempt without its value replaces a touched one, of which the merge has read only the summary.
+func TestLateAttemptInheritsSummarizedValue(t *testing.T) {
+	s, k := openTestStore(t, vfs.NewMem(), withItemCache(-1)), testKey("a", "")
+	w := s.newWrite(padToSummaryThreshold("v"))
+	w.TTL = time.Minute
+	h, err := s.clock.Now()
+	must(t, err)
+	retry, _ := causal.Mint(causal.Siblings, causal.State{}, 1, h, w)
+	permanent, _ := causal.Touch(retry, nil, h+1, 0)
+	s.merge(t, MergeRequest{Key: k, State: permanent})
+	s.wantSummaries(t, 1)
+
+	late, _ := causal.Mint(causal.Siblings, causal.State{}, 2, h+2, w)
+	late, _ = causal.Siblings.DiscardValues(late, causal.MaxHLC, causal.MaxHLC)
+	s.merge(t, MergeRequest{Key: k, State: late, NewWriteTimestamp: h + 2})
+	if v := s.get(t, k).Versions[0]; !bytes.Equal(v.Value, w.Value) || v.ExpiresAt != 0 {
+		t.Errorf("got %d bytes that expire at %v, want %d permanent ones", len(v.Value), v.ExpiresAt, len(w.Value))
+	}
+}

@@ -196,7 +196,7 @@ func (s *Scrubber) convergeOwners(
 		return merged, err
 	}
 	for _, r := range replies {
-		merged = causal.Merge(b.Policy, merged, r.State)
+		merged = causal.MergeKeepingTouches(b.Policy, merged, r.State)
 	}
 	return merged, s.callOwners(owners, "write to", func(i int, done func(error)) {
 		if replies[i].Digest == merged.Digest() {

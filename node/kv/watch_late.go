@@ -53,7 +53,7 @@ func (w *watcher) updateLateChange(ctx context.Context, late archivedItem) (caus
 	}
 	current := result.State
 	if b.Policy != causal.Linear { // the change may not have reached the owners yet
-		current = causal.Merge(b.Policy, current, late.state.WithoutWatermarks())
+		current = causal.MergeKeepingTouches(b.Policy, current, late.state.WithoutWatermarks())
 	}
 	if !hasClientWrite(current) { // the tombstone has been purged
 		newest := late.state.Versions[len(late.state.Versions)-1]

@@ -49,7 +49,7 @@ func (j *Merger) Add(p causal.Policy, part causal.State) {
 		j.addTTLUpdates(part.Versions)
 		return
 	}
-	j.state = causal.Merge(p, j.state, part)
+	j.state = causal.MergeKeepingTouches(p, j.state, part)
 }
 
 // addTTLUpdates keeps one copy of each touched version, because every copy carries the value.
