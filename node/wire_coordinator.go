@@ -13,7 +13,7 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 	n.coordinator = coordinator.New(coordinator.Options{
 		Cluster: n.view, Peers: n.peers, Replicas: n.replicas, Local: n.replicas, Clock: n.clockGuard,
 		Admission: n.admission, Workers: n.workers, Metrics: n.metrics, Log: n.log,
-		Batches: n.replicas, Indexes: n.replicas, SlowWriteThreshold: n.cfg.SlowReplica,
+		Batches: n.replicas, Indexes: n.replicas, SlowWriteThreshold: n.cfg.SlowReplica, OnSloppyRead: n.opts.OnSloppyRead,
 		StreamOf: func(item causal.ItemKey) tableitem.Stream {
 			if b, ok := n.view.Snapshot().BucketByID(item.Bucket); ok && !archive.IsDrillMarker(item.Partition) {
 				return b.Stream

@@ -22,7 +22,8 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 		ItemCacheBytes:     toItemCacheSizeOption(n.cfg.ItemCacheBytes),
 		HintBytesPerTarget: int64(n.cfg.HintBytesPerTarget), HintBytesTotal: int64(n.cfg.HintBytes),
 		MaxChunkItems: n.opts.MaxChunkItems, MinCachedDeadItems: n.opts.MinCachedDeadItems,
-		MaxSiblings: n.cfg.MaxSiblings, MaxStateBytes: itemSizeLimit(n.cfg),
+		MaxLatchesPerPart: n.opts.MaxLatchesPerPart,
+		MaxSiblings:       n.cfg.MaxSiblings, MaxStateBytes: itemSizeLimit(n.cfg),
 		DiskReserve: int64(n.cfg.DiskReserve), LargeReadMemoryBytes: int64(n.memory.RecordLoads),
 		MaxOpenFiles: databaseFileLimit(n.opts.FileLimit, n.memory.Limit),
 	})

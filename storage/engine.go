@@ -83,6 +83,8 @@ type engine struct {
 	pollingDone  chan struct{}
 
 	requests requestLog // recent request IDs that their items no longer hold
+
+	rarePaths rarePaths
 }
 
 // openEngine locks the directory, opens the database and starts the engine's goroutines. The caller

@@ -40,8 +40,14 @@ func (e *engine) forEachPart(ctx context.Context, n int, token func(int) uint64,
 		if err != nil {
 			return err
 		}
+		if limit := e.opts.MaxLatchesPerPart; limit > 0 && len(held) > limit {
+			e.stripes.unlock(held[limit:]...)
+			held, rest = held[:limit], append(rest, held[limit:]...)
+			slices.Sort(rest)
+		}
 		part := latchedPart{stripes: held}
 		if len(held) < total {
+			e.rarePaths.batchParts.Add(1)
 			part.items = itemsInStripes(n, token, held)
 		}
 		err = apply(part)

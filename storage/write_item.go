@@ -129,6 +129,9 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	ch.referenced = it.exists
 	if it.oldRecordInferred {
 		cachesRecord, ch.referenced = t.engine.cache.admitsBlindOverwrite(ch.stripe, it.dbKey, it.newSize())
+		if !cachesRecord {
+			t.engine.rarePaths.digestOnlyOverwrites.Add(1)
+		}
 	}
 	size := it.newSize()
 	t.engine.collectBeforeCopying(size)

@@ -371,6 +371,9 @@ func (g *Get) IsPartOfResult(replica int) bool {
 	return p.countsTowardQuorum()
 }
 
+// HasAnswered reports whether a replica has answered a read, even if it has failed since.
+func (g *Get) HasAnswered(replica int) bool { return g.replicas[replica].answered }
+
 // Verdict returns the current verdict.
 func (g *Get) Verdict() GetVerdict { return g.verdict }
 
