@@ -125,7 +125,7 @@ func TestDeletedCheck(t *testing.T) {
 		}},
 		{Name: "sloppy delete", Build: func(s *historytest.Builder) {
 			s.Put("a")
-			s.Delete("d", "a").Strict = false
+			historytest.UseFallback(s.Delete("d", "a"))
 			s.Read("a")
 			s.SetFinalState("d")
 		}},
@@ -149,6 +149,11 @@ func TestDeletedCheck(t *testing.T) {
 			s.SetFinalState("b")
 		}},
 
+		{Name: "sloppy requests that only owners answered", Build: func(s *historytest.Builder) {
+			for _, op := range []*history.Op{s.Put("a"), s.Delete("d"), s.Read("a", "d")} {
+				op.Strict, op.ReadFromOwners = false, true
+			}
+		}, Want: "(operation 2): a strict read contains a"},
 		{Name: "resurrected in a read", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read("a") }, Want: "(operation 2): a strict read contains a"},
 		{Name: "resurrected in the final read",
 			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") }, Want: "the final read contains a"},

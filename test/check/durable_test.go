@@ -20,7 +20,8 @@ func resentDelete(dot causal.Dot, edits ...func(first, put *history.Op)) func(*h
 		first := s.Delete("d")
 		s.Delete("e")
 		put := s.Put("a")
-		first.Strict, first.Attempts, first.End = false, 2, put.End+historytest.OpDuration
+		historytest.UseFallback(first)
+		first.Attempts, first.End = 2, put.End+historytest.OpDuration
 		first.Resends = []history.ResendResult{{Dot: dot}}
 		for _, edit := range edits {
 			edit(first, put)

@@ -22,6 +22,8 @@ const (
 	RepeatedDelete Excuse = "delete applied twice"
 	// UnknownDot means that the check needs a dot that no client saw.
 	UnknownDot Excuse = "unknown dot"
+	// NoOwnerQuorum means that a request may have reached too few owners, because it was sloppy or weak.
+	NoOwnerQuorum Excuse = "no quorum of owners"
 	// NoFinalState means that the run did not record the item's final state.
 	NoFinalState Excuse = "no final state"
 	// NoReplicas means that the run did not record the item's replicas.

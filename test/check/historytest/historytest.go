@@ -117,3 +117,6 @@ type Case struct {
 	Want string
 	Edit func(run *history.Run) // optionally modifies the finished history
 }
+
+// UseFallback makes op a sloppy operation whose quorum included a fallback.
+func UseFallback(op *history.Op) { op.Strict, op.Fallbacks = false, min(op.Acks, 1) }

@@ -63,27 +63,25 @@ func (it *Item) indexRepeatedDeletes() {
 		// A write whose context covers the delete carries its request ID. A retry that reads such a
 		// write recognizes itself and leaves it alone (causal.State.OverwriteContext).
 		knowsDelete := map[int]bool{d: true}
-		for q := d + 1; q < len(it.Writes) && it.Writes[q].Op.Start <= it.retryLimit(w.Op); q++ {
+		for q := d + 1; q < len(it.Writes) && it.Writes[q].Op.Start <= w.Op.End; q++ {
 			knowsDelete[q] = slices.ContainsFunc(it.Writes[q].Saw, func(p int) bool { return knowsDelete[p] })
-			it.exposedToRetry[q] = it.exposedToRetry[q] || !knowsDelete[q]
+			it.exposedToRetry[q] = it.exposedToRetry[q] || !knowsDelete[q] && !it.retrySpares(w.Op, it.Writes[q].Op)
 		}
 	}
 }
 
-// retryLimit returns the latest start of a write that the retry of a delete may supersede.
-func (it *Item) retryLimit(del *history.Op) time.Duration {
-	if del.DeclaresRetries && !it.IsStrictMajority(del) {
-		// Such a retry spares the versions with later request IDs, which count milliseconds.
-		return min(del.End, del.Start+time.Millisecond)
-	}
-	return del.End
+// retrySpares reports whether the retry of an acknowledged delete must spare a write. A declared retry whose read
+// can miss the first attempt spares the versions with later request IDs, which count milliseconds.
+func (it *Item) retrySpares(del, op *history.Op) bool {
+	return del.DeclaresRetries && !(del.Strict && it.IsStrictMajority(del)) &&
+		op.Start+op.ClockOffset > del.Start+del.ClockOffset+time.Millisecond
 }
 
 // retryFindsFirstAttempt reports whether the read of every retry of a delete returns its request ID. Such
 // a retry may get a second dot, but supersedes nothing new.
 func (it *Item) retryFindsFirstAttempt(del *history.Op) bool {
 	everyAttemptAcknowledged := del.Attempts == 1+len(del.Resends)
-	return everyAttemptAcknowledged && it.preReadReflects(del, del)
+	return everyAttemptAcknowledged && readsOwners(del) && it.preReadReflects(del, del)
 }
 
 // DeletedValue reports whether delete d certainly superseded the value v, even if both have been purged.

@@ -151,9 +151,9 @@ func (it *Item) deleteCertainlyRead(p, q int) bool {
 		!it.localPreReadMayMiss(del, earlier)
 }
 
-// readsBeforeWrite reports whether the server performed a strict quorum read before write p.
+// readsBeforeWrite reports whether the server read a quorum of the owners before write p.
 func (it *Item) readsBeforeWrite(p int) bool {
-	return it.Writes[p].Op.DeletesAllVersions && it.Writes[p].Op.Strict
+	return it.Writes[p].Op.DeletesAllVersions && readsOwners(it.Writes[p].Op)
 }
 
 // CertainCoverage tracks which writes are certainly covered (superseded) by a growing set of

@@ -50,7 +50,7 @@ func (it *Item) FinalStateExcuse() history.Excuse {
 }
 
 // Overwrites returns the writes that must supersede another write: those with a causal context, and
-// the strict deletes without one that follow a strict write. It maps each index to the reason why a
+// the deletes without one that follow an acknowledged write. It maps each index to the reason why a
 // delete's read may nevertheless have missed the latest of those writes.
 func (it *Item) Overwrites() map[int]history.Excuse {
 	out := map[int]history.Excuse{}
@@ -66,6 +66,10 @@ func (it *Item) Overwrites() map[int]history.Excuse {
 			} else if it.localPreReadMayMiss(w.Op, last) {
 				out[p] = LocalDelete
 			}
+		} else if w.Op.DeletesAllVersions && slices.ContainsFunc(it.Writes[:p], func(o Write) bool {
+			return o.Op.Outcome == history.Done && HappensBefore(o.Op, w.Op)
+		}) {
+			out[p] = history.NoOwnerQuorum
 		}
 	}
 	return out
@@ -96,21 +100,22 @@ type Obligation struct {
 	Excuse history.Excuse
 }
 
-// Obligations returns the obligation of each strict read that began after one of the given operations
+// Obligations returns the obligation of each read that began after one of the given operations
 // had ended with an overlapping quorum.
 func (it *Item) Obligations(ops []*history.Op) map[*history.Op]Obligation {
 	out := map[*history.Op]Obligation{}
 	overlappingByR := map[int][]*history.Op{}
 	excuses := map[*history.Op]history.Excuse{} // caches visibilityExcuse
 	for _, read := range it.Reads {
-		if !read.Strict {
-			continue
-		}
 		if _, ok := overlappingByR[read.Quorum]; !ok {
 			overlappingByR[read.Quorum] = it.overlapping(ops, read.Quorum)
 		}
 		last := lastBefore(overlappingByR[read.Quorum], read)
 		if last == nil {
+			continue
+		}
+		if !readsOwners(read) {
+			out[read] = Obligation{last, history.NoOwnerQuorum}
 			continue
 		}
 		if _, ok := excuses[last]; !ok {
@@ -128,7 +133,7 @@ func (it *Item) QuorumsOverlap(op *history.Op, r int) bool {
 	if op.Kind == history.Read {
 		owners = it.minOwnersAfterRead(op.Quorum)
 	}
-	return op.Outcome == history.Done && op.Strict && owners+r > it.Bucket.N
+	return op.Outcome == history.Done && it.hasOwnerQuorum(op) && owners+r > it.Bucket.N
 }
 
 // overlapping returns the operations whose quorums overlap a read of r replicas, ordered by end time.

@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// ReadGroup is a set of strict reads of an item that have the same freshness guarantees.
+// ReadGroup is a set of strict reads of an item that have the same freshness guarantees. A sloppy read
+// counts as strict if only owners answered it.
 //
 // Quorums that overlap guarantee fresh reads, with two exceptions while the item changes owners
 // (history.OwnerChange). docs/reference/edge-cases.md lists them under "Topology
@@ -38,7 +39,7 @@ const noCutoff = time.Duration(-1)
 func (it *Item) ReadGroups() []*ReadGroup {
 	var groups []*ReadGroup
 	for _, read := range it.Reads {
-		if !read.Strict || it.hasNoFreshnessGuarantee(read) {
+		if !readsOwners(read) || it.hasNoFreshnessGuarantee(read) {
 			continue
 		}
 		cutoff := it.staleCutoff(read)

@@ -8,8 +8,27 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// IsStrictMajority reports whether op required a majority of the owners.
-func (it *Item) IsStrictMajority(op *history.Op) bool { return op.Strict && op.Quorum > it.Bucket.N/2 }
+// readsOwners reports whether only owners answered a read, or the reads that a write made.
+func readsOwners(op *history.Op) bool { return op.Strict || op.ReadFromOwners }
+
+// hasOwnerQuorum reports whether op's own quorum consisted of owners, whether or not it asked for that. While the
+// owners change, a reply counts the fallbacks of only one layout.
+func (it *Item) hasOwnerQuorum(op *history.Op) bool {
+	if op.Kind == history.Read {
+		return readsOwners(op)
+	}
+	return op.Strict || op.Outcome == history.Done && op.Acks-op.Fallbacks >= op.Quorum && len(it.ownerChanges) == 0
+}
+
+// HasOwnerMajority reports whether op's quorum was a majority of the owners.
+func (it *Item) HasOwnerMajority(op *history.Op) bool {
+	return it.hasOwnerQuorum(op) && op.Quorum > it.Bucket.N/2
+}
+
+// IsStrictMajority reports whether op, including the reads that it made, ran as if at a strict majority.
+func (it *Item) IsStrictMajority(op *history.Op) bool {
+	return it.HasOwnerMajority(op) && readsOwners(op)
+}
 
 // AcknowledgedAt returns the time at which a write that is Done was first acknowledged.
 func AcknowledgedAt(op *history.Op) time.Duration { return cmp.Or(op.FirstAckAt, op.End) }

@@ -5,7 +5,7 @@
 //
 // In every bucket, the dot of a write must exceed the dots that its causal context was issued for.
 //
-// At strict majorities, a write that declares its retries never gets a new dot above that of a write that began
+// At majorities of the owners, a write that declares its retries never gets a new dot above that of a write that began
 // after it was acknowledged. Any other retry may go unrecognized, and then takes effect again.
 package lww
 

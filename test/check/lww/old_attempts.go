@@ -8,13 +8,20 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
+const undeclaredRetries history.Excuse = "undeclared retries"
+
 // checkOldAttempts checks that no attempt of an acknowledged write undoes a later write.
 func (c *checker) checkOldAttempts() {
 	for p, w := range c.it.Writes {
-		if w.Op.Outcome != history.Done || !w.Op.DeclaresRetries || !c.it.IsStrictMajority(w.Op) {
+		if w.Op.Outcome != history.Done {
 			continue
 		}
 		excuse := c.it.DataLossExcuse()
+		if !w.Op.DeclaresRetries {
+			excuse = undeclaredRetries
+		} else if !c.it.IsStrictMajority(w.Op) {
+			excuse = history.NoOwnerQuorum
+		}
 		if c.tally.Count(excuse, 1); excuse == history.NoExcuse {
 			c.checkAttemptsOf(p)
 		}
@@ -29,7 +36,7 @@ func (c *checker) checkAttemptsOf(p int) {
 	slices.SortFunc(dots, causal.Dot.Compare)
 	for _, w := range c.it.Writes[p+1:] {
 		later := w.Op
-		if later.Outcome != history.Done || !c.it.IsStrictMajority(later) ||
+		if later.Outcome != history.Done || !c.it.HasOwnerMajority(later) ||
 			later.Start <= item.AcknowledgedAt(old) || later.Dot.Compare(old.Dot) <= 0 {
 			continue
 		}

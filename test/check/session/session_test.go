@@ -88,7 +88,8 @@ func TestCheck(t *testing.T) {
 		{Name: "write of another session ends as the read starts", Build: func(s *historytest.Builder) { s.Put("a").End += historytest.OpDuration; s.Read() }},
 		{Name: "too small a W", Build: func(s *historytest.Builder) { s.Put("a").Quorum = 1; s.Read() }},
 		{Name: "too small an R", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.Read().Quorum = 1 }},
-		{Name: "a sloppy write", Build: func(s *historytest.Builder) { s.Put("a").Strict = false; s.Read() }},
+		{Name: "a sloppy write", Build: func(s *historytest.Builder) { historytest.UseFallback(s.Put("a")); s.Read() }},
+		{Name: "a sloppy write on owners", Build: func(s *historytest.Builder) { s.Put("a").Strict = false; s.Read() }, Want: "misses put a"},
 		{Name: "a sloppy read", Build: func(s *historytest.Builder) { s.Put("a"); s.Read().Strict = false }},
 		{Name: "returned at R=3, missed at R=2", Build: func(s *historytest.Builder) { // the read merged all replies, so one replica may be the only holder
 			s.Put("a").Outcome = history.Unknown
@@ -160,7 +161,7 @@ func TestCheck(t *testing.T) {
 		{Name: "no dot", Policy: history.LWW, Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("b"); s.Read() }, Want: "misses put b"},
 		{Name: "regression to a lower dot", Policy: history.LWW, Build: func(s *historytest.Builder) {
 			s.Put("a")
-			s.Put("b").Strict = false
+			historytest.UseFallback(s.Put("b"))
 			s.Read("b")
 			s.Read("a")
 		}, Want: "non-monotonic read in a session"},
