@@ -1,13 +1,12 @@
 """The blocking client."""
 
-import os
 import ssl
 import threading
 
 from . import _bucket, _client, _datatypes, _transaction
 from ._handle import Blocking
 from ._lease import BaseLease
-from ._process import PerProcess
+from ._process import this_process
 from ._transport_blocking import BlockingTransport, run
 from ._values import Duration, Name, V
 
@@ -21,7 +20,21 @@ Set = _datatypes.Set[Blocking]
 Transaction = _transaction.Transaction[Blocking]
 
 
-class Lease(BaseLease, PerProcess):
+class _LostEvent(threading.Event):
+    """An event that is always set in a forked child, where no thread renews the lease."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._process = this_process()
+
+    def is_set(self) -> bool:
+        return self._process != this_process() or super().is_set()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        return self.is_set() or super().wait(timeout)
+
+
+class Lease(BaseLease):
     """A lease that a thread renews during a `with` block. A forked child does not hold it.
 
     The event `lost` is set when the lease ends. If that happens before the block ends, leaving the
@@ -30,22 +43,17 @@ class Lease(BaseLease, PerProcess):
 
     def __enter__(self) -> "Lease":
         run(self._acquire())
-        PerProcess.__init__(self)
+        self.lost: threading.Event = _LostEvent()
         self._thread = threading.Thread(target=self._keep, name="starling-lease", daemon=True)
         self._thread.start()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if self._pid == os.getpid():
+        if self._process == this_process():
             was_held, self._ended = self.held, True
             self.lost.set()
             self._thread.join()
             run(self._release(was_held, block_failed=kind is not None))
-
-    def _reset(self) -> None:
-        self.lost = threading.Event()
-        if self._pid != os.getpid():
-            self.lost.set()
 
     def _keep(self) -> None:
         try:

@@ -2,7 +2,6 @@
 
 import itertools
 import os
-import threading
 from dataclasses import dataclass
 from typing import Collection
 from urllib.parse import urlsplit
@@ -56,7 +55,6 @@ class Cluster(PerProcess):
         self._rank_at = 0.0
 
     def _reset(self) -> None:
-        self._lock = threading.Lock()
         self._rotation = itertools.count(os.urandom(1)[0])
 
     def learn(self, source: Node, reply: Fields, now: float) -> bool:

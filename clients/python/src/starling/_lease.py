@@ -2,13 +2,12 @@
 
 import contextlib
 import math
-import os
 from abc import ABC, abstractmethod
 
 from . import _wire as wire
 from ._call import IDEMPOTENT, Call
 from ._dispatcher import Dispatcher
-from ._process import now
+from ._process import Process, now, this_process
 from ._retry import backoff, last_failure
 from ._values import Duration, Name
 from .errors import DeadlineError, LeaseHeldError, LeaseLostError, StarlingError, UnavailableError
@@ -31,7 +30,7 @@ class BaseLease(ABC):
         self._ttl = wire.seconds("ttl", ttl)
         self._wait = math.inf if wait is None else wire.seconds("wait", wait) if wait else 0
         self._params = {"encoding": "base64url", "ttl": wire.duration_text("ttl", ttl), "label": label}
-        self._pid: int | None = None
+        self._process: Process | None = None
         self._until = 0.0
         self._ended = False
         self._renewal_error: StarlingError | None = None
@@ -39,16 +38,16 @@ class BaseLease(ABC):
     @property
     def held(self) -> bool:
         """Whether this process holds the lease. It reads the clock, so it is right even after a pause."""
-        return not self._ended and now() < self._until and self._pid == os.getpid()
+        return not self._ended and now() < self._until and self._process == this_process()
 
     @abstractmethod
     async def _pause(self, seconds: float) -> None:
         """Sleep, but no longer than until the holder leaves its block."""
 
     async def _acquire(self) -> None:
-        if self._pid is not None:
+        if self._process is not None:
             raise RuntimeError("a lease can be entered only once; call lease() again")
-        self._pid = os.getpid()
+        self._process = this_process()
         dispatcher, give_up = self._dispatcher, now() + self._wait
         await dispatcher.refresh(dispatcher.deadline())
         # All attempts share a key, with which a repeat finds the lease that a lost reply granted.

@@ -3,6 +3,7 @@
 import functools
 import os
 import sys
+import threading
 import time
 import weakref
 from abc import ABC, abstractmethod
@@ -15,26 +16,61 @@ if sys.platform == "linux":
 elif sys.platform == "darwin":
     now = functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)
 
+Process = tuple[int, int]
+_forks = 0
+
+
+def this_process() -> Process:
+    """Return a value that differs after a fork.
+
+    It needs the process ID, because servers such as uWSGI fork without running Python's fork handlers.
+    It needs the handler's count, because a process can have the same ID as one of its ancestors.
+    """
+    return os.getpid(), _forks
+
 
 class PerProcess(ABC):
-    """An object with locks, sockets or identities that a forked child must not inherit."""
+    """An object with sockets or identities that a forked child must not inherit.
+
+    Use that state only under `_lock`, which replaces it first if it belongs to another process.
+    """
 
     def __init__(self) -> None:
-        self._reset()
+        self._owner: Process | None = None
+        # Each process has its own lock, because a thread that held one at the fork never releases it.
+        self._locks: dict[Process, threading.Lock] = {}
+        self._take_ownership()
         _instances.add(self)
 
     @abstractmethod
     def _reset(self) -> None:
-        """Create that state. This runs again in each child, which then has only one thread."""
+        """Create that state. This runs once in each process, under the lock."""
+
+    @property
+    def _lock(self) -> threading.Lock:
+        if self._owner != (process := this_process()):
+            self._take_ownership()
+        return self._locks[process]
+
+    def _take_ownership(self) -> None:
+        process = this_process()
+        # A child may have several threads by now. They agree on the lock, because setdefault is atomic.
+        with self._locks.setdefault(process, threading.Lock()):
+            if self._owner != process:
+                self._reset()
+                self._owner = process
 
 
 _instances: weakref.WeakSet[PerProcess] = weakref.WeakSet()
 
 
-def _reset_all() -> None:
+def _after_fork() -> None:
+    global _forks
+    _forks += 1
+    # Close the inherited sockets now, before a daemon closes their descriptors and reuses the numbers.
     for instance in list(_instances):
-        instance._reset()
+        instance._take_ownership()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_reset_all)
+    os.register_at_fork(after_in_child=_after_fork)

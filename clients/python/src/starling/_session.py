@@ -1,6 +1,5 @@
 """The tokens of a session."""
 
-import threading
 from collections import deque
 from concurrent.futures import Future
 
@@ -20,7 +19,6 @@ class SessionState(PerProcess):
         self._tokens = [token] if token and token != "new" else []
 
     def _reset(self) -> None:
-        self._lock = threading.Lock()
         self._calls: deque[Future[None]] = deque()  # those in flight, then those that wait
 
     @property

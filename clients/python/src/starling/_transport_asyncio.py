@@ -1,7 +1,6 @@
 """The asyncio transport, on aiohttp."""
 
 import asyncio
-import os
 import ssl
 import sys
 from concurrent.futures import Future
@@ -9,7 +8,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from ._process import now
+from ._process import Process, now, this_process
 from ._transport import IDLE_TIMEOUT, Address, NoResponse, Request, Response
 
 try:
@@ -33,6 +32,28 @@ _connected: ContextVar[bool] = ContextVar("starling_connected")
 
 
 class _Connector(aiohttp.TCPConnector):
+    """A connector that appears closed in a forked child, but leaves its connections open.
+
+    Closing a connection would end the parent's TLS session, and remove the socket from the selector
+    that both processes share. The finalizers of aiohttp would do that at the latest when the child exits.
+    """
+
+    def __init__(self, **options: Any) -> None:
+        self._process = this_process()
+        super().__init__(**options)
+
+    @property
+    def closed(self) -> bool:
+        return self._process != this_process() or super().closed
+
+    def __del__(self, *args: Any) -> None:
+        if not self.closed:
+            super().__del__(*args)
+
+    def _release(self, *args: Any, **kwargs: Any) -> None:
+        if not self.closed:
+            super()._release(*args, **kwargs)
+
     async def connect(self, *args: Any, **kwargs: Any) -> Any:
         # Recent versions of aiohttp resend a PUT or DELETE after a disconnect, without the retry flag.
         if _connected.get():
@@ -67,6 +88,8 @@ class _Stream:
     reply: aiohttp.ClientResponse
 
     async def read(self, timeout: float) -> bytes:
+        if self.session.closed:
+            return b""  # a forked child reconnects instead of taking its parent's events
         try:
             async with time_limit(timeout):
                 return await self.reply.content.readany()
@@ -83,9 +106,7 @@ class AsyncioTransport:
 
     def __init__(self, tls: ssl.SSLContext | None) -> None:
         self._tls = tls
-        # A forked child never closes its parent's pools. That would remove their sockets from the
-        # selector that both processes share.
-        self._pools: dict[tuple[int, asyncio.AbstractEventLoop, Address], _Pool] = {}
+        self._pools: dict[tuple[Process, asyncio.AbstractEventLoop, Address], _Pool] = {}
 
     async def send(self, address: Address, request: Request, timeout: float) -> Response | NoResponse:
         # A stream has its own pool, so that feeds cannot use up the connections of other calls.
@@ -117,7 +138,7 @@ class AsyncioTransport:
         return _Pool(session, f"https://{named}" if self._tls else f"http://{address}", now())
 
     async def _shared_pool(self, address: Address) -> _Pool:
-        key = os.getpid(), asyncio.get_running_loop(), address
+        key = this_process(), asyncio.get_running_loop(), address
         if (pool := self._pools.get(key)) is None:
             pool = self._pools[key] = self._new_pool(address)
             await self._close_pools(before=now() - _POOL_LIFETIME)
@@ -126,8 +147,8 @@ class AsyncioTransport:
 
     async def _close_pools(self, before: float) -> None:
         for key, pool in self._pools.copy().items():
-            pid, loop, _ = key
-            due = pid == os.getpid() and (loop.is_closed() or pool.last_used <= before)
+            process, loop, _ = key
+            due = process == this_process() and (loop.is_closed() or pool.last_used <= before)
             if not due or not self._pools.pop(key, None):
                 continue
             if loop.is_closed() or loop is asyncio.get_running_loop():

@@ -3,7 +3,6 @@
 import contextlib
 import http.client
 import io
-import os
 import select
 import socket
 import ssl
@@ -14,7 +13,7 @@ import weakref
 from concurrent import futures
 from typing import Any, AsyncGenerator, Awaitable, Generator, TypeVar, cast
 
-from ._process import PerProcess, now
+from ._process import PerProcess, now, this_process
 from ._transport import IDLE_TIMEOUT, Address, NoResponse, Request, Response
 
 T = TypeVar("T")
@@ -121,10 +120,12 @@ class _Connection:
         self.io = _DeadlineSocket(sock)
         self._host = str(address)
         self.idle_since = 0.0
+        self.process = this_process()
 
     def is_stale(self) -> bool:
         """Detect a closed connection before a write is sent on it, which would make its outcome unknown."""
-        if now() - self.idle_since > IDLE_TIMEOUT:
+        # A call that spans a fork, as in a greenlet, returns the parent's connection to the child's pool.
+        if now() - self.idle_since > IDLE_TIMEOUT or self.process != this_process():
             return True
         if not hasattr(select, "poll"):
             return bool(select.select([self.io.sock], [], [], 0)[0])
@@ -156,13 +157,12 @@ class _Stream:
     def __init__(self, connection: _Connection, reply: http.client.HTTPResponse) -> None:
         self._connection = connection
         self._reply = reply
-        self._pid = os.getpid()
 
     async def read(self, timeout: float) -> bytes:
         self._connection.io.deadline = now() + timeout
         try:
             # A forked child reconnects instead of taking its parent's events.
-            return self._reply.read1(1 << 16) if self._pid == os.getpid() else b""
+            return self._reply.read1(1 << 16) if self._connection.process == this_process() else b""
         except (OSError, http.client.HTTPException):
             return b""
 
@@ -179,7 +179,6 @@ class BlockingTransport(PerProcess):
         self._closed = False
 
     def _reset(self) -> None:
-        self._lock = threading.Lock()
         self._idle: dict[Address, list[_Connection]] = {}
 
     async def send(self, address: Address, request: Request, timeout: float) -> Response | NoResponse:

@@ -4,7 +4,6 @@ An increment sends its writer's total with a sequence number, and a counter keep
 each writer. Requests can therefore arrive twice or out of order.
 """
 
-import threading
 from collections import OrderedDict
 from dataclasses import dataclass
 
@@ -29,7 +28,6 @@ class Writers(PerProcess):
     """The writers of the most recently used counters. Forgetting a writer is always safe."""
 
     def _reset(self) -> None:
-        self._lock = threading.Lock()
         self._writers: OrderedDict[tuple[str, Key], Writer] = OrderedDict()
 
     def add(self, bucket: str, key: Key, delta: int, deadline: float) -> tuple[Writer, Fields]:

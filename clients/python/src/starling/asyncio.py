@@ -4,12 +4,13 @@ Codecs, results and errors are in the package starling. A canceled write has an 
 """
 
 import asyncio
-import os
 import ssl
+from typing import Literal
 
 from . import _bucket, _client, _datatypes, _transaction
 from ._handle import Async
 from ._lease import BaseLease
+from ._process import this_process
 from ._transport_asyncio import AsyncioTransport
 from ._values import Duration, Name, V
 
@@ -25,8 +26,22 @@ Set = _datatypes.Set[Async]
 Transaction = _transaction.Transaction[Async]
 
 
+class _LostEvent(asyncio.Event):
+    """An event that is always set in a forked child, where no task renews the lease."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._process = this_process()
+
+    def is_set(self) -> bool:
+        return self._process != this_process() or super().is_set()
+
+    async def wait(self) -> Literal[True]:
+        return True if self.is_set() else await super().wait()
+
+
 class Lease(BaseLease):
-    """A lease that a task renews during an `async with` block.
+    """A lease that a task renews during an `async with` block. A forked child does not hold it.
 
     The event `lost` is set when the lease ends. If that happens before the block ends, leaving the
     block raises LeaseLostError.
@@ -34,13 +49,13 @@ class Lease(BaseLease):
 
     async def __aenter__(self) -> "Lease":
         await self._acquire()
-        self.lost = asyncio.Event()
+        self.lost: asyncio.Event = _LostEvent()
         self._task = asyncio.create_task(self._renew_until_ended(), name="starling-lease")
         self._task.add_done_callback(lambda _: self.lost.set())
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if self._pid == os.getpid():
+        if self._process == this_process():
             was_held, self._ended = self.held, True
             self._task.cancel()
             await asyncio.wait([self._task])
