@@ -13,10 +13,6 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// Disable minio-go's retry delay. minio-go sleeps after a failed attempt even if it will not retry.
-// This package does its own retries, so the sleep would only lengthen the backoff.
-func init() { minio.DefaultRetryUnit = 0 }
-
 // retryPolicy holds the time limits of S3 requests.
 type retryPolicy struct {
 	// The backoff starts at minBackoff and doubles up to maxBackoff.
