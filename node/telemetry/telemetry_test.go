@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -138,6 +139,14 @@ func TestPprofIsOptIn(t *testing.T) {
 				t.Errorf("%s with %t: %d, want %d", path, o.EnablePprof, code, want)
 			}
 		}
+	}
+}
+
+func TestDefaultMuxServesNoProfiles(t *testing.T) {
+	startTestServer(t, ServerOptions{EnablePprof: true})
+	request := httptest.NewRequest(http.MethodGet, "/debug/pprof/heap", nil)
+	if _, pattern := http.DefaultServeMux.Handler(request); pattern != "" {
+		t.Errorf("http.DefaultServeMux serves %s", pattern)
 	}
 }
 

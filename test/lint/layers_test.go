@@ -60,7 +60,7 @@ var forbiddenLinks = map[string][]string{
 // nodePackages lists the packages of the node layer in dependency order. Each package may import
 // only those that precede it.
 var nodePackages = []string{
-	"node/config", "node/fault", "node/clockguard", "node/cluster", "node/top",
+	"node/config", "node/fault", "node/clockguard", "node/cluster", "node/top", "node/telemetry/profiles",
 	"node/topology/planner", "node/topology/healing", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/quota", "node/admission", "node/peers", "node/replica",
 	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing", "node/replag",
