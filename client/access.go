@@ -102,21 +102,22 @@ func (c *Client) GrantRights(ctx context.Context, grants []Grant, opts ...CallOp
 // A revocation made on one side of a network partition remains in effect after the partition heals.
 // To undo it, grant the permission again through a node that has seen the revocation.
 //
-// Supported options: [Timeout].
+// Supported options: [Timeout] and [OnMissedNodes].
 func (c *Client) RevokeRights(ctx context.Context, grants []Grant, opts ...CallOption) error {
-	return changePermissions(ctx, c, "revoke rights", grants, true, opts)
+	return changePermissions(ctx, c, "revoke rights", grants, true, opts, optMissedNodes)
 }
 
 func changePermissions(
-	ctx context.Context, c *Client, op string, grants []Grant, revoke bool, opts []CallOption,
+	ctx context.Context, c *Client, op string, grants []Grant, revoke bool, opts []CallOption, extra ...optionSet,
 ) error {
-	_, err := invokeCluster(ctx, c, newAdminCall(op, kindIdempotentWrite, opts), pb.ClusterClient.ChangeRights,
+	reply, err := invokeCluster(ctx, c, newAdminCall(op, kindIdempotentWrite, opts, extra...), pb.ClusterClient.ChangeRights,
 		&pb.ChangeRightsRequest{
 			Revoke: revoke,
 			Grants: mapSlice(grants, func(g Grant) *pb.Grant {
 				return &pb.Grant{To: g.To, Right: pb.Right(g.Right), Role: g.Role, Bucket: g.Bucket, Prefix: g.Prefix}
 			}),
 		})
+	reportMissedNodes(opts, reply.GetMissedNodes())
 	return err
 }
 

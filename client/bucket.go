@@ -129,11 +129,14 @@ type BucketChange struct {
 // returns [ErrBucketExists]. An older node creates the bucket without its schema, indexes, quota or
 // recovery objectives, and CreateBucket then returns [ErrUnsupported].
 //
-// Supported options: [Timeout].
+// Reusing the name of a recently dropped bucket fails with [ErrUnavailable] while two or more nodes are
+// unreachable, because they may still serve the dropped bucket.
+//
+// Supported options: [Timeout] and [StoppedNodes].
 func (c *Client) CreateBucket(
 	ctx context.Context, b Bucket, opts ...CallOption,
 ) (made Bucket, created bool, err error) {
-	op := newBucketCall("create bucket", kindIdempotentWrite, opts)
+	op := newBucketCall("create bucket", kindIdempotentWrite, opts, optStoppedNodes)
 	op.optionErr = cmp.Or(op.optionErr, validateIndexUTF8(b.Indexes))
 	if b.Conflict >= ConflictLinearizable && b.Conflict <= ConflictCounter {
 		op.feature = "this conflict policy"
@@ -144,7 +147,7 @@ func (c *Client) CreateBucket(
 			Conflict: b.Conflict.proto(), Durability: b.Durability.proto(), TtlMs: ttlProto(b.TTL).GetMs(),
 			RpoMs: ttlProto(b.RPO).GetMs(), RtoMs: ttlProto(b.RTO).GetMs(), MaxBytes: uint64(b.MaxBytes),
 			Schema: []byte(b.Schema), Indexes: mapSlice(b.Indexes, Index.proto), Datacenters: b.Datacenters.proto(),
-		}}, b.ignoredIn)
+		}, StoppedNodes: newCallOptions(opts).stoppedNodes}, b.ignoredIn)
 	if reply.GetCreated() {
 		c.recentBuckets.add(b.Name)
 	}
@@ -183,7 +186,7 @@ func (b Bucket) hasIndexes(indexes []Index) bool {
 
 // AlterBucket changes a bucket's settings and returns the updated bucket.
 //
-// Supported options: [Timeout].
+// Supported options: [Timeout] and [OnMissedNodes].
 func (c *Client) AlterBucket(
 	ctx context.Context, name string, change BucketChange, opts ...CallOption,
 ) (Bucket, error) {
@@ -212,11 +215,16 @@ func (c *Client) AlterBucket(
 		}
 		return ""
 	}
-	reply, err := invokeClusterChecked(ctx, c, newBucketCall("alter bucket", kindIdempotentWrite, opts),
+	var supported optionSet
+	if change.Schema == "" {
+		supported = optMissedNodes
+	}
+	reply, err := invokeClusterChecked(ctx, c, newBucketCall("alter bucket", kindIdempotentWrite, opts, supported),
 		pb.ClusterClient.AlterBucket, request, ignored)
 	if err != nil {
 		return Bucket{}, err
 	}
+	reportMissedNodes(opts, reply.GetMissedNodes())
 	return bucketFromProto(reply.GetBucket()), nil
 }
 
@@ -254,13 +262,15 @@ func (c *Client) ListBuckets(ctx context.Context, opts ...CallOption) ([]Bucket,
 
 // DropBucket deletes a bucket. Its data is removed asynchronously. The client retries only if the
 // previous attempt is known to have had no effect, because another client may have created a new
-// bucket with the same name in the meantime.
+// bucket with the same name in the meantime. If the outcome is unknown, repeat the drop before you use
+// the name again.
 //
-// Supported options: [Timeout].
+// Supported options: [Timeout] and [OnMissedNodes].
 func (c *Client) DropBucket(ctx context.Context, name string, opts ...CallOption) error {
-	op := newBucketCall("drop bucket", kindNonIdempotent, opts)
-	_, err := invokeCluster(ctx, c, op, pb.ClusterClient.DropBucket, &pb.DropBucketRequest{Name: name})
+	op := newBucketCall("drop bucket", kindNonIdempotent, opts, optMissedNodes)
+	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.DropBucket, &pb.DropBucketRequest{Name: name})
 	c.discovery.requestRefresh()
+	reportMissedNodes(opts, reply.GetMissedNodes())
 	return err
 }
 

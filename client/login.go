@@ -80,10 +80,11 @@ func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration
 // been revoked, nodes with older releases can no longer join the cluster. Possible errors include
 // [ErrPermission] and [ErrInvalidArgument].
 //
-// Supported options: [Timeout].
+// Supported options: [Timeout] and [OnMissedNodes].
 func (c *Client) RevokeToken(ctx context.Context, token string, opts ...CallOption) (id string, err error) {
-	op := c.opts.tlsOnlyCall("revoke a token", kindRead, opts) // idempotent, so retried like a read
+	op := c.opts.tlsOnlyCall("revoke a token", kindRead, opts, optMissedNodes) // idempotent, so retried like a read
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RevokeToken, &pb.RevokeTokenRequest{Token: token})
+	reportMissedNodes(opts, reply.GetMissedNodes())
 	return reply.GetId(), err
 }
 
@@ -94,7 +95,7 @@ func (c *Client) RevokeToken(ctx context.Context, token string, opts ...CallOpti
 // The Client must authenticate with a certificate; otherwise use [Client.ChangePassword]. Possible
 // errors include [ErrPermission] and [ErrInvalidArgument].
 //
-// Supported options: [Timeout].
+// Supported options: [Timeout] and [OnMissedNodes].
 func (c *Client) SetPassword(ctx context.Context, user, password string, opts ...CallOption) error {
 	return c.ChangePassword(ctx, user, "", password, opts...)
 }
@@ -103,9 +104,10 @@ func (c *Client) SetPassword(ctx context.Context, user, password string, opts ..
 // login. oldPassword is the authenticated user's current password, and password is the new
 // password.
 func (c *Client) ChangePassword(ctx context.Context, user, oldPassword, password string, opts ...CallOption) error {
-	_, err := invokeCluster(ctx, c, c.opts.tlsOnlyCall("set a password", kindNonIdempotent, opts),
+	reply, err := invokeCluster(ctx, c, c.opts.tlsOnlyCall("set a password", kindNonIdempotent, opts, optMissedNodes),
 		pb.ClusterClient.SetPassword,
 		&pb.SetPasswordRequest{User: user, Password: password, Present: oldPassword})
+	reportMissedNodes(opts, reply.GetMissedNodes())
 	return err
 }
 

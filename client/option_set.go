@@ -36,6 +36,8 @@ const (
 	optArchiveProgress
 	optDecimalKeys
 	optMaxStaleness
+	optMissedNodes
+	optStoppedNodes
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -103,6 +105,8 @@ var optionKinds = []struct {
 	{optIgnoreDiskSpace, "IgnoreDiskSpace", func(o *callOptions) bool { return o.ignoreDiskSpace }},
 	{optArchiveProgress, "ArchiveProgress", func(o *callOptions) bool { return o.archiveProgress != nil }},
 	{optDecimalKeys, "DecimalKeys", func(o *callOptions) bool { return o.decimalKeys }},
+	{optMissedNodes, "OnMissedNodes", func(o *callOptions) bool { return o.onMissedNodes != nil }},
+	{optStoppedNodes, "StoppedNodes", func(o *callOptions) bool { return len(o.stoppedNodes) > 0 }},
 }
 
 // parse applies opts for a call that supports only the options in s. If opts includes an

@@ -145,6 +145,8 @@ type callOptions struct {
 	session              *Session
 	maxStaleness         time.Duration
 	archiveProgress      func(bytes int64)
+	onMissedNodes        func(names []string)
+	stoppedNodes         []string
 	decimalKeys          bool
 	explain              bool
 	localOnly            bool

@@ -97,6 +97,9 @@ type Bucket struct {
 	Stream tableitem.Stream
 	// Schema is opaque data that describes the items, or empty.
 	Schema string
+	// MissedNodes is set only in the result of a change to the settings. It holds the sorted names of the
+	// nodes that did not confirm that change.
+	MissedNodes []string
 
 	wire  *pb.Bucket      // the settings in API form, without the schema
 	entry *pb.BucketEntry // the bucket's record in the cluster metadata

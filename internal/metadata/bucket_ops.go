@@ -36,8 +36,11 @@ const (
 // Create creates a bucket and returns once a majority of members have persisted it. If the bucket
 // already exists with the same settings, Create succeeds and created is false. Errors include
 // ErrNotBootstrapped, *InvalidSettingError, ErrBucketExists, ErrContended and *MajorityError.
-func (c *Catalog) Create(ctx context.Context, in *pb.Bucket) (b *Bucket, created bool, err error) {
-	if err := checkNotInternal(in); err != nil {
+//
+// Reusing the name of a dropped bucket can also fail with an *UnconfirmedDropError. stopped names the nodes
+// that an administrator knows to be stopped, and that therefore need not confirm the drop.
+func (c *Catalog) Create(ctx context.Context, in *pb.Bucket, stopped ...string) (b *Bucket, created bool, err error) {
+	if err := cmp.Or(checkNotInternal(in), c.meta.Snapshot().checkStoppedNodes(in.GetName(), stopped)); err != nil {
 		return nil, false, err
 	}
 	if err := guardCreate(ctx, c.meta.opts.Tables, in); err != nil {
@@ -46,13 +49,13 @@ func (c *Catalog) Create(ctx context.Context, in *pb.Bucket) (b *Bucket, created
 	if err := c.enableObjectivesFeature(ctx, in.GetRpoMs(), in.GetRtoMs()); err != nil {
 		return nil, false, err
 	}
-	return c.createBucket(ctx, in, nil)
+	return c.createBucket(ctx, in, nil, stopped...)
 }
 
 // createBucket implements Create. If restore is not nil, the bucket starts out closed to clients,
 // to be filled from an archive.
 func (c *Catalog) createBucket(
-	ctx context.Context, in *pb.Bucket, restore *pb.Restore,
+	ctx context.Context, in *pb.Bucket, restore *pb.Restore, stopped ...string,
 ) (b *Bucket, created bool, err error) {
 	release, err := c.beginBucketOp(ctx, opCreate, in.GetName())
 	if err != nil {
@@ -77,6 +80,13 @@ func (c *Catalog) createBucket(
 				continue
 			}
 			return b, false, err
+		}
+		if existing.GetDropped() {
+			if err := c.confirmDrop(ctx, existing, stopped); errors.Is(err, errSuperseded) {
+				continue
+			} else if err != nil {
+				return nil, false, err
+			}
 		}
 		if err := assignSharedGroup(want, state.snap.Epoch); err != nil {
 			return nil, false, err
@@ -266,23 +276,33 @@ func (c *Catalog) commitChange(ctx context.Context, op string, existing, next *p
 
 // Drop drops a bucket. Its ID is never reused; see Snapshot.DroppedBuckets. Errors include
 // ErrNotBootstrapped, ErrUnknownBucket, *MajorityError, and *InvalidSettingError for the default
-// bucket.
-func (c *Catalog) Drop(ctx context.Context, name string) error {
+// bucket. missedNodes holds the sorted names of the nodes that did not confirm the drop.
+func (c *Catalog) Drop(ctx context.Context, name string) (missedNodes []string, err error) {
 	release, err := c.beginBucketOp(ctx, opDrop, name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer release()
 	if name == DefaultBucket {
-		return &InvalidSettingError{name, "name", "refers to the default bucket, which cannot be dropped"}
+		return nil, &InvalidSettingError{name, "name", "refers to the default bucket, which cannot be dropped"}
 	}
-	_, err = retryIfSuperseded(func() (*Bucket, error) { return c.tryDrop(ctx, name) })
-	return err
+	b, err := retryIfSuperseded(func() (*Bucket, error) { return c.tryDrop(ctx, name) })
+	if err != nil {
+		return nil, err
+	}
+	return b.MissedNodes, nil
 }
 
 // tryDrop makes one attempt at Drop. The caller must hold opLock.
 func (c *Catalog) tryDrop(ctx context.Context, name string) (*Bucket, error) {
 	existing := c.entry(name)
+	if existing.GetDropped() {
+		// An earlier drop may have reached only this node. The client must not hear that the bucket is
+		// gone while a majority still serves it.
+		if _, err := c.commitDrop(ctx, existing); err != nil {
+			return nil, err
+		}
+	}
 	if existing == nil || existing.GetDropped() {
 		return nil, fmt.Errorf("bucket %q: %w", name, ErrUnknownBucket)
 	}
@@ -301,6 +321,14 @@ func (c *Catalog) tryDrop(ctx context.Context, name string) (*Bucket, error) {
 // dropEntry marks a copy of the given bucket entry as dropped, and stores it on a majority of
 // members.
 func (c *Catalog) dropEntry(ctx context.Context, existing *pb.BucketEntry) (*Bucket, error) {
+	// A stored drop cannot be withdrawn. On a node that has just been cut off, it would destroy the bucket
+	// whenever the node returns. Committing the unchanged entry first shows that a majority responds.
+	if _, err := c.commit(ctx, opDrop, existing); err != nil {
+		if tally, ok := errors.AsType[*MajorityError](err); ok && !tally.awaitsEpoch() {
+			tally.NotAttempted, tally.LiveMembers = true, tally.ReceivedAcks
+		}
+		return nil, err
+	}
 	h, err := c.meta.opts.Clock.NowAfter(causal.HLC(existing.GetBucket().GetAlteredHlc()))
 	if err != nil {
 		return nil, fmt.Errorf("failed to drop bucket %q: %w", existing.GetBucket().GetName(), err)
@@ -308,7 +336,16 @@ func (c *Catalog) dropEntry(ctx context.Context, existing *pb.BucketEntry) (*Buc
 	next := proto.CloneOf(existing)
 	next.Dropped, next.DroppedHlc = true, uint64(h)
 	discardSchema(next)
-	return c.commit(ctx, opDrop, next)
+	return c.commitDrop(ctx, next)
+}
+
+// commitDrop stores a dropped entry on a majority of members.
+func (c *Catalog) commitDrop(ctx context.Context, dropped *pb.BucketEntry) (*Bucket, error) {
+	b, err := c.commit(ctx, opDrop, dropped)
+	if errors.Is(err, ErrNoMajority) || errors.Is(err, ErrEpochPending) {
+		err = fmt.Errorf("%w; repeat the drop before you use the name again, or the bucket may be deleted later", err)
+	}
+	return b, err
 }
 
 // beginBucketOp checks that the cluster is bootstrapped and a majority of the members is alive, and

@@ -57,7 +57,7 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 	if _, _, err := c.node(2).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 2, W: namedLevel(pb.Level_LEVEL_ONE), Durability: pb.Durability_DURABILITY_MEMORY, TtlMs: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Fatalf("create it again, with a time to live: %v", err)
 	}
-	if err := c.node(2).Catalog().Drop(ctx, "b"); err != nil {
+	if _, err := c.node(2).Catalog().Drop(ctx, "b"); err != nil {
 		t.Fatalf("drop: %v", err)
 	}
 	c.converge(t)
@@ -67,7 +67,7 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 			t.Errorf("%s still has the bucket", c.names[id])
 		}
 	}
-	if err := c.node(0).Catalog().Drop(ctx, "b"); !errors.Is(err, ErrUnknownBucket) {
+	if _, err := c.node(0).Catalog().Drop(ctx, "b"); !errors.Is(err, ErrUnknownBucket) {
 		t.Errorf("drop it again: %v", err)
 	}
 	if _, err := c.node(0).Catalog().Alter(ctx, &pb.AlterBucketRequest{Name: "b"}); !errors.Is(err, ErrUnknownBucket) {
@@ -84,7 +84,7 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 
 func TestDefaultBucketCannotBeDropped(t *testing.T) {
 	c := bootstrapCluster(t, 1)
-	if err := c.node(0).Catalog().Drop(t.Context(), DefaultBucket); !errors.Is(err, ErrInvalidBucketSettings) {
+	if _, err := c.node(0).Catalog().Drop(t.Context(), DefaultBucket); !errors.Is(err, ErrInvalidBucketSettings) {
 		t.Errorf("drop: %v", err)
 	}
 }
@@ -106,7 +106,7 @@ var bucketOps = map[string]func(context.Context, *Manager) error{
 		_, err := m.Catalog().Alter(ctx, &pb.AlterBucketRequest{Name: "b", R: replicaCount(1)})
 		return err
 	},
-	"drop": func(ctx context.Context, m *Manager) error { return m.Catalog().Drop(ctx, "b") },
+	"drop": func(ctx context.Context, m *Manager) error { return errorOf(m.Catalog().Drop(ctx, "b")) },
 }
 
 func clusterWithBucket(t *testing.T, n int) *cluster {

@@ -32,7 +32,8 @@ var (
 // is dropped, unless some member turns out to have changed it.
 func (c *Catalog) DropIfRestoring(ctx context.Context, b *Bucket) error {
 	if b.Name == DefaultBucket {
-		return c.Drop(ctx, b.Name) // fails, because the default bucket cannot be dropped
+		_, err := c.Drop(ctx, b.Name) // fails, because the default bucket cannot be dropped
+		return err
 	}
 	_, err := retryIfSuperseded(func() (*Bucket, error) {
 		marked, err := c.markCanceled(ctx, b)

@@ -253,7 +253,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 			_, err := c.node(4).Catalog().Alter(ctx, &pb.AlterBucketRequest{Name: "open", R: replicaCount(1)})
 			return err
 		}},
-		{"drop", func() error { return c.node(3).Catalog().Drop(ctx, "open") }},
+		{"drop", func() error { return errorOf(c.node(3).Catalog().Drop(ctx, "open")) }},
 	} {
 		err := tried.act()
 		var m *MajorityError

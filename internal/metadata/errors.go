@@ -3,6 +3,7 @@ package metadata
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -106,6 +107,11 @@ func (e *MajorityError) Error() string {
 		fmt.Fprintf(&b, "; %s: %v", c.Node, c.Err)
 	}
 	return b.String()
+}
+
+// awaitsEpoch reports whether a member responded, but did not count because of a topology change.
+func (e *MajorityError) awaitsEpoch() bool {
+	return slices.ContainsFunc(e.Causes, func(c MemberError) bool { return errors.Is(c.Err, ErrEpochPending) })
 }
 
 // Is makes errors.Is(err, ErrNoMajority) true.

@@ -32,7 +32,7 @@ func TestExpendableMarksMerge(t *testing.T) {
 	check("default", "single")
 	setMarks(t, c.node(0), nil, []string{"default"})
 	check("single")
-	if err := c.node(1).Catalog().Drop(t.Context(), "single"); err != nil {
+	if _, err := c.node(1).Catalog().Drop(t.Context(), "single"); err != nil {
 		t.Fatal(err)
 	}
 	setMarks(t, c.node(0), nil, []string{"default"}) // the next merge discards the mark

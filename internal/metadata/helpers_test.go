@@ -322,3 +322,5 @@ func (c *cluster) converge(t testing.TB) {
 		}
 	}
 }
+
+func errorOf[T any](_ T, err error) error { return err }

@@ -159,7 +159,7 @@ func TestLossesAreBoundedAndMerge(t *testing.T) {
 	if len(snap.Losses()) != maxLosses || want == 0 || snap.LatestLoss(linear.ID) != want {
 		t.Errorf("%d records; LatestLoss is %v, want %v", len(snap.Losses()), snap.LatestLoss(linear.ID), want)
 	}
-	if err := c.node(1).Catalog().Drop(t.Context(), "linear"); err != nil {
+	if _, err := c.node(1).Catalog().Drop(t.Context(), "linear"); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.node(1).MergeRemote(t.Context(), a.Bytes()); err != nil {

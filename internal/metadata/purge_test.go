@@ -38,7 +38,7 @@ func TestDroppedBucketsArePurged(t *testing.T) {
 		c.converge(t)
 	}
 	for i := range 4 {
-		if err := c.node((i+1)%3).Catalog().Drop(ctx, fmt.Sprint("b", i)); err != nil {
+		if _, err := c.node((i+1)%3).Catalog().Drop(ctx, fmt.Sprint("b", i)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -79,7 +79,7 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.converge(t)
-	if err := c.node(0).Catalog().Drop(ctx, "b"); err != nil {
+	if _, err := c.node(0).Catalog().Drop(ctx, "b"); err != nil {
 		t.Fatal(err)
 	}
 	c.converge(t)
@@ -141,7 +141,7 @@ func TestPurgedBucketDataIsRemoved(t *testing.T) {
 	c.converge(t)
 	disk := c.disks[nodeID(2)]
 	image := maps.Clone(disk.meta)
-	if err := c.node(0).Catalog().Drop(ctx, "b"); err != nil {
+	if _, err := c.node(0).Catalog().Drop(ctx, "b"); err != nil {
 		t.Fatal(err)
 	}
 	c.converge(t)
@@ -185,7 +185,7 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 		if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "often"}); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.node(0).Catalog().Drop(ctx, "often"); err != nil {
+		if _, err := c.node(0).Catalog().Drop(ctx, "often"); err != nil {
 			t.Fatal(err)
 		}
 		c.converge(t)
@@ -204,7 +204,7 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 	}
 	c.node(0).catalog.peerCalls.Wait() // wait for its in-flight messages
 	c.setMessageFilter(onlyBetween(1, 2, 3))
-	if err := c.node(1).Catalog().Drop(ctx, "x"); err != nil {
+	if _, err := c.node(1).Catalog().Drop(ctx, "x"); err != nil {
 		t.Fatal(err)
 	}
 	c.setMessageFilter(nil)
@@ -287,7 +287,7 @@ func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
 				}
 				used[b.ID], want[name] = true, b.ID
 			case 2, 3:
-				err := m.Catalog().Drop(t.Context(), name)
+				_, err := m.Catalog().Drop(t.Context(), name)
 				if unknown = err != nil && !errors.Is(err, ErrUnknownBucket); err == nil {
 					want[name] = 0
 				}
@@ -327,7 +327,7 @@ func TestUnboundedCreateAndDrop(t *testing.T) {
 		if _, _, err := m.Catalog().Create(t.Context(), &pb.Bucket{Name: name}); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.Catalog().Drop(t.Context(), name); err != nil {
+		if _, err := m.Catalog().Drop(t.Context(), name); err != nil {
 			t.Fatal(err)
 		}
 		if m.Snapshot().ShouldPurgeDropped(c.now()) {

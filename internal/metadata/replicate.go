@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -53,6 +54,18 @@ func (c *Catalog) newTallyAtEpoch(op, bucket string, epoch *ring.Epoch) *ackTall
 }
 
 func (t *ackTally) hasMajority() bool { return t.ReceivedAcks >= t.RequiredAcks }
+
+func (t *ackTally) isLiveVoter(id ring.NodeID) bool { return slices.Contains(t.liveOtherVoters, id) }
+
+// liveNodes returns a new slice with those of the given nodes that are alive.
+func (c *Catalog) liveNodes(nodes []ring.NodeID) []ring.NodeID {
+	return slices.DeleteFunc(slices.Clone(nodes), func(id ring.NodeID) bool { return !c.meta.opts.Peers.Alive(id) })
+}
+
+// withoutNode removes a node from a slice in place.
+func withoutNode(nodes []ring.NodeID, node ring.NodeID) []ring.NodeID {
+	return slices.DeleteFunc(nodes, func(id ring.NodeID) bool { return id == node })
+}
 
 // checkMajorityLive returns a *MajorityError if too few voters are alive, so that an operation that
 // cannot succeed fails before it changes anything.
@@ -197,9 +210,22 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 	merged := e // accumulates the indexes and schema from the members' replies
 	waitCtx, stopWaiting := context.WithCancel(ctx)
 	defer stopWaiting()
-	err := c.broadcast(waitCtx, t.liveOtherVoters, c.newEntryPusher(e, epoch.Number), func(a pushResult) bool {
-		if t.hasMajority() {
-			return false // a committed change is waiting for the remaining members
+	var missed []ring.NodeID
+	if waitForAll {
+		missed = c.meta.Snapshot().ServingPeers(t.self)
+	}
+	// Joining and departing nodes do not vote, but they serve requests.
+	recipients := slices.Concat(t.liveOtherVoters, slices.DeleteFunc(c.liveNodes(missed), t.isLiveVoter))
+	startGracePeriod := func() { time.AfterFunc(ConfirmationTimeout(ctx, commitGracePeriod), stopWaiting) }
+	if t.hasMajority() && len(recipients) > 0 { // this node is the only voter
+		startGracePeriod()
+	}
+	err := c.broadcast(waitCtx, recipients, c.newEntryPusher(e, epoch.Number), func(a pushResult) bool {
+		if a.err == nil {
+			missed = withoutNode(missed, a.from)
+		}
+		if t.hasMajority() || !t.isLiveVoter(a.from) {
+			return false // the reply cannot affect the outcome
 		}
 		if a.err == nil && (a.reply.GetRingChanges() || a.reply.GetEpoch() != epoch.Number) {
 			a.err = ErrEpochPending
@@ -219,7 +245,7 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 		merged = withIndexesAndSchemaOf(merged, remote)
 		t.ReceivedAcks++
 		if t.hasMajority() && waitForAll {
-			time.AfterFunc(commitGracePeriod(ctx), stopWaiting)
+			startGracePeriod()
 			return false
 		}
 		return t.hasMajority()
@@ -235,18 +261,24 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 			return nil, err
 		}
 	}
-	return newBucket(e, c.meta.Snapshot().Epoch), nil
+	b := newBucket(e, c.meta.Snapshot().Epoch)
+	b.MissedNodes = c.meta.Snapshot().SortedNames(missed)
+	return b, nil
 }
 
-// commitGracePeriod returns how long a committed change waits for the other live members, so that the
+// commitGracePeriod is how long a committed change waits for the other live members, so that the
 // client's next request sees it through any of them. A node consults its peers only about an unknown
 // name. Until the change arrives, it omits a new bucket from lists, applies the old settings, and
 // mistakes a recreated bucket for the dropped one.
-func commitGracePeriod(ctx context.Context) time.Duration {
+const commitGracePeriod = time.Second
+
+// ConfirmationTimeout returns how long a request may wait for other nodes to confirm a change. The result
+// is at most limit, and leaves time to tell the client which nodes were silent.
+func ConfirmationTimeout(ctx context.Context, limit time.Duration) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
-		return min(time.Second, time.Until(deadline)/2)
+		return min(limit, time.Until(deadline)/2)
 	}
-	return time.Second
+	return limit
 }
 
 // newEntryPusher returns a pushFunc that sends a changed bucket entry to a member. It sends only

@@ -21,7 +21,7 @@ func TestBucketChangeWaitsBrieflyForAllMembers(t *testing.T) {
 		_, err := c.Alter(ctx, &pb.AlterBucketRequest{Name: name, W: replicaCount(3)})
 		return err
 	}
-	drop := func(ctx context.Context, c *Catalog, name string) error { return c.Drop(ctx, name) }
+	drop := func(ctx context.Context, c *Catalog, name string) error { return errorOf(c.Drop(ctx, name)) }
 	for _, tc := range []struct {
 		name, bucket string
 		run          func(context.Context, *Catalog, string) error

@@ -127,7 +127,7 @@ func TestSchemasCountAgainstMetadataSize(t *testing.T) {
 		}
 	}
 	stale := m.Catalog().entry("0")
-	if err := errors.Join(m.Catalog().Drop(t.Context(), "0"), m.Catalog().mergeEntry(t.Context(), stale)); err != nil {
+	if err := errors.Join(errorOf(m.Catalog().Drop(t.Context(), "0")), m.Catalog().mergeEntry(t.Context(), stale)); err != nil {
 		t.Fatal(err)
 	}
 	if size := proto.Size(m.Catalog().entry("0")); size > 100 {

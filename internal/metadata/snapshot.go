@@ -196,8 +196,8 @@ func (s *Snapshot) Buckets() []*Bucket { return s.sortedBuckets }
 // slice.
 func (s *Snapshot) DroppedBuckets() []uint64 { return s.droppedBucketIDs }
 
-// IsBucketDropped reports whether id belongs to a dropped bucket. Replicas reject writes to such
-// buckets.
+// IsBucketDropped reports whether id belongs to a dropped bucket. Replicas reject reads and writes
+// of such buckets.
 func (s *Snapshot) IsBucketDropped(id uint64) bool {
 	_, found := slices.BinarySearch(s.droppedBucketIDs, id)
 	return found
@@ -259,6 +259,27 @@ func (s *Snapshot) DataHolders() (out []ring.NodeID) {
 		out = append(out, m.ID)
 	}
 	return slices.AppendSeq(out, maps.Keys(s.PendingHandoffs()))
+}
+
+// ServingPeers returns the sorted IDs of the nodes other than self that may still answer requests: the
+// DataHolders, except for those that an operator has declared dead.
+func (s *Snapshot) ServingPeers(self ring.NodeID) []ring.NodeID {
+	var dead map[ring.NodeID]bool
+	if s.Bootstrapped() && !s.Healing { // self-healing cannot tell a dead node from one that is cut off
+		dead = s.DeclaredDead(s.Epoch)
+	}
+	peers := slices.DeleteFunc(s.DataHolders(), func(id ring.NodeID) bool { return id == self || dead[id] })
+	slices.SortFunc(peers, ring.NodeID.Compare)
+	return peers
+}
+
+// SortedNames returns the names of the given nodes in alphabetical order.
+func (s *Snapshot) SortedNames(nodes []ring.NodeID) (names []string) {
+	for _, id := range nodes {
+		names = append(names, s.NodeName(id))
+	}
+	slices.Sort(names)
+	return names
 }
 
 // PendingHandoffs returns the nodes that are out of the ring but have not yet reported that they

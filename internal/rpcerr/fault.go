@@ -327,6 +327,7 @@ var bucketOpPrefix = regexp.MustCompile(`^(failed to )?(create|alter|drop|restor
 func FromBucketError(err error) *Fault {
 	f := &Fault{Message: bucketOpPrefix.ReplaceAllLiteralString(err.Error(), `bucket "`)}
 	majority, _ := errors.AsType[*metadata.MajorityError](err)
+	unconfirmed, _ := errors.AsType[*metadata.UnconfirmedDropError](err)
 	_, tooOld := errors.AsType[*metadata.UnsupportedFeatureError](err)
 	switch {
 	case tooOld: // some nodes must be upgraded first
@@ -349,6 +350,10 @@ func FromBucketError(err error) *Fault {
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_NOT_READY
 	case errors.Is(err, metadata.ErrContended), errors.Is(err, metadata.ErrEpochPending):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
+	case unconfirmed != nil:
+		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE
+		confirmed := strconv.Itoa(unconfirmed.Confirmed)
+		f.Metadata = map[string]string{"required": strconv.Itoa(unconfirmed.Required), "received": confirmed, "live": confirmed}
 	case majority != nil:
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
 		if majority.NotAttempted {

@@ -59,6 +59,8 @@ func (s *securityHandler) ChangeRights(
 			"unknown user or role %s: it has no password and has never been granted a permission; "+
 				"the revocation was recorded anyway",
 			rpcerr.QuoteTruncated(req.GetGrants()[unknown].GetTo()))
+	case err == nil && req.GetRevoke():
+		return &pb.ChangeRightsResponse{MissedNodes: s.access.AwaitPeers(ctx)}, nil
 	case err == nil:
 		return &pb.ChangeRightsResponse{}, nil
 	case errors.Is(err, auth.ErrInvalidGrant), errors.Is(err, auth.ErrDocumentTooLarge):

@@ -37,7 +37,7 @@ func (s *bucketHandler) CreateBucket(
 	if err := s.topologyHandler.ensureSharedGroup(ctx, settings); err != nil {
 		return nil, err
 	}
-	b, created, err := s.metadataManager.Catalog().Create(ctx, settings)
+	b, created, err := s.metadataManager.Catalog().Create(ctx, settings, req.GetStoppedNodes()...)
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
 	}
@@ -68,7 +68,7 @@ func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequ
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
 	}
-	return &pb.AlterBucketResponse{Bucket: b.Proto()}, nil
+	return &pb.AlterBucketResponse{Bucket: b.Proto(), MissedNodes: b.MissedNodes}, nil
 }
 
 // ListBuckets lists the named bucket, or all buckets sorted by name. It omits internal buckets.
@@ -106,8 +106,9 @@ func (s *bucketHandler) DropBucket(ctx context.Context, req *pb.DropBucketReques
 	if err := s.buckets.RefreshIfUnknown(ctx, req.GetName()); err != nil {
 		return nil, err
 	}
-	if err := s.metadataManager.Catalog().Drop(ctx, req.GetName()); err != nil {
+	missed, err := s.metadataManager.Catalog().Drop(ctx, req.GetName())
+	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
 	}
-	return &pb.DropBucketResponse{}, nil
+	return &pb.DropBucketResponse{MissedNodes: missed}, nil
 }

@@ -104,7 +104,7 @@ func (s *securityHandler) RevokeToken(
 	if err := manager.RevokeToken(id, byAdmin); err != nil {
 		return nil, loginRPCError(err)
 	}
-	return &pb.RevokeTokenResponse{Id: id}, nil
+	return &pb.RevokeTokenResponse{Id: id, MissedNodes: s.access.AwaitPeers(ctx)}, nil
 }
 
 // SetPassword sets or removes a user's password.
@@ -130,7 +130,7 @@ func (s *securityHandler) SetPassword(
 	if err := logins.SetPassword(ctx, req.GetUser(), secret.New(req.GetPassword())); err != nil {
 		return nil, loginRPCError(err)
 	}
-	return &pb.SetPasswordResponse{}, nil
+	return &pb.SetPasswordResponse{MissedNodes: s.access.AwaitPeers(ctx)}, nil
 }
 
 // authorizeCredentialChange checks that the caller may issue credentials or grants. The check

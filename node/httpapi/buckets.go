@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"strings"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/metadata"
@@ -180,7 +181,7 @@ func (r *request) alterBucket(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b, err := r.client.AlterBucket(ctx, r.bucket, change)
+	b, err := r.client.AlterBucket(ctx, r.bucket, change, client.OnMissedNodes(r.setMissedNodesHeader))
 	if err != nil {
 		return err
 	}
@@ -194,8 +195,12 @@ func (r *request) dropBucket(ctx context.Context) error {
 	if r.queryValues.Get("confirm") != r.bucket {
 		return invalidf("dropping a bucket deletes all its items: repeat the bucket's name in the confirm parameter")
 	}
-	if err := r.client.DropBucket(ctx, r.bucket); err != nil {
+	if err := r.client.DropBucket(ctx, r.bucket, client.OnMissedNodes(r.setMissedNodesHeader)); err != nil {
 		return err
 	}
 	return r.sendStatus(http.StatusNoContent)
+}
+
+func (r *request) setMissedNodesHeader(names []string) {
+	r.w.Header().Set("Starling-Missed-Nodes", strings.Join(names, ", "))
 }

@@ -1075,13 +1075,21 @@ paths:
       summary: Change the settings of a bucket.
       x-permissions: [manage]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/BucketSettings"}}}}
-      responses: {"200": *settings, default: *problem}
+      responses:
+        "200":
+          description: The changed bucket.
+          headers: &missed_nodes
+            Starling-Missed-Nodes:
+              description: The comma-separated names of the nodes that have not confirmed the change, if any.
+              schema: *string
+          content: *bucket_content
+        default: *problem
     delete:
       operationId: dropBucket
       summary: Delete a bucket and all its items.
       x-permissions: [manage]
       parameters: [*confirm]
-      responses: {"204": {description: The bucket was dropped.}, default: *problem}
+      responses: {"204": {description: The bucket was dropped., headers: *missed_nodes}, default: *problem}
 
   /v1/cluster:
     get:

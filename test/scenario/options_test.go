@@ -117,13 +117,21 @@ var adminMethodOptions = map[string]string{
 	"AcceptLoss":   "Evacuating",
 	"Recover":      "Evacuating",
 	"ApplyChanges": "IgnoreDiskSpace",
+	"CreateBucket": "StoppedNodes",
 
-	"AbortMove": "", "AlterBucket": "", "CancelTask": "", "ChangeKeys": "",
-	"ChangePassword": "", "Compare": "", "CreateBucket": "", "DescribeArchive": "",
-	"DescribeRing": "", "Disturb": "", "DropBucket": "", "GrantRights": "", "ListDrills": "",
+	"AlterBucket":    "OnMissedNodes",
+	"DropBucket":     "OnMissedNodes",
+	"RevokeRights":   "OnMissedNodes",
+	"RevokeToken":    "OnMissedNodes",
+	"SetPassword":    "OnMissedNodes",
+	"ChangePassword": "OnMissedNodes",
+
+	"AbortMove": "", "CancelTask": "", "ChangeKeys": "",
+	"Compare": "", "DescribeArchive": "",
+	"DescribeRing": "", "Disturb": "", "GrantRights": "", "ListDrills": "",
 	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "",
-	"RestoreBucket": "", "RestoreCluster": "", "RevokeRights": "", "Ring": "", "SetArchiving": "", "SetPassword": "",
-	"RevokeToken": "", "SetBucketDefaults": "", "DisturbDatacenter": "", "SetUserQuota": "", "ListUserQuotas": "",
+	"RestoreBucket": "", "RestoreCluster": "", "Ring": "", "SetArchiving": "",
+	"SetBucketDefaults": "", "DisturbDatacenter": "", "SetUserQuota": "", "ListUserQuotas": "",
 	"CheckArchive": "", "StartFullBackup": "", "SetSelfHealing": "", "DescribeSelfHealing": "", "SetExpendable": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
 	"StartUndo": "", "UndoItems": "", "Activity": "", "Top": "", "SetBucketLimit": "",
@@ -185,6 +193,8 @@ func (m *matrix) samples() map[string]optionSample {
 		"Timeout":        {option: client.Timeout(sampleTimeout)}, // observed through the clock
 
 		"IgnoreDiskSpace": {client.IgnoreDiskSpace(), `"force":true`},
+		"StoppedNodes":    {client.StoppedNodes("n9"), `"stoppedNodes":["n9"]`},
+		"OnMissedNodes":   {option: client.OnMissedNodes(func([]string) {})}, // observed in test/integration
 		"DecimalKeys":     {client.DecimalKeys(), `"decimalKeys":true`},
 		"ArchiveProgress": {option: client.ArchiveProgress(func(int64) {})}, // observed in test/quotas
 	}

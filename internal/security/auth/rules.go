@@ -340,6 +340,9 @@ var rulesByMethod = map[string]rule{
 	pb.Cluster_ListBuckets_FullMethodName: allowAnyUser,
 	pb.Cluster_CreateBucket_FullMethodName: requestRule(func(r *pb.CreateBucketRequest, check *permissionCheck) {
 		requireManage(r.GetBucket(), check)
+		if len(r.GetStoppedNodes()) > 0 {
+			check.requireClusterPermission(pb.Right_RIGHT_ADMIN)
+		}
 	}),
 	pb.Cluster_AlterBucket_FullMethodName: requestRule(func(r *pb.AlterBucketRequest, check *permissionCheck) {
 		requireManage(r, check)

@@ -73,6 +73,13 @@ func (s *Syncer) ServesAccessList(id ring.NodeID) (shares, known bool) {
 // Fingerprint returns the hash of the local access list.
 func (s *Syncer) Fingerprint() uint64 { return s.opts.Manager.Fingerprint() }
 
+// PeerFingerprint returns the hash that a live node last advertised, or 0.
+func (s *Syncer) PeerFingerprint(id ring.NodeID) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.fingerprints[id]
+}
+
 // Peers returns the live nodes from which an access list can be fetched.
 func (s *Syncer) Peers() (peers []propagation.Peer) {
 	s.mu.Lock()

@@ -201,7 +201,7 @@ var flagCases = map[string]flagCase{
 	"lease show":    {rejectedFlags: "raw", flags: bucketProbes},
 
 	"bucket create": {args: "probe", flags: mergeProbes(positionalBucketProbes, policyProbes, flagProbes{
-		"--replicas 2": `"n":2`, "--conflict lww": "CONFLICT_POLICY_LWW",
+		"--replicas 2": `"n":2`, "--conflict lww": "CONFLICT_POLICY_LWW", "--stopped n9": `"stoppedNodes":["n9"]`,
 	})},
 	"bucket alter": {args: "probe -r one", flags: mergeProbes(positionalBucketProbes, policyProbes)},
 	"bucket drop":  {args: "probe", flags: positionalBucketProbes},

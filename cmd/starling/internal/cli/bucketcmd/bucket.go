@@ -82,6 +82,7 @@ func (f *bucketFlags) parse() (change client.BucketChange, conflict client.Confl
 
 func bucketCreateCommand(env *cmdenv.Env) *cobra.Command {
 	var f bucketFlags
+	var stopped []string
 	cmd := &cobra.Command{
 		Use:   "create BUCKET",
 		Short: "Create a bucket",
@@ -96,7 +97,11 @@ element, starling map), and the counter policy for starling counter.
 
 starling bucket defaults overrides the defaults below, and starling cluster replicas changes N later.
 --rpo and --rto do not affect how backups run. They set the recovery objectives that are checked by
-restore drills, by the metrics and by starling backup status.`,
+restore drills, by the metrics and by starling backup status.
+
+To reuse the name of a recently dropped bucket, all nodes but one must confirm the drop. An
+administrator can exempt nodes with --stopped. If those nodes are in fact running behind a network
+partition, the writes that they acknowledge are lost.`,
 		Example: `  starling bucket create carts
   starling bucket create readings -n 5 -r two -w two --durability memory --conflict lww
   starling bucket create sessions --conflict lww --ttl 24h
@@ -118,7 +123,7 @@ restore drills, by the metrics and by starling backup status.`,
 				bucket, created, err := c.CreateBucket(cmd.Context(), client.Bucket{
 					Name: args[0], N: n, R: change.R, W: change.W, Durability: change.Durability, Conflict: conflict,
 					TTL: change.TTL, RPO: change.RPO, RTO: change.RTO, Datacenters: datacenters, MaxBytes: change.MaxBytes,
-				})
+				}, client.StoppedNodes(stopped...))
 				if errors.Is(err, client.ErrBucketExists) {
 					return fmt.Errorf("%w; to see its settings, run: starling bucket show %s",
 						err, shellquote.Positional(args[0]))
@@ -137,6 +142,8 @@ restore drills, by the metrics and by starling backup status.`,
 		"replication factor (N), or counts such as eu=3,us=3 (default: 3, or all nodes if fewer)")
 	cmd.Flags().StringVar(&f.conflictPolicy, "conflict", "",
 		"conflict policy: siblings, lww, linearizable, merge or counter (default siblings)")
+	cmd.Flags().StringSliceVar(&stopped, "stopped", nil,
+		"reuse a dropped bucket's name without these `nodes`, which must be stopped")
 	f.addAlterableFlags(cmd)
 	return cmd
 }
@@ -168,7 +175,7 @@ replicas.`,
 					"--max-bytes, --rpo or --rto")
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
-				b, err := c.AlterBucket(cmd.Context(), args[0], change)
+				b, err := c.AlterBucket(cmd.Context(), args[0], change, env.WarnOfMissedNodes("keeps the old settings"))
 				if err != nil {
 					return err
 				}
@@ -241,11 +248,12 @@ func bucketDropCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "drop BUCKET",
 		Short: "Permanently delete a bucket and all of its items",
 		Long: `Permanently delete a bucket and all of its items. The command does not ask for confirmation. Nodes
-that are down delete their replicas when they recover.`,
+that are down delete their replicas when they recover, and the command names them. If the outcome is
+unknown, repeat the drop before you use the name again.`,
 		Example: `  starling bucket drop readings`,
 		Args:    cobra.ExactArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
-			if err := c.DropBucket(ctx, args[0]); err != nil {
+			if err := c.DropBucket(ctx, args[0], env.WarnOfMissedNodes("keeps serving the bucket")); err != nil {
 				return err
 			}
 			if env.Output == cmdenv.JSON {
