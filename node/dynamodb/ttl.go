@@ -155,6 +155,7 @@ type sweepProgress struct {
 	overdue       client.IndexRange // the lease holder's index query
 	resumeToken   []byte            // the position of the scan that replaces a failed index query
 	isScanning    bool              // the last batch was part of a scan
+	isConfirmed   bool              // a majority has confirmed the schema during this batch
 	indexDeadline time.Time         // when to stop waiting for index builds
 	elapsed       time.Duration     // the time spent on the pass, excluding pauses
 	notBefore     time.Time         // the earliest time at which to sweep the next batch
@@ -197,6 +198,7 @@ func (a *api) sweepTables(ctx context.Context, batch sweepBatch) {
 // advanceSweep sweeps one batch of a table. It then sleeps to limit the load.
 func (a *api) advanceSweep(ctx context.Context, t *tableInfo, p *sweepProgress, batch sweepBatch) {
 	start := time.Now()
+	p.isConfirmed = false
 	more, err := batch(ctx, t, p)
 	if err != nil {
 		a.logSweepError(ctx, t.Name, err)
@@ -236,7 +238,7 @@ func (a *api) sweepOverdueBatch(ctx context.Context, t *tableInfo, p *sweepProgr
 		if err != nil {
 			return a.scanBatch(ctx, t, p)
 		}
-		if err := a.deleteExpired(ctx, t.Name, native.Items); err != nil {
+		if err := a.deleteExpired(ctx, t.Name, p, native.Items); err != nil {
 			return false, err
 		}
 	}
@@ -251,7 +253,7 @@ func (a *api) scanBatch(ctx context.Context, t *tableInfo, p *sweepProgress) (mo
 		client.ScanOptions{Resume: p.resumeToken, Limit: sweepBatchItems}) {
 		if err == nil {
 			p.resumeToken, numItems = native.Resume, numItems+len(native.Items)
-			err = a.deleteExpired(ctx, t.Name, native.Items)
+			err = a.deleteExpired(ctx, t.Name, p, native.Items)
 		}
 		if err != nil {
 			p.resumeToken = randomScanStart(t)
@@ -266,7 +268,7 @@ func (a *api) scanBatch(ctx context.Context, t *tableInfo, p *sweepProgress) (mo
 
 // deleteExpired deletes the expired items among those that a sweep has read, unless they have been
 // written since.
-func (a *api) deleteExpired(ctx context.Context, tableName string, items []client.Item) error {
+func (a *api) deleteExpired(ctx context.Context, tableName string, p *sweepProgress, items []client.Item) error {
 	t, now := a.localTable(tableName), time.Now()
 	if t == nil || t.TTLAttribute == "" { // the table was deleted, or TTL disabled, during the scan
 		return nil
@@ -275,6 +277,15 @@ func (a *api) deleteExpired(ctx context.Context, tableName string, items []clien
 		item, _ := t.decodeItem(stored.Key, stored.Versions) // an invalid item has no expiry time
 		return !isExpired(item[t.TTLAttribute], now)
 	})
+	if len(expired) > 0 && !p.isConfirmed {
+		// A minority of the nodes can hold a majority of an item's owners. Such nodes could delete the item
+		// long after the others have disabled TTL.
+		if err := a.refreshTables(ctx); err != nil {
+			return err
+		}
+		p.isConfirmed = true
+		return a.deleteExpired(ctx, tableName, p, expired) // the schema may have changed
+	}
 	for chunk := range slices.Chunk(expired, sweepConcurrency) {
 		errs := make([]error, len(chunk))
 		workers.ParallelFor(len(chunk), func(i int) {

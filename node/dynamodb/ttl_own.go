@@ -39,7 +39,7 @@ func (a *api) sweepOwnBatch(ctx context.Context, t *tableInfo, p *sweepProgress)
 		if err != nil {
 			return false, err
 		}
-		if err := a.deleteExpired(ctx, t.Name, items); err != nil {
+		if err := a.deleteExpired(ctx, t.Name, p, items); err != nil {
 			return false, err
 		}
 	}

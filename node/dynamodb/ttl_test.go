@@ -97,3 +97,31 @@ func TestTTLReadsOnlyExpiredItems(t *testing.T) {
 		c.cluster.Eventually("the index is dropped", func() bool { return progress(0) == 0 && progress(1) == 0 })
 	})
 }
+
+// Two of five nodes hold a majority of some items' replicas, but do not hear that TTL was disabled.
+func TestMinorityDoesNotExpireItems(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := startCluster(t, 5, "")
+		name := c.createTable("expiring")
+		const setTTL = `%s,"TimeToLiveSpecification":{"AttributeName":"e","Enabled":%t}`
+		c.do("UpdateTimeToLive", setTTL, name, true).wantOK()
+		owners, key := []int{0}, 0
+		for ; owners[0] == 0 || owners[1] == 0; owners, _ = c.cluster.Owners("expiring", fmt.Append(nil, key)) {
+			key++
+		}
+		c.do("PutItem", `%s,"Item":{"k":{"S":"%d"},"e":{"N":"%d"}}`, name, key, time.Now().Unix()+30).wantOK()
+		time.Sleep(10 * time.Second) // the nodes build the expiry index
+		for i := range 5 {
+			if i != owners[0] && i != owners[1] {
+				c.cluster.CutLinkBothWays(i, owners[0])
+				c.cluster.CutLinkBothWays(i, owners[1])
+			}
+		}
+		c.do("UpdateTimeToLive", setTTL, name, false).wantOK()
+		time.Sleep(40 * time.Second)
+		c.cluster.Heal()
+		c.cluster.WaitReady()
+		time.Sleep(2 * sweepRetryDelay)
+		c.do("Scan", "%s", name).wantOK("Count=1")
+	})
+}
