@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -66,7 +67,7 @@ func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.Pee
 	default:
 		reply.Entries, reply.Exhausted, err = s.store.Indexes().UnexpiredEntries(ctx, id, bounds, limit, causal.HLC(m.GetAsOf()))
 	}
-	if err == nil {
+	if err = cmp.Or(s.checkNotDropped(id.Bucket), err); err == nil {
 		err = s.peers.RequireSameEpoch(s.cluster.Epoch(), req.GetEpoch())
 	}
 	if err != nil {

@@ -205,13 +205,26 @@ func (r *replica) checkEpoch(epoch *ring.Epoch, reqEpoch uint64, partition int, 
 	}
 }
 
+// checkNotDropped keeps the local replica of a dropped bucket out of quorums; the coordinator may have
+// missed the drop. A read must call it afterward, because the bucket's data is deleted concurrently.
+func (r *replica) checkNotDropped(bucket uint64) error {
+	if r.cluster.Snapshot().IsBucketDropped(bucket) {
+		return &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET, Message: "the bucket was dropped"}
+	}
+	return nil
+}
+
 // recheckEpoch repeats checkEpoch after an operation has completed. admitEpoch is this node's ring
 // epoch when the operation began. If the owners changed in between, the operation must not count
 // toward a quorum: a new owner may have copied this replica just before the operation modified it.
+// Nor must it count if the bucket has been dropped.
 func (r *replica) recheckEpoch(
 	admitEpoch *ring.Epoch, reqEpoch uint64, token ring.Token, bucket uint64, group int,
 ) error {
 	r.rangeSlots.noteItemRequest() // every operation on an item ends here
+	if err := r.checkNotDropped(bucket); err != nil {
+		return err
+	}
 	now := r.cluster.Epoch()
 	if now == admitEpoch {
 		return nil
@@ -396,6 +409,7 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 		LimitItems: req.LimitItems, LimitBytes: req.LimitBytes, MaxItemBytes: req.MaxItemBytes, KeysOnly: req.KeysOnly,
 		AdmitLongRead: r.rangeSlots.acquire,
 	}, skip)
+	err = cmp.Or(r.checkNotDropped(req.Bucket), err)
 	if err == nil && r.cluster.Epoch() != epoch {
 		err = r.checkRangeEpoch(r.cluster.Epoch(), req, first, last)
 	}

@@ -195,7 +195,7 @@ func (p *Replicas) IsKnownSmall(item causal.ItemKey) bool {
 func (p *Replicas) ReadCached(req coordinator.ReadRequest) (coordinator.ReadReply, bool) {
 	epoch, key := p.cluster.Epoch(), StorageKey(req.Item)
 	reply, commit, err := p.replica.startRead(epoch, key, req, readOptions{cachedOnly: true})
-	return reply, err == nil && commit.IsDurable() && p.cluster.Epoch() == epoch
+	return reply, err == nil && commit.IsDurable() && p.cluster.Epoch() == epoch && p.checkNotDropped(key.Bucket) == nil
 }
 
 // ReadLocal reads an item from the local replica, and fails if the replica is rebuilding. A cache

@@ -6,8 +6,6 @@ import (
 	"math"
 	"sync/atomic"
 
-	"google.golang.org/grpc/codes"
-
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
@@ -106,11 +104,8 @@ func (s *Service) decodeWrittenState(encoded []byte) (causal.State, error) {
 // decodeItemKey converts a key from its wire form. It rejects invalid keys and dropped buckets.
 func (s *Service) decodeItemKey(a *pb.ItemAddress) (causal.ItemKey, error) {
 	out := causal.ItemKey{Bucket: a.GetBucketId(), Partition: a.GetPartitionKey(), Sort: a.GetSortKey()}
-	if s.cluster.Snapshot().IsBucketDropped(out.Bucket) {
-		return out, &rpcerr.Fault{
-			Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
-			Message: "the bucket was dropped",
-		}
+	if err := s.checkNotDropped(out.Bucket); err != nil {
+		return out, err
 	}
 	if err := StorageKey(out).Validate(); err != nil {
 		return out, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
