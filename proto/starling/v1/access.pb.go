@@ -239,7 +239,10 @@ func (x *ChangeRightsRequest) GetRevoke() bool {
 
 // The response message for `Cluster.ChangeRights`.
 type ChangeRightsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sorted names of the nodes that have not confirmed the revocation. Empty for a grant.
+	// Releases up to 0.6 leave the list empty.
+	MissedNodes   []string `protobuf:"bytes,1,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -272,6 +275,13 @@ func (x *ChangeRightsResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ChangeRightsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRightsResponse) Descriptor() ([]byte, []int) {
 	return file_starling_v1_access_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ChangeRightsResponse) GetMissedNodes() []string {
+	if x != nil {
+		return x.MissedNodes
+	}
+	return nil
 }
 
 // The request message for `Cluster.ChangeKeys`.
@@ -1247,8 +1257,9 @@ const file_starling_v1_access_proto_rawDesc = "" +
 	"\x06prefix\x18\x05 \x01(\fR\x06prefix\"Y\n" +
 	"\x13ChangeRightsRequest\x12*\n" +
 	"\x06grants\x18\x01 \x03(\v2\x12.starling.v1.GrantR\x06grants\x12\x16\n" +
-	"\x06revoke\x18\x02 \x01(\bR\x06revoke\"\x16\n" +
-	"\x14ChangeRightsResponse\"\x13\n" +
+	"\x06revoke\x18\x02 \x01(\bR\x06revoke\"9\n" +
+	"\x14ChangeRightsResponse\x12!\n" +
+	"\fmissed_nodes\x18\x01 \x03(\tR\vmissedNodes\"\x13\n" +
 	"\x11ChangeKeysRequest\"^\n" +
 	"\x12ChangeKeysResponse\x12 \n" +
 	"\fused_from_ms\x18\x01 \x01(\x03R\n" +

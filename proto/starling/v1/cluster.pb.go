@@ -5216,7 +5216,11 @@ type Bucket struct {
 	StreamBytes uint64 `protobuf:"varint,30,opt,name=stream_bytes,json=streamBytes,proto3" json:"stream_bytes,omitempty"`
 	// Output only. The quota or limit that is closest to being reached, if any applies. Set together
 	// with `items`.
-	Quota         *QuotaUse `protobuf:"bytes,31,opt,name=quota,proto3" json:"quota,omitempty"`
+	Quota *QuotaUse `protobuf:"bytes,31,opt,name=quota,proto3" json:"quota,omitempty"`
+	// If true, requests that do not specify a `QuorumMode` use a strict quorum. It needs feature level 14.
+	// Releases up to 0.6 ignore it in a request, so check the response. If it is false,
+	// `Cluster.CreateBucket` also accepts an existing bucket that is strict.
+	Strict        bool `protobuf:"varint,32,opt,name=strict,proto3" json:"strict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5466,6 +5470,13 @@ func (x *Bucket) GetQuota() *QuotaUse {
 		return x.Quota
 	}
 	return nil
+}
+
+func (x *Bucket) GetStrict() bool {
+	if x != nil {
+		return x.Strict
+	}
+	return false
 }
 
 // QuotaUse compares a size with a bucket's quota or with a `BucketLimit`.
@@ -5894,7 +5905,11 @@ func (*SetBucketDefaultsResponse) Descriptor() ([]byte, []int) {
 type CreateBucketRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name and settings of the bucket to create.
-	Bucket        *Bucket `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Bucket *Bucket `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	// The names of nodes that the caller knows to be stopped. Reusing the name of a dropped bucket fails
+	// with `QUORUM_UNAVAILABLE` if more than one other node does not confirm the drop. If a listed node is
+	// running, writes that it acknowledges can be lost. The field requires the admin permission.
+	StoppedNodes  []string `protobuf:"bytes,2,rep,name=stopped_nodes,json=stoppedNodes,proto3" json:"stopped_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5932,6 +5947,13 @@ func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
 func (x *CreateBucketRequest) GetBucket() *Bucket {
 	if x != nil {
 		return x.Bucket
+	}
+	return nil
+}
+
+func (x *CreateBucketRequest) GetStoppedNodes() []string {
+	if x != nil {
+		return x.StoppedNodes
 	}
 	return nil
 }
@@ -6014,7 +6036,9 @@ type AlterBucketRequest struct {
 	// neither field, the call fails with `PRECONDITION_FAILED`.
 	IfSchema []byte `protobuf:"bytes,9,opt,name=if_schema,json=ifSchema,proto3" json:"if_schema,omitempty"`
 	// The new size quota. See `Bucket.max_bytes`.
-	MaxBytes      *uint64 `protobuf:"varint,10,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	MaxBytes *uint64 `protobuf:"varint,10,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	// The new value of `Bucket.strict`.
+	Strict        *bool `protobuf:"varint,11,opt,name=strict,proto3,oneof" json:"strict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6119,11 +6143,21 @@ func (x *AlterBucketRequest) GetMaxBytes() uint64 {
 	return 0
 }
 
+func (x *AlterBucketRequest) GetStrict() bool {
+	if x != nil && x.Strict != nil {
+		return *x.Strict
+	}
+	return false
+}
+
 // The response message for `Cluster.AlterBucket`.
 type AlterBucketResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The bucket with its updated settings.
-	Bucket        *Bucket `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Bucket *Bucket `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	// The sorted names of the nodes that have not confirmed the change, and may use the old settings.
+	// The list is empty for a change of the schema, and in releases up to 0.6.
+	MissedNodes   []string `protobuf:"bytes,2,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6161,6 +6195,13 @@ func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
 func (x *AlterBucketResponse) GetBucket() *Bucket {
 	if x != nil {
 		return x.Bucket
+	}
+	return nil
+}
+
+func (x *AlterBucketResponse) GetMissedNodes() []string {
+	if x != nil {
+		return x.MissedNodes
 	}
 	return nil
 }
@@ -6316,7 +6357,10 @@ func (x *DropBucketRequest) GetName() string {
 
 // The response message for `Cluster.DropBucket`.
 type DropBucketResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sorted names of the nodes that have not confirmed the drop, and may still serve the bucket.
+	// Releases up to 0.6 leave the list empty.
+	MissedNodes   []string `protobuf:"bytes,1,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6349,6 +6393,13 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
 	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *DropBucketResponse) GetMissedNodes() []string {
+	if x != nil {
+		return x.MissedNodes
+	}
+	return nil
 }
 
 var File_starling_v1_cluster_proto protoreflect.FileDescriptor
@@ -6781,7 +6832,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\x93\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xab\n" +
 	"\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
@@ -6820,7 +6871,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vindex_bytes\x18\x1d \x01(\x04R\n" +
 	"indexBytes\x12!\n" +
 	"\fstream_bytes\x18\x1e \x01(\x04R\vstreamBytes\x12+\n" +
-	"\x05quota\x18\x1f \x01(\v2\x15.starling.v1.QuotaUseR\x05quota\x1a>\n" +
+	"\x05quota\x18\x1f \x01(\v2\x15.starling.v1.QuotaUseR\x05quota\x12\x16\n" +
+	"\x06strict\x18  \x01(\bR\x06strict\x1a>\n" +
 	"\x10DatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aB\n" +
@@ -6864,12 +6916,13 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"S\n" +
 	"\x18SetBucketDefaultsRequest\x127\n" +
 	"\bdefaults\x18\x01 \x01(\v2\x1b.starling.v1.BucketDefaultsR\bdefaults\"\x1b\n" +
-	"\x19SetBucketDefaultsResponse\"B\n" +
+	"\x19SetBucketDefaultsResponse\"g\n" +
 	"\x13CreateBucketRequest\x12+\n" +
-	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\"]\n" +
+	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\x12#\n" +
+	"\rstopped_nodes\x18\x02 \x03(\tR\fstoppedNodes\"]\n" +
 	"\x14CreateBucketResponse\x12+\n" +
 	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\x12\x18\n" +
-	"\acreated\x18\x02 \x01(\bR\acreated\"\x8f\x03\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\"\xb7\x03\n" +
 	"\x12AlterBucketRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x01r\x18\x02 \x01(\v2\x18.starling.v1.ConsistencyR\x01r\x12&\n" +
@@ -6883,21 +6936,25 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06schema\x18\b \x01(\fR\x06schema\x12\x1b\n" +
 	"\tif_schema\x18\t \x01(\fR\bifSchema\x12 \n" +
 	"\tmax_bytes\x18\n" +
-	" \x01(\x04H\x02R\bmaxBytes\x88\x01\x01B\t\n" +
+	" \x01(\x04H\x02R\bmaxBytes\x88\x01\x01\x12\x1b\n" +
+	"\x06strict\x18\v \x01(\bH\x03R\x06strict\x88\x01\x01B\t\n" +
 	"\a_rpo_msB\t\n" +
 	"\a_rto_msB\f\n" +
 	"\n" +
-	"_max_bytes\"B\n" +
+	"_max_bytesB\t\n" +
+	"\a_strict\"e\n" +
 	"\x13AlterBucketResponse\x12+\n" +
-	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\">\n" +
+	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\x12!\n" +
+	"\fmissed_nodes\x18\x02 \x03(\tR\vmissedNodes\">\n" +
 	"\x12ListBucketsRequest\x12\x14\n" +
 	"\x05usage\x18\x01 \x01(\bR\x05usage\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"D\n" +
 	"\x13ListBucketsResponse\x12-\n" +
 	"\abuckets\x18\x01 \x03(\v2\x13.starling.v1.BucketR\abuckets\"'\n" +
 	"\x11DropBucketRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x14\n" +
-	"\x12DropBucketResponse*\x85\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"7\n" +
+	"\x12DropBucketResponse\x12!\n" +
+	"\fmissed_nodes\x18\x01 \x03(\tR\vmissedNodes*\x85\x01\n" +
 	"\tTaskState\x12\x1a\n" +
 	"\x16TASK_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12TASK_STATE_RUNNING\x10\x01\x12\x13\n" +

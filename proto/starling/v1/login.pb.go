@@ -343,7 +343,10 @@ func (x *RevokeTokenRequest) GetToken() string {
 type RevokeTokenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The ID of the revoked token.
-	Id            string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The sorted names of the nodes that have not confirmed the revocation.
+	// Releases up to 0.6 leave the list empty.
+	MissedNodes   []string `protobuf:"bytes,2,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -383,6 +386,13 @@ func (x *RevokeTokenResponse) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+func (x *RevokeTokenResponse) GetMissedNodes() []string {
+	if x != nil {
+		return x.MissedNodes
+	}
+	return nil
 }
 
 // The request message for `Cluster.SetPassword`.
@@ -453,7 +463,10 @@ func (x *SetPasswordRequest) GetPresent() string {
 
 // The response message for `Cluster.SetPassword`.
 type SetPasswordResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sorted names of the nodes that have not confirmed the change.
+	// Releases up to 0.6 leave the list empty.
+	MissedNodes   []string `protobuf:"bytes,1,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -486,6 +499,13 @@ func (x *SetPasswordResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SetPasswordResponse.ProtoReflect.Descriptor instead.
 func (*SetPasswordResponse) Descriptor() ([]byte, []int) {
 	return file_starling_v1_login_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SetPasswordResponse) GetMissedNodes() []string {
+	if x != nil {
+		return x.MissedNodes
+	}
+	return nil
 }
 
 // TokenClaims is the payload of a bearer token. A 32-byte message authentication code follows it in
@@ -683,14 +703,16 @@ const file_starling_v1_login_proto_rawDesc = "" +
 	"\raccess_key_id\x18\x03 \x01(\tR\vaccessKeyId\x12*\n" +
 	"\x11secret_access_key\x18\x04 \x01(\tR\x0fsecretAccessKey\"*\n" +
 	"\x12RevokeTokenRequest\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\"%\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"H\n" +
 	"\x13RevokeTokenResponse\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"^\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12!\n" +
+	"\fmissed_nodes\x18\x02 \x03(\tR\vmissedNodes\"^\n" +
 	"\x12SetPasswordRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x18\n" +
-	"\apresent\x18\x03 \x01(\tR\apresent\"\x15\n" +
-	"\x13SetPasswordResponse\"\xf2\x01\n" +
+	"\apresent\x18\x03 \x01(\tR\apresent\"8\n" +
+	"\x13SetPasswordResponse\x12!\n" +
+	"\fmissed_nodes\x18\x01 \x03(\tR\vmissedNodes\"\xf2\x01\n" +
 	"\vTokenClaims\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1b\n" +
 	"\tknown_hlc\x18\x02 \x01(\x06R\bknownHlc\x12\x1d\n" +
