@@ -75,7 +75,9 @@ type Grant struct {
 	// Role is the name of a role, without '@', whose permissions the grantee inherits.
 	Role string
 	// Bucket is a bucket name, or a pattern that ends in '*'. A name refers to the existing bucket
-	// only, not to one that is later created with the same name.
+	// only, not to one that is later created with the same name. [Client.ListRights] reports a
+	// dropped bucket, whose history and stream the grant still covers, as "NAME#dropped-ID". Grants
+	// and revocations accept that form too.
 	Bucket string
 	// Prefix restricts the permission to partition keys with this prefix. To grant a permission,
 	// it must be nil or nonempty.

@@ -181,7 +181,7 @@ func (m *Manager) GrantOrRevoke(grants []*pb.Grant, revoke bool) error {
 		}
 		if b := parsed[i].bucket; !revoke && b != "" && !strings.HasSuffix(b, "*") {
 			var err error
-			if parsed[i].bucketID, err = m.opts.Buckets.BucketID(b); err != nil {
+			if parsed[i].bucket, parsed[i].bucketID, err = m.resolveBucket(b); err != nil {
 				return err
 			}
 		}
@@ -215,6 +215,11 @@ func (m *Manager) revoke(d *Document, g grant, at causal.HLC) (*Document, error)
 	if !all {
 		g.bucketID, _ = m.opts.Buckets.BucketID(g.bucket) // 0 if there is no such bucket
 		toRevoke = append(toRevoke, g)
+	}
+	if name, id, ok := ParseDroppedLabel(g.bucket); ok {
+		dropped := g
+		dropped.bucket, dropped.bucketID = name, id
+		toRevoke = append(toRevoke, dropped)
 	}
 	for _, existing := range d.sortedGrants() {
 		rebound := existing
@@ -266,17 +271,21 @@ func (g grant) validate(revoke bool) error {
 	return nil
 }
 
-// ListGrants returns the active grants, sorted by grantee. It omits grants on dropped buckets.
+// ListGrants returns the active grants, sorted by grantee. A grant on a dropped bucket still covers
+// its history and its stream, so it is listed too, with a label in place of the bucket's name.
 func (m *Manager) ListGrants() (out []*pb.Grant) {
 	d := m.current.Load().doc
 	for _, g := range d.sortedGrants() {
-		currentID := g.bucketID
-		if g.bucketID != 0 {
-			currentID, _ = m.opts.Buckets.BucketID(g.bucket)
+		if !d.entries[g].active() {
+			continue
 		}
-		if d.entries[g].active() && currentID == g.bucketID {
-			out = append(out, g.proto())
+		if m.isOnDroppedBucket(g) {
+			if g.permission == pb.Right_RIGHT_WRITE || g.permission == pb.Right_RIGHT_DELETE {
+				continue // these allow nothing on a dropped bucket
+			}
+			g.bucket = droppedLabel(g.bucket, g.bucketID)
 		}
+		out = append(out, g.proto())
 	}
 	return out
 }

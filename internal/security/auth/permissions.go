@@ -19,7 +19,7 @@ type Requirement struct {
 	// Bucket is empty for cluster-wide permissions. BucketID is 0 if the bucket does not exist.
 	Bucket   string
 	BucketID uint64
-	// IsDropped is true if BucketID is that of a dropped bucket, which no new grant can name.
+	// IsDropped is true if BucketID is that of a dropped bucket, which a new grant on its name does not cover.
 	IsDropped bool
 	// NoPatterns is true if a grant on a name pattern does not suffice.
 	NoPatterns bool

@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/encoding/shellquote"
+	"github.com/starling-db/starling/internal/security/auth"
 )
 
 // checkFullyRevoked checks that a revocation was complete. It returns an error if the named user or
@@ -52,6 +53,10 @@ func grantsOverlap(held, revoked client.Grant) bool {
 		return held.Role == revoked.Role
 	case held.Right == client.FullAccess, held.Right == client.Operate && revoked.Right == client.View:
 		return true
+	}
+	// The revocation of a name also applies to the dropped buckets of that name.
+	if name, _, ok := auth.ParseDroppedLabel(held.Bucket); ok && name == revoked.Bucket {
+		held.Bucket = name
 	}
 	return held.Right == revoked.Right &&
 		(matchesBucket(held.Bucket, revoked.Bucket) || matchesBucket(revoked.Bucket, held.Bucket)) &&

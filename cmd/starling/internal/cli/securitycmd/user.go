@@ -77,8 +77,9 @@ func userGrantCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Grant permissions or roles to a user or role. PERMISSION is a bucket permission (read, write, delete
 or manage), a cluster permission (view, operate or admin), or a role such as @reader.
 
-A permission on a bucket ends when the bucket is dropped, so you must grant it again if you recreate
-the bucket. A permission on a name pattern applies to all matching buckets, including future ones.`,
+After a bucket is dropped, a permission on it covers only its history and its DynamoDB stream, so
+you must grant it again if you recreate the bucket. A permission on a name pattern applies to all
+matching buckets, including future ones.`,
 		Example: `  starling user grant app read write delete --bucket carts
   starling user grant @reader read --bucket 'logs-*'
   starling user grant app @reader`,
@@ -146,7 +147,10 @@ func userListCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "list [NAME]",
 		Short: "List the permissions of users and roles",
 		Long: `List the permissions of all users and roles, or only those of NAME. The admin user always has all
-permissions and is not listed.`,
+permissions and is not listed.
+
+A dropped bucket is shown as BUCKET#dropped-ID. Its read and manage permissions cover its history
+and its DynamoDB stream until you revoke them.`,
 		Example: `  starling user list
   starling user list app`,
 		Args: cobra.MaximumNArgs(1),
