@@ -28,6 +28,7 @@ run_part() {
   seeds)
     simulate 'more seeds' TestSeeds -first $((ci_seeds + 1)) -seeds 200
     simulate 'more seeds with retries' TestRetrySeeds -first $((ci_seeds + 1)) -seeds 200
+    simulate 'more seeds with the default settings' TestDefaultSeeds -first $((ci_seeds + 1)) -seeds 60
     simulate 'more seeds in three regions' TestThreeRegionSeeds -first 3 -three-region-seeds 18
     ;;
   seeds-preempted) # a replay has no preemption

@@ -42,6 +42,9 @@ type cluster struct {
 	bottlenecks []*memnet.Bottleneck
 	// memoryLimit applies to each node. Zero means no limit.
 	memoryLimit config.Bytes
+	// maxLatchesPerPart splits batches, which never meet a busy latch in fake time.
+	maxLatchesPerPart int
+	sloppyReads       sloppyReads
 	// api serves the API port of the members that have one. It may be nil.
 	api func(*node.APIBackend) http.Handler
 	// onDeparted, if set, is called for a node that has stopped after leaving the cluster, while it still
@@ -82,7 +85,7 @@ type member struct {
 }
 
 func newCluster(p *Plan, t *trace) (*cluster, error) {
-	c := &cluster{trace: t, archive: memarchive.New(), memoryLimit: p.MemoryLimit}
+	c := &cluster{trace: t, archive: memarchive.New(), memoryLimit: p.MemoryLimit, maxLatchesPerPart: p.MaxLatchesPerPart}
 	if p.hasFault(StalledRangeDrop) || p.hasFault(StalledTransfer) || p.hasBatches() { // a tap decodes every message
 		c.tap = func(m message) tapAction {
 			c.batches.count(m)
@@ -197,6 +200,8 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand, MemoryLimit: c.memoryLimit, API: c.api,
 		MaxChunkItems:       4, // so that anti-entropy divides the simulation's small leaves
 		MinCachedDeadItems:  1, // so that queries cache its short runs of tombstones
+		MaxLatchesPerPart:   c.maxLatchesPerPart,
+		OnSloppyRead:        c.sloppyReads.record,
 		TransactionObserver: stepObserver{c, m, crashes},
 		Listen:              func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
 		Dial:                c.dialer(m),

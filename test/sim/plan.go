@@ -69,6 +69,10 @@ type Plan struct {
 	Scarcity *Scarcity
 	// Healing, if set, turns self-healing on and makes members fail for long.
 	Healing *Healing
+	// MaxLatchesPerPart, if not zero, makes the stores split their batches.
+	MaxLatchesPerPart int
+	// ReuseAt, if not zero, is the time at which a bucket is dropped and created again.
+	ReuseAt time.Duration
 }
 
 // ClockSkew is a node's clock error: an offset, and a drift in seconds per second.
@@ -102,6 +106,10 @@ type Session struct {
 	MaxAttempts int
 	// OmitsAttempt keeps the session from saying which attempts are retries, like a program for release 0.5.
 	OmitsAttempt bool
+	// ClockOffset is the error of the clock from which the session's request IDs have their time.
+	ClockOffset time.Duration
+	// Rewrites makes the session write and overwrite large new items of one partition key, and do nothing else.
+	Rewrites bool
 	// Nodes lists the nodes that the session calls directly. Nil means all.
 	Nodes []int
 	// From and Until limit the session to a part of the workload, unless Until is zero.
@@ -259,13 +267,16 @@ func (p *Plan) chooseSessionsWithoutAttempt() {
 	}
 }
 
-// maxClockSkew bounds the difference between any two clocks during the run. The clients' clock is exact.
+// maxClockSkew bounds the difference between any two clocks during the run.
 func (p *Plan) maxClockSkew() time.Duration {
 	var behind, ahead, jumps time.Duration
 	for _, c := range p.Clocks {
 		if c != (ClockSkew{}) {
 			behind, ahead = min(behind, c.Offset-maxDrift), max(ahead, c.Offset+maxDrift)
 		}
+	}
+	for _, s := range p.Sessions {
+		behind, ahead = min(behind, s.ClockOffset), max(ahead, s.ClockOffset)
 	}
 	for _, f := range p.Faults {
 		if f.Kind == ClockJump {

@@ -32,6 +32,7 @@ type retryRun struct {
 	left, middle, right []int
 	nonOwner            int
 	usesBatches         bool
+	options             *pb.WriteOptions // of the puts
 
 	// latest is the value of the last acknowledged write, or empty after a delete. seen is its context.
 	latest string
@@ -42,8 +43,14 @@ type retryRun struct {
 }
 
 func newRetryRun(t *testing.T, seed uint64, policy pb.ConflictPolicy, tally history.Tally) *retryRun {
+	return newRetryRunOfSize(t, seed, policy, tally, 3, 3, 5)
+}
+
+// newRetryRunOfSize chooses the number of owners among sizes.
+func newRetryRunOfSize(t *testing.T, seed uint64, policy pb.ConflictPolicy, tally history.Tally, sizes ...int) *retryRun {
 	r := &retryRun{rng: (&Plan{Seed: seed}).rng("retries"), tally: tally, peerTap: new(switchableTap), policy: policy}
-	n := pick(r.rng, 3, 3, 5)
+	r.options = strictMajority()
+	n := pick(r.rng, sizes...)
 	r.item, r.usesBatches = &pb.ItemKey{PartitionKey: fmt.Append(nil, "item", seed)}, oneIn(r.rng, 3)
 	r.scriptedCluster = newScriptedClusterOfSize(t, n+1, 0, r.peerTap.dispatch, func(c *cluster) {
 		for _, m := range c.members {
@@ -114,13 +121,15 @@ func (r *retryRun) send(node int, put *pb.BatchPutItem, attempt pb.Attempt) (res
 	}()
 	if !r.usesBatches {
 		return r.c.kv(node).Put(ctx, &pb.PutRequest{
-			Bucket: retryBucket, Options: strictMajority(),
-			Key: put.Key, Value: put.Value, Context: put.Context, RequestId: put.RequestId, Attempt: attempt,
+			Bucket: retryBucket, Options: r.options,
+			Key: put.Key, Value: put.Value, Context: put.Context, RequestId: put.RequestId, Attempt: attempt, Ttl: put.Ttl,
 		})
 	}
 	batch, err := r.c.kv(node).BatchPut(ctx, &pb.BatchPutRequest{
-		Bucket: retryBucket, Options: strictMajority(),
-		Items: []*pb.BatchPutItem{{Key: put.Key, Value: put.Value, Context: put.Context, RequestId: put.RequestId, Attempt: attempt}},
+		Bucket: retryBucket, Options: r.options,
+		Items: []*pb.BatchPutItem{{
+			Key: put.Key, Value: put.Value, Context: put.Context, RequestId: put.RequestId, Attempt: attempt, Ttl: put.Ttl,
+		}},
 	})
 	result, err := itemResult(batch.GetResults(), 0, err)
 	return result.GetOk(), err

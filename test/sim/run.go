@@ -80,6 +80,8 @@ type run struct {
 	// load is nil unless Plan.Scarcity is set. linkBeforeBacklog is read when the load has been written.
 	load              *largeLoad
 	linkBeforeBacklog linkReading
+	// reused is nil unless Plan.ReuseAt is set.
+	reused *reusedBucket
 	// healing is nil unless Plan.Healing is set.
 	healing *healingRun
 
@@ -173,6 +175,12 @@ func (r *run) execute() {
 		}
 		defer func() { _ = r.load.db.Close() }() // never fails
 	}
+	if r.plan.ReuseAt > 0 {
+		if r.reused, err = newReusedBucket(r.c, r.plan.rng("reused bucket")); err != nil {
+			r.addViolation("create the bucket that will be dropped: %v", err)
+			return
+		}
+	}
 	if err := r.makeBuckets(); err != nil {
 		r.addViolation("%v", err)
 		return
@@ -229,6 +237,7 @@ func (r *run) execute() {
 	r.readFinals(owners)
 	r.checkDataTypes()
 	r.checkExpiry()
+	r.checkReuse()
 	if r.healing != nil {
 		r.healing.checkGCAdvances()
 	}
@@ -334,6 +343,7 @@ func (r *run) runWorkload() error {
 	working.Go(func() { r.operator.run(ctx) })
 	working.Go(func() { r.runIndexes(ctx) })
 	working.Go(func() { r.runExpiry(ctx) })
+	working.Go(func() { r.runReuse(ctx) })
 	if r.transactions != nil {
 		working.Go(func() { r.runTransactions(ctx) })
 	}
@@ -696,6 +706,7 @@ func (r *run) checkAndSummarize() {
 		h.DiskLossTimes = append(h.DiskLossTimes, at.Sub(r.log.start))
 	}
 	h.OwnerChanges, h.MaxClockSkew = r.ownerChanges(h), r.plan.maxClockSkew()
+	r.markReadsFromOwners(h.Ops)
 	r.report(check.All(h)...)
 	r.countItemPaths(h)
 }

@@ -21,6 +21,7 @@ const (
 	livenessChecker  = "liveness"
 	loadChecker      = "large values"
 	restoreChecker   = "restore"
+	reuseChecker     = "reused name"
 	touchChecker     = "touches"
 	undoChecker      = "undo"
 	// restoredPrefix precedes the name of a checker that examines a restored bucket.
@@ -29,12 +30,14 @@ const (
 
 // The paths that Stats.Coverage counts, besides the outcomes of operations and the kinds of faults.
 const (
+	pathBatchPart       = "batch: part of a split batch"
 	pathBatchRead       = "batch: ReadDigests request"
 	pathBatchRun        = "batch: run with batch sessions"
 	pathBatchWrite      = "batch: WriteBatch request"
 	pathClientRead      = "read coordinated by a client"
 	pathCrash           = "node crashed"
 	pathDeparture       = "node left the ring"
+	pathDigestOnly      = "overwrite that cached only a digest"
 	pathDiscard         = "byte of an expired value discarded"
 	pathDiskFilled      = "small disk filled"
 	pathDiskLost        = "disk lost"
@@ -52,6 +55,7 @@ const (
 	pathRestoreMidRun   = "restore to a time during the workload"
 	pathReverted        = "item reverted by an undo"
 	pathSelfStop        = "node stopped by itself"
+	pathSloppyDelete    = "sloppy delete that read only owners"
 	pathThinLinkMiB     = "MiB delivered over a thin link"
 	pathTokenDone       = "operation done with a session token"
 	pathTopologyChange  = "topology change"
@@ -101,6 +105,9 @@ func (c *cluster) collectMetrics(n *node.Node) {
 	matches, mismatches := n.Metrics().LeafHashTotals()
 	c.coverage.Reach(pathLeafMatch, matches)
 	c.coverage.Reach(pathLeafMismatch, mismatches)
+	parts, digests := n.Store().RarePathTotals()
+	c.coverage.Reach(pathBatchPart, parts)
+	c.coverage.Reach(pathDigestOnly, digests)
 	c.coverage.Reach(pathDiscard, int(n.Store().Purger().DiscardedBytes()))
 }
 

@@ -50,8 +50,35 @@ func NewSwarmPlan(seed uint64) *Plan {
 		p.maybeAddLongOutage(p.rng("long outage"))
 	}
 	p.addFrameSessions(p.rng("frames"))
+	p.addRewriteSession()
+	p.maybeAddReuse(p.rng("reuse"))
 	p.chooseSessionsWithoutAttempt()
+	p.chooseClientClocks(p.rng("client clocks"))
 	return p
+}
+
+// chooseClientClocks gives each session its own clock in half of the plans. With exact clocks, the checkers can
+// order more writes.
+func (p *Plan) chooseClientClocks(rng *rand.Rand) {
+	if oneIn(rng, 2) {
+		return
+	}
+	for i := range p.Sessions {
+		p.Sessions[i].ClockOffset = between(rng, -maxInitialClockOffset, maxInitialClockOffset)
+	}
+}
+
+// addRewriteSession adds a session that fills a shard of the item caches, so that its overwrites leave only
+// digests there.
+func (p *Plan) addRewriteSession() {
+	for _, b := range p.Buckets {
+		if b.Policy == history.LWW {
+			p.Sessions = append(p.Sessions, Session{
+				Bucket: b.Name, Rewrites: true, R: b.N, W: b.N/2 + 1, Until: 5 * time.Second,
+				ThinkTime: 100 * time.Millisecond, Timeout: time.Second, MaxAttempts: 1,
+			})
+		}
+	}
 }
 
 func oneIn(rng *rand.Rand, n int) bool { return rng.IntN(n) == 0 }
@@ -69,6 +96,7 @@ func (p *Plan) chooseFeatures(rng *rand.Rand) {
 	if p.Seed%2 == 0 {
 		p.MemoryLimit = chartMemoryLimit
 	}
+	p.MaxLatchesPerPart = int(p.Seed % 3)
 	if p.Seed%7 == 3 {
 		p.HintBytesPerTarget = 2 << 10
 	}

@@ -51,20 +51,21 @@ func (s *session) touch(key history.Key) {
 	}
 }
 
-// checkTouches checks that each owner that still has a touched version also has that touch or a
-// later one. All touches set the same TTL, so a later touch never shortens a version's life.
+// checkTouches checks that each owner that still has an attempt of a touched write also has that touch
+// or a later one. All touches set the same TTL, so a later touch never shortens a version's life.
 func (r *run) checkTouches() {
 	tally := r.coverage.Tally(touchChecker)
 	copies := map[history.Key][]history.ReplicaState{}
 	for _, final := range r.result.History.Finals {
 		copies[final.Key] = final.Copies
 	}
+	writes := r.writesByDot()
 	for _, t := range r.touches {
 		for _, c := range copies[t.key] {
 			if !c.Owner {
 				continue
 			}
-			expiresAtMs, excuse := t.expiryAt(c)
+			expiresAtMs, excuse := t.expiryAt(c, writes[t.dot])
 			if r.in.disksLost > 0 {
 				excuse = history.LostDisk
 			} else if r.inMemoryBucket(t.key) && r.in.crashes > 0 {
@@ -77,13 +78,28 @@ func (r *run) checkTouches() {
 	}
 }
 
-// expiryAt returns the time at which the touched version expires on a replica, unless it is gone.
-func (t touch) expiryAt(c history.ReplicaState) (ms int64, _ history.Excuse) {
+// writesByDot returns the write of each dot that a client has seen.
+func (r *run) writesByDot() map[causal.Dot]history.WriteID {
+	writes := map[causal.Dot]history.WriteID{}
+	for _, op := range r.log.Ops() {
+		writes[op.Dot] = op.Write
+		for _, v := range op.Versions {
+			writes[v.Dot] = v.Write
+		}
+	}
+	return writes
+}
+
+// expiryAt returns the time at which the touched write, whose ID may be unknown, expires on a replica.
+func (t touch) expiryAt(c history.ReplicaState, write history.WriteID) (ms int64, _ history.Excuse) {
 	state, _ := causal.DecodeState(c.State) // fails only for a replica without versions
 	for _, v := range state.Versions {
-		if v.Dot == t.dot {
+		if v.Dot == t.dot || history.IDOf(v.RequestID) == write {
 			return v.ExpiresAt.Millis(), history.NoExcuse
 		}
 	}
-	return 0, "version replaced"
+	if write == "" {
+		return 0, history.UnknownDot
+	}
+	return 0, "replaced by another write"
 }

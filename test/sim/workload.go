@@ -140,6 +140,10 @@ func (s *session) run(ctx context.Context) {
 			s.touch(s.pickKey())
 			continue
 		}
+		if s.Rewrites {
+			s.rewrite()
+			continue
+		}
 		if s.WritesHotKey {
 			s.writeHotKey()
 			continue
@@ -202,6 +206,21 @@ func (s *session) writeHotKey() {
 	s.runAction(chainedPut, history.Key{Bucket: s.Bucket, Partition: "hot"})
 }
 
+// rewrittenValueBytes is a size from which a full item cache keeps only the digest of an overwritten item.
+const rewrittenValueBytes = 256
+
+// rewrite writes, reads and overwrites a new item.
+func (s *session) rewrite() {
+	key := s.freshKey()
+	key.Partition = "rewritten"
+	for range 2 {
+		op := s.newPut(key)
+		op.Value += strings.Repeat("~", rewrittenValueBytes)
+		s.write(op, s.lastWriteContext[key])
+		s.get(key)
+	}
+}
+
 func (s *session) runAction(a action, key history.Key) {
 	if a != query && key == s.registerKey() {
 		a = read
@@ -258,7 +277,7 @@ func (s *session) runAction(a action, key history.Key) {
 func (s *session) newOp(kind history.Kind, key history.Key) *history.Op {
 	op := &history.Op{
 		Session: s.index, Kind: kind, Key: key, Strict: s.Strict,
-		Quorum: s.W, MemoryDurability: s.bucket.MemoryDurability,
+		Quorum: s.W, MemoryDurability: s.bucket.MemoryDurability, ClockOffset: s.ClockOffset,
 	}
 	op.HasToken = s.UseSessionToken
 	if kind == history.Read {
@@ -328,7 +347,7 @@ func (s *session) recordAttempt(op *history.Op, err error) {
 }
 
 func (s *session) requestID() causal.RequestID {
-	id, err := causal.NewRequestID(time.Now().UnixMilli(), s.requestIDSource)
+	id, err := causal.NewRequestID(time.Now().Add(s.ClockOffset).UnixMilli(), s.requestIDSource)
 	if err != nil {
 		panic(err) // seededReader never fails
 	}
@@ -550,7 +569,7 @@ func versionsOf(list []*pb.Version) (out []history.Version) {
 // checked, so the reads are recorded as sloppy.
 func (s *session) query(partition string) {
 	op := s.newOp(history.Read, history.Key{Bucket: s.Bucket, Partition: partition})
-	op.Strict = false
+	op.Strict, op.FromQuery = false, true
 	s.log.Begin(op)
 	var got *pb.QueryResponse
 	_, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) {
