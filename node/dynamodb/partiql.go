@@ -160,5 +160,10 @@ func (r *request) executeTransaction(ctx context.Context, in *executeTransaction
 	case reads != nil:
 		return nil, errMixedStatements
 	}
-	return r.commitTransaction(ctx, writes, in.ClientRequestToken, in.TransactStatements, in.newMeter())
+	response, err := r.commitTransaction(ctx, writes, in.ClientRequestToken, in.TransactStatements, in.newMeter())
+	if err != nil {
+		return nil, err
+	}
+	response["Responses"] = []getItemOutput{} // DynamoDB sends the empty list, and SQL drivers require it
+	return response, nil
 }

@@ -79,6 +79,7 @@ func (s *selection) numSteps() int {
 // fill runs the plan until the page is full, and returns the position of the next page.
 func (s *selection) fill(ctx context.Context, from selectPosition) (selectPosition, error) {
 	if s.numSteps() == 0 { // no call will charge the request
+		s.page.reportCapacity()
 		return from, s.page.node.AdmitRate(ctx, 1, 0)
 	}
 	at := from

@@ -106,6 +106,9 @@ func (r *request) readSnapshot(ctx context.Context, reads []itemRead, meter capa
 		if responses[i].Item, size, err = read.project(snapshot[i]); err != nil {
 			return nil, err
 		}
+		if string(responses[i].Item) == "{}" { // unlike GetItem, DynamoDB omits an empty projection here
+			responses[i].Item = nil
+		}
 		total += size
 		if total > maxTransactionBytes {
 			return nil, errTransactionTooLarge
@@ -187,7 +190,7 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 // which may be nil, must have the same params.
 func (r *request) commitTransaction(
 	ctx context.Context, writes []*itemWrite, token *string, params any, meter capacityMeter,
-) (_ any, err error) {
+) (_ jsonObject, err error) {
 	if err := checkDistinct(writes, attr.DuplicateActions); err != nil {
 		return nil, err
 	}

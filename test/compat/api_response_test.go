@@ -85,6 +85,14 @@ func extendsJSON(got, want any) bool {
 	return got == want
 }
 
+// correctedResponse returns the response that replaces a release's wrong one, or else the recorded response.
+func correctedResponse(request, recorded string) string {
+	if strings.HasPrefix(request, "DDB ExecuteTransaction ") { // release 0.6 omits Responses after writes
+		return strings.Replace(recorded, `"body":{}`, `"body":{"Responses":[]}`, 1)
+	}
+	return recorded
+}
+
 func compareTranscript(t *testing.T, goldenFile, transcript string) {
 	t.Helper()
 	want := strings.Split(readFile(t, goldenFile), "\n")
@@ -93,6 +101,7 @@ func compareTranscript(t *testing.T, goldenFile, transcript string) {
 		if len(got) != len(want) || got[i] != want[i] {
 			t.Fatalf("%s does not match the script; regenerate it with -rewrite", goldenFile)
 		}
+		want[i+1] = correctedResponse(want[i], want[i+1])
 		if !extendsJSON(parseIfJSON(got[i+1]), parseIfJSON(want[i+1])) {
 			t.Errorf("%s:%d: %s\n got %s\nwant %s", goldenFile, i+1, got[i], got[i+1], want[i+1])
 		}
