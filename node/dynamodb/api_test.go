@@ -25,7 +25,7 @@ func TestAPI(t *testing.T) {
 		"invalid": testInvalidRequests, "ttl": testTTL,
 		"paging": testPaging, "page size": testPageSize, "contention": testContention,
 		"unknown outcome": testUnknownOutcome, "failed batch": testFailedBatchCommit, "index race": testIndexRace,
-		"unnormalized": testUnnormalizedValues,
+		"unnormalized": testUnnormalizedValues, "unprojected filter": testUnprojectedFilter,
 	})
 }
 

@@ -127,3 +127,36 @@ func testUnnormalizedValues(c apiCaller) {
 			wantOK("Items.0.v=" + want)
 	}
 }
+
+// testUnprojectedFilter checks that a filter sees the attributes that an index does not project, and that
+// the response omits them.
+func testUnprojectedFilter(c apiCaller) {
+	t := c.createSortedTable("orders")
+	const paid, unpaid = `"k":{"S":"a"},"s":{"N":"1"},"x":{"N":"1"}`, `"k":{"S":"a"},"s":{"N":"2"},"x":{"N":"2"}`
+	const inA = `"KeyConditionExpression":"k = :k","ExpressionAttributeValues":{":k":{"S":"a"}}`
+	c.do("PutItem", `%s,"Item":{%s,"paid":{"S":%q}}`, t, paid, strings.Repeat("x", readUnitBytes)).wantOK()
+	c.do("PutItem", `%s,"Item":{%s}`, t, unpaid).wantOK()
+	for _, filter := range []struct{ expression, legacy, partiQL, item string }{
+		{"attribute_exists(paid)", "NOT_NULL", "paid IS NOT MISSING", paid},
+		{"attribute_not_exists(paid)", "NULL", "paid IS MISSING", unpaid},
+	} {
+		want := "Items=[{" + filter.item + "}]"
+		for _, index := range []string{"global", "local"} {
+			source := fmt.Sprintf(`%s,"IndexName":%q,"ConsistentRead":%t`, t, index, index == "local")
+			filtered := fmt.Sprintf(`%s,"FilterExpression":%q`, source, filter.expression)
+			c.do("Query", "%s,%s", filtered, inA).wantOK(want, "ScannedCount=2")
+			c.do("Scan", "%s", filtered).wantOK(want)
+			c.do("Scan", `%s,"Select":"COUNT"`, filtered).wantOK("Count=1")
+			c.do("Scan", `%s,"ScanFilter":{"paid":{"ComparisonOperator":%q}}`, source, filter.legacy).wantOK(want)
+			c.execute("SELECT * FROM orders." + index + " WHERE " + filter.partiQL).wantOK(want)
+			c.execute("SELECT * FROM orders." + index + " WHERE k = 'a' AND " + filter.partiQL).wantOK(want)
+			segment := c.do("Scan", `%s,"Segment":0,"TotalSegments":2`, filtered)
+			if segment.field("ScannedCount") == "0" {
+				segment = c.do("Scan", `%s,"Segment":1,"TotalSegments":2`, filtered)
+			}
+			segment.wantOK(want)
+		}
+		c.do("Scan", `%s,"IndexName":"global","FilterExpression":%q,"ReturnConsumedCapacity":"TOTAL"`, t, filter.expression).
+			wantOK("ConsumedCapacity.CapacityUnits=0.5") // only the projected attributes count
+	}
+}
