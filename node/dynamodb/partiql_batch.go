@@ -1,7 +1,6 @@
 package dynamodb
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -33,12 +32,6 @@ type batchStatementResponse struct {
 	Error     *cancellationReason `json:",omitempty"`
 }
 
-// batchErrorCodes extends cancellationCodes. InternalServerError is left for unknown outcomes.
-var batchErrorCodes = map[errorType]string{
-	resourceNotFound: "ResourceNotFound", serviceUnavailable: "ThrottlingError",
-	accessDenied: "AccessDenied", unrecognizedClient: "AccessDenied",
-}
-
 func (s *batchStatement) response() (out batchStatementResponse) {
 	if s.Statement != nil {
 		out.TableName = s.Table
@@ -47,9 +40,7 @@ func (s *batchStatement) response() (out batchStatementResponse) {
 		out.Item = s.item
 		return out
 	}
-	e := toAPIError(s.err)
-	code := cmp.Or(cancellationCodes[e.Type], batchErrorCodes[e.Type], "InternalServerError")
-	out.Error = &cancellationReason{code, e.Message, e.Item}
+	out.Error = new(reasonFor(s.err))
 	return out
 }
 

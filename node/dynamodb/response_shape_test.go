@@ -57,3 +57,10 @@ func TestEmptyResponses(t *testing.T) {
 		}
 	})
 }
+
+func TestEveryCancellationReasonHasCode(t *testing.T) {
+	err := cancellationError([]error{nil, unavailablef("the clock is offset"), internalf("a record is corrupt")})
+	if want := "[None, ThrottlingError, InternalServerError]"; !strings.HasSuffix(err.Error(), want) {
+		t.Errorf("the message is %q, want the codes %s", err, want)
+	}
+}

@@ -1,6 +1,7 @@
 package dynamodb
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -24,6 +25,14 @@ type cancellationReason struct {
 var cancellationCodes = map[errorType]string{
 	conditionFailed: "ConditionalCheckFailed", validationError: "ValidationError", transactionConflict: "TransactionConflict",
 	throttled: "ThrottlingError", duplicateItem: "DuplicateItem",
+	resourceNotFound: "ResourceNotFound", serviceUnavailable: "ThrottlingError",
+	accessDenied: "AccessDenied", unrecognizedClient: "AccessDenied",
+}
+
+// reasonFor converts a non-nil error. In a batch, InternalServerError means that the outcome is unknown.
+func reasonFor(err error) cancellationReason {
+	e := toAPIError(err)
+	return cancellationReason{cmp.Or(cancellationCodes[e.Type], "InternalServerError"), e.Message, e.Item}
 }
 
 // cancellationError returns a TransactionCanceledException, given the error, if any, of each action.
@@ -32,8 +41,7 @@ func cancellationError(errs []error) error {
 	for i, err := range errs {
 		reasons[i].Code = "None"
 		if err != nil {
-			e := toAPIError(err)
-			reasons[i] = cancellationReason{cancellationCodes[e.Type], e.Message, e.Item}
+			reasons[i] = reasonFor(err)
 		}
 		codes[i] = reasons[i].Code
 	}
