@@ -57,8 +57,9 @@ type UndoItem struct {
 	// Outcome is what the undo did.
 	Outcome UndoOutcome
 	// Reason explains why an item was skipped: it was written after the window ("written-since"),
-	// has a higher fencing token ("fenced"), or is a lease ("lease"). For a failed item, Reason is
-	// the error message.
+	// has a higher fencing token ("fenced"), is a lease ("lease"), or still has its earlier value,
+	// whose original TTL has ended ("renewed"). It is "expired" if the revert deletes an updated item
+	// because its earlier value has expired. For a failed item, Reason is the error message.
 	Reason string
 	// Transactional reports that a transaction may have written the item in the window. The task's
 	// counter "transactional" counts these items.
@@ -67,8 +68,9 @@ type UndoItem struct {
 
 // StartUndo starts a task that reverts the changes made during a time window. Each changed item
 // gets back the state that it had at the start of the window. The task skips the items that were
-// written after the window. Values keep their original expiration time. Use [Client.WaitTask] to
-// wait for the task, and [Client.UndoItems] to list the items.
+// written after the window. Values keep their original expiration time, unless it has passed and a
+// client has renewed them. Use [Client.WaitTask] to wait for the task, and [Client.UndoItems] to list
+// the items.
 //
 // Items are reverted one by one, so an undo can revert only part of a transaction. A transaction's
 // write stays in place if the undo skips the item, or if the write is outside the bucket, prefix or

@@ -372,6 +372,54 @@ func TestUndoReportsFailures(t *testing.T) {
 		map[string]string{"fine": "created already-reverted", "stuck": "created reverted"})
 }
 
+// TestUndoKeepsRenewedItems checks an undo that runs after the items' original TTLs have ended.
+func TestUndoKeepsRenewedItems(t *testing.T) {
+	for _, policy := range undoPolicies {
+		t.Run(policy.String(), func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) { testUndoKeepsRenewedItems(t, policy) })
+		})
+	}
+}
+
+func testUndoKeepsRenewedItems(t *testing.T, policy pb.ConflictPolicy) {
+	const ttl = 5 * time.Second
+	configure := withLongRequestTimeout(newArchiveConfigurer(t))
+	c := &undoCluster{cluster: newCluster(t, testcluster.Options{Nodes: 3, Configure: configure})}
+	c.setArchiving(true)
+	c.waitArchived(0)
+	c.createBucket(&pb.Bucket{Name: "b", Conflict: policy})
+	c.db = c.Client()
+	for _, k := range []string{"touched", "persisted", "rewritten", "overwritten"} {
+		c.set(k, "old", client.TTL(ttl))
+	}
+	r := client.UndoRequest{From: c.secondAfterWrites()}
+	_, err := c.db.Touch(t.Context(), "b", client.NewKey("touched", ""), time.Hour)
+	must(t, err)
+	_, err = c.db.Persist(t.Context(), "b", client.NewKey("persisted", ""))
+	must(t, err)
+	c.set("rewritten", "old", client.TTL(time.Hour))
+	c.set("overwritten", "bad", client.TTL(time.Hour))
+	r.To = c.secondAfterWrites()
+	time.Sleep(ttl)
+
+	const kept = "updated skipped renewed"
+	want := map[string]string{
+		"touched": kept, "persisted": kept, "rewritten": kept, "overwritten": "updated would-revert expired",
+	}
+	id, err := c.startUndo(0, r)
+	must(t, err)
+	checkMapsEqual(t, "preview", c.waitForUndo(id, client.TaskDone), want)
+	preview, err := c.db.WaitTask(t.Context(), id, nil)
+	must(t, err)
+	if n := preview.Counter("expired").Done; n != 1 {
+		t.Errorf("the preview counts %d expired items, want 1", n)
+	}
+	r.Apply, want["overwritten"] = true, "updated reverted expired"
+	checkMapsEqual(t, "report", c.runUndo(0, r), want)
+	checkMapsEqual(t, "contents", c.sortedContents(),
+		map[string][]string{"touched": {"old"}, "persisted": {"old"}, "rewritten": {"old"}})
+}
+
 // TestUndoKeepsExpiration checks that reverted values keep their original expiration times.
 func TestUndoKeepsExpiration(t *testing.T) {
 	for _, policy := range undoPolicies {

@@ -27,7 +27,12 @@ const (
 	reasonWrittenSince = "written-since" // the item has a later or unarchived write
 	reasonFenced       = "fenced"        // the item's fencing token is higher than the undo's
 	reasonIsLease      = "lease"         // the item stores a lease; see isLease
+	reasonRenewed      = "renewed"       // only the TTL has changed, and the old TTL has ended
 )
+
+// reasonExpired marks a revert that deletes an item although it existed at the start of the window,
+// because its old values have expired. It is part of the API, and also names a counter of the task.
+const reasonExpired = "expired"
 
 // revertRules holds the parameters of an undo that determine whether and how each item is reverted.
 type revertRules struct {
@@ -54,7 +59,7 @@ type itemHistory struct {
 // versions must be replaced with those in the versions field. If that field is empty, the item must
 // be deleted.
 type decision struct {
-	outcome, reason string           // an outcome constant, and why the item was skipped or failed
+	outcome, reason string           // an outcome constant, and why the item was skipped, deleted or failed
 	versions        []causal.Version // old versions to write back
 	fencingToken    causal.HLC       // fencing token to send with those writes
 }
@@ -77,18 +82,20 @@ func (r revertRules) changeKind(it *itemHistory) string {
 }
 
 // decide chooses the action for an item by comparing its archived states with its current state in
-// the cluster (the live argument). Reverted values keep their original expiration time, so a value
-// that would have expired by now is not brought back.
+// the cluster (the live argument).
 func (r revertRules) decide(it *itemHistory, live causal.State, now causal.HLC) decision {
-	want := visibleVersions(it.stateAtStart, now)
+	want := r.wantedVersions(it.stateAtStart, live, now)
+	have := visibleVersions(live, now)
 	isOwnRevert := func(v *causal.Version) bool { return isRevert(it.key, v) }
 	// A revert is a write of old data, so it uses the fencing token that the data was written with.
 	fence, highest := fencingToken(it.stateAtStart), max(fencingToken(live), fencingToken(it.stateAtEnd))
 	if highest != 0 {
 		fence = max(fence, r.fencingToken)
 	}
+	isUnchanged := sameSiblings(have, want, isOwnRevert)
+	hasClientVersion := slices.ContainsFunc(have, func(v causal.Version) bool { return !isOwnRevert(&v) })
 	switch {
-	case sameSiblings(visibleVersions(live, now), want, isOwnRevert):
+	case sameSiblings(have, visibleVersions(it.stateAtStart, now), isOwnRevert), isUnchanged && !hasClientVersion:
 		return decision{outcome: outcomeAlreadyReverted}
 	case isLease(it.stateAtStart) || isLease(it.stateAtEnd):
 		return decision{outcome: outcomeSkipped, reason: reasonIsLease}
@@ -98,12 +105,47 @@ func (r revertRules) decide(it *itemHistory, live causal.State, now causal.HLC) 
 		return decision{outcome: outcomeSkipped, reason: reasonWrittenSince}
 	case fence < highest:
 		return decision{outcome: outcomeSkipped, reason: reasonFenced}
+	case isUnchanged:
+		return decision{outcome: outcomeSkipped, reason: reasonRenewed}
+	case len(want) == 0 && it.stateAtStart.LiveAt(r.windowStart):
+		return decision{outcome: outcomeWouldRevert, reason: reasonExpired, fencingToken: fence}
 	}
 	// Keep the order in an add-wins bucket, where the write order decides which value is visible.
 	if r.policy != causal.AddWins {
 		sortInRevertOrder(want, live)
 	}
 	return decision{outcome: outcomeWouldRevert, versions: want, fencingToken: fence}
+}
+
+// wantedVersions returns the versions that an item should have after its revert. Values keep their
+// original expiration time, so a value that would have expired by now is not brought back. If the item
+// still has such a value, a client has renewed it, and it keeps its current expiration time.
+func (r revertRules) wantedVersions(atStart, live causal.State, now causal.HLC) []causal.Version {
+	// A current value that an unexpired old version accounts for is not a renewal.
+	unexpired := visibleVersions(atStart, now)
+	candidates := slices.DeleteFunc(visibleVersions(live, now), func(v causal.Version) bool {
+		return v.Tombstone || slices.ContainsFunc(unexpired, func(old causal.Version) bool { return sameValue(&old, &v) })
+	})
+	versions := slices.Clone(atStart.Versions)
+	for i, old := range versions {
+		if !old.Expired(now) || old.ExpiresAt <= r.windowStart {
+			continue
+		}
+		if k := slices.IndexFunc(candidates, func(v causal.Version) bool { return sameValue(&old, &v) }); k >= 0 {
+			versions[i] = candidates[k]
+			candidates = slices.Delete(candidates, k, k+1)
+		}
+	}
+	return visibleVersions(causal.State{Versions: versions}, now)
+}
+
+// sameValue reports whether an archived version held the value of a live one. A version that was
+// archived after it had expired may lack its value, and then only its dot identifies it.
+func sameValue(archived, live *causal.Version) bool {
+	if archived.ValueDiscarded {
+		return archived.Dot == live.Dot
+	}
+	return !archived.Tombstone && bytes.Equal(archived.Value, live.Value)
 }
 
 // sortInRevertOrder orders the versions that a revert will write back: first the values that the item

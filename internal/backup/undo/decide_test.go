@@ -31,6 +31,10 @@ func TestDecide(t *testing.T) {
 	asRejection := func(v *causal.Version) { v.RequestID, v.Paxos = causal.RequestID{}, &causal.PaxosMeta{} }
 	stateOf := func(vs ...causal.Version) causal.State { return causal.State{Versions: vs} }
 	old, bad, none := stateOf(value(5, "old")), stateOf(value(15, "bad")), stateOf()
+	renew := func(v *causal.Version) { v.Touched, v.ExpiresAt = hlcAtSecond(15), hlcAtSecond(500) }
+	discard := func(v *causal.Version) { v.Value, v.ValueDiscarded = nil, true }
+	brief, renewed := stateOf(value(5, "old", expires(25))), stateOf(value(5, "old", renew))
+	rewritten, renewedAndBad := stateOf(value(15, "old")), stateOf(value(5, "old", renew), value(15, "bad"))
 
 	for name, c := range map[string]struct {
 		before, after, live causal.State
@@ -68,7 +72,22 @@ func TestDecide(t *testing.T) {
 		"a sibling tombstone": {stateOf(value(5, "old"), value(6, "")), bad, bad, outcomeWouldRevert, "", 2, 0},
 		"an expired sibling": {stateOf(value(5, "old"), value(6, "x", expires(25))), bad, bad,
 			outcomeWouldRevert, "", 1, 0},
-		"a purged fence returns": {stateOf(value(5, "old", fence(7))), none, none, outcomeWouldRevert, "", 1, 7},
+		"renewed by a touch": {brief, renewed, renewed, outcomeSkipped, reasonRenewed, 0, 0},
+		"renewed by a write": {brief, rewritten, rewritten, outcomeSkipped, reasonRenewed, 0, 0},
+		"renewed, and archived without its value": {stateOf(value(5, "old", expires(25), discard)), renewed, renewed,
+			outcomeSkipped, reasonRenewed, 0, 0},
+		"renewed again since":          {brief, renewed, stateOf(value(5, "old", touched)), outcomeSkipped, reasonWrittenSince, 0, 0},
+		"renewed beside a bad sibling": {brief, renewedAndBad, renewedAndBad, outcomeWouldRevert, "", 1, 0},
+		"a revert that kept a renewal": {brief, renewedAndBad, stateOf(value(27, "old", asRevert, expires(500))),
+			outcomeAlreadyReverted, "", 0, 0},
+		"a renewal that was reverted in time": {brief, renewed, stateOf(value(22, "old", asRevert, expires(25))),
+			outcomeAlreadyReverted, "", 0, 0},
+		"one of two renewed siblings would have expired": {stateOf(value(5, "old", expires(25)), value(6, "x")),
+			renewed, stateOf(value(5, "old", renew), value(6, "x", renew)), outcomeWouldRevert, "", 2, 0},
+		"written again after it expired": {stateOf(value(5, "old", expires(8))), rewritten, rewritten,
+			outcomeWouldRevert, "", 0, 0},
+		"the overwritten value has expired": {brief, bad, bad, outcomeWouldRevert, reasonExpired, 0, 0},
+		"a purged fence returns":            {stateOf(value(5, "old", fence(7))), none, none, outcomeWouldRevert, "", 1, 7},
 		"a higher fence is purged": {stateOf(value(5, "old", fence(7))), stateOf(value(15, "", fence(8))), none,
 			outcomeSkipped, reasonFenced, 0, 0},
 		"created under a fence": {none, stateOf(value(15, "bad", fence(8))), stateOf(value(15, "bad", fence(8))),

@@ -109,6 +109,9 @@ func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change strin
 	if err := j.report.add(item); err != nil {
 		return err
 	}
+	if d.reason == reasonExpired {
+		j.progress.Add(task.Counter{Name: reasonExpired, Done: 1})
+	}
 	if it.transactional {
 		j.progress.Add(task.Counter{Name: transactionalCounterName, Done: 1})
 	}

@@ -48,7 +48,7 @@ func (e *retriesExhaustedError) Unwrap() error { return e.error }
 // values back, except in a dry run. Every attempt starts with a new read, so a write that was
 // rejected or timed out is never repeated blindly.
 func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err error) {
-	wrote := false
+	wrote, reason := false, ""
 	err = retry(ctx, func() error {
 		if err := j.checkBucket(); err != nil {
 			return err
@@ -62,12 +62,12 @@ func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err erro
 		d = j.rules.decide(it, backup.WithoutPendingRecords(j.Bucket, live), now)
 		if d.outcome == outcomeAlreadyReverted && wrote {
 			// An earlier attempt returned an error, but its write took effect.
-			d.outcome = outcomeReverted
+			d.outcome, d.reason = outcomeReverted, reason
 		}
 		if d.outcome != outcomeWouldRevert || !j.Apply {
 			return nil
 		}
-		wrote = true
+		wrote, reason = true, d.reason
 		d.outcome, err = j.replace(ctx, it.key, live, d)
 		return err
 	})

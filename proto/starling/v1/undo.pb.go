@@ -288,7 +288,8 @@ type UndoItem struct {
 	Change string `protobuf:"bytes,2,opt,name=change,proto3" json:"change,omitempty"`
 	// The result: "would-revert", "reverted", "already-reverted", "overwrote", "skipped" or "failed".
 	Outcome string `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	// Why the item was skipped ("written-since", "fenced" or "lease"), or why it failed.
+	// Why the item was skipped ("written-since", "fenced", "lease" or "renewed"), why its revert
+	// deletes it ("expired"), or why it failed.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	// True if a transaction may have written the item in the window. Items are reverted one by one,
 	// so the transaction's other writes may remain.

@@ -2,7 +2,7 @@ package planted
 
 // backupEdits plant the bugs in restores.
 var backupEdits = []edit{
-	insertAfter("internal/backup/undo/decide.go", "want := visibleVersions(it.stateAtStart, now)",
+	insertAfter("internal/backup/undo/decide.go", "want := r.wantedVersions(it.stateAtStart, live, now)",
 		`if planted.Is("undo-drops-siblings") { want = want[:min(len(want), 1)] }`),
 	extendExpr("internal/backup/sorteditems.go", "if err == nil && sawLock.Load()",
 		`&& !planted.Is("restore-ignores-records")`),

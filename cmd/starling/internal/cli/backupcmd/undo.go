@@ -29,6 +29,9 @@ state at --from in the live bucket, including siblings. Values keep their origin
 An item is skipped if it was written at --to or later (written-since), has a higher fencing token
 than at --from (fenced), or is a lease. Backups must be enabled.
 
+If a value's original expiration time has passed, an item that still has the value keeps it
+(renewed), and an item that was overwritten with another value is deleted (expired).
+
 A concurrent write wins in a linearizable bucket, and becomes a sibling in a bucket with siblings.
 In a last-write-wins bucket, a concurrent write, or one on unreachable replicas, can be lost.
 

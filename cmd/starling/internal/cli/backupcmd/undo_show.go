@@ -29,6 +29,7 @@ func showUndo(
 	switch items := c.UndoItems(ctx, t.ID, client.Timeout(env.Timeout)); env.Output {
 	case cmdenv.JSON:
 		defer warnAboutTransactions(env, t)
+		defer warnAboutExpiredValues(env, t)
 		return writeUndoJSON(env, r, t, items)
 	case cmdenv.Raw:
 		err = writeUndoLines(env, items)
@@ -44,11 +45,20 @@ func showUndo(
 		env.Notef("Items with the outcome %s lost a concurrent write, because the bucket uses last-write-wins.",
 			client.UndoOverwrote)
 	}
+	warnAboutExpiredValues(env, t)
 	warnAboutTransactions(env, t)
 	if !r.Apply && t.State == client.TaskDone {
 		env.Notef("This was a dry run. To revert the items, add --apply.")
 	}
 	return nil
+}
+
+// warnAboutExpiredValues warns about the updated items that the undo task t deletes, because the table
+// may not show all of them.
+func warnAboutExpiredValues(env *cmdenv.Env, t *client.Task) {
+	if n := t.Counter("expired").Done; n > 0 {
+		env.FlushNotef("The undo deletes %d of the updated items, because their earlier values have expired.", n)
+	}
 }
 
 // warnAboutTransactions warns if transactions wrote any of the items that the undo task t covers.

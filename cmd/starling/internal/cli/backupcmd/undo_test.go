@@ -66,3 +66,15 @@ func TestUndoReportsTransactions(t *testing.T) {
 		}
 	}
 }
+
+func TestUndoWarnsAboutExpiredValues(t *testing.T) {
+	var out strings.Builder
+	env := cmdenv.New(cmdenv.Streams{Out: &out, Err: &out})
+	if warnAboutExpiredValues(env, new(client.Task)); out.Len() > 0 {
+		t.Errorf("an undo without expired values warns: %s", &out)
+	}
+	warnAboutExpiredValues(env, &client.Task{Counters: []client.TaskCounter{{Name: "expired", Done: 70}}})
+	if want := "deletes 70 of the updated items"; !strings.Contains(out.String(), want) {
+		t.Errorf("the output lacks %q: %s", want, &out)
+	}
+}
