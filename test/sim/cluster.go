@@ -116,7 +116,7 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 		// A tap could fail a compressed request only by resetting its connection.
 		m.cfg.PeerCompression = !p.hasFault(StalledRangeDrop) && !p.hasFault(StalledTransfer)
 		m.cfg.CacheBytes, m.cfg.MemTableBytes, m.cfg.ItemCacheBytes = 1<<20, config.Bytes(p.MemTableBytes), 1<<20
-		if p.Seed%4 == 3 {
+		if p.hasLargeItemCache() {
 			m.cfg.ItemCacheBytes = 16 << 20 // the smaller cache admits no linearizable item
 		}
 		m.cfg.DrainTimeout = 5 * time.Second

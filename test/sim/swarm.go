@@ -68,14 +68,16 @@ func (p *Plan) chooseClientClocks(rng *rand.Rand) {
 	}
 }
 
+func (p *Plan) hasLargeItemCache() bool { return p.Seed%4 == 3 }
+
 // addRewriteSession adds a session that fills a shard of the item caches, so that its overwrites leave only
 // digests there.
 func (p *Plan) addRewriteSession() {
 	for _, b := range p.Buckets {
-		if b.Policy == history.LWW {
+		if b.Policy == history.LWW && p.hasLargeItemCache() {
 			p.Sessions = append(p.Sessions, Session{
-				Bucket: b.Name, Rewrites: true, R: b.N, W: b.N/2 + 1, Until: 5 * time.Second,
-				ThinkTime: 100 * time.Millisecond, Timeout: time.Second, MaxAttempts: 1,
+				Bucket: b.Name, Rewrites: true, R: b.N, W: b.N/2 + 1, Until: time.Second,
+				ThinkTime: 10 * time.Millisecond, Timeout: time.Second, MaxAttempts: 1,
 			})
 		}
 	}

@@ -142,7 +142,7 @@ func (s *session) run(ctx context.Context) {
 		}
 		if s.Rewrites {
 			s.rewrite()
-			continue
+			return
 		}
 		if s.WritesHotKey {
 			s.writeHotKey()
@@ -209,15 +209,19 @@ func (s *session) writeHotKey() {
 // rewrittenValueBytes is a size from which a full item cache keeps only the digest of an overwritten item.
 const rewrittenValueBytes = 256
 
-// rewrite writes, reads and overwrites a new item.
+// rewrite writes more items than one shard of the item cache holds, and then overwrites and reads them.
 func (s *session) rewrite() {
-	key := s.freshKey()
-	key.Partition = "rewritten"
-	for range 2 {
+	const numItems = 50
+	for i := range 2 * numItems {
+		key := history.Key{Bucket: s.Bucket, Partition: "rewritten", Sort: fmt.Sprint(i % numItems)}
 		op := s.newPut(key)
 		op.Value += strings.Repeat("~", rewrittenValueBytes)
-		s.write(op, s.lastWriteContext[key])
-		s.get(key)
+		if s.write(op, s.lastWriteContext[key]); op.Outcome != history.Done {
+			return
+		}
+		if i >= numItems {
+			s.get(key)
+		}
 	}
 }
 
