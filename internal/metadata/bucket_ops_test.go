@@ -140,7 +140,9 @@ func TestBucketOpsReportUnknownOutcome(t *testing.T) {
 	for name, op := range bucketOps {
 		t.Run(name, func(t *testing.T) {
 			c := clusterWithBucket(t, 3)
-			c.setMessageFilter(func(_, _ ring.NodeID) bool { return false })
+			c.setMessageFilter(func(_, _ ring.NodeID) bool { // a drop has no effect until its second round
+				return name == "drop" && !c.node(0).Catalog().entry("b").GetDropped()
+			})
 			var e *MajorityError
 			if err := op(t.Context(), c.node(0)); !errors.As(err, &e) || e.NotAttempted || e.ReceivedAcks != 1 ||
 				e.LiveMembers != 3 || len(e.Causes) != 2 {

@@ -233,7 +233,7 @@ func testTTL(c apiCaller) {
 	put(c, "renewed", "N", now+3600).wantOK()
 	const setTTL = `%s,"TimeToLiveSpecification":{"AttributeName":"e","Enabled":%t}`
 	c.do("UpdateTimeToLive", setTTL, t, true).wantOK()
-	if err := c.api.deleteExpired(c.Context(), "expiring", scanned); err != nil {
+	if err := c.api.deleteExpired(c.Context(), "expiring", new(sweepProgress), scanned); err != nil {
 		c.Fatal(err)
 	}
 	c.do("Scan", "%s", t).wantOK("Count=4")

@@ -67,7 +67,7 @@ func testSweepOfRecreatedTable(c apiCaller) {
 		defer close(refilled)
 		c.do("PutItem", "%s", put).wantOK()
 	})
-	if err := c.api.deleteExpired(c.Context(), "sweep", scanned); err != nil {
+	if err := c.api.deleteExpired(c.Context(), "sweep", new(sweepProgress), scanned); err != nil {
 		c.Log(err) // the background sweep can trigger the recreation first
 	}
 	<-refilled
