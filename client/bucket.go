@@ -94,6 +94,9 @@ type Bucket struct {
 	// Indexes holds the Name and Fields of each secondary index. [Client.CreateBucket] creates the
 	// indexes atomically with the bucket. See [Indexes.List] for the state of their builds.
 	Indexes []Index `json:",omitempty"`
+	// Strict makes [Strict] the default for all requests to the bucket; [Sloppy] overrides it. If it is
+	// false, [Client.CreateBucket] also accepts an existing bucket that is strict.
+	Strict bool `json:",omitempty"`
 }
 
 // BucketChange specifies the settings to change with [Client.AlterBucket]. Zero fields are left
@@ -121,13 +124,15 @@ type BucketChange struct {
 	// therefore fail although its first attempt took effect, if the schema was changed again in
 	// between. A schema change cannot be combined with other settings.
 	Schema, IfSchema string `json:",omitempty"`
+	// Mode is the new default quorum mode: [ModeStrict] sets [Bucket.Strict], and [ModeSloppy] clears it.
+	Mode Mode `json:",omitempty"`
 }
 
 // CreateBucket creates a bucket, stores its settings on a majority of the members, and returns
 // them. If a bucket with the same name and settings already exists, CreateBucket succeeds and
 // created is false. If the settings or the schema differ, or the bucket lacks one of b.Indexes, it
-// returns [ErrBucketExists]. An older node creates the bucket without its schema, indexes, quota or
-// recovery objectives, and CreateBucket then returns [ErrUnsupported].
+// returns [ErrBucketExists]. An older node creates the bucket without its schema, indexes, quota,
+// Strict or recovery objectives, and CreateBucket then returns [ErrUnsupported].
 //
 // Reusing the name of a recently dropped bucket fails with [ErrUnavailable] while two or more nodes are
 // unreachable, because they may still serve the dropped bucket.
@@ -143,7 +148,7 @@ func (c *Client) CreateBucket(
 	}
 	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.CreateBucket,
 		&pb.CreateBucketRequest{Bucket: &pb.Bucket{
-			Name: b.Name, N: saturateUint32(b.N), R: b.R.proto(), W: b.W.proto(),
+			Name: b.Name, N: saturateUint32(b.N), R: b.R.proto(), W: b.W.proto(), Strict: b.Strict,
 			Conflict: b.Conflict.proto(), Durability: b.Durability.proto(), TtlMs: ttlProto(b.TTL).GetMs(),
 			RpoMs: ttlProto(b.RPO).GetMs(), RtoMs: ttlProto(b.RTO).GetMs(), MaxBytes: uint64(b.MaxBytes),
 			Schema: []byte(b.Schema), Indexes: mapSlice(b.Indexes, Index.proto), Datacenters: b.Datacenters.proto(),
@@ -170,6 +175,8 @@ func (b Bucket) ignoredIn(reply *pb.CreateBucketResponse) string {
 		return "recovery objectives, so the bucket exists without them"
 	case b.MaxBytes != 0 && made.MaxBytes == 0:
 		return "quotas, so the bucket exists without one"
+	case b.Strict && !made.Strict:
+		return "strict buckets, so the bucket exists with sloppy quorums"
 	}
 	return ""
 }
@@ -197,6 +204,9 @@ func (c *Client) AlterBucket(
 		Schema: []byte(change.Schema), IfSchema: []byte(change.IfSchema),
 		MaxBytes: limitProto(change.MaxBytes, change.NoMaxBytes),
 	}
+	if change.Mode != ModeDefault {
+		request.Strict = proto.Bool(change.Mode != ModeSloppy)
+	}
 	switch {
 	case change.NoTTL:
 		request.Ttl = noTTLProto()
@@ -212,6 +222,8 @@ func (c *Client) AlterBucket(
 			return "recovery objectives"
 		case request.GetMaxBytes() != 0 && b.GetMaxBytes() == 0:
 			return "quotas"
+		case request.GetStrict() && !b.GetStrict():
+			return "strict buckets"
 		}
 		return ""
 	}
@@ -296,7 +308,7 @@ func bucketFromProto(b *pb.Bucket) Bucket {
 		Items: int64(b.GetItems()), Bytes: int64(b.GetBytes()), Counted: b.Items != nil, Restoring: b.GetRestoring(),
 		IndexBytes: int64(b.GetIndexBytes()), StreamBytes: int64(b.GetStreamBytes()),
 		MaxBytesCoversAll: b.GetMaxBytesCoversAll(), Quota: quotaUseFromProto(b),
-		RestoreMissing: b.GetRestoreMissing(), Internal: b.GetInternal(),
+		RestoreMissing: b.GetRestoreMissing(), Internal: b.GetInternal(), Strict: b.GetStrict(),
 		Schema: string(b.GetSchema()), Indexes: indexesFromProto(b.GetIndexes()),
 	}
 }

@@ -152,7 +152,7 @@ type Mode uint8
 
 // Quorum modes.
 const (
-	// ModeDefault selects the server's default, which is a sloppy quorum.
+	// ModeDefault selects the bucket's default, which is a sloppy quorum unless [Bucket.Strict] is set.
 	ModeDefault Mode = iota
 	// ModeSloppy allows fallback nodes to substitute for unreachable owners.
 	ModeSloppy

@@ -200,7 +200,7 @@ func W(l Level) CallOption { return func(o *callOptions) { o.w = l } }
 func Consistency(l Level) CallOption { return func(o *callOptions) { o.r, o.w = l, l } }
 
 // Sloppy selects a sloppy quorum, in which fallback nodes substitute for unreachable owners. This
-// is the default.
+// is the default unless [Bucket.Strict] is set.
 func Sloppy() CallOption { return func(o *callOptions) { o.quorumMode = ModeSloppy } }
 
 // Strict selects a strict quorum, in which only the item's owners count toward R and W.

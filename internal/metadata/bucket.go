@@ -67,6 +67,8 @@ type Bucket struct {
 	Policy causal.Policy // how concurrent writes to an item are resolved
 	// Sync is true if replicas fsync a write before acknowledging it. A request can override it.
 	Sync bool
+	// Strict is true if only owners count toward a quorum. A request can override it.
+	Strict bool
 	// TTL is the default time to live of a value. Zero means that values do not expire.
 	TTL time.Duration
 	// RPO and RTO are the recovery objectives: the acceptable data loss and restore time after a
@@ -173,6 +175,7 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 		N: int(w.GetN()), ReplicationGroup: group, R: r, W: writeLevel,
 		Policy: PolicyFromProto(w.GetConflict()),
 		Sync:   w.GetDurability() == pb.Durability_DURABILITY_SYNC,
+		Strict: w.GetStrict(),
 		TTL:    durationFromMillis(w.GetTtlMs()),
 		RPO:    durationFromMillis(w.GetRpoMs()),
 		RTO:    durationFromMillis(w.GetRtoMs()),
@@ -280,7 +283,7 @@ func normalizeBucket(in *pb.Bucket, members int) (*pb.Bucket, error) {
 		R: levelOrQuorum(in.GetR()), W: levelOrQuorum(in.GetW()),
 		Conflict: in.GetConflict(), Durability: in.GetDurability(), TtlMs: in.GetTtlMs(),
 		RpoMs: in.GetRpoMs(), RtoMs: in.GetRtoMs(), Internal: in.GetInternal(),
-		Schema: bytes.Clone(in.GetSchema()), MaxBytes: in.GetMaxBytes(),
+		Schema: bytes.Clone(in.GetSchema()), MaxBytes: in.GetMaxBytes(), Strict: in.GetStrict(),
 	}
 	if centers := ring.Centers(in.GetDatacenters()); len(centers) > 0 {
 		out.Datacenters = maps.Clone(centers)
@@ -394,7 +397,8 @@ func checkName(name string) error {
 	return nil
 }
 
-// sameSettings reports whether two normalized buckets have equivalent settings, apart from their quotas.
+// sameSettings reports whether two normalized buckets have equivalent settings, apart from their quotas
+// and quorum modes.
 func sameSettings(a, b *pb.Bucket) bool {
 	same := func(x, y *pb.Consistency) bool {
 		return canonicalLevel(x, int(a.GetN())) == canonicalLevel(y, int(a.GetN()))

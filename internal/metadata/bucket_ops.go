@@ -166,6 +166,9 @@ func (c *Catalog) prepareNewBucket(ctx context.Context, in *pb.Bucket, restored 
 	if err == nil && PolicyFromProto(want.GetConflict()).HidesSiblings() {
 		err = c.meta.enableFeature(ctx, FeatureDataTypes)
 	}
+	if err == nil {
+		err = c.enableStrictBuckets(ctx, want.GetStrict())
+	}
 	return want, err
 }
 
@@ -180,8 +183,8 @@ func backOff(ctx context.Context, attempt int) error {
 	return ctx.Err()
 }
 
-// Alter changes a bucket's default R and W, durability, TTL, quota and recovery objectives. Settings
-// that the request omits are unchanged. Errors include ErrNotBootstrapped, ErrUnknownBucket,
+// Alter changes a bucket's default R and W, quorum mode, durability, TTL, quota and recovery objectives.
+// Settings that the request omits are unchanged. Errors include ErrNotBootstrapped, ErrUnknownBucket,
 // *InvalidSettingError and *MajorityError.
 //
 // A request may instead change only the schema, which can also fail with ErrSchemaMismatch or
@@ -242,6 +245,9 @@ func (c *Catalog) tryAlter(ctx context.Context, req *pb.AlterBucketRequest) (*Bu
 		return nil, &InvalidSettingError{req.GetName(), "ttl", ttlRangeMessage}
 	}
 	next.Bucket.TtlMs = ttl.Milliseconds()
+	if req.Strict != nil {
+		next.Bucket.Strict = req.GetStrict()
+	}
 	alterRecoveryObjectives(next.GetBucket(), req)
 	if err := c.alterQuota(ctx, next.GetBucket(), req); err != nil {
 		return nil, err
@@ -249,6 +255,9 @@ func (c *Catalog) tryAlter(ctx context.Context, req *pb.AlterBucketRequest) (*Bu
 	effective, _ := effectiveBucket(existing.GetBucket(), c.meta.Snapshot().Epoch)
 	if err := checkSettings(next.GetBucket(),
 		int(min(effective.GetN(), cmp.Or(effective.GetNextN(), effective.GetN())))); err != nil {
+		return nil, err
+	}
+	if err := c.enableStrictBuckets(ctx, req.GetStrict()); err != nil {
 		return nil, err
 	}
 	h, err := c.meta.opts.Clock.NowAfter(causal.HLC(existing.GetBucket().GetAlteredHlc()))
@@ -424,7 +433,9 @@ func (c *Catalog) recommitExisting(
 ) (*Bucket, error) {
 	if effective, _ := effectiveBucket(existing.GetBucket(), c.meta.Snapshot().Epoch); !sameSettings(effective, want) ||
 		!hasPlacementOf(effective, want) ||
-		// A quota that an operator adds must not break an application that creates its bucket at startup.
+		// An operator who adds a quota or makes the bucket strict must not break an application that
+		// creates its bucket at startup.
+		want.GetStrict() && !effective.GetStrict() ||
 		want.GetMaxBytes() != 0 && want.GetMaxBytes() != effective.GetMaxBytes() ||
 		restore == nil && !hasIndexesOf(effective, want) ||
 		restore != nil && !sameRestore(existing.GetRestore(), restore) {

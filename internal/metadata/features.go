@@ -192,6 +192,15 @@ func (m *Manager) EnableRetryMarks(ctx context.Context) error {
 	return m.enableFeature(ctx, FeatureRetryMarks)
 }
 
+// enableStrictBuckets enables FeatureStrictBuckets if a bucket is to be strict. A node without the feature
+// would serve the bucket with sloppy quorums.
+func (c *Catalog) enableStrictBuckets(ctx context.Context, strict bool) error {
+	if !strict {
+		return nil
+	}
+	return c.meta.enableFeature(ctx, FeatureStrictBuckets)
+}
+
 // CheckCompatible returns an *UnsupportedFeatureError if node n lacks a feature that the cluster
 // uses.
 func (s *Snapshot) CheckCompatible(n NodeAttributes) error {

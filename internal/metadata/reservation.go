@@ -57,6 +57,7 @@ func matchesReservation(e, requested *pb.BucketEntry) bool {
 	return e.GetGeneration() == requested.GetGeneration() && !e.GetDropped() &&
 		e.GetBucket().GetSharedGroup() == requested.GetBucket().GetSharedGroup() &&
 		e.GetBucket().GetMaxBytes() == requested.GetBucket().GetMaxBytes() &&
+		e.GetBucket().GetStrict() == requested.GetBucket().GetStrict() &&
 		sameSettings(e.GetBucket(), requested.GetBucket()) &&
 		hasIndexesOf(e.GetBucket(), requested.GetBucket()) && hasIndexesOf(requested.GetBucket(), e.GetBucket()) &&
 		sameRestore(e.GetRestore(), requested.GetRestore())

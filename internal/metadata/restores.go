@@ -104,6 +104,9 @@ func (c *Catalog) BeginRestoreInto(
 	if err := c.checkAndEnableQuota(ctx, target.Name, settings.GetMaxBytes()); err != nil {
 		return nil, err
 	}
+	if err := c.enableStrictBuckets(ctx, settings.GetStrict()); err != nil {
+		return nil, err
+	}
 	coversAll, err := c.enableCoveringQuota(ctx, settings.GetMaxBytesCoversAll())
 	if err != nil {
 		return nil, err
@@ -270,6 +273,7 @@ func SettingsChangedAfter(b *pb.Bucket, at causal.HLC) bool {
 // copyAlterableSettings copies the bucket settings that can change after creation.
 func copyAlterableSettings(to, from *pb.Bucket) {
 	to.R, to.W, to.Durability = levelOrQuorum(from.GetR()), levelOrQuorum(from.GetW()), from.GetDurability()
+	to.Strict = from.GetStrict()
 	to.TtlMs, to.RpoMs, to.RtoMs = from.GetTtlMs(), from.GetRpoMs(), from.GetRtoMs()
 	to.MaxBytes, to.MaxBytesCoversAll = from.GetMaxBytes(), from.GetMaxBytesCoversAll()
 }

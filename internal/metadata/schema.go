@@ -75,7 +75,7 @@ func checkSchemaRequest(req *pb.AlterBucketRequest) error {
 		return &InvalidSettingError{req.GetName(), "schema", "must be set if an expected schema is set"}
 	case !isConsistencyUnset(req.GetR()), !isConsistencyUnset(req.GetW()), req.GetTtl() != nil,
 		req.GetDurability() != pb.Durability_DURABILITY_UNSPECIFIED, req.RpoMs != nil, req.RtoMs != nil,
-		req.MaxBytes != nil:
+		req.MaxBytes != nil, req.Strict != nil:
 		return &InvalidSettingError{req.GetName(), "schema", "cannot be changed together with other settings"}
 	}
 	return checkSchemaSize(req.GetName(), req.GetSchema())

@@ -12,8 +12,8 @@ import (
 // bucketRow is one row of the bucket table. Conflict is the conflict policy, and Objectives holds
 // the recovery objectives (RPO and RTO).
 type bucketRow struct {
-	Name, Replicas, R, W, Conflict, Durability, TTL, Items, Bytes, Objectives, Created string
-	Restoring, IsTable                                                                 bool
+	Name, Replicas, R, W, Mode, Conflict, Durability, TTL, Items, Bytes, Objectives, Created string
+	Restoring, IsTable                                                                       bool
 	// SizeNotes describes the indexes, the streams and the quota, as far as the bucket has them.
 	SizeNotes []string
 }
@@ -46,7 +46,7 @@ func (c *console) loadBucketsPage(r *http.Request) (pageLayout, string, error) {
 func newBucketRow(b client.Bucket) bucketRow {
 	row := bucketRow{
 		Name: b.Name, Replicas: humanize.Replicas(b.N, b.Datacenters), R: b.R.String(), W: b.W.String(),
-		Conflict:   b.Conflict.String(),
+		Conflict: b.Conflict.String(), Mode: humanize.QuorumMode(b),
 		Durability: b.Durability.String(), TTL: formatTTL(b.TTL), Items: "-", Bytes: "-",
 		Created: formatTime(b.Created, time.DateOnly), Restoring: b.Restoring, Objectives: "-",
 	}

@@ -20,6 +20,7 @@ type bucketSettingsJSON struct {
 	Durability string    `json:"durability"`
 	TTL        string    `json:"ttl"`
 	MaxBytes   *int64    `json:"max_bytes,omitempty"`
+	Strict     *bool     `json:"strict,omitempty"`
 }
 
 // levelJSON is a consistency level. A request may give a number of replicas as a JSON number.
@@ -53,6 +54,9 @@ func newBucketJSON(b client.Bucket) bucketJSON {
 	}
 	if b.TTL != 0 {
 		out.TTL = b.TTL.String()
+	}
+	if b.Strict {
+		out.Strict = &b.Strict
 	}
 	if b.MaxBytes != 0 {
 		out.MaxBytes = &b.MaxBytes
@@ -117,6 +121,12 @@ func (s bucketSettingsJSON) parse() (c client.BucketChange, err error) {
 	if s.MaxBytes != nil {
 		c.MaxBytes, c.NoMaxBytes = *s.MaxBytes, *s.MaxBytes == 0
 	}
+	if s.Strict != nil {
+		c.Mode = client.ModeSloppy
+		if *s.Strict {
+			c.Mode = client.ModeStrict
+		}
+	}
 	return c, err
 }
 
@@ -158,7 +168,7 @@ func (r *request) createBucket(ctx context.Context) error {
 	}
 	s, err := in.parse()
 	b := client.Bucket{Name: r.bucket, N: in.N, R: s.R, W: s.W, Durability: s.Durability, TTL: s.TTL}
-	b.Datacenters, b.MaxBytes = in.Datacenters, s.MaxBytes
+	b.Datacenters, b.MaxBytes, b.Strict = in.Datacenters, s.MaxBytes, s.Mode == client.ModeStrict
 	if err := cmp.Or(err, parseField(&b.Conflict, "conflict", in.Conflict, client.ParseConflict)); err != nil {
 		return err
 	}

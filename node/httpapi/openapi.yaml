@@ -66,7 +66,12 @@ components:
       name: strict
       in: query
       schema: {type: boolean}
-      description: Whether only owners count toward the quorum.
+      description: If true, only owners count toward the quorum. False selects the bucket's default.
+    sloppy: &sloppy
+      name: sloppy
+      in: query
+      schema: {type: boolean}
+      description: If true, fallbacks count toward the quorum even in a strict bucket. It excludes strict.
     durability: &durability
       name: durability
       in: query
@@ -143,7 +148,7 @@ components:
       schema: {type: string}
       description: >-
         A duration such as 5s. The result reflects every write that was acknowledged longer ago, or the read
-        fails. It cannot be combined with r, strict, at or a session.
+        fails. It cannot be combined with r, strict, sloppy, at or a session.
     siblings: &siblings
       name: siblings
       in: query
@@ -369,6 +374,11 @@ components:
         max_bytes:
           type: integer
           description: The size quota. A full bucket rejects writes that add data with 507. 0 removes the quota.
+        strict:
+          type: boolean
+          description: >-
+            Whether requests use strict quorums by default. A response omits false. Creating a bucket with
+            false also accepts an existing one that is strict.
     Bucket:
       type: object
       properties:
@@ -486,7 +496,7 @@ components:
 
 paths:
   /v1/buckets/{bucket}/items/{key}:
-    parameters: [*bucket, *key, *sort, *encoding, *r, *strict, *timeout, *explain]
+    parameters: [*bucket, *key, *sort, *encoding, *r, *strict, *sloppy, *timeout, *explain]
     get:
       operationId: getItem
       summary: Read an item. Responses 200, 300 and 404 carry a causal context.
@@ -526,7 +536,7 @@ paths:
       summary: Set an item's TTL, which is required. The status is 404 without a value, and 409 with siblings.
       x-permissions: [read, write]
       parameters:
-        [*bucket, *key, *sort, *encoding, *r, *w, *strict, *durability, *ttl, *fence, *explain, *timeout, *id]
+        [*bucket, *key, *sort, *encoding, *r, *w, *strict, *sloppy, *durability, *ttl, *fence, *explain, *timeout, *id]
       responses: *written
 
   /v1/buckets/{bucket}/numbers/{key}:
@@ -568,7 +578,7 @@ paths:
       operationId: scan
       summary: List the items of a bucket, in no particular order.
       x-permissions: [read]
-      parameters: [*bucket, *prefix, *encoding, *limit, *page_token, *keys_only, *r, *strict, *timeout]
+      parameters: [*bucket, *prefix, *encoding, *limit, *page_token, *keys_only, *r, *strict, *sloppy, *timeout]
       responses: &page {"200": {$ref: "#/components/responses/Page"}, default: *problem}
 
   /v1/buckets/{bucket}/query/{key}:
@@ -577,7 +587,7 @@ paths:
       summary: List the items of a partition key, ordered by sort key.
       x-permissions: [read]
       parameters: &query
-        [*bucket, *key, *prefix, *from, *to, *reverse, *encoding, *limit, *page_token, *r, *strict,
+        [*bucket, *key, *prefix, *from, *to, *reverse, *encoding, *limit, *page_token, *r, *strict, *sloppy,
         *timeout, *explain, *keys_only]
       responses: *page
     delete: &delete_range
@@ -588,7 +598,7 @@ paths:
         from or to is rejected.
       x-permissions: [read, delete]
       parameters:
-        [*bucket, *key, *all, *prefix, *from, *to, *encoding, *page_token, *r, *w, *strict, *durability, *timeout]
+        [*bucket, *key, *all, *prefix, *from, *to, *encoding, *page_token, *r, *w, *strict, *sloppy, *durability, *timeout]
       responses:
         "200":
           description: The delete has finished. The counts cover only this request.
@@ -608,7 +618,7 @@ paths:
       operationId: count
       summary: Count the items of a partition key, the elements of a set or the fields of a map.
       x-permissions: [read]
-      parameters: [*bucket, *key, *prefix, *from, *to, *encoding, *page_token, *r, *strict, *timeout]
+      parameters: [*bucket, *key, *prefix, *from, *to, *encoding, *page_token, *r, *strict, *sloppy, *timeout]
       responses:
         "200":
           description: The number of items that this request counted, in at most half of its timeout.
@@ -727,8 +737,8 @@ paths:
       operationId: watch
       summary: Follow the change feed of a bucket.
       x-permissions: [read]
-      description: r and strict apply to the first scan, and require since=beginning or one of its event IDs.
-      parameters: [*bucket, *prefix, *encoding, *since, *last_event, *r, *strict, *heartbeat]
+      description: r, strict and sloppy apply to the first scan, and require since=beginning or one of its event IDs.
+      parameters: [*bucket, *prefix, *encoding, *since, *last_event, *r, *strict, *sloppy, *heartbeat]
       responses:
         "200":
           description: >-
@@ -743,7 +753,7 @@ paths:
       operationId: batchGet
       summary: Read many items. Items that do not fit in the response fail with OVERLOADED.
       x-permissions: [read]
-      parameters: [*bucket, *r, *strict, *timeout]
+      parameters: [*bucket, *r, *strict, *sloppy, *timeout]
       requestBody: *keys_body
       responses: &batch {"200": {$ref: "#/components/responses/Batch"}, default: *problem}
 
@@ -752,7 +762,7 @@ paths:
       operationId: batchPut
       summary: Write many items.
       x-permissions: [write]
-      parameters: [*bucket, *r, *w, *strict, *durability, *ttl, *keep_ttl, *siblings, *timeout, *attempt]
+      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *ttl, *keep_ttl, *siblings, *timeout, *attempt]
       requestBody:
         required: true
         content:
@@ -769,7 +779,7 @@ paths:
       operationId: batchDelete
       summary: Delete many items.
       x-permissions: [delete]
-      parameters: [*bucket, *r, *w, *strict, *durability, *timeout, *attempt]
+      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *timeout, *attempt]
       requestBody:
         required: true
         content:
@@ -782,7 +792,7 @@ paths:
       responses: *batch
 
   /v1/buckets/{bucket}/counters/{key}:
-    parameters: [*bucket, *key, *sort, *encoding, *strict, *timeout, *explain, *session]
+    parameters: [*bucket, *key, *sort, *encoding, *strict, *sloppy, *timeout, *explain, *session]
     get:
       operationId: getCounter
       summary: Read a counter in a counter bucket.
@@ -847,7 +857,7 @@ paths:
       summary: List the elements of a set in a merge bucket, in order.
       x-permissions: [read]
       parameters:
-        [*bucket, *key, *prefix, *from, *to, *reverse, *encoding, *limit, *page_token, *r, *strict, *timeout, *explain]
+        [*bucket, *key, *prefix, *from, *to, *reverse, *encoding, *limit, *page_token, *r, *strict, *sloppy, *timeout, *explain]
       responses:
         "200":
           description: A page of elements.
@@ -863,7 +873,7 @@ paths:
         default: *problem
 
   /v1/buckets/{bucket}/sets/{key}/{element}:
-    parameters: [*bucket, *key, *element, *encoding, *strict, *timeout, *explain, *session]
+    parameters: [*bucket, *key, *element, *encoding, *strict, *sloppy, *timeout, *explain, *session]
     get:
       operationId: getElement
       summary: Test membership. The status is 404 if the set lacks the element.
@@ -905,7 +915,7 @@ paths:
         default: *problem
 
   /v1/buckets/{bucket}/maps/{key}/{field}:
-    parameters: [*bucket, *key, *field, *encoding, *strict, *timeout, *explain, *session]
+    parameters: [*bucket, *key, *field, *encoding, *strict, *sloppy, *timeout, *explain, *session]
     get:
       operationId: getField
       summary: Read a field.

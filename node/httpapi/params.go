@@ -58,6 +58,7 @@ type params struct {
 	session       *client.Session  // from the Starling-Session header; nil if absent
 	keepSiblings  bool             // a put adds a version instead of replacing the existing ones
 	page          client.Range     // bounds, limit and resume token of a query or scan
+	hasQuorumMode bool             // strict or sloppy is true
 	keysOnly      bool
 	withUsage     bool
 	all           bool   // a range delete covers the whole partition key
@@ -234,7 +235,9 @@ func (p *params) parseCallOption(name, text string) (_ client.CallOption, err er
 		bound, err := timespan.Parse(text)
 		return client.MaxStaleness(bound), err
 	case "strict":
-		return optionIfTrue(text, client.Strict())
+		return p.parseQuorumMode(text, client.Strict())
+	case "sloppy":
+		return p.parseQuorumMode(text, client.Sloppy())
 	case "explain":
 		return optionIfTrue(text, client.WithExplain())
 	case "durability":
@@ -263,6 +266,18 @@ func (p *params) parseCallOption(name, text string) (_ client.CallOption, err er
 		return client.WithRequestID(p.requestID), err
 	}
 	return nil, errors.New("unknown parameter")
+}
+
+// parseQuorumMode parses the parameter strict or sloppy. A false value leaves the choice to the bucket.
+func (p *params) parseQuorumMode(text string, mode client.CallOption) (client.CallOption, error) {
+	if on, err := parseBool(text); !on {
+		return nil, err
+	}
+	if p.hasQuorumMode {
+		return nil, errors.New("strict and sloppy are mutually exclusive")
+	}
+	p.hasQuorumMode = true
+	return mode, nil
 }
 
 func (p *params) decodeKey(text string) ([]byte, error) {

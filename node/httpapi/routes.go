@@ -37,8 +37,8 @@ type route struct {
 // Space-separated lists of query parameters and headers, for the accepts argument of newRoute. The
 // entry* lists apply to counters, set elements and map fields.
 const (
-	readParams      = " r strict timeout "
-	writeParams     = " w strict durability timeout "
+	readParams      = " r strict sloppy timeout "
+	writeParams     = " w strict sloppy durability timeout "
 	keyParams       = " sort encoding "
 	pageParams      = " prefix limit page_token encoding "
 	rangeParams     = pageParams + " from to reverse "
@@ -73,7 +73,7 @@ var routes = []*route{
 	newRoute("GET", bucketPath+"/query/{key}", readRoute, (*request).query, rangeParams+readParams+"explain keys_only"),
 	newRoute("DELETE", bucketPath+"/query/{key}", writeRoute, (*request).deleteRange, rangeDeleteParams),
 	newRoute("GET", bucketPath+"/count/{key}", readRoute, (*request).countRange, selectionParams+readParams),
-	newRoute("GET", bucketPath+"/watch", streamRoute, (*request).watch, "prefix encoding since r strict heartbeat Last-Event-Id"),
+	newRoute("GET", bucketPath+"/watch", streamRoute, (*request).watch, "prefix encoding since r strict sloppy heartbeat Last-Event-Id"),
 	newRoute("GET", bucketPath+"/history/{key}", streamRoute, (*request).history, keyParams+"since until"),
 
 	newRoute("GET", bucketPath+"/indexes", readRoute, (*request).listIndexes, "timeout"),

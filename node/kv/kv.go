@@ -67,7 +67,7 @@ func (s *Service) parseGet(ctx context.Context, req *pb.GetRequest) (get coordin
 		return get, err
 	}
 	get = coordinator.GetRequest{
-		Group: b.ReplicationGroup, Policy: b.Policy, Strict: isStrict(req.GetOptions().GetMode()), Sync: b.Sync,
+		Group: b.ReplicationGroup, Policy: b.Policy, Strict: isStrict(b, req.GetOptions().GetMode()), Sync: b.Sync,
 		Explain: req.GetOptions().GetExplain(),
 	}
 	if get.Item, err = ParseItemKey(b, req.GetKey()); err == nil {
@@ -147,7 +147,10 @@ func (s *Service) encodeContextToken(policy causal.Policy, item causal.ItemKey, 
 
 func dotProto(d causal.Dot) *pb.Dot { return &pb.Dot{Actor: uint64(d.Actor), Hlc: uint64(d.HLC)} }
 
-func isStrict(m pb.QuorumMode) bool { return m == pb.QuorumMode_QUORUM_MODE_STRICT }
+// isStrict reports whether a request to bucket b with the given mode uses a strict quorum.
+func isStrict(b *metadata.Bucket, m pb.QuorumMode) bool {
+	return m == pb.QuorumMode_QUORUM_MODE_STRICT || b.Strict && m != pb.QuorumMode_QUORUM_MODE_SLOPPY
+}
 
 // ParseItemKey validates a client-supplied key and converts it to an item key in bucket b. The
 // coordinator relies on this validation and does not repeat it.

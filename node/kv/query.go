@@ -164,7 +164,7 @@ func (s *Service) newRangeRead(b *metadata.Bucket, o *pb.ReadOptions) (coordinat
 		r, err = normalizeLinearizableLevel(b, r, true)
 	}
 	return coordinator.PageRequest{
-		Bucket: b.ID, Group: b.ReplicationGroup, R: r, Policy: b.Policy, Strict: isStrict(o.GetMode()),
+		Bucket: b.ID, Group: b.ReplicationGroup, R: r, Policy: b.Policy, Strict: isStrict(b, o.GetMode()),
 		Sync: b.Sync, LimitBytes: admission.LargeMessageBytes,
 	}, err
 }

@@ -303,7 +303,7 @@ func (s *Service) parseWrite(
 func (s *Service) newWriteFromOptions(b *metadata.Bucket, o *pb.WriteOptions) (_ *write, err error) {
 	w := &write{bucket: b, options: o, PutRequest: coordinator.PutRequest{
 		Group: b.ReplicationGroup, N: b.N, Policy: b.Policy,
-		Strict: isStrict(o.GetMode()), Sync: b.Sync, Explain: o.GetExplain(),
+		Strict: isStrict(b, o.GetMode()), Sync: b.Sync, Explain: o.GetExplain(),
 	}}
 	w.Write.KeepFullHistory = b.Policy == causal.Siblings && !s.canEvictRequestIDs()
 	if w.W, err = s.resolveRequestLevel("W", o.GetW(), b.W, b.N, o.GetDatacenter()); err == nil {

@@ -43,6 +43,22 @@ func testLevels(s scenario) {
 	s.equal("W above N", s.withoutFailover().fail("set", write(ann, "a", fields{"w": 9})).Outcome, "rejected")
 }
 
+func testStrictBucket(s scenario) {
+	if s.driver.sources != root {
+		s.Skip("the released libraries have neither option")
+	}
+	strict := fields{"options": fields{"strict": true, "exist_ok": true}}
+	s.withoutFailover().rejected("BUCKET_EXISTS", "create_bucket", strict)
+	other := s.in(s.bucket + "-strict")
+	other.do("create_bucket", strict)
+	other.do("create_bucket", fields{"options": fields{"exist_ok": true}})
+	for _, op := range []string{"set", "put", "get", "delete"} {
+		sent := s.during(func() { s.do(op, write(ann, "a", fields{"sloppy": true})) })
+		s.equal(op+": sloppy", sent[0].URL.Query().Get("sloppy"), "true")
+	}
+	s.withoutFailover().rejected("INVALID_ARGUMENT", "set", write(ann, "a", fields{"sloppy": true, "strict": true}))
+}
+
 func testSiblings(s scenario) {
 	s.wantValues(ann)
 	s.do("put", write(ann, "a", nil))

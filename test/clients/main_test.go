@@ -103,6 +103,7 @@ var scenarios = []struct {
 }{
 	{"buckets", "siblings", testBuckets},
 	{"levels", "siblings", testLevels},
+	{"strict bucket", "siblings", testStrictBucket},
 	{"siblings", "siblings", testSiblings},
 	{"update", "siblings", testUpdate},
 	{"codecs", "lww", testCodecs},

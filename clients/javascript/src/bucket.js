@@ -126,10 +126,10 @@ export class Bucket {
   async update(key, change, options = {}) {
     checkOptions(options, [...WRITE, ...EXPIRY, 'r', 'session', 'fence', 'merge']);
     const { merge, r, ttl, keepTtl, ...writeOptions } = options;
-    const { strict, session, signal } = options;
+    const { strict, sloppy, session, signal } = options;
     const scope = this.#dispatcher.scope(options);
     for (let round = 0; ; round++) {
-      const { values, context } = await this.get(key, { r, strict, session, signal, timeout: scope.remaining })
+      const { values, context } = await this.get(key, { r, strict, sloppy, session, signal, timeout: scope.remaining })
         .catch((caught) => { throw Object.assign(expected(caught), { outcome: 'rejected' }); });
       if (values.length > 1 && !merge) {
         throw new SiblingsError('SIBLINGS', 'the item has siblings; pass a merge function', { outcome: 'rejected' });
@@ -220,7 +220,7 @@ export class Bucket {
 
   /**
    * Iterates over the items in a range of a secondary index.
-   * @param {string} index @param {IndexRange & Omit<ReadOptions, 'strict'> & Listing} options
+   * @param {string} index @param {IndexRange & Omit<ReadOptions, 'strict' | 'sloppy'> & Listing} options
    */
   queryIndex(index, options = {}) {
     const { equal, prefix, from, after, to, before, ...others } = options;

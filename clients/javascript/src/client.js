@@ -33,9 +33,10 @@ import { Transaction } from './transaction.js';
  * @property {string} [durability]
  * @property {import('./encoding.js').Duration} [ttl]
  * @property {number} [maxBytes]
+ * @property {boolean} [strict] Makes strict quorums the default, which a call overrides with `sloppy`.
  */
 
-const BUCKET_SETTINGS = ['conflict', 'n', 'datacenters', 'r', 'w', 'durability', 'ttl', 'maxBytes'];
+const BUCKET_SETTINGS = ['conflict', 'n', 'datacenters', 'r', 'w', 'durability', 'ttl', 'maxBytes', 'strict'];
 
 /** A client of one cluster. Share it: it connects on first use, and reuses its connections. */
 export class Client {

@@ -9,8 +9,8 @@ import { base64url, duration, int64, wellFormed } from './encoding.js';
  * @property {number} [timeout] Milliseconds for the call and its retries, or for each page of an iterator.
  * @property {AbortSignal} [signal]
  */
-/** @typedef {CallOptions & {r?: Level, strict?: boolean}} ReadOptions */
-/** @typedef {CallOptions & {w?: Level, strict?: boolean, durability?: string}} WriteOptions */
+/** @typedef {CallOptions & {r?: Level, strict?: boolean, sloppy?: boolean}} ReadOptions */
+/** @typedef {CallOptions & {w?: Level, strict?: boolean, sloppy?: boolean, durability?: string}} WriteOptions */
 /** @typedef {{session?: import('./session.js').Session}} InSession */
 /**
  * @typedef {object} Expiry
@@ -27,8 +27,8 @@ import { base64url, duration, int64, wellFormed } from './encoding.js';
 /** @typedef {ReadOptions & Paging & {prefix?: Bytes, from?: Bytes, to?: Bytes, reverse?: boolean}} RangeOptions */
 
 export const CALL = ['timeout', 'signal'];
-export const READ = [...CALL, 'r', 'strict'];
-export const WRITE = [...CALL, 'w', 'strict', 'durability'];
+export const READ = [...CALL, 'r', 'strict', 'sloppy'];
+export const WRITE = [...CALL, 'w', 'strict', 'sloppy', 'durability'];
 export const EXPIRY = ['ttl', 'keepTtl'];
 export const CONDITIONS = ['ifAbsent', 'ifPresent', 'ifVersion', 'ifValue', 'ifAtLeast', 'fence'];
 export const PAGING = ['limit', 'pageSize'];
@@ -36,7 +36,7 @@ export const RANGE = [...READ, ...PAGING, 'prefix', 'from', 'to', 'reverse'];
 
 // Ignoring one of these when it is undefined would silently make a write unconditional.
 const GUARDS = ['context', 'ifVersion', 'ifValue', 'ifAtLeast', 'fence'];
-const FLAGS = ['strict', 'keepTtl', 'ifAbsent', 'ifPresent', 'reverse', 'keysOnly', 'existOk', 'discover'];
+const FLAGS = ['strict', 'sloppy', 'keepTtl', 'ifAbsent', 'ifPresent', 'reverse', 'keysOnly', 'existOk', 'discover'];
 const AMOUNTS = ['timeout', 'wait', 'limit'];
 
 /** @param {Record<string, any>} options @param {string[]} allowed */
@@ -60,6 +60,7 @@ const PARAMETERS = {
   r: ['r', String],
   w: ['w', String],
   strict: ['strict', String],
+  sloppy: ['sloppy', String],
   durability: ['durability', String],
   maxStaleness: ['max_staleness', duration],
   ttl: ['ttl', duration],

@@ -71,7 +71,7 @@ func (s *Source) Bucket() *client.Bucket {
 	b := s.Plan.Bucket
 	out := &client.Bucket{
 		Name: b.GetName(), Conflict: client.Conflict(b.GetConflict()),
-		Schema: string(b.GetSchema()), MaxBytes: int64(b.GetMaxBytes()),
+		Schema: string(b.GetSchema()), MaxBytes: int64(b.GetMaxBytes()), Strict: b.GetStrict(),
 	}
 	for _, ix := range b.GetIndexes() {
 		index := client.Index{Name: ix.GetName()}

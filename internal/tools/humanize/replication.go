@@ -95,3 +95,11 @@ func firstBuckets(names []string) string {
 	}
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
 }
+
+// QuorumMode returns "strict" or "sloppy", for the requests to b that do not choose a mode.
+func QuorumMode(b client.Bucket) string {
+	if b.Strict || b.Conflict == client.ConflictLinearizable {
+		return client.ModeStrict.String()
+	}
+	return client.ModeSloppy.String()
+}

@@ -30,6 +30,7 @@ class Bucket(Items[M, V]):
     key: str, bytes, or a tuple of partition key and sort key.
     r, w: how many replicas must answer: a number, or a level such as "one", "quorum" or "all".
     strict: do not count fallback nodes.
+    sloppy: count them even if the bucket is strict.
     ttl: seconds or a timedelta; "keep" for the item's current TTL; "none" to override the bucket's.
     timeout: the limit for the call with all its retries, or for each page of an iterator.
     if_*: a condition, in a linearizable bucket. if_version=None requires a missing item.
@@ -41,37 +42,37 @@ class Bucket(Items[M, V]):
 
     @operation
     async def get(
-        self, key: KeyLike, *, r: Level = None, strict: bool = False, max_staleness: Duration | None = None,
-        timeout: Duration | None = None,
+        self, key: KeyLike, *, r: Level = None, strict: bool = False, sloppy: bool = False,
+        max_staleness: Duration | None = None, timeout: Duration | None = None,
     ) -> Item[V]:
         """Read an item. A missing item is false, and has the value None."""
         staleness = wire.duration_text("max_staleness", max_staleness)
-        params = {"r": r, "strict": strict, "max_staleness": staleness}
+        params = {"r": r, "strict": strict, "sloppy": sloppy, "max_staleness": staleness}
         return await self._read(to_key(key), params, self._dispatcher.deadline(timeout))
 
     @operation
     async def set(
         self, key: KeyLike, value: V, *, ttl: TTL = None, r: Level = None, w: Level = None,
-        strict: bool = False, durability: str | None = None, if_absent: bool = False,
+        strict: bool = False, sloppy: bool = False, durability: str | None = None, if_absent: bool = False,
         if_present: bool = False, if_version: str | None = UNSET, if_value: V = UNSET,
         fence: int | None = None, timeout: Duration | None = None,
     ) -> Written:
         """Replace all of an item's values."""
         condition = wire.condition(
             self.codec, if_absent=if_absent, if_present=if_present, if_version=if_version, if_value=if_value)
-        params = {"r": r, "w": w, "strict": strict, "durability": durability,
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, "durability": durability,
                   "fence": wire.fence_text(fence), **wire.ttl_fields(ttl)}
         return await self._write(to_key(key), value, params, condition, self._dispatcher.deadline(timeout))
 
     @operation
     async def put(
         self, key: KeyLike, value: V, *, context: str | None = None, ttl: TTL = None, w: Level = None,
-        strict: bool = False, durability: str | None = None, fence: int | None = None,
+        strict: bool = False, sloppy: bool = False, durability: str | None = None, fence: int | None = None,
         timeout: Duration | None = None,
     ) -> Written:
         """Replace the versions that a read's context covers. Any others remain as siblings."""
         condition = wire.condition(self.codec, context=context)
-        params = {"siblings": None if condition else "keep", "w": w, "strict": strict,
+        params = {"siblings": None if condition else "keep", "w": w, "strict": strict, "sloppy": sloppy,
                   "durability": durability, "fence": wire.fence_text(fence), **wire.ttl_fields(ttl)}
         return await self._write(to_key(key), value, params, condition, self._dispatcher.deadline(timeout))
 
@@ -79,7 +80,7 @@ class Bucket(Items[M, V]):
     async def update(
         self, key: KeyLike, change: Callable[[V], V], *, default: V | None = None,
         merge: Callable[[list[V]], V] | None = None, ttl: TTL = None, r: Level = None, w: Level = None,
-        strict: bool = False, fence: int | None = None, timeout: Duration | None = None,
+        strict: bool = False, sloppy: bool = False, fence: int | None = None, timeout: Duration | None = None,
     ) -> V:
         """Read an item, write change(value) with the read's context, and return the new value.
 
@@ -88,9 +89,10 @@ class Bucket(Items[M, V]):
         It never runs again after a write that may have taken effect.
         """
         deadline, delays = self._dispatcher.deadline(timeout), backoff()
-        params = {"w": w, "strict": strict, "fence": wire.fence_text(fence), **wire.ttl_fields(ttl)}
+        params = {"w": w, "strict": strict, "sloppy": sloppy, "fence": wire.fence_text(fence),
+                  **wire.ttl_fields(ttl)}
         while True:
-            item = await self._read(to_key(key), {"r": r, "strict": strict}, deadline)
+            item = await self._read(to_key(key), {"r": r, "strict": strict, "sloppy": sloppy}, deadline)
             current: Any = merge(item.values) if merge and len(item.values) > 1 else item.value
             value = change(current if item else copy.deepcopy(default))
             if value is None:  # as from list.append; JSON would replace the data with null
@@ -107,78 +109,82 @@ class Bucket(Items[M, V]):
     @operation
     async def delete(
         self, key: KeyLike, *, context: str | None = None, r: Level = None, w: Level = None,
-        strict: bool = False, durability: str | None = None, if_present: bool = False,
+        strict: bool = False, sloppy: bool = False, durability: str | None = None, if_present: bool = False,
         if_version: str | None = UNSET, if_value: V = UNSET, fence: int | None = None,
         timeout: Duration | None = None,
     ) -> None:
         """Delete an item if it exists, or only the versions that a read's context covers."""
         condition = wire.condition(
             self.codec, context=context, if_present=if_present, if_version=if_version, if_value=if_value)
-        params = {"r": r, "w": w, "strict": strict, "durability": durability, "fence": wire.fence_text(fence)}
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, "durability": durability,
+                  "fence": wire.fence_text(fence)}
         await self._send(self._call(WRITE, "DELETE", "items", to_key(key), params, condition), timeout)
 
     @operation
     async def touch(
         self, key: KeyLike, ttl: TTL, *, r: Level = None, w: Level = None, strict: bool = False,
-        timeout: Duration | None = None,
+        sloppy: bool = False, timeout: Duration | None = None,
     ) -> None:
         """Change an item's TTL, or remove it with "none". Raises NotFoundError if the item is missing."""
-        params = {"r": r, "w": w, "strict": strict, **wire.ttl_fields(ttl)}
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, **wire.ttl_fields(ttl)}
         await self._send(self._call(TOUCH, "POST", "touch", to_key(key), params), timeout)
 
     @operation
     async def get_many(
-        self, keys: Iterable[KeyLike], *, r: Level = None, strict: bool = False,
+        self, keys: Iterable[KeyLike], *, r: Level = None, strict: bool = False, sloppy: bool = False,
         timeout: Duration | None = None,
     ) -> list[Item[V]]:
         """Return an item for each key, in order."""
         entries = _key_entries(keys)
-        await read_batch(self, self._path + "/batch/get", {"r": r, "strict": strict}, entries, timeout)
+        params = {"r": r, "strict": strict, "sloppy": sloppy}
+        await read_batch(self, self._path + "/batch/get", params, entries, timeout)
         return [self._parse(entry.result) for entry in entries]
 
     @operation
     async def set_many(
         self, items: Mapping[Any, V] | Iterable[tuple[KeyLike, V]], *, ttl: TTL = None, r: Level = None,
-        w: Level = None, strict: bool = False, timeout: Duration | None = None,
+        w: Level = None, strict: bool = False, sloppy: bool = False, timeout: Duration | None = None,
     ) -> None:
         """Set items independently, each with a value below 3 MiB. BatchError lists those that failed."""
         entries = _last_per_key(
             Entry(key, wire.key_fields(to_key(key)) | wire.bytes_fields(value=self.codec.encode(value)))
             for key, value in (items.items() if isinstance(items, Mapping) else items))
-        params = {"r": r, "w": w, "strict": strict, **wire.ttl_fields(ttl)}
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, **wire.ttl_fields(ttl)}
         await write_batch(self, self._path + "/batch/put", params, entries, timeout)
 
     @operation
     async def delete_many(
         self, keys: Iterable[KeyLike], *, r: Level = None, w: Level = None, strict: bool = False,
-        timeout: Duration | None = None,
+        sloppy: bool = False, timeout: Duration | None = None,
     ) -> None:
         """Delete items independently. BatchError lists those that failed."""
         entries = _last_per_key(_key_entries(keys))
-        params = {"r": r, "w": w, "strict": strict}
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy}
         await write_batch(self, self._path + "/batch/delete", params, entries, timeout)
 
     @iteration
     def query(
         self, partition: Name, *, prefix: Name | None = None, start: Name | None = None,
         end: Name | None = None, reverse: bool = False, keys_only: bool = False, limit: int | None = None,
-        page_size: int = PAGE_SIZE, r: Level = None, strict: bool = False, timeout: Duration | None = None,
+        page_size: int = PAGE_SIZE, r: Level = None, strict: bool = False, sloppy: bool = False,
+        timeout: Duration | None = None,
     ) -> AsyncGenerator[Item[V], None]:
         """Iterate over a partition key's items in order of sort key. start and end are inclusive."""
         params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "from": wire.url_key(start),
                   "to": wire.url_key(end), "reverse": reverse, "keys_only": keys_only, "r": r,
-                  "strict": strict}
+                  "strict": strict, "sloppy": sloppy}
         path = f"{self._path}/query/{wire.key_segment(partition)}"
         return paged(self, path, params, self._parse, timeout, limit, page_size)
 
     @iteration
     def scan(
         self, *, prefix: Name | None = None, keys_only: bool = False, limit: int | None = None,
-        page_size: int = PAGE_SIZE, r: Level = None, strict: bool = False, timeout: Duration | None = None,
+        page_size: int = PAGE_SIZE, r: Level = None, strict: bool = False, sloppy: bool = False,
+        timeout: Duration | None = None,
     ) -> AsyncGenerator[Item[V], None]:
         """Iterate over all items, or those whose partition key has the prefix, in no particular order."""
         params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "keys_only": keys_only, "r": r,
-                  "strict": strict}
+                  "strict": strict, "sloppy": sloppy}
         return paged(self, self._path + "/items", params, self._parse, timeout, limit, page_size)
 
     @iteration

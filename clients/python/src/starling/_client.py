@@ -97,15 +97,17 @@ class BaseClient(_Buckets[M], ABC):
         self, name: str, *, codec: Codec[Any] = BYTES, exist_ok: bool = False, conflict: str | None = None,
         n: int | None = None, datacenters: dict[str, int] | None = None, r: Level = None, w: Level = None,
         durability: str | None = None, ttl: Duration | None = None, max_bytes: int | None = None,
-        timeout: Duration | None = None,
+        strict: bool = False, timeout: Duration | None = None,
     ) -> Bucket[M, Any]:
         """Create a bucket and return it. exist_ok accepts an existing bucket with the same settings.
 
         conflict is "siblings" (the default), "lww", "counter", "merge" or "linearizable".
+        strict makes strict quorums the default, which a call overrides with sloppy.
         """
         bucket = self.bucket(name, codec=codec)
         settings = {"conflict": conflict, "n": n, "datacenters": datacenters, "r": r, "w": w,
-                    "durability": durability, "max_bytes": max_bytes, **wire.ttl_fields(ttl)}
+                    "durability": durability, "max_bytes": max_bytes, "strict": strict,
+                    **wire.ttl_fields(ttl)}
         call = Call(IDEMPOTENT, "PUT", bucket._path, body=to_json(wire.present(settings)), slow=True)
         created = (await self._send(call, timeout)).status == 201
         if not (created or exist_ok or call.maybe_applied):

@@ -26,10 +26,11 @@ class _Integer(Handle[M]):
 
     @operation
     async def get(
-        self, *, r: Level = None, strict: bool = False, timeout: Duration | None = None,
+        self, *, r: Level = None, strict: bool = False, sloppy: bool = False, timeout: Duration | None = None,
     ) -> int:
         """Return the value, which is 0 at first."""
-        call = self._bucket._call(READ, "GET", self._route, self._key, {"r": r, "strict": strict})
+        params = {"r": r, "strict": strict, "sloppy": sloppy}
+        call = self._bucket._call(READ, "GET", self._route, self._key, params)
         return int((await self._send(call, timeout)).json()["value"])
 
 
@@ -40,19 +41,20 @@ class Counter(_Integer[M]):
 
     @operation
     async def add(
-        self, delta: int = 1, *, w: Level = None, strict: bool = False, timeout: Duration | None = None,
+        self, delta: int = 1, *, w: Level = None, strict: bool = False, sloppy: bool = False,
+        timeout: Duration | None = None,
     ) -> None:
         """Add a 64-bit integer exactly once, or at most once if the outcome is unknown."""
         delta = wire.int64(delta)
         deadline = min(self._dispatcher.deadline(timeout), now() + WRITER_SECONDS)
         await self._dispatcher.refresh(deadline)
         try:
-            await self._add(delta, {"w": w, "strict": strict}, deadline)
+            await self._add(delta, {"w": w, "strict": strict, "sloppy": sloppy}, deadline)
         except StarlingError as error:
             if error.reason not in _WRITER_REFUSED:
                 raise
             await self._dispatcher.discover(deadline)
-            await self._add(delta, {"w": w, "strict": strict}, deadline)
+            await self._add(delta, {"w": w, "strict": strict, "sloppy": sloppy}, deadline)
 
     async def _add(self, delta: int, params: wire.Fields, deadline: float) -> None:
         writers, offset = self._dispatcher.writers, self._dispatcher.cluster.clock_offset
@@ -69,11 +71,13 @@ class Counter(_Integer[M]):
 
     @operation
     async def reset(
-        self, *, r: Level = None, w: Level = None, strict: bool = False, timeout: Duration | None = None,
+        self, *, r: Level = None, w: Level = None, strict: bool = False, sloppy: bool = False,
+        timeout: Duration | None = None,
     ) -> None:
         """Remove the increments that a read observes. Concurrent increments remain."""
         self._dispatcher.writers.forget(self._bucket.name, self._key)
-        call = self._bucket._call(WRITE, "DELETE", self._route, self._key, {"r": r, "w": w, "strict": strict})
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy}
+        call = self._bucket._call(WRITE, "DELETE", self._route, self._key, params)
         await self._send(call, timeout)
 
 
@@ -109,18 +113,21 @@ class _Collection(Handle[M], Generic[M, V]):
 
     @operation
     async def contains(
-        self, name: Name, *, r: Level = None, strict: bool = False, timeout: Duration | None = None,
+        self, name: Name, *, r: Level = None, strict: bool = False, sloppy: bool = False,
+        timeout: Duration | None = None,
     ) -> bool:
         """Report whether an element or field exists."""
-        return (await self._send(self._call("GET", name, {"r": r, "strict": strict}), timeout)).status != 404
+        params = {"r": r, "strict": strict, "sloppy": sloppy}
+        return (await self._send(self._call("GET", name, params), timeout)).status != 404
 
     @operation
     async def discard(
-        self, name: Name, *, r: Level = None, w: Level = None, strict: bool = False,
+        self, name: Name, *, r: Level = None, w: Level = None, strict: bool = False, sloppy: bool = False,
         timeout: Duration | None = None,
     ) -> None:
         """Remove an element or field if it exists. A concurrent write of it wins."""
-        await self._send(self._call("DELETE", name, {"r": r, "w": w, "strict": strict}), timeout)
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy}
+        await self._send(self._call("DELETE", name, params), timeout)
 
 
 class Set(_Collection[M, Any]):
@@ -130,20 +137,21 @@ class Set(_Collection[M, Any]):
 
     @operation
     async def add(
-        self, element: Name, *, ttl: TTL = None, w: Level = None, strict: bool = False,
+        self, element: Name, *, ttl: TTL = None, w: Level = None, strict: bool = False, sloppy: bool = False,
         timeout: Duration | None = None,
     ) -> None:
         """Add an element."""
-        params = {"w": w, "strict": strict, **wire.ttl_fields(ttl)}
+        params = {"w": w, "strict": strict, "sloppy": sloppy, **wire.ttl_fields(ttl)}
         await self._send(self._call("PUT", element, params), timeout)
 
     @iteration
     def members(
-        self, *, prefix: Name | None = None, r: Level = None, strict: bool = False,
+        self, *, prefix: Name | None = None, r: Level = None, strict: bool = False, sloppy: bool = False,
         timeout: Duration | None = None,
     ) -> AsyncGenerator[bytes, None]:
         """Iterate over the elements in order."""
-        params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "r": r, "strict": strict}
+        params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "r": r, "strict": strict,
+                  "sloppy": sloppy}
         return paged(self, self._path, params, _parse_name, timeout, list_name="elements")
 
 
@@ -154,31 +162,34 @@ class Map(_Collection[M, V]):
 
     @operation
     async def get(
-        self, field: Name, *, r: Level = None, strict: bool = False, timeout: Duration | None = None,
+        self, field: Name, *, r: Level = None, strict: bool = False, sloppy: bool = False,
+        timeout: Duration | None = None,
     ) -> V | None:
         """Return a field's value, or None."""
-        response = await self._send(self._call("GET", field, {"r": r, "strict": strict}), timeout)
+        params = {"r": r, "strict": strict, "sloppy": sloppy}
+        response = await self._send(self._call("GET", field, params), timeout)
         return None if response.status == 404 else self._codec.decode(response.body)
 
     @operation
     async def set(
         self, field: Name, value: V, *, ttl: TTL = None, w: Level = None, strict: bool = False,
-        timeout: Duration | None = None,
+        sloppy: bool = False, timeout: Duration | None = None,
     ) -> None:
         """Write a field."""
-        params = {"w": w, "strict": strict, **wire.ttl_fields(ttl)}
+        params = {"w": w, "strict": strict, "sloppy": sloppy, **wire.ttl_fields(ttl)}
         await self._send(self._call("PUT", field, params, self._codec.encode(value)), timeout)
 
     @iteration
     def items(
-        self, *, prefix: Name | None = None, r: Level = None, strict: bool = False,
+        self, *, prefix: Name | None = None, r: Level = None, strict: bool = False, sloppy: bool = False,
         timeout: Duration | None = None,
     ) -> AsyncGenerator[tuple[bytes, V], None]:
         """Iterate over the pairs of field and value in order."""
         def parse(entry: wire.Fields) -> tuple[bytes, V]:
             return _parse_name(entry), self._codec.decode(wire.parse_bytes(entry, "value") or b"")
 
-        params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "r": r, "strict": strict}
+        params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "r": r, "strict": strict,
+                  "sloppy": sloppy}
         return paged(self, self._path, params, parse, timeout, list_name="fields")
 
 

@@ -39,7 +39,7 @@ func TestExportAtEqualsEarlierLiveExport(t *testing.T) {
 		cli{cluster: c.cluster, stdin: dynamoDBRow("1")}.mustRun(t, "import", "Orders", "-")
 		c.mustRunLines(t, "put twice a", "put twice b", "set brief x --ttl 1m", "set gone x --ttl 1s",
 			"index create default all /a /b:number /c:base64 /d:boolean",
-			"bucket create lines --conflict lww --max-bytes 1GB", "bucket create empty")
+			"bucket create lines --conflict lww --max-bytes 1GB --strict", "bucket create empty")
 		c.mustRun(t, "set", "k", "two\nlines\xff", "-b", "lines")
 		time.Sleep(3 * time.Second)
 		at := separatingSecond()

@@ -95,7 +95,8 @@ var (
 		"--read all": `"r":` + levelAllJSON, "--write all": `"w":` + levelAllJSON,
 		"--durability memory": "DURABILITY_MEMORY",
 		"--ttl 7h":            `"25200000"`, "--rpo 7s": `"rpoMs":"7000"`, "--rto 7s": `"rtoMs":"7000"`,
-		"--max-bytes 7GB": `"maxBytes":"7000000000"`,
+		"--max-bytes 7GB": `"maxBytes":"7000000000"`, "--strict": `"strict":true`,
+		"--sloppy": testedInPrefix + "bucket_strict_test.go",
 	}
 	permissionProbes  = flagProbes{"--bucket other": otherBucketJSON, "--prefix p": `"prefix":"cA=="`}
 	leaseHolderProbes = mergeProbes(bucketProbes, flagProbes{"--token 1": "token must be 16 hex digits"})

@@ -44,8 +44,9 @@ type bucketFlags struct {
 	r, w, durability, conflictPolicy string
 	// ttl is the default time to live. rpo and rto are the recovery point and recovery time
 	// objectives, which have the same syntax as a TTL.
-	ttl, rpo, rto cmdflag.TTL
-	maxBytes      cmdflag.Limit
+	ttl, rpo, rto  cmdflag.TTL
+	maxBytes       cmdflag.Limit
+	strict, sloppy bool
 }
 
 func (f *bucketFlags) addLevelFlags(cmd *cobra.Command) {
@@ -59,6 +60,8 @@ func (f *bucketFlags) addAlterableFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.durability, "durability", "",
 		"acknowledge writes after fsync (sync) or before fsync (memory) (default sync)")
+	flags.BoolVar(&f.strict, "strict", false, "use strict quorums for requests that do not ask for a sloppy one")
+	flags.BoolVar(&f.sloppy, "sloppy", false, "use sloppy quorums for requests that do not ask for a strict one (default)")
 	flags.Var(&f.ttl, "ttl", "default time to live for values, such as 90s or 24h, or none (default none)")
 	f.maxBytes = cmdflag.SizeLimit(config.ParseBytes)
 	flags.Var(&f.maxBytes, "max-bytes", "size quota for items, indexes and streams, such as 50GiB, or none (default none)")
@@ -68,6 +71,14 @@ func (f *bucketFlags) addAlterableFlags(cmd *cobra.Command) {
 }
 
 func (f *bucketFlags) parse() (change client.BucketChange, conflict client.Conflict, err error) {
+	switch {
+	case f.strict && f.sloppy:
+		return change, conflict, cmdenv.Usagef("--sloppy and --strict are mutually exclusive")
+	case f.strict:
+		change.Mode = client.ModeStrict
+	case f.sloppy:
+		change.Mode = client.ModeSloppy
+	}
 	change.TTL, change.NoTTL = f.ttl.Duration, f.ttl.None
 	change.MaxBytes, change.NoMaxBytes = f.maxBytes.Value, f.maxBytes.None
 	change.RPO, change.NoRPO, change.RTO, change.NoRTO = f.rpo.Duration, f.rpo.None, f.rto.Duration, f.rto.None
@@ -99,9 +110,7 @@ starling bucket defaults overrides the defaults below, and starling cluster repl
 --rpo and --rto do not affect how backups run. They set the recovery objectives that are checked by
 restore drills, by the metrics and by starling backup status.
 
-To reuse the name of a recently dropped bucket, all nodes but one must confirm the drop. An
-administrator can exempt nodes with --stopped. If those nodes are in fact running behind a network
-partition, the writes that they acknowledge are lost.`,
+Reusing a dropped bucket's name needs all nodes but one, unless an administrator passes --stopped.`,
 		Example: `  starling bucket create carts
   starling bucket create readings -n 5 -r two -w two --durability memory --conflict lww
   starling bucket create sessions --conflict lww --ttl 24h
@@ -123,7 +132,11 @@ partition, the writes that they acknowledge are lost.`,
 				bucket, created, err := c.CreateBucket(cmd.Context(), client.Bucket{
 					Name: args[0], N: n, R: change.R, W: change.W, Durability: change.Durability, Conflict: conflict,
 					TTL: change.TTL, RPO: change.RPO, RTO: change.RTO, Datacenters: datacenters, MaxBytes: change.MaxBytes,
+					Strict: f.strict,
 				}, client.StoppedNodes(stopped...))
+				if err == nil && f.sloppy && bucket.Strict {
+					err = fmt.Errorf("bucket %q is strict: %w", args[0], client.ErrBucketExists)
+				}
 				if errors.Is(err, client.ErrBucketExists) {
 					return fmt.Errorf("%w; to see its settings, run: starling bucket show %s",
 						err, shellquote.Positional(args[0]))
@@ -143,7 +156,7 @@ partition, the writes that they acknowledge are lost.`,
 	cmd.Flags().StringVar(&f.conflictPolicy, "conflict", "",
 		"conflict policy: siblings, lww, linearizable, merge or counter (default siblings)")
 	cmd.Flags().StringSliceVar(&stopped, "stopped", nil,
-		"reuse a dropped bucket's name without these `nodes`, which must be stopped")
+		"reuse a name without these stopped `nodes`; if they are running, writes are lost")
 	f.addAlterableFlags(cmd)
 	return cmd
 }
@@ -161,6 +174,7 @@ The conflict policy cannot be changed. To change the replication factor, use sta
 replicas.`,
 		Example: `  starling bucket alter readings -r one -w quorum
   starling bucket alter readings --durability sync
+  starling bucket alter carts --strict
   starling bucket alter sessions --ttl none
   starling bucket alter readings --max-bytes 50GiB
   starling bucket alter carts --rpo 5s --rto 15m`,
@@ -172,7 +186,7 @@ replicas.`,
 			}
 			if change == (client.BucketChange{}) {
 				return cmdenv.Usagef("bucket alter: nothing to change; specify -r, -w, --durability, --ttl, " +
-					"--max-bytes, --rpo or --rto")
+					"--strict, --sloppy, --max-bytes, --rpo or --rto")
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
 				b, err := c.AlterBucket(cmd.Context(), args[0], change, env.WarnOfMissedNodes("keeps the old settings"))
@@ -301,6 +315,10 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 	if hasObjectives {
 		header = append(header, "RPO", "RTO")
 	}
+	hasStrict := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return b.Strict })
+	if hasStrict {
+		header = append(header, "QUORUM")
+	}
 	hasKinds := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return kindOf(b) != "" })
 	if hasKinds {
 		header = append(header, "KIND")
@@ -330,6 +348,9 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 		}
 		if hasObjectives {
 			row = append(row, render.FormatRecoveryObjective(b.RPO), render.FormatRecoveryObjective(b.RTO))
+		}
+		if hasStrict {
+			row = append(row, humanize.QuorumMode(b))
 		}
 		if hasKinds {
 			row = append(row, cmp.Or(kindOf(b), "bucket"))

@@ -9,14 +9,15 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
-// bucketDefinition holds the schema, indexes and quota of an exported bucket. It is a field of the items'
-// lines, because readers of an export expect every line to be an item.
+// bucketDefinition holds the schema, indexes, quota and quorum mode of an exported bucket. It is a field of
+// the items' lines, because readers of an export expect every line to be an item.
 type bucketDefinition struct {
 	// Table is the portableTableSchema of a DynamoDB table, and Schema is the schema of any other bucket.
 	Table    json.RawMessage   `json:"table,omitempty"`
 	Schema   []byte            `json:"schema_base64,omitempty"`
 	Indexes  []indexDefinition `json:"indexes,omitempty"`
 	MaxBytes int64             `json:"max_bytes,omitempty"`
+	Strict   bool              `json:"strict,omitempty"`
 	// Omitted means that only the first line of the export has the other fields.
 	Omitted bool `json:"omitted,omitempty"`
 }
@@ -41,12 +42,12 @@ func isTable(b *client.Bucket) bool {
 	return b.Conflict == client.ConflictLinear && !errors.Is(err, table.ErrNotTable)
 }
 
-// encodeDefinition returns nil if b has no schema, indexes or quota.
+// encodeDefinition returns nil if b has no schema, indexes or quota, and is not strict.
 func encodeDefinition(b *client.Bucket) []byte {
-	if b.Schema == "" && len(b.Indexes) == 0 && b.MaxBytes == 0 {
+	if b.Schema == "" && len(b.Indexes) == 0 && b.MaxBytes == 0 && !b.Strict {
 		return nil
 	}
-	d := bucketDefinition{MaxBytes: b.MaxBytes}
+	d := bucketDefinition{MaxBytes: b.MaxBytes, Strict: b.Strict}
 	if isTable(b) {
 		d.Table = portableTableSchema([]byte(b.Schema))
 	} else {

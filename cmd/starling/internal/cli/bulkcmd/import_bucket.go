@@ -86,6 +86,7 @@ func (i *importer) createBucket(ctx context.Context, policy client.Conflict) err
 	bucket := client.Bucket{Name: i.flags.bucket, Conflict: policy}
 	if i.definition != nil {
 		bucket.Schema, bucket.MaxBytes = string(i.definition.Schema), i.definition.MaxBytes
+		bucket.Strict = i.definition.Strict
 		for _, ix := range i.definition.Indexes {
 			bucket.Indexes = append(bucket.Indexes, client.Index{Name: ix.Name, Fields: ix.Fields})
 		}
@@ -120,6 +121,9 @@ func (i *importer) noteDifferences(bucket *client.Bucket) {
 	}
 	if i.definition.MaxBytes != 0 && i.definition.MaxBytes != bucket.MaxBytes {
 		i.env.Notef("The quota was not copied, because bucket %s already exists.", bucket.Name)
+	}
+	if i.definition.Strict && !bucket.Strict {
+		i.env.Notef("The export comes from a strict bucket, but bucket %s already exists and is not strict.", bucket.Name)
 	}
 	for _, want := range i.definition.Indexes {
 		matches := func(ix client.Index) bool { return ix.Name == want.Name && slices.Equal(ix.Fields, want.Fields) }

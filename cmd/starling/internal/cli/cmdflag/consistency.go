@@ -42,7 +42,7 @@ func (f *Consistency) addCommonFlags(cmd *cobra.Command) {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.Level, "consistency", "", "consistency level for both reads (R) and writes (W)")
-	flags.BoolVar(&f.sloppy, "sloppy", false, "use a sloppy quorum with hinted handoff (the default)")
+	flags.BoolVar(&f.sloppy, "sloppy", false, "use a sloppy quorum (the default, unless the bucket is strict)")
 	flags.BoolVar(&f.strict, "strict", false, "use a strict quorum: count only responses from the key's owners")
 	cmd.PreRunE = func(*cobra.Command, []string) error { // validate before reading input, which can be slow
 		_, err := f.Options()

@@ -93,7 +93,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Placement](): "id name zone liveness owner guardian",
 	reflect.TypeFor[client.Bucket](): "name id? n next_n? datacenters? next_datacenters? r w conflict durability " +
 		"ttl_ms rpo_ms? rto_ms? created? altered? items?Counted bytes?Counted restoring? restore_missing? internal? " +
-		"schema? shared_group? deleted_items? max_bytes? max_bytes_covers_all? index_bytes? stream_bytes? quota?",
+		"schema? shared_group? deleted_items? max_bytes? max_bytes_covers_all? index_bytes? stream_bytes? quota? strict?",
 	reflect.TypeFor[client.QuotaUse]():       "used_bytes max_bytes pattern? total?",
 	reflect.TypeFor[client.BucketLimit]():    "pattern max_bytes total_bytes",
 	reflect.TypeFor[client.UserQuota]():      "user requests_per_second bytes_per_second",
