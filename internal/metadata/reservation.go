@@ -193,15 +193,26 @@ func (c *Catalog) handleReservation(ctx context.Context, req *pb.PushState) (*pb
 	if req.GoneGeneration != nil {
 		droppedGen = req.GetGoneGeneration()
 	}
-	prevailing, err := c.grantReservation(ctx, requested, droppedGen, req.GetEpoch())
-	if err != nil {
-		return nil, err
+	prevailing := cur.wire.GetBuckets()[req.GetCreateBucket()]
+	if !skipsDrop(req.GetDocument(), prevailing, droppedGen) {
+		if prevailing, err = c.grantReservation(ctx, requested, droppedGen, req.GetEpoch()); err != nil {
+			return nil, err
+		}
 	}
 	raw, err := proto.Marshal(c.meta.current.Load().doc.reservationMessage(prevailing))
 	if err != nil {
 		return nil, fmt.Errorf("failed to encode the reply to a bucket reservation: %w", err)
 	}
 	return &pb.PushStateReply{Document: raw, Knows: CurrentFeatureLevel}, nil
+}
+
+// skipsDrop reports whether the sender of a reservation message has neither seen nor purged a dropped entry, and
+// thus cannot have confirmed it (see confirmDrop). The entry's generation normally defeats such a request, but a
+// purge raises the generation of every new name.
+func skipsDrop(message []byte, e *pb.BucketEntry, droppedGen uint64) bool {
+	sender, _ := decodeWire(message) // the caller has decoded it before
+	return e.GetDropped() && e.GetGeneration() > droppedGen &&
+		sender.GetForgottenHlc() != 0 && !predatesPurgeThreshold(sender, e)
 }
 
 // lastDroppedBucketGeneration returns the highest generation of a bucket name that is known to have been
@@ -219,7 +230,7 @@ func (d *Document) lastDroppedBucketGeneration(name string) uint64 {
 func (d *Document) reservationMessage(e *pb.BucketEntry) *pb.ClusterDocument {
 	return &pb.ClusterDocument{
 		Name: d.wire.GetName(), ClusterId: d.wire.GetClusterId(), Incarnation: d.wire.GetIncarnation(),
-		Buckets: map[string]*pb.BucketEntry{e.GetBucket().GetName(): e},
+		Buckets: map[string]*pb.BucketEntry{e.GetBucket().GetName(): e}, ForgottenHlc: d.wire.GetForgottenHlc(),
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -152,6 +153,31 @@ func TestRepeatedDropReachesMajority(t *testing.T) {
 		}
 		if _, exists := c.node(1).Snapshot().Bucket("b"); exists {
 			t.Error("a majority still serves the bucket")
+		}
+	})
+}
+
+// A purge that only the creating node knows of raises its generation above that of a drop that it has missed.
+func TestReuseThroughNodeThatKnowsOnlyOfPurge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clusterWithBucket(t, 5)
+		c.dropMissing()
+		if n, err := c.node(0).Catalog().PurgeDropped(t.Context(), c.now()); n != 1 {
+			t.Fatalf("purged %d names: %v", n, err)
+		}
+		c.setMessageFilter(onlyBetween(1, 2, 3, 4))
+		if err := c.createAt(1, "x"); err != nil {
+			t.Fatal(err)
+		}
+		c.setMessageFilter(onlyBetween(1, 2, 3))
+		if _, err := c.node(1).Catalog().Drop(t.Context(), "x"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		c.setMessageFilter(onlyBetween(0, 1, 2))
+		wantSilentNodes(t, c.createAt(0, "x"), "n3", "n4")
+		if err := c.createAt(0, "b"); err != nil {
+			t.Errorf("all nodes knew of the purged drop: %v", err)
 		}
 	})
 }
