@@ -50,6 +50,9 @@ func (m *Manager) updateKnownRemovals() map[ring.NodeID]uint64 {
 	for _, member := range snap.Members() {
 		peer, _ := m.opts.View.Node(member.ID)
 		epoch := max(k.epochs[member.ID], min(peer.Meta.GetEpoch(), latest))
+		if member.ID == m.opts.Self { // gossip lists only the peers
+			epoch = latest
+		}
 		if epoch > 0 {
 			epochs[member.ID] = epoch
 		}
