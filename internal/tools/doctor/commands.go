@@ -49,7 +49,8 @@ func commandLength(text string) int {
 	for {
 		word := strings.TrimPrefix(shellWordPattern.FindString(text[length:]), " ")
 		trimmed := strings.TrimRight(word, ".:")
-		if trimmed == "" || slices.Contains(commandEndingWords, trimmed) {
+		isSubcommand := trimmed == "on" && text[:length] == "starling cluster self-healing"
+		if trimmed == "" || slices.Contains(commandEndingWords, trimmed) && !isSubcommand {
 			return length
 		}
 		if length += 1 + len(trimmed); trimmed != word {
