@@ -31,6 +31,9 @@ type Departure struct {
 	Automatic bool
 	Zone      string
 	Weight    uint32
+	// Returned is true if the node came back with its data directory after self-healing had removed it. It is
+	// recorded only in a cluster that requires FeatureDiskKinds.
+	Returned bool
 }
 
 // departuresAt returns the nodes that leave the ring when epoch e ends the current rebalance, keyed
@@ -117,7 +120,7 @@ func compareDepartures(x, y *pb.Departure) int {
 		compareBool(y.GetCandidate(), x.GetCandidate()),
 		compareBool(x.GetVoteless(), y.GetVoteless()), compareBool(x.GetLost(), y.GetLost()),
 		compareBool(x.GetGone(), y.GetGone()),
-		cmp.Compare(x.GetEpoch(), y.GetEpoch()), compareMessages(x, y),
+		cmp.Compare(x.GetEpoch(), y.GetEpoch()), compareBool(x.GetReturned(), y.GetReturned()), compareMessages(x, y),
 	)
 }
 
@@ -150,6 +153,7 @@ func (m *Manager) markGone(ctx context.Context, id ring.NodeID, matches func(*pb
 		}
 		departure := proto.CloneOf(existing)
 		departure.Gone = true
+		departure.Returned = id == m.opts.ID && departure.Automatic && cur.wire.GetNeeds() >= FeatureDiskKinds
 		return map[string]*pb.Departure{key: departure}
 	})
 }
@@ -215,7 +219,7 @@ func (d *Document) departuresByNode(abortedJoins bool) map[ring.NodeID]Departure
 			out[ring.NodeID(id)] = Departure{
 				Name: departure.GetName(), Epoch: departure.GetEpoch(), HandedOffOrDead: departure.GetGone(),
 				DataLost: departure.GetLost(), Automatic: departure.GetAutomatic(),
-				Zone: departure.GetZone(), Weight: departure.GetWeight(),
+				Zone: departure.GetZone(), Weight: departure.GetWeight(), Returned: departure.GetReturned(),
 			}
 		}
 	}

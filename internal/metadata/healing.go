@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -43,6 +44,8 @@ type SelfHealing struct {
 	// Delay is how long a member must be dead before it is replaced or removed.
 	Delay     time.Duration
 	MaxPerDay int
+	// Disks is unspecified if self-healing has been on since before FeatureDiskKinds, until an operator chooses.
+	Disks pb.DiskKind
 	// SuspendedUntil is the end of the latest suspension, which may have passed.
 	SuspendedUntil time.Time
 }
@@ -55,6 +58,7 @@ func healingFromProto(h *pb.SelfHealing) SelfHealing {
 	return SelfHealing{
 		On: s.GetOn(), Delay: cmp.Or(time.Duration(s.GetDelayMs())*time.Millisecond, defaultHealingDelay),
 		MaxPerDay:      cmp.Or(int(s.GetMaxPerDay()), defaultHealingsPerDay),
+		Disks:          s.GetDisks(),
 		SuspendedUntil: time.UnixMilli(h.GetSuspension().GetUntilMs()),
 	}
 }
@@ -70,6 +74,9 @@ func (m *Manager) SetSelfHealing(ctx context.Context, req *pb.SetSelfHealingRequ
 			return err
 		}
 		settings := cmp.Or(proto.CloneOf(h.Settings), new(pb.SelfHealingSettings))
+		if err := m.chooseDiskKind(settings, req); err != nil {
+			return err
+		}
 		if req.On != nil {
 			settings.On = req.GetOn()
 		}
@@ -86,7 +93,7 @@ func (m *Manager) SetSelfHealing(ctx context.Context, req *pb.SetSelfHealingRequ
 		if err != nil {
 			return err
 		}
-		if req.On != nil || req.DelayMs != nil || req.MaxPerDay != nil {
+		if req.On != nil || req.DelayMs != nil || req.MaxPerDay != nil || req.Disks != pb.DiskKind_DISK_KIND_UNSPECIFIED {
 			settings.ChangedHlc, h.Settings = uint64(at), settings
 		}
 		if req.SuspendMs != nil {
@@ -106,6 +113,8 @@ func validateHealingRequest(req *pb.SetSelfHealingRequest) error {
 		return fmt.Errorf("%w: the delay must be from 10 seconds to 30 days", ErrInvalidHealing)
 	case req.MaxPerDay != nil && (perDay < 1 || perDay > MaxHealingsPerDay):
 		return fmt.Errorf("%w: the limit must be from 1 to %d actions per day", ErrInvalidHealing, MaxHealingsPerDay)
+	case pb.DiskKind_name[int32(req.GetDisks())] == "":
+		return fmt.Errorf("%w: the disks must be persistent or ephemeral", ErrInvalidHealing)
 	case suspend < 0 || suspend > longest:
 		return fmt.Errorf("%w: a suspension must last from 0 to 30 days", ErrInvalidHealing)
 	}
@@ -154,6 +163,9 @@ func (m *Manager) updateHealing(ctx context.Context, change func(*Document, *pb.
 			w.SelfHealing, w.Needs = h, max(w.GetNeeds(), FeatureSelfHealing)
 			if len(h.Expendable) > 0 {
 				w.Needs = max(w.Needs, FeatureExpendableBuckets)
+			}
+			if h.Settings.GetDisks() != pb.DiskKind_DISK_KIND_UNSPECIFIED {
+				w.Needs = max(w.Needs, FeatureDiskKinds)
 			}
 		})
 	})
@@ -246,8 +258,12 @@ func (s *Snapshot) HealingsSince(t time.Time) (n int) {
 
 // LastDeparture returns the record of the latest former member with the given name.
 func (s *Snapshot) LastDeparture(name string) (last Departure, found bool) {
+	return s.lastDepartureUntil(name, math.MaxUint64)
+}
+
+func (s *Snapshot) lastDepartureUntil(name string, epoch uint64) (last Departure, found bool) {
 	for _, d := range s.Departed {
-		if d.Name == name && d.Epoch > last.Epoch {
+		if d.Name == name && d.Epoch > last.Epoch && d.Epoch <= epoch {
 			last, found = d, true
 		}
 	}

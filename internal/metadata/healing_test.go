@@ -24,7 +24,7 @@ func TestHealingSettings(t *testing.T) {
 	set(0, &pb.SetSelfHealingRequest{SuspendMs: proto.Int64(1)}, ErrHealingOff)
 	for _, req := range []*pb.SetSelfHealingRequest{
 		{DelayMs: proto.Int64(9999)}, {DelayMs: proto.Int64(1 << 62)}, {MaxPerDay: proto.Uint32(0)},
-		{MaxPerDay: proto.Uint32(25)}, {SuspendMs: proto.Int64(-1)}, {SuspendMs: proto.Int64(1 << 62)},
+		{MaxPerDay: proto.Uint32(25)}, {SuspendMs: proto.Int64(-1)}, {SuspendMs: proto.Int64(1 << 62)}, {Disks: 3},
 	} {
 		set(0, req, ErrInvalidHealing)
 	}
@@ -38,11 +38,48 @@ func TestHealingSettings(t *testing.T) {
 	set(1, &pb.SetSelfHealingRequest{SuspendMs: proto.Int64(time.Hour.Milliseconds())}, nil)
 	set(2, &pb.SetSelfHealingRequest{DelayMs: proto.Int64(time.Minute.Milliseconds())}, nil)
 	want := SelfHealing{On: true, Delay: time.Minute, MaxPerDay: 5, SuspendedUntil: c.node(1).Snapshot().SelfHealing.SuspendedUntil}
+	want.Disks = pb.DiskKind_DISK_KIND_PERSISTENT
 	c.converge(t)
 	snap := c.node(0).Snapshot()
-	if snap.SelfHealing != want || want.SuspendedUntil.UnixMilli() == 0 || snap.requiredFeatureLevel != FeatureSelfHealing {
+	if snap.SelfHealing != want || want.SuspendedUntil.UnixMilli() == 0 || snap.requiredFeatureLevel != FeatureDiskKinds {
 		t.Errorf("got %+v at feature level %d, want %+v", snap.SelfHealing, snap.requiredFeatureLevel, want)
 	}
+}
+
+// A cluster that healed itself before the upgrade keeps its behavior, and can be downgraded, until an operator chooses.
+func TestDiskKindAcrossUpgrade(t *testing.T) {
+	c := bootstrapCluster(t, 3)
+	announce := func(featureLevel uint32) {
+		a := c.node(1).Self()
+		a.FeatureLevel = featureLevel
+		if err := c.node(1).SetSelf(t.Context(), a); err != nil {
+			t.Fatal(err)
+		}
+		c.converge(t)
+	}
+	set := func(req *pb.SetSelfHealingRequest, want pb.DiskKind, level uint32) {
+		t.Helper()
+		if err := c.node(0).SetSelfHealing(t.Context(), req); err != nil {
+			t.Fatal(err)
+		}
+		c.converge(t)
+		if snap := c.node(2).Snapshot(); snap.SelfHealing.Disks != want || snap.requiredFeatureLevel != level {
+			t.Errorf("after %v: got %v at level %d, want %v at level %d",
+				req, snap.SelfHealing.Disks, snap.requiredFeatureLevel, want, level)
+		}
+	}
+	const unspecified, ephemeral = pb.DiskKind_DISK_KIND_UNSPECIFIED, pb.DiskKind_DISK_KIND_EPHEMERAL
+	on, choice := &pb.SetSelfHealingRequest{On: new(true)}, &pb.SetSelfHealingRequest{Disks: ephemeral}
+	announce(FeatureDiskKinds - 1)
+	if err := c.node(0).SetSelfHealing(t.Context(), choice); !errors.As(err, new(*UnsupportedFeatureError)) {
+		t.Errorf("got %v, want an UnsupportedFeatureError", err)
+	}
+	set(on, unspecified, FeatureSelfHealing)
+	announce(FeatureDiskKinds)
+	set(on, unspecified, FeatureSelfHealing)
+	set(choice, ephemeral, FeatureDiskKinds)
+	set(&pb.SetSelfHealingRequest{On: new(false)}, ephemeral, FeatureDiskKinds)
+	set(on, ephemeral, FeatureDiskKinds)
 }
 
 // A removal counts as automatic only if self-healing announced it for that epoch and no operator is involved.

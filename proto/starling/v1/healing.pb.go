@@ -23,6 +23,60 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// DiskKind tells self-healing how to treat nodes that restart with an empty data directory.
+type DiskKind int32
+
+const (
+	// Not chosen. Self-healing acts as with DISK_KIND_EPHEMERAL.
+	DiskKind_DISK_KIND_UNSPECIFIED DiskKind = 0
+	// Disks are rarely lost. If a second member comes back empty within 24 hours, self-healing suspects a
+	// wrong directory or mount, and leaves the replacement to an operator.
+	DiskKind_DISK_KIND_PERSISTENT DiskKind = 1
+	// Disks are lost routinely, as when machines with local disks are replaced.
+	DiskKind_DISK_KIND_EPHEMERAL DiskKind = 2
+)
+
+// Enum value maps for DiskKind.
+var (
+	DiskKind_name = map[int32]string{
+		0: "DISK_KIND_UNSPECIFIED",
+		1: "DISK_KIND_PERSISTENT",
+		2: "DISK_KIND_EPHEMERAL",
+	}
+	DiskKind_value = map[string]int32{
+		"DISK_KIND_UNSPECIFIED": 0,
+		"DISK_KIND_PERSISTENT":  1,
+		"DISK_KIND_EPHEMERAL":   2,
+	}
+)
+
+func (x DiskKind) Enum() *DiskKind {
+	p := new(DiskKind)
+	*p = x
+	return p
+}
+
+func (x DiskKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DiskKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_starling_v1_healing_proto_enumTypes[0].Descriptor()
+}
+
+func (DiskKind) Type() protoreflect.EnumType {
+	return &file_starling_v1_healing_proto_enumTypes[0]
+}
+
+func (x DiskKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DiskKind.Descriptor instead.
+func (DiskKind) EnumDescriptor() ([]byte, []int) {
+	return file_starling_v1_healing_proto_rawDescGZIP(), []int{0}
+}
+
 // State summarizes what self-healing is doing.
 type SelfHealingStatus_State int32
 
@@ -73,11 +127,11 @@ func (x SelfHealingStatus_State) String() string {
 }
 
 func (SelfHealingStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_healing_proto_enumTypes[0].Descriptor()
+	return file_starling_v1_healing_proto_enumTypes[1].Descriptor()
 }
 
 func (SelfHealingStatus_State) Type() protoreflect.EnumType {
-	return &file_starling_v1_healing_proto_enumTypes[0]
+	return &file_starling_v1_healing_proto_enumTypes[1]
 }
 
 func (x SelfHealingStatus_State) Number() protoreflect.EnumNumber {
@@ -107,8 +161,11 @@ type SetSelfHealingRequest struct {
 	ExpendableBuckets []string `protobuf:"bytes,5,rep,name=expendable_buckets,json=expendableBuckets,proto3" json:"expendable_buckets,omitempty"`
 	// Removes the mark from these buckets. A rebalance that has begun continues.
 	ProtectedBuckets []string `protobuf:"bytes,6,rep,name=protected_buckets,json=protectedBuckets,proto3" json:"protected_buckets,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Whether the nodes are expected to lose their disks. All members must run release 0.7 or later. If
+	// they do, and no choice was made yet, turning self-healing from off to on chooses DISK_KIND_PERSISTENT.
+	Disks         DiskKind `protobuf:"varint,7,opt,name=disks,proto3,enum=starling.v1.DiskKind" json:"disks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetSelfHealingRequest) Reset() {
@@ -183,6 +240,13 @@ func (x *SetSelfHealingRequest) GetProtectedBuckets() []string {
 	return nil
 }
 
+func (x *SetSelfHealingRequest) GetDisks() DiskKind {
+	if x != nil {
+		return x.Disks
+	}
+	return DiskKind_DISK_KIND_UNSPECIFIED
+}
+
 // The response message for `Cluster.SetSelfHealing`.
 type SetSelfHealingResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -255,7 +319,9 @@ type SelfHealingStatus struct {
 	// In STATE_BLOCKED, the kind of obstacle; see `BlockedRebalance.reason`. Release 0.5 does not set it.
 	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
 	// In STATE_BLOCKED, what an operator can do about it. Release 0.5 does not set it.
-	Remedy        string `protobuf:"bytes,11,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	Remedy string `protobuf:"bytes,11,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	// Whether the nodes are expected to lose their disks. Releases before 0.7 do not set it.
+	Disks         DiskKind `protobuf:"varint,12,opt,name=disks,proto3,enum=starling.v1.DiskKind" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -367,6 +433,13 @@ func (x *SelfHealingStatus) GetRemedy() string {
 	return ""
 }
 
+func (x *SelfHealingStatus) GetDisks() DiskKind {
+	if x != nil {
+		return x.Disks
+	}
+	return DiskKind_DISK_KIND_UNSPECIFIED
+}
+
 // BlockedRebalance describes a rebalance that has made no progress for longer than the delay of
 // self-healing. The streaming and the handoffs that follow the commit count as part of the rebalance.
 type BlockedRebalance struct {
@@ -436,7 +509,7 @@ var File_starling_v1_healing_proto protoreflect.FileDescriptor
 
 const file_starling_v1_healing_proto_rawDesc = "" +
 	"\n" +
-	"\x19starling/v1/healing.proto\x12\vstarling.v1\"\xa4\x02\n" +
+	"\x19starling/v1/healing.proto\x12\vstarling.v1\"\xd1\x02\n" +
 	"\x15SetSelfHealingRequest\x12\x13\n" +
 	"\x02on\x18\x01 \x01(\bH\x00R\x02on\x88\x01\x01\x12\x1e\n" +
 	"\bdelay_ms\x18\x02 \x01(\x03H\x01R\adelayMs\x88\x01\x01\x12#\n" +
@@ -444,13 +517,14 @@ const file_starling_v1_healing_proto_rawDesc = "" +
 	"\n" +
 	"suspend_ms\x18\x04 \x01(\x03H\x03R\tsuspendMs\x88\x01\x01\x12-\n" +
 	"\x12expendable_buckets\x18\x05 \x03(\tR\x11expendableBuckets\x12+\n" +
-	"\x11protected_buckets\x18\x06 \x03(\tR\x10protectedBucketsB\x05\n" +
+	"\x11protected_buckets\x18\x06 \x03(\tR\x10protectedBuckets\x12+\n" +
+	"\x05disks\x18\a \x01(\x0e2\x15.starling.v1.DiskKindR\x05disksB\x05\n" +
 	"\x03_onB\v\n" +
 	"\t_delay_msB\x0e\n" +
 	"\f_max_per_dayB\r\n" +
 	"\v_suspend_ms\"P\n" +
 	"\x16SetSelfHealingResponse\x126\n" +
-	"\x06status\x18\x01 \x01(\v2\x1e.starling.v1.SelfHealingStatusR\x06status\"\x90\x04\n" +
+	"\x06status\x18\x01 \x01(\v2\x1e.starling.v1.SelfHealingStatusR\x06status\"\xbd\x04\n" +
 	"\x11SelfHealingStatus\x12:\n" +
 	"\x05state\x18\x01 \x01(\x0e2$.starling.v1.SelfHealingStatus.StateR\x05state\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x12\n" +
@@ -463,7 +537,8 @@ const file_starling_v1_healing_proto_rawDesc = "" +
 	"\x12expendable_buckets\x18\t \x03(\tR\x11expendableBuckets\x12\x16\n" +
 	"\x06reason\x18\n" +
 	" \x01(\tR\x06reason\x12\x16\n" +
-	"\x06remedy\x18\v \x01(\tR\x06remedy\"v\n" +
+	"\x06remedy\x18\v \x01(\tR\x06remedy\x12+\n" +
+	"\x05disks\x18\f \x01(\x0e2\x15.starling.v1.DiskKindR\x05disks\"v\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATE_OFF\x10\x01\x12\x0e\n" +
@@ -475,7 +550,11 @@ const file_starling_v1_healing_proto_rawDesc = "" +
 	"\x10BlockedRebalance\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x16\n" +
-	"\x06remedy\x18\x03 \x01(\tR\x06remedyB\xa2\x01\n" +
+	"\x06remedy\x18\x03 \x01(\tR\x06remedy*X\n" +
+	"\bDiskKind\x12\x19\n" +
+	"\x15DISK_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14DISK_KIND_PERSISTENT\x10\x01\x12\x17\n" +
+	"\x13DISK_KIND_EPHEMERAL\x10\x02B\xa2\x01\n" +
 	"!io.github.starling_db.starling.v1B\fHealingProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (
@@ -490,23 +569,26 @@ func file_starling_v1_healing_proto_rawDescGZIP() []byte {
 	return file_starling_v1_healing_proto_rawDescData
 }
 
-var file_starling_v1_healing_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_starling_v1_healing_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_starling_v1_healing_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_starling_v1_healing_proto_goTypes = []any{
-	(SelfHealingStatus_State)(0),   // 0: starling.v1.SelfHealingStatus.State
-	(*SetSelfHealingRequest)(nil),  // 1: starling.v1.SetSelfHealingRequest
-	(*SetSelfHealingResponse)(nil), // 2: starling.v1.SetSelfHealingResponse
-	(*SelfHealingStatus)(nil),      // 3: starling.v1.SelfHealingStatus
-	(*BlockedRebalance)(nil),       // 4: starling.v1.BlockedRebalance
+	(DiskKind)(0),                  // 0: starling.v1.DiskKind
+	(SelfHealingStatus_State)(0),   // 1: starling.v1.SelfHealingStatus.State
+	(*SetSelfHealingRequest)(nil),  // 2: starling.v1.SetSelfHealingRequest
+	(*SetSelfHealingResponse)(nil), // 3: starling.v1.SetSelfHealingResponse
+	(*SelfHealingStatus)(nil),      // 4: starling.v1.SelfHealingStatus
+	(*BlockedRebalance)(nil),       // 5: starling.v1.BlockedRebalance
 }
 var file_starling_v1_healing_proto_depIdxs = []int32{
-	3, // 0: starling.v1.SetSelfHealingResponse.status:type_name -> starling.v1.SelfHealingStatus
-	0, // 1: starling.v1.SelfHealingStatus.state:type_name -> starling.v1.SelfHealingStatus.State
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	0, // 0: starling.v1.SetSelfHealingRequest.disks:type_name -> starling.v1.DiskKind
+	4, // 1: starling.v1.SetSelfHealingResponse.status:type_name -> starling.v1.SelfHealingStatus
+	1, // 2: starling.v1.SelfHealingStatus.state:type_name -> starling.v1.SelfHealingStatus.State
+	0, // 3: starling.v1.SelfHealingStatus.disks:type_name -> starling.v1.DiskKind
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_healing_proto_init() }
@@ -520,7 +602,7 @@ func file_starling_v1_healing_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_healing_proto_rawDesc), len(file_starling_v1_healing_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -433,11 +433,13 @@ func (x *ExpendableMark) GetChangedHlc() uint64 {
 }
 
 type SelfHealingSettings struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	On            bool                   `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`
-	DelayMs       int64                  `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
-	MaxPerDay     uint32                 `protobuf:"varint,3,opt,name=max_per_day,json=maxPerDay,proto3" json:"max_per_day,omitempty"`
-	ChangedHlc    uint64                 `protobuf:"fixed64,4,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	On         bool                   `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`
+	DelayMs    int64                  `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	MaxPerDay  uint32                 `protobuf:"varint,3,opt,name=max_per_day,json=maxPerDay,proto3" json:"max_per_day,omitempty"`
+	ChangedHlc uint64                 `protobuf:"fixed64,4,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
+	// Requires feature level 14.
+	Disks         DiskKind `protobuf:"varint,5,opt,name=disks,proto3,enum=starling.v1.DiskKind" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,6 +500,13 @@ func (x *SelfHealingSettings) GetChangedHlc() uint64 {
 		return x.ChangedHlc
 	}
 	return 0
+}
+
+func (x *SelfHealingSettings) GetDisks() DiskKind {
+	if x != nil {
+		return x.Disks
+	}
+	return DiskKind_DISK_KIND_UNSPECIFIED
 }
 
 type Suspension struct {
@@ -773,8 +782,10 @@ type Departure struct {
 	// True if self-healing removed the node. A new node with its name may then join automatically.
 	Automatic bool `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"`
 	// With `automatic`, the node's last zone and weight.
-	Zone          string `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`
-	Weight        uint32 `protobuf:"varint,9,opt,name=weight,proto3" json:"weight,omitempty"`
+	Zone   string `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`
+	Weight uint32 `protobuf:"varint,9,opt,name=weight,proto3" json:"weight,omitempty"`
+	// With `automatic`, true once the node has come back with its data directory. Requires feature level 14.
+	Returned      bool `protobuf:"varint,10,opt,name=returned,proto3" json:"returned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -870,6 +881,13 @@ func (x *Departure) GetWeight() uint32 {
 		return x.Weight
 	}
 	return 0
+}
+
+func (x *Departure) GetReturned() bool {
+	if x != nil {
+		return x.Returned
+	}
+	return false
 }
 
 // EpochChange records the event that created an epoch. Epoch 0 is created by bootstrap and has no
@@ -1607,7 +1625,7 @@ var File_starling_v1_state_proto protoreflect.FileDescriptor
 
 const file_starling_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/ring.proto\"\x82\x0e\n" +
+	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x19starling/v1/healing.proto\x1a\x16starling/v1/ring.proto\"\x82\x0e\n" +
 	"\x0fClusterDocument\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1680,13 +1698,14 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\x0eExpendableMark\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\x12\x1f\n" +
 	"\vchanged_hlc\x18\x02 \x01(\x06R\n" +
-	"changedHlc\"\x81\x01\n" +
+	"changedHlc\"\xae\x01\n" +
 	"\x13SelfHealingSettings\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\x12\x19\n" +
 	"\bdelay_ms\x18\x02 \x01(\x03R\adelayMs\x12\x1e\n" +
 	"\vmax_per_day\x18\x03 \x01(\rR\tmaxPerDay\x12\x1f\n" +
 	"\vchanged_hlc\x18\x04 \x01(\x06R\n" +
-	"changedHlc\"H\n" +
+	"changedHlc\x12+\n" +
+	"\x05disks\x18\x05 \x01(\x0e2\x15.starling.v1.DiskKindR\x05disks\"H\n" +
 	"\n" +
 	"Suspension\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x1f\n" +
@@ -1706,7 +1725,7 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x12\x1d\n" +
 	"\n" +
 	"staged_hlc\x18\x03 \x01(\x06R\tstagedHlc\x12\x1c\n" +
-	"\twithdrawn\x18\x04 \x01(\bR\twithdrawn\"\xe1\x01\n" +
+	"\twithdrawn\x18\x04 \x01(\bR\twithdrawn\"\xfd\x01\n" +
 	"\tDeparture\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x12\n" +
@@ -1716,7 +1735,9 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\tcandidate\x18\x06 \x01(\bR\tcandidate\x12\x1c\n" +
 	"\tautomatic\x18\a \x01(\bR\tautomatic\x12\x12\n" +
 	"\x04zone\x18\b \x01(\tR\x04zone\x12\x16\n" +
-	"\x06weight\x18\t \x01(\rR\x06weight\"\xdc\x03\n" +
+	"\x06weight\x18\t \x01(\rR\x06weight\x12\x1a\n" +
+	"\breturned\x18\n" +
+	" \x01(\bR\breturned\"\xdc\x03\n" +
 	"\vEpochChange\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.starling.v1.EpochChange.KindR\x04kind\x12!\n" +
 	"\ffrom_version\x18\x02 \x01(\x04R\vfromVersion\x12\x1d\n" +
@@ -1855,11 +1876,12 @@ var file_starling_v1_state_proto_goTypes = []any{
 	nil,                         // 25: starling.v1.SelfHealing.IntentsEntry
 	nil,                         // 26: starling.v1.SelfHealing.ExpendableEntry
 	(*BucketDefaults)(nil),      // 27: starling.v1.BucketDefaults
-	(*RingChange)(nil),          // 28: starling.v1.RingChange
-	(*ResizedBucket)(nil),       // 29: starling.v1.ResizedBucket
-	(*Bucket)(nil),              // 30: starling.v1.Bucket
-	(*AcceptedLoss)(nil),        // 31: starling.v1.AcceptedLoss
-	(*BucketLimit)(nil),         // 32: starling.v1.BucketLimit
+	(DiskKind)(0),               // 28: starling.v1.DiskKind
+	(*RingChange)(nil),          // 29: starling.v1.RingChange
+	(*ResizedBucket)(nil),       // 30: starling.v1.ResizedBucket
+	(*Bucket)(nil),              // 31: starling.v1.Bucket
+	(*AcceptedLoss)(nil),        // 32: starling.v1.AcceptedLoss
+	(*BucketLimit)(nil),         // 33: starling.v1.BucketLimit
 }
 var file_starling_v1_state_proto_depIdxs = []int32{
 	16, // 0: starling.v1.ClusterDocument.epochs:type_name -> starling.v1.ClusterDocument.EpochsEntry
@@ -1878,26 +1900,27 @@ var file_starling_v1_state_proto_depIdxs = []int32{
 	5,  // 13: starling.v1.SelfHealing.suspension:type_name -> starling.v1.Suspension
 	25, // 14: starling.v1.SelfHealing.intents:type_name -> starling.v1.SelfHealing.IntentsEntry
 	26, // 15: starling.v1.SelfHealing.expendable:type_name -> starling.v1.SelfHealing.ExpendableEntry
-	28, // 16: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
-	0,  // 17: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
-	29, // 18: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
-	30, // 19: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
-	12, // 20: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
-	13, // 21: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
-	11, // 22: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
-	13, // 23: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
-	10, // 24: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
-	8,  // 25: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
-	9,  // 26: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
-	31, // 27: starling.v1.ClusterDocument.LossesEntry.value:type_name -> starling.v1.AcceptedLoss
-	32, // 28: starling.v1.ClusterDocument.BucketLimitsEntry.value:type_name -> starling.v1.BucketLimit
-	6,  // 29: starling.v1.SelfHealing.IntentsEntry.value:type_name -> starling.v1.HealingIntent
-	3,  // 30: starling.v1.SelfHealing.ExpendableEntry.value:type_name -> starling.v1.ExpendableMark
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	28, // 16: starling.v1.SelfHealingSettings.disks:type_name -> starling.v1.DiskKind
+	29, // 17: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
+	0,  // 18: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
+	30, // 19: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
+	31, // 20: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
+	12, // 21: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
+	13, // 22: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
+	11, // 23: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
+	13, // 24: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
+	10, // 25: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
+	8,  // 26: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
+	9,  // 27: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
+	32, // 28: starling.v1.ClusterDocument.LossesEntry.value:type_name -> starling.v1.AcceptedLoss
+	33, // 29: starling.v1.ClusterDocument.BucketLimitsEntry.value:type_name -> starling.v1.BucketLimit
+	6,  // 30: starling.v1.SelfHealing.IntentsEntry.value:type_name -> starling.v1.HealingIntent
+	3,  // 31: starling.v1.SelfHealing.ExpendableEntry.value:type_name -> starling.v1.ExpendableMark
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_state_proto_init() }
@@ -1906,6 +1929,7 @@ func file_starling_v1_state_proto_init() {
 		return
 	}
 	file_starling_v1_cluster_proto_init()
+	file_starling_v1_healing_proto_init()
 	file_starling_v1_ring_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
