@@ -32,6 +32,8 @@ func (n *Node) stopIfDamaged(ctx context.Context) bool {
 		return false
 	}
 	switch err := n.checkCanStartOver(); {
+	case err == nil && n.wipeState.wasHealedBefore && !n.topology.AnnounceStartOver(ctx, snap):
+		return false
 	case err == nil:
 		fence{n}.stop("the node rebuilds its data", ErrRebuild)
 	case n.wipeState.wasHealedBefore:

@@ -46,9 +46,7 @@ func leftPermanently(snap *metadata.Snapshot, id ring.NodeID) bool {
 // cluster of its own, the certificate, because a join token may have expired, and the access list.
 func (n *Node) prepareRejoin() {
 	snap := n.metadataManager.Snapshot()
-	successor, replaced := snap.Successor(n.id)
-	if !errors.Is(n.err, ErrDeparted) || !snap.SelfHealing.On || !snap.Departed[n.id].Automatic ||
-		replaced && n.view.Alive(successor) {
+	if !errors.Is(n.err, ErrDeparted) || !n.topology.WipesToRejoin(snap, n.id) {
 		return
 	}
 	records, err := n.readRejoinRecords()

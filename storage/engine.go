@@ -42,6 +42,7 @@ type engine struct {
 	// restart, the IDs differ, so the actor is not reused. See ActorAllocator.assignActor.
 	processID       uint64
 	wasClosed       bool                // the previous process shut down cleanly
+	hasRunBefore    bool                // there was a previous process
 	randMu          sync.Mutex          // serializes reads of opts.Rand
 	measurements    driftMeasurements   // of the running recounts and quarantines
 	stripes         *stripes            // striped locks (latches) that serialize changes to items

@@ -25,7 +25,7 @@ func (e *engine) recordRun() error {
 	if err != nil {
 		return err
 	}
-	e.wasClosed = clean != nil
+	e.wasClosed, e.hasRunBefore = clean != nil, lastRun != nil
 	journalStart, err := e.readOptionalMeta(journalStartKey)
 	if err != nil {
 		return err

@@ -34,8 +34,8 @@ func (mv *Mover) HasData(e *ring.Epoch, r Range) bool {
 // CleanUpRanges hands over the ranges that epoch e assigns to other nodes, and drops them once the
 // new owners have finished streaming. It starts after a random delay, because all nodes learn of an
 // epoch at about the same time. Without the delay, they would all query each other just when the
-// epoch change is already slowing client requests.
-func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) {
+// epoch change is already slowing client requests. While mayDrop returns false, it only hands over.
+func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums, mayDrop func(context.Context) bool) {
 	tracker := NewCompletionTracker(e, quorums)
 	maxPause := maxCleanupInterval
 	if !mv.opts.Metadata.Snapshot().IsMember(mv.opts.Self) {
@@ -55,7 +55,11 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 			droppedItems = 0
 		}
 		throttle := mv.cleanupThrottle(ctx)
-		for _, r := range DroppableRanges(e, mv.opts.Self, handedOver, mv.dropFacts(tracker)) {
+		droppable := DroppableRanges(e, mv.opts.Self, handedOver, mv.dropFacts(tracker))
+		if len(droppable) == 0 || !mayDrop(ctx) {
+			continue
+		}
+		for _, r := range droppable {
 			mv.cleanup.begin()
 			items, err := mv.DropRange(ctx, e, r)
 			mv.cleanup.end(items > 0, err)

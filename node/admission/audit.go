@@ -107,6 +107,7 @@ func formatSelfHealing(r *pb.SetSelfHealingRequest) string {
 	add(r.On != nil, "on", r.GetOn())
 	add(r.DelayMs != nil, "delay", time.Duration(r.GetDelayMs())*time.Millisecond)
 	add(r.MaxPerDay != nil, "max_per_day", r.GetMaxPerDay())
+	add(r.Disks != pb.DiskKind_DISK_KIND_UNSPECIFIED, "disks", strings.ToLower(strings.TrimPrefix(r.Disks.String(), "DISK_KIND_")))
 	add(r.SuspendMs != nil, "suspend", time.Duration(r.GetSuspendMs())*time.Millisecond)
 	add(len(r.ExpendableBuckets) > 0, "expendable", strings.Join(r.ExpendableBuckets, ","))
 	add(len(r.ProtectedBuckets) > 0, "protected", strings.Join(r.ProtectedBuckets, ","))

@@ -137,7 +137,8 @@ type failureRecords struct {
 	byPeer map[ring.NodeID]*failureRecord
 }
 
-func (v *View) recoveryTime() time.Duration {
+// RecoveryTime returns how long a node must run without a failure to end a series.
+func (v *View) RecoveryTime() time.Duration {
 	return max(v.Snapshot().SelfHealing.Delay, minRecoveryTime)
 }
 
@@ -162,13 +163,13 @@ func (v *View) withFailureRecord(id ring.NodeID, f func(r *failureRecord, now ti
 // RecordProcess records the process ID in a peer's ping or reply.
 func (v *View) RecordProcess(id ring.NodeID, process uint64, afterCleanShutdown bool) {
 	v.withFailureRecord(id, func(r *failureRecord, now time.Duration) {
-		r.onProcess(process, afterCleanShutdown, now, v.recoveryTime())
+		r.onProcess(process, afterCleanShutdown, now, v.RecoveryTime())
 	})
 }
 
 // RecordGossipedState records that a peer is alive, or how it went down.
 func (v *View) RecordGossipedState(peer membership.Node) {
-	v.withFailureRecord(peer.ID, func(r *failureRecord, now time.Duration) { r.onGossip(peer, now, v.recoveryTime()) })
+	v.withFailureRecord(peer.ID, func(r *failureRecord, now time.Duration) { r.onGossip(peer, now, v.RecoveryTime()) })
 }
 
 // RecordDiskStall records whether a peer reported a stalled disk in its reply to a ping.
@@ -188,7 +189,7 @@ func (v *View) isDiskStalled(id ring.NodeID) (stalled bool) {
 
 // IsSick reports whether a peer is flapping, or its disk has been stalled for long.
 func (v *View) IsSick(id ring.NodeID) (sick bool) {
-	v.withFailureRecord(id, func(r *failureRecord, now time.Duration) { sick = r.sickness(now, v.recoveryTime()).IsSick() })
+	v.withFailureRecord(id, func(r *failureRecord, now time.Duration) { sick = r.sickness(now, v.RecoveryTime()).IsSick() })
 	return sick
 }
 
@@ -200,7 +201,7 @@ func (v *View) SickPeers() map[ring.NodeID]Sickness {
 	for id, r := range v.failures.byPeer {
 		if _, known := v.Node(id); !known {
 			delete(v.failures.byPeer, id)
-		} else if s := r.sickness(v.monotonicNow(), v.recoveryTime()); s != (Sickness{}) {
+		} else if s := r.sickness(v.monotonicNow(), v.RecoveryTime()); s != (Sickness{}) {
 			sick[id] = s
 		}
 	}

@@ -115,6 +115,9 @@ func (m *Manager) healingReport(progress *pb.MoveProgress) *pb.HealingReport {
 		report.Abstains = m.opts.Abstainer.ShouldAbstain()
 	default:
 	}
+	if o := m.observed.Load(); o != nil && o.epoch == progress.GetEpoch() {
+		report.MayRejoin = o.mayRejoin
+	}
 	report.DiskFull = m.opts.Store.SpaceStats().Full
 	report.IdleMs, report.WaitedMs = m.measureIdleWork(progress, oldest), m.observedWaits(progress.GetEpoch())
 	return report
@@ -187,7 +190,7 @@ func (m *Manager) collectHealingInput(ctx context.Context, snap *metadata.Snapsh
 	in := &healing.Input{
 		View: m.PlannerView(snap, liveness), Settings: snap.SelfHealing, Now: now, RecentActions: recentHealings(snap, now),
 		Reports: make(map[ring.NodeID]healing.Report), FormerWs: m.updateFormerWs(),
-		Departed: snap.Departed, KnownRemovals: m.updateKnownRemovals(),
+		Departed: snap.Departed, KnownRemovals: m.updateKnownRemovals(), EmptyReplacements: snap.EmptyReplacements(),
 		OtherReports: make(map[ring.NodeID]healing.Report), Returned: returned, Automatic: snap.Healing,
 	}
 	voters := snap.Voters()
@@ -205,20 +208,33 @@ func (m *Manager) collectHealingInput(ctx context.Context, snap *metadata.Snapsh
 			in.Reports[id] = report
 		}
 	}
+	m.addOutsiders(snap, in)
+	return in
+}
+
+// addOutsiders fills in the live nodes that are not members.
+func (m *Manager) addOutsiders(snap *metadata.Snapshot, in *healing.Input) {
 	for _, n := range in.View.Nodes {
-		if !n.Alive || n.JoinErr != nil || snap.IsMember(n.ID) || in.View.Departed[n.ID] {
+		if !n.Alive || n.JoinErr != nil || snap.IsMember(n.ID) {
 			continue
 		}
 		peer, _ := m.opts.View.Node(n.ID)
 		o := healing.Outsider{Node: n, AutoJoin: peer.Meta.GetAutoJoin(), Rejected: joinWasRejected(snap, n.ID)}
 		o.Predecessor, _ = snap.LastDeparture(n.Name)
+		o.PredecessorLeft = snap.EpochTime(o.Predecessor.Epoch)
 		if since, ok := snap.HealingAnnounced(n.ID); ok {
-			o.Invited, o.InvitedFor = true, now.Sub(since)
+			o.Invited, o.InvitedFor = true, in.Now.Sub(since)
 		}
-		in.Outsiders = append(in.Outsiders, o)
+		switch {
+		case !in.View.Departed[n.ID]:
+			in.Outsiders = append(in.Outsiders, o)
+		case m.WipesToRejoin(snap, n.ID):
+			// The node records its return before the wipe.
+			o.Predecessor.Returned = o.Predecessor.Returned || o.Predecessor == snap.Departed[n.ID]
+			in.Rejoiners = append(in.Rejoiners, o)
+		}
 	}
 	slices.SortStableFunc(in.Outsiders, func(a, b healing.Outsider) int { return cmp.Compare(a.Name, b.Name) })
-	return in
 }
 
 // joinWasRejected reports whether an operator aborted the last rebalance that added a node.

@@ -39,6 +39,12 @@ func (m *Manager) isWell(id ring.NodeID) bool {
 	return m.opts.View.Alive(id) && !m.opts.View.IsSick(id)
 }
 
+// hasForgottenFailures reports whether this node has crashed so recently that its peers may know of sick members
+// that it has no record of.
+func (m *Manager) hasForgottenFailures() bool {
+	return m.opts.Store.AfterCrash() && m.timers.Load().Running() < m.opts.View.RecoveryTime()
+}
+
 // ExplainOwnSickness completes the result of HealingStatus on a node that its peers report as sick. The node has
 // no record of its own failures, so it would otherwise see nothing to heal.
 func (m *Manager) ExplainOwnSickness(ctx context.Context, status *pb.SelfHealingStatus) {
@@ -54,5 +60,5 @@ func (m *Manager) NeedsOwnReplacement(ctx context.Context, snap *metadata.Snapsh
 	in := m.collectHealingInput(ctx, snap)
 	d := healing.Decide(in)
 	return len(d.Options) > 0 && d.Sick == m.opts.Self && len(healing.BlockingBuckets(snap.Epoch, in.View.Buckets)) == 0 &&
-		m.planHealing(ctx, snap, in, d.Options).refusal != nil && ctx.Err() == nil
+		in.AcceptsEmptyNode(m.opts.Self) && m.planHealing(ctx, snap, in, d.Options).refusal != nil && ctx.Err() == nil
 }

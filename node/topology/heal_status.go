@@ -15,7 +15,10 @@ import (
 )
 
 // Assessment says what self-healing and the latest rebalance are doing or waiting for.
-type Assessment struct{ Healing, Rebalance healing.Decision }
+type Assessment struct {
+	Healing, Rebalance healing.Decision
+	mayRejoin          [][]byte // see pb.HealingReport
+}
 
 // observation is the latest result of WatchWaits.
 type observation struct {
@@ -77,7 +80,7 @@ func (m *Manager) HealingStatus(ctx context.Context, local bool) (*pb.SelfHealin
 	}
 	settings, a := snap.SelfHealing, m.assess(ctx, snap, local)
 	out := &pb.SelfHealingStatus{
-		DelayMs: settings.Delay.Milliseconds(), MaxPerDay: uint32(settings.MaxPerDay),
+		DelayMs: settings.Delay.Milliseconds(), MaxPerDay: uint32(settings.MaxPerDay), Disks: settings.Disks,
 		ActionsLastDay:  uint32(recentHealings(snap, now)),
 		BlockingBuckets: healing.BlockingBuckets(snap.Epoch, plannerBuckets(snap)), ExpendableBuckets: snap.ExpendableBuckets(),
 	}
@@ -102,7 +105,7 @@ func (m *Manager) describeDecision(d healing.Decision, out *pb.SelfHealingStatus
 // assess queries the other nodes if the result depends on them, unless local is true.
 func (m *Manager) assess(ctx context.Context, snap *metadata.Snapshot, local bool) (a Assessment) {
 	on, rebalancing := snap.SelfHealing.On, m.mayBeRebalancing(snap)
-	needsHealing := on && m.needsHealing(snap)
+	needsHealing := on && (m.needsHealing(snap) || m.hasForgottenFailures())
 	switch {
 	case !on:
 		a.Healing.State = pb.SelfHealingStatus_STATE_OFF
@@ -118,6 +121,8 @@ func (m *Manager) assess(ctx context.Context, snap *metadata.Snapshot, local boo
 		return a
 	}
 	in := m.collectHealingInput(ctx, snap)
+	var held *healing.Decision
+	a.mayRejoin, held = assessRejoins(in)
 	if rebalancing {
 		a.Rebalance = healing.CheckRebalance(in, m.downBlockers(ctx, snap))
 		isBehind := func(member ring.Member) bool { return in.Reports[member.ID].Epoch != snap.Epoch.Number }
@@ -127,6 +132,12 @@ func (m *Manager) assess(ctx context.Context, snap *metadata.Snapshot, local boo
 	}
 	if on {
 		a.Healing = m.explainHealing(ctx, snap, in, a.Rebalance)
+	}
+	if held != nil && a.Healing.State != pb.SelfHealingStatus_STATE_HEALING {
+		// The returned node is the best repair for the dead members, so its obstacle is the one to remove.
+		if a.Healing.State == pb.SelfHealingStatus_STATE_IDLE || len(held.Dead) > 0 && !snap.Epoch.Joint() {
+			a.Healing = *held
+		}
 	}
 	return a
 }

@@ -127,7 +127,7 @@ func (m *Manager) runEpochJobs(ctx context.Context, snap *metadata.Snapshot) (st
 	var wg sync.WaitGroup
 	if e.Number > 0 { // in epoch 0, every owner already has all of its data
 		wg.Go(func() { m.opts.RangeStreamer.StreamRanges(ctx, e, quorums, lost) })
-		wg.Go(func() { m.opts.RangeStreamer.CleanUpRanges(ctx, e, quorums) })
+		wg.Go(func() { m.opts.RangeStreamer.CleanUpRanges(ctx, e, quorums, m.mayGiveUpData) })
 	}
 	switch {
 	case m.opts.DisableAutomation:

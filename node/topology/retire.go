@@ -22,7 +22,7 @@ var errMarkedLost = errors.New(
 // retireIfRemoved runs on a node that is not an active member. On a former member, it waits until
 // the node's data has been handed off, and then returns ErrDeparted, which stops the node. Other
 // loops do the handoff: they deliver all hints to the current owners, and drop a range once all its
-// owners have a complete copy.
+// owners have a complete copy. A node that self-healing removed also waits until it can rejoin.
 //
 // A node that was never a member keeps running, because it may still be asked to join. A node whose
 // join was aborted also keeps running, and hands off the data that it received while joining. A
@@ -45,6 +45,9 @@ func (m *Manager) retireIfRemoved(ctx context.Context, e *ring.Epoch, quorums []
 				m.opts.Logger.Info("node is no longer a member; handing off its remaining data", "left", pending)
 			}
 			lastLogged = pending
+			continue
+		}
+		if !m.mayGiveUpData(ctx) {
 			continue
 		}
 		// Peers reject this node after the announcement, so its clients must leave first.

@@ -48,24 +48,39 @@ func blockf(format string, args ...any) *Decision {
 
 // Decide returns what self-healing should do next. Self-healing must be on.
 func Decide(in *Input) Decision {
-	dead := in.deadMembers()
-	if in.sick = in.chooseSickMember(dead); in.sick != (ring.NodeID{}) {
-		dead = []ring.NodeID{in.sick}
-	}
+	dead := in.failedMembers()
 	if len(dead) == 0 && len(in.returners()) == 0 {
-		return Decision{State: pb.SelfHealingStatus_STATE_IDLE}
+		return *cmp.Or(in.checkSharedCause(nil), in.checkEmptyReturners(), &Decision{State: pb.SelfHealingStatus_STATE_IDLE})
 	}
 	// Obstacles that need an operator come before the delay, so that they are reported early.
-	for _, rule := range []func([]ring.NodeID) *Decision{
-		in.checkMajority, in.checkVoters, in.checkOtherChanges, in.checkSharedCause, in.checkOutage, in.checkLoss, in.checkSuspension,
-		in.checkDelay, in.checkSurvivors, in.checkUpgrade, in.checkSettled, in.checkDailyLimit, in.chooseOptions,
-	} {
+	return *in.firstDecision(dead, in.checkObstacles, in.checkSuspension, in.checkDelay, in.checkSurvivors, in.checkUpgrade,
+		in.checkSettled, in.checkDailyLimit, in.chooseOptions)
+}
+
+// failedMembers returns the members that count as dead, and sets in.sick.
+func (in *Input) failedMembers() []ring.NodeID {
+	dead := in.deadMembers()
+	if in.sick = in.chooseSickMember(dead); in.sick != (ring.NodeID{}) {
+		return []ring.NodeID{in.sick}
+	}
+	return dead
+}
+
+// firstDecision applies the rules in order until one decides. It returns nil if none does.
+func (in *Input) firstDecision(dead []ring.NodeID, rules ...func(dead []ring.NodeID) *Decision) *Decision {
+	for _, rule := range rules {
 		if d := rule(dead); d != nil {
 			d.Dead, d.Sick = dead, in.sick
-			return *d
+			return d
 		}
 	}
-	panic("healing: chooseOptions made no decision")
+	return nil
+}
+
+// checkObstacles precedes every removal, replacement, addition and wipe.
+func (in *Input) checkObstacles(dead []ring.NodeID) *Decision {
+	return in.firstDecision(dead, in.checkMajority, in.checkVoters, in.checkOtherChanges, in.checkSharedCause,
+		in.checkSickMember, in.checkOutage, in.checkLoss, in.checkEmptyNamesakes)
 }
 
 func (in *Input) shortDelay() time.Duration { return min(in.Settings.Delay, maxShortDelay) }

@@ -47,6 +47,8 @@ type Outsider struct {
 	AutoJoin bool
 	// Predecessor is the latest former member with the node's name, or the zero value.
 	Predecessor metadata.Departure
+	// PredecessorLeft is when that member left the ring, or zero if that is unknown.
+	PredecessorLeft time.Time
 	// Rejected is true if an operator has aborted a rebalance that added the node.
 	Rejected bool
 	// InvitedFor is the time since the node was invited to adopt the cluster metadata, if Invited.
@@ -78,6 +80,11 @@ type Input struct {
 	OtherReports map[ring.NodeID]Report
 	// Returned lists the live nodes that self-healing has removed, which have yet to wipe their data.
 	Returned []ring.NodeID
+	// Rejoiners describes the nodes that those would become by wiping their data, under their present IDs. It omits
+	// the nodes whose name a live member has taken, because they exit instead.
+	Rejoiners []Outsider
+	// EmptyReplacements lists the members that have been replaced by an empty node with their name.
+	EmptyReplacements []metadata.EmptyReplacement
 	// Voteless lists the members that a forced recovery has excluded.
 	Voteless []ring.NodeID
 	// Automatic is true during a rebalance that self-healing began.

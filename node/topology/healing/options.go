@@ -53,6 +53,21 @@ func (in *Input) replacements(id ring.NodeID) (out []Outsider) {
 
 // returners returns the nodes that may join in place of members that self-healing removed.
 func (in *Input) returners() (out []Outsider) {
+	var empty []string
+	for _, o := range in.waitingReturners() {
+		if !o.Predecessor.Returned {
+			if in.otherEmptyNode(o.Name, o.PredecessorLeft, empty) != "" {
+				continue // see checkEmptyReturners
+			}
+			empty = append(empty, o.Name)
+		}
+		out = append(out, o)
+	}
+	return out
+}
+
+// waitingReturners returns the nodes that have the names and zones of members that self-healing removed.
+func (in *Input) waitingReturners() (out []Outsider) {
 	for _, o := range in.Outsiders {
 		if o.Returns() && !in.View.IsMemberName(o.Name) {
 			out = append(out, o)

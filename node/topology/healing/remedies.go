@@ -32,13 +32,14 @@ const (
 	ReasonHandoff      Reason = "handoff"
 	ReasonArchive      Reason = "archive"
 	ReasonConsensus    Reason = "consensus"
+	ReasonEmptyDisk    Reason = "empty_disk"
 )
 
 // Reasons lists all reasons.
 var Reasons = []Reason{
 	ReasonNoMajority, ReasonStagedChange, ReasonOutage, ReasonDataLoss, ReasonPlacement, ReasonDiskSpace, ReasonUpgrade,
 	ReasonDailyLimit, ReasonNodeDown, ReasonNodeNotReady, ReasonUnstable, ReasonStreaming, ReasonHandoff, ReasonArchive,
-	ReasonConsensus,
+	ReasonConsensus, ReasonEmptyDisk,
 }
 
 // A remedy lists alternatives, best first. The console presents the commands in it as safe to copy, so
@@ -82,13 +83,33 @@ func (in *Input) startOrGiveUp(dead []ring.NodeID) string {
 	if len(dead) == 1 {
 		if spares := in.replacements(dead[0]); len(spares) > 0 {
 			names := slices.Compact([]string{in.node(dead[0]).Name, spares[0].Name})
-			command = "run " + shellquote.Command("starling cluster replace", names)
+			command = in.emptyFirst(spares[0]) + "run " + shellquote.Command("starling cluster replace", names)
 		}
 	}
 	if slices.Contains(dead, in.sick) { // the commands treat a running node differently
 		command = "stop " + in.list(dead) + " and " + command
 	}
 	return in.start(dead...) + orElse + command + thenApply
+}
+
+// emptyFirst returns the step that must precede a command that adds the nodes, or "". A former member cannot be
+// added until it has given up its data.
+func (in *Input) emptyFirst(nodes ...Outsider) string {
+	var former []ring.NodeID
+	for _, o := range nodes {
+		if slices.Contains(in.Returned, o.ID) {
+			former = append(former, o.ID)
+		}
+	}
+	if len(former) == 0 {
+		return ""
+	}
+	return in.restart(former...) + " with an empty data directory and "
+}
+
+// join is the remedy that adds a node without self-healing.
+func (in *Input) join(o Outsider) string {
+	return in.emptyFirst(o) + in.run("join", []ring.NodeID{o.ID}) + thenApply
 }
 
 // orBypass adds startOrGiveUp to a remedy, if there are dead members.

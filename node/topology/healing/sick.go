@@ -15,17 +15,19 @@ type Sickness struct {
 }
 
 // isSick reports whether a majority of the members see a member as flapping or stalled.
-func (in *Input) isSick(id ring.NodeID) bool {
-	observers := 0
+func (in *Input) isSick(id ring.NodeID) bool { return in.sicknessObservers(id) >= in.majority() }
+
+// sicknessObservers counts the members that see a member as flapping or stalled.
+func (in *Input) sicknessObservers(id ring.NodeID) (observers int) {
 	for _, r := range in.Reports {
 		if _, sick := r.Sick[id]; sick {
 			observers++
 		}
 	}
-	return observers >= in.majority()
+	return observers
 }
 
-// sickFor returns how long they have seen that while no other member has failed.
+// sickFor returns how long a majority have seen a member as sick while no other member has failed.
 func (in *Input) sickFor(id ring.NodeID) time.Duration {
 	return in.agreed(func(r Report) time.Duration { return r.Sick[id].For })
 }
@@ -61,27 +63,19 @@ func (in *Input) condition(id ring.NodeID) string {
 	return "flapping"
 }
 
-// checkSharedCause refuses to give up a sick member if its replacement would probably fail in the same way.
-func (in *Input) checkSharedCause([]ring.NodeID) *Decision {
+// checkSickMember refuses to give up a sick member if its replacement would probably fail in the same way.
+func (in *Input) checkSickMember([]ring.NodeID) *Decision {
 	if in.sick == (ring.NodeID{}) {
 		return nil
 	}
 	name, condition := in.node(in.sick).Name, in.condition(in.sick)
-	var others []ring.NodeID
 	for _, m := range in.members() {
 		if s, isSick := in.Reports[m.ID].Sick[in.sick]; isSick && s.Version != in.Reports[m.ID].Version {
 			return blockf("%s is %s, and runs another release than %s; roll it back or finish the upgrade",
 				name, condition, in.node(m.ID).Name).withRemedy(ReasonUpgrade, sameRelease)
 		}
-		if m.ID != in.sick && in.isSick(m.ID) {
-			others = append(others, m.ID)
-		}
 	}
-	switch {
-	case len(others) > 0:
-		return blockf("%s keep failing, so the cause is probably not one machine; look for it in their logs",
-			in.list(append(others, in.sick))).withRemedy(ReasonUnstable, in.repair(append(others, in.sick)...))
-	case in.RecentActions > 0 && in.RecentActions == in.Settings.MaxPerDay-1:
+	if in.RecentActions > 0 && in.RecentActions == in.Settings.MaxPerDay-1 {
 		// The cause may move from node to node, or return with the node.
 		return blockf("%s is %s, but the last action in 24 hours is kept for a dead member; stop the node", name, condition).
 			withRemedy(ReasonDailyLimit, "stop "+name)

@@ -84,7 +84,7 @@ var healingEdits = []edit{
 	extendExpr("internal/metadata/healing.go", "!now.Before(h.SuspendedUntil)", `|| h.On && planted.Is("heal-ignores-suspension")`),
 	insertAfter(healingDecide, "checkDailyLimit(dead []ring.NodeID) *Decision {",
 		`if planted.Is("heal-ignores-daily-limit") { return nil }`),
-	extendExpr("node/wipe.go", "!snap.Departed[n.id].Automatic", `&& !planted.Is("heal-overrides-operator")`),
+	extendExpr("node/wipe.go", "!n.topology.WipesToRejoin(snap, n.id)", `&& !planted.Is("heal-overrides-operator")`),
 	insertAfter("node/topology/healing/options.go", "returners() (out []Outsider) {",
 		`if planted.Is("heal-never-readmits") { return nil }`),
 	extendExpr(sickness, "s.Failures >= minFlappingFailures", `&& !planted.Is("heal-ignores-crash-loop")`),
