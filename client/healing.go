@@ -38,6 +38,23 @@ func (s SelfHealingState) String() string {
 	return enumName(s, "unknown", "off", "idle", "waiting", "blocked", "healing")
 }
 
+// DiskKind tells self-healing how to treat nodes that restart with an empty data directory.
+type DiskKind uint8
+
+// Kinds of disks.
+const (
+	// DisksUnspecified means that no kind was chosen. Self-healing acts as with DisksEphemeral.
+	DisksUnspecified DiskKind = iota
+	// DisksPersistent means that disks are rarely lost. If a second member comes back empty within 24 hours,
+	// self-healing suspects a wrong directory or mount, and leaves the replacement to an operator.
+	DisksPersistent
+	// DisksEphemeral means that disks are lost routinely, as when machines with local disks are replaced.
+	DisksEphemeral
+)
+
+// String returns "unspecified", "persistent" or "ephemeral".
+func (k DiskKind) String() string { return enumName(k, "unspecified", "persistent", "ephemeral") }
+
 // SelfHealing holds the settings and the state of self-healing, which replaces or removes dead members
 // without an operator.
 type SelfHealing struct {
@@ -65,6 +82,8 @@ type SelfHealing struct {
 	// ExpendableBuckets holds the sorted names of the buckets that [Client.SetExpendable] has marked. They
 	// are not among BlockingBuckets.
 	ExpendableBuckets []string
+	// Disks is the kind of the nodes' disks.
+	Disks DiskKind
 }
 
 // BlockedRebalance describes a rebalance that has made no progress for longer than [SelfHealing.Delay]. The
@@ -92,6 +111,9 @@ type SelfHealingChange struct {
 	Suspend time.Duration
 	// Resume ends a suspension. Suspend takes precedence.
 	Resume bool
+	// Disks is the new [SelfHealing.Disks]. All members must run release 0.7 or later. If they do, and no kind
+	// was chosen yet, turning self-healing from off to on chooses [DisksPersistent].
+	Disks DiskKind
 }
 
 // SetSelfHealing configures, suspends or resumes self-healing, and returns the result once a majority of
@@ -102,7 +124,13 @@ type SelfHealingChange struct {
 func (c *Client) SetSelfHealing(ctx context.Context, change SelfHealingChange, opts ...CallOption) (*SelfHealing, error) {
 	op := newAdminCall("set self-healing", kindIdempotentWrite, opts)
 	op.feature = selfHealingFeature
-	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.SetSelfHealing, change.proto())
+	ignored := func(reply *pb.SetSelfHealingResponse) string {
+		if change.Disks != DisksUnspecified && reply.GetStatus().GetDisks() == pb.DiskKind_DISK_KIND_UNSPECIFIED {
+			return "the disks setting of self-healing"
+		}
+		return ""
+	}
+	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.SetSelfHealing, change.proto(), ignored)
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +199,7 @@ const selfHealingFeature = "self-healing"
 
 // proto keeps invalid values invalid, so that nodes reject them.
 func (c SelfHealingChange) proto() *pb.SetSelfHealingRequest {
-	req := new(pb.SetSelfHealingRequest)
+	req := &pb.SetSelfHealingRequest{Disks: pb.DiskKind(c.Disks)}
 	if c.On || c.Off {
 		req.On = new(!c.Off)
 	}
@@ -200,6 +228,7 @@ func selfHealingFromProto(h *pb.SelfHealingStatus) *SelfHealing {
 		On: h.State != pb.SelfHealingStatus_STATE_OFF, State: SelfHealingState(h.State), Detail: h.Detail, Dead: h.Dead,
 		Delay: durationFromMillis(h.DelayMs), MaxPerDay: int(h.MaxPerDay), ActionsLastDay: int(h.ActionsLastDay),
 		BlockingBuckets: h.BlockingBuckets, ExpendableBuckets: h.ExpendableBuckets, Reason: h.Reason, Remedy: h.Remedy,
+		Disks: DiskKind(h.Disks),
 	}
 	if h.SuspendedUntilMs != 0 {
 		out.SuspendedUntil = time.UnixMilli(h.SuspendedUntilMs)

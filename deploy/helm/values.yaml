@@ -142,6 +142,10 @@ selfHealing:
   delay: ""
   # Replacements and removals in 24 hours, from 1 to 24. Null keeps the cluster's value, initially 3.
   maxPerDay: null
+  # With "persistent", a second pod that starts on an empty volume within 24 hours waits for you. Choose
+  # "ephemeral" if you routinely replace machines with local volumes. Empty keeps the cluster's value,
+  # which is persistent in a new cluster.
+  disks: ""
 
 backup:
   # S3 location of the backup archive, such as s3://backup/prod; empty disables this section. Create

@@ -19,7 +19,7 @@ func TestShippedClusterHealsWipedVolumes(t *testing.T) {
 	requireEngine(t)
 	s := startComposeFixture(t)
 	s.writeItems("before", 40)
-	_, err := s.runCLI("cluster", "self-healing", "on", "--delay", "30s")
+	_, err := s.runCLI("cluster", "self-healing", "on", "--delay", "30s", "--disks", "ephemeral")
 	s.must(err)
 	for _, i := range []int{0, 4} {
 		former := s.memberID(i)

@@ -23,6 +23,7 @@ func TestSelfHealingJob(t *testing.T) {
 		"":                             "", // the default must not override starling cluster self-healing
 		"selfHealing: null":            "", // as with --reuse-values of a release without the value
 		"selfHealing: {enabled: true}": "cluster self-healing on",
+		"selfHealing: {enabled: true, disks: ephemeral}":                             "cluster self-healing on --disks=ephemeral",
 		"selfHealing: {enabled: false, delay: 1h}":                                   "cluster self-healing off",
 		"{scaling: false, selfHealing: {enabled: true, delay: 1d12h, maxPerDay: 2}}": "cluster self-healing on --delay=1d12h --max-per-day=2",
 	} {
@@ -41,7 +42,7 @@ func TestSelfHealingJob(t *testing.T) {
 	}
 	for _, invalid := range []string{
 		"{delay: 1h}", "{enabled: yes please}", "{enabled: true, delay: 30}", "{enabled: true, delay: soon}",
-		"{enabled: true, maxPerDay: 25}", "{enable: true}",
+		"{enabled: true, maxPerDay: 25}", "{enable: true}", "{disks: ephemeral}", "{enabled: true, disks: local}",
 	} {
 		if _, err := renderFiles(t, "selfHealing: "+invalid); err == nil {
 			t.Errorf("the chart accepts selfHealing: %s", invalid)

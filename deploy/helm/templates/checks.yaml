@@ -30,8 +30,8 @@
 {{- fail "backup.serviceAccount cannot be combined with serviceAccount: set only one of them" }}
 {{- end }}
 {{- $healing := default dict .Values.selfHealing }}
-{{- if and (or $healing.delay $healing.maxPerDay) (not (kindIs "bool" $healing.enabled)) }}
-{{- fail "selfHealing.delay and selfHealing.maxPerDay require selfHealing.enabled" }}
+{{- if and (or $healing.delay $healing.maxPerDay $healing.disks) (not (kindIs "bool" $healing.enabled)) }}
+{{- fail "selfHealing.delay, selfHealing.maxPerDay and selfHealing.disks require selfHealing.enabled" }}
 {{- end }}
 
 {{- /* The remaining checks compare the values with the running release. */}}

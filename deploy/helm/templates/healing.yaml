@@ -7,6 +7,9 @@
 {{- if and $healing.enabled $healing.maxPerDay }}
 {{- $args = append $args (print "--max-per-day=" (int $healing.maxPerDay)) }}
 {{- end }}
+{{- if and $healing.enabled $healing.disks }}
+{{- $args = append $args (print "--disks=" $healing.disks) }}
+{{- end }}
 {{- $pod := include "starling.commandPod" (dict "root" . "name" "heal" "args" $args "restart" "OnFailure" "image" (default dict .Values.controller).image "usesCluster" true) }}
 # This Job stores the settings of self-healing in the cluster. It fails, and is retried, until the
 # cluster has formed and all members support self-healing. It is not a hook, so that a cluster that is

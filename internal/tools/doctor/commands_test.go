@@ -95,6 +95,7 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		"cluster join NAME", "cluster join X", "cluster plan",
 		"cluster replace NAME", "cluster replace X", "cluster replicas --help", "cluster replicas X",
 		"cluster self-healing --help", "cluster self-healing expendable X",
+		"cluster self-healing on --disks ephemeral", "cluster self-healing on --disks persistent",
 		"cluster self-healing suspend DURATION", "cluster skip X", "cluster status",
 		"doctor", "doctor node", "drill list", "drill restore", "health", "health --http-addr HOST:7403", "hints", "ring KEY",
 		"status --partitions", "status --partitions --addr X", "status -o json", "task list",

@@ -24,10 +24,28 @@ func TestSpares(t *testing.T) {
 		"an aborted removal of it": {"d", "x", []client.RingEvent{removal(false)[0], {Kind: client.MoveAborted}}, true},
 	} {
 		s := healthyState()
-		s.status.SelfHealing, s.ring.History = &client.SelfHealing{On: true, State: client.SelfHealingIdle}, test.history
+		s.status.SelfHealing = &client.SelfHealing{On: true, State: client.SelfHealingIdle, Disks: client.DisksPersistent}
+		s.ring.History = test.history
 		s.status.Nodes = append(s.status.Nodes, client.NodeStatus{Name: test.name, Zone: test.zone, Liveness: client.Alive})
 		if worst := diagnose(s)[0]; (worst.State == StateOK) != test.isSpare {
 			t.Errorf("%s: the most severe finding is %+v", what, worst)
+		}
+	}
+}
+
+func TestWarnsUntilDisksAreChosen(t *testing.T) {
+	for disks, want := range map[client.DiskKind]string{
+		client.DisksUnspecified: StateWarn, client.DisksPersistent: StateOK, client.DisksEphemeral: StateOK,
+	} {
+		s := healthyState()
+		s.status.SelfHealing = &client.SelfHealing{On: true, State: client.SelfHealingIdle, Disks: disks}
+		worst := diagnose(s)[0]
+		if worst.State != want {
+			t.Errorf("%v: the most severe finding is %+v, want the state %s", disks, worst, want)
+		}
+		const command = "[starling cluster self-healing on --disks persistent]"
+		if help := markCommands(worst.Help); want == StateWarn && !strings.Contains(help, command) {
+			t.Errorf("the advice %q lacks %s", help, command)
 		}
 	}
 }
@@ -47,7 +65,9 @@ func TestSelfHealingDetailIsEscaped(t *testing.T) {
 
 func TestBlockedStatesNameRemedy(t *testing.T) {
 	s := healthyState()
-	s.status.SelfHealing = &client.SelfHealing{On: true, State: client.SelfHealingBlocked, Remedy: "free disk space on a"}
+	s.status.SelfHealing = &client.SelfHealing{
+		On: true, State: client.SelfHealingBlocked, Remedy: "free disk space on a", Disks: client.DisksPersistent,
+	}
 	s.status.BlockedRebalance = &client.BlockedRebalance{Remedy: "start b; or run starling cluster skip b"}
 	got := make(map[string]string)
 	for _, f := range diagnose(s) {

@@ -262,8 +262,10 @@ var flagCases = map[string]flagCase{
 	"cluster skip": {
 		args: "n1", flags: flagProbes{"--force": `"force":true`, "--accept-loss": `"acceptLoss":true`},
 	},
-	"cluster self-healing":         {},
-	"cluster self-healing on":      {flags: flagProbes{"--delay 7h": `"delayMs":"25200000"`, "--max-per-day 7": `"maxPerDay":7`}},
+	"cluster self-healing": {},
+	"cluster self-healing on": {flags: flagProbes{
+		"--delay 7h": `"delayMs":"25200000"`, "--max-per-day 7": `"maxPerDay":7`, "--disks ephemeral": `"disks":"DISK_KIND_EPHEMERAL"`,
+	}},
 	"cluster self-healing off":     {},
 	"cluster self-healing suspend": {args: "1h"},
 	"cluster self-healing resume":  {},

@@ -93,11 +93,12 @@ func TestSelfHealingSettings(t *testing.T) {
 		c.want(command+"suspend 1h", cmdenv.ExitPrecondition, "off")
 		for _, invalid := range []string{
 			"on --delay 0s", "on --delay 9s", "on --delay 31d", "on --max-per-day 0", "on --max-per-day 25",
-			"on --max-per-day 4294967297", "suspend 0s", "suspend 4", "suspend 31d", "pause",
+			"on --max-per-day 4294967297", "suspend 0s", "suspend 4", "suspend 31d", "pause", "on --disks local", "on --disks=",
 		} {
 			c.want(command+invalid, cmdenv.ExitUsage)
 		}
-		c.want(command+"on --max-per-day 2", 0, "on, idle", "30m0s", "0 of at most 2", "!Warning")
+		c.want(command+"on --max-per-day 2", 0, "on, idle", "30m0s", "0 of at most 2", "persistent", "!Warning")
+		c.want(command+"on --disks ephemeral -o json", 0, `"disks":"ephemeral"`)
 		c.want("status", 0, "!healing")
 		c.want("cluster status", 0, "!healing")
 

@@ -43,11 +43,17 @@ itself), blocked (until a node returns or you intervene) or healing. -o raw prin
 
 func selfHealingOnCommand(env *cmdenv.Env) *cobra.Command {
 	change := client.SelfHealingChange{On: true}
+	var disks string
 	cmd := &cobra.Command{
 		Use:   "on",
 		Short: "Turn self-healing on, or change its settings",
 		Long: `Turn self-healing on, or change its settings. Settings that you omit keep their values, and a
-suspension continues. All members must run release 0.5 or later, and cannot be downgraded afterward.`,
+suspension continues. All members must run release 0.5 or later, and cannot be downgraded afterward.
+
+With --disks persistent, self-healing does not replace a second member that comes back with an empty
+data directory within 24 hours, because the cause is probably a wrong --dir or mount. Choose ephemeral
+if you routinely replace machines with local disks. The flag requires release 0.7. A cluster whose
+self-healing has been on since an earlier release acts as with ephemeral until you choose.`,
 		Example: `  starling cluster self-healing on
   starling cluster self-healing on --delay 1h --max-per-day 2`,
 		Args: cobra.NoArgs,
@@ -57,6 +63,10 @@ suspension continues. All members must run release 0.5 or later, and cannot be d
 			}
 			if cmdflag.Changed(cmd, "max-per-day") && change.MaxPerDay <= 0 {
 				return cmdenv.Usagef("invalid --max-per-day %d: must be from 1 to 24", change.MaxPerDay)
+			}
+			change.Disks = map[string]client.DiskKind{"persistent": client.DisksPersistent, "ephemeral": client.DisksEphemeral}[disks]
+			if cmdflag.Changed(cmd, "disks") && change.Disks == client.DisksUnspecified {
+				return cmdenv.Usagef("invalid --disks %q: must be persistent or ephemeral", disks)
 			}
 			h, err := changeSelfHealing(cmd.Context(), env, change)
 			if err == nil {
@@ -69,6 +79,7 @@ suspension continues. All members must run release 0.5 or later, and cannot be d
 		"how long a member must be dead before it is replaced or removed, from 10s to 30d (initially 30m)")
 	cmd.Flags().IntVar(&change.MaxPerDay, "max-per-day", 0,
 		"maximum number of replacements and removals in 24 hours, from 1 to 24 (initially 3)")
+	cmd.Flags().StringVar(&disks, "disks", "", "whether the nodes' disks are persistent or ephemeral (initially persistent)")
 	return cmd
 }
 
@@ -159,6 +170,9 @@ func showSelfHealing(env *cmdenv.Env, h *client.SelfHealing) error {
 	}
 	line("delay", h.Delay)
 	line("actions in 24h", fmt.Sprintf("%d of at most %d", h.ActionsLastDay, h.MaxPerDay))
+	if h.Disks != client.DisksUnspecified {
+		line("disks", h.Disks)
+	}
 	if len(h.Dead) > 0 {
 		line("dead members", strings.Join(humanize.PrintableNames(h.Dead), ", "))
 	}

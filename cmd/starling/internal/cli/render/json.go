@@ -38,7 +38,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"self_healing? blocked_rebalance? silent_datacenters?",
 	reflect.TypeFor[client.BlockedRebalance](): "reason detail remedy",
 	reflect.TypeFor[client.SelfHealing](): "on state detail? reason? remedy? dead? delay_ms max_per_day actions_last_day " +
-		"suspended_until? blocking_buckets? expendable_buckets?",
+		"suspended_until? blocking_buckets? expendable_buckets? disks?",
 	reflect.TypeFor[client.PartitionHealth](): "under_replicated unavailable unavailable_buckets?",
 	reflect.TypeFor[client.LinkTrouble](): "from to liveness silent_ms? loss? round_trip_us? min_round_trip_us? " +
 		"udp_blocked?",
