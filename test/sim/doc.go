@@ -107,6 +107,8 @@
 //   - An obstacle: a bucket with R or W of one, a limit of one action per day, or nearly full disks.
 //   - In half of the seeds, a last incident: a crash loop of one node or of several, a bad sector, a
 //     stalled disk, or a death beside a full disk or a rebuild.
+//   - In half of the others, a shared cause: a rollout with a wrong data directory and its revert, or
+//     three crashing members of which one stays down.
 //
 // The checker "healing" compares each proposed epoch with the simulation's own record of processes,
 // links and disks, and shares no code with the rules of self-healing. It checks an epoch when the
@@ -121,6 +123,8 @@
 //   - Each receiver has room for its new data, and no disk ever reaches its reserve.
 //   - No suspension is in effect, the daily limit holds, and no loss is recorded.
 //   - A node that an operator removed neither wipes itself nor joins.
+//   - Unless the disks are ephemeral, only one member is replaced by an empty node. No node wipes
+//     itself while the daily limit keeps it out.
 //
 // The checker "liveness" allows three minutes for the cluster to heal and to readmit the nodes that
 // have returned. At the end, every replica's GC threshold must advance. The simulation

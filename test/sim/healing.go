@@ -134,6 +134,9 @@ func (h *healingRun) setUp() error {
 	_, err := admin.SetSelfHealing(ctx, &pb.SetSelfHealingRequest{
 		On: proto.Bool(true), DelayMs: proto.Int64(healingDelay.Milliseconds()), MaxPerDay: proto.Uint32(uint32(settings.MaxPerDay)),
 	})
+	if settings.EphemeralDisks && err == nil { // the other plans rely on the default
+		_, err = admin.SetSelfHealing(ctx, &pb.SetSelfHealingRequest{Disks: pb.DiskKind_DISK_KIND_EPHEMERAL})
+	}
 	list, listErr := admin.ListBuckets(ctx, &pb.ListBucketsRequest{})
 	h.truth.buckets = list.GetBuckets()
 	return errors.Join(append(errs, err, listErr)...)
@@ -174,6 +177,7 @@ func (h *healingRun) fillDisks(ctx context.Context) error {
 func (h *healingRun) renew(i int, n *node.Node) (restart bool) {
 	wiped, err := n.Renew()
 	h.trace.add(hostID(i), "has departed; wiped: %t, error: %v", wiped, err)
+	h.truth.update(func(t *healingTruth) { t.renewed[i] = wiped })
 	if errors.Is(n.Err(), node.ErrDamaged) {
 		h.count("a damaged node stayed down")
 		h.in.destroy(i)
@@ -183,6 +187,7 @@ func (h *healingRun) renew(i int, n *node.Node) (restart bool) {
 		h.checkStartOver(n.ID())
 	} else if wiped {
 		h.count("a removed node wiped itself")
+		h.checkWipe(i)
 		if h.truth.isDecommissioned(n.ID()) {
 			h.violated(healingChecker, "%s wiped itself although an operator removed it", nodeName(i))
 		}

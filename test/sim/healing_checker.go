@@ -54,6 +54,13 @@ type healingTruth struct {
 	poweredOff  int
 	filled      map[int]bool
 	sharedUntil time.Time
+
+	hasEphemeralDisks bool
+	// renewed holds the hosts whose node has wiped itself, until the next one starts. emptied holds those on which a
+	// member has lost its directory or set it aside.
+	renewed, emptied map[int]bool
+	// sharedCrashSince is the start of a SharedCrash, from the time when its nodes count as sick until it ends.
+	sharedCrashSince time.Time
 }
 
 // nodeTruth is the record of one node ID.
@@ -67,6 +74,8 @@ type nodeTruth struct {
 	wasMember, decommissioned bool
 	// givenUp is set if the operator removes the node because a remedy says so.
 	givenUp bool
+	// isEmpty is set if the node started without the directory of the member that ran on its host.
+	isEmpty bool
 
 	process      uint64
 	changedAt    time.Time   // the last start or exit
@@ -79,6 +88,7 @@ func newHealingTruth(p *Plan) *healingTruth {
 		plan: p, nodes: map[ring.NodeID]*nodeTruth{}, proposals: map[string]*ring.Epoch{}, removals: map[uint64]bool{},
 		hasWeakBucket: p.Healing.WeakLevel != "", maxPerDay: p.Healing.MaxPerDay,
 		reserves: map[int]int64{}, filled: map[int]bool{}, poweredOff: noHost,
+		hasEphemeralDisks: p.Healing.EphemeralDisks, renewed: map[int]bool{}, emptied: map[int]bool{},
 	}
 }
 
@@ -92,7 +102,7 @@ func (t *healingTruth) hostOf(id ring.NodeID) int {
 func (t *healingTruth) wasMember(host int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.ContainsFunc(slices.Collect(maps.Values(t.nodes)), func(n *nodeTruth) bool { return n.host == host && n.wasMember })
+	return t.hadMemberOn(host)
 }
 
 func (t *healingTruth) wasProposed(epoch uint64) bool {
@@ -164,6 +174,9 @@ func (r *nodeTruth) hasFlappedForDelay(sharedUntil time.Time) bool {
 func (h *healingRun) checkStartOver(id ring.NodeID) {
 	isMember := h.isMember(id)
 	h.truth.update(func(t *healingTruth) {
+		if isMember {
+			t.emptied[t.nodes[id].host] = true
+		}
 		if id != t.sick || isMember && (t.hasWeakBucket || time.Since(t.nodes[id].overdueAt) > noticeTime) {
 			h.violated(healingChecker, "%s started over, although self-healing may not give it up", nodeName(t.nodes[id].host))
 		}
@@ -229,8 +242,11 @@ func (h *healingRun) observe() {
 		}
 		record := t.nodes[n.ID()]
 		if record == nil {
-			record = &nodeTruth{host: i, reachableAt: now}
-			t.nodes[n.ID()] = record
+			record = &nodeTruth{host: i, reachableAt: now, isEmpty: t.hadMemberOn(i) && !t.renewed[i]}
+			t.nodes[n.ID()], t.renewed[i] = record, false
+			if record.isEmpty {
+				t.emptied[i] = true
+			}
 		}
 		if reachable[i] == n {
 			record.reachableAt = now
@@ -303,6 +319,14 @@ func (h *healingRun) checkProposal(encoded []byte) {
 
 // The remaining methods of healingTruth require t.mu. Each check returns its first problem, or "".
 
+func (t *healingTruth) anyNode(matches func(*nodeTruth) bool) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(t.nodes)), matches)
+}
+
+func (t *healingTruth) hadMemberOn(host int) bool {
+	return t.anyNode(func(n *nodeTruth) bool { return n.host == host && n.wasMember })
+}
+
 func (t *healingTruth) isOperators(e *ring.Epoch) bool {
 	return slices.ContainsFunc(e.Leaving(), func(id ring.NodeID) bool { return t.nodes[id].decommissioned || t.nodes[id].givenUp })
 }
@@ -319,13 +343,14 @@ func (t *healingTruth) wasJustReachable(id ring.NodeID) bool {
 }
 
 func (t *healingTruth) checkRebalance(e, first *ring.Epoch) []string {
-	problems := []string{t.checkSuspension(), t.checkMajority(e), t.checkJoiners(e), t.checkSpace(e)}
+	problems := []string{t.checkSuspension(), t.checkMajority(e), t.checkJoiners(e), t.checkSpace(e), t.checkEmptyJoiners(e)}
 	if len(e.Leaving()) == 0 {
 		// A rejoin may restore the first layout's spread, even if the removal has improved on it.
 		return append(problems, t.checkPlacement(e, e, first))
 	}
 	t.removals[e.Number] = true
-	return append(problems, t.checkPlacement(e, e), t.checkDelay(e), t.checkOutage(e), t.checkLoss(e), t.checkDailyLimit())
+	return append(problems, t.checkPlacement(e, e), t.checkDelay(e), t.checkOutage(e), t.checkLoss(e), t.checkDailyLimit(),
+		t.checkSharedCrash(e))
 }
 
 func (t *healingTruth) checkSuspension() string {

@@ -78,6 +78,10 @@ func (h *healingRun) runIncident(ctx context.Context, planned Incident, rng *ran
 		inc.runSickness(ctx)
 		return
 	}
+	if slices.Contains(sharedKinds, inc.Kind) {
+		inc.runShared(ctx)
+		return
+	}
 
 	var others sync.WaitGroup
 	others.Go(inc.planComplication(ctx))

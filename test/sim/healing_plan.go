@@ -23,6 +23,8 @@ type Healing struct {
 	// W is the default W of the plan's buckets: a majority, or all three replicas.
 	W         int
 	MaxPerDay int
+	// EphemeralDisks lets any number of empty nodes replace members.
+	EphemeralDisks bool
 	// WeakLevel is "R" or "W" if a further bucket has a default level of one, which forbids all removals.
 	WeakLevel string
 	// Headroom holds, for the nodes with nearly full disks, how many bytes they can stream. It may be
@@ -113,7 +115,10 @@ func NewHealingPlan(seed uint64) *Plan {
 	p.addIncidents(p.rng("incidents"))
 	if rng := p.rng("sickness"); oneIn(rng, 2) {
 		p.Healing.Incidents = append(p.Healing.Incidents, Incident{Kind: pick(rng, sicknessKinds...)})
+	} else if oneIn(rng, 2) {
+		p.Healing.Incidents = append(p.Healing.Incidents, Incident{Kind: pick(rng, sharedKinds...)})
 	}
+	p.Healing.EphemeralDisks = oneIn(p.rng("disks"), 5)
 	if oneIn(rng, 3) {
 		p.addBriefFaults(p.rng("brief faults"))
 	}

@@ -50,6 +50,8 @@ func (h *healingRun) hasCause(reason string) bool {
 		return t.hasWeakBucket || t.poweredOff != noHost
 	case "no_majority": // a node abstains after its rollback
 		return t.poweredOff != noHost
+	case "empty_disk":
+		return !t.hasEphemeralDisks && len(t.emptied) > 1
 	case "daily_limit":
 		return len(t.removals) >= t.maxPerDay-1
 	}
@@ -131,6 +133,10 @@ func (h *healingRun) runCommand(ctx context.Context, args []string) bool {
 func (h *healingRun) requestOf(command string, args []string) func(context.Context, pb.ClusterClient) error {
 	switch command {
 	case "self-healing":
+		if slices.Equal(args, []string{"on", "--disks", "ephemeral"}) {
+			h.truth.update(func(t *healingTruth) { t.hasEphemeralDisks = true })
+			return adminCall(pb.ClusterClient.SetSelfHealing, &pb.SetSelfHealingRequest{Disks: pb.DiskKind_DISK_KIND_EPHEMERAL})
+		}
 		limit, _ := strconv.Atoi(args[len(args)-1]) // the cluster rejects zero
 		h.truth.update(func(t *healingTruth) { t.maxPerDay = limit })
 		return adminCall(pb.ClusterClient.SetSelfHealing, &pb.SetSelfHealingRequest{MaxPerDay: proto.Uint32(uint32(limit))})

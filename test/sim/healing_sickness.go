@@ -43,7 +43,8 @@ func (inc *runningIncident) runSickness(ctx context.Context) {
 		inc.restart(i, func() {}) // see mayDelaySync
 		inc.keepSick(ctx, i, func() { disk.updateFaults(func(f *diskFaults) { f.stalled = true }) })
 	case SharedCause:
-		inc.crashTogether(ctx, members[:pick(inc.rng, 2, 2, len(members))])
+		inc.crashTogether(ctx, 5, members[:pick(inc.rng, 2, 2, len(members))])
+		_ = sleep(ctx, recoveryTime+noticeTime) // the nodes stop counting as sick one by one
 	case DeadBesideFull:
 		inc.destroyBesideFullDisk(ctx, other, i)
 	case DeadInRebuild:
@@ -133,15 +134,14 @@ func (h *healingRun) crashFor(i int, d time.Duration) {
 }
 
 // crashTogether crashes the nodes in turn, as one request does that a client retries on each of them.
-func (inc *runningIncident) crashTogether(ctx context.Context, nodes []int) {
-	for range 5 {
+func (inc *runningIncident) crashTogether(ctx context.Context, rounds int, nodes []int) {
+	for range rounds {
 		for _, i := range nodes {
 			inc.truth.update(func(t *healingTruth) { t.sharedUntil = time.Now() })
 			inc.crashFor(i, 0)
 			_ = sleep(ctx, 6*time.Second/time.Duration(len(nodes)))
 		}
 	}
-	_ = sleep(ctx, recoveryTime+noticeTime) // the nodes stop counting as sick one by one
 }
 
 // corrupt damages one of the large items on a node, and keeps reading it.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,10 +24,11 @@ func TestHealingSeeds(t *testing.T) {
 
 func wantHealingActions(t *testing.T, all Stats, seeds int) {
 	events := []string{"a damaged node started over", "remedy for disk_space", "remedy for node_down", "remedy for data_loss"}
+	events = append(events, "a rollout stopped at its second node")
 	for _, action := range []string{"remove", "replace by spare", "replace by name", "rejoin", "abort"} {
 		events = append(events, "action: "+action)
 	}
-	for _, kind := range sicknessKinds {
+	for _, kind := range slices.Concat(sicknessKinds, sharedKinds) {
 		events = append(events, "incident: "+string(kind))
 	}
 	for _, event := range events {
@@ -36,8 +38,8 @@ func wantHealingActions(t *testing.T, all Stats, seeds int) {
 	}
 }
 
-// TestHealingSample runs four short seeds: a wiped node and a bad sector, a zone outage, a partitioned node
-// that returns, and a death during a rebuild.
+// TestHealingSample runs four short seeds: a wiped node and a bad sector, a zone outage and a rollout with a
+// wrong directory, a partitioned node that returns, and a death during a rebuild.
 func TestHealingSample(t *testing.T) {
 	long.Test(t)
 	all := runPlans(t, []*Plan{NewHealingPlan(11), NewHealingPlan(7), NewHealingPlan(35), NewHealingPlan(94)})

@@ -50,8 +50,24 @@ var healingBugs = []Bug{
 		Description: "a member with a stalled disk is never replaced",
 	},
 	{
-		Name: "heal-ignores-shared-cause", HealingSeed: 99, Checker: "healing",
+		Name: "heal-ignores-shared-cause", HealingSeed: 102, Checker: "healing",
 		Description: "self-healing removes the last node to recover from a cause that several share",
+	},
+	{
+		Name: "heal-completes-rollout", HealingSeed: 52, Checker: "healing",
+		Description: "self-healing replaces one member after another that restarts with an empty directory",
+	},
+	{
+		Name: "heal-wipes-without-rejoin", HealingSeed: 83, Checker: "healing",
+		Description: "a reverted node wipes its directory although the daily limit keeps it out",
+	},
+	{
+		Name: "heal-spreads-shared-crash", HealingSeed: 22, Checker: "healing",
+		Description: "self-healing removes a dead member while two others keep crashing",
+	},
+	{
+		Name: "heal-idles-in-shared-crash", HealingSeed: 39, Checker: "healing",
+		Description: "a shared crash goes unnoticed unless a majority has a record of it",
 	},
 	{
 		Name: "damaged-node-decides-alone", HealingSeed: 11, Checker: "healing",
@@ -70,6 +86,7 @@ var healingBugs = []Bug{
 const (
 	healingDecide = "node/topology/healing/decide.go"
 	healingSafety = "node/topology/healing/safety.go"
+	sharedCause   = "node/topology/healing/shared_cause.go"
 	sickness      = "node/cluster/sickness.go"
 )
 
@@ -90,6 +107,11 @@ var healingEdits = []edit{
 	extendExpr(sickness, "s.Failures >= minFlappingFailures", `&& !planted.Is("heal-ignores-crash-loop")`),
 	extendExpr(sickness, "now-r.stalledSince >= maxDiskStall", `&& !planted.Is("heal-ignores-stall")`),
 	extendExpr(sickness, "other != r", `&& !planted.Is("heal-ignores-shared-cause")`),
+	extendExpr(sharedCause, "in.Settings.Disks != pb.DiskKind_DISK_KIND_PERSISTENT", `|| planted.Is("heal-completes-rollout")`),
+	insertAfter("node/topology/heal_rejoin.go", "mayGiveUpData(ctx context.Context) bool {",
+		`if planted.Is("heal-wipes-without-rejoin") { return true }`),
+	extendExpr(sharedCause, "count < 2", `|| len(dead) > 0 && in.sick.IsZero() && planted.Is("heal-spreads-shared-crash")`),
+	extendExpr(sharedCause, "in.sicknessObservers(m.ID) > 0", `&& (in.isSick(m.ID) || !planted.Is("heal-idles-in-shared-crash"))`),
 	extendExpr("node/damaged.go", "!n.topology.NeedsOwnReplacement(ctx, snap)", `&& !planted.Is("damaged-node-decides-alone")`),
 	insertAfter("node/topology/healing/waits.go", "unlessStalled(d *Decision, s stall) *Decision {",
 		`if planted.Is("heal-waits-forever") { return d }`),
