@@ -21,6 +21,9 @@
 //     unreplicated writes made at W = 1.
 //   - Scarcity: small disks in one seed of 17, and a thin link in another.
 //   - The memory limit: the Helm chart's 1 GiB for even seeds, and none for odd seeds.
+//   - Whether each client has its own clock, and whether the stores split their batches.
+//
+// During the longest partition, a client drops a bucket, creates it again and writes to it.
 //
 // The nodes' item caches are small, so that many reads are confirmed by comparing leaf hashes.
 //
@@ -162,6 +165,11 @@
 //
 // TestStrictRetries runs random faults against hot items whose sessions leave the checkers no excuse.
 // TestItemsStayDeletedAfterOutages checks deletes with the Go client and its default, sloppy quorums.
+//
+// # Default settings
+//
+// Each seed of TestDefaultSeeds follows one of twelve scenarios with sloppy quorums: late attempts, retries from
+// slow clocks, buckets that are dropped in a partition, and a power failure after a split batch.
 //
 // # Scripted tests
 //
