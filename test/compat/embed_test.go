@@ -39,7 +39,11 @@ func TestEmbedderCompilesInRelease(t *testing.T) {
 func compileEmbedder(t *testing.T, sources string) {
 	t.Helper()
 	// Unlike go build, go list -export compiles a command without linking it.
-	cmd := exec.Command("go", "list", "-trimpath", "-export", embedderPackage)
+	args := []string{"list", "-export"}
+	if sources != moduleRoot { // the current sources share the build cache with this test instead
+		args = append(args, "-trimpath")
+	}
+	cmd := exec.Command("go", append(args, embedderPackage)...)
 	cmd.Dir = sources
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("failed to compile %s: %v\n%s", embedderPackage, err, out)
