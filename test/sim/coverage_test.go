@@ -36,7 +36,7 @@ var sampleMinimums = minimums{
 		"placement": 30, "resources": 100, datatypes.CounterName: 4000, datatypes.SetName: 100, transactions.Name: 500,
 		pastChecker: 500,
 		diskChecker: 30, indexChecker: 150, livenessChecker: 2, loadChecker: 300, touchChecker: 200,
-		restoreChecker: 5, undoChecker: 1, reuseChecker: 20,
+		restoreChecker: 5, undoChecker: 1, reuseChecker: 20, cacheChecker: 200,
 	},
 	reached: map[string]int{
 		pathBatchRead: 500, pathBatchWrite: 500, pathGrouped: 1000, pathUngrouped("slow_replica"): 10,
@@ -62,7 +62,7 @@ var swarmMinimums = minimums{
 		"session": 25_000, "session tokens": 45_000, "linear": 40_000, "quorumcount": 200_000,
 		"causality": 250_000, "converged": 250_000, "placement": 500, "resources": 1700, ringlog.Name: 1900,
 		datatypes.CounterName: 60_000, datatypes.SetName: 5000, transactions.Name: 3000,
-		pastChecker: 8000, reuseChecker: 400,
+		pastChecker: 8000, reuseChecker: 400, cacheChecker: 4000,
 		diskChecker: 600, expiryChecker: 100, handoffChecker: 20, indexChecker: 1500, livenessChecker: 20,
 		loadChecker: 2000, touchChecker: 2000, restoreChecker: 110, undoChecker: 30, exactnessChecker: 100,
 		restoredPrefix + "phantom": 18_000, restoredPrefix + "durable": 30_000, restoredPrefix + "siblings": 15_000,

@@ -71,6 +71,8 @@ type Plan struct {
 	Healing *Healing
 	// MaxLatchesPerPart, if not zero, makes the stores split their batches.
 	MaxLatchesPerPart int
+	// FillsCache makes the run begin with overwrites of items that the item caches have evicted.
+	FillsCache bool
 	// ReuseAt, if not zero, is the time at which a bucket is dropped and created again.
 	ReuseAt time.Duration
 }
@@ -108,8 +110,6 @@ type Session struct {
 	OmitsAttempt bool
 	// ClockOffset is the error of the clock from which the session's request IDs have their time.
 	ClockOffset time.Duration
-	// Rewrites makes the session write and overwrite large new items of one partition key, and do nothing else.
-	Rewrites bool
 	// Nodes lists the nodes that the session calls directly. Nil means all.
 	Nodes []int
 	// From and Until limit the session to a part of the workload, unless Until is zero.

@@ -338,6 +338,7 @@ func (r *run) runWorkload() error {
 	defer cancel()
 	var working sync.WaitGroup
 	var sessions []*session
+	working.Go(r.fillCache)
 	working.Go(func() { r.in.run(ctx) })
 	working.Go(func() { r.sampleLoop(ctx) })
 	working.Go(func() { r.operator.run(ctx) })

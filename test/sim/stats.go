@@ -12,6 +12,7 @@ import (
 
 // The checkers of this package, as Stats.Coverage names them. Package check has the others.
 const (
+	cacheChecker     = "cached digests"
 	diskChecker      = "disks"
 	exactnessChecker = "exactness"
 	expiryChecker    = "expiry"

@@ -50,7 +50,6 @@ func NewSwarmPlan(seed uint64) *Plan {
 		p.maybeAddLongOutage(p.rng("long outage"))
 	}
 	p.addFrameSessions(p.rng("frames"))
-	p.addRewriteSession()
 	p.maybeAddReuse(p.rng("reuse"))
 	p.chooseSessionsWithoutAttempt()
 	p.chooseClientClocks(p.rng("client clocks"))
@@ -65,21 +64,6 @@ func (p *Plan) chooseClientClocks(rng *rand.Rand) {
 	}
 	for i := range p.Sessions {
 		p.Sessions[i].ClockOffset = between(rng, -maxInitialClockOffset, maxInitialClockOffset)
-	}
-}
-
-func (p *Plan) hasLargeItemCache() bool { return p.Seed%4 == 3 }
-
-// addRewriteSession adds a session that fills a shard of the item caches, so that its overwrites leave only
-// digests there.
-func (p *Plan) addRewriteSession() {
-	for _, b := range p.Buckets {
-		if b.Policy == history.LWW && p.hasLargeItemCache() {
-			p.Sessions = append(p.Sessions, Session{
-				Bucket: b.Name, Rewrites: true, R: b.N, W: b.N/2 + 1, Until: time.Second,
-				ThinkTime: 10 * time.Millisecond, Timeout: time.Second, MaxAttempts: 1,
-			})
-		}
 	}
 }
 
@@ -98,6 +82,7 @@ func (p *Plan) chooseFeatures(rng *rand.Rand) {
 	if p.Seed%2 == 0 {
 		p.MemoryLimit = chartMemoryLimit
 	}
+	p.FillsCache = p.hasLargeItemCache() && p.hasBucket("last")
 	p.MaxLatchesPerPart = int(p.Seed % 3)
 	if p.Seed%7 == 3 {
 		p.HintBytesPerTarget = 2 << 10

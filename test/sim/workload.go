@@ -140,10 +140,6 @@ func (s *session) run(ctx context.Context) {
 			s.touch(s.pickKey())
 			continue
 		}
-		if s.Rewrites {
-			s.rewrite()
-			return
-		}
 		if s.WritesHotKey {
 			s.writeHotKey()
 			continue
@@ -204,25 +200,6 @@ func (s *session) writeHotKey() {
 		return
 	}
 	s.runAction(chainedPut, history.Key{Bucket: s.Bucket, Partition: "hot"})
-}
-
-// rewrittenValueBytes is a size from which a full item cache keeps only the digest of an overwritten item.
-const rewrittenValueBytes = 256
-
-// rewrite writes more items than one shard of the item cache holds, and then overwrites and reads them.
-func (s *session) rewrite() {
-	const numItems = 50
-	for i := range 2 * numItems {
-		key := history.Key{Bucket: s.Bucket, Partition: "rewritten", Sort: fmt.Sprint(i % numItems)}
-		op := s.newPut(key)
-		op.Value += strings.Repeat("~", rewrittenValueBytes)
-		if s.write(op, s.lastWriteContext[key]); op.Outcome != history.Done {
-			return
-		}
-		if i >= numItems {
-			s.get(key)
-		}
-	}
 }
 
 func (s *session) runAction(a action, key history.Key) {

@@ -51,7 +51,7 @@ var defaultBugs = []Bug{
 		Description: "a replica acknowledges a split batch before its fsync",
 	},
 	{
-		Name: "cache-keeps-old-digest", SwarmSeed: 3,
+		Name: "cache-keeps-old-digest", SwarmSeed: 7, Checker: "cached digests",
 		Description: "an overwrite that caches only a digest keeps the old one",
 	},
 }
