@@ -348,3 +348,31 @@ func TestFinishOpenSegmentAtTheLimit(t *testing.T) {
 	all := s.BackupChangeLog().FinishedSegments()
 	s.wantSegmentItems(t, all[len(all)-1], map[string]string{"last": "1"})
 }
+
+// The coordinator of a late attempt archives it with its original TTL. A change feed would end with that event, and
+// its consumer would let the item expire.
+func TestSegmentContainsInheritedTouch(t *testing.T) {
+	for _, p := range []causal.Policy{causal.Siblings, causal.LastWriteWins} {
+		s := openTestStore(t, vfs.NewMem())
+		w := s.newWrite("v")
+		w.TTL = time.Minute
+		h, err := s.clock.Now()
+		must(t, err)
+		retry, _ := causal.Mint(p, causal.State{}, 1, h, w)
+		permanent, _ := causal.Touch(retry, nil, h+1, 0)
+		late, _ := causal.Mint(p, causal.State{}, 2, h+2, w)
+		must(t, s.BackupChangeLog().Start(t.Context(), h))
+		s.finishSegment(t)
+		for key, states := range map[string][]causal.State{
+			"replicated": {permanent, late},
+			"repaired":   {permanent, causal.MergeKeepingTouches(p, permanent, late)},
+			"untouched":  {retry, late},
+			"touched":    {retry, permanent},
+		} {
+			for _, state := range states {
+				s.merge(t, MergeRequest{Key: testKey(key, ""), Policy: p, State: state, SenderProcessID: 9})
+			}
+		}
+		s.wantSegmentItems(t, s.finishSegment(t), map[string]string{"replicated": "v", "repaired": "v"})
+	}
+}

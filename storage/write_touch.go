@@ -83,3 +83,16 @@ func hasTTLUpdate(s causal.State, v *causal.Version) bool {
 		return own.Dot == v.Dot && own.Touched >= v.Touched
 	})
 }
+
+// movesTouch reports whether a touched version has been replaced by another attempt of its write, which inherits
+// the touch.
+func movesTouch(before, after causal.State) bool {
+	for i := range before.Versions {
+		if v := &before.Versions[i]; v.Touched != 0 && !after.Has(v.Dot) {
+			if winner, _ := after.FindRequest(v.RequestID); winner != nil {
+				return true
+			}
+		}
+	}
+	return false
+}
