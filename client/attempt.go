@@ -45,6 +45,8 @@ type writeIdentity struct {
 	id      RequestID
 	attempt pb.Attempt
 	clock   *serverClock // set while id is generated and unsent
+	// numRejectedIDs counts the call's earlier IDs, which nodes have rejected as too old.
+	numRejectedIDs int
 }
 
 // beginAttempt returns the attempt field of a request that is about to be sent. It dates a new ID, because nodes
