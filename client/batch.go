@@ -182,9 +182,13 @@ func runWriteBatch[R writeReply](
 	}
 	ctx, cancel := c.opts.callContext(ctx, op.timeout)
 	defer cancel()
-	for numIDs := 0; len(work) > 0 && numIDs < c.opts.maxAttempts; numIDs++ {
+	for numFailures := 0; len(work) > 0 && numFailures < c.opts.maxAttempts; numFailures++ {
+		numSent := len(work)
 		runBatch(ctx, c, op, work, send, done)
-		work = c.requestIDs.regenerateIDs(work, ids, outcomes)
+		// IDs grow old while their items wait for their turn, so a large batch may need any number of passes.
+		if work = c.requestIDs.regenerateIDs(work, ids, outcomes); len(work) < numSent {
+			numFailures = 0
+		}
 	}
 }
 

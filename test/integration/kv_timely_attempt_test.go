@@ -39,3 +39,17 @@ func TestSloppyPutToleratesClockOffset(t *testing.T) {
 		put("k")
 	})
 }
+
+func TestSloppyBatchOutlastsItsRequestIDs(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, db, owner, fallbacks := newClusterWithOneOwner(t)
+		c.SetDistance([]int{owner}, fallbacks, 600*time.Millisecond)
+		items := make([]client.PutItem, 1000)
+		for i := range items {
+			items[i].Key = client.NewKey("k", strconv.Itoa(i))
+		}
+		for _, outcome := range db.BatchPut(t.Context(), "b", items, client.Timeout(5*time.Minute)) {
+			must(t, outcome.Err)
+		}
+	})
+}
