@@ -4,6 +4,7 @@ package compat
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -101,9 +102,11 @@ func rewriteFlagsGolden(t *testing.T, r release.Release) {
 // TestScriptsCoverAllCommands checks that every command is run by a script or explicitly exempt, so
 // that new commands are not overlooked.
 func TestScriptsCoverAllCommands(t *testing.T) {
-	currentBinary, err := proctest.Binary()
-	if err != nil {
-		t.Fatal(err)
+	// proctest.Binary has its own build settings, so a plain go test would compile every dependency again.
+	must(t, proctest.StatSources())
+	currentBinary := filepath.Join(t.TempDir(), "starling")
+	if out, err := exec.Command("go", "build", "-C", moduleRoot, "-o", currentBinary, "./cmd/starling").CombinedOutput(); err != nil {
+		t.Fatalf("failed to build the server: %v\n%s", err, out)
 	}
 	var scriptLines []string
 	for _, s := range scripts {

@@ -10,9 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"testing"
-
-	"github.com/starling-db/starling/test/long"
 )
 
 // RaceEnv names the environment variable that, if set to 1, builds the server with the race
@@ -62,10 +59,6 @@ func moduleDir() (string, error) {
 // so that builds in different directories share the build cache.
 func Build(dir, command, path string) error {
 	args, cgo := []string{"build", "-trimpath", "-o", path}, "CGO_ENABLED=0"
-	if testing.Testing() && !long.Enabled() {
-		// With other settings than those of the test itself, a quick test would compile every dependency again.
-		args, cgo = []string{"build", "-o", path}, "CGO_ENABLED="+os.Getenv("CGO_ENABLED")
-	}
 	if os.Getenv(RaceEnv) == "1" {
 		args, cgo = append(args, "-race"), "CGO_ENABLED=1"
 	}
