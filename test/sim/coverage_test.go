@@ -42,7 +42,7 @@ var sampleMinimums = minimums{
 		pathBatchRead: 500, pathBatchWrite: 500, pathGrouped: 1000, pathUngrouped("slow_replica"): 10,
 		pathUngrouped("replica_error"): 10, pathLeafMatch: 5000, pathLeafMismatch: 1000, pathPurge: 500,
 		pathDiscard: 1, pathRestoreMidRun: 2, pathReverted: 20, pathTwoCoordinators: 1,
-		pathBatchPart: 1000, pathDigestOnly: 20, pathSloppyDelete: 50,
+		pathBatchPart: 5000, pathDigestOnly: 50, pathSloppyDelete: 300,
 	},
 }
 
@@ -62,7 +62,7 @@ var swarmMinimums = minimums{
 		"session": 25_000, "session tokens": 45_000, "linear": 40_000, "quorumcount": 200_000,
 		"causality": 250_000, "converged": 250_000, "placement": 500, "resources": 1700, ringlog.Name: 1900,
 		datatypes.CounterName: 60_000, datatypes.SetName: 5000, transactions.Name: 3000,
-		pastChecker: 8000, reuseChecker: 400, cacheChecker: 4000,
+		pastChecker: 8000, reuseChecker: 650, cacheChecker: 4000,
 		diskChecker: 600, expiryChecker: 100, handoffChecker: 20, indexChecker: 1500, livenessChecker: 20,
 		loadChecker: 2000, touchChecker: 2000, restoreChecker: 110, undoChecker: 30, exactnessChecker: 100,
 		restoredPrefix + "phantom": 18_000, restoredPrefix + "durable": 30_000, restoredPrefix + "siblings": 15_000,
@@ -76,7 +76,7 @@ var swarmMinimums = minimums{
 		pathRestoreMidRun: 70, pathReverted: 3000, pathTwoCoordinators: 150, pathManyWrites: 3,
 		pathCrash: 250, pathSelfStop: 30, pathDiskLost: 5, pathTopologyChange: 140, pathDeparture: 25,
 		pathDiskFilled: 7, pathThinLinkMiB: 100, pathRestoreCutOff: 20, pathUndoCutOff: 8,
-		pathBatchPart: 15_000, pathDigestOnly: 300, pathSloppyDelete: 800,
+		pathBatchPart: 45_000, pathDigestOnly: 1800, pathSloppyDelete: 3500,
 	}),
 }
 
