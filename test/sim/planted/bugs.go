@@ -106,7 +106,7 @@ var spanBugs = []Bug{
 
 var singleItemBugs = []Bug{
 	{
-		Name: "ack-before-fsync", SwarmSeed: 23, DetectingTest: fsyncTest,
+		Name: "ack-before-fsync", SwarmSeed: 23, DetectingTest: fsyncTest, SeedSchedule: 2,
 		Description: "a write is acknowledged before it is durable",
 	},
 	{
@@ -130,7 +130,7 @@ var singleItemBugs = []Bug{
 		Description: "a node's counter writer sends only its last increment",
 	},
 	{
-		Name: "count-rejected-increment", DetectingTest: dataTypesTest, TestSchedule: 2,
+		Name: "count-rejected-increment", DetectingTest: dataTypesTest,
 		Description: "a node's counter writer keeps a rejected increment in its total",
 	},
 	{
@@ -138,7 +138,7 @@ var singleItemBugs = []Bug{
 		Description: "a newer tombstone hides a concurrent add",
 	},
 	{
-		Name: "remove-unobserved", SwarmSeed: 7, DetectingTest: dataTypesTest, SeedSchedule: 2,
+		Name: "remove-unobserved", SwarmSeed: 7, DetectingTest: dataTypesTest,
 		Description: "a remove covers adds that it has not read",
 	},
 	{
@@ -146,7 +146,7 @@ var singleItemBugs = []Bug{
 		Description: "index entries are written in a separate batch",
 	},
 	{
-		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest,
+		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest, SeedSchedule: 2,
 		Description: "repair does not update index entries",
 	},
 	{
@@ -202,11 +202,11 @@ var singleItemBugs = []Bug{
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
-		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 5,
+		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 2,
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
-		Name: "keep-actor-after-drop", DetectingSeed: 23, SeedSchedule: 4,
+		Name: "keep-actor-after-drop", DetectingSeed: 23,
 		Description: "an item reuses its actor after hinted handoff deleted its record",
 	},
 	{
@@ -266,7 +266,7 @@ var singleItemBugs = []Bug{
 		Description: "a session token does not record writes, which breaks read-your-writes",
 	},
 	{
-		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 2,
+		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 4,
 		Description: "a session token does not record reads, which breaks monotonic reads",
 	},
 	{
@@ -274,7 +274,7 @@ var singleItemBugs = []Bug{
 		Description: "a coordinator does not fetch the session's versions, which breaks monotonic writes",
 	},
 	{
-		Name: "clock-ignores-token", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 10,
+		Name: "clock-ignores-token", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 11,
 		Description: "a write's timestamp may precede the session's reads, which breaks writes-follow-reads",
 	},
 	{
@@ -394,11 +394,11 @@ var singleItemBugs = []Bug{
 		Description: "a linearizable read returns although the nearest majority disagrees",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 6,
+		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 9,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
-		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 12,
+		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 2,
 		Description: "a rejection is not recorded although an earlier attempt may still take effect",
 	},
 	{
@@ -438,7 +438,7 @@ var singleItemBugs = []Bug{
 		Description: "an undo writes back only one of an item's siblings",
 	},
 	{
-		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Down",
+		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Down", SeedSchedule: 2,
 		SwarmSeed: 2, Checker: "exactness",
 		Description: "the first log segment of a new or restarted node makes all times that it spans inexact",
 	},

@@ -71,7 +71,7 @@ var dynamoDBBugs = []Bug{
 		Description: "a publisher takes another's batch for its own",
 	},
 	{
-		Name: "stream-late-head", DetectingTest: "TestCompetingPublishers", TestSchedule: 2,
+		Name: "stream-late-head", DetectingTest: "TestCompetingPublishers", TestSchedule: 4,
 		Description: "a publisher reads the head after the items",
 	},
 	{
