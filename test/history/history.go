@@ -80,8 +80,6 @@ type Op struct {
 	ReadFromOwners bool `json:"readFromOwners,omitempty"`
 	// FromQuery marks a read that is one item in the result of a query.
 	FromQuery bool `json:"fromQuery,omitempty"`
-	// ClockOffset is the error of the client's clock, from which the request ID has its time.
-	ClockOffset time.Duration `json:"clockOffset,omitempty"`
 	// Level is set if the request had a datacenter-aware consistency level. Quorum is then its minimum size.
 	Level DatacenterLevel `json:"level,omitempty"`
 	// HasToken reports that the request carried its session's token, for the session guarantees.

@@ -191,6 +191,27 @@ func TestDeclaredDeleteSparesLaterPut(t *testing.T) {
 	}
 }
 
+// TestRetriedDeleteRemovesPutFromSlowClock reproduces an exception in docs/reference/edge-cases.md. The put follows
+// an acknowledged delete, but has an older request ID, so the delete's retry on the majority side removes it.
+func TestRetriedDeleteRemovesPutFromSlowClock(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newExcuseScenario(t, 0)
+		s.setSplit(true, s.ownerA, s.fallback)
+		time.Sleep(detectionTime)
+		deleter := s.client(s.ownerA, false)
+		deleter.delete(s.item, causalContext{})
+		s.lastOp(history.Done)
+		writer := s.client(s.ownerB, false)
+		writer.ClockOffset = -300 * time.Millisecond
+		writer.put(s.item, causalContext{})
+		s.lastOp(history.Done)
+		deleter.pinToNode(s.ownerB).resendOldWrite()
+		s.lastOp(history.Done)
+		s.heal(s.ownerA, s.fallback)
+		s.expectVersions()
+	})
+}
+
 // TestStrictDeleteIsAppliedOnce shows why the checkers do not excuse a strict delete. Its retry spares
 // the put, even on a coordinator that has missed all three writes.
 func TestStrictDeleteIsAppliedOnce(t *testing.T) {

@@ -258,7 +258,7 @@ func (s *session) runAction(a action, key history.Key) {
 func (s *session) newOp(kind history.Kind, key history.Key) *history.Op {
 	op := &history.Op{
 		Session: s.index, Kind: kind, Key: key, Strict: s.Strict,
-		Quorum: s.W, MemoryDurability: s.bucket.MemoryDurability, ClockOffset: s.ClockOffset,
+		Quorum: s.W, MemoryDurability: s.bucket.MemoryDurability,
 	}
 	op.HasToken = s.UseSessionToken
 	if kind == history.Read {

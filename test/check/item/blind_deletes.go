@@ -73,8 +73,7 @@ func (it *Item) indexRepeatedDeletes() {
 // retrySpares reports whether the retry of an acknowledged delete must spare a write. A declared retry whose read
 // can miss the first attempt spares the versions with later request IDs, which count milliseconds.
 func (it *Item) retrySpares(del, op *history.Op) bool {
-	return del.DeclaresRetries && !(del.Strict && it.IsStrictMajority(del)) &&
-		op.Start+op.ClockOffset > del.Start+del.ClockOffset+time.Millisecond
+	return del.DeclaresRetries && !(del.Strict && it.IsStrictMajority(del)) && op.Start > del.Start+time.Millisecond
 }
 
 // retryFindsFirstAttempt reports whether the read of every retry of a delete returns its request ID. Such
