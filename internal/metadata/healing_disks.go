@@ -38,7 +38,7 @@ type EmptyReplacement struct {
 	At time.Time
 }
 
-// EmptyReplacements returns those in the ring's history, whoever began them. They include the joins of nodes
+// EmptyReplacements returns the manual and automatic ones in the ring's history. They include the joins of nodes
 // whose predecessor was removed by self-healing and has not come back with its directory.
 func (s *Snapshot) EmptyReplacements() (out []EmptyReplacement) {
 	for _, c := range s.History {

@@ -52,7 +52,7 @@ func (in *Input) otherEmptyNode(name string, failedAt time.Time, pending []strin
 		return pending[0]
 	}
 	for _, r := range slices.Backward(in.EmptyReplacements) {
-		// The time of the failure counts too, or a rollout that nobody watches would advance by a node a day.
+		// The time of the failure counts too, or an unattended rollout would replace one node each day.
 		isRecent := in.Now.Sub(r.At) < emptyNodeWindow || failedAt.Sub(r.At).Abs() < emptyNodeWindow
 		// Replacing the same member again affects no further machine, and it is how the mistake is reverted.
 		if isRecent && r.Name != name {
