@@ -31,6 +31,9 @@ type Facts struct {
 	// Excused, if set, reports whether a node cannot run until the node that wants to drop its data
 	// has done so. Only [Epoch.MayDrop] uses it. No acknowledged write depends on it.
 	Excused func(NodeID) bool
+	// Down, if set, reports whether a node is unreachable. Only [Epoch.MayCommit] uses it. No acknowledged
+	// write depends on it.
+	Down func(NodeID) bool
 }
 
 // complete reports whether node has finished streaming partition p for replication group n. origin
@@ -92,13 +95,14 @@ func (b Block) String() string {
 //
 // If a layout has fewer than N owners, the rules apply to the owners that exist. If R or W is
 // datacenter-aware, the rules apply per datacenter, and the result may have a separate Block for
-// each datacenter.
+// each datacenter. A datacenter that is down is not needed for the partitions whose owners there stay the same.
 func (e *Epoch) MayCommit(q Quorums, facts Facts) (blocked []Block) {
 	for p := range e.Partitions() {
 		if !e.Moves(p, q.N) {
 			continue
 		}
-		for _, d := range e.oldOwnerRequirements(p, q) {
+		fenced, streamed := e.commitRequirements(p, q, facts.Down)
+		for _, d := range fenced {
 			blocked = appendConditionIfUnmet(blocked,
 				Block{Partition: p, N: q.N, Rule: OldFenced, Need: d.numRequired}, d.owners,
 				func(id NodeID) bool {
@@ -106,7 +110,7 @@ func (e *Epoch) MayCommit(q Quorums, facts Facts) (blocked []Block) {
 				})
 		}
 		origin := e.NextOrigin(p, q.N)
-		for _, d := range e.streamRequirements(p, q) {
+		for _, d := range streamed {
 			blocked = appendConditionIfUnmet(blocked,
 				Block{Partition: p, N: q.N, Rule: NewComplete, Need: d.numRequired},
 				d.owners,

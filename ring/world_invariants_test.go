@@ -37,6 +37,7 @@ func (w *simulation) progressFacts(e *Epoch) Facts {
 		return true
 	}
 	return Facts{
+		Down: func(id NodeID) bool { return simNodeIndex(id) == w.partitionedNode },
 		Epoch: func(id NodeID) uint64 {
 			if w.disabled.commitWithoutOldOwners {
 				return math.MaxUint64
