@@ -43,6 +43,8 @@ func (m Transfer) Validate() error {
 type CompletedTransfer struct {
 	Transfer
 	NumSources int
+	// CoversDatacenters is true if the unread owners were covered at local_quorum; see ring.Epoch.CoversDatacenters.
+	CoversDatacenters bool
 }
 
 // TransferProgress is a checkpoint for streaming a transfer from one source. It may lag behind the
@@ -65,6 +67,7 @@ const (
 	transferFormat = 1
 	// The second byte of a transfer key identifies the kind of record.
 	transferCompleteKind = 'c'
+	transferCoveringKind = 'd' // a completion record with CoversDatacenters; release 0.6 ignores it and streams again
 	transferProgressKind = 'p'
 	transferKeySize      = 1 + 1 + 1 + 8 + 8 + 8
 	maxCursorSize        = 8 + maxRangeKeySize
@@ -103,6 +106,9 @@ func (tl *TransferLog) MarkComplete(ctx context.Context, completed ...CompletedT
 				return err
 			}
 			key := transferKey(transferCompleteKind, c.Transfer)
+			if c.CoversDatacenters {
+				key = transferKey(transferCoveringKind, c.Transfer)
+			}
 			if err := errors.Join(b.set(key, transferFormat, binary.AppendUvarint(nil, uint64(c.NumSources))),
 				stageDeleteProgress(b, c.Transfer)); err != nil {
 				return err
@@ -148,7 +154,7 @@ func (tl *TransferLog) Delete(ctx context.Context, transfers ...Transfer) error 
 	return tl.engine.commitMeta(ctx, true, func(b *batch) error {
 		for _, m := range transfers {
 			if err := errors.Join(b.Delete(transferKey(transferCompleteKind, m), nil),
-				stageDeleteProgress(b, m)); err != nil {
+				b.Delete(transferKey(transferCoveringKind, m), nil), stageDeleteProgress(b, m)); err != nil {
 				return err
 			}
 		}
@@ -166,19 +172,24 @@ func stageDeleteProgress(b *batch, m Transfer) error {
 	return b.DeleteRange(key, prefixEnd(key), nil)
 }
 
-// Completed returns the completed transfers, sorted by replication group, origin epoch and range.
+// Completed returns the completed transfers, sorted by CoversDatacenters, replication group, origin epoch and range.
 // It omits corrupt records; streaming those ranges again costs only time.
 func (tl *TransferLog) Completed() ([]CompletedTransfer, error) {
 	var out []CompletedTransfer
-	err := tl.forEachRecord([]byte{transferPrefix, transferCompleteKind}, func(m Transfer, key, body []byte) error {
-		n, rest, err := decodeUvarint(body)
-		if err != nil || len(rest) > 0 || len(key) != transferKeySize || n > 255 {
-			return errors.New("invalid range transfer completion record")
+	for _, kind := range []byte{transferCompleteKind, transferCoveringKind} {
+		err := tl.forEachRecord([]byte{transferPrefix, kind}, func(m Transfer, key, body []byte) error {
+			n, rest, err := decodeUvarint(body)
+			if err != nil || len(rest) > 0 || len(key) != transferKeySize || n > 255 {
+				return errors.New("invalid range transfer completion record")
+			}
+			out = append(out, CompletedTransfer{m, int(n), kind == transferCoveringKind})
+			return nil
+		})
+		if err != nil {
+			return nil, err
 		}
-		out = append(out, CompletedTransfer{m, int(n)})
-		return nil
-	})
-	return out, err
+	}
+	return out, nil
 }
 
 // Progress returns the checkpoint of each source of a transfer. It omits corrupt
@@ -211,7 +222,7 @@ func (tl *TransferLog) Within(group int, firstToken, lastToken uint64) (found []
 		return nil, err
 	}
 	defer tl.engine.ops.exit()
-	for _, kind := range []byte{transferCompleteKind, transferProgressKind} {
+	for _, kind := range []byte{transferCompleteKind, transferCoveringKind, transferProgressKind} {
 		keyAt := func(origin uint64) []byte {
 			return transferKey(kind, Transfer{Group: group, OriginEpoch: origin, FirstToken: firstToken})
 		}

@@ -37,7 +37,7 @@ func TestTransfersAreDurable(t *testing.T) {
 		}
 	}
 	c := halfRingTransfer(true, 3, 4)
-	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{c, 2}); err != nil { // also syncs the unsynced progress records
+	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{c, 2, false}); err != nil { // also syncs the unsynced progress records
 		t.Fatal(err)
 	}
 	after := openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
@@ -48,18 +48,21 @@ func TestTransfersAreDurable(t *testing.T) {
 	if transfers, err := after.TransferLog().Within(3, 0, math.MaxUint64); err != nil || !slices.Equal(transfers, []Transfer{c, a, b}) {
 		t.Fatalf("transfers with records: %+v, %v", transfers, err)
 	}
-	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{a, 2}); err != nil {
+	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{a, 2, true}); err != nil {
 		t.Fatal(err)
 	}
 	after = openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 	completed, err := after.TransferLog().Completed()
-	if err != nil || !slices.Equal(completed, []CompletedTransfer{{c, 2}, {a, 2}}) {
+	if err != nil || !slices.Equal(completed, []CompletedTransfer{{c, 2, false}, {a, 2, true}}) {
 		t.Fatalf("complete %+v, %v", completed, err)
 	}
 	for m, want := range map[Transfer]int{a: 0, b: 1} {
 		if checkpoints, err := after.TransferLog().Progress(m); err != nil || len(checkpoints) != want {
 			t.Fatalf("checkpoints of %+v: %+v, %v", m, checkpoints, err)
 		}
+	}
+	if transfers, err := after.TransferLog().Within(3, 0, math.MaxUint64); err != nil || !slices.Contains(transfers, a) {
+		t.Fatalf("transfers with records: %+v, %v", transfers, err)
 	}
 	if err := s.TransferLog().Delete(ctx, a, b, c); err != nil {
 		t.Fatal(err)
@@ -79,9 +82,9 @@ func TestTransfersWithinRange(t *testing.T) {
 	span := func(group int, origin, first, last uint64) Transfer {
 		return Transfer{FirstToken: first * size, LastToken: last*size + (size - 1), Group: group, OriginEpoch: origin}
 	}
-	completed := []CompletedTransfer{{span(3, 1, 0, numPartitions-1), 2}, {span(3, 2, 6, 9), 2}, {span(5, 4, 6, 6), 2}}
+	completed := []CompletedTransfer{{span(3, 1, 0, numPartitions-1), 2, false}, {span(3, 2, 6, 9), 2, false}, {span(5, 4, 6, 6), 2, false}}
 	for p := range uint64(numPartitions) {
-		completed = append(completed, CompletedTransfer{span(3, 4, p, p), 2}, CompletedTransfer{span(3, 8, p, p), 2})
+		completed = append(completed, CompletedTransfer{span(3, 4, p, p), 2, false}, CompletedTransfer{span(3, 8, p, p), 2, false})
 	}
 	must(t, s.TransferLog().MarkComplete(t.Context(), completed...))
 	for source := range 2 {
@@ -103,7 +106,7 @@ func TestInvalidTransfers(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
 	m := halfRingTransfer(false, 3, 5)
-	if err := errors.Join(s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 2}), s.TransferLog().SetProgress(ctx,
+	if err := errors.Join(s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 2, false}), s.TransferLog().SetProgress(ctx,
 		TransferProgress{Transfer: halfRingTransfer(true, 3, 5), Source: testNodeID(1)})); err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +124,7 @@ func TestInvalidTransfers(t *testing.T) {
 		{FirstToken: 1 << 63, LastToken: 1<<63 - 1, Group: 3},
 		{LastToken: math.MaxUint64},
 	} {
-		if s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 1}) == nil ||
+		if s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 1, false}) == nil ||
 			s.TransferLog().SetProgress(ctx, TransferProgress{Transfer: m}) == nil {
 			t.Errorf("%+v was accepted", m)
 		}

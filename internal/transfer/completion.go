@@ -27,7 +27,8 @@ func (mv *Mover) PollCommitBlockers(ctx context.Context, tracker *CompletionTrac
 			tracker.StopWaitingForEpoch(id)
 		}
 	}
-	return tracker.commitBlockers(mv.opts.Metadata.Snapshot().WaivedQuorums(tracker.epoch))
+	isDown := func(id ring.NodeID) bool { return id != mv.opts.Self && !mv.opts.Members.Alive(id) }
+	return tracker.commitBlockers(isDown, mv.opts.Metadata.Snapshot().WaivedQuorums(tracker.epoch))
 }
 
 // queryCompletion asks nodes which ranges they have finished streaming, and records the replies in
@@ -57,7 +58,7 @@ func (mv *Mover) queryCompletion(ctx context.Context, tracker *CompletionTracker
 // queryNodeCompletion asks node id which of the ranges it has finished streaming, and records the
 // replies in tracker. It sends a request even if ranges is empty, to learn the node's ring epoch.
 func (mv *Mover) queryNodeCompletion(
-	ctx context.Context, tracker *CompletionTracker, id ring.NodeID, ranges []storage.CompletedTransfer,
+	ctx context.Context, tracker *CompletionTracker, id ring.NodeID, ranges []RangeQuery,
 ) error {
 	for first := true; first || len(ranges) > 0; first = false {
 		batch := ranges[:min(len(ranges), maxRangesPerQuery)]
@@ -89,12 +90,12 @@ func (mv *Mover) queryCompletedRanges(
 	return reply.GetReadMoves(), err
 }
 
-func rangesToProto(moves []storage.CompletedTransfer) []*pb.RangeMove {
+func rangesToProto(moves []RangeQuery) []*pb.RangeMove {
 	out := make([]*pb.RangeMove, len(moves))
 	for i, c := range moves {
 		out[i] = &pb.RangeMove{
 			N: uint32(c.Group), FirstToken: c.FirstToken, LastToken: c.LastToken, Origin: c.OriginEpoch,
-			Sources: uint32(c.NumSources),
+			Sources: uint32(c.Need.Any), CoveringSources: uint32(c.Need.Covering),
 		}
 	}
 	return out
@@ -106,9 +107,9 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"too many range transfers in the request: %d (maximum %d)", len(req.GetMoves()), maxRangesPerQuery)
 	}
-	queried := make([]storage.CompletedTransfer, len(req.GetMoves()))
+	queried := make([]RangeQuery, len(req.GetMoves()))
 	for i, r := range req.GetMoves() {
-		queried[i] = storage.CompletedTransfer{NumSources: int(r.GetSources()), Transfer: storage.Transfer{
+		queried[i] = RangeQuery{Need: SourceNeed{int(r.GetSources()), int(r.GetCoveringSources())}, Transfer: storage.Transfer{
 			FirstToken: r.GetFirstToken(), LastToken: r.GetLastToken(), Group: int(min(r.GetN(), 1<<16)),
 			OriginEpoch: r.GetOrigin(),
 		}}

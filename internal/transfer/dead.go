@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 )
 
 // CanStreamWithoutDead reports whether it is safe to stream partition p from its surviving owners
@@ -15,8 +16,21 @@ import (
 // either one holds every acknowledged write. If one of them is dead, waiting for it would not help:
 // an unacknowledged write that only that owner held is already lost.
 func CanStreamWithoutDead(e *ring.Epoch, p, group int, quorums []ring.Quorums, dead func(ring.NodeID) bool) bool {
+	silent := slices.DeleteFunc(slices.Clone(e.Owners(p, group)), func(id ring.NodeID) bool { return !dead(id) })
 	return !slices.ContainsFunc(quorums, func(q ring.Quorums) bool {
-		return q.N == group && e.HoldsWriteQuorum(p, q, dead)
+		return q.N == group && e.CouldAcknowledge(silent, p, q, ring.OwnersOnly)
+	})
+}
+
+// MayOmitSources reports whether the receiver can finish streaming partition p without the silent owners and the
+// lost ones. Unlike dead owners, silent ones may return, so the others must also hold every value that a read has returned.
+func MayOmitSources(
+	e *ring.Epoch, receiver ring.NodeID, p, group int, need SourceNeed, silent []ring.NodeID, isLost func(ring.NodeID) bool,
+) bool {
+	owners := e.Owners(p, group)
+	unread := slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return !isLost(id) && !slices.Contains(silent, id) })
+	return need.isMetBy(storage.CompletedTransfer{
+		NumSources: len(owners) - len(unread), CoversDatacenters: e.CoversDatacenters(receiver, p, group, unread, isLost),
 	})
 }
 

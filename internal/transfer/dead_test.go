@@ -1,10 +1,12 @@
 package transfer
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 )
 
 // TestMarkOptionalSources replaces node 1 of three. A dead source is optional unless the dead nodes alone
@@ -53,5 +55,81 @@ func TestOptionalSource(t *testing.T) {
 				t.Errorf("down %v: a %v, b %v, c %v", down, r.isVisible("a"), r.isVisible("b"), r.isVisible("c"))
 			}
 		})
+	}
+}
+
+// replacementOfNine returns a 3 + 3 + 3 ring in which node 10 replaces node 1. Nodes 1 to 3 share a datacenter.
+func replacementOfNine(t *testing.T) (joint *ring.Epoch, group int) {
+	in := ring.PlanInput{Partitions: 4, Replicas: ring.MaxReplicas, Version: 1}
+	for i := range 9 {
+		in.Members = append(in.Members, ring.Member{ID: nodeID(i + 1), Zone: fmt.Sprintf("%c/z", 'a'+i/3), Weight: 1})
+	}
+	layout, epoch := must[*ring.Layout](t), must[*ring.Epoch](t)
+	base := layout(ring.Plan(in))
+	resize := ring.Resize{Bucket: 1, Made: 3, To: 9, Centers: ring.Centers{"a": 3, "b": 3, "c": 3}}
+	e := epoch(epoch(ring.Genesis(base).Begin(base.Renumber(2), resize)).Commit())
+	change := ring.Change{Kind: ring.ReplaceNode, Node: nodeID(1), With: nodeID(10), Zone: "a/z"}
+	return epoch(e.Begin(layout(ring.PlanChanges(e.Base, []ring.Change{change}, 3)))), e.Column(1, 3)
+}
+
+// markerWithout returns what node 10 records after it has read all sources but the given ones.
+func markerWithout(e *ring.Epoch, group int, down, lost []int) (storage.CompletedTransfer, bool) {
+	among := func(nodes []int) func(ring.NodeID) bool {
+		return func(id ring.NodeID) bool {
+			return slices.ContainsFunc(nodes, func(n int) bool { return nodeID(n) == id })
+		}
+	}
+	local := []ring.Quorums{{N: group, R: ring.LocalQuorum, W: ring.LocalQuorum}}
+	j := job{Task: Plan(e, nodeID(10), local, nil, among(lost), 0)[0], sourcesRead: map[ring.NodeID]bool{}}
+	for _, id := range slices.DeleteFunc(slices.Clone(j.Sources), among(down)) {
+		j.sourcesRead[id] = true
+	}
+	return j.completionMarker(j.SelfIsSource, func(id ring.NodeID) bool { return !among(down)(id) })
+}
+
+func TestStreamingOmitsCoveredSources(t *testing.T) {
+	joint, group := replacementOfNine(t)
+	committed := must[*ring.Epoch](t)(joint.Commit())
+	for name, c := range map[string]struct {
+		epoch      *ring.Epoch
+		down, lost []int
+		want       bool
+	}{
+		"one in each datacenter":               {joint, []int{1, 4, 7}, nil, true},
+		"a quorum of the changed datacenter":   {joint, []int{1, 2}, nil, false},
+		"a quorum with a lost node":            {joint, []int{2}, []int{1}, false},
+		"a lost quorum, and one elsewhere":     {joint, []int{4}, []int{1, 2}, true},
+		"an unchanged datacenter":              {joint, []int{1, 7, 8, 9}, nil, true},
+		"a majority of all owners":             {joint, []int{1, 4, 7, 8, 9}, nil, false},
+		"another datacenter, after the commit": {committed, []int{7, 8, 9}, nil, true},
+		"its own datacenter, after the commit": {committed, []int{2, 3}, nil, false},
+	} {
+		if _, got := markerWithout(c.epoch, group, c.down, c.lost); got != c.want {
+			t.Errorf("%s: complete is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestChangedLevelsInvalidateMarkers(t *testing.T) {
+	joint, group := replacementOfNine(t)
+	covering, _ := markerWithout(joint, group, []int{1, 4, 7}, nil)
+	anySix := storage.CompletedTransfer{Transfer: covering.Transfer, NumSources: 6}
+	for _, c := range []struct {
+		marker storage.CompletedTransfer
+		r, w   int
+		want   bool
+	}{
+		{covering, ring.LocalQuorum, ring.LocalQuorum, true},
+		{covering, ring.Majority, ring.Majority, true},
+		{covering, ring.LocalQuorum, 2, false}, // needs eight sources, as local_quorum does if any will do
+		{covering, ring.LocalQuorum, 3, false},
+		{covering, ring.LocalQuorum, ring.LocalOne, false},
+		{covering, 7, ring.LocalQuorum, false},
+		{anySix, ring.LocalQuorum, ring.LocalQuorum, false},
+	} {
+		tasks := Plan(joint, nodeID(10), []ring.Quorums{{N: group, R: c.r, W: c.w}}, []storage.CompletedTransfer{c.marker}, noNodeLost, 0)
+		if got := len(tasks) < joint.Partitions(); got != c.want {
+			t.Errorf("%+v: complete is %v", c, got)
+		}
 	}
 }

@@ -56,7 +56,7 @@ func (mv *Mover) MayBeStale(e *ring.Epoch, partition, group int) bool {
 	}
 	// MayBeIncomplete can be true on all owners at once, which would leave no coordinator.
 	markers, err := mv.opts.Store.TransferLog().Completed()
-	return err != nil || !ownerHasData(e, partition, group, 1, indexCompletedRanges(markers))
+	return err != nil || !ownerHasData(e, partition, group, SourceNeed{Any: 1}, indexCompletedRanges(markers))
 }
 
 // MissingRangeCounts counts the ranges for which a node lacks the data. A range does not count if
@@ -96,7 +96,7 @@ func countMissing(
 		// Call ownerHasData instead of testing task.State for ReplicaComplete. During a partition
 		// split, the state is always ReplicaSplitting, even if the replica has all its data.
 		p := e.PartitionOf(ring.Token(task.FirstToken))
-		if task.SelfIsSource && ownerHasData(e, p, task.Group, task.NumRequiredSources, markers) {
+		if task.SelfIsSource && ownerHasData(e, p, task.Group, RequiredSources(e, p, task.Group, quorums), markers) {
 			continue
 		}
 		m.Total++

@@ -1,7 +1,6 @@
 package transfer
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/starling-db/starling/ring"
@@ -41,6 +40,9 @@ type Task struct {
 	// OptionalSources lists the Sources that were declared dead and are not needed. They are read
 	// only while they are up. See MarkOptionalSources.
 	OptionalSources []ring.NodeID
+	// mayOmit, if set, reports whether the range is complete without the silent Sources, although that leaves
+	// fewer than NumRequiredSources. See MayOmitSources.
+	mayOmit func(silent []ring.NodeID, selfUsable bool) bool
 	// SelfIsSource is true if this node already owns the range, so that its own replica counts
 	// toward NumRequiredSources.
 	SelfIsSource bool
@@ -69,10 +71,17 @@ func Plan(
 				continue
 			}
 			rng := partitionRange(e, p, group, req.Origin)
-			if markers.covers(rng, req.Need) {
+			need := RequiredSources(e, p, group, quorums)
+			if markers.covers(rng, need) {
 				continue
 			}
 			task := Task{Transfer: rng, NumRequiredSources: req.Need, OwnersChangedEpoch: e.Changed(p, group)}
+			task.mayOmit = func(silent []ring.NodeID, selfUsable bool) bool {
+				if task.SelfIsSource && !selfUsable {
+					silent = append(slices.Clip(silent), self)
+				}
+				return MayOmitSources(e, self, p, group, need, silent, isLost)
+			}
 			for _, id := range req.Sources {
 				switch {
 				case id == self:
@@ -83,7 +92,7 @@ func Plan(
 			}
 			rotate(task.Sources, rotation+uint64(p))
 			task.NumLeavingSources = moveLeavingSourcesFirst(task.Sources, e.NextOwners(p, group))
-			task.State = classifyReplica(e, p, group, task.SelfIsSource, req.Need, markers)
+			task.State = classifyReplica(e, p, group, task.SelfIsSource, need, markers)
 			tasks = append(tasks, task)
 		}
 	}
@@ -129,13 +138,13 @@ func ReplicaStateOf(
 	e *ring.Epoch, self ring.NodeID, p, group int, quorums []ring.Quorums, complete []storage.CompletedTransfer,
 ) ReplicaState {
 	return classifyReplica(e, p, group, slices.Contains(e.Owners(p, group), self),
-		requiredSources(e, p, group, quorums), indexCompletedRanges(complete))
+		RequiredSources(e, p, group, quorums), indexCompletedRanges(complete))
 }
 
 // classifyReplica classifies the local replica of partition p: it lacks data, has all data, or is
 // being split. owner is true if this node currently owns p. need is the number of nodes from which
 // p must be streamed, and markers records the streaming that has finished.
-func classifyReplica(e *ring.Epoch, p, group int, owner bool, need int, markers completedRangeIndex) ReplicaState {
+func classifyReplica(e *ring.Epoch, p, group int, owner bool, need SourceNeed, markers completedRangeIndex) ReplicaState {
 	switch {
 	case e.Partitions() != e.Base.Partitions():
 		return ReplicaSplitting
@@ -150,21 +159,9 @@ func classifyReplica(e *ring.Epoch, p, group int, owner bool, need int, markers 
 // ownerHasData reports whether this node, a current owner of partition p, has all of the
 // partition's data. It does if the owners have never changed (origin is 0), or if it has streamed
 // the partition from enough sources. need is the required number of sources.
-func ownerHasData(e *ring.Epoch, p, group, need int, markers completedRangeIndex) bool {
+func ownerHasData(e *ring.Epoch, p, group int, need SourceNeed, markers completedRangeIndex) bool {
 	origin := e.Origin(p, group)
 	return origin == 0 || markers.covers(partitionRange(e, p, group, origin), need)
-}
-
-// requiredSources returns how many owners of partition p a node must read to have every
-// acknowledged write of every bucket in the group.
-func requiredSources(e *ring.Epoch, p, group int, quorums []ring.Quorums) int {
-	need := 1
-	for _, q := range quorums {
-		if q.N == group {
-			need = max(need, e.SourcesNeeded(p, q))
-		}
-	}
-	return need
 }
 
 // distinctGroups returns the replication groups (Quorums.N) that occur in quorums, in ascending
@@ -193,53 +190,6 @@ func rotate[T any](s []T, rotation uint64) {
 	}
 	offset := int(rotation % uint64(len(s)))
 	copy(s, slices.Concat(s[offset:], s[:offset]))
-}
-
-// completedRangeIndex holds the records of fully streamed ranges (completion markers), sorted by token.
-// They are keyed by replication group and by the epoch that introduced the range's owner set (see
-// ring.Epoch.Origin).
-type completedRangeIndex map[completedRangeKey][]storage.CompletedTransfer
-
-// completedRangeKey selects the records of fully streamed ranges that belong to one ownership change.
-type completedRangeKey struct {
-	group       int    // replication group
-	originEpoch uint64 // epoch that introduced the range's owner set
-}
-
-// indexCompletedRanges indexes the records of fully streamed ranges for completedRangeIndex.covers.
-func indexCompletedRanges(complete []storage.CompletedTransfer) completedRangeIndex {
-	out := make(completedRangeIndex)
-	for _, c := range complete {
-		k := completedRangeKey{c.Group, c.OriginEpoch}
-		out[k] = append(out[k], c)
-	}
-	for _, list := range out {
-		slices.SortFunc(list, func(a, b storage.CompletedTransfer) int {
-			return cmp.Compare(a.FirstToken, b.FirstToken)
-		})
-	}
-	return out
-}
-
-// covers reports whether all of rng has been streamed from enough source nodes. need is the
-// required number of sources. Each record in m describes one partition as it was when it was
-// streamed. Partitions may since have been split or merged, so rng can be part of one record or
-// span several.
-func (m completedRangeIndex) covers(rng storage.Transfer, need int) bool {
-	next := rng.FirstToken
-	for _, c := range m[completedRangeKey{rng.Group, rng.OriginEpoch}] {
-		if c.NumSources < need || c.LastToken < next {
-			continue
-		}
-		if c.FirstToken > next {
-			return false
-		}
-		if c.LastToken >= rng.LastToken {
-			return true
-		}
-		next = c.LastToken + 1
-	}
-	return false
 }
 
 // Range is a partition of one replication group, with its inclusive token bounds.

@@ -154,7 +154,7 @@ func TestMarkersAcrossSplits(t *testing.T) {
 		"the end is missing": {marks(part(0, 4), part(1, 4), part(2, 4)), part(1, 2), false},
 		"another origin":     {marks(other), part(0, 2), false},
 	} {
-		if got := len(CompletedRangeIndexes(c.marks, marks(c.move))) == 1; got != c.want {
+		if got := len(CompletedRangeIndexes(c.marks, []RangeQuery{{c.move, SourceNeed{Any: 2}}})) == 1; got != c.want {
 			t.Errorf("%s: complete %v, want %v", name, got, c.want)
 		}
 	}
@@ -199,7 +199,7 @@ func TestDroppableRangesAndTracker(t *testing.T) {
 	tracker = NewCompletionTracker(joint, majorityQuorums)
 	queries := tracker.PendingQueries(nil)
 	if _, old := queries[nodeID(1)]; !old || len(queries) != 4 || len(queries[nodeID(4)]) != 4 ||
-		queries[nodeID(4)][0].NumSources != 2 {
+		queries[nodeID(4)][0].Need.Any != 2 {
 		t.Fatalf("pending queries: %v", queries)
 	}
 	for n := 1; n <= 4; n++ {

@@ -277,8 +277,7 @@ func (r *streamFixture) isRangeComplete() bool {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return len(CompletedRangeIndexes(marks, []storage.CompletedTransfer{{Transfer: r.streamTask.Transfer,
-		NumSources: r.streamTask.NumRequiredSources}})) == 1
+	return len(CompletedRangeIndexes(marks, []RangeQuery{{r.streamTask.Transfer, SourceNeed{Any: r.streamTask.NumRequiredSources}}})) == 1
 }
 
 // crashAndReopen simulates a power failure and reopens the new owner's store.

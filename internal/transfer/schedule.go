@@ -5,6 +5,7 @@ import (
 
 	"github.com/starling-db/starling/internal/base/backoff"
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 )
 
 // job tracks the streaming of one range. Only the goroutine that runs Stream accesses it.
@@ -27,6 +28,8 @@ type job struct {
 	// numOptionalSourcesDown counts the unread sources that the job does not wait for, because they were
 	// declared dead and are down (see Task.OptionalSources). updateOptionalSourcesDown refreshes it.
 	numOptionalSourcesDown int
+	// marker is the record that completes the range. It is set when the job is queued for that.
+	marker storage.CompletedTransfer
 	// awaitedBytes is the disk space for which the job is suspended, or 0. rejectedAt is when the store
 	// last rejected one of its pages.
 	awaitedBytes int64
@@ -43,6 +46,30 @@ func (j *job) updateOptionalSourcesDown(isUp func(ring.NodeID) bool) {
 			j.numOptionalSourcesDown++
 		}
 	}
+}
+
+// completionMarker returns the record that completes the range, or false if more sources must be read. If selfUsable
+// is true, the local replica counts as a source.
+func (j *job) completionMarker(selfUsable bool, isUp func(ring.NodeID) bool) (storage.CompletedTransfer, bool) {
+	if j.updateOptionalSourcesDown(isUp); j.hasEnoughSources(selfUsable) {
+		return storage.CompletedTransfer{Transfer: j.Transfer, NumSources: j.NumRequiredSources}, true
+	}
+	// Every source that can serve is read, because it may have the only copy of a write below the default W.
+	var silent []ring.NodeID
+	for _, id := range j.Sources {
+		switch _, hasRefused := j.sourceRetryTimes[id]; {
+		case j.sourcesRead[id]:
+		case isUp(id) && !hasRefused:
+			return storage.CompletedTransfer{}, false
+		default:
+			silent = append(silent, id)
+		}
+	}
+	marker := storage.CompletedTransfer{Transfer: j.Transfer, NumSources: len(j.sourcesRead), CoversDatacenters: true}
+	if selfUsable {
+		marker.NumSources++
+	}
+	return marker, marker.NumSources < j.NumRequiredSources && j.mayOmit != nil && j.mayOmit(silent, selfUsable)
 }
 
 // hasEnoughSources reports whether the range was read from enough source nodes to be complete. If

@@ -271,7 +271,7 @@ func (r *streamRun) recheckJobs(ctx context.Context) error {
 		if j.done || j.running || j.retryAt.After(r.streamer.opts.Clock.WallTime()) {
 			continue
 		}
-		if j.updateOptionalSourcesDown(r.streamer.opts.Members.FullyHealthy); j.hasEnoughSources(j.SelfIsSource) {
+		if _, ok := j.completionMarker(j.SelfIsSource, r.streamer.opts.Members.FullyHealthy); ok {
 			if err := r.enqueueIfReady(j); err != nil {
 				return err
 			}
@@ -282,13 +282,14 @@ func (r *streamRun) recheckJobs(ctx context.Context) error {
 
 // enqueueIfReady queues j's range to be marked complete if it was read from enough source nodes.
 func (r *streamRun) enqueueIfReady(j *job) error {
-	j.updateOptionalSourcesDown(r.streamer.opts.Members.FullyHealthy)
 	self, err := r.isLocalReplicaUsable(j.Task)
-	if err != nil || !j.hasEnoughSources(self) {
+	if err != nil {
 		return err
 	}
-	j.running = true
-	r.jobsToFinalize = append(r.jobsToFinalize, j)
+	if marker, ok := j.completionMarker(self, r.streamer.opts.Members.FullyHealthy); ok {
+		j.running, j.marker = true, marker
+		r.jobsToFinalize = append(r.jobsToFinalize, j)
+	}
 	return nil
 }
 
@@ -323,8 +324,7 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 			lowWatermark > r.streamer.opts.Store.WatermarksFor(j.Group, j.FirstToken).LowWatermark {
 			updates = append(updates, WatermarkUpdate{j.Task, lowWatermark})
 		}
-		jobs, markers = append(jobs, j),
-			append(markers, storage.CompletedTransfer{Transfer: j.Transfer, NumSources: j.NumRequiredSources})
+		jobs, markers = append(jobs, j), append(markers, j.marker)
 		if j.numFailures > 0 {
 			break
 		}
@@ -361,7 +361,7 @@ func (r *streamRun) checkFinalizeOrReschedule(
 		return 0, false, err
 	}
 	if max(lowWatermark, localWatermarks.LowWatermark) < localWatermarks.GCThreshold {
-		if j.hasUnreadSource() || j.numAvailableSources() >= j.NumRequiredSources {
+		if j.marker.CoversDatacenters || j.hasUnreadSource() || j.numAvailableSources() >= j.NumRequiredSources {
 			return 0, false, r.requireAnotherSource(ctx, j)
 		}
 		// Normally the range must be read from a source whose low watermark has reached the local
@@ -433,7 +433,7 @@ func (r *streamRun) maxSourceWatermark(j *job) (lowWatermark causal.HLC, err err
 // source whose watermark has reached the threshold. If no unread source remains, the job starts
 // over with all sources, because their watermarks may have advanced.
 func (r *streamRun) requireAnotherSource(ctx context.Context, j *job) error {
-	if j.hasUnreadSource() {
+	if j.hasUnreadSource() && !j.marker.CoversDatacenters { // with that marker, only silent sources are unread
 		j.numExtraSources++
 		return nil
 	}

@@ -35,14 +35,14 @@ func NewCompletionTracker(e *ring.Epoch, quorums []ring.Quorums) *CompletionTrac
 // to ask each node about. drop lists the ranges that this node wants to delete. The answers
 // determine whether those ranges can be deleted and whether the current rebalance can commit. A
 // node with an empty list is asked only for its epoch.
-func (t *CompletionTracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.CompletedTransfer {
+func (t *CompletionTracker) PendingQueries(drop []Range) map[ring.NodeID][]RangeQuery {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	out := make(map[ring.NodeID][]storage.CompletedTransfer)
-	addQueries := func(owners []ring.NodeID, sources int, m storage.Transfer) {
+	out := make(map[ring.NodeID][]RangeQuery)
+	addQueries := func(owners []ring.NodeID, need SourceNeed, m storage.Transfer) {
 		for _, id := range owners {
 			if m.OriginEpoch != 0 && !t.completedRanges[id][m] {
-				out[id] = append(out[id], storage.CompletedTransfer{Transfer: m, NumSources: sources})
+				out[id] = append(out[id], RangeQuery{m, need})
 			}
 		}
 	}
@@ -57,12 +57,12 @@ func (t *CompletionTracker) PendingQueries(drop []Range) map[ring.NodeID][]stora
 					out[id] = nil
 				}
 			}
-			addQueries(e.NextOwners(p, group), requiredSources(e, p, group, t.quorums),
+			addQueries(e.NextOwners(p, group), RequiredSources(e, p, group, t.quorums),
 				partitionRange(e, p, group, e.NextOrigin(p, group)))
 		}
 	}
 	for _, r := range drop {
-		addQueries(e.Owners(r.Partition, r.Group), requiredSources(e, r.Partition, r.Group, t.quorums),
+		addQueries(e.Owners(r.Partition, r.Group), RequiredSources(e, r.Partition, r.Group, t.quorums),
 			partitionRange(e, r.Partition, r.Group, e.Origin(r.Partition, r.Group)))
 	}
 	return out
@@ -72,7 +72,7 @@ func (t *CompletionTracker) PendingQueries(drop []Range) map[ring.NodeID][]stora
 // lists the ranges that the node was asked about, and complete holds the indexes of those that it
 // has finished streaming.
 func (t *CompletionTracker) RecordReply(
-	id ring.NodeID, epoch uint64, queried []storage.CompletedTransfer, complete []uint32,
+	id ring.NodeID, epoch uint64, queried []RangeQuery, complete []uint32,
 ) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -131,14 +131,17 @@ func (t *CompletionTracker) Facts() ring.Facts {
 }
 
 // CommitBlockers returns the known obstacles to committing the current rebalance, for all quorum
-// settings.
-func (t *CompletionTracker) CommitBlockers() []ring.Block { return t.commitBlockers(nil) }
+// settings. down is the set of unreachable nodes.
+func (t *CompletionTracker) CommitBlockers(down map[ring.NodeID]bool) []ring.Block {
+	return t.commitBlockers(func(id ring.NodeID) bool { return down[id] }, nil)
+}
 
 // commitBlockers is like CommitBlockers, but the waived quorums do not wait for the leaving members to
 // learn the epoch. Behind a network partition, those members can keep serving such buckets.
-func (t *CompletionTracker) commitBlockers(waived map[ring.Quorums]bool) (blockers []ring.Block) {
+func (t *CompletionTracker) commitBlockers(isDown func(ring.NodeID) bool, waived map[ring.Quorums]bool) (blockers []ring.Block) {
 	for _, q := range t.quorums {
 		facts := t.Facts()
+		facts.Down = isDown
 		if waived[q] {
 			reported, leaving := facts.Epoch, t.epoch.Leaving()
 			facts.Epoch = func(id ring.NodeID) uint64 {
@@ -151,17 +154,4 @@ func (t *CompletionTracker) commitBlockers(waived map[ring.Quorums]bool) (blocke
 		blockers = append(blockers, t.epoch.MayCommit(q, facts)...)
 	}
 	return blockers
-}
-
-// CompletedRangeIndexes returns each index i for which the range queried[i] has been streamed from
-// at least queried[i].NumSources nodes. markers holds this node's records of finished streaming.
-func CompletedRangeIndexes(markers, queried []storage.CompletedTransfer) []uint32 {
-	index := indexCompletedRanges(markers)
-	var out []uint32
-	for i, c := range queried {
-		if index.covers(c.Transfer, c.NumSources) {
-			out = append(out, uint32(i))
-		}
-	}
-	return slices.Clip(out)
 }

@@ -19,11 +19,8 @@ func (s *topologyHandler) adviceForBlockers(
 	snap *metadata.Snapshot, e *ring.Epoch, quorums []ring.Quorums, blocked []ring.Block,
 ) []string {
 	o := planner.Outage{
-		Epoch: e, Quorums: quorums, Down: map[ring.NodeID]bool{}, DeclaredDead: snap.DeclaredDead(e),
+		Epoch: e, Quorums: quorums, Down: s.downMembers(e), DeclaredDead: snap.DeclaredDead(e),
 		Departed: snap.Departed, Waived: snap.WaivedQuorums(e),
-	}
-	for _, m := range slices.Concat(e.Base.Members(), e.Next.Members()) {
-		o.Down[m.ID] = m.ID != s.self && s.detector.State(m.ID) != membership.Alive
 	}
 	names := make(map[planner.Remedy][]string)
 	for id, r := range o.Remedies(blocked) {
@@ -39,6 +36,15 @@ func (s *topologyHandler) adviceForBlockers(
 		}
 	}
 	return out
+}
+
+// downMembers returns the unreachable members of both layouts of e.
+func (s *topologyHandler) downMembers(e *ring.Epoch) map[ring.NodeID]bool {
+	down := make(map[ring.NodeID]bool)
+	for _, m := range slices.Concat(e.Base.Members(), e.Next.Members()) {
+		down[m.ID] = m.ID != s.self && s.detector.State(m.ID) != membership.Alive
+	}
+	return down
 }
 
 // remedyInstructions returns the instructions for applying r to the named nodes.
@@ -94,5 +100,5 @@ func (s *topologyHandler) downNodeAdviceForPlan(snap *metadata.Snapshot, joint *
 			tracker.StopWaitingForEpoch(id)
 		}
 	}
-	return s.adviceForBlockers(snap, joint, quorums, tracker.CommitBlockers())
+	return s.adviceForBlockers(snap, joint, quorums, tracker.CommitBlockers(s.downMembers(joint)))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node/topology/planner"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -48,6 +49,7 @@ func plannerBuckets(snap *metadata.Snapshot) (buckets []planner.Bucket) {
 	for _, b := range snap.Buckets() {
 		buckets = append(buckets, planner.Bucket{
 			ID: b.ID, Name: b.Name, N: b.N, Group: b.ReplicationGroup, R: b.R, W: b.W, Expendable: snap.IsExpendable(b.ID),
+			Linearizable: b.Policy == causal.Linear,
 		})
 	}
 	return buckets

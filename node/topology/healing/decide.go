@@ -260,7 +260,7 @@ func (in *Input) chooseOptions(dead []ring.NodeID) *Decision {
 		d.Invite = invite
 		return in.unlessStalled(d, stall{"invitation", unmeasured, readyTimeout, ReasonNodeNotReady, in.restart(pending...)})
 	}
-	options := slices.Concat(in.repairOptions(dead), in.rejoinOptions(dead))
+	options := in.options(dead)
 	if len(options) == 0 {
 		names := cmp.Or(in.list(failed), "the new node")
 		return blockf("%s is not ready to join, or some members cannot reach it; check its log", names).

@@ -173,6 +173,24 @@ func TestDecide(t *testing.T) {
 		}, "...HEALING  | -[n1] +[s1]"},
 		{"nine replicas without a local quorum", nine, func(w *world) { w.placeNineReplicas(t, ring.LocalQuorum); w.kill(delay, 1, 2) },
 			"...n1, n2 may hold the only copies"},
+		{"a dead node and a spare in each datacenter", nine, func(w *world) {
+			w.placeNineReplicas(t, ring.LocalQuorum)
+			w.kill(delay, 1, 4, 7)
+			w.start("s1", "eu/a")
+			w.start("s2", "us/a")
+			w.start("s3", "ap/a")
+		}, "...HEALING  | -[n1 n4 n7] +[s1 s2 s3]"},
+		{"a dead node in each datacenter, and one spare", nine, func(w *world) {
+			w.placeNineReplicas(t, ring.LocalQuorum)
+			w.kill(delay, 1, 4, 7)
+			w.start("s2", "us/a")
+		}, "... | -[n4] +[s2]"},
+		{"a linearizable bucket has no fallbacks", seven, func(w *world) { w.View.Buckets[0].Linearizable = true; w.kill(delay, 1, 2) },
+			"HEALING  | -[n1 n2] +[]"},
+		{"a linearizable bucket beside a sloppy one", seven, func(w *world) {
+			w.View.Buckets = slices.Insert(w.View.Buckets, 0, planner.Bucket{ID: 2, N: 3, Group: 3, R: 2, W: 2, Linearizable: true})
+			w.kill(delay, 1, 2)
+		}, `...the only copies of writes to bucket "default"`},
 		{"placement of new buckets", "eu/a eu/a us/a us/a", func(w *world) {
 			w.setBucket(2, 2, 2)
 			w.View.Defaults = ring.Centers{"eu": 2}

@@ -31,7 +31,7 @@ func (in *Input) checkFormerWs(dead []ring.NodeID) *Decision {
 		}
 		b := in.View.Buckets[i]
 		b.W = former.W
-		if q := quorumsOf(e, b); mayHoldOnlyCopies(e, q, dead) {
+		if q := quorumsOf(e, b); mayHoldOnlyCopies(e, b, dead) {
 			return blockf("%s may hold the only copies of writes to bucket %q, whose W was %d when they were made; "+
 				"only an operator can accept their loss", in.list(dead), b.Name, e.SmallestQuorum(q.N, q.W))
 		}

@@ -18,7 +18,7 @@ const (
 // Option is one way to heal the cluster.
 type Option struct {
 	Changes []*pb.RingChange
-	// dead lists the dead members. If removes is true, the changes remove all of them.
+	// dead lists the dead members. If removes is true, the changes remove some or all of them.
 	dead    []ring.NodeID
 	removes bool
 }
@@ -90,6 +90,24 @@ func (in *Input) wanted(dead []ring.NodeID) []Outsider {
 }
 
 func (in *Input) isReady(o Outsider) bool { return in.View.CheckReadyToJoin(o.Node) == nil }
+
+// options returns all ways to heal the cluster, best first.
+func (in *Input) options(dead []ring.NodeID) []Option {
+	repairs := in.repairOptions(dead)
+	return slices.Concat(repairs, partialRepairs(repairs), in.rejoinOptions(dead))
+}
+
+// partialRepairs returns the options that make only the replacements of a repair, and leave the other dead members
+// in the ring. A datacenter that has no spare, and cannot lose a node, thus does not hold back the others.
+func partialRepairs(repairs []Option) (options []Option) {
+	for _, o := range repairs {
+		o.Changes = slices.DeleteFunc(slices.Clone(o.Changes), func(c *pb.RingChange) bool { return c.GetKind() != pb.RingChange_KIND_REPLACE })
+		if n := len(o.Changes); n > 0 && n < len(o.dead) {
+			options = append(options, o)
+		}
+	}
+	return options
+}
 
 // repairOptions returns the ways to get rid of all dead members. Each passes over one more replacement
 // than the one before, because a replacement's disk may be too small. The last one uses none.

@@ -78,7 +78,7 @@ func (in *Input) checkRecognized(o Outsider) *Decision {
 func (in *Input) checkPlannable(dead []ring.NodeID) (refusal *Decision) {
 	due := *in
 	due.Settings.Delay = 0
-	for _, option := range slices.Concat(due.repairOptions(dead), due.rejoinOptions(dead)) {
+	for _, option := range due.options(dead) {
 		_, err := due.Plan(option)
 		if err == nil {
 			return nil

@@ -45,12 +45,16 @@ func (in *Input) distinctBuckets(e *ring.Epoch) []planner.Bucket {
 	return distinctByQuorums(e, slices.DeleteFunc(slices.Clone(in.View.Buckets), func(b planner.Bucket) bool { return b.Expendable }))
 }
 
-// distinctByQuorums returns the first bucket with each combination of replication group, R and W.
+// distinctByQuorums returns the first bucket with each combination of replication group, R, W and linearizability.
 func distinctByQuorums(e *ring.Epoch, buckets []planner.Bucket) (out []planner.Bucket) {
-	seen := make(map[ring.Quorums]bool)
+	type kind struct {
+		quorums      ring.Quorums
+		linearizable bool
+	}
+	seen := make(map[kind]bool)
 	for _, b := range buckets {
-		if q := quorumsOf(e, b); !seen[q] {
-			seen[q], out = true, append(out, b)
+		if k := (kind{quorumsOf(e, b), b.Linearizable}); !seen[k] {
+			seen[k], out = true, append(out, b)
 		}
 	}
 	return out
@@ -94,7 +98,7 @@ func (in *Input) refuseLossOf(dead []ring.NodeID) *Decision {
 	e, gone := in.View.Epoch, setOf(dead)
 	for _, b := range in.distinctBuckets(e) {
 		q := quorumsOf(e, b)
-		if mayHoldOnlyCopies(e, q, dead) {
+		if mayHoldOnlyCopies(e, b, dead) {
 			return blockf("%s may hold the only copies of writes to bucket %q, whose W is %d; only an operator can accept their loss",
 				in.list(dead), b.Name, e.SmallestQuorum(q.N, q.W))
 		}
@@ -131,10 +135,23 @@ func (in *Input) checkMissedRemovals(dead []ring.NodeID) *Decision {
 	return decision
 }
 
-// mayHoldOnlyCopies reports whether the nodes could have acknowledged a write at q.W by themselves.
-func mayHoldOnlyCopies(e *ring.Epoch, q ring.Quorums, nodes []ring.NodeID) bool {
-	x := e.ExposureTo(q, setOf(nodes), nil)
-	return x.QuorumWrites || x.WeakWrites && len(nodes) >= e.SmallestQuorum(q.N, q.W)
+// mayHoldOnlyCopies reports whether the nodes could have acknowledged a write at the bucket's W by themselves.
+func mayHoldOnlyCopies(e *ring.Epoch, b planner.Bucket, nodes []ring.NodeID) bool {
+	q, holders := quorumsOf(e, b), ring.AnyNodes
+	if b.Linearizable {
+		holders = ring.OwnersOnly
+	}
+	for p := range e.Partitions() {
+		if !slices.ContainsFunc(nodes, func(id ring.NodeID) bool { return e.IsGuardian(p, q.N, id) }) {
+			continue
+		}
+		// A client that asks for a quorum instead of a local one expects at least as much safety.
+		if e.CouldAcknowledge(nodes, p, q, holders) ||
+			q.W == ring.LocalQuorum && e.CouldAcknowledge(nodes, p, ring.Quorums{N: q.N, W: ring.Majority}, ring.OwnersAndFallbacks) {
+			return true
+		}
+	}
+	return false
 }
 
 // Plan returns the epoch that begins an option's rebalance, or the reason why the option is unsafe.
@@ -159,14 +176,14 @@ func (in *Input) Plan(o Option) (*ring.Epoch, error) {
 // checkFinishes returns an error if the rebalance would wait for an operator.
 func (in *Input) checkFinishes(joint *ring.Epoch, dead []ring.NodeID) error {
 	buckets := in.distinctBuckets(joint)
-	if len(joint.Leaving()) == 0 { // even an expendable bucket waits for a dead node that stays a member
+	if len(joint.Leaving()) < len(dead) { // even an expendable bucket waits for a dead node that stays a member
 		buckets = distinctByQuorums(joint, in.View.Buckets)
 	}
 	for _, b := range buckets {
 		outage := planner.Outage{
 			Epoch: joint, Quorums: []ring.Quorums{quorumsOf(joint, b)}, Down: setOf(dead), DeclaredDead: setOf(joint.Leaving()),
 		}
-		remedies := outage.Remedies(transfer.NewCompletionTracker(joint, outage.Quorums).CommitBlockers())
+		remedies := outage.Remedies(transfer.NewCompletionTracker(joint, outage.Quorums).CommitBlockers(outage.Down))
 		if len(remedies) > 0 {
 			return fmt.Errorf("with the default R and W of bucket %q, only an operator can change the ring while %s is down",
 				b.Name, in.list(slices.Collect(maps.Keys(remedies))))

@@ -72,6 +72,8 @@ type Bucket struct {
 	R, W int
 	// Expendable is true if self-healing may give up writes to the bucket.
 	Expendable bool
+	// Linearizable is true if the bucket runs Paxos, and so never uses fallbacks.
+	Linearizable bool
 }
 
 // View is the cluster state against which changes are validated.

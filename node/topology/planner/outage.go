@@ -75,16 +75,10 @@ func (o Outage) blockingNodes(b ring.Block) []ring.NodeID {
 // streaming sources. It returns nil if the reachable owners suffice. The returned remedy applies
 // only to nodes that are leaving the ring.
 func (o Outage) downStreamSources(p, group int) ([]ring.NodeID, Remedy) {
-	need := 0
-	for _, q := range o.Quorums {
-		if q.N == group {
-			need = max(need, o.Epoch.SourcesNeeded(p, q))
-		}
-	}
-	sources := slices.DeleteFunc(slices.Clone(o.Epoch.Owners(p, group)),
-		func(id ring.NodeID) bool { return o.Departed[id].DataLost })
-	down := o.downNodesAmong(sources)
-	if len(sources)-len(down) >= need {
+	isLost := func(id ring.NodeID) bool { return o.Departed[id].DataLost }
+	down := o.downNodesAmong(slices.DeleteFunc(slices.Clone(o.Epoch.Owners(p, group)), isLost))
+	receiver := o.Epoch.NextOwners(p, group)[0] // until the commit, all new owners need the same sources
+	if transfer.MayOmitSources(o.Epoch, receiver, p, group, transfer.RequiredSources(o.Epoch, p, group, o.Quorums), down, isLost) {
 		return nil, NoRemedy
 	}
 	leaving := func(id ring.NodeID) bool { return o.DeclaredDead[id] || o.Down[id] && !o.remainsMember(id) }

@@ -63,7 +63,7 @@ func TestStalledRebalanceRemedies(t *testing.T) {
 			if c.otherDown {
 				want[other] = RemedyRestart
 			}
-			if got := o.Remedies(tracker.CommitBlockers()); !maps.Equal(got, want) {
+			if got := o.Remedies(tracker.CommitBlockers(o.Down)); !maps.Equal(got, want) {
 				t.Errorf("remedies %v, want %v", got, want)
 			}
 		})

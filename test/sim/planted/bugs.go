@@ -459,6 +459,10 @@ var singleItemBugs = []Bug{
 		Description: "an overflow hint repairs only its target although the owners have changed",
 	},
 	{
+		Name: "changed-region-left-behind", DetectingTest: "TestOutageRebalanceSeeds",
+		Description: "a rebalance commits without the silent majority of a datacenter whose owners change",
+	},
+	{
 		Name: "round-ignores-backlog", DetectingTest: "TestHintBacklogStopsWatermarks",
 		Description: "a watermark round passes the hints of a target that has too many to scan",
 	},

@@ -68,8 +68,9 @@ var rebalanceEdits = []edit{
 			planted.Is("stayers-do-not-pull") && e.Moves(p, q.N) && slices.Contains(sources, node) {
 			pull.Need = 1
 		}`),
-	extendExpr("internal/transfer/plan.go", "if c.NumSources < need",
+	extendExpr("internal/transfer/markers.go", "if !need.isMetBy(c)",
 		`&& !planted.Is("one-source") && !planted.Is("stayers-do-not-pull")`),
+	extendExpr("ring/silent_datacenters.go", "containsAll(after[i].Owners, g.Owners)", `|| planted.Is("changed-region-left-behind")`),
 	extendExpr("ring/conditions.go", "return facts.Epoch(id) >= e.Number", `|| planted.Is("commit-unfenced")`),
 	extendExpr("ring/conditions.go", "if !facts.complete(id, p, group, e.Origin(p, group))",
 		`&& !planted.Is("drop-early")`),
