@@ -9,6 +9,7 @@ import (
 
 	"github.com/spaolacci/murmur3"
 
+	"github.com/starling-db/starling/internal/transfer"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -54,7 +55,44 @@ func (v *View) PlanRebalance() (*ring.Epoch, error) {
 	if err := cmp.Or(v.checkNames(joint), v.checkZones(joint, changes)); err != nil {
 		return nil, err
 	}
+	if len(resizes) == 0 && len(next.Datacenters()) > 1 && v.needsDownMembers(joint) {
+		return cmp.Or(v.planLocalJoins(changes), joint), nil
+	}
 	return joint, nil
+}
+
+// needsDownMembers reports whether the live nodes are too few to commit a rebalance.
+func (v *View) needsDownMembers(joint *ring.Epoch) bool {
+	down := make(map[ring.NodeID]bool)
+	for _, n := range v.Nodes {
+		if !n.Alive && v.isMember(n.ID) {
+			down[n.ID] = true
+		}
+	}
+	if len(down) == 0 {
+		return false
+	}
+	o := Outage{Epoch: joint, Down: down}
+	for _, b := range v.Buckets {
+		if q := (ring.Quorums{N: joint.Column(b.ID, b.Group), R: b.R, W: b.W}); !slices.Contains(o.Quorums, q) {
+			o.Quorums = append(o.Quorums, q)
+		}
+	}
+	return len(o.Remedies(transfer.NewCompletionTracker(joint, o.Quorums).CommitBlockers(down))) > 0
+}
+
+// planLocalJoins returns a rebalance that the live nodes can commit, or nil. The best layout for a join also moves
+// a few partitions within the other datacenters, and so needs all of them.
+func (v *View) planLocalJoins(changes []ring.Change) *ring.Epoch {
+	next, ok := ring.PlanLocalJoins(v.Epoch.Base, changes, v.Epoch.Base.Version()+1)
+	if !ok {
+		return nil
+	}
+	joint, err := v.Epoch.Begin(next)
+	if err != nil || v.needsDownMembers(joint) {
+		return nil
+	}
+	return joint
 }
 
 // checkNames refuses a rebalance that adds a node under the name of a member that stays.
