@@ -106,6 +106,10 @@ const (
 	// FeatureStrictBuckets allows buckets whose default is a strict quorum.
 	FeatureStrictBuckets uint32 = 14
 
+	// FeatureNodeWriters means that coordinators accept the nodes' own writers in a counter that is full
+	// for clients. Every release can store such a counter, so this does not raise the required level.
+	FeatureNodeWriters = FeatureStrictBuckets
+
 	// CurrentFeatureLevel is the feature level of this release.
 	CurrentFeatureLevel = FeatureStrictBuckets
 )

@@ -3397,6 +3397,11 @@ type NodeTroubles struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of secondary indexes that the node has not finished building.
 	IndexBuilds uint32 `protobuf:"varint,40,opt,name=index_builds,json=indexBuilds,proto3" json:"index_builds,omitempty"`
+	// The number of writers of the fullest counter whose writes the node has recently coordinated, or 0 if
+	// none has more than 1,000.
+	CounterWriters uint32 `protobuf:"varint,50,opt,name=counter_writers,json=counterWriters,proto3" json:"counter_writers,omitempty"`
+	// The bucket of that counter.
+	CounterBucket string `protobuf:"bytes,51,opt,name=counter_bucket,json=counterBucket,proto3" json:"counter_bucket,omitempty"`
 	// The number of client requests rejected by load shedding.
 	Shed uint64 `protobuf:"varint,1,opt,name=shed,proto3" json:"shed,omitempty"`
 	// The time since a request was last shed, in milliseconds.
@@ -3481,6 +3486,20 @@ func (x *NodeTroubles) GetIndexBuilds() uint32 {
 		return x.IndexBuilds
 	}
 	return 0
+}
+
+func (x *NodeTroubles) GetCounterWriters() uint32 {
+	if x != nil {
+		return x.CounterWriters
+	}
+	return 0
+}
+
+func (x *NodeTroubles) GetCounterBucket() string {
+	if x != nil {
+		return x.CounterBucket
+	}
+	return ""
 }
 
 func (x *NodeTroubles) GetShed() uint64 {
@@ -6675,9 +6694,11 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xe4\a\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xb4\b\n" +
 	"\fNodeTroubles\x12!\n" +
-	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12\x12\n" +
+	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12'\n" +
+	"\x0fcounter_writers\x182 \x01(\rR\x0ecounterWriters\x12%\n" +
+	"\x0ecounter_bucket\x183 \x01(\tR\rcounterBucket\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
 	"\vshed_ago_ms\x18\x02 \x01(\x03R\tshedAgoMs\x12\x16\n" +
 	"\x06stalls\x18\x03 \x01(\x04R\x06stalls\x12%\n" +
