@@ -26,6 +26,13 @@ const (
 	// reservedCounterWriters is the capacity beyond MaxCounterWriters that only long-lived writers
 	// and resets may use, so that single-use writers cannot lock them out.
 	reservedCounterWriters = 1024
+	// MaxCounterWritersForNodes is the number of writers at which a counter rejects even the nodes' own.
+	// No writer is folded while an owner is down, so clients can fill a counter in minutes. They then
+	// increment through the nodes, each of which needs only 160 writers a day.
+	//
+	// Limits apply to new writers and never to merges. This one leaves capacity after three sides of a
+	// network partition have each filled the counter, and keeps the tallies below 1 MiB.
+	MaxCounterWritersForNodes = 4 * (MaxCounterWriters + reservedCounterWriters)
 	// CounterWriterLifetime is how long a client may increment a counter under one writer ID (see
 	// [Tally]). The ID contains the writer's expiration time. In every request, that time must be
 	// at most CounterWriterLifetime after the request's timestamp.
@@ -38,12 +45,25 @@ const (
 )
 
 var (
-	// ErrTooManyWriters indicates that a write would exceed [MaxCounterWriters].
-	ErrTooManyWriters = fmt.Errorf("causal: the counter has too many recent writers (maximum %d)", MaxCounterWriters)
+	// ErrTooManyWriters matches every [WriterLimitError].
+	ErrTooManyWriters = errors.New("causal: the counter has too many recent writers")
 	// ErrWriterClosed indicates that a writer's lifetime has ended, so the counter accepts no more
 	// updates from that writer.
 	ErrWriterClosed = errors.New("causal: the counter writer is closed")
 )
+
+// WriterLimitError indicates that a counter has no capacity for a new writer.
+type WriterLimitError struct {
+	Writers int // the number of writers that the counter has
+	Limit   int // the limit for the kind of writer that was rejected
+}
+
+func (e *WriterLimitError) Error() string {
+	return fmt.Sprintf("%v (%d, maximum %d)", ErrTooManyWriters, e.Writers, e.Limit)
+}
+
+// Unwrap returns [ErrTooManyWriters].
+func (e *WriterLimitError) Unwrap() error { return ErrTooManyWriters }
 
 // Tally is the running total of one writer's increments to one counter. A writer is a client-side
 // source of increments with a limited lifetime. It sends its whole total with every write, so a
@@ -62,6 +82,8 @@ type CounterWrite struct {
 	Tally // the writer's running total, including this write
 	// LongLived is set if the writer serves more than one request.
 	LongLived bool
+	// NodeWriter is set if the writer belongs to a node, and raises the limit to [MaxCounterWritersForNodes].
+	NodeWriter bool
 	// Reset cancels all increments that the coordinator holds or has read, before Tally is added.
 	Reset bool
 	// ReadState is the state that the coordinator read from the replicas, if Reset is set.
@@ -70,6 +92,9 @@ type CounterWrite struct {
 
 // writerLimit returns the number of writers at which a counter rejects w, if w's writer is new.
 func (w *CounterWrite) writerLimit() int {
+	if w.NodeWriter {
+		return MaxCounterWritersForNodes
+	}
 	if w.LongLived || w.Reset {
 		return MaxCounterWriters + reservedCounterWriters
 	}
@@ -217,7 +242,7 @@ func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (c
 	}
 	c.increments = c.increments.foldUpTo(foldMillis)
 	if len(c.increments.tallies) >= w.writerLimit() && c.increments.sequenceOf(w.Writer) == 0 {
-		return c, ErrTooManyWriters
+		return c, &WriterLimitError{Writers: len(c.increments.tallies), Limit: w.writerLimit()}
 	}
 	if w.Reset {
 		c.canceledIncrements = c.increments

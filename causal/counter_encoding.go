@@ -45,8 +45,7 @@ func appendTallySet(b []byte, s tallySet) []byte {
 }
 
 // CounterWriters returns the number of writers that have a separate running total ([Tally]) in v,
-// which must be a version of a counter. [MaxCounterWriters] limits this number. Only the start of
-// the value is decoded.
+// which must be a version of a counter. Only the start of the value is decoded.
 func (v *Version) CounterWriters() int {
 	d := decoder{b: v.Value}
 	d.byte()

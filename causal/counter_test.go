@@ -193,3 +193,38 @@ func TestCounterReservesWriters(t *testing.T) {
 		}
 	}
 }
+
+// counterWithWriters returns a counter to which each writer from first to first+n-1 has added 1.
+func counterWithWriters(a Actor, first, n int64) State {
+	var c counterState
+	for i := range n {
+		c.increments.tallies = append(c.increments.tallies, Tally{writerIDAt(first + i), 1, 1})
+	}
+	return State{Versions: []Version{{Dot: Dot{a, 1}, Value: encodeCounter(c)}}}
+}
+
+func TestCounterReservesWritersForNodes(t *testing.T) {
+	const clientLimit, limit = MaxCounterWriters + reservedCounterWriters, MaxCounterWritersForNodes
+	w := incrementAt(1e6, 1)
+	w.Counter.NodeWriter = true
+
+	var merged State // three sides of a network partition have each filled the counter
+	for side := range int64(3) {
+		merged = Merge(Counter, merged, counterWithWriters(Actor(side+1), 1+side*clientLimit, clientLimit))
+	}
+	requireCounterValue(t, applyToCounter(t, merged, 1, w, 0), 3*clientLimit+1)
+
+	full := applyToCounter(t, counterWithWriters(1, 1, limit-1), 1, w, 0)
+	another := incrementAt(2e6, 1)
+	another.Counter.NodeWriter = true
+	_, _, err := WriteCounter(full, 1, 9, another, 0)
+	if got, ok := errors.AsType[*WriterLimitError](err); !ok || *got != (WriterLimitError{limit, limit}) {
+		t.Errorf("a writer beyond the limit got %v", err)
+	}
+
+	// A merge may exceed the limit. It loses nothing, known writers continue, and folding ends the excess.
+	merged = Merge(Counter, full, counterWithWriters(2, limit, limit))
+	w.Counter.Sequence, w.Counter.Total = 2, 2
+	requireCounterValue(t, applyToCounter(t, merged, 1, w, 0), 2*limit+1)
+	requireCounterValue(t, applyToCounter(t, merged, 1, another, 1e6), 2*limit+1)
+}

@@ -161,8 +161,8 @@ func From(err error) *Fault {
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS
 	case errors.Is(err, causal.ErrTooManyWriters):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS
-		f.Message = TrimPackagePrefix(err) + "; writers expire only while all nodes are up. Each command and each " +
-			"request ID (Idempotency-Key) is a new writer: increment without one, or send a writer's running total"
+		f.Message = TrimPackagePrefix(err) + "; writers expire only while all nodes are up. Increments with neither " +
+			"a request ID (Idempotency-Key) nor a writer have the highest limit"
 	case errors.Is(err, causal.ErrWriterClosed):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_WRITER_CLOSED
 		f.Message = TrimPackagePrefix(err)

@@ -45,6 +45,8 @@ func (s *Service) incrementWithToken(
 	case isRetry:
 		resp.Written, err = unkeyedIncrement{s, req, w}.retry(ctx, receipt)
 	default:
+		// If the counter is full, the node must not move the increment to one of its own writers. Another
+		// owner may have applied an earlier attempt, and only the client knows whether there was one.
 		resp.Written, err = s.submitIncrement(ctx, w, req)
 	}
 	if err != nil {
@@ -55,9 +57,23 @@ func (s *Service) incrementWithToken(
 
 // submitIncrement coordinates w or forwards its wire form, req, and waits for the outcome.
 func (s *Service) submitIncrement(ctx context.Context, w *write, req *pb.IncrementRequest) (*pb.PutResponse, error) {
+	forward := &pb.Forward{Request: &pb.Forward_Increment{Increment: req}, NodeWriter: w.Write.Counter.NodeWriter}
 	return workers.Await(func(done func(*pb.PutResponse, error)) {
-		s.submitWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Increment{Increment: req}}, done)
+		s.submitWrite(ctx, w, forward, done)
 	})
+}
+
+// parseForwardedIncrement is like parseIncrement for a request from a peer, which unlike a client may
+// declare that the writer belongs to a node.
+func (s *Service) parseForwardedIncrement(
+	ctx context.Context, m *pb.Forward, session *sessiontoken.Token,
+) (*write, error) {
+	w, err := s.parseIncrement(ctx, m.GetIncrement(), session)
+	if err != nil {
+		return nil, err
+	}
+	w.Write.Counter.NodeWriter = m.GetNodeWriter()
+	return w, nil
 }
 
 func (s *Service) parseIncrement(

@@ -249,7 +249,7 @@ func (s *Service) coordinateWithToken(
 	case *pb.Forward_Touch:
 		w, err = s.parseTouch(ctx, req.Touch, session)
 	case *pb.Forward_Increment:
-		w, err = s.parseIncrement(ctx, req.Increment, session)
+		w, err = s.parseForwardedIncrement(ctx, m, session)
 	default:
 		err = errors.New("the forwarded request is empty")
 	}
