@@ -42,8 +42,11 @@ func (c *Client) Counter(bucket string, key Key) Counter { return Counter{c, buc
 // got one. A call with that ID completes the first increment, or fails with ErrOutcomeUnknown.
 //
 // A call with WithRequestID, [WithExplain] or [InSession] is always sent as its own request,
-// instead of being combined with concurrent calls. A counter limits the rate of such calls (see
-// "Counter limits" in the manual), and rejects more with [ErrTooManySiblings].
+// instead of being combined with concurrent calls.
+//
+// Many such calls, or a long outage of a node, can fill a counter (see "Counter limits" in the manual).
+// A call with WithRequestID then fails with [ErrTooManySiblings]. Other calls still succeed, but fail
+// with ErrOutcomeUnknown if a reply is lost.
 //
 // Supported options: [W], [Consistency], [Sloppy], [Strict], [WithDurability], [Timeout],
 // [WithRequestID], [InSession] and [WithExplain].
@@ -61,19 +64,30 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 		return n.addThroughNode(ctx, op, delta, &o)
 	}
 	if op.optionErr != nil || op.hasCallerRequestID || o.explain || o.session != nil {
-		reply, id, err := invokeWrite(ctx, c, op, &o, func(w *writeIdentity) attemptFunc[*pb.IncrementResponse] {
-			return o.incrementAttempt(n.request(w.id, delta, &o))
-		})
-		if err != nil {
-			return nil, err
-		}
-		return n.observeReply(id, reply), nil
+		return n.addAlone(ctx, op, delta, &o)
 	}
 	ctx, w := c.metrics.observeCall(ctx, &op, &c.opts.tracer)
 	defer func() { w.end(ctx, err) }()
 	ctx, cancel := c.opts.callContext(ctx, o.timeout)
 	defer cancel()
 	return c.increments.add(ctx, n, delta, &o)
+}
+
+// addAlone sends an increment whose request ID is a writer of its own.
+func (n Counter) addAlone(ctx context.Context, op callSpec, delta int64, o *callOptions) (*Written, error) {
+	ctx, cancel := n.client.opts.callContext(ctx, o.timeout)
+	defer cancel()
+	reply, id, err := invokeWrite(ctx, n.client, op, o, func(w *writeIdentity) attemptFunc[*pb.IncrementResponse] {
+		return o.incrementAttempt(n.request(w.id, delta, o))
+	})
+	// A caller who chose the ID may have sent it before or may send it again, so that ID must stay.
+	if errors.Is(err, ErrTooManySiblings) && !op.hasCallerRequestID {
+		return n.addThroughNode(ctx, op, delta, o)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return n.observeReply(id, reply), nil
 }
 
 // addThroughNode sends an increment without a request ID, which the node adds under one of its own

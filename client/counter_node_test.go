@@ -14,7 +14,9 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/memcluster"
 )
 
 // gatewayCounter returns the fixture's counter as seen by a Gateway to the given address.
@@ -35,6 +37,41 @@ func TestGatewayDoesNotRepeatUnkeyedIncrement(t *testing.T) {
 			d.Errorf("got %#v, want an unknown outcome without a request ID", err)
 		}
 		d.requireCounter(1)
+	})
+}
+
+// rejectWriters answers the increments that have a writer or a request ID as a full counter does.
+func rejectWriters(_ context.Context, _ string, req any) error {
+	if r, ok := req.(*pb.IncrementRequest); ok && len(r.GetRequestId()) > 0 {
+		return memcluster.ServerError(codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS, "full")
+	}
+	return nil
+}
+
+func TestFullCounterCountsNothingTwice(t *testing.T) {
+	withDataTypes(t, 3, func(d dataTypeFixture) {
+		lost := status.Error(codes.Unavailable, "reply lost")
+		for i, opts := range [][]client.CallOption{nil, {client.WithExplain()}} {
+			// One owner applies the first attempt, and another rejects the retry.
+			d.cluster.InterceptReplies(func(_ context.Context, method string, _ any) error {
+				if method != "Increment" {
+					return nil
+				}
+				d.cluster.Intercept(rejectWriters)
+				d.cluster.InterceptReplies(nil)
+				return lost
+			})
+			d.add(1, client.ErrOutcomeUnknown, opts...)
+			d.add(10, nil, opts...) // without the writer's total
+
+			d.cluster.InterceptReplies(interceptIncrement(0, lost))
+			d.add(100, client.ErrOutcomeUnknown, opts...) // not repeated
+
+			d.cluster.InterceptReplies(nil)
+			d.cluster.Intercept(nil)
+			d.add(1000, nil, opts...) // the writer's total lacks 10 and 100
+			d.requireCounter(int64(i+1) * 1111)
+		}
 	})
 }
 

@@ -28,14 +28,33 @@ type counterWriter struct {
 }
 
 // add adds delta to the running total and sends the new total. If the counter no longer accepts
-// this writer ID, add starts over with a new ID.
+// this writer ID, add starts over with a new ID. If the counter is full, a node adds delta instead.
 func (w *counterWriter) add(ctx context.Context, delta int64) (*Written, error) {
 	written, err := w.send(ctx, delta)
 	if e, ok := errors.AsType[*Error](err); ok && e.Reason == reasonWriterClosed {
 		w.tally = causal.Tally{}
-		return w.send(ctx, delta)
+		written, err = w.send(ctx, delta)
+	}
+	if errors.Is(err, ErrTooManySiblings) {
+		// Every attempt was rejected, or the error would be ErrOutcomeUnknown. No later total includes
+		// delta either, so it cannot count twice. Earlier increments with an unknown outcome must stay
+		// with this writer, because a replica may count them.
+		return w.sendWithoutWriter(ctx, delta)
 	}
 	return written, err
+}
+
+// sendWithoutWriter is like Counter.addThroughNode for a batch, whose callers are already being measured
+// and get no request ID.
+func (w *counterWriter) sendWithoutWriter(ctx context.Context, delta int64) (*Written, error) {
+	n := w.counter
+	op := newWriteCall(incrementOp, n.bucket, n.key, 0, &w.opts)
+	op.retrySafety = kindNonIdempotent
+	reply, err := invokeWithRetries(ctx, n.client, op, sendIncrement(n.request(RequestID{}, delta, &w.opts)))
+	if err != nil {
+		return nil, err
+	}
+	return n.observeReply(RequestID{}, reply), nil
 }
 
 func (w *counterWriter) send(ctx context.Context, delta int64) (*Written, error) {

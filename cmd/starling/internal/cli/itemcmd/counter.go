@@ -25,8 +25,8 @@ its request is retried. The bucket must have the conflict policy counter; the de
 An increment does not return the new total and cannot have a condition. For stock levels, quotas and
 sequence numbers, use starling number, which needs a linearizable bucket.
 
-Each command has its own request ID, which limits a counter's rate (see "Counter limits" in the
-manual). The Go client, and HTTP or gRPC increments without a request ID, have no such limit.`,
+Many commands, or a long outage of a node, can fill a counter (see "Counter limits" in the manual).
+Increments still succeed then, but their outcome is unknown if a reply is lost.`,
 		Example: `  starling counter add visits 1
   starling counter get visits`,
 	}
@@ -54,15 +54,7 @@ conflict policy counter. In a linearizable bucket, use starling number.`,
 				return err
 			}
 			add := func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				// To deduplicate retries, a counter stores a record for each client that recently
-				// updated it. Every invocation of this command is a new client and adds a record.
-				// With an explicit request ID, the record can be dropped after one minute instead
-				// of ten.
-				id, err := c.NewRequestID()
-				if err != nil {
-					return err
-				}
-				written, err := c.Counter(f.bucket, key).Add(ctx, delta, append(opts, client.WithRequestID(id))...)
+				written, err := increment(ctx, c, c.Counter(f.bucket, key), delta, opts)
 				if err != nil {
 					return err
 				}
@@ -77,6 +69,22 @@ conflict policy counter. In a linearizable bucket, use starling number.`,
 	f.addSessionFlag(cmd)
 	f.addExplainFlag(cmd)
 	return cmd
+}
+
+// increment adds delta as a new writer of the counter. It prefers a request ID, which occupies the counter
+// for one minute, to the client's own writer, which does so for ten.
+func increment(
+	ctx context.Context, c *client.Client, counter client.Counter, delta int64, opts []client.CallOption,
+) (*client.Written, error) {
+	id, err := c.NewRequestID()
+	if err != nil {
+		return nil, err
+	}
+	written, err := counter.Add(ctx, delta, append(opts, client.WithRequestID(id))...)
+	if errors.Is(err, client.ErrTooManySiblings) { // every attempt was rejected, and the ID is never sent again
+		return counter.Add(ctx, delta, opts...)
+	}
+	return written, err
 }
 
 func counterGetCommand(env *cmdenv.Env) *cobra.Command {
