@@ -26,7 +26,7 @@ func (n *Node) openAdmin() {
 		Config: n.cfg, Version: Version, Log: n.log, Stopping: n.stoppingCtx,
 		Store: n.store, Clock: n.clock, Status: n.status, Admission: n.admission, Tasks: n.tasks,
 		Load: n.load, SlowLog: n.slowLog, Faults: n.faults, Activity: n.activity, Transactions: n.transactions,
-		StreamLag: n.largestStreamLag, DiskGrowth: n.diskGrowth,
+		StreamLag: n.largestStreamLag, DiskGrowth: n.diskGrowth, FullestCounter: n.replicas.FullestCounter,
 		Metadata: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership,
 		Detector: n.failureDetector, Processes: n.processes, Prober: n.prober,
 		Peers: n.peers, EpochConsensus: n.epochConsensus, Topology: n.topology, RangeStreamer: n.rangeStreamer,

@@ -106,6 +106,7 @@ type Options struct {
 	RepairSessions  *repair.Sessions
 	WatermarkRounds *repair.Rounds
 	Watermarks      *watermark.Table
+	FullestCounter  func() (bucket uint64, writers int)
 	ReplicationLag  *replag.Monitor
 	Backup          *backup.Service
 	Undo            *undo.Runner // runs the tasks that revert a bucket's writes in a time window
@@ -135,6 +136,7 @@ func New(o Options) *Service {
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
 		processes: o.Processes, diskGrowth: o.DiskGrowth, prober: o.Prober, access: o.Access,
 		transactions: o.Transactions, streamLag: o.StreamLag, replicationLag: o.ReplicationLag,
+		fullestCounter: o.FullestCounter,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
 		bucketHandler: s.bucketHandler, topologyHandler: s.topologyHandler,

@@ -54,6 +54,7 @@ type statusHandler struct {
 	processes       *transport.Processes
 	transactions    *transaction.Manager
 	streamLag       func() (table string, lag time.Duration)
+	fullestCounter  func() (bucket uint64, writers int)
 	diskGrowth      *diskgrowth.Monitor
 	peers           *peers.Peers
 	prober          *heartbeat.Prober
@@ -322,6 +323,10 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	if d, found := s.processes.LastDuplicate(); found {
 		out.DuplicateNode, out.DuplicateAddr, out.DuplicateOriginalAddr = d.Name, d.Addr, d.OriginalAddr
 		out.DuplicateAgoMs = time.Since(d.At).Milliseconds()
+	}
+	bucket, writers := s.fullestCounter()
+	if b, exists := s.metadataManager.Snapshot().BucketByID(bucket); exists && writers > 0 {
+		out.CounterBucket, out.CounterWriters = b.Name, uint32(writers)
 	}
 	var last time.Time
 	if out.Shed, last = s.admission.ShedStats(); out.Shed > 0 {

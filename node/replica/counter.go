@@ -1,7 +1,8 @@
 package replica
 
 import (
-	"slices"
+	"errors"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/ring"
@@ -28,9 +29,32 @@ type WatermarkRounds interface {
 // designated owner per partition schedules these passes. That owner might not coordinate the write, so
 // the check runs on every owner.
 func hasManyCounterWriters(s causal.State) bool {
-	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
-		return v.CounterWriters() > counterWritersSoftLimit
-	})
+	return counterWriters(s) > counterWritersSoftLimit
+}
+
+// counterWriters returns the largest number of writers in any version of the counter s.
+func counterWriters(s causal.State) (writers int) {
+	for i := range s.Versions {
+		writers = max(writers, s.Versions[i].CounterWriters())
+	}
+	return writers
+}
+
+// observeCounterWrite records how full a counter is after this node has tried to create a version of it,
+// and requests a watermark round if the counter needs one.
+func (r *replica) observeCounterWrite(key storage.Key, group int, written causal.State, err error) {
+	if full, ok := errors.AsType[*causal.WriterLimitError](err); ok {
+		r.fullestCounter.record(key, full.Writers, time.Now())
+		// The other owners never see a rejected write.
+		r.watermarkRounds.RequestUrgent(group, r.cluster.Epoch().PartitionOf(ring.Token(key.Token)))
+	}
+	if err != nil {
+		return
+	}
+	r.fullestCounter.record(key, counterWriters(written), time.Now())
+	if hasManyCounterWriters(written) {
+		r.scheduleEarlyWatermarkRound(key, group)
+	}
 }
 
 // scheduleEarlyWatermarkRound requests an anti-entropy pass over the key's partition, after which a

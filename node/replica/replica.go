@@ -43,6 +43,7 @@ type replica struct {
 	watermarkRounds  WatermarkRounds  // schedules anti-entropy passes
 	hintReplayer     HintReplayer     // set after construction, by Replicas.SetHintReplayer
 	staleness        func(epoch uint64, group int) (age time.Duration, known bool)
+	fullestCounter   fullestCounter
 }
 
 // StorageKey returns the storage key of item, which includes its ring token.
@@ -97,11 +98,8 @@ func (r *replica) CreateVersion(
 	if errors.Is(err, causal.ErrClockOffset) {
 		r.metrics.RecordClientClockRejection()
 	}
-	if req.Policy == causal.Counter && hasManyCounterWriters(res.State) {
-		r.scheduleEarlyWatermarkRound(put.Key, req.Group)
-	}
-	if errors.Is(err, causal.ErrTooManyWriters) { // the other owners never see a rejected write
-		r.watermarkRounds.RequestUrgent(req.Group, epoch.PartitionOf(ring.Token(put.Key.Token)))
+	if req.Policy == causal.Counter {
+		r.observeCounterWrite(put.Key, req.Group, res.State, err)
 	}
 	if errors.Is(err, storage.ErrNothingToTouch) {
 		err = NothingToTouchError()

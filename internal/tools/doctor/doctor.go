@@ -112,6 +112,7 @@ var checks = []struct {
 	{"losses", checkHealingLosses, ""},
 	{"data", checkReplicaSync, "no responding node reports missing data or overdue repair"},
 	{"gc", checkGC, "no responding node reports deleted or expired data to purge"},
+	{"counters", checkCounters, ""},
 	{"quotas", checkQuotas, ""},
 	{"backups", checkBackups, "backups are up to date, and the last drill passed"},
 }
