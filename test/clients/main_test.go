@@ -112,6 +112,8 @@ var scenarios = []struct {
 	{"batches", "siblings", testBatches},
 	{"pages", "lww", testPages},
 	{"counters", "counter", testCounters},
+	{"full counter", "counter", testFullCounter},
+	{"full counter with concurrent calls", "counter", testFullCounterConcurrently},
 	{"collections", "merge", testCollections},
 	{"conditions", "linearizable", testConditions},
 	{"transactions", "linearizable", testTransactions},

@@ -1,5 +1,5 @@
 import { fitsInt64, int64 } from './encoding.js';
-import { expected, lastFailure, outcomeUnknown } from './errors.js';
+import { expected, lastFailure, outcomeUnknown, StarlingError } from './errors.js';
 import { READ, withOptions, WRITE } from './options.js';
 
 /** @typedef {import('./options.js').InSession} InSession */
@@ -7,11 +7,22 @@ import { READ, withOptions, WRITE } from './options.js';
 /**
  * An increment sends its writer's running total. Nodes keep the total with the highest sequence
  * number, so requests can be repeated and reordered.
- * @typedef {{id: string, expires: number, sequence: number, total: bigint, bucketId?: string}} Writer
+ * @typedef {object} Writer
+ * @property {string} id
+ * @property {number} expires 0 if the writer must not be used again.
+ * @property {number} sequence
+ * @property {bigint} total
+ * @property {string} [bucketId]
+ * @property {Set<number>} inFlight Sequence numbers.
+ * @property {number} lastMaybeApplied The highest sequence number whose call ended without a rejection.
+ * @property {Set<() => void>} sleepers The calls that wait for those in flight.
  */
 
 const MAX_WRITERS = 10_000;
+// A writer occupies the counter until it expires, so the first one only outlives its call by this time.
 const WRITER_LIFETIME_MS = 60_000;
+// Its successors last as long as those of nodes, because no writer leaves a counter while a node is down.
+const SUCCESSOR_LIFETIME_MS = 540_000;
 const EXPIRY_MARGIN_MS = 2000;
 
 /** A counter in a bucket with the conflict policy `counter`. */
@@ -76,13 +87,17 @@ export class Counter {
       writer = this.#writerFor(delta, scope.remaining);
       sequence = ++writer.sequence;
       writer.total += delta;
+      writer.inFlight.add(sequence);
       const query = `&writer=${writer.id}&sequence=${sequence}&total=${writer.total}`;
       return writer.bucketId ? `${query}&bucket_id=${writer.bucketId}` : query;
     };
     try {
       const reply = await this.#dispatcher.call({ kind: 'idempotent', method: 'POST', url, lateQuery }, options, scope);
-      if (writer) writer.bucketId = reply.json.bucket_id;
+      if (!writer) return;
+      finish(writer, sequence, true);
+      writer.bucketId = reply.json.bucket_id;
     } catch (caught) {
+      if (writer) finish(writer, sequence, !(caught instanceof StarlingError && caught.outcome === 'rejected'));
       const error = expected(caught);
       if (!writer) throw error;
       if (refusesWriter(lastFailure(error))) {
@@ -90,6 +105,15 @@ export class Counter {
         this.#dispatcher.cluster.clock.invalidate();
       }
       if (error.outcome === 'unknown') throw error;
+      if (error.reason === 'TOO_MANY_SIBLINGS') {
+        // The counter is full. Later totals include this delta too, so it can leave the writer only if
+        // all of them are rejected and no more follow.
+        writer.expires = 0;
+        if (!await laterTotalsRejected(writer, sequence, scope)) throw outcomeUnknown(error);
+        const plain = `${url}&delta=${delta}`;
+        await this.#dispatcher.call({ kind: 'once', frequent: true, method: 'POST', url: plain }, options, scope);
+        return;
+      }
       // The total of a later increment includes this delta, so it is too late to withdraw it.
       if (writer.sequence !== sequence) throw outcomeUnknown(error);
       writer.total -= delta;
@@ -106,8 +130,11 @@ export class Counter {
     const deadline = clock.time() + Math.ceil(Math.min(timeout, WRITER_LIFETIME_MS));
     let writer = this.#writers.get(this.#url);
     if (!writer || writer.expires < deadline + EXPIRY_MARGIN_MS || !fitsInt64(writer.total + delta)) {
-      const expires = deadline + WRITER_LIFETIME_MS;
-      writer = { id: clock.newId(expires), expires, sequence: 0, total: 0n };
+      const expires = writer?.expires ? clock.time() + SUCCESSOR_LIFETIME_MS : deadline + WRITER_LIFETIME_MS;
+      writer = {
+        id: clock.newId(expires), expires, sequence: 0, total: 0n,
+        inFlight: new Set(), lastMaybeApplied: 0, sleepers: new Set(),
+      };
     }
     this.#writers.delete(this.#url);
     this.#writers.set(this.#url, writer);
@@ -116,7 +143,29 @@ export class Counter {
   }
 }
 
-/** @param {import('./errors.js').StarlingError} error */
+/**
+ * Records the end of the call that sent a total.
+ * @param {Writer} writer @param {number} sequence @param {boolean} maybeApplied
+ */
+function finish(writer, sequence, maybeApplied) {
+  writer.inFlight.delete(sequence);
+  if (maybeApplied) writer.lastMaybeApplied = Math.max(writer.lastMaybeApplied, sequence);
+  for (const wake of writer.sleepers) wake();
+}
+
+/**
+ * Waits for the calls with later totals, and reports whether all were rejected before the scope ended.
+ * @param {Writer} writer @param {number} sequence @param {import('./scope.js').Scope} scope
+ */
+async function laterTotalsRejected(writer, sequence, scope) {
+  while (Math.max(...writer.inFlight) > sequence) {
+    if (scope.ended) return false;
+    await scope.sleep(Infinity, writer.sleepers);
+  }
+  return writer.lastMaybeApplied < sequence;
+}
+
+/** @param {StarlingError} error */
 function refusesWriter({ reason }) {
   return ['WRITER_CLOSED', 'REQUEST_TOO_OLD', 'CLOCK_OFFSET'].includes(reason);
 }

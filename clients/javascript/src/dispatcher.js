@@ -13,6 +13,7 @@ import { sessionState } from './session.js';
  * @property {import('./retry.js').Kind} kind
  * @property {boolean} [bulk] The request may take much longer than one for a single item.
  * @property {boolean} [urgent] The request waits neither for other calls nor for the clock.
+ * @property {boolean} [frequent] A request of kind `once` is too frequent to get a new connection.
  * @property {() => string} [lateQuery] Returns more of the URL, once, just before the first attempt.
  */
 /** @typedef {import('./endpoint.js').Message & Policy} Request */
@@ -72,7 +73,7 @@ export class Dispatcher {
       }
       if (kind === 'flagged') headers['starling-attempt'] = attempts.maybeApplied ? 'retry' : 'first';
       // A stale connection would leave the outcome unknown, and this request cannot be repeated.
-      if (kind === 'once') endpoint.closeIdleConnections();
+      if (kind === 'once' && !request.frequent) endpoint.closeIdleConnections();
       const observe = session?.attach(headers);
       const sinceSent = stopwatch();
       const { status, incoming, body, json } = await this.cluster.exchange(endpoint, message, scope, timeout);

@@ -190,6 +190,21 @@ test('a rejected increment is withdrawn from the running total', async (t) => {
   assert.deepEqual(sent('sequence'), ['1', '1', '2', '3']);
 });
 
+test('only the first writer of a counter is short-lived', async (t) => {
+  const { bucket, sent } = await serve(t, ok());
+  await bucket.counter('c').add(2n ** 63n - 1n);
+  await bucket.counter('c').add(1); // the total would overflow
+  const minutes = (id) => Math.round((parseInt(id.replace('-', '').slice(0, 12), 16) - CLUSTER_TIME) / 60_000);
+  assert.deepEqual(sent('writer').map(minutes), [2, 9]);
+});
+
+test('increments of a full counter share a connection', async (t) => {
+  const { bucket, sent } = await serve(t, problem(409, 'TOO_MANY_SIBLINGS'), ok());
+  await bucket.counter('c').add(7);
+  assert.deepEqual(sent('delta'), [undefined, '7']);
+  assert.equal(new Set(sent('socket')).size, 1);
+});
+
 test('an increment with a malformed session never counts', async (t) => {
   const { db, bucket, sent } = await serve(t, ok());
   await assert.rejects(async () => bucket.counter('c').add(1, { session: db.session('token.\n') }), TypeError);

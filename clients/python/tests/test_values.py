@@ -57,12 +57,17 @@ class ValuesTest(unittest.TestCase):
 
     def test_writer_is_replaced_before_it_overflows_or_expires(self):
         writers, key = Writers(), starling.Key(b"k")
-        totals = [writers.add("b", key, delta, deadline)[1]["total"]
-                  for delta, deadline in [(2**63 - 1, 0), (1, 0), (1, 50), (1, 59)]]
+        totals = [writers.add("b", key, delta, 0, deadline)[1]["total"]
+                  for delta, deadline in [(2**63 - 1, 0), (1, 0), (1, 50), (1, 539)]]
         self.assertEqual(totals, [2**63 - 1, 1, 2, 1])
 
     def test_increment_in_a_later_total_cannot_be_withdrawn(self):
         writers, key = Writers(), starling.Key(b"k")
-        writer, first = writers.add("b", key, 1, 0)
-        writers.add("b", key, 1, 0)
+        writer, first = writers.add("b", key, 1, 0, 0)
+        writers.add("b", key, 1, 0, 0)
         self.assertFalse(writers.withdraw(writer, first["sequence"], 1))
+
+    def test_only_the_first_writer_is_short_lived(self):
+        writers, key = Writers(), starling.Key(b"k")
+        expirations = [writers.add("b", key, 1, time, time + 5)[0].expires for time in (0, 50, 60, 590, 600)]
+        self.assertEqual(expirations, [65, 65, 600, 600, 1140])

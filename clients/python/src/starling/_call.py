@@ -25,6 +25,8 @@ TOUCH = Kind(has_id=True)
 IDEMPOTENT = Kind()
 # A repeated drop could remove what another client has created since the first attempt.
 DROP = Kind(repeatable=False)
+# Nodes cannot recognize the repetition of an increment that has no writer.
+PLAIN_INCREMENT = Kind(repeatable=False)
 
 
 class Call:

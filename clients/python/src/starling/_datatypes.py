@@ -3,15 +3,15 @@
 from typing import Any, AsyncGenerator, Generic
 
 from . import _wire as wire
-from ._call import IDEMPOTENT, READ, WRITE, Call
+from ._call import IDEMPOTENT, PLAIN_INCREMENT, READ, WRITE, Call
 from ._handle import Handle, M, iteration, operation
 from ._items import Items
 from ._pages import paged
 from ._process import now
 from ._retry import last_failure, outcome_unknown
 from ._values import TTL, Duration, KeyLike, Level, Name, V, to_key
-from ._writers import WRITER_SECONDS
-from .errors import StarlingError
+from ._writers import WRITER_SECONDS, Writer
+from .errors import OutcomeUnknownError, StarlingError
 
 _WRITER_REFUSED = ("WRITER_CLOSED", "REQUEST_TOO_OLD", "CLOCK_OFFSET")
 
@@ -58,16 +58,39 @@ class Counter(_Integer[M]):
 
     async def _add(self, delta: int, params: wire.Fields, deadline: float) -> None:
         writers, offset = self._dispatcher.writers, self._dispatcher.cluster.clock_offset
-        writer, tally = writers.add(self._bucket.name, self._key, delta, deadline + offset)
-        call = self._bucket._call(IDEMPOTENT, "POST", self._route, self._key, tally | params)
+        writer, tally = writers.add(self._bucket.name, self._key, delta, now() + offset, deadline + offset)
         try:
-            writer.bucket_id = (await self._send_until(call, deadline)).json()["bucket_id"]
+            await self._send_total(writer, tally | params, deadline)
+            return
         except StarlingError as error:
             if last_failure(error).reason in _WRITER_REFUSED:
                 writer.expires = 0
-            if call.maybe_applied or writers.withdraw(writer, tally["sequence"], delta):
+            if isinstance(error, OutcomeUnknownError):
                 raise
-            raise outcome_unknown(error) from error
+            if error.reason != "TOO_MANY_SIBLINGS":
+                if writers.withdraw(writer, tally["sequence"], delta):
+                    raise
+                raise outcome_unknown(error) from error
+            # The counter is full. Later totals include this delta too, so it can leave the writer only
+            # if all of them are rejected and no more follow.
+            ended = writers.retire(writer, tally["sequence"])
+            if not ended.done():
+                await self._dispatcher.transport.wait(ended, deadline - now())
+            if not ended.done() or writer.last_maybe_applied > tally["sequence"]:
+                raise outcome_unknown(error) from error
+        call = self._bucket._call(PLAIN_INCREMENT, "POST", self._route, self._key, params | {"delta": delta})
+        await self._send_until(call, deadline)
+
+    async def _send_total(self, writer: Writer, params: wire.Fields, deadline: float) -> None:
+        maybe_applied = True  # also if the call is canceled
+        try:
+            call = self._bucket._call(IDEMPOTENT, "POST", self._route, self._key, params)
+            writer.bucket_id = (await self._send_until(call, deadline)).json()["bucket_id"]
+        except StarlingError as error:
+            maybe_applied = isinstance(error, OutcomeUnknownError)
+            raise
+        finally:
+            self._dispatcher.writers.finish(writer, params["sequence"], maybe_applied)
 
     @operation
     async def reset(

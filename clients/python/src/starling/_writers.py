@@ -5,14 +5,18 @@ each writer. Requests can therefore arrive twice or out of order.
 """
 
 from collections import OrderedDict
-from dataclasses import dataclass
+from concurrent.futures import Future
+from dataclasses import dataclass, field
 
 from ._process import PerProcess
 from ._values import Key
 from ._wire import INT64, Fields, uuid7
 
 _MAX_WRITERS = 10_000
+# A writer occupies the counter until it expires, so the first one only outlives its call by this time.
 WRITER_SECONDS = 60.0
+# Its successors last as long as those of nodes, because no writer leaves a counter while a node is down.
+_SUCCESSOR_SECONDS = 540.0
 
 
 @dataclass
@@ -22,6 +26,15 @@ class Writer:
     sequence: int = 0
     total: int = 0
     bucket_id: str | None = None
+    in_flight: set[int] = field(default_factory=set)  # sequence numbers
+    last_maybe_applied: int = 0  # the highest sequence number whose call ended without a rejection
+    waiters: "dict[int, Future[None]]" = field(default_factory=dict)  # by sequence number; see retire
+
+    def wake_waiters(self) -> None:
+        if self.waiters:
+            latest = max(self.in_flight, default=0)
+            for sequence in [s for s in self.waiters if s > latest]:
+                self.waiters.pop(sequence).set_result(None)
 
 
 class Writers(PerProcess):
@@ -30,19 +43,39 @@ class Writers(PerProcess):
     def _reset(self) -> None:
         self._writers: OrderedDict[tuple[str, Key], Writer] = OrderedDict()
 
-    def add(self, bucket: str, key: Key, delta: int, deadline: float) -> tuple[Writer, Fields]:
-        """Return the writer and parameters for an increment. The deadline is in the cluster's time."""
+    def add(self, bucket: str, key: Key, delta: int, time: float, deadline: float) -> tuple[Writer, Fields]:
+        """Return the writer and parameters for an increment. Both times are in the cluster's clock."""
         with self._lock:
             writer = self._writers.pop((bucket, key), None)
             if not writer or writer.expires < deadline + 2 or writer.total + delta not in INT64:
-                writer = Writer(uuid7(deadline + WRITER_SECONDS), deadline + WRITER_SECONDS)
+                is_successor = writer and writer.expires
+                expires = time + _SUCCESSOR_SECONDS if is_successor else deadline + WRITER_SECONDS
+                writer = Writer(uuid7(expires), expires)
             self._writers[bucket, key] = writer
             if len(self._writers) > _MAX_WRITERS:
                 self._writers.popitem(last=False)
             writer.sequence += 1
             writer.total += delta
+            writer.in_flight.add(writer.sequence)
             return writer, {"writer": writer.id, "sequence": writer.sequence, "total": writer.total,
                             "bucket_id": writer.bucket_id}
+
+    def finish(self, writer: Writer, sequence: int, maybe_applied: bool) -> None:
+        """Record the end of the call that sent a total."""
+        with self._lock:
+            writer.in_flight.remove(sequence)
+            if maybe_applied:
+                writer.last_maybe_applied = max(writer.last_maybe_applied, sequence)
+            writer.wake_waiters()
+
+    def retire(self, writer: Writer, sequence: int) -> "Future[None]":
+        """Stop using a writer. The result is done when the calls with later totals have ended."""
+        ended: Future[None] = Future()
+        with self._lock:
+            writer.expires = 0
+            writer.waiters[sequence] = ended
+            writer.wake_waiters()
+        return ended
 
     def withdraw(self, writer: Writer, sequence: int, delta: int) -> bool:
         """Undo a rejected increment. Return False if a later total already includes it."""
