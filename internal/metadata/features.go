@@ -100,6 +100,9 @@ const (
 	// FeatureBoundedReads means that replicas serve reads with a bound on staleness.
 	FeatureBoundedReads = FeatureRetryMarks
 
+	// FeatureWrittenAt means that nodes serve bounded reads of the writes at one consistency level.
+	FeatureWrittenAt = FeatureStrictBuckets
+
 	// FeatureRelayedProposals means that owners relay Paxos accept requests within their datacenter.
 	FeatureRelayedProposals = FeatureRetryMarks
 

@@ -79,6 +79,62 @@ func (x *BoundedGetRequest) GetMaxStalenessMs() uint64 {
 	return 0
 }
 
+// The request message for `Guarantees.GetWrittenAt`.
+type WrittenAtGetRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The read and its bound.
+	Bounded *BoundedGetRequest `protobuf:"bytes,1,opt,name=bounded,proto3" json:"bounded,omitempty"`
+	// The level of the writes; required. Unless the bucket is linearizable, the level must not be below the
+	// bucket's default W, and the bucket's durability must be `sync`.
+	WrittenAt     *Consistency `protobuf:"bytes,2,opt,name=written_at,json=writtenAt,proto3" json:"written_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WrittenAtGetRequest) Reset() {
+	*x = WrittenAtGetRequest{}
+	mi := &file_starling_v1_guarantees_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WrittenAtGetRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WrittenAtGetRequest) ProtoMessage() {}
+
+func (x *WrittenAtGetRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_guarantees_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WrittenAtGetRequest.ProtoReflect.Descriptor instead.
+func (*WrittenAtGetRequest) Descriptor() ([]byte, []int) {
+	return file_starling_v1_guarantees_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *WrittenAtGetRequest) GetBounded() *BoundedGetRequest {
+	if x != nil {
+		return x.Bounded
+	}
+	return nil
+}
+
+func (x *WrittenAtGetRequest) GetWrittenAt() *Consistency {
+	if x != nil {
+		return x.WrittenAt
+	}
+	return nil
+}
+
 // The request message for `Guarantees.Call`.
 type GuaranteedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -98,7 +154,7 @@ type GuaranteedRequest struct {
 
 func (x *GuaranteedRequest) Reset() {
 	*x = GuaranteedRequest{}
-	mi := &file_starling_v1_guarantees_proto_msgTypes[1]
+	mi := &file_starling_v1_guarantees_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -110,7 +166,7 @@ func (x *GuaranteedRequest) String() string {
 func (*GuaranteedRequest) ProtoMessage() {}
 
 func (x *GuaranteedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_guarantees_proto_msgTypes[1]
+	mi := &file_starling_v1_guarantees_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -123,7 +179,7 @@ func (x *GuaranteedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteedRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteedRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_guarantees_proto_rawDescGZIP(), []int{1}
+	return file_starling_v1_guarantees_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *GuaranteedRequest) GetSessionToken() string {
@@ -226,7 +282,7 @@ type GuaranteedResponse struct {
 
 func (x *GuaranteedResponse) Reset() {
 	*x = GuaranteedResponse{}
-	mi := &file_starling_v1_guarantees_proto_msgTypes[2]
+	mi := &file_starling_v1_guarantees_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -238,7 +294,7 @@ func (x *GuaranteedResponse) String() string {
 func (*GuaranteedResponse) ProtoMessage() {}
 
 func (x *GuaranteedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_guarantees_proto_msgTypes[2]
+	mi := &file_starling_v1_guarantees_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -251,7 +307,7 @@ func (x *GuaranteedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteedResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteedResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_guarantees_proto_rawDescGZIP(), []int{2}
+	return file_starling_v1_guarantees_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GuaranteedResponse) GetSessionToken() string {
@@ -343,7 +399,11 @@ const file_starling_v1_guarantees_proto_rawDesc = "" +
 	"\x1cstarling/v1/guarantees.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"h\n" +
 	"\x11BoundedGetRequest\x12)\n" +
 	"\x03get\x18\x01 \x01(\v2\x17.starling.v1.GetRequestR\x03get\x12(\n" +
-	"\x10max_staleness_ms\x18\x02 \x01(\x04R\x0emaxStalenessMs\"\x92\x02\n" +
+	"\x10max_staleness_ms\x18\x02 \x01(\x04R\x0emaxStalenessMs\"\x88\x01\n" +
+	"\x13WrittenAtGetRequest\x128\n" +
+	"\abounded\x18\x01 \x01(\v2\x1e.starling.v1.BoundedGetRequestR\abounded\x127\n" +
+	"\n" +
+	"written_at\x18\x02 \x01(\v2\x18.starling.v1.ConsistencyR\twrittenAt\"\x92\x02\n" +
 	"\x11GuaranteedRequest\x12#\n" +
 	"\rsession_token\x18\x01 \x01(\tR\fsessionToken\x12+\n" +
 	"\x03get\x18\x02 \x01(\v2\x17.starling.v1.GetRequestH\x00R\x03get\x12+\n" +
@@ -358,12 +418,13 @@ const file_starling_v1_guarantees_proto_rawDesc = "" +
 	"\x06delete\x18\x04 \x01(\v2\x1b.starling.v1.DeleteResponseH\x00R\x06delete\x12>\n" +
 	"\tincrement\x18\x05 \x01(\v2\x1e.starling.v1.IncrementResponseH\x00R\tincrementB\n" +
 	"\n" +
-	"\bresponse2\x9d\x01\n" +
+	"\bresponse2\xe9\x01\n" +
 	"\n" +
 	"Guarantees\x12G\n" +
 	"\x04Call\x12\x1e.starling.v1.GuaranteedRequest\x1a\x1f.starling.v1.GuaranteedResponse\x12F\n" +
 	"\n" +
-	"GetBounded\x12\x1e.starling.v1.BoundedGetRequest\x1a\x18.starling.v1.GetResponseB\xa5\x01\n" +
+	"GetBounded\x12\x1e.starling.v1.BoundedGetRequest\x1a\x18.starling.v1.GetResponse\x12J\n" +
+	"\fGetWrittenAt\x12 .starling.v1.WrittenAtGetRequest\x1a\x18.starling.v1.GetResponseB\xa5\x01\n" +
 	"!io.github.starling_db.starling.v1B\x0fGuaranteesProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (
@@ -378,39 +439,45 @@ func file_starling_v1_guarantees_proto_rawDescGZIP() []byte {
 	return file_starling_v1_guarantees_proto_rawDescData
 }
 
-var file_starling_v1_guarantees_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_starling_v1_guarantees_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_starling_v1_guarantees_proto_goTypes = []any{
-	(*BoundedGetRequest)(nil),  // 0: starling.v1.BoundedGetRequest
-	(*GuaranteedRequest)(nil),  // 1: starling.v1.GuaranteedRequest
-	(*GuaranteedResponse)(nil), // 2: starling.v1.GuaranteedResponse
-	(*GetRequest)(nil),         // 3: starling.v1.GetRequest
-	(*PutRequest)(nil),         // 4: starling.v1.PutRequest
-	(*DeleteRequest)(nil),      // 5: starling.v1.DeleteRequest
-	(*IncrementRequest)(nil),   // 6: starling.v1.IncrementRequest
-	(*GetResponse)(nil),        // 7: starling.v1.GetResponse
-	(*PutResponse)(nil),        // 8: starling.v1.PutResponse
-	(*DeleteResponse)(nil),     // 9: starling.v1.DeleteResponse
-	(*IncrementResponse)(nil),  // 10: starling.v1.IncrementResponse
+	(*BoundedGetRequest)(nil),   // 0: starling.v1.BoundedGetRequest
+	(*WrittenAtGetRequest)(nil), // 1: starling.v1.WrittenAtGetRequest
+	(*GuaranteedRequest)(nil),   // 2: starling.v1.GuaranteedRequest
+	(*GuaranteedResponse)(nil),  // 3: starling.v1.GuaranteedResponse
+	(*GetRequest)(nil),          // 4: starling.v1.GetRequest
+	(*Consistency)(nil),         // 5: starling.v1.Consistency
+	(*PutRequest)(nil),          // 6: starling.v1.PutRequest
+	(*DeleteRequest)(nil),       // 7: starling.v1.DeleteRequest
+	(*IncrementRequest)(nil),    // 8: starling.v1.IncrementRequest
+	(*GetResponse)(nil),         // 9: starling.v1.GetResponse
+	(*PutResponse)(nil),         // 10: starling.v1.PutResponse
+	(*DeleteResponse)(nil),      // 11: starling.v1.DeleteResponse
+	(*IncrementResponse)(nil),   // 12: starling.v1.IncrementResponse
 }
 var file_starling_v1_guarantees_proto_depIdxs = []int32{
-	3,  // 0: starling.v1.BoundedGetRequest.get:type_name -> starling.v1.GetRequest
-	3,  // 1: starling.v1.GuaranteedRequest.get:type_name -> starling.v1.GetRequest
-	4,  // 2: starling.v1.GuaranteedRequest.put:type_name -> starling.v1.PutRequest
-	5,  // 3: starling.v1.GuaranteedRequest.delete:type_name -> starling.v1.DeleteRequest
-	6,  // 4: starling.v1.GuaranteedRequest.increment:type_name -> starling.v1.IncrementRequest
-	7,  // 5: starling.v1.GuaranteedResponse.get:type_name -> starling.v1.GetResponse
-	8,  // 6: starling.v1.GuaranteedResponse.put:type_name -> starling.v1.PutResponse
-	9,  // 7: starling.v1.GuaranteedResponse.delete:type_name -> starling.v1.DeleteResponse
-	10, // 8: starling.v1.GuaranteedResponse.increment:type_name -> starling.v1.IncrementResponse
-	1,  // 9: starling.v1.Guarantees.Call:input_type -> starling.v1.GuaranteedRequest
-	0,  // 10: starling.v1.Guarantees.GetBounded:input_type -> starling.v1.BoundedGetRequest
-	2,  // 11: starling.v1.Guarantees.Call:output_type -> starling.v1.GuaranteedResponse
-	7,  // 12: starling.v1.Guarantees.GetBounded:output_type -> starling.v1.GetResponse
-	11, // [11:13] is the sub-list for method output_type
-	9,  // [9:11] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	4,  // 0: starling.v1.BoundedGetRequest.get:type_name -> starling.v1.GetRequest
+	0,  // 1: starling.v1.WrittenAtGetRequest.bounded:type_name -> starling.v1.BoundedGetRequest
+	5,  // 2: starling.v1.WrittenAtGetRequest.written_at:type_name -> starling.v1.Consistency
+	4,  // 3: starling.v1.GuaranteedRequest.get:type_name -> starling.v1.GetRequest
+	6,  // 4: starling.v1.GuaranteedRequest.put:type_name -> starling.v1.PutRequest
+	7,  // 5: starling.v1.GuaranteedRequest.delete:type_name -> starling.v1.DeleteRequest
+	8,  // 6: starling.v1.GuaranteedRequest.increment:type_name -> starling.v1.IncrementRequest
+	9,  // 7: starling.v1.GuaranteedResponse.get:type_name -> starling.v1.GetResponse
+	10, // 8: starling.v1.GuaranteedResponse.put:type_name -> starling.v1.PutResponse
+	11, // 9: starling.v1.GuaranteedResponse.delete:type_name -> starling.v1.DeleteResponse
+	12, // 10: starling.v1.GuaranteedResponse.increment:type_name -> starling.v1.IncrementResponse
+	2,  // 11: starling.v1.Guarantees.Call:input_type -> starling.v1.GuaranteedRequest
+	0,  // 12: starling.v1.Guarantees.GetBounded:input_type -> starling.v1.BoundedGetRequest
+	1,  // 13: starling.v1.Guarantees.GetWrittenAt:input_type -> starling.v1.WrittenAtGetRequest
+	3,  // 14: starling.v1.Guarantees.Call:output_type -> starling.v1.GuaranteedResponse
+	9,  // 15: starling.v1.Guarantees.GetBounded:output_type -> starling.v1.GetResponse
+	9,  // 16: starling.v1.Guarantees.GetWrittenAt:output_type -> starling.v1.GetResponse
+	14, // [14:17] is the sub-list for method output_type
+	11, // [11:14] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_guarantees_proto_init() }
@@ -419,13 +486,13 @@ func file_starling_v1_guarantees_proto_init() {
 		return
 	}
 	file_starling_v1_kv_proto_init()
-	file_starling_v1_guarantees_proto_msgTypes[1].OneofWrappers = []any{
+	file_starling_v1_guarantees_proto_msgTypes[2].OneofWrappers = []any{
 		(*GuaranteedRequest_Get)(nil),
 		(*GuaranteedRequest_Put)(nil),
 		(*GuaranteedRequest_Delete)(nil),
 		(*GuaranteedRequest_Increment)(nil),
 	}
-	file_starling_v1_guarantees_proto_msgTypes[2].OneofWrappers = []any{
+	file_starling_v1_guarantees_proto_msgTypes[3].OneofWrappers = []any{
 		(*GuaranteedResponse_Get)(nil),
 		(*GuaranteedResponse_Put)(nil),
 		(*GuaranteedResponse_Delete)(nil),
@@ -437,7 +504,7 @@ func file_starling_v1_guarantees_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_guarantees_proto_rawDesc), len(file_starling_v1_guarantees_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

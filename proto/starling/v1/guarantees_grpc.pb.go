@@ -21,8 +21,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Guarantees_Call_FullMethodName       = "/starling.v1.Guarantees/Call"
-	Guarantees_GetBounded_FullMethodName = "/starling.v1.Guarantees/GetBounded"
+	Guarantees_Call_FullMethodName         = "/starling.v1.Guarantees/Call"
+	Guarantees_GetBounded_FullMethodName   = "/starling.v1.Guarantees/GetBounded"
+	Guarantees_GetWrittenAt_FullMethodName = "/starling.v1.Guarantees/GetWrittenAt"
 )
 
 // GuaranteesClient is the client API for Guarantees service.
@@ -41,6 +42,10 @@ type GuaranteesClient interface {
 	// was acknowledged more than `max_staleness_ms` before the call. It fails with QUORUM_UNAVAILABLE if the
 	// nodes cannot prove that, and with the gRPC code UNIMPLEMENTED until all nodes run release 0.6 or later.
 	GetBounded(ctx context.Context, in *BoundedGetRequest, opts ...grpc.CallOption) (*GetResponse, error)
+	// GetWrittenAt is like `GetBounded`, but the bound covers only the writes that were acknowledged at a given
+	// consistency level with `sync` durability. It succeeds without nodes that could not have acknowledged such
+	// a write by themselves. It fails with the gRPC code UNIMPLEMENTED while a node runs release 0.6 or earlier.
+	GetWrittenAt(ctx context.Context, in *WrittenAtGetRequest, opts ...grpc.CallOption) (*GetResponse, error)
 }
 
 type guaranteesClient struct {
@@ -71,6 +76,16 @@ func (c *guaranteesClient) GetBounded(ctx context.Context, in *BoundedGetRequest
 	return out, nil
 }
 
+func (c *guaranteesClient) GetWrittenAt(ctx context.Context, in *WrittenAtGetRequest, opts ...grpc.CallOption) (*GetResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetResponse)
+	err := c.cc.Invoke(ctx, Guarantees_GetWrittenAt_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // GuaranteesServer is the server API for Guarantees service.
 // All implementations must embed UnimplementedGuaranteesServer
 // for forward compatibility.
@@ -87,6 +102,10 @@ type GuaranteesServer interface {
 	// was acknowledged more than `max_staleness_ms` before the call. It fails with QUORUM_UNAVAILABLE if the
 	// nodes cannot prove that, and with the gRPC code UNIMPLEMENTED until all nodes run release 0.6 or later.
 	GetBounded(context.Context, *BoundedGetRequest) (*GetResponse, error)
+	// GetWrittenAt is like `GetBounded`, but the bound covers only the writes that were acknowledged at a given
+	// consistency level with `sync` durability. It succeeds without nodes that could not have acknowledged such
+	// a write by themselves. It fails with the gRPC code UNIMPLEMENTED while a node runs release 0.6 or earlier.
+	GetWrittenAt(context.Context, *WrittenAtGetRequest) (*GetResponse, error)
 	mustEmbedUnimplementedGuaranteesServer()
 }
 
@@ -102,6 +121,9 @@ func (UnimplementedGuaranteesServer) Call(context.Context, *GuaranteedRequest) (
 }
 func (UnimplementedGuaranteesServer) GetBounded(context.Context, *BoundedGetRequest) (*GetResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetBounded not implemented")
+}
+func (UnimplementedGuaranteesServer) GetWrittenAt(context.Context, *WrittenAtGetRequest) (*GetResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetWrittenAt not implemented")
 }
 func (UnimplementedGuaranteesServer) mustEmbedUnimplementedGuaranteesServer() {}
 func (UnimplementedGuaranteesServer) testEmbeddedByValue()                    {}
@@ -160,6 +182,24 @@ func _Guarantees_GetBounded_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Guarantees_GetWrittenAt_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WrittenAtGetRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GuaranteesServer).GetWrittenAt(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Guarantees_GetWrittenAt_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GuaranteesServer).GetWrittenAt(ctx, req.(*WrittenAtGetRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Guarantees_ServiceDesc is the grpc.ServiceDesc for Guarantees service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -174,6 +214,10 @@ var Guarantees_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetBounded",
 			Handler:    _Guarantees_GetBounded_Handler,
+		},
+		{
+			MethodName: "GetWrittenAt",
+			Handler:    _Guarantees_GetWrittenAt_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
