@@ -23,6 +23,12 @@ func TestSessionGuaranteePermissions(t *testing.T) {
 		if denied := status.Code(err) == codes.PermissionDenied; denied == (granted == pb.Right_RIGHT_READ) {
 			t.Errorf("a bounded read with %v: %v", granted, err)
 		}
+		_, err = service.GetWrittenAt(t.Context(), &pb.WrittenAtGetRequest{
+			Bounded: &pb.BoundedGetRequest{Get: &pb.GetRequest{Key: key}, MaxStalenessMs: 1},
+		})
+		if denied := status.Code(err) == codes.PermissionDenied; denied == (granted == pb.Right_RIGHT_READ) {
+			t.Errorf("a read with a written-at level and %v: %v", granted, err)
+		}
 		for req, needed := range map[*pb.GuaranteedRequest]pb.Right{
 			{}: pb.Right_RIGHT_UNSPECIFIED,
 			{Request: &pb.GuaranteedRequest_Get{Get: &pb.GetRequest{Key: key}}}:          pb.Right_RIGHT_READ,

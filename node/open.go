@@ -115,8 +115,8 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 		return err
 	}
 	n.openCoordinator(undo)
-	n.openKV()
 	n.openReplicationLag()
+	n.openKV()
 	n.openHints()
 	n.openScrubber()
 	n.openTopology()

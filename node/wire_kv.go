@@ -15,6 +15,7 @@ func (n *Node) openKV() {
 		Replicas: n.replicas, Peers: n.peers,
 		ChangeFeed: n.backup.Feed, Workers: n.workers, ChangeWaiters: &n.changeWaiters, Ready: n.status.Ready(),
 		Stopping: n.stoppingCtx, Memory: n.memory, Tables: n.opts.Tables, PastItems: n.backup.Items,
+		RingChanges: n.replicationLag,
 	})
 	registers := kv.NewRegisters(n.kv)
 	if n.opts.WrapRegisters != nil {

@@ -16,6 +16,9 @@ func (g *Gate) GuaranteesServiceDesc() *grpc.ServiceDesc {
 // which adds session guarantees such as read-your-writes to KV requests. The call then gets the
 // same permissions, limits and metrics as the plain KV call. Other calls are returned unchanged.
 func unwrapSessionGuarantee(method string, req any) (string, any) {
+	if writtenAt, ok := req.(*pb.WrittenAtGetRequest); ok {
+		req = writtenAt.GetBounded()
+	}
 	if bounded, ok := req.(*pb.BoundedGetRequest); ok {
 		// The read may have to wait for every datacenter, so it gets the time and the limit of level all.
 		return pb.KV_Get_FullMethodName, &pb.GetRequest{

@@ -43,7 +43,7 @@ func TestEveryDataRequestIsClientTraffic(t *testing.T) {
 		"Session", "Call", // wrap other requests
 		"CreateIndex", "ListIndexes", "DropIndex",
 	}
-	timed := []protoreflect.Name{"Get", "GetBounded", "Put", "Delete", "Change", "Touch", "Increment"}
+	timed := []protoreflect.Name{"Get", "GetBounded", "GetWrittenAt", "Put", "Delete", "Change", "Touch", "Increment"}
 	methods := dataMethods()
 	if len(methods) <= len(exempt)+len(timed) {
 		t.Fatalf("found only %d methods", len(methods))

@@ -14,17 +14,64 @@ import (
 // GetBounded reads one item with a bound on staleness. It is an RPC of its own, because releases before
 // 0.6 would ignore an option of Get.
 func (g *SessionGuarantees) GetBounded(ctx context.Context, req *pb.BoundedGetRequest) (*pb.GetResponse, error) {
-	s := g.s
-	get, err := s.parseBoundedGet(ctx, req)
+	get, err := g.s.parseBoundedGet(ctx, req)
 	if err != nil {
 		return nil, err
 	}
+	return g.s.getBounded(ctx, get, coordinator.Bound{MaxStalenessMs: req.GetMaxStalenessMs()})
+}
+
+// GetWrittenAt is like GetBounded for the writes at one level. Release 0.6 would ignore an option of GetBounded.
+func (g *SessionGuarantees) GetWrittenAt(ctx context.Context, req *pb.WrittenAtGetRequest) (*pb.GetResponse, error) {
+	s := g.s
+	if snap := s.clusterMetadata.Snapshot(); !snap.MembersSupport(metadata.FeatureWrittenAt) {
+		return nil, rpcerr.Unimplemented(snap.CheckFeature(metadata.FeatureWrittenAt))
+	}
+	get, err := s.parseBoundedGet(ctx, req.GetBounded())
+	if err != nil {
+		return nil, err
+	}
+	b, err := s.buckets.Bucket(ctx, req.GetBounded().GetGet().GetBucket())
+	if err != nil {
+		return nil, err
+	}
+	bound := coordinator.Bound{MaxStalenessMs: req.GetBounded().GetMaxStalenessMs(), DefaultW: b.W}
+	if bound.WrittenAt, err = parseWrittenAt(s.cluster.Epoch(), b, req.GetWrittenAt()); err != nil {
+		return nil, err
+	}
+	return s.getBounded(ctx, get, bound)
+}
+
+// parseWrittenAt returns the level, or an error if writes at that level may not keep all of their copies.
+func parseWrittenAt(e *ring.Epoch, b *metadata.Bucket, c *pb.Consistency) (int, error) {
+	level, ok := metadata.ResolveConsistency(c, b.N)
+	group := e.Column(b.ID, b.ReplicationGroup)
+	switch {
+	case !ok:
+		return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"the written-at level must be a consistency level that needs from 1 to %d replicas", b.N)
+	case b.Policy == causal.Linear: // the read reflects every write
+	case !b.Sync: // a replica that has restarted answers without the writes that it acknowledged
+		return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"a written-at level requires sync durability, but bucket %s has memory durability", rpcerr.QuoteTruncated(b.Name))
+	case level != b.W && e.SmallestQuorum(group, level) < e.SmallestQuorum(group, b.W):
+		// Rebalances and replacements preserve only the writes at the default W.
+		return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"the written-at level needs fewer replicas (%d) than the default W of bucket %s (%d); raise the level or lower W",
+			e.SmallestQuorum(group, level), rpcerr.QuoteTruncated(b.Name), e.SmallestQuorum(group, b.W))
+	}
+	return level, nil
+}
+
+func (s *Service) getBounded(
+	ctx context.Context, get coordinator.GetRequest, bound coordinator.Bound,
+) (_ *pb.GetResponse, err error) {
 	var res coordinator.GetResult
 	if get.Policy == causal.Linear {
 		// One replica cannot tell whether its proposal was chosen, or whether its lock has committed.
 		res, err = s.getLinearizable(ctx, get)
 	} else {
-		res, err = s.coordinator.GetBounded(ctx, get, req.GetMaxStalenessMs(), dataHolders{s.cluster, s.clusterMetadata})
+		res, err = s.coordinator.GetBounded(ctx, get, bound, dataHolders{s.cluster, s.ringChanges, s.clusterMetadata})
 	}
 	explain := s.explainer.recordTrace(ctx, res.Trace, get.Explain)
 	if err != nil {
@@ -65,13 +112,21 @@ func stalenessProof(policy causal.Policy, res *coordinator.GetResult) string {
 		return "linearizable"
 	case res.StalenessMs > 0:
 		return "replica"
+	case res.NumIgnored > 0:
+		return "reachable_nodes"
 	}
 	return "all_nodes"
+}
+
+// RingChanges reports whether the writes of earlier rings have reached a partition's owners.
+type RingChanges interface {
+	IsPastRingChange(e *ring.Epoch, group, partition int) bool
 }
 
 // dataHolders implements coordinator.DataHolders.
 type dataHolders struct {
 	Cluster
+	RingChanges
 	metadata *metadata.Manager
 }
 

@@ -48,6 +48,7 @@ type Service struct {
 	explainer       explainer
 	tables          tableGuard
 	changeFeed      *backup.ChangeFeed
+	ringChanges     RingChanges
 	pastItems       *backup.ItemReader
 	workers         *workers.Pool
 	changeWaiters   *WaitRegistry   // pending WaitChange calls
@@ -78,6 +79,7 @@ type Options struct {
 	Replicas       *replica.Replicas // serves the local part of client-coordinated reads
 	Peers          Peers
 	ChangeFeed     *backup.ChangeFeed // source of change feeds
+	RingChanges    RingChanges
 	PastItems      *backup.ItemReader // reads items from the archive
 	Workers        *workers.Pool      // runs calls from Session streams, batch items and other blocking work
 	ChangeWaiters  *WaitRegistry      // pending WaitChange calls; the local replica notifies them of writes
@@ -134,6 +136,7 @@ func New(o Options) *Service {
 		coordinator: o.Coordinator, replicas: o.Replicas,
 		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
 		stopping: o.Stopping, memory: o.Memory, explainer: explainer{o.Cluster, o.Gate}, pastItems: o.PastItems,
+		ringChanges: o.RingChanges,
 	}
 	s.tables = tableGuard{s, o.Tables}
 	return s

@@ -24,6 +24,16 @@ type completeness struct {
 	// provenBefore holds the bounds that this process has proved by polls at the epoch, on its monotonic
 	// clock. They depend on no wall clock. They are not stored, so they cannot outlast a disk rollback.
 	provenBefore []time.Time
+	// groupsPastRingChange is as in pb.DeliveryReport. It is not stored, because it follows from the watermarks.
+	groupsPastRingChange []uint32
+}
+
+// groupsPast returns the groups whose low watermarks are known to have passed the start of epoch e.
+func (c completeness) groupsPast(e *ring.Epoch) []uint32 {
+	if e.Number != c.epoch {
+		return nil
+	}
+	return c.groupsPastRingChange
 }
 
 // at returns the bounds if they still apply to the node's replicas at epoch e. The start of a

@@ -3,6 +3,7 @@ package replag
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -76,6 +77,22 @@ func combine(e *ring.Epoch, answers []answer, silent []string) coverage {
 		c.reason = fmt.Sprintf("%s has undelivered writes", slowest.name)
 	}
 	return c
+}
+
+// partialCoverage is what a poll proves about the writes that the silent nodes did not coordinate.
+type partialCoverage struct {
+	coverage
+	silent []ring.NodeID
+}
+
+// combineReachable evaluates a poll without the nodes that were asked and did not answer.
+func combineReachable(e *ring.Epoch, answers []answer, asked []ring.NodeID) partialCoverage {
+	answered := make(map[ring.NodeID]bool, len(answers))
+	for _, a := range answers {
+		answered[a.id] = true
+	}
+	silent := slices.DeleteFunc(slices.Clone(asked), func(id ring.NodeID) bool { return answered[id] })
+	return partialCoverage{coverage: combine(e, answers, nil), silent: silent}
 }
 
 // watermarkBound converts a low watermark to a bound in Unix milliseconds, or to 0 if the watermark is

@@ -4,6 +4,7 @@ package replag
 
 import (
 	"context"
+	"iter"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -41,6 +42,8 @@ type Monitor struct {
 	opts      Options
 	collector *collector
 	latest    atomic.Pointer[pollResult]
+
+	ringChange ringChange // used only by Run's goroutine
 }
 
 // pollResult is the immutable outcome of a poll.
@@ -59,6 +62,9 @@ func New(o Options) *Monitor {
 		o.Log.Warn("failed to read the stored replication lag; using the low watermarks instead", "error", err)
 	}
 	m.latest.Store(&pollResult{local: stored})
+	if m.ringChange, err = loadRingChange(o.Store); err != nil {
+		o.Log.Warn("failed to read the time of the last ring change; using the current time instead", "error", err)
+	}
 	return m
 }
 
@@ -88,6 +94,7 @@ func (m *Monitor) Report(to ring.NodeID) *pb.DeliveryReport {
 		Epoch: snap.Epoch.Number, Gap: uint64(m.latestGap(snap)),
 		WallMs: m.opts.Clock.WallTime().UnixMilli(), PendingMs: time.Since(delivered).Milliseconds() + 1,
 		CompleteBeforeMs: latest.local.at(snap.Epoch), Reason: latest.reason, BucketsHash: bucketsHash(snap),
+		GroupsPastRingChange: latest.local.groupsPast(snap.Epoch),
 	}
 }
 
@@ -112,7 +119,9 @@ func (m *Monitor) poll(ctx context.Context, snap *metadata.Snapshot) {
 	own := answer{name: view.Name(view.Self()), asked: time.Now(), report: m.Report(view.Self())}
 	own.received = time.Now()
 	answers = append(answers, own)
-	result.local, result.reason = m.advance(snap, combine(snap.Epoch, answers, silent))
+	m.dateRingChange(own.report)
+	result.local, result.reason = m.advance(snap,
+		combine(snap.Epoch, answers, silent), combineReachable(snap.Epoch, answers, others))
 	if view.Epoch().Number != snap.Epoch.Number {
 		return // the answers may come from the members of another ring
 	}
@@ -127,7 +136,7 @@ func (m *Monitor) poll(ctx context.Context, snap *metadata.Snapshot) {
 }
 
 // advance returns the new local bounds, and the reason if any of them is held back.
-func (m *Monitor) advance(snap *metadata.Snapshot, c coverage) (completeness, string) {
+func (m *Monitor) advance(snap *metadata.Snapshot, c coverage, reachable partialCoverage) (completeness, string) {
 	next := completeness{epoch: snap.Epoch.Number, beforeMs: make([]int64, snap.Epoch.Columns()+1)}
 	next.provenBefore = make([]time.Time, len(next.beforeMs))
 	previous := m.latest.Load().local.at(snap.Epoch)
@@ -136,18 +145,29 @@ func (m *Monitor) advance(snap *metadata.Snapshot, c coverage) (completeness, st
 	damaged := err != nil || len(quarantined) > 0
 	repairing := false
 	for _, group := range snap.Groups() {
-		lowest, rebuilding := m.checkWatermarks(snap.Epoch, group, c)
+		lowest, rebuilding := m.lowestWatermark(snap.Epoch, group)
+		isPastRingChange := m.ringChange.isPassedBy(snap.Epoch, lowest)
+		if isPastRingChange {
+			next.groupsPastRingChange = append(next.groupsPastRingChange, uint32(group))
+		}
+		forReads := c
+		if m.canIgnore(reachable.silent, snap.Epoch, group, isPastRingChange) {
+			forReads = reachable.coverage
+		}
+		if lowest < forReads.gap && forReads.reason == "" { // only a gap holds the bound back
+			m.scheduleRounds(snap.Epoch, group, forReads.gap)
+		}
 		if damaged || rebuilding {
 			repairing = true
 			continue
 		}
 		bound := max(groupBound(previous, group), watermarkBound(lowest, m.opts.Clock.WallTime(), m.opts.Clock.MaxOffset()))
 		next.provenBefore[group] = m.provenBefore(snap.Epoch.Number, group)
+		if lowest >= forReads.gap && !forReads.bucketsDiffer && forReads.before.After(next.provenBefore[group]) {
+			next.provenBefore[group] = forReads.before
+		}
 		if lowest >= c.gap {
 			bound = max(bound, c.beforeMs)
-			if !c.bucketsDiffer && c.before.After(next.provenBefore[group]) {
-				next.provenBefore[group] = c.before
-			}
 		} else if reason == "" {
 			reason = "waiting for a watermark round"
 		}
@@ -157,21 +177,36 @@ func (m *Monitor) advance(snap *metadata.Snapshot, c coverage) (completeness, st
 	return next, reason
 }
 
-// checkWatermarks returns the lowest low watermark of this node's replicas in a group, or
-// endOfTime if it has none. It schedules early rounds where only a gap holds the bound back.
-func (m *Monitor) checkWatermarks(e *ring.Epoch, group int, c coverage) (lowest causal.HLC, rebuilding bool) {
-	lowest = endOfTime
-	for p := range e.Partitions() {
-		if !slices.Contains(e.Owners(p, group), m.opts.View.Self()) {
-			continue
+// replicas yields the partitions that this node owns in a group, with their watermarks.
+func (m *Monitor) replicas(e *ring.Epoch, group int) iter.Seq2[int, storage.Watermarks] {
+	return func(yield func(int, storage.Watermarks) bool) {
+		for p := range e.Partitions() {
+			if !slices.Contains(e.Owners(p, group), m.opts.View.Self()) {
+				continue
+			}
+			first, _ := e.PartitionRange(p)
+			if !yield(p, m.opts.Store.WatermarksFor(group, uint64(first))) {
+				return
+			}
 		}
-		first, _ := e.PartitionRange(p)
-		w := m.opts.Store.WatermarksFor(group, uint64(first))
+	}
+}
+
+// lowestWatermark returns the lowest low watermark of this node's replicas in a group, or endOfTime if it has none.
+func (m *Monitor) lowestWatermark(e *ring.Epoch, group int) (lowest causal.HLC, rebuilding bool) {
+	lowest = endOfTime
+	for _, w := range m.replicas(e, group) {
 		lowest = min(lowest, w.LowWatermark)
 		rebuilding = rebuilding || w.Rebuilding
-		if w.LowWatermark < c.gap && c.reason == "" {
+	}
+	return lowest, rebuilding
+}
+
+// scheduleRounds schedules early watermark rounds for the replicas of a group that have not passed a gap.
+func (m *Monitor) scheduleRounds(e *ring.Epoch, group int, gap causal.HLC) {
+	for p, w := range m.replicas(e, group) {
+		if w.LowWatermark < gap {
 			m.opts.Rounds.ScheduleEarly(group, p)
 		}
 	}
-	return lowest, rebuilding
 }

@@ -77,3 +77,37 @@ func FuzzCompleteness(f *testing.F) {
 		}
 	})
 }
+
+func TestRingChangeDate(t *testing.T) {
+	stored := ringChange{epoch: 2, knownAt: 50}
+	for name, tc := range map[string]struct {
+		own  *pb.DeliveryReport
+		want ringChange
+	}{
+		"restart":         {&pb.DeliveryReport{Epoch: 2, Gap: 90}, stored},
+		"corrected clock": {&pb.DeliveryReport{Epoch: 2, Gap: 40}, ringChange{2, 40}},
+		"new epoch":       {&pb.DeliveryReport{Epoch: 4, Gap: 90}, ringChange{4, 90}},
+		"not ready":       {&pb.DeliveryReport{Epoch: 4, Gap: uint64(endOfTime)}, stored},
+		"one datacenter":  {nil, stored},
+	} {
+		if got := stored.observe(tc.own); got != tc.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
+		}
+	}
+	if stored.isPassedBy(&ring.Epoch{Number: 4}, 90) {
+		t.Error("the date of epoch 2 was used for epoch 4")
+	}
+}
+
+func FuzzRingChange(f *testing.F) {
+	valid := ringChange{epoch: 3, knownAt: 1e12}.encode()
+	f.Add(valid)
+	f.Add(valid[:len(valid)-1])
+	f.Add(append([]byte{2}, valid[1:]...))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		c, err := decodeRingChange(b)
+		if err == nil && !bytes.Equal(c.encode(), b) {
+			t.Errorf("%x is encoded as %x", b, c.encode())
+		}
+	})
+}

@@ -5,7 +5,9 @@ import (
 	"hash/fnv"
 	"time"
 
+	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/ring"
 )
 
 // Staleness returns an age such that the replicas that this node owns at an epoch have every write of a
@@ -24,6 +26,23 @@ func (m *Monitor) provenBefore(epoch uint64, group int) time.Time {
 		return time.Time{}
 	}
 	return c.provenBefore[group]
+}
+
+// canIgnore reports whether the proofs for this node's replicas in a group hold without the silent nodes' reports.
+func (m *Monitor) canIgnore(silent []ring.NodeID, e *ring.Epoch, group int, isPastRingChange bool) bool {
+	if len(silent) == 0 {
+		return true
+	}
+	// No higher level would be sound. Only its coordinator tracks a write, so if that node is silent, no
+	// report shows that this node lacks the write, however many replicas have acknowledged it.
+	scope := coordinator.BoundScope{Epoch: e, Group: group, W: 1, DefaultW: 1, IsPastRingChange: isPastRingChange}
+	for p := range m.replicas(e, group) {
+		scope.Partition = p
+		if !scope.CanIgnore(silent) {
+			return false
+		}
+	}
+	return true
 }
 
 // bucketsHash returns the value of pb.DeliveryReport.BucketsHash.
