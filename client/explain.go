@@ -26,8 +26,8 @@ type Explain struct {
 	Duration time.Duration
 	// Replicas lists the requests to replicas in the order in which they were sent.
 	Replicas []ReplicaTrace
-	// StalenessProof tells how a read with [MaxStaleness] proved its bound: "replica", "all_nodes" or
-	// "linearizable". It is empty for other calls.
+	// StalenessProof tells how a read with [MaxStaleness] proved its bound: "replica", "all_nodes",
+	// "reachable_nodes" or "linearizable". It is empty for other calls.
 	StalenessProof string `json:",omitempty"`
 	// Staleness is the bound that the replica proved, if StalenessProof is "replica".
 	Staleness time.Duration `json:",omitempty"`

@@ -117,10 +117,10 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 // [Result.Found].
 //
 // Supported options: [R], [Consistency], [Sloppy], [Strict], [Timeout], [WithResolver],
-// [InSession], [MaxStaleness] and [WithExplain].
+// [InSession], [MaxStaleness], [WrittenAt] and [WithExplain].
 func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOption) (res *Result, err error) {
-	o := (getOptions | optSession | optMaxStaleness).parse(opts)
-	if o.maxStaleness != 0 {
+	o := (getOptions | optSession | optMaxStaleness | optWrittenAt).parse(opts)
+	if o.maxStaleness != 0 || o.writtenAt != Default {
 		return c.getBounded(ctx, bucket, key, &o)
 	}
 	to := routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true, level: o.readLevel()}

@@ -36,6 +36,7 @@ const (
 	optArchiveProgress
 	optDecimalKeys
 	optMaxStaleness
+	optWrittenAt
 	optMissedNodes
 	optStoppedNodes
 )
@@ -96,6 +97,7 @@ var optionKinds = []struct {
 	{optResolver, "WithResolver", func(o *callOptions) bool { return o.resolver != nil }},
 	{optSession, "InSession", func(o *callOptions) bool { return o.session != nil }},
 	{optMaxStaleness, "MaxStaleness", func(o *callOptions) bool { return o.maxStaleness != 0 }},
+	{optWrittenAt, "WrittenAt", func(o *callOptions) bool { return o.writtenAt != Default }},
 	{optLocalOnly, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
 	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},

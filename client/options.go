@@ -143,6 +143,7 @@ type callOptions struct {
 	condition            *pb.Condition
 	fencingToken         uint64
 	session              *Session
+	writtenAt            Level
 	maxStaleness         time.Duration
 	archiveProgress      func(bytes int64)
 	onMissedNodes        func(names []string)

@@ -9,12 +9,16 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-const boundedReadsFeature = "reads with a bound on staleness"
+const (
+	boundedReadsFeature = "reads with a bound on staleness"
+	writtenAtFeature    = "bounded reads with a written-at level"
+)
 
 // MaxStaleness makes [Client.Get] return a result that reflects every write that was acknowledged more than
 // bound before the call, at any consistency level. One nearby replica answers if it can prove that.
-// Otherwise the read asks all nodes, and fails with [ErrQuorum] if any of them does not answer. In a
-// linearizable bucket, the read is linearizable. [Explain.StalenessProof] shows which happened.
+// Otherwise the read asks all nodes, and fails with [ErrQuorum] if a node that may hold the only copy of a
+// write does not answer; see [WrittenAt]. In a linearizable bucket, the read is linearizable.
+// [Explain.StalenessProof] shows which happened.
 //
 // The bound must be at least a millisecond, and cannot be combined with a consistency level, a quorum mode
 // or a session. Unless the bucket is linearizable, the cluster must have several datacenters. The call
@@ -24,6 +28,23 @@ func MaxStaleness(bound time.Duration) CallOption {
 		o.maxStaleness = bound
 		if bound < time.Millisecond {
 			o.optionErr = invalidOptionError(reasonInvalidArgument, "the bound on staleness must be at least 1ms, got %v", bound)
+		}
+	}
+}
+
+// WrittenAt limits [MaxStaleness], which it requires, to the writes that were acknowledged at the given level
+// with sync durability. The read then succeeds without nodes that could not have acknowledged such a write by
+// themselves, such as one dead owner of three at [Quorum]. It may miss other writes of any age.
+//
+// Unless the bucket is linearizable, the level must not be below the bucket's default W, and the bucket's
+// durability must be sync. The call fails with [ErrUnsupported] until all nodes run release 0.7 or later.
+func WrittenAt(level Level) CallOption {
+	return func(o *callOptions) {
+		o.writtenAt = level
+		if level == Default {
+			o.optionErr = invalidOptionError(reasonInvalidArgument, "WrittenAt requires a level other than Default")
+		} else if err := validateLevel("WrittenAt", level); err != nil {
+			o.optionErr = err
 		}
 	}
 }
@@ -42,11 +63,21 @@ func (c *Client) getBounded(ctx context.Context, bucket string, key Key, o *call
 		op.optionErr = invalidOptionError(reasonInvalidArgument,
 			"a bound on staleness cannot be combined with a consistency level, a quorum mode or a session")
 	}
+	if o.writtenAt != Default {
+		op.feature = writtenAtFeature
+		if o.maxStaleness == 0 && op.optionErr == nil {
+			op.optionErr = invalidOptionError(reasonInvalidArgument, "a written-at level requires a bound on staleness")
+		}
+	}
 	request := &pb.BoundedGetRequest{
 		Get:            &pb.GetRequest{Bucket: bucket, Key: key.proto(), Options: &pb.ReadOptions{Explain: o.explain}},
 		MaxStalenessMs: uint64(o.maxStaleness.Milliseconds()),
 	}
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.GetResponse, error) {
+		if o.writtenAt != Default {
+			return e.sessionGuarantees.GetWrittenAt(ctx,
+				&pb.WrittenAtGetRequest{Bounded: request, WrittenAt: o.writtenAt.proto()}, opts...)
+		}
 		return e.sessionGuarantees.GetBounded(ctx, request, opts...)
 	})
 	if err != nil {

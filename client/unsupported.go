@@ -82,7 +82,7 @@ var featuresByOp = map[string]string{
 func (p *retryState) attemptError(addr string, st *status.Status, overwrites bool) *Error {
 	e := newError(p.call.opName, addr, st)
 	if nodes, ok := e.otherOldNodes(); ok {
-		if p.call.feature == boundedReadsFeature {
+		if p.call.feature == boundedReadsFeature || p.call.feature == writtenAtFeature {
 			e.sentinels = nil // the request is valid
 		}
 		e.markUnsupported(nodes)

@@ -149,6 +149,13 @@ components:
       description: >-
         A duration such as 5s. The result reflects every write that was acknowledged longer ago, or the read
         fails. It cannot be combined with r, strict, sloppy, at or a session.
+    written_at: &written_at
+      name: written_at
+      in: query
+      schema: {type: string}
+      description: >-
+        A consistency level, at least the bucket's default W. It limits max_staleness to the writes at that
+        level, so that the read can succeed while an owner is down.
     siblings: &siblings
       name: siblings
       in: query
@@ -501,7 +508,7 @@ paths:
       operationId: getItem
       summary: Read an item. Responses 200, 300 and 404 carry a causal context.
       x-permissions: [read]
-      parameters: [*if_match, *if_none_match, *session, *wait, *at, *max_staleness, *format]
+      parameters: [*if_match, *if_none_match, *session, *wait, *at, *max_staleness, *written_at, *format]
       responses:
         "200":
           description: The value or, with format=json, the item.

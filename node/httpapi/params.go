@@ -231,6 +231,9 @@ func (p *params) parseCallOption(name, text string) (_ client.CallOption, err er
 	case "w":
 		level, err := client.ParseLevel(text)
 		return client.W(level), err
+	case "written_at":
+		level, err := client.ParseLevel(text)
+		return client.WrittenAt(level), err
 	case "max_staleness":
 		bound, err := timespan.Parse(text)
 		return client.MaxStaleness(bound), err

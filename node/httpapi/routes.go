@@ -59,7 +59,7 @@ const bucketPath = "/v1/buckets/{bucket}"
 
 var routes = []*route{
 	newRoute("GET", bucketPath+"/items/{key}", readRoute, (*request).getItem,
-		keyParams+readParams+etagHeaders+"wait explain Starling-Session at max_staleness format"),
+		keyParams+readParams+etagHeaders+"wait explain Starling-Session at max_staleness written_at format"),
 	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, itemWriteParams+ttlParams+"siblings body"),
 	newRoute("DELETE", bucketPath+"/items/{key}", writeRoute, (*request).deleteItem, itemWriteParams),
 	newRoute("POST", bucketPath+"/touch/{key}", writeRoute, (*request).touchItem,

@@ -16,7 +16,7 @@ func TestMaxStaleness(t *testing.T) {
 		}})
 		time.Sleep(5500 * time.Millisecond) // the nodes poll each other
 		item := "http://" + c.Node(0).Addrs().API + "/v1/buckets/default/items/k"
-		for bound, proof := range map[string]string{"5s": "replica", "1ms": "all_nodes"} {
+		wantProof := func(bound, proof string) {
 			reply, err := c.HTTPClient().Get(item + "?explain&max_staleness=" + bound)
 			if err != nil {
 				t.Fatal(err)
@@ -26,5 +26,10 @@ func TestMaxStaleness(t *testing.T) {
 				t.Errorf("the bound %s: got %s with the trace %s, want the proof %s", bound, reply.Status, got, proof)
 			}
 		}
+		wantProof("5s", "replica")
+		wantProof("1ms", "all_nodes")
+		c.Crash(2)
+		time.Sleep(20 * time.Second)
+		wantProof("5s&written_at=quorum", "reachable_nodes")
 	})
 }

@@ -59,6 +59,16 @@ func testStrictBucket(s scenario) {
 	s.withoutFailover().rejected("INVALID_ARGUMENT", "set", write(ann, "a", fields{"sloppy": true, "strict": true}))
 }
 
+func testBoundedReads(s scenario) {
+	if s.driver.sources != root {
+		s.Skip("the released libraries have no written-at level")
+	}
+	get := fields{"key": ann, "options": fields{"max_staleness_ms": 5000, "written_at": "quorum"}}
+	sent := s.during(func() { s.do("get", get) })
+	s.equal("written_at", sent[0].URL.Query().Get("written_at"), "quorum")
+	s.withoutFailover().rejected("INVALID_ARGUMENT", "get", fields{"key": ann, "options": fields{"written_at": "quorum"}})
+}
+
 func testSiblings(s scenario) {
 	s.wantValues(ann)
 	s.do("put", write(ann, "a", nil))

@@ -104,6 +104,7 @@ var scenarios = []struct {
 	{"buckets", "siblings", testBuckets},
 	{"levels", "siblings", testLevels},
 	{"strict bucket", "siblings", testStrictBucket},
+	{"bounded reads", "linearizable", testBoundedReads},
 	{"siblings", "siblings", testSiblings},
 	{"update", "siblings", testUpdate},
 	{"codecs", "lww", testCodecs},

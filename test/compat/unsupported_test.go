@@ -49,6 +49,7 @@ func tryNewFeatures(t *testing.T, c *client.Client, r release.Release, allOld bo
 		"schema":          errOf(c.AlterBucket(ctx, "default", client.BucketChange{Schema: "s"})),
 		"session":         errOf(c.Get(ctx, "default", key, client.InSession(c.NewSession()))),
 		"staleness":       errOf(c.Get(ctx, "default", key, client.MaxStaleness(time.Second))),
+		"written at":      errOf(c.Get(ctx, "default", key, client.MaxStaleness(time.Second), client.WrittenAt(client.All))),
 		"index":           errOf(c.Indexes("default").Create(ctx, "early", []client.IndexField{{}})),
 		"snapshot":        errOf(c.Transactions().Get(ctx, []client.ItemRef{{Bucket: "default", Key: key}})),
 		"cluster restore": errOf(c.RestoreCluster(ctx, client.ClusterRestoreRequest{})),

@@ -95,6 +95,9 @@ func itemRequests() []request {
 		row("Guarantees.GetBounded", linear, func(f *fixture) {
 			must(f.admin.Get(f.t.Context(), f.bucket, f.keys[0], client.MaxStaleness(time.Second)))
 		}),
+		row("Guarantees.GetWrittenAt", linear, func(f *fixture) {
+			must(f.admin.Get(f.t.Context(), f.bucket, f.keys[0], client.MaxStaleness(time.Second), client.WrittenAt(client.Quorum)))
+		}),
 		row("Transactions.Transact", empty("linearizable"), func(f *fixture) {
 			must(f.admin.Transactions().Write(f.t.Context(), []client.Action{ref(f, key(1)).Put(value), ref(f, key(2)).Put(value)}))
 		}),

@@ -46,6 +46,7 @@ var optionCells = map[string]cells{
 	"WithResolver":   neither("it is a Go function; the caller receives the siblings instead"),
 	"InSession":      {"session", "Starling-Session"},
 	"MaxStaleness":   {"max-staleness", "max_staleness"},
+	"WrittenAt":      {"written-at", "written_at"},
 	"IfAbsent":       {"if-absent", "If-None-Match"},
 	"IfPresent":      {"if-present", "If-Match"},
 	"IfVersion":      {"if-version", "If-Match"},

@@ -57,7 +57,7 @@ var supportedOptions = func() map[string]string {
 }()
 
 var dataMethodOptions = map[string]string{
-	"Get":         inSession + getOptions + "MaxStaleness",
+	"Get":         inSession + getOptions + "MaxStaleness WrittenAt",
 	"BatchGet":    getOptions,
 	"Query":       getOptions,
 	"Count":       commonReadOptions,
@@ -183,6 +183,7 @@ func (m *matrix) samples() map[string]optionSample {
 		"IfAtLeast":      {client.IfAtLeast(3), `"condition":{"atLeast":"3"}`},
 		"InSession":      {client.InSession(session), `"sessionToken":`},
 		"MaxStaleness":   {client.MaxStaleness(7 * time.Second), `"maxStalenessMs":"7000"`},
+		"WrittenAt":      {bothOptions(client.MaxStaleness(time.Second), client.WrittenAt(client.All)), `"writtenAt":`},
 		"LocalOnly":      {client.LocalOnly(), `"local":true`},
 		"WithUsage":      {client.WithUsage(), `"usage":true`},
 		"OnlyBucket":     {client.OnlyBucket("b"), `"name":"b"`},
@@ -197,6 +198,14 @@ func (m *matrix) samples() map[string]optionSample {
 		"OnMissedNodes":   {option: client.OnMissedNodes(func([]string) {})}, // observed in test/integration
 		"DecimalKeys":     {client.DecimalKeys(), `"decimalKeys":true`},
 		"ArchiveProgress": {option: client.ArchiveProgress(func(int64) {})}, // observed in test/quotas
+	}
+}
+
+// bothOptions combines two options into one, for an option that requires another.
+func bothOptions[T any](a, b func(T)) func(T) {
+	return func(options T) {
+		a(options)
+		b(options)
 	}
 }
 

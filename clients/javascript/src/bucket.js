@@ -19,6 +19,7 @@ import { backoff } from './retry.js';
 /** @typedef {import('./options.js').CallOptions} CallOptions */
 /** @typedef {import('./options.js').Expiry} Expiry */
 /** @typedef {import('./options.js').InSession} InSession */
+/** @typedef {import('./options.js').Level} Level */
 /** @typedef {import('./options.js').Paging & {keysOnly?: boolean}} Listing */
 /** @typedef {import('./options.js').ReadOptions} ReadOptions */
 /** @typedef {import('./options.js').WriteOptions} WriteOptions */
@@ -39,7 +40,7 @@ export const KEEP = Symbol('KEEP');
 /** The function of an `update` returns DELETE to delete the item. */
 export const DELETE = Symbol('DELETE');
 
-const GET = [...READ, 'session', 'maxStaleness'];
+const GET = [...READ, 'session', 'maxStaleness', 'writtenAt'];
 const ITEM_WRITE = [...WRITE, ...CONDITIONS, 'session'];
 const INDEX_QUERY = [...CALL, ...PAGING, 'r', 'reverse', 'keysOnly'];
 
@@ -69,8 +70,9 @@ export class Bucket {
   }
 
   /**
-   * Reads an item. An absent item has no value, but still has a context.
-   * @param {Key} key @param {ReadOptions & InSession & {maxStaleness?: Duration}} options
+   * Reads an item. An absent item has no value, but still has a context. `writtenAt` limits
+   * `maxStaleness` to the writes at that level, so that the read tolerates a dead owner.
+   * @param {Key} key @param {ReadOptions & InSession & {maxStaleness?: Duration, writtenAt?: Level}} options
    * @returns {Promise<Item<T>>}
    */
   async get(key, options = {}) {

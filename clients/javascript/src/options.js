@@ -63,6 +63,7 @@ const PARAMETERS = {
   sloppy: ['sloppy', String],
   durability: ['durability', String],
   maxStaleness: ['max_staleness', duration],
+  writtenAt: ['written_at', String],
   ttl: ['ttl', duration],
   keepTtl: ['keep_ttl', String],
   ifAtLeast: ['if_at_least', int64],

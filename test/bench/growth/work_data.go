@@ -41,6 +41,9 @@ func dataRequests() []work {
 			_, err := f.client.Put(ctx, "lww", key, nil, session)
 			return errors.Join(err, checkFound(f.client.Get(ctx, "lww", key, session)))
 		}},
+		{name: "Guarantees.GetWrittenAt", run: func(ctx context.Context, f *fixture) error {
+			return checkFound(f.client.Get(ctx, "linear", firstKey, client.MaxStaleness(time.Second), client.WrittenAt(client.Quorum)))
+		}},
 		{name: "Guarantees.GetBounded", run: func(ctx context.Context, f *fixture) error {
 			return checkFound(f.client.Get(ctx, "linear", firstKey, client.MaxStaleness(time.Second)))
 		}},

@@ -43,11 +43,14 @@ class Bucket(Items[M, V]):
     @operation
     async def get(
         self, key: KeyLike, *, r: Level = None, strict: bool = False, sloppy: bool = False,
-        max_staleness: Duration | None = None, timeout: Duration | None = None,
+        max_staleness: Duration | None = None, written_at: Level = None, timeout: Duration | None = None,
     ) -> Item[V]:
-        """Read an item. A missing item is false, and has the value None."""
+        """Read an item. A missing item is false, and has the value None.
+
+        written_at limits max_staleness to the writes at that level, so that the read tolerates a dead owner.
+        """
         staleness = wire.duration_text("max_staleness", max_staleness)
-        params = {"r": r, "strict": strict, "sloppy": sloppy, "max_staleness": staleness}
+        params = {"r": r, "strict": strict, "sloppy": sloppy, "max_staleness": staleness, "written_at": written_at}
         return await self._read(to_key(key), params, self._dispatcher.deadline(timeout))
 
     @operation

@@ -135,6 +135,7 @@ var flagCases = map[string]flagCase{
 	"get": {args: "twins", flags: mergeProbes(sessionProbes, itemProbes, readProbes, explainProbes, flagProbes{
 		"--siblings latest --file $DIR/missing/value": "/missing", "--file $NEW -o raw": "cannot be combined with -o",
 		"--at 5m": `"atMs":`, "--max-staleness 7s": `"maxStalenessMs":"7000"`,
+		"--written-at all --max-staleness 7s": `"writtenAt":{"level":"LEVEL_ALL"}`,
 	})},
 	"history":          {args: "k", flags: mergeProbes(itemProbes, flagProbes{"--from 5m": `"fromMs":`, "--to 5m": `"toMs":`})},
 	"number add":       {args: "n 1 -b counts", flags: numberProbes},

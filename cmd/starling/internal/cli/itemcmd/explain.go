@@ -28,6 +28,8 @@ func showExplain(w *bufio.Writer, x *client.Explain) {
 	switch x.StalenessProof {
 	case "replica":
 		fmt.Fprintf(w, "staleness: at most %s, as one replica proved\n\n", x.Staleness)
+	case "reachable_nodes":
+		fmt.Fprint(w, "staleness: none for the writes that the bound covers; all reachable nodes were read\n\n")
 	case "all_nodes":
 		fmt.Fprint(w, "staleness: none; no replica proved the bound, so all nodes were read\n\n")
 	case "linearizable":

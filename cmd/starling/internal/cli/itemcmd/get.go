@@ -25,6 +25,7 @@ type getFlags struct {
 	siblingsMode string
 	at           string
 	maxStaleness time.Duration
+	writtenAt    string
 }
 
 func getCommand(env *cmdenv.Env) *cobra.Command {
@@ -57,9 +58,9 @@ cover --at.`,
 			if err != nil {
 				return err
 			}
-			bounded := cmdflag.Changed(cmd, "max-staleness")
-			if bounded && (len(keys) > 1 || cmdflag.Changed(cmd, "at")) {
-				return cmdenv.Usagef("--max-staleness requires exactly one KEY, and cannot be combined with --at")
+			bound, err := f.boundOptions(cmd, len(keys))
+			if err != nil {
+				return err
 			}
 			if cmdflag.Changed(cmd, "at") {
 				return f.getAt(cmd, keys)
@@ -73,10 +74,7 @@ cover --at.`,
 					f.warnIfBucketName(cmd, c, keys...)
 					return showResults(env, &f, keys, c.BatchGet(ctx, f.bucket, stored, opts...))
 				}
-				if bounded {
-					opts = append(opts, client.MaxStaleness(f.maxStaleness))
-				}
-				result, err := c.Get(ctx, f.bucket, stored[0], opts...)
+				result, err := c.Get(ctx, f.bucket, stored[0], append(opts, bound...)...)
 				if err != nil {
 					return err
 				}
@@ -99,11 +97,33 @@ cover --at.`,
 		"read the item as of this time: 2026-05-04T12:03:06Z, or 15m for 15 minutes ago")
 	cmd.Flags().DurationVar(&f.maxStaleness, "max-staleness", 0,
 		"reflect every write that is older than this, such as 5s, from one nearby replica if possible")
+	cmd.Flags().StringVar(&f.writtenAt, "written-at", "",
+		"limit --max-staleness to writes at this consistency level, such as quorum, so that it tolerates a dead owner")
 	f.addItemFlags(cmd)
 	f.AddReadFlags(cmd)
 	f.addExplainFlag(cmd)
 	f.addSessionFlag(cmd)
 	return cmd
+}
+
+// boundOptions returns the options for --max-staleness and --written-at.
+func (f *getFlags) boundOptions(cmd *cobra.Command, numKeys int) ([]client.CallOption, error) {
+	isBounded, hasLevel := cmdflag.Changed(cmd, "max-staleness"), cmdflag.Changed(cmd, "written-at")
+	switch {
+	case hasLevel && !isBounded:
+		return nil, cmdenv.Usagef("--written-at requires --max-staleness")
+	case !isBounded:
+		return nil, nil
+	case numKeys > 1 || cmdflag.Changed(cmd, "at"):
+		return nil, cmdenv.Usagef("--max-staleness requires exactly one KEY, and cannot be combined with --at")
+	case !hasLevel:
+		return []client.CallOption{client.MaxStaleness(f.maxStaleness)}, nil
+	}
+	level, err := client.ParseLevel(f.writtenAt)
+	if err != nil {
+		return nil, cmdenv.Usagef("--written-at: %w", err)
+	}
+	return []client.CallOption{client.MaxStaleness(f.maxStaleness), client.WrittenAt(level)}, nil
 }
 
 func (f *getFlags) validate(keys []string) error {
