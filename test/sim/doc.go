@@ -91,7 +91,7 @@
 //
 // TestReplicationLagSeeds (-lag-seeds) compares the lag's bounds with the replicas every second. It
 // then destroys a region, restarts the survivors and checks every write again. TestStalenessSeeds
-// (-staleness-seeds) judges bounded reads by the true time.
+// (-staleness-seeds) judges bounded reads by the true time, also beside a dead node.
 //
 // # Self-healing
 //

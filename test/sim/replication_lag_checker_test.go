@@ -37,6 +37,7 @@ type lagCluster struct {
 type lagWrite struct {
 	bucket   string
 	key      storage.Key
+	w        int // at least this many nodes have acknowledged it
 	at       time.Time
 	survives map[string]bool // the regions whose loss the write was seen to survive
 }
@@ -134,16 +135,21 @@ func (l *lagCluster) write(via int, kind string) {
 }
 
 func (l *lagCluster) record(bucket string, key *pb.ItemKey, acknowledged bool) {
-	if !acknowledged {
-		return
+	if acknowledged {
+		l.recordAt(bucket, key, 1)
 	}
+}
+
+// recordAt records a write that w nodes have acknowledged.
+func (l *lagCluster) recordAt(bucket string, key *pb.ItemKey, w int) *lagWrite {
 	id := l.buckets[bucket].GetId()
 	l.ackedMu.Lock()
 	defer l.ackedMu.Unlock()
 	l.acked = append(l.acked, &lagWrite{
-		bucket: bucket, at: time.Now(), survives: map[string]bool{},
+		bucket: bucket, w: w, at: time.Now(), survives: map[string]bool{},
 		key: storage.Key{Bucket: id, Token: uint64(ring.TokenOf(id, key.PartitionKey)), Partition: key.PartitionKey},
 	})
+	return l.acked[len(l.acked)-1]
 }
 
 // bounds returns, by bucket, the latest bound that any running node reports for the loss of a

@@ -36,17 +36,27 @@ func (s *stalenessChecker) olderThan(bound time.Duration) []*lagWrite {
 	return s.acked[:sort.Search(len(s.acked), func(i int) bool { return time.Since(s.acked[i].at) <= bound })]
 }
 
+// read makes the weakest bounded read that covers a write.
+func (s *stalenessChecker) read(ctx context.Context, via int, w *lagWrite, bound time.Duration) (*pb.GetResponse, error) {
+	service := pb.NewGuaranteesClient(s.c.clientConn(via))
+	req := &pb.BoundedGetRequest{
+		Get: &pb.GetRequest{
+			Bucket: w.bucket, Key: &pb.ItemKey{PartitionKey: w.key.Partition}, Options: &pb.ReadOptions{Explain: true},
+		},
+		MaxStalenessMs: uint64(bound.Milliseconds()),
+	}
+	if w.w > 1 {
+		return service.GetWrittenAt(ctx, &pb.WrittenAtGetRequest{Bounded: req, WrittenAt: replicaCountLevel(w.w)})
+	}
+	return service.GetBounded(ctx, req)
+}
+
 // judge reads the item of a write that is older than bound. It returns the proof or the error code.
 func (s *stalenessChecker) judge(via int, w *lagWrite, bound time.Duration) (outcome string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	age := time.Since(w.at)
-	got, err := pb.NewGuaranteesClient(s.c.clientConn(via)).GetBounded(ctx, &pb.BoundedGetRequest{
-		Get: &pb.GetRequest{
-			Bucket: w.bucket, Key: &pb.ItemKey{PartitionKey: w.key.Partition}, Options: &pb.ReadOptions{Explain: true},
-		},
-		MaxStalenessMs: uint64(bound.Milliseconds()),
-	})
+	got, err := s.read(ctx, via, w, bound)
 	s.outcomesMu.Lock()
 	defer s.outcomesMu.Unlock()
 	defer func() { s.outcomes[outcome]++ }()

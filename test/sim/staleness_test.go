@@ -21,8 +21,8 @@ import (
 
 var stalenessSeedsFlag = flag.Int("staleness-seeds", 3, "how many seeds TestStalenessSeeds runs")
 
-// TestStalenessSeeds judges bounded reads of writes with W = 1. Each seed has skewed clocks, and
-// partitions, a restart and a rebalance in random order.
+// TestStalenessSeeds judges bounded reads of writes with W = 1 and W = 2. Each seed has skewed clocks, and
+// partitions, a restart and a rebalance in random order. Seeds with five or more nodes then lose one for good.
 func TestStalenessSeeds(t *testing.T) {
 	long.Test(t)
 	runScriptedSeeds(t, *stalenessSeedsFlag, "bounded reads", 100, runStalenessSeed)
@@ -66,6 +66,7 @@ func runStalenessSeed(t *testing.T, seed uint64, tally history.Tally) {
 			victim := rng.IntN(len(regions))
 			s.partition(rng, victim)
 			time.Sleep(time.Duration(1+rng.IntN(6)) * time.Second)
+			s.writeMany("plain", 2, s.c.activeNodes())
 			events[i](victim)
 			time.Sleep(3 * time.Second)
 			s.cutOff("")
@@ -73,6 +74,9 @@ func runStalenessSeed(t *testing.T, seed uint64, tally history.Tally) {
 			time.Sleep(4 * time.Second)
 		})
 		s.awaitProofs(rng)
+	}
+	if len(regions) >= 5 {
+		s.runOutage(rng)
 	}
 	t.Logf("reads: %v", s.outcomes)
 	for _, proof := range []string{"replica", "all_nodes", "linearizable"} {

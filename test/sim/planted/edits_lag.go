@@ -29,14 +29,19 @@ var lagBugs = []Bug{
 		Name: "staleness-reads-only-owners", DetectingTest: "TestStalenessPaths/OnlyOnFallback",
 		Description: "a bounded read without a proof asks all owners, but no other nodes",
 	},
+	{
+		Name: "silent-counts-only-owners", DetectingTest: "TestStalenessSeeds",
+		Description: "silent fallbacks do not count among the nodes that could have acknowledged a write",
+	},
 }
 
 var lagEdits = []edit{
+	extendExpr("ring/silent.go", "if holders == OwnersOnly", `|| planted.Is("silent-counts-only-owners")`),
 	extendExpr("node/replica/staleness.go", "if ms > req.MaxStalenessMs",
 		`&& (ms > req.MaxStalenessMs+3000 || !planted.Is("staleness-ignores-age"))`),
 	insertBefore("node/replag/monitor.go", "next.beforeMs[group] = bound",
 		`if planted.Is("staleness-ignores-gaps") { next.provenBefore[group] = c.before }`),
-	insertAfter("coordinator/get_bounded.go", "others := slices.DeleteFunc(slices.Clone(nodes), r.isOwner)",
+	insertAfter("coordinator/get_all_nodes.go", "others := slices.DeleteFunc(slices.Clone(nodes), r.isOwner)",
 		`if planted.Is("staleness-reads-only-owners") { others = nil }`),
 	extendExpr("node/replag/coverage.go", "if len(silent) > 0", `&& !planted.Is("lag-ignores-lost-nodes")`),
 	extendExpr("node/replag/sender.go", "HasHints(storage.NodeID(target))", `&& !planted.Is("lag-ignores-hints")`),
