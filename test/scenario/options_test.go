@@ -183,7 +183,7 @@ func (m *matrix) samples() map[string]optionSample {
 		"IfAtLeast":      {client.IfAtLeast(3), `"condition":{"atLeast":"3"}`},
 		"InSession":      {client.InSession(session), `"sessionToken":`},
 		"MaxStaleness":   {client.MaxStaleness(7 * time.Second), `"maxStalenessMs":"7000"`},
-		"WrittenAt":      {bothOptions(client.MaxStaleness(time.Second), client.WrittenAt(client.All)), `"writtenAt":`},
+		"WrittenAt":      {client.WrittenAt(client.All), `"writtenAt":{"level":"LEVEL_ALL"}`},
 		"LocalOnly":      {client.LocalOnly(), `"local":true`},
 		"WithUsage":      {client.WithUsage(), `"usage":true`},
 		"OnlyBucket":     {client.OnlyBucket("b"), `"name":"b"`},
@@ -332,6 +332,9 @@ func (m *matrix) checkCall(name string, call reflect.Value, honors, options []st
 		case slices.Contains(honors, option), slices.Contains(honors, "~"+option):
 			siblings := option == "WithResolver"
 			m.seedItem(siblings)
+			if option == "WrittenAt" {
+				s.option = bothOptions(samples["MaxStaleness"].option, s.option)
+			}
 			sent, err := m.captureRequests(call, s.option)
 			switch {
 			case strings.Contains(fmt.Sprint(err), "over TLS only"): // accepted, but this cluster has no TLS
