@@ -66,7 +66,8 @@ func testBoundedReads(s scenario) {
 	get := fields{"key": ann, "options": fields{"max_staleness_ms": 5000, "written_at": "quorum"}}
 	sent := s.during(func() { s.do("get", get) })
 	s.equal("written_at", sent[0].URL.Query().Get("written_at"), "quorum")
-	s.withoutFailover().rejected("INVALID_ARGUMENT", "get", fields{"key": ann, "options": fields{"written_at": "quorum"}})
+	err := s.withoutFailover().fail("get", fields{"key": ann, "options": fields{"written_at": "quorum"}})
+	s.equal("a level without a bound", err.Reason, "INVALID_ARGUMENT")
 }
 
 func testSiblings(s scenario) {

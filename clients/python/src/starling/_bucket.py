@@ -50,7 +50,9 @@ class Bucket(Items[M, V]):
         written_at limits max_staleness to the writes at that level, so that the read tolerates a dead owner.
         """
         staleness = wire.duration_text("max_staleness", max_staleness)
-        params = {"r": r, "strict": strict, "sloppy": sloppy, "max_staleness": staleness, "written_at": written_at}
+        params = {
+            "r": r, "strict": strict, "sloppy": sloppy, "max_staleness": staleness, "written_at": written_at,
+        }
         return await self._read(to_key(key), params, self._dispatcher.deadline(timeout))
 
     @operation
