@@ -108,6 +108,8 @@ const (
 
 	// FeatureStrictBuckets allows buckets whose default is a strict quorum.
 	FeatureStrictBuckets uint32 = 14
+	// FeatureProvisionalBackups allows full backups that are taken while nodes are down.
+	FeatureProvisionalBackups = FeatureStrictBuckets
 
 	// FeatureNodeWriters means that coordinators accept the nodes' own writers in a counter that is full
 	// for clients. Every release can store such a counter, so this does not raise the required level.

@@ -552,7 +552,10 @@ type ArchiveCheck struct {
 	// Up to ten missing or corrupt parts of the archive.
 	Missing []string `protobuf:"bytes,4,rep,name=missing,proto3" json:"missing,omitempty"`
 	// The reason why the node could not examine the archive, if any.
-	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	// The times in `restorable` that depend on a provisional full backup. A restore to such a time may
+	// lack writes that were acknowledged below the bucket's default W.
+	Provisional   []*TimeRange `protobuf:"bytes,6,rep,name=provisional,proto3" json:"provisional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -620,6 +623,13 @@ func (x *ArchiveCheck) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *ArchiveCheck) GetProvisional() []*TimeRange {
+	if x != nil {
+		return x.Provisional
+	}
+	return nil
 }
 
 // TimeRange is a range of whole seconds.
@@ -690,7 +700,10 @@ type FullBackupProgress struct {
 	// True once restores can use the full backup.
 	Done bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
 	// What the full backup is waiting for, if known.
-	Problem       string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	// The number of written partitions whose backup is provisional, because nodes were down. They are
+	// backed up again when those nodes return or are removed.
+	Provisional   uint32 `protobuf:"varint,6,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -758,6 +771,13 @@ func (x *FullBackupProgress) GetProblem() string {
 		return x.Problem
 	}
 	return ""
+}
+
+func (x *FullBackupProgress) GetProvisional() uint32 {
+	if x != nil {
+		return x.Provisional
+	}
+	return 0
 }
 
 // The request message for `Cluster.StartFullBackup`.
@@ -6447,7 +6467,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	" \x01(\v2\x12.starling.v1.DrillR\tlastDrill\x12/\n" +
 	"\x05check\x18\x0f \x01(\v2\x19.starling.v1.ArchiveCheckR\x05check\x12@\n" +
 	"\vfull_backup\x18\x10 \x01(\v2\x1f.starling.v1.FullBackupProgressR\n" +
-	"fullBackup\"\xaf\x01\n" +
+	"fullBackup\"\xe9\x01\n" +
 	"\fArchiveCheck\x12\x1d\n" +
 	"\n" +
 	"checked_ms\x18\x01 \x01(\x03R\tcheckedMs\x126\n" +
@@ -6456,10 +6476,11 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"restorable\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x18\n" +
 	"\amissing\x18\x04 \x03(\tR\amissing\x12\x14\n" +
-	"\x05error\x18\x05 \x01(\tR\x05error\"?\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\x128\n" +
+	"\vprovisional\x18\x06 \x03(\v2\x16.starling.v1.TimeRangeR\vprovisional\"?\n" +
 	"\tTimeRange\x12\x17\n" +
 	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x19\n" +
-	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\"\x9f\x01\n" +
+	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\"\xc1\x01\n" +
 	"\x12FullBackupProgress\x12!\n" +
 	"\frequested_ms\x18\x01 \x01(\x03R\vrequestedMs\x12\x18\n" +
 	"\awritten\x18\x02 \x01(\rR\awritten\x12\x1e\n" +
@@ -6467,7 +6488,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"partitions\x18\x03 \x01(\rR\n" +
 	"partitions\x12\x12\n" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x12\x18\n" +
-	"\aproblem\x18\x05 \x01(\tR\aproblem\"\x18\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\x12 \n" +
+	"\vprovisional\x18\x06 \x01(\rR\vprovisional\"\x18\n" +
 	"\x16StartFullBackupRequest\"<\n" +
 	"\x17StartFullBackupResponse\x12!\n" +
 	"\frequested_ms\x18\x01 \x01(\x03R\vrequestedMs\"s\n" +
@@ -7214,172 +7236,173 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
-	61,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
-	81,  // 8: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
-	17,  // 9: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
-	29,  // 10: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
-	29,  // 11: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
-	81,  // 12: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
-	29,  // 13: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
-	29,  // 14: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
-	29,  // 15: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
-	30,  // 16: starling.v1.Task.arguments:type_name -> starling.v1.TaskArgument
-	0,   // 17: starling.v1.Task.state:type_name -> starling.v1.TaskState
-	31,  // 18: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
-	32,  // 19: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
-	31,  // 20: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	82,  // 21: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
-	39,  // 22: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
-	51,  // 23: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
-	38,  // 24: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
-	37,  // 25: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
-	83,  // 26: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
-	84,  // 27: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
-	1,   // 28: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	47,  // 29: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
-	41,  // 30: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
-	40,  // 31: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	45,  // 32: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
-	42,  // 33: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
-	43,  // 34: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
-	44,  // 35: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
-	1,   // 36: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
-	46,  // 37: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
-	2,   // 38: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	50,  // 39: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	51,  // 40: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	48,  // 41: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	49,  // 42: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 43: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 44: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	54,  // 45: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	61,  // 46: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	66,  // 47: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	63,  // 48: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
-	1,   // 49: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	57,  // 50: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 51: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	60,  // 52: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	85,  // 53: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	85,  // 54: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	86,  // 55: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	87,  // 56: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	77,  // 57: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	78,  // 58: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	88,  // 59: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	62,  // 60: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
-	63,  // 61: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
-	79,  // 62: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	85,  // 63: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	85,  // 64: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	66,  // 65: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	61,  // 66: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	61,  // 67: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	85,  // 68: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	85,  // 69: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	87,  // 70: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	89,  // 71: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	61,  // 72: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	61,  // 73: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 74: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	52,  // 75: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	55,  // 76: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	58,  // 77: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	69,  // 78: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	71,  // 79: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	67,  // 80: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	64,  // 81: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
-	73,  // 82: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	75,  // 83: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 84: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 85: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 86: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 87: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 88: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	90,  // 89: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	91,  // 90: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	92,  // 91: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	93,  // 92: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	94,  // 93: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	95,  // 94: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	96,  // 95: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
-	4,   // 96: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 97: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 98: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 99: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 100: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	97,  // 101: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	98,  // 102: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
-	99,  // 103: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	100, // 104: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	101, // 105: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	102, // 106: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	103, // 107: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	104, // 108: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	105, // 109: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	106, // 110: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	107, // 111: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	108, // 112: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	109, // 113: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	110, // 114: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	111, // 115: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	112, // 116: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	113, // 117: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	114, // 118: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
-	115, // 119: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
-	116, // 120: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
-	36,  // 121: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	53,  // 122: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	56,  // 123: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	59,  // 124: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	70,  // 125: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	72,  // 126: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	68,  // 127: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	65,  // 128: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
-	74,  // 129: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	76,  // 130: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 131: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 132: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 133: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 134: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 135: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	117, // 136: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	118, // 137: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	119, // 138: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	120, // 139: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	121, // 140: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	122, // 141: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	123, // 142: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
-	5,   // 143: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 144: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 145: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 146: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 147: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 148: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	22,  // 149: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
-	124, // 150: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	125, // 151: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	126, // 152: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	127, // 153: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	128, // 154: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	129, // 155: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	130, // 156: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	131, // 157: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	132, // 158: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	133, // 159: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	134, // 160: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	135, // 161: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	136, // 162: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	137, // 163: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	138, // 164: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	139, // 165: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
-	140, // 166: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
-	141, // 167: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
-	121, // [121:168] is the sub-list for method output_type
-	74,  // [74:121] is the sub-list for method input_type
-	74,  // [74:74] is the sub-list for extension type_name
-	74,  // [74:74] is the sub-list for extension extendee
-	0,   // [0:74] is the sub-list for field type_name
+	9,   // 7: starling.v1.ArchiveCheck.provisional:type_name -> starling.v1.TimeRange
+	61,  // 8: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
+	81,  // 9: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
+	17,  // 10: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
+	29,  // 11: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
+	29,  // 12: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
+	81,  // 13: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
+	29,  // 14: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
+	29,  // 15: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
+	29,  // 16: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
+	30,  // 17: starling.v1.Task.arguments:type_name -> starling.v1.TaskArgument
+	0,   // 18: starling.v1.Task.state:type_name -> starling.v1.TaskState
+	31,  // 19: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
+	32,  // 20: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
+	31,  // 21: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
+	82,  // 22: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	39,  // 23: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
+	51,  // 24: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
+	38,  // 25: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
+	37,  // 26: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
+	83,  // 27: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
+	84,  // 28: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
+	1,   // 29: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
+	47,  // 30: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	41,  // 31: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
+	40,  // 32: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
+	45,  // 33: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
+	42,  // 34: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
+	43,  // 35: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
+	44,  // 36: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
+	1,   // 37: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
+	46,  // 38: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
+	2,   // 39: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	50,  // 40: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	51,  // 41: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	48,  // 42: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	49,  // 43: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 44: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 45: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	54,  // 46: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	61,  // 47: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	66,  // 48: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	63,  // 49: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
+	1,   // 50: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	57,  // 51: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 52: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	60,  // 53: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	85,  // 54: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	85,  // 55: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	86,  // 56: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	87,  // 57: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	77,  // 58: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	78,  // 59: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	88,  // 60: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	62,  // 61: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
+	63,  // 62: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
+	79,  // 63: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	85,  // 64: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	85,  // 65: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	66,  // 66: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	61,  // 67: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	61,  // 68: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	85,  // 69: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	85,  // 70: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	87,  // 71: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	89,  // 72: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	61,  // 73: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	61,  // 74: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 75: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	52,  // 76: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	55,  // 77: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	58,  // 78: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	69,  // 79: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	71,  // 80: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	67,  // 81: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	64,  // 82: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
+	73,  // 83: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	75,  // 84: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 85: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 86: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 87: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 88: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 89: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	90,  // 90: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	91,  // 91: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	92,  // 92: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	93,  // 93: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	94,  // 94: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	95,  // 95: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	96,  // 96: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
+	4,   // 97: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 98: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 99: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 100: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 101: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	97,  // 102: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	98,  // 103: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
+	99,  // 104: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	100, // 105: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	101, // 106: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	102, // 107: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	103, // 108: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	104, // 109: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	105, // 110: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	106, // 111: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	107, // 112: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	108, // 113: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	109, // 114: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	110, // 115: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	111, // 116: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	112, // 117: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	113, // 118: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	114, // 119: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	115, // 120: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	116, // 121: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	36,  // 122: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	53,  // 123: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	56,  // 124: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	59,  // 125: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	70,  // 126: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	72,  // 127: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	68,  // 128: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	65,  // 129: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
+	74,  // 130: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	76,  // 131: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 132: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 133: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 134: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 135: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 136: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	117, // 137: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	118, // 138: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	119, // 139: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	120, // 140: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	121, // 141: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	122, // 142: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	123, // 143: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
+	5,   // 144: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 145: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 146: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 147: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 148: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 149: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	22,  // 150: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
+	124, // 151: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	125, // 152: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	126, // 153: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	127, // 154: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	128, // 155: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	129, // 156: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	130, // 157: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	131, // 158: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	132, // 159: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	133, // 160: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	134, // 161: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	135, // 162: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	136, // 163: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	137, // 164: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	138, // 165: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	139, // 166: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	140, // 167: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	141, // 168: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	122, // [122:169] is the sub-list for method output_type
+	75,  // [75:122] is the sub-list for method input_type
+	75,  // [75:75] is the sub-list for extension type_name
+	75,  // [75:75] is the sub-list for extension extendee
+	0,   // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
