@@ -66,6 +66,7 @@ type partitionState struct {
 	// minOwnerLowWatermark is the lowest low watermark that the owners have reported in this round. If the
 	// round succeeds, it becomes the partition's tombstone GC threshold.
 	minOwnerLowWatermark causal.HLC
+	maxOwnerLowWatermark causal.HLC              // the highest one
 	pendingPairs         map[[2]ring.NodeID]bool // pairs of owners that have yet to sync
 }
 
@@ -189,6 +190,7 @@ func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestR
 				"%s still holds undelivered hints for writes made before the anti-entropy watermark round", name)
 		case slices.Contains(p.Owners, id):
 			p.minOwnerLowWatermark = min(p.minOwnerLowWatermark, causal.HLC(reply.GetFloors()[i]))
+			p.maxOwnerLowWatermark = max(p.maxOwnerLowWatermark, causal.HLC(reply.GetFloors()[i]))
 		}
 	}
 }
@@ -286,10 +288,7 @@ func (r *Round) FailIfRestarted(id ring.NodeID, name string, process uint64, err
 func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 	byNode := make(map[ring.NodeID]*WatermarkUpdate)
 	for _, p := range r.partitions {
-		r.failUnlessTimestampClosed(p)
-		if p.failureReason == "" && len(p.pendingPairs) > 0 {
-			p.failf("anti-entropy did not compare all replicas of the partition")
-		}
+		r.failUnlessSynchronized(p)
 		if p.failureReason != "" {
 			continue
 		}
@@ -309,6 +308,14 @@ func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 		}
 	}
 	return out
+}
+
+// failUnlessSynchronized fails the round for partition p if one of its steps is unfinished.
+func (r *Round) failUnlessSynchronized(p *partitionState) {
+	r.failUnlessTimestampClosed(p)
+	if p.failureReason == "" && len(p.pendingPairs) > 0 {
+		p.failf("anti-entropy did not compare all replicas of the partition")
+	}
 }
 
 // Failures returns the failure reason of each partition for which the round failed.

@@ -240,10 +240,31 @@ func (r *RoundLeader) duePartitions(all RoundAssignment) RoundAssignment {
 // runRound runs one watermark round to completion.
 func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) {
 	start := r.opts.Now()
-	now, err := r.opts.Cluster.ReadClock(ctx)
+	round, err := r.synchronize(ctx, r.opts.Peer, assignment)
 	if err != nil {
 		r.opts.Logger.Warn("failed to start an anti-entropy watermark round", "error", err)
 		return
+	}
+	updates := round.WatermarkUpdates()
+	for _, update := range updates {
+		if err := r.opts.Peer.AdvanceWatermarks(ctx, assignment.Epoch, round.LowWatermark, update); err != nil &&
+			ctx.Err() == nil {
+			// The round remains valid for the other owners. This owner keeps its older watermarks.
+			r.opts.Logger.Warn("failed to advance the anti-entropy low watermarks on a partition owner",
+				"node", r.opts.Cluster.NodeName(update.Node), "error", err)
+		}
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	r.reschedule(assignment, start, round)
+}
+
+// synchronize closes a timestamp, syncs all pairs of owners and checks that no participant has restarted.
+func (r *RoundLeader) synchronize(ctx context.Context, peer RoundPeer, assignment RoundAssignment) (*Round, error) {
+	now, err := r.opts.Cluster.ReadClock(ctx)
+	if err != nil {
+		return nil, err
 	}
 	round := NewRound(causal.NewHLC(max(now.Millis()-r.opts.MaxWriteDuration.Milliseconds(), 0), 0),
 		assignment.Partitions)
@@ -260,30 +281,18 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 		return len(requested[id]) == 0
 	})
 	fanOut(coordinators, func(id ring.NodeID) func() {
-		a, err := r.opts.Peer.CloseTimestamp(ctx, id, assignment.Epoch, now, round.LowWatermark, requested[id])
+		a, err := peer.CloseTimestamp(ctx, id, assignment.Epoch, now, round.LowWatermark, requested[id])
 		return func() { round.OnTimestampClosed(id, r.opts.Cluster.NodeName(id), a, err) }
 	})
 	for _, pair := range round.PairsToSync() {
-		unresolved, err := r.opts.Peer.SyncPair(ctx, pair)
+		unresolved, err := peer.SyncPair(ctx, pair)
 		round.OnSynced(pair, unresolved, err)
 	}
 	fanOut(coordinators, func(id ring.NodeID) func() {
-		process, err := r.opts.Peer.ProcessID(ctx, id)
+		process, err := peer.ProcessID(ctx, id)
 		return func() { round.FailIfRestarted(id, r.opts.Cluster.NodeName(id), process, err) }
 	})
-	updates := round.WatermarkUpdates()
-	for _, update := range updates {
-		if err := r.opts.Peer.AdvanceWatermarks(ctx, assignment.Epoch, round.LowWatermark, update); err != nil &&
-			ctx.Err() == nil {
-			// The round remains valid for the other owners. This owner keeps its older watermarks.
-			r.opts.Logger.Warn("failed to advance the anti-entropy low watermarks on a partition owner",
-				"node", r.opts.Cluster.NodeName(update.Node), "error", err)
-		}
-	}
-	if ctx.Err() != nil {
-		return
-	}
-	r.reschedule(assignment, start, round)
+	return round, nil
 }
 
 // fanOut invokes the given function once per node, with bounded concurrency. Each invocation

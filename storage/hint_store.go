@@ -222,7 +222,8 @@ func (hs *HintStore) add(ctx context.Context, k Key, target NodeID, epoch uint64
 // Targets with many hints are not scanned, unless all were created after h. Their hints are returned
 // as backlogs, any of which may hold such a write.
 func (hs *HintStore) ForEachUndeliveredUpTo(
-	ctx context.Context, h causal.HLC, want func(bucket, token uint64) bool, found func(bucket, token uint64),
+	ctx context.Context, h causal.HLC, want func(target NodeID, bucket, token uint64) bool,
+	found func(bucket, token uint64),
 ) ([]HintBacklog, error) {
 	if err := hs.engine.enterOp(); err != nil {
 		return nil, err
@@ -233,7 +234,7 @@ func (hs *HintStore) ForEachUndeliveredUpTo(
 		if err != nil {
 			return false, &CorruptRecordError{Key: slices.Clone(key), RecordKind: "hint", Err: err}
 		}
-		if !want(hint.Key.Bucket, hint.Key.Token) {
+		if !want(hint.Target, hint.Key.Bucket, hint.Key.Token) {
 			return true, ctx.Err()
 		}
 		r, _, _, err := hs.items.loadRecord(stripeIndex(hint.Key.Token), AppendKey(nil, hint.Key), hs.engine.read)

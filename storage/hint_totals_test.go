@@ -60,7 +60,7 @@ func TestHintBacklogIsNotScanned(t *testing.T) {
 		s = openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 		found := 0
 		backlogs, err := s.HintStore().ForEachUndeliveredUpTo(t.Context(), causal.MaxHLC,
-			func(_, _ uint64) bool { return true }, func(_, _ uint64) { found++ })
+			func(NodeID, uint64, uint64) bool { return true }, func(_, _ uint64) { found++ })
 		must(t, err)
 		if found != 2 || len(backlogs) != 2 || backlogs[0].Target != testNodeID(2) || backlogs[0].OldestEpoch != 3 {
 			t.Errorf("found %d hints and the backlogs %+v", found, backlogs)
@@ -96,7 +96,7 @@ func TestRecentBacklogIsScanned(t *testing.T) {
 		[]MergeRequest{{Key: bucketKey(8, "p", ""), State: old, FallbackFor: testNodeID(1), Epoch: 3}})...))
 	var found []uint64
 	backlogs, err := s.HintStore().ForEachUndeliveredUpTo(t.Context(), old.MaxHLC(),
-		func(_, _ uint64) bool { return true }, func(bucket, _ uint64) { found = append(found, bucket) })
+		func(NodeID, uint64, uint64) bool { return true }, func(bucket, _ uint64) { found = append(found, bucket) })
 	if err != nil || len(backlogs) != 0 || len(found) != 1 || found[0] != 8 {
 		t.Errorf("found hints in %v and the backlogs %+v (%v), want one hint in bucket 8", found, backlogs, err)
 	}

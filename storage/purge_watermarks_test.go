@@ -284,20 +284,20 @@ func TestForEachUndeliveredUpTo(t *testing.T) {
 	between := s.advanceClock(t, time.Second)
 	s.time.advance(time.Second)
 	s.put(t, late, s.newWrite("y"), testNodeID(9))
-	found := func(h causal.HLC, want func(uint64, uint64) bool) (tokens []uint64) {
+	found := func(h causal.HLC, want func(NodeID, uint64, uint64) bool) (tokens []uint64) {
 		_, err := s.HintStore().ForEachUndeliveredUpTo(context.Background(), h, want,
 			func(_, token uint64) { tokens = append(tokens, token) })
 		must(t, err)
 		return tokens
 	}
-	all := func(uint64, uint64) bool { return true }
+	all := func(NodeID, uint64, uint64) bool { return true }
 	if got := found(between, all); !slices.Equal(got, []uint64{early.Token}) {
 		t.Fatalf("%x", got)
 	}
 	if got := found(s.advanceClock(t, time.Second), all); len(got) != 2 {
 		t.Fatalf("%x", got)
 	}
-	if got := found(between, func(_, token uint64) bool { return token != early.Token }); len(got) != 0 {
+	if got := found(between, func(_ NodeID, _, token uint64) bool { return token != early.Token }); len(got) != 0 {
 		t.Fatalf("%x", got)
 	}
 }

@@ -1,8 +1,10 @@
 package repair
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"slices"
 
 	"google.golang.org/grpc/codes"
 
@@ -76,7 +78,7 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 	if err := r.opts.Store.WatermarkStore().CloseTimestamp(ctx, lowWatermark); err != nil {
 		return nil, err
 	}
-	hinted, err := r.partitionsWithHints(ctx, lowWatermark, indexes)
+	hinted, err := r.partitionsWithHints(ctx, lowWatermark, indexes, m.GetSilent())
 	if err != nil {
 		return nil, err
 	}
@@ -100,9 +102,9 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 }
 
 // partitionsWithHints returns the partitions in parts that still have an old hint on this node. A
-// hint is old if its version's timestamp is at or before h.
+// hint is old if its version's timestamp is at or before h. Hints for the silent nodes do not count.
 func (r *Rounds) partitionsWithHints(
-	ctx context.Context, h causal.HLC, parts map[antientropy.GroupPartition]int,
+	ctx context.Context, h causal.HLC, parts map[antientropy.GroupPartition]int, silent [][]byte,
 ) (map[antientropy.GroupPartition]bool, error) {
 	snap := r.opts.Metadata.Snapshot()
 	hinted := make(map[antientropy.GroupPartition]bool)
@@ -115,8 +117,13 @@ func (r *Rounds) partitionsWithHints(
 			Group: b.ReplicationGroup, Partition: snap.Epoch.PartitionOf(ring.Token(token)),
 		}, true
 	}
-	want := func(bucket, token uint64) bool {
-		if snap.IsBucketDropped(bucket) {
+	// A write's W acknowledgments come from W nodes and count for W different owners. If fewer than W nodes are
+	// silent, one acknowledgment therefore came from a live node and counted for a live owner.
+	isSilent := func(target storage.NodeID) bool {
+		return slices.ContainsFunc(silent, func(id []byte) bool { return bytes.Equal(id, target[:]) })
+	}
+	want := func(target storage.NodeID, bucket, token uint64) bool {
+		if snap.IsBucketDropped(bucket) || isSilent(target) {
 			return false
 		}
 		part, known := partOf(bucket, token)
@@ -134,7 +141,7 @@ func (r *Rounds) partitionsWithHints(
 		}
 	})
 	for _, backlog := range backlogs {
-		if snap.IsBucketDropped(backlog.Bucket) {
+		if snap.IsBucketDropped(backlog.Bucket) || isSilent(backlog.Target) {
 			continue
 		}
 		b, known := snap.BucketByID(backlog.Bucket)

@@ -12,7 +12,10 @@ import (
 
 // roundPeer implements antientropy.RoundPeer: it sends the requests of a watermark round's leader
 // to the owners. A request to another node is an RPC; a request to this node is a local call.
-type roundPeer struct{ rounds *Rounds }
+type roundPeer struct {
+	rounds *Rounds
+	silent [][]byte // the IDs of the nodes that a partial round leaves out
+}
 
 // sendCloseTimestamp sends m to node id, which may be this node. The receiver handles the request in
 // Rounds.CloseTimestamp, the first step of a watermark round.
@@ -33,12 +36,12 @@ func (p roundPeer) CloseTimestamp(
 ) (*pb.AttestReply, error) {
 	r := p.rounds
 	reply, err := p.sendCloseTimestamp(ctx, id, epoch, &pb.Attest{
-		At: uint64(at), Through: uint64(lowWatermark), Parts: antientropy.PartitionsToProto(parts),
+		At: uint64(at), Through: uint64(lowWatermark), Parts: antientropy.PartitionsToProto(parts), Silent: p.silent,
 	})
 	// Record the partitions for which the node has no old hints, but only if the reply is well
 	// formed, with a process ID and one low watermark (Floors) per partition. The watermark round
-	// treats any other reply as a failure.
-	if err == nil && reply.GetProcess() != 0 && len(reply.GetFloors()) == len(parts) {
+	// treats any other reply as a failure. A partial round does not learn of all hints.
+	if err == nil && len(p.silent) == 0 && reply.GetProcess() != 0 && len(reply.GetFloors()) == len(parts) {
 		r.noHintConfirmations.recordReply(epoch, id, parts, reply.GetHinted())
 	}
 	return reply, err

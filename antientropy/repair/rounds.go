@@ -34,7 +34,7 @@ func NewRounds(s *Sessions) *Rounds {
 	r := &Rounds{opts: o, sessions: s, urgentWake: make(chan struct{}, 1)}
 	r.ObserveEpoch()
 	r.leader = antientropy.NewRoundLeader(antientropy.RoundOptions{
-		Peer: roundPeer{r}, Cluster: r, MaxWriteDuration: r.maxWriteDuration(), Interval: o.Interval,
+		Peer: roundPeer{rounds: r}, Cluster: r, MaxWriteDuration: r.maxWriteDuration(), Interval: o.Interval,
 		Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
 	})
 	return r
@@ -80,6 +80,26 @@ func (r *Rounds) LedPartitions() (out []antientropy.GroupPartition) {
 		out = append(out, participants.GroupPartition)
 	}
 	return out
+}
+
+// RunPartialRound synchronizes partitions without the silent nodes, and advances no watermark. It does nothing
+// if rounds may not start now, or if it could not yet close a whole second after the given time.
+func (r *Rounds) RunPartialRound(
+	ctx context.Context, parts antientropy.RoundAssignment, silent []ring.NodeID, after causal.HLC,
+) antientropy.PartialRound {
+	closed := causal.NewHLC(max(r.opts.Clock.Peek().Millis()-r.maxWriteDuration().Milliseconds(), 0), 0)
+	if r.opts.Interval == 0 || !r.opts.Budget.InRepairWindow() || closed.Boundary() <= after {
+		return antientropy.PartialRound{}
+	}
+	peer := roundPeer{rounds: r}
+	for _, id := range silent {
+		peer.silent = append(peer.silent, id[:])
+	}
+	round, err := r.leader.RunPartialRound(ctx, peer, parts, silent)
+	if err != nil {
+		round.Failure = err.Error()
+	}
+	return round
 }
 
 // writeGracePeriod is how long a write can remain in flight after its request times out.

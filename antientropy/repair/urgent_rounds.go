@@ -48,7 +48,7 @@ func (r *Rounds) sendUrgentRequest(ctx context.Context, p antientropy.GroupParti
 	var calls sync.WaitGroup
 	for _, id := range epoch.Owners(p.Partition, p.Group) {
 		if r.MayBeUp(id) {
-			calls.Go(func() { _, _ = roundPeer{r}.sendCloseTimestamp(ctx, id, epoch.Number, m) }) // best effort
+			calls.Go(func() { _, _ = roundPeer{rounds: r}.sendCloseTimestamp(ctx, id, epoch.Number, m) }) // best effort
 		}
 	}
 	calls.Wait()

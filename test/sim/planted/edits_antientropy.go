@@ -41,10 +41,10 @@ var antiEntropyEdits = []edit{
 				early.processIDs[id] = 1
 			}
 			for _, pair := range early.PairsToSync() {
-				_, earlyErrs[pairKey{pair.A, pair.B, pair.Group}] = r.opts.Peer.SyncPair(ctx, pair)
+				_, earlyErrs[pairKey{pair.A, pair.B, pair.Group}] = peer.SyncPair(ctx, pair)
 			}
 		}`),
-	replace("antientropy/round_leader.go", "unresolved, err := r.opts.Peer.SyncPair(ctx, pair)",
+	replace("antientropy/round_leader.go", "unresolved, err := peer.SyncPair(ctx, pair)",
 		`var unresolved []uint32
 		var err error
 		switch {
@@ -53,7 +53,7 @@ var antiEntropyEdits = []edit{
 		case planted.Is("round-without-down-member") &&
 			!(r.opts.Cluster.MayBeUp(pair.A) && r.opts.Cluster.MayBeUp(pair.B)):
 		default:
-			unresolved, err = r.opts.Peer.SyncPair(ctx, pair)
+			unresolved, err = peer.SyncPair(ctx, pair)
 		}`),
 	replace("antientropy/round.go", "err != nil:\n\t\t\tp.failf(\"anti-entropy between",
 		`err != nil && !planted.Is("partial-round-is-full"): p.failf("anti-entropy between`),
