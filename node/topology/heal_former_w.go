@@ -10,6 +10,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node/topology/healing"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 )
 
 // formerWsMetaKey names the record that holds this node's healing.FormerW entries.
@@ -56,6 +57,18 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 		}
 	}
 	return slices.SortedFunc(maps.Keys(f.lastDown), healing.FormerW.Compare)
+}
+
+// FormerWs returns, by bucket ID, the values that W had before it was raised while one of the given members
+// was down. It works whether or not self-healing is on.
+func (m *Manager) FormerWs(members []ring.NodeID) map[uint64][]int {
+	byBucket := make(map[uint64][]int)
+	for _, entry := range m.updateFormerWs() {
+		if slices.Contains(members, entry.Member) {
+			byBucket[entry.Bucket] = append(byBucket[entry.Bucket], entry.W)
+		}
+	}
+	return byBucket
 }
 
 // ownFormerWs returns a peer's entries for this node, which does not see itself as down or sick.
