@@ -5,6 +5,7 @@ import (
 
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -16,6 +17,9 @@ func (n *Node) openBackup(ctx context.Context) error {
 		OpenStore: n.opts.OpenArchive, Access: n.accessControl.Manager(), Budget: n.backgroundBudget,
 		Members: n.view, Status: n.status, Peers: n.peers, Prober: n.prober,
 		Rounds: n.watermarkRounds, Sessions: n.repairSessions, Purger: n.tombstonePurger, Restored: n.restoredBuckets,
+		FormerWs: func(members []ring.NodeID) map[uint64][]int {
+			return n.topology.FormerWs(members) // n.topology is created later
+		},
 		BucketUsage: func(ctx context.Context, ids []uint64) map[uint64]storage.Usage {
 			return n.admin.BucketUsage(ctx, ids) // n.admin is created later
 		},

@@ -60,6 +60,7 @@ type checkResult struct {
 type checkedBackupState struct {
 	archiving      metadata.ArchivingState
 	fullBackupDone bool
+	isProvisional  bool
 }
 
 // checkCache lets concurrent callers share one archive check, and caches its result.
@@ -79,8 +80,11 @@ func (r *checkResult) isReusable(p checkReusePolicy, subject checkedBackupState,
 
 func (mon *Monitor) currentBackupState() checkedBackupState {
 	snap := mon.opts.Metadata.Snapshot()
-	done := snap.Archiving.Enabled && mon.fullBackupProgress(snap, mon.archiver.latestRestorable()).GetDone()
-	return checkedBackupState{snap.Archiving, done}
+	if !snap.Archiving.Enabled {
+		return checkedBackupState{archiving: snap.Archiving}
+	}
+	progress := mon.fullBackupProgress(snap, mon.archiver.latestRestorable())
+	return checkedBackupState{snap.Archiving, progress.GetDone(), progress.GetProvisional() > 0}
 }
 
 // Check reports which points in time can be restored from the archive. It reuses a recent result if
@@ -192,11 +196,7 @@ func (mon *Monitor) inspectArchive(ctx context.Context, requests *atomic.Int64) 
 // If the archive cannot be restored to about that time, the result reports a problem. The starting
 // flag means that the first full backup is not expected to be complete yet.
 func archiveCheckFromReport(report *maintenance.Report, uploaded causal.HLC, starting bool) *pb.ArchiveCheck {
-	out := new(pb.ArchiveCheck)
-	for _, span := range report.RestorableTimes {
-		first, last := maintenance.TimeRange(span)
-		out.Restorable = append(out.Restorable, &pb.TimeRange{FromMs: first.UnixMilli(), UntilMs: last.UnixMilli()})
-	}
+	out := &pb.ArchiveCheck{Restorable: timeRanges(report.RestorableTimes), Provisional: timeRanges(report.ProvisionalTimes)}
 	latest, cause := report.RestorableTimes.End(), ""
 	for _, p := range report.Problems {
 		if starting && p.NoFullBackup {
@@ -224,6 +224,14 @@ func archiveCheckFromReport(report *maintenance.Report, uploaded causal.HLC, sta
 	default:
 		out.Problem = fmt.Sprintf("not all buckets can be restored to times after %s: %s",
 			archive.FormatBoundary(latest), cause)
+	}
+	return out
+}
+
+func timeRanges(spans archive.Spans) (out []*pb.TimeRange) {
+	for _, span := range spans {
+		first, last := maintenance.TimeRange(span)
+		out = append(out, &pb.TimeRange{FromMs: first.UnixMilli(), UntilMs: last.UnixMilli()})
 	}
 	return out
 }

@@ -52,15 +52,17 @@ type fullBackupRunner struct {
 	// name.
 	numPostRestoreBackups atomic.Uint64
 	// unfinished holds the partitions of which only a part has been uploaded. Only run uses it.
-	unfinished map[antientropy.GroupPartition]partitionBackup
+	unfinished  map[antientropy.GroupPartition]partitionBackup
+	provisional provisionalBackups
 }
 
 // partitionBackup is the progress of one partition's full backup, which can span several objects.
 type partitionBackup struct {
-	cursor    partitionCursor
-	record    backupRecord // the lowest low watermark and the latest end of the uploaded parts
-	done      bool
-	updatedAt time.Time
+	cursor      partitionCursor
+	record      backupRecord // the lowest low watermark and the latest end of the uploaded parts
+	done        bool
+	updatedAt   time.Time
+	provisional *provisionalBackup // nil for an ordinary backup
 }
 
 // run writes full backups as they become due.
@@ -73,6 +75,8 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 	)
 	// failed holds the time at which to retry each partition whose backup has failed.
 	failed := make(map[antientropy.GroupPartition]time.Time)
+	awaitsRetry := func(p antientropy.GroupPartition) bool { return f.opts.Now().Before(failed[p]) }
+	f.provisional.load()
 	pause := fullBackupPollInterval
 	for number := uint64(0); workers.SleepOrWake(ctx, pause, f.archiver.fullBackupCh); {
 		if pause = fullBackupPollInterval; !f.archiver.hasUploadedLog() {
@@ -100,9 +104,13 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 			}
 		}
 		for err == nil {
-			due := slices.DeleteFunc(f.duePartitions(records, minWatermark), func(p antientropy.GroupPartition) bool {
-				return f.opts.Now().Before(failed[p])
-			})
+			due := slices.DeleteFunc(f.duePartitions(records, minWatermark), awaitsRetry)
+			var provisional map[antientropy.GroupPartition]*provisionalBackup
+			if len(due) == 0 {
+				waiting, logFrom := f.awaitingWatermark(records, requested, minWatermark)
+				f.provisional.prepare(ctx, waiting, logFrom)
+				due, provisional = f.provisional.nextBatch(waiting, awaitsRetry)
+			}
 			if len(due) == 0 {
 				break
 			}
@@ -113,11 +121,12 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 				due = untried
 			}
 			f.publishProgress(records, nil)
-			err = f.backUpPartitions(ctx, number+1, due, records)
+			err = f.backUpPartitions(ctx, number+1, due, provisional, records)
 			number++
 			// Skip a failed partition for a while, so that it does not block the others.
 			if partErr, ok := errors.AsType[*partitionError](err); ok {
 				failed[partErr.GroupPartition] = f.opts.Now().Add(retryDelay(err))
+				delete(f.provisional.synchronized, partErr.GroupPartition) // the replica may have lost data
 			}
 		}
 		if err != nil && ctx.Err() == nil {
@@ -177,6 +186,24 @@ func (f *fullBackupRunner) duePartitions(
 	return due
 }
 
+// awaitingWatermark returns the partitions whose required full backup waits for their low watermark to pass
+// logFrom, the time after which the log is unbroken. minWatermark belongs to the request with the given time.
+func (f *fullBackupRunner) awaitingWatermark(
+	records backupRecords, requested, minWatermark causal.HLC,
+) (waiting antientropy.RoundAssignment, logFrom causal.HLC) {
+	archiving := f.opts.Metadata.Snapshot().Archiving
+	if !archiving.Enabled || archiving.FullBackupRequestedAt != requested {
+		return waiting, causal.MaxHLC
+	}
+	logFrom = max(fullBackupRequiredAt(archiving), f.archiver.lastOverflowEnd(), minWatermark)
+	waiting = f.opts.Rounds.Assignment()
+	waiting.Partitions = slices.DeleteFunc(waiting.Partitions, func(p antientropy.RoundParticipants) bool {
+		return f.lastBackup(records, p.GroupPartition).isUpToDate(archiving) ||
+			f.watermarks(p.GroupPartition).LowWatermark > logFrom
+	})
+	return waiting, logFrom
+}
+
 // watermarks returns the current watermarks of this node's replica of partition p.
 func (f *fullBackupRunner) watermarks(p antientropy.GroupPartition) storage.Watermarks {
 	first, _ := f.opts.Metadata.Snapshot().Epoch.PartitionRange(p.Partition)
@@ -185,20 +212,24 @@ func (f *fullBackupRunner) watermarks(p antientropy.GroupPartition) storage.Wate
 
 // backUpPartitions uploads one full backup object with as much of the due partitions as fits, and
 // updates the records of those that it completes. number is the sequence number in the object's name.
+// provisional is nil for an ordinary backup.
 func (f *fullBackupRunner) backUpPartitions(
-	ctx context.Context, number uint64, due []antientropy.GroupPartition, records backupRecords,
+	ctx context.Context, number uint64, due []antientropy.GroupPartition,
+	provisional map[antientropy.GroupPartition]*provisionalBackup, records backupRecords,
 ) error {
 	snap := f.opts.Metadata.Snapshot()
+	shared := cmp.Or(provisional[due[0]], new(provisionalBackup))
 	var buckets []uint64
 	for _, b := range snap.Buckets() {
-		if b.ReplicationGroup == due[0].Group && b.Restore == nil {
+		if b.ReplicationGroup == due[0].Group && b.Restore == nil && !slices.Contains(shared.Omitted, b.ID) {
 			buckets = append(buckets, b.ID)
 		}
 	}
 	var backups []partitionBackup // one for each of the first due partitions
 	end, err := f.upload(ctx, number, buckets, func(w *fullBackupWriter) error {
+		w.provisionalFrom = shared.From
 		for i := 0; i < len(due) && !w.isFull(); i++ {
-			backup := f.resume(due[i], snap)
+			backup := f.resume(due[i], snap, provisional[due[i]])
 			if i > 0 && backup.cursor.rangeSize == 0 {
 				backup.cursor.rangeSize = backups[i-1].cursor.rangeSize // partitions have similar sizes
 			}
@@ -215,25 +246,39 @@ func (f *fullBackupRunner) backUpPartitions(
 	for i, backup := range backups {
 		backup.record.end = max(backup.record.end, end)
 		backup.updatedAt = f.opts.Now()
-		if backup.done {
-			records[due[i]] = backup.record
-			delete(f.unfinished, due[i])
-		} else {
+		if !backup.done {
 			f.unfinished[due[i]] = backup
+			continue
 		}
+		delete(f.unfinished, due[i])
+		delete(f.provisional.synchronized, due[i])
+		if backup.provisional == nil {
+			records[due[i]] = backup.record
+		} else {
+			backup.provisional.End = backup.record.end
+			f.provisional.written[due[i]] = backup.provisional
+		}
+	}
+	if provisional != nil {
+		return f.provisional.save()
 	}
 	return f.saveRecords(records)
 }
 
 // resume returns the unfinished backup of p, or a new one if there is none or its parts are outdated.
-func (f *fullBackupRunner) resume(p antientropy.GroupPartition, snap *metadata.Snapshot) partitionBackup {
+func (f *fullBackupRunner) resume(
+	p antientropy.GroupPartition, snap *metadata.Snapshot, provisional *provisionalBackup,
+) partitionBackup {
 	backup := f.unfinished[p]
 	isRecent := f.opts.Now().Sub(backup.updatedAt) < max(f.opts.Config.FullBackupInterval, fullBackupRetryDelay)
 	isSameRange := backup.record.numPartitions == snap.Epoch.Partitions()
-	if isRecent && isSameRange && backup.record.lowWatermark > snap.Archiving.LogStart {
+	reachesLog := provisional != nil || backup.record.lowWatermark > snap.Archiving.LogStart
+	if isRecent && isSameRange && reachesLog && backup.provisional == provisional {
 		return backup
 	}
-	return partitionBackup{record: backupRecord{lowWatermark: causal.MaxHLC, numPartitions: snap.Epoch.Partitions()}}
+	return partitionBackup{
+		record: backupRecord{lowWatermark: causal.MaxHLC, numPartitions: snap.Epoch.Partitions()}, provisional: provisional,
+	}
 }
 
 // copyPartition adds the next part of the local replica of partition p to a full backup. The part must
@@ -244,12 +289,20 @@ func (f *fullBackupRunner) copyPartition(
 	backup *partitionBackup,
 ) (err error) {
 	marks := f.watermarks(p)
-	backup.record.lowWatermark = min(backup.record.lowWatermark, marks.LowWatermark)
-	backup.done, err = w.copyPartition(ctx, snap.Epoch, p.Partition, marks.LowWatermark, &backup.cursor)
+	lowWatermark := marks.LowWatermark
+	if backup.provisional != nil {
+		lowWatermark = max(lowWatermark, backup.provisional.lowWatermark)
+	}
+	backup.record.lowWatermark = min(backup.record.lowWatermark, lowWatermark)
+	backup.done, err = w.copyPartition(ctx, snap.Epoch, p.Partition, lowWatermark, &backup.cursor)
 	if err != nil {
 		return err
 	}
-	if current := f.watermarks(p); current.Rebuilding || current.LowWatermark < marks.LowWatermark ||
+	current := f.watermarks(p)
+	// The log after a provisional backup's low watermark may lack a delete, so the backup must have its tombstone.
+	isOutdated := backup.provisional != nil &&
+		(current.GCThreshold > lowWatermark || backup.provisional.epoch != snap.Epoch.Number)
+	if isOutdated || current.Rebuilding || current.LowWatermark < marks.LowWatermark ||
 		f.opts.Metadata.Snapshot().Epoch != snap.Epoch {
 		return errors.New("the local replica or the ring changed during the backup")
 	}
@@ -340,6 +393,9 @@ func (f *fullBackupRunner) upload(
 		name.From, name.End = min(name.From, r.LowWatermark), max(name.End, r.End)
 	}
 	name.From = name.From.Next().Boundary()
+	if w.provisionalFrom > 0 {
+		name.From, name.Provisional = w.provisionalFrom, true
+	}
 	o := plaintextObject{name: name.String()}
 	o.header, o.blockSizes, o.blocks = archive.EncodeIndexedFullBackup(w.header,
 		archive.ObjectBody{BlockSizes: w.blockWriter.BlockSizes, BlockContents: w.blockWriter.BlockContents,

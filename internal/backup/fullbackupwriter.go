@@ -38,6 +38,8 @@ type fullBackupWriter struct {
 	// bucket until that backup ends, so the backup uses the restore's rate limit instead of the
 	// limit for background scans.
 	restoreThrottle *restoreThrottle
+	// provisionalFrom is provisionalBackup.From, or 0 for an ordinary backup.
+	provisionalFrom causal.HLC
 
 	file      io.Writer
 	fileBytes int64

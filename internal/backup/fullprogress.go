@@ -91,6 +91,10 @@ func (f *fullBackupRunner) publishProgress(records backupRecords, failure error)
 		if record := f.lastBackup(records, p); record.isUpToDate(archiving) {
 			r.Written++
 			r.EndHlc = max(r.EndHlc, uint64(record.end))
+		} else if provisional := f.provisional.finished(p); provisional != nil {
+			r.Written++
+			r.Provisional++
+			r.EndHlc = max(r.EndHlc, uint64(provisional.End))
 		} else {
 			r.Pending++
 		}
@@ -104,6 +108,8 @@ func (f *fullBackupRunner) publishProgress(records backupRecords, failure error)
 	case !window.Contains(f.opts.Now()):
 		r.Problem = fmt.Sprintf(
 			"anti-entropy must verify the replicas first, and runs only during --repair-window %s", window)
+	default:
+		r.Problem = cmp.Or(f.provisional.uncovered, f.provisional.roundFailure)
 	}
 	f.archiver.setFullBackupReport(r, archiving.FullBackupRequestedAt > 0)
 	return r
@@ -134,14 +140,13 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 	out := &pb.FullBackupProgress{
 		RequestedMs: required.Millis(), Partitions: uint32(len(groups) * snap.Epoch.Partitions()),
 	}
-	finished := true
+	finished, down := true, ""
 	for _, m := range snap.Members() {
 		r := mon.peers.report(m.ID).GetFullBackup()
 		if m.ID == mon.opts.Self {
 			r = mon.archiver.fullBackupReport.Load()
 		} else if !mon.opts.Members.Responsive(m.ID) {
-			out.Problem = fmt.Sprintf("node %s is down, and a full backup needs all replicas of a partition",
-				mon.opts.Members.Name(m.ID))
+			down = mon.opts.Members.Name(m.ID)
 			continue
 		}
 		if r.GetRequiredHlc() != uint64(required) {
@@ -149,6 +154,7 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 			continue
 		}
 		out.Written += r.GetWritten()
+		out.Provisional += r.GetProvisional()
 		// A full backup is usable only once the log has been archived up to the backup's end time.
 		finished = finished && r.GetPending() == 0 && causal.HLC(r.GetEndHlc()) <= restorable
 		if r.GetProblem() != "" {
@@ -158,6 +164,7 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 	// Two nodes can count the same partition while responsibility for its backup moves between
 	// them.
 	out.Written = min(out.Written, out.Partitions)
+	out.Provisional = min(out.Provisional, out.Written)
 	other := mon.archiver.uploader.memberWithOtherArchive()
 	switch out.Done = finished && out.Written == out.Partitions && other == ""; {
 	case other != "":
@@ -169,6 +176,11 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 		out.Problem = "full backups pause during a topology change"
 	case len(snap.RestoringBuckets()) > 0:
 		out.Problem = "full backups pause while a bucket is being restored"
+	case down != "" && !snap.MembersSupport(metadata.FeatureProvisionalBackups):
+		out.Problem = fmt.Sprintf("node %s is down, and a full backup needs all replicas of a partition", down)
+	case down != "":
+		out.Problem = fmt.Sprintf("node %s is down; %s", down,
+			cmp.Or(out.Problem, "a majority of the nodes must synchronize for a provisional full backup"))
 	}
 	return out
 }

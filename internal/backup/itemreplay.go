@@ -232,7 +232,7 @@ func (r *itemReplay) notifyOfCut(ctx context.Context, span itemSpan, warnings []
 			warnings = append(warnings, "a write may have been rejected shortly afterward: "+gap)
 		}
 	}
-	for _, text := range slices.Concat(warnings, crossed.Warnings) {
+	for _, text := range slices.Concat(warnings, crossed.Warnings, cut.ProvisionalWarnings()) {
 		if err := r.notify(noticeWarning, span.first, span.last, text); err != nil {
 			return err
 		}

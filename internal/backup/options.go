@@ -35,6 +35,8 @@ type Options struct {
 
 	// BucketUsage returns the cluster-wide sizes of buckets by ID, and omits those that are unknown.
 	BucketUsage func(ctx context.Context, ids []uint64) map[uint64]storage.Usage
+	// FormerWs returns, by bucket ID, the values that W had before it was raised while one of the members was down.
+	FormerWs func(members []ring.NodeID) map[uint64][]int
 
 	Access   *auth.Manager  // users and permissions
 	Budget   *budget.Budget // throttles background work under client load
@@ -98,6 +100,15 @@ type Rounds interface {
 	// ExpediteRounds starts the next watermark rounds early. It is needed because a full backup
 	// requires a low watermark that is later than the time at which backups were enabled.
 	ExpediteRounds()
+	// Assignment is like LedPartitions, and adds the nodes that each partition's rounds need.
+	Assignment() antientropy.RoundAssignment
+	// MayBeUp is false for a node that makes rounds fail because it is down.
+	MayBeUp(ring.NodeID) bool
+	// RunPartialRound synchronizes partitions without the silent nodes, up to a second after the given time.
+	// The result is empty if that is not possible yet.
+	RunPartialRound(
+		ctx context.Context, parts antientropy.RoundAssignment, silent []ring.NodeID, after causal.HLC,
+	) antientropy.PartialRound
 }
 
 // Sessions runs anti-entropy sessions.

@@ -252,6 +252,7 @@ func (p *Plan) AddFindings(items *SortedItems) {
 
 // addDamage records the parts that a cut lacks or, if it is complete, the damaged objects that it avoids.
 func (p *Plan) addDamage(cut *history.ConsistentCut, missing []string) {
+	p.Warnings = appendNew(p.Warnings, cut.ProvisionalWarnings()...)
 	if p.MissingParts = appendNew(p.MissingParts, missing...); len(p.MissingParts) > 0 {
 		return
 	}

@@ -31,7 +31,9 @@ func New(options Options) *Service {
 	uploader := &Uploader{opts: o, conn: conn, peers: peers, proxySem: make(chan struct{}, maxProxiedUploads)}
 	archiver := newArchiver(o, conn, uploader, peers, restores)
 	throttle := &restoreThrottle{budget: o.Budget}
-	full := &fullBackupRunner{opts: o, archiver: archiver, uploader: uploader, restoreThrottle: throttle}
+	full := &fullBackupRunner{
+		opts: o, archiver: archiver, uploader: uploader, restoreThrottle: throttle, provisional: provisionalBackups{opts: o},
+	}
 	drills := &Drills{opts: o, conn: conn}
 	planner := &Planner{opts: o, conn: conn, archiver: archiver}
 	return &Service{

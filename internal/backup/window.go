@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -50,6 +51,11 @@ type UndoWindow struct {
 
 // Close aborts all reads of the window's archived views. It may be called more than once.
 func (w *UndoWindow) Close() { w.cancel() }
+
+// Warnings describes the writes that the undo may overlook or bring back.
+func (w *UndoWindow) Warnings() []string {
+	return slices.Concat(w.Crossed.Warnings, w.StateAtStart.ProvisionalWarnings())
+}
 
 // OpenUndoWindow prepares an undo of the period (from, to]. It first waits briefly until the end of
 // the period is archived. For a last-write-wins or add-wins bucket, it waits until the current time

@@ -54,7 +54,7 @@ func (s *taskHandler) startUndo(
 	if err != nil {
 		return nil, archiveRPCError(err)
 	}
-	resp := &pb.StartUndoResponse{Losses: window.Crossed.Losses, Warnings: window.Crossed.Warnings}
+	resp := &pb.StartUndoResponse{Losses: window.Crossed.Losses, Warnings: window.Warnings()}
 	arguments := undoArguments(b, req, from, to)
 	if item != nil {
 		hash := sha256.Sum256(fmt.Appendf(nil, "%x %x", item.GetPartitionKey(), item.GetSortKey()))

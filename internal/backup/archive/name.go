@@ -36,17 +36,26 @@ type Name struct {
 	// pack contains the objects numbered SeqNum-NumEarlierMerged through SeqNum, so readers can
 	// skip those objects.
 	NumEarlierMerged uint64
+	// Provisional marks a full backup that was taken while nodes were silent. Like any other, it has all writes
+	// up to its ranges' low watermarks. It also has those up to From that were acknowledged at their bucket's
+	// default W, so a restore can do without the log before From. Releases up to 0.6 ignore such an object.
+	Provisional bool
 }
+
+const provisionalSuffix = "-provisional"
 
 const nameTimeLayout = "20060102T150405Z"
 
 // String formats the name as KIND/NODE/PROCESS/NUMBER-FROM-END. For a pack (a merge of consecutive
-// log objects), it appends "+" and NumEarlierMerged.
+// log objects), it appends "+" and NumEarlierMerged, and for a provisional backup "-provisional".
 func (n Name) String() string {
 	s := fmt.Sprintf("%s/%x/%016x/%010d-%s-%s", n.Kind, n.Node, n.ProcessID, n.SeqNum, formatNameTime(n.From),
 		formatNameTime(n.End))
 	if n.NumEarlierMerged > 0 {
 		s += fmt.Sprintf("+%d", n.NumEarlierMerged)
+	}
+	if n.Provisional {
+		s += provisionalSuffix
 	}
 	return s
 }
@@ -75,6 +84,7 @@ func ParseName(name string) (n Name, ok bool) {
 		n.Kind = KindLog
 	case KindFullBackup:
 		n.Kind = KindFullBackup
+		end, n.Provisional = strings.CutSuffix(end, provisionalSuffix)
 	default:
 		return n, false
 	}

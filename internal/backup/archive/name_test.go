@@ -45,6 +45,7 @@ func FuzzNameRoundTrip(f *testing.F) {
 	for _, n := range []Name{
 		{Kind: KindLog, Node: [16]byte{0xab}, ProcessID: 0xcd, SeqNum: 300, End: end, NumEarlierMerged: 29},
 		{Kind: KindFullBackup, ProcessID: math.MaxUint64, SeqNum: math.MaxUint64, From: end, End: end},
+		{Kind: KindFullBackup, SeqNum: 1, From: end, End: end, Provisional: true},
 	} {
 		name := n.String()
 		if got, ok := ParseName(name); !ok || got != n {

@@ -18,7 +18,9 @@ func (h *History) PlanChangesFromLog(_ context.Context, b Bucket, from, to causa
 		return nil, fmt.Errorf("%s has not been archived yet: %w", archive.FormatBoundary(to), ErrNotRestorable)
 	}
 	none := &backupSet{watermarkByLeaf: slices.Repeat([]causal.HLC{from}, archive.NumLeaves)}
-	c := &ConsistentCut{history: h, bucket: b, at: to, backups: none, minBackupWatermark: from, logOnly: true}
+	c := &ConsistentCut{
+		history: h, bucket: b, at: to, backups: none, minBackupWatermark: from, logRequiredFrom: from, logOnly: true,
+	}
 	if err := c.checkComplete(); err != nil {
 		return nil, err
 	}

@@ -91,7 +91,8 @@ func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 		return nil, err
 	}
 	c.minBackupWatermark = slices.Min(c.backups.watermarkByLeaf)
-	c.lacksFullBackup = c.minBackupWatermark < logStart || b.RestoreStartedAt > 0 &&
+	c.logRequiredFrom = c.backups.requiredFrom()
+	c.lacksFullBackup = c.logRequiredFrom < logStart || b.RestoreStartedAt > 0 &&
 		slices.Contains(c.backups.rangeByLeaf[:], 0)
 	if partial && len(c.MissingParts()) > 0 {
 		c.backups.useDamagedBackups()
@@ -134,7 +135,7 @@ func (c *ConsistentCut) ReportGap(description string) ([]Gap, error) {
 // MissingParts returns the gaps in the archive that affect this snapshot. ForEachItem reads more
 // log headers, so it can reveal further gaps.
 func (c *ConsistentCut) MissingParts() (out []Gap) {
-	h, replayFrom := c.history, max(c.minBackupWatermark, c.logStart)
+	h := c.history
 	if c.lacksFullBackup {
 		out = append(out, Gap{Description: noFullBackupDescription, Span: archive.AllTime[0]})
 	}
@@ -142,16 +143,7 @@ func (c *ConsistentCut) MissingParts() (out []Gap) {
 		out = append(out, Gap{Description: "some nodes have not archived their changes",
 			Span: archive.Span{From: h.Frontier, End: c.at}})
 	}
-	needed := archive.Union(archive.Span{From: replayFrom, End: c.at})
-	for _, pruned := range needed.Subtract(h.completeLogSpans) {
-		description := "the archive is missing some of the changes, because they were pruned or not copied"
-		out = append(out, Gap{Description: description, Span: pruned})
-	}
-	for _, g := range h.Gaps() {
-		if g.Affects(replayFrom, c.at) && (g.IsMetadata || h.completeLogSpans.Intersect(needed).Overlaps(g.Span)) {
-			out = append(out, g)
-		}
-	}
+	out = append(out, c.logGaps(c.logRequiredFrom)...)
 	if out = append(out, c.coldLookaheadGaps()...); len(out) == 0 {
 		return nil
 	}
@@ -165,6 +157,22 @@ func (c *ConsistentCut) MissingParts() (out []Gap) {
 		}
 	}
 	return append(cold, out...)
+}
+
+// logGaps returns the gaps that affect a replay of the log from the given time.
+func (c *ConsistentCut) logGaps(from causal.HLC) (out []Gap) {
+	h, replayFrom := c.history, max(from, c.logStart)
+	needed := archive.Union(archive.Span{From: replayFrom, End: c.at})
+	for _, pruned := range needed.Subtract(h.completeLogSpans) {
+		description := "the archive is missing some of the changes, because they were pruned or not copied"
+		out = append(out, Gap{Description: description, Span: pruned})
+	}
+	for _, g := range h.Gaps() {
+		if g.Affects(replayFrom, c.at) && (g.IsMetadata || h.completeLogSpans.Intersect(needed).Overlaps(g.Span)) {
+			out = append(out, g)
+		}
+	}
+	return out
 }
 
 // damageList collects the damaged objects that are found while a bucket's snapshot (a cut) is read.

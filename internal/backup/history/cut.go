@@ -55,6 +55,8 @@ type ConsistentCut struct {
 	// minBackupWatermark is the time up to which all of the chosen full backups are complete. Log
 	// replay starts there.
 	minBackupWatermark causal.HLC
+	// logRequiredFrom is the time after which the log must be unbroken. See Bucket.ReplayBounds.
+	logRequiredFrom causal.HLC
 	// logStart is when backups were enabled.
 	logStart causal.HLC
 	// lacksFullBackup is set if a required full backup is unavailable. One is required for the
@@ -274,8 +276,9 @@ func forEachState(
 // backupRange locates one token range within a full backup object.
 type backupRange struct {
 	archive.Range
-	object     *archive.Object
-	firstBlock int // index of the range's first block in object
+	object       *archive.Object
+	firstBlock   int        // index of the range's first block in object
+	requiredFrom causal.HLC // see Bucket.ReplayBounds
 }
 
 // containsAny reports whether the range contains a selected leaf.
@@ -362,7 +365,9 @@ func (h *History) usableRanges(
 	first := 0
 	for _, r := range header.Ranges {
 		if b.RestoreStartedAt < r.End && r.End <= at {
-			out = append(out, backupRange{r, o, first})
+			usable := backupRange{Range: r, object: o, firstBlock: first}
+			usable.LowWatermark, usable.requiredFrom = b.ReplayBounds(n, r)
+			out = append(out, usable)
 		}
 		first += r.NumBlocks
 	}

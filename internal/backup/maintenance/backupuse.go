@@ -14,8 +14,9 @@ import (
 type restoreStartingPoint struct {
 	// backupIndex is an index into inventory.fullBackups, or -1 if there is no full backup.
 	backupIndex int
-	// replayFrom is the time from which such a restore replays the log.
-	replayFrom causal.HLC
+	// replayFrom is the time from which such a restore replays the log, and requiredFrom the time from
+	// which that log must be unbroken.
+	replayFrom, requiredFrom causal.HLC
 	// targetTimes holds the restore times for which this starting point is used.
 	targetTimes archive.Span
 }
@@ -58,12 +59,14 @@ func findRestoreStartingPoints(backups []Object, headers []*archive.FullBackupHe
 				}
 			}
 			if times.From < times.End {
-				out = append(out, restoreStartingPoint{i, r.LowWatermark, times})
+				replayFrom, requiredFrom := b.ReplayBounds(backups[i].Name, r)
+				out = append(out, restoreStartingPoint{i, replayFrom, requiredFrom, times})
 			}
 		}
 	}
 	if until := slices.Max(supersededAt); until > 0 {
-		out = append(out, restoreStartingPoint{-1, max(created, 1) - 1, archive.Span{End: until}})
+		from := max(created, 1) - 1
+		out = append(out, restoreStartingPoint{-1, from, from, archive.Span{End: until}})
 	}
 	return out
 }

@@ -114,7 +114,7 @@ func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *
 	})
 	// noBackup collects the times at which a bucket that was filled by a restore has no full backup
 	// yet. Such a bucket cannot be restored from the log alone.
-	var noBackup, coldBackup []archive.Span
+	var noBackup, coldBackup, provisional []archive.Span
 	anyBucket := archive.Union(archive.Span{End: v.latestRestorable})
 	for _, x := range v.logLosses {
 		anyBucket = anyBucket.Subtract(x.unrestorableTimes)
@@ -140,6 +140,7 @@ func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *
 		bucketSpans := times.Intersect(anyBucket)
 		for _, x := range v.logLosses {
 			bucketSpans = bucketSpans.Subtract(x.addUnrestorable(times, backupUses))
+			provisional = append(provisional, times.Intersect(x.provisionalTimes(backupUses))...)
 		}
 		if last := backupUses[len(backupUses)-1]; last.backupIndex < 0 && b.RestoreStartedAt > 0 {
 			noBackup = append(noBackup, times.Intersect(archive.Spans{last.targetTimes})...)
@@ -161,6 +162,7 @@ func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *
 			v.report.RestorableTimes = v.report.RestorableTimes.Subtract(x.unrestorableTimes)
 		}
 	}
+	v.report.ProvisionalTimes = v.report.RestorableTimes.Intersect(archive.Union(provisional...))
 	if affectsLatest := v.reportColdTimes(coldBackup); !affectsLatest {
 		v.checkFullBackups(expected, tl.archivingPeriods)
 	}
@@ -177,13 +179,24 @@ func (x *logLoss) addUnrestorable(times archive.Spans, backupUses []restoreStart
 	}
 	var affected []archive.Span
 	for _, u := range backupUses {
-		if u.replayFrom < x.logSpan.End {
+		if u.requiredFrom < x.logSpan.End {
 			affected = append(affected, u.targetTimes)
 		}
 	}
 	times = times.Intersect(archive.Union(affected...))
 	x.unrestorableTimes = archive.Union(slices.Concat(x.unrestorableTimes, times)...)
 	return times
+}
+
+// provisionalTimes returns the target times for which a provisional backup takes the place of the missing log.
+func (x *logLoss) provisionalTimes(backupUses []restoreStartingPoint) archive.Spans {
+	var times []archive.Span
+	for _, u := range backupUses {
+		if u.replayFrom < x.logSpan.End && x.logSpan.End <= u.requiredFrom {
+			times = append(times, u.targetTimes)
+		}
+	}
+	return archive.Union(times...).Intersect(archive.Spans{x.affectedTimes})
 }
 
 // checkFullBackups reports a problem if the latest archived time cannot be restored for lack of a

@@ -138,7 +138,7 @@ func (p *PrunePlan) selectUnneeded(headers []*archive.FullBackupHeader) {
 	s := p.inventory
 	cutoff := boundaryMinus(s.latestRestorable, MinRetention)
 	isOld := func(o Object) bool { return o.End <= cutoff && s.archive.opts.Now().Sub(o.ModTime) > MinRetention }
-	newest := newestFullBackups(headers)
+	newest := newestFullBackups(s.withoutProvisional(headers))
 	for i, o := range s.fullBackups {
 		if isOld(o) && (headers[i] != nil || s.isCold(o)) && !p.objectsToKeep.fullBackups[i] && !newest[i] {
 			p.UnneededFullBackups = append(p.UnneededFullBackups, o)

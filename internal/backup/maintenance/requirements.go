@@ -25,6 +25,7 @@ func (s *inventory) findRequiredObjects(
 	n := &requiredObjects{fullBackups: make([]bool, len(s.fullBackups))}
 	log := slices.Clone(times)
 	var coldTimes []archive.Span
+	complete := s.withoutProvisional(headers)
 	for _, l := range lifetimes {
 		bucketSpans := times.Intersect(archive.Spans{l.times})
 		if len(bucketSpans) == 0 {
@@ -33,6 +34,10 @@ func (s *inventory) findRequiredObjects(
 		b := l.Bucket
 		if usesByBucket[b] == nil {
 			usesByBucket[b] = findRestoreStartingPoints(s.fullBackups, headers, b)
+			if !slices.Equal(complete, headers) {
+				// Only a complete backup replaces an older one, which releases up to 0.6 still need.
+				usesByBucket[b] = append(usesByBucket[b], findRestoreStartingPoints(s.fullBackups, complete, b)...)
+			}
 		}
 		for _, u := range usesByBucket[b] {
 			cold := bucketSpans.Intersect(s.timesPreferringColdBackup(b, u))
@@ -48,6 +53,17 @@ func (s *inventory) findRequiredObjects(
 	n.logSpans = archive.Union(log...)
 	s.requireAllUsable(n, archive.Union(coldTimes...))
 	return n
+}
+
+// withoutProvisional returns a copy of headers in which those of provisional backups are nil.
+func (s *inventory) withoutProvisional(headers []*archive.FullBackupHeader) []*archive.FullBackupHeader {
+	headers = slices.Clone(headers)
+	for i, o := range s.fullBackups {
+		if o.Provisional {
+			headers[i] = nil
+		}
+	}
+	return headers
 }
 
 // proofLogs returns the log objects that can prove the given times exact; see history.ProofLogs.

@@ -24,8 +24,10 @@ type Report struct {
 	// RestorableTimes holds the times to which every bucket that existed at the time can be
 	// restored.
 	RestorableTimes archive.Spans
-	Buckets         []BucketReport
-	Problems        []Problem
+	// ProvisionalTimes holds those of them at which a bucket depends on a provisional full backup.
+	ProvisionalTimes archive.Spans
+	Buckets          []BucketReport
+	Problems         []Problem
 	// ColdObjects holds the objects that were found in cold storage, and so were not checked.
 	// ColdTimes holds the times that cannot be restored without retrieving some of them.
 	ColdObjects []Object

@@ -91,7 +91,9 @@ type clusterSim struct {
 	lastMetadata string
 	inexactSpans []archive.Span // time ranges that the log cannot restore exactly
 	writesPacks  bool
-	blockWriter  archive.BlockWriter // reused, because its compressor is costly to create
+	// outageStart, if not 0, is where the low watermarks have stopped. Full backups are then provisional.
+	outageStart causal.HLC
+	blockWriter archive.BlockWriter // reused, because its compressor is costly to create
 }
 
 func must(t testing.TB, err error) {
@@ -336,6 +338,9 @@ func (w *clusterSim) uploadFullBackup(tokenRange int) {
 			End:      tickEnd(w.currentTick - w.rng.IntN(2))}
 		r.LowWatermark = max(r.End-causal.HLC(w.rng.Int64N(int64(3*tickDuration/time.Millisecond)<<16)), tickEnd(0))
 		name.From, name.End = min(name.From, r.LowWatermark), max(name.End, r.End)
+		if name.Provisional = w.outageStart > 0; name.Provisional {
+			r.LowWatermark = min(r.LowWatermark, w.outageStart)
+		}
 		copied := w.rangeSnapshot(b.Buckets, r)
 		_, segments := w.encodeSegments([]logSegment{copied})
 		for _, n := range segments[0].BlockCounts {

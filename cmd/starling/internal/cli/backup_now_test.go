@@ -149,12 +149,14 @@ func TestLostMetadataIsUploadedAgain(t *testing.T) {
 
 func TestBackupNowWaitsForNodeThatIsDown(t *testing.T) {
 	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
+		c.mustRun(t, "bucket", "alter", "default", "-w", "one")
 		c.cluster.Nodes[2].Stop()
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, cancel)
 		r := cli{cluster: c.cluster, ctx: ctx}.run(t, "backup", "now")
-		if r.code != cmdenv.ExitFailed || strings.Count(r.stderr, "node n3 is down") != 1 ||
-			!strings.Contains(r.stderr, "continues") {
+		numNotes := strings.Count(r.stderr, "node n3 is down") // the reason can change with each live node's report
+		if r.code != cmdenv.ExitFailed || numNotes < 1 || numNotes > 3 ||
+			!strings.Contains(r.stderr, `only copies of writes to bucket "default"`) || !strings.Contains(r.stderr, "continues") {
 			t.Errorf("exit %d: %s", r.code, r.stderr)
 		}
 	})
