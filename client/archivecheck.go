@@ -23,6 +23,9 @@ type ArchiveCheck struct {
 	Missing []string
 	// Error explains why the node could not examine the archive. It is empty if the check ran.
 	Error string
+	// Provisional lists the times in Restorable that depend on a full backup that was taken while nodes were
+	// down. A restore to such a time may lack writes that were acknowledged below the bucket's default W.
+	Provisional []TimeRange
 }
 
 // TimeRange is a range of whole seconds.
@@ -45,6 +48,9 @@ type FullBackupProgress struct {
 	// Problem explains what the full backup is waiting for. It is empty if no cause of delay is
 	// known.
 	Problem string
+	// Provisional is the number of written partitions that were backed up while nodes were down. They are
+	// backed up again when those nodes return or are removed.
+	Provisional int
 }
 
 // CheckArchive is like [Client.DescribeArchive], but the node also examines the archive and sets
@@ -80,10 +86,12 @@ func archiveCheckFromProto(c *pb.ArchiveCheck) *ArchiveCheck {
 	}
 	return &ArchiveCheck{
 		Time: timeFromProto(c.CheckedMs), Problem: c.Problem, Missing: c.Missing, Error: c.Error,
-		Restorable: mapSlice(c.Restorable, func(r *pb.TimeRange) TimeRange {
-			return TimeRange{From: timeFromProto(r.FromMs), Until: timeFromProto(r.UntilMs)}
-		}),
+		Restorable: mapSlice(c.Restorable, timeRangeFromProto), Provisional: mapSlice(c.Provisional, timeRangeFromProto),
 	}
+}
+
+func timeRangeFromProto(r *pb.TimeRange) TimeRange {
+	return TimeRange{From: timeFromProto(r.FromMs), Until: timeFromProto(r.UntilMs)}
 }
 
 func fullBackupFromProto(p *pb.FullBackupProgress) *FullBackupProgress {
@@ -92,6 +100,6 @@ func fullBackupFromProto(p *pb.FullBackupProgress) *FullBackupProgress {
 	}
 	return &FullBackupProgress{
 		Requested: timeFromProto(p.RequestedMs), Written: int(p.Written), Partitions: int(p.Partitions),
-		Done: p.Done, Problem: p.Problem,
+		Done: p.Done, Problem: p.Problem, Provisional: int(p.Provisional),
 	}
 }

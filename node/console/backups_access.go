@@ -116,6 +116,10 @@ func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
 	} else {
 		p.State = badge{classWarning, "the first full backup is not complete"}
 	}
+	if doctor.IsLatestProvisional(check) {
+		p.State = badge{classWarning, "the full backup is provisional"}
+		p.Warning = "Restores " + doctor.ProvisionalCaveat + "."
+	}
 	if check.Problem != "" {
 		p.State = badge{classCritical, "the latest writes cannot be restored"}
 		p.Warning = "The archive is incomplete, and " + check.Problem + "."

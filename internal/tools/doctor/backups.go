@@ -25,6 +25,19 @@ func ArchiveUncheckedReason(check *client.ArchiveCheck) string {
 	return ""
 }
 
+// ProvisionalCaveat completes a sentence about the restores that depend on a provisional full backup.
+const ProvisionalCaveat = "use a provisional full backup, which was taken while nodes were down, " +
+	"and may lack earlier writes that were acknowledged below a bucket's default W"
+
+// ProvisionalRemedy says how a provisional full backup is replaced.
+const ProvisionalRemedy = "a complete full backup follows when the nodes that were down have returned or been removed"
+
+// IsLatestProvisional reports whether the latest restorable time depends on a provisional full backup.
+func IsLatestProvisional(check *client.ArchiveCheck) bool {
+	return len(check.Provisional) > 0 && len(check.Restorable) > 0 &&
+		check.Provisional[len(check.Provisional)-1].Until.Equal(check.Restorable[len(check.Restorable)-1].Until)
+}
+
 // checkRestorable returns a finding if the archive check is unavailable, or shows that the backups
 // are incomplete or cannot be restored.
 func checkRestorable(check *client.ArchiveCheck) []Finding {
@@ -46,6 +59,8 @@ func checkRestorable(check *client.ArchiveCheck) []Finding {
 			Message: "not all buckets can be restored yet, because the first full backup is not complete",
 			Help:    "for its progress, run starling backup status",
 		}}
+	case IsLatestProvisional(check):
+		return []Finding{{State: StateWarn, Message: "restores " + ProvisionalCaveat, Help: ProvisionalRemedy}}
 	case len(check.Missing) > 0:
 		return []Finding{{
 			State:   StateWarn,

@@ -258,6 +258,8 @@ func (d *restoreDrill) measureLossWindow(ctx context.Context, written, ackTime t
 		// time for which it can.
 		if err == nil && plan.Exact.IsZero() && plan.At.After(written) {
 			d.report.At, d.report.Loss = plan.At, began.Sub(ackTime)
+			bar.Finish()
+			warnAboutDamage(d.env, plan, false)
 			return nil
 		}
 		// ErrUnknownBucket is temporary here. The bucket is known to exist, but if it is new, it

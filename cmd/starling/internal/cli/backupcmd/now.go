@@ -23,8 +23,11 @@ after the archive has lost objects. It does not repair earlier times.
 
 The command waits for the full backup, checks the archive, and prints the result like starling backup
 status. If you interrupt the command, the backup continues. Anti-entropy must first verify the
-replicas, so the backup waits while a node is down, during a topology change or a restore, and
-outside --repair-window.
+replicas, so the backup waits during a topology change or a restore, and outside --repair-window.
+
+While nodes are down, the backup is provisional: it has every write that was acknowledged at its
+bucket's default W, and is taken again when they return or are removed. It waits if those nodes
+could have acknowledged such a write by themselves.
 
 The exit code is 7 if backups are disabled or a node runs an older version, and 9 if starling backup
 status would report a problem afterward.`,
@@ -39,7 +42,6 @@ status would report a problem afterward.`,
 			if err := awaitFullBackup(ctx, env, c, requested); err != nil {
 				return err
 			}
-			env.Notef("The full backup is complete.")
 			return runBackupStatus(ctx, env, c)
 		}),
 	}
@@ -69,6 +71,12 @@ func awaitFullBackup(ctx context.Context, env *cmdenv.Env, c *client.Client, req
 			continue // the connected node has not learned of the backup request yet
 		}
 		if p.Done {
+			bar.Finish()
+			if p.Provisional > 0 {
+				env.Notef("The full backup has finished. It is provisional, because nodes were down.")
+			} else {
+				env.Notef("The full backup is complete.")
+			}
 			return nil
 		}
 		if problem := fullBackupProblem(archive); problem != "" && problem != reported {

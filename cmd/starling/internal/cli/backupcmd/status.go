@@ -94,6 +94,9 @@ func showArchiveStatus(env *cmdenv.Env, archive *client.Archive) {
 		if p.Problem != "" {
 			line("", "waiting: %s", humanize.Printable([]byte(p.Problem)))
 		}
+	} else if p != nil && p.Provisional > 0 {
+		line("full", "provisional for %d of %d partitions", p.Provisional, p.Partitions)
+		line("", "%s", doctor.ProvisionalRemedy)
 	}
 	cause := ""
 	if archive.Loss > doctor.MaxBackupLag && archive.HeldBackBy != "" {
@@ -145,6 +148,10 @@ func describeArchiveCheck(archive *client.Archive) (lines [][2]string) {
 	}
 	for _, r := range check.Restorable {
 		add("restore", "any second from %s to %s", render.FormatTimeSeconds(r.From), render.FormatTimeSeconds(r.Until))
+	}
+	for _, r := range check.Provisional {
+		add("warning", "restores from %s to %s %s",
+			render.FormatTimeSeconds(r.From), render.FormatTimeSeconds(r.Until), doctor.ProvisionalCaveat)
 	}
 	switch {
 	case check.Problem != "":

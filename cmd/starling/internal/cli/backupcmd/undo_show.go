@@ -166,7 +166,10 @@ func writeUndoJSON(env *cmdenv.Env, r client.UndoRequest, t *client.Task, items 
 		With("bucket", r.Bucket).With("from", render.FormatTimeSeconds(r.From)).With("to", formatTimeMillis(r.To)).
 		With("apply", r.Apply).With("task", t.ID).With("state", t.State.String()).With("counts", counts)
 	if len(t.Losses) > 0 {
-		header = header.With("losses", render.JSONValue(t.Losses)).With("warnings", t.Warnings)
+		header = header.With("losses", render.JSONValue(t.Losses))
+	}
+	if len(t.Warnings) > 0 {
+		header = header.With("warnings", t.Warnings)
 	}
 	var line bytes.Buffer
 	if err := render.EncodeJSON(&line, header); err != nil {

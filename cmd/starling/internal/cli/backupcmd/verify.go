@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/maintenance"
+	"github.com/starling-db/starling/internal/tools/doctor"
 	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
@@ -85,6 +86,8 @@ type jsonVerifyReport struct {
 	// ColdTimes cannot be restored until some of ColdObjects are retrieved from cold storage.
 	ColdObjects []jsonColdObject `json:"cold_objects,omitempty"`
 	ColdTimes   []jsonTimeRange  `json:"cold_times,omitempty"`
+	// Provisional holds the restorable times that depend on a provisional full backup.
+	Provisional []jsonTimeRange `json:"provisional,omitempty"`
 }
 
 // jsonArchiveProblem describes missing or damaged objects in an archive. Unrestorable lists the
@@ -110,6 +113,7 @@ func showVerifyReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 		out[i] = jsonVerifyReport{
 			r.ClusterName, r.Cluster, r.NumObjects, r.Bytes, timeRangesJSON(r.RestorableTimes),
 			make([]jsonArchiveProblem, len(r.Problems)), coldObjectsJSON(r), timeRangesJSON(r.ColdTimes),
+			timeRangesJSON(r.ProvisionalTimes),
 		}
 		for j, p := range r.Problems {
 			out[i].Problems[j] = jsonArchiveProblem{p.Description, timeRangesJSON(p.UnrestorableTimes)}
@@ -153,6 +157,11 @@ func writeVerifyTables(env *cmdenv.Env, reports []jsonVerifyReport) {
 		}
 	}
 	t.Write(env.Stdout, nil)
+	for _, r := range reports {
+		for _, times := range r.Provisional {
+			env.FlushNotef("Restores of %s from %s to %s %s.", r.Cluster, times.From, times.To, doctor.ProvisionalCaveat)
+		}
+	}
 	if problems.NumPendingRows() > 0 {
 		fmt.Fprintln(env.Stdout)
 		problems.Write(env.Stdout, nil)

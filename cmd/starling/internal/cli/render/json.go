@@ -104,9 +104,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 
 	reflect.TypeFor[client.Archive](): "archiving=On archive=Place? from? until? loss_ms held_back_by? " +
 		"nodes restores wishes? last_drill? check? full_backup?",
-	reflect.TypeFor[client.ArchiveCheck]():       "time? restorable problem? missing? error?",
+	reflect.TypeFor[client.ArchiveCheck]():       "time? restorable problem? missing? error? provisional?",
 	reflect.TypeFor[client.TimeRange]():          "from until",
-	reflect.TypeFor[client.FullBackupProgress](): "requested written partitions done problem?",
+	reflect.TypeFor[client.FullBackupProgress](): "requested written partitions done problem? provisional?",
 	reflect.TypeFor[client.RecoveryWish]():       "bucket rpo_ms? rto_ms? loss_ms restore_ms?",
 	reflect.TypeFor[client.ArchivingNode]():      "name until? waiting_bytes problem?",
 	reflect.TypeFor[client.RestoreProgress]():    "bucket items nodes_done nodes problem? incomplete?",
