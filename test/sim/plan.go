@@ -34,6 +34,8 @@ type Plan struct {
 	HintBytesPerTarget config.Bytes
 	// NoBackups disables continuous backup, which otherwise runs whenever anti-entropy does.
 	NoBackups bool
+	// BackupsAfterDeath enables backups only after a node has died for good. The run checks only the restores.
+	BackupsAfterDeath bool
 	// GossipLoss and GossipDuplicate are the fractions of gossip packets dropped and duplicated.
 	GossipLoss, GossipDuplicate float64
 	Clocks                      []ClockSkew

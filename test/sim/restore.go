@@ -58,8 +58,7 @@ func retryAdminCall[Resp any](
 	}
 }
 
-// enableArchive initializes the archive and turns archiving on.
-func (r *run) enableArchive() error {
+func (r *run) initArchive() error {
 	key := archive.Key{7}
 	object, _, err := key.NewMarker(newSeededReader(r.plan.rng("archive")))
 	if err != nil {
@@ -70,6 +69,14 @@ func (r *run) enableArchive() error {
 		return err
 	}
 	r.c.archive.MutateObject(archive.MarkerName, func([]byte) []byte { return b })
+	return nil
+}
+
+// enableArchive initializes the archive and turns archiving on.
+func (r *run) enableArchive() error {
+	if err := r.initArchive(); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	if _, err := r.c.admin(0).SetArchiving(ctx, &pb.SetArchivingRequest{On: true}); err != nil {
@@ -182,6 +189,8 @@ func (r *run) planRestore(bucket string, at time.Time) (time.Time, error) {
 		case err != nil && bucket == "default" && strings.Contains(err.Error(), "before the first full backup"):
 			return at.Add(time.Second), nil // only this bucket is older than the archive
 		case err != nil && inOverflow && strings.Contains(err.Error(), overflowMessage):
+			return at.Add(time.Second), nil
+		case overflowed && isProvisional(plan): // it may lack writes below the default W, which the checkers require
 			return at.Add(time.Second), nil
 		case plan.GetExactMs() != 0:
 			return time.UnixMilli(max(plan.GetExactMs(), at.UnixMilli()+1) + 999).Truncate(time.Second), nil

@@ -129,6 +129,12 @@ func (r *run) execute() {
 	}
 	defer r.c.close()
 	r.c.coverage = r.coverage
+	if r.plan.BackupsAfterDeath {
+		if err := r.restoreBesideDeadNode(); err != nil {
+			r.addViolation("%v", err)
+		}
+		return
+	}
 	if r.plan.Healing != nil {
 		r.healing = newHealingRun(r)
 		defer func() { r.healing.stopObserving() }()
