@@ -447,6 +447,10 @@ var singleItemBugs = []Bug{
 		Description: "a node archives a whole partition again when a returning peer reports it as dead",
 	},
 	{
+		Name: "provisional-backup-skips-sync", DetectingTest: "TestProvisionalBackupSeeds/seed/1",
+		Description: "a provisional full backup copies one owner without synchronizing it with the other live owners",
+	},
+	{
 		Name: "restore-ignores-lost-batch", DetectingTest: "TestRestoreShares/LostBatch",
 		Description: "a restore reports a share as complete although one of its batches was lost",
 	},
