@@ -197,6 +197,8 @@ type NodeTroubles struct {
 	// coordinated, or 0 if none has more than 1,000. CounterBucket is that counter's bucket.
 	CounterWriters uint32 `json:",omitempty"`
 	CounterBucket  string `json:",omitempty"`
+	// Limits lists the limits of which the node has used at least half.
+	Limits []LimitUsage `json:",omitempty"`
 	// StreamLag is the largest publication lag among the DynamoDB stream shards that the node publishes,
 	// and StreamLagTable is the table that has it.
 	StreamLag      time.Duration `json:",omitempty"`
@@ -370,6 +372,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords, UDPBlocked: t.UdpBlocked,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
 		CounterWriters: t.CounterWriters, CounterBucket: t.CounterBucket,
+		Limits:        limitUsageFromProto(t.Limits),
 		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
 		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs), DiskForecast: diskForecastFromProto(t.DiskForecast),
 		ForeignGossipAgo: durationFromMillis(t.ForeignGossipAgoMs), RejectedNodesAgo: durationFromMillis(t.RejectedNodesAgoMs),

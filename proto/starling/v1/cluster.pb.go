@@ -258,7 +258,7 @@ func (x LagFinding_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LagFinding_Kind.Descriptor instead.
 func (LagFinding_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46, 0}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47, 0}
 }
 
 // The request message for `Cluster.SetArchiving`.
@@ -3422,6 +3422,8 @@ type NodeTroubles struct {
 	CounterWriters uint32 `protobuf:"varint,50,opt,name=counter_writers,json=counterWriters,proto3" json:"counter_writers,omitempty"`
 	// The bucket of that counter.
 	CounterBucket string `protobuf:"bytes,51,opt,name=counter_bucket,json=counterBucket,proto3" json:"counter_bucket,omitempty"`
+	// The limits of which the node has used at least half.
+	Limits []*LimitUsage `protobuf:"bytes,45,rep,name=limits,proto3" json:"limits,omitempty"`
 	// The number of client requests rejected by load shedding.
 	Shed uint64 `protobuf:"varint,1,opt,name=shed,proto3" json:"shed,omitempty"`
 	// The time since a request was last shed, in milliseconds.
@@ -3520,6 +3522,13 @@ func (x *NodeTroubles) GetCounterBucket() string {
 		return x.CounterBucket
 	}
 	return ""
+}
+
+func (x *NodeTroubles) GetLimits() []*LimitUsage {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
 }
 
 func (x *NodeTroubles) GetShed() uint64 {
@@ -3676,6 +3685,79 @@ func (x *NodeTroubles) GetWantedCacheBytes() uint64 {
 	return 0
 }
 
+// LimitUsage is a node's usage of a resource that can run out during an outage.
+type LimitUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One of `hint_bytes`, `hint_bytes_per_target`, `archive_spool`, `bucket_metadata` and `retry_marks`.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The target node for `hint_bytes_per_target`, and the item's bucket for `retry_marks`.
+	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The amount in use: a count for `retry_marks`, and otherwise bytes.
+	Used uint64 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
+	// The limit, in the same unit.
+	Limit         uint64 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitUsage) Reset() {
+	*x = LimitUsage{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitUsage) ProtoMessage() {}
+
+func (x *LimitUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitUsage.ProtoReflect.Descriptor instead.
+func (*LimitUsage) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *LimitUsage) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *LimitUsage) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *LimitUsage) GetUsed() uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+func (x *LimitUsage) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
 // LinkTrouble is a node's view of another member that it cannot reach, or reaches poorly.
 type LinkTrouble struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3699,7 +3781,7 @@ type LinkTrouble struct {
 
 func (x *LinkTrouble) Reset() {
 	*x = LinkTrouble{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3793,7 @@ func (x *LinkTrouble) String() string {
 func (*LinkTrouble) ProtoMessage() {}
 
 func (x *LinkTrouble) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3806,7 @@ func (x *LinkTrouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkTrouble.ProtoReflect.Descriptor instead.
 func (*LinkTrouble) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LinkTrouble) GetNodeId() []byte {
@@ -3793,7 +3875,7 @@ type ExpiringToken struct {
 
 func (x *ExpiringToken) Reset() {
 	*x = ExpiringToken{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3805,7 +3887,7 @@ func (x *ExpiringToken) String() string {
 func (*ExpiringToken) ProtoMessage() {}
 
 func (x *ExpiringToken) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3818,7 +3900,7 @@ func (x *ExpiringToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiringToken.ProtoReflect.Descriptor instead.
 func (*ExpiringToken) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ExpiringToken) GetUser() string {
@@ -3864,7 +3946,7 @@ type ThrottledUser struct {
 
 func (x *ThrottledUser) Reset() {
 	*x = ThrottledUser{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3876,7 +3958,7 @@ func (x *ThrottledUser) String() string {
 func (*ThrottledUser) ProtoMessage() {}
 
 func (x *ThrottledUser) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3889,7 +3971,7 @@ func (x *ThrottledUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottledUser.ProtoReflect.Descriptor instead.
 func (*ThrottledUser) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ThrottledUser) GetUser() string {
@@ -3928,7 +4010,7 @@ type DiskForecast struct {
 
 func (x *DiskForecast) Reset() {
 	*x = DiskForecast{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4022,7 @@ func (x *DiskForecast) String() string {
 func (*DiskForecast) ProtoMessage() {}
 
 func (x *DiskForecast) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4035,7 @@ func (x *DiskForecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskForecast.ProtoReflect.Descriptor instead.
 func (*DiskForecast) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DiskForecast) GetFullInMs() int64 {
@@ -3990,7 +4072,7 @@ type BucketGrowth struct {
 
 func (x *BucketGrowth) Reset() {
 	*x = BucketGrowth{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4002,7 +4084,7 @@ func (x *BucketGrowth) String() string {
 func (*BucketGrowth) ProtoMessage() {}
 
 func (x *BucketGrowth) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4015,7 +4097,7 @@ func (x *BucketGrowth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketGrowth.ProtoReflect.Descriptor instead.
 func (*BucketGrowth) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *BucketGrowth) GetBucket() string {
@@ -4068,7 +4150,7 @@ type NodeLag struct {
 
 func (x *NodeLag) Reset() {
 	*x = NodeLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4080,7 +4162,7 @@ func (x *NodeLag) String() string {
 func (*NodeLag) ProtoMessage() {}
 
 func (x *NodeLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4093,7 +4175,7 @@ func (x *NodeLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLag.ProtoReflect.Descriptor instead.
 func (*NodeLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *NodeLag) GetSeverity() Severity {
@@ -4191,7 +4273,7 @@ type GarbageCollection struct {
 
 func (x *GarbageCollection) Reset() {
 	*x = GarbageCollection{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4203,7 +4285,7 @@ func (x *GarbageCollection) String() string {
 func (*GarbageCollection) ProtoMessage() {}
 
 func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4216,7 +4298,7 @@ func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollection.ProtoReflect.Descriptor instead.
 func (*GarbageCollection) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GarbageCollection) GetQueuedItems() uint64 {
@@ -4260,7 +4342,7 @@ type GarbageCollectionWait struct {
 
 func (x *GarbageCollectionWait) Reset() {
 	*x = GarbageCollectionWait{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4354,7 @@ func (x *GarbageCollectionWait) String() string {
 func (*GarbageCollectionWait) ProtoMessage() {}
 
 func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4367,7 @@ func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollectionWait.ProtoReflect.Descriptor instead.
 func (*GarbageCollectionWait) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GarbageCollectionWait) GetCause() string {
@@ -4319,7 +4401,7 @@ type LagFinding struct {
 
 func (x *LagFinding) Reset() {
 	*x = LagFinding{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4331,7 +4413,7 @@ func (x *LagFinding) String() string {
 func (*LagFinding) ProtoMessage() {}
 
 func (x *LagFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4344,7 +4426,7 @@ func (x *LagFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagFinding.ProtoReflect.Descriptor instead.
 func (*LagFinding) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LagFinding) GetSeverity() Severity {
@@ -4404,7 +4486,7 @@ type PartitionLag struct {
 
 func (x *PartitionLag) Reset() {
 	*x = PartitionLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4416,7 +4498,7 @@ func (x *PartitionLag) String() string {
 func (*PartitionLag) ProtoMessage() {}
 
 func (x *PartitionLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4429,7 +4511,7 @@ func (x *PartitionLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionLag.ProtoReflect.Descriptor instead.
 func (*PartitionLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PartitionLag) GetN() uint32 {
@@ -4495,7 +4577,7 @@ type RingRequest struct {
 
 func (x *RingRequest) Reset() {
 	*x = RingRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4507,7 +4589,7 @@ func (x *RingRequest) String() string {
 func (*RingRequest) ProtoMessage() {}
 
 func (x *RingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4520,7 +4602,7 @@ func (x *RingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingRequest.ProtoReflect.Descriptor instead.
 func (*RingRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RingRequest) GetKnownEpoch() uint64 {
@@ -4565,7 +4647,7 @@ type RingResponse struct {
 
 func (x *RingResponse) Reset() {
 	*x = RingResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4577,7 +4659,7 @@ func (x *RingResponse) String() string {
 func (*RingResponse) ProtoMessage() {}
 
 func (x *RingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4590,7 +4672,7 @@ func (x *RingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingResponse.ProtoReflect.Descriptor instead.
 func (*RingResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RingResponse) GetNumber() uint64 {
@@ -4670,7 +4752,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4682,7 +4764,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4695,7 +4777,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *NodeAddress) GetId() []byte {
@@ -4753,7 +4835,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4765,7 +4847,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4778,7 +4860,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LocateRequest) GetBucket() string {
@@ -4814,7 +4896,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4826,7 +4908,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4839,7 +4921,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LocateResponse) GetToken() uint64 {
@@ -4899,7 +4981,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4911,7 +4993,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4924,7 +5006,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Placement) GetId() []byte {
@@ -4980,7 +5062,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5074,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5087,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HintsRequest) GetLocal() bool {
@@ -5028,7 +5110,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5040,7 +5122,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5053,7 +5135,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *HintsResponse) GetHints() []*HintStatus {
@@ -5093,7 +5175,7 @@ type HintStatus struct {
 
 func (x *HintStatus) Reset() {
 	*x = HintStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5105,7 +5187,7 @@ func (x *HintStatus) String() string {
 func (*HintStatus) ProtoMessage() {}
 
 func (x *HintStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5118,7 +5200,7 @@ func (x *HintStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintStatus.ProtoReflect.Descriptor instead.
 func (*HintStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *HintStatus) GetHolderId() []byte {
@@ -5266,7 +5348,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5278,7 +5360,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5291,7 +5373,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Bucket) GetName() string {
@@ -5535,7 +5617,7 @@ type QuotaUse struct {
 
 func (x *QuotaUse) Reset() {
 	*x = QuotaUse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5547,7 +5629,7 @@ func (x *QuotaUse) String() string {
 func (*QuotaUse) ProtoMessage() {}
 
 func (x *QuotaUse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5560,7 +5642,7 @@ func (x *QuotaUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUse.ProtoReflect.Descriptor instead.
 func (*QuotaUse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *QuotaUse) GetUsedBytes() uint64 {
@@ -5608,7 +5690,7 @@ type BucketLimit struct {
 
 func (x *BucketLimit) Reset() {
 	*x = BucketLimit{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5620,7 +5702,7 @@ func (x *BucketLimit) String() string {
 func (*BucketLimit) ProtoMessage() {}
 
 func (x *BucketLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5633,7 +5715,7 @@ func (x *BucketLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketLimit.ProtoReflect.Descriptor instead.
 func (*BucketLimit) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *BucketLimit) GetPattern() string {
@@ -5679,7 +5761,7 @@ type SetBucketLimitRequest struct {
 
 func (x *SetBucketLimitRequest) Reset() {
 	*x = SetBucketLimitRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5691,7 +5773,7 @@ func (x *SetBucketLimitRequest) String() string {
 func (*SetBucketLimitRequest) ProtoMessage() {}
 
 func (x *SetBucketLimitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5704,7 +5786,7 @@ func (x *SetBucketLimitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketLimitRequest.ProtoReflect.Descriptor instead.
 func (*SetBucketLimitRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetBucketLimitRequest) GetPattern() string {
@@ -5739,7 +5821,7 @@ type SetBucketLimitResponse struct {
 
 func (x *SetBucketLimitResponse) Reset() {
 	*x = SetBucketLimitResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5751,7 +5833,7 @@ func (x *SetBucketLimitResponse) String() string {
 func (*SetBucketLimitResponse) ProtoMessage() {}
 
 func (x *SetBucketLimitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5764,7 +5846,7 @@ func (x *SetBucketLimitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketLimitResponse.ProtoReflect.Descriptor instead.
 func (*SetBucketLimitResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetBucketLimitResponse) GetLimit() *BucketLimit {
@@ -5794,7 +5876,7 @@ type BucketDefaults struct {
 
 func (x *BucketDefaults) Reset() {
 	*x = BucketDefaults{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5806,7 +5888,7 @@ func (x *BucketDefaults) String() string {
 func (*BucketDefaults) ProtoMessage() {}
 
 func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5819,7 +5901,7 @@ func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketDefaults.ProtoReflect.Descriptor instead.
 func (*BucketDefaults) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *BucketDefaults) GetN() uint32 {
@@ -5868,7 +5950,7 @@ type SetBucketDefaultsRequest struct {
 
 func (x *SetBucketDefaultsRequest) Reset() {
 	*x = SetBucketDefaultsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[63]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5880,7 +5962,7 @@ func (x *SetBucketDefaultsRequest) String() string {
 func (*SetBucketDefaultsRequest) ProtoMessage() {}
 
 func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[63]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5893,7 +5975,7 @@ func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsRequest.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{63}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetBucketDefaultsRequest) GetDefaults() *BucketDefaults {
@@ -5912,7 +5994,7 @@ type SetBucketDefaultsResponse struct {
 
 func (x *SetBucketDefaultsResponse) Reset() {
 	*x = SetBucketDefaultsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[64]
+	mi := &file_starling_v1_cluster_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5924,7 +6006,7 @@ func (x *SetBucketDefaultsResponse) String() string {
 func (*SetBucketDefaultsResponse) ProtoMessage() {}
 
 func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[64]
+	mi := &file_starling_v1_cluster_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5937,7 +6019,7 @@ func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsResponse.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{64}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{65}
 }
 
 // The request message for `Cluster.CreateBucket`.
@@ -5955,7 +6037,7 @@ type CreateBucketRequest struct {
 
 func (x *CreateBucketRequest) Reset() {
 	*x = CreateBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[65]
+	mi := &file_starling_v1_cluster_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5967,7 +6049,7 @@ func (x *CreateBucketRequest) String() string {
 func (*CreateBucketRequest) ProtoMessage() {}
 
 func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[65]
+	mi := &file_starling_v1_cluster_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5980,7 +6062,7 @@ func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketRequest.ProtoReflect.Descriptor instead.
 func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{65}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CreateBucketRequest) GetBucket() *Bucket {
@@ -6010,7 +6092,7 @@ type CreateBucketResponse struct {
 
 func (x *CreateBucketResponse) Reset() {
 	*x = CreateBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[66]
+	mi := &file_starling_v1_cluster_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6022,7 +6104,7 @@ func (x *CreateBucketResponse) String() string {
 func (*CreateBucketResponse) ProtoMessage() {}
 
 func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[66]
+	mi := &file_starling_v1_cluster_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6035,7 +6117,7 @@ func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketResponse.ProtoReflect.Descriptor instead.
 func (*CreateBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{66}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CreateBucketResponse) GetBucket() *Bucket {
@@ -6084,7 +6166,7 @@ type AlterBucketRequest struct {
 
 func (x *AlterBucketRequest) Reset() {
 	*x = AlterBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[67]
+	mi := &file_starling_v1_cluster_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6096,7 +6178,7 @@ func (x *AlterBucketRequest) String() string {
 func (*AlterBucketRequest) ProtoMessage() {}
 
 func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[67]
+	mi := &file_starling_v1_cluster_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6109,7 +6191,7 @@ func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketRequest.ProtoReflect.Descriptor instead.
 func (*AlterBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{67}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AlterBucketRequest) GetName() string {
@@ -6203,7 +6285,7 @@ type AlterBucketResponse struct {
 
 func (x *AlterBucketResponse) Reset() {
 	*x = AlterBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[68]
+	mi := &file_starling_v1_cluster_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6215,7 +6297,7 @@ func (x *AlterBucketResponse) String() string {
 func (*AlterBucketResponse) ProtoMessage() {}
 
 func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[68]
+	mi := &file_starling_v1_cluster_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6228,7 +6310,7 @@ func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketResponse.ProtoReflect.Descriptor instead.
 func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{68}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AlterBucketResponse) GetBucket() *Bucket {
@@ -6260,7 +6342,7 @@ type ListBucketsRequest struct {
 
 func (x *ListBucketsRequest) Reset() {
 	*x = ListBucketsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[69]
+	mi := &file_starling_v1_cluster_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6272,7 +6354,7 @@ func (x *ListBucketsRequest) String() string {
 func (*ListBucketsRequest) ProtoMessage() {}
 
 func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[69]
+	mi := &file_starling_v1_cluster_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6285,7 +6367,7 @@ func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsRequest.ProtoReflect.Descriptor instead.
 func (*ListBucketsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{69}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListBucketsRequest) GetUsage() bool {
@@ -6313,7 +6395,7 @@ type ListBucketsResponse struct {
 
 func (x *ListBucketsResponse) Reset() {
 	*x = ListBucketsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[70]
+	mi := &file_starling_v1_cluster_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6325,7 +6407,7 @@ func (x *ListBucketsResponse) String() string {
 func (*ListBucketsResponse) ProtoMessage() {}
 
 func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[70]
+	mi := &file_starling_v1_cluster_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6338,7 +6420,7 @@ func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsResponse.ProtoReflect.Descriptor instead.
 func (*ListBucketsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{70}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListBucketsResponse) GetBuckets() []*Bucket {
@@ -6359,7 +6441,7 @@ type DropBucketRequest struct {
 
 func (x *DropBucketRequest) Reset() {
 	*x = DropBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[71]
+	mi := &file_starling_v1_cluster_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6371,7 +6453,7 @@ func (x *DropBucketRequest) String() string {
 func (*DropBucketRequest) ProtoMessage() {}
 
 func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[71]
+	mi := &file_starling_v1_cluster_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6384,7 +6466,7 @@ func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketRequest.ProtoReflect.Descriptor instead.
 func (*DropBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{71}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DropBucketRequest) GetName() string {
@@ -6406,7 +6488,7 @@ type DropBucketResponse struct {
 
 func (x *DropBucketResponse) Reset() {
 	*x = DropBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[72]
+	mi := &file_starling_v1_cluster_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6418,7 +6500,7 @@ func (x *DropBucketResponse) String() string {
 func (*DropBucketResponse) ProtoMessage() {}
 
 func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[72]
+	mi := &file_starling_v1_cluster_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6431,7 +6513,7 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{72}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DropBucketResponse) GetMissedNodes() []string {
@@ -6716,11 +6798,12 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xb4\b\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xe5\b\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12'\n" +
 	"\x0fcounter_writers\x182 \x01(\rR\x0ecounterWriters\x12%\n" +
-	"\x0ecounter_bucket\x183 \x01(\tR\rcounterBucket\x12\x12\n" +
+	"\x0ecounter_bucket\x183 \x01(\tR\rcounterBucket\x12/\n" +
+	"\x06limits\x18- \x03(\v2\x17.starling.v1.LimitUsageR\x06limits\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
 	"\vshed_ago_ms\x18\x02 \x01(\x03R\tshedAgoMs\x12\x16\n" +
 	"\x06stalls\x18\x03 \x01(\x04R\x06stalls\x12%\n" +
@@ -6745,7 +6828,13 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x15foreign_gossip_ago_ms\x18\x19 \x01(\x03R\x12foreignGossipAgoMs\x121\n" +
 	"\x15rejected_nodes_ago_ms\x18\x1a \x01(\x03R\x12rejectedNodesAgoMs\x12$\n" +
 	"\x0edata_set_aside\x18\x1b \x01(\bR\fdataSetAside\x12,\n" +
-	"\x12wanted_cache_bytes\x18\x1c \x01(\x04R\x10wantedCacheBytes\"\xfa\x01\n" +
+	"\x12wanted_cache_bytes\x18\x1c \x01(\x04R\x10wantedCacheBytes\"d\n" +
+	"\n" +
+	"LimitUsage\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
+	"\x04used\x18\x03 \x01(\x04R\x04used\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\x04R\x05limit\"\xfa\x01\n" +
 	"\vLinkTrouble\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\fR\x06nodeId\x121\n" +
 	"\bliveness\x18\x02 \x01(\x0e2\x15.starling.v1.LivenessR\bliveness\x12\x1b\n" +
@@ -7083,7 +7172,7 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_starling_v1_cluster_proto_goTypes = []any{
 	(TaskState)(0),                    // 0: starling.v1.TaskState
 	(Liveness)(0),                     // 1: starling.v1.Liveness
@@ -7127,122 +7216,123 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*NodeStatus)(nil),                // 39: starling.v1.NodeStatus
 	(*NodeSecurity)(nil),              // 40: starling.v1.NodeSecurity
 	(*NodeTroubles)(nil),              // 41: starling.v1.NodeTroubles
-	(*LinkTrouble)(nil),               // 42: starling.v1.LinkTrouble
-	(*ExpiringToken)(nil),             // 43: starling.v1.ExpiringToken
-	(*ThrottledUser)(nil),             // 44: starling.v1.ThrottledUser
-	(*DiskForecast)(nil),              // 45: starling.v1.DiskForecast
-	(*BucketGrowth)(nil),              // 46: starling.v1.BucketGrowth
-	(*NodeLag)(nil),                   // 47: starling.v1.NodeLag
-	(*GarbageCollection)(nil),         // 48: starling.v1.GarbageCollection
-	(*GarbageCollectionWait)(nil),     // 49: starling.v1.GarbageCollectionWait
-	(*LagFinding)(nil),                // 50: starling.v1.LagFinding
-	(*PartitionLag)(nil),              // 51: starling.v1.PartitionLag
-	(*RingRequest)(nil),               // 52: starling.v1.RingRequest
-	(*RingResponse)(nil),              // 53: starling.v1.RingResponse
-	(*NodeAddress)(nil),               // 54: starling.v1.NodeAddress
-	(*LocateRequest)(nil),             // 55: starling.v1.LocateRequest
-	(*LocateResponse)(nil),            // 56: starling.v1.LocateResponse
-	(*Placement)(nil),                 // 57: starling.v1.Placement
-	(*HintsRequest)(nil),              // 58: starling.v1.HintsRequest
-	(*HintsResponse)(nil),             // 59: starling.v1.HintsResponse
-	(*HintStatus)(nil),                // 60: starling.v1.HintStatus
-	(*Bucket)(nil),                    // 61: starling.v1.Bucket
-	(*QuotaUse)(nil),                  // 62: starling.v1.QuotaUse
-	(*BucketLimit)(nil),               // 63: starling.v1.BucketLimit
-	(*SetBucketLimitRequest)(nil),     // 64: starling.v1.SetBucketLimitRequest
-	(*SetBucketLimitResponse)(nil),    // 65: starling.v1.SetBucketLimitResponse
-	(*BucketDefaults)(nil),            // 66: starling.v1.BucketDefaults
-	(*SetBucketDefaultsRequest)(nil),  // 67: starling.v1.SetBucketDefaultsRequest
-	(*SetBucketDefaultsResponse)(nil), // 68: starling.v1.SetBucketDefaultsResponse
-	(*CreateBucketRequest)(nil),       // 69: starling.v1.CreateBucketRequest
-	(*CreateBucketResponse)(nil),      // 70: starling.v1.CreateBucketResponse
-	(*AlterBucketRequest)(nil),        // 71: starling.v1.AlterBucketRequest
-	(*AlterBucketResponse)(nil),       // 72: starling.v1.AlterBucketResponse
-	(*ListBucketsRequest)(nil),        // 73: starling.v1.ListBucketsRequest
-	(*ListBucketsResponse)(nil),       // 74: starling.v1.ListBucketsResponse
-	(*DropBucketRequest)(nil),         // 75: starling.v1.DropBucketRequest
-	(*DropBucketResponse)(nil),        // 76: starling.v1.DropBucketResponse
-	nil,                               // 77: starling.v1.Bucket.DatacentersEntry
-	nil,                               // 78: starling.v1.Bucket.NextDatacentersEntry
-	nil,                               // 79: starling.v1.BucketDefaults.DatacentersEntry
-	(*Drill)(nil),                     // 80: starling.v1.Drill
-	(*CrossedLoss)(nil),               // 81: starling.v1.CrossedLoss
-	(*ItemAddress)(nil),               // 82: starling.v1.ItemAddress
-	(*SelfHealingStatus)(nil),         // 83: starling.v1.SelfHealingStatus
-	(*BlockedRebalance)(nil),          // 84: starling.v1.BlockedRebalance
-	(*Consistency)(nil),               // 85: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 86: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 87: starling.v1.Durability
-	(*Index)(nil),                     // 88: starling.v1.Index
-	(*TimeToLive)(nil),                // 89: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 90: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 91: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 92: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 93: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 94: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 95: starling.v1.RecoverRequest
-	(*SetSelfHealingRequest)(nil),     // 96: starling.v1.SetSelfHealingRequest
-	(*StartUndoRequest)(nil),          // 97: starling.v1.StartUndoRequest
-	(*StartItemUndoRequest)(nil),      // 98: starling.v1.StartItemUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 99: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 100: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 101: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 102: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 103: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 104: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 105: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 106: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 107: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 108: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 109: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 110: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 111: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 112: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 113: starling.v1.GetActivityRequest
-	(*TopRequest)(nil),                // 114: starling.v1.TopRequest
-	(*SetUserQuotaRequest)(nil),       // 115: starling.v1.SetUserQuotaRequest
-	(*ListUserQuotasRequest)(nil),     // 116: starling.v1.ListUserQuotasRequest
-	(*StageChangesResponse)(nil),      // 117: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 118: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 119: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 120: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 121: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 122: starling.v1.RecoverResponse
-	(*SetSelfHealingResponse)(nil),    // 123: starling.v1.SetSelfHealingResponse
-	(*ListUndoItemsResponse)(nil),     // 124: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 125: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 126: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 127: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 128: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 129: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 130: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 131: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 132: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 133: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 134: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 135: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 136: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 137: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 138: starling.v1.GetActivityResponse
-	(*TopResponse)(nil),               // 139: starling.v1.TopResponse
-	(*SetUserQuotaResponse)(nil),      // 140: starling.v1.SetUserQuotaResponse
-	(*ListUserQuotasResponse)(nil),    // 141: starling.v1.ListUserQuotasResponse
+	(*LimitUsage)(nil),                // 42: starling.v1.LimitUsage
+	(*LinkTrouble)(nil),               // 43: starling.v1.LinkTrouble
+	(*ExpiringToken)(nil),             // 44: starling.v1.ExpiringToken
+	(*ThrottledUser)(nil),             // 45: starling.v1.ThrottledUser
+	(*DiskForecast)(nil),              // 46: starling.v1.DiskForecast
+	(*BucketGrowth)(nil),              // 47: starling.v1.BucketGrowth
+	(*NodeLag)(nil),                   // 48: starling.v1.NodeLag
+	(*GarbageCollection)(nil),         // 49: starling.v1.GarbageCollection
+	(*GarbageCollectionWait)(nil),     // 50: starling.v1.GarbageCollectionWait
+	(*LagFinding)(nil),                // 51: starling.v1.LagFinding
+	(*PartitionLag)(nil),              // 52: starling.v1.PartitionLag
+	(*RingRequest)(nil),               // 53: starling.v1.RingRequest
+	(*RingResponse)(nil),              // 54: starling.v1.RingResponse
+	(*NodeAddress)(nil),               // 55: starling.v1.NodeAddress
+	(*LocateRequest)(nil),             // 56: starling.v1.LocateRequest
+	(*LocateResponse)(nil),            // 57: starling.v1.LocateResponse
+	(*Placement)(nil),                 // 58: starling.v1.Placement
+	(*HintsRequest)(nil),              // 59: starling.v1.HintsRequest
+	(*HintsResponse)(nil),             // 60: starling.v1.HintsResponse
+	(*HintStatus)(nil),                // 61: starling.v1.HintStatus
+	(*Bucket)(nil),                    // 62: starling.v1.Bucket
+	(*QuotaUse)(nil),                  // 63: starling.v1.QuotaUse
+	(*BucketLimit)(nil),               // 64: starling.v1.BucketLimit
+	(*SetBucketLimitRequest)(nil),     // 65: starling.v1.SetBucketLimitRequest
+	(*SetBucketLimitResponse)(nil),    // 66: starling.v1.SetBucketLimitResponse
+	(*BucketDefaults)(nil),            // 67: starling.v1.BucketDefaults
+	(*SetBucketDefaultsRequest)(nil),  // 68: starling.v1.SetBucketDefaultsRequest
+	(*SetBucketDefaultsResponse)(nil), // 69: starling.v1.SetBucketDefaultsResponse
+	(*CreateBucketRequest)(nil),       // 70: starling.v1.CreateBucketRequest
+	(*CreateBucketResponse)(nil),      // 71: starling.v1.CreateBucketResponse
+	(*AlterBucketRequest)(nil),        // 72: starling.v1.AlterBucketRequest
+	(*AlterBucketResponse)(nil),       // 73: starling.v1.AlterBucketResponse
+	(*ListBucketsRequest)(nil),        // 74: starling.v1.ListBucketsRequest
+	(*ListBucketsResponse)(nil),       // 75: starling.v1.ListBucketsResponse
+	(*DropBucketRequest)(nil),         // 76: starling.v1.DropBucketRequest
+	(*DropBucketResponse)(nil),        // 77: starling.v1.DropBucketResponse
+	nil,                               // 78: starling.v1.Bucket.DatacentersEntry
+	nil,                               // 79: starling.v1.Bucket.NextDatacentersEntry
+	nil,                               // 80: starling.v1.BucketDefaults.DatacentersEntry
+	(*Drill)(nil),                     // 81: starling.v1.Drill
+	(*CrossedLoss)(nil),               // 82: starling.v1.CrossedLoss
+	(*ItemAddress)(nil),               // 83: starling.v1.ItemAddress
+	(*SelfHealingStatus)(nil),         // 84: starling.v1.SelfHealingStatus
+	(*BlockedRebalance)(nil),          // 85: starling.v1.BlockedRebalance
+	(*Consistency)(nil),               // 86: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 87: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 88: starling.v1.Durability
+	(*Index)(nil),                     // 89: starling.v1.Index
+	(*TimeToLive)(nil),                // 90: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 91: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 92: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 93: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 94: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 95: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 96: starling.v1.RecoverRequest
+	(*SetSelfHealingRequest)(nil),     // 97: starling.v1.SetSelfHealingRequest
+	(*StartUndoRequest)(nil),          // 98: starling.v1.StartUndoRequest
+	(*StartItemUndoRequest)(nil),      // 99: starling.v1.StartItemUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 100: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 101: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 102: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 103: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 104: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 105: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 106: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 107: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 108: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 109: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 110: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 111: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 112: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 113: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 114: starling.v1.GetActivityRequest
+	(*TopRequest)(nil),                // 115: starling.v1.TopRequest
+	(*SetUserQuotaRequest)(nil),       // 116: starling.v1.SetUserQuotaRequest
+	(*ListUserQuotasRequest)(nil),     // 117: starling.v1.ListUserQuotasRequest
+	(*StageChangesResponse)(nil),      // 118: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 119: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 120: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 121: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 122: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 123: starling.v1.RecoverResponse
+	(*SetSelfHealingResponse)(nil),    // 124: starling.v1.SetSelfHealingResponse
+	(*ListUndoItemsResponse)(nil),     // 125: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 126: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 127: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 128: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 129: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 130: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 131: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 132: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 133: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 134: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 135: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 136: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 137: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 138: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 139: starling.v1.GetActivityResponse
+	(*TopResponse)(nil),               // 140: starling.v1.TopResponse
+	(*SetUserQuotaResponse)(nil),      // 141: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasResponse)(nil),    // 142: starling.v1.ListUserQuotasResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
 	14,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
 	13,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	80,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	81,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
 	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
 	9,   // 7: starling.v1.ArchiveCheck.provisional:type_name -> starling.v1.TimeRange
-	61,  // 8: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
-	81,  // 9: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
+	62,  // 8: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
+	82,  // 9: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
 	17,  // 10: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
 	29,  // 11: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
 	29,  // 12: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
-	81,  // 13: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
+	82,  // 13: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
 	29,  // 14: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
 	29,  // 15: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
 	29,  // 16: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
@@ -7251,158 +7341,159 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	31,  // 19: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
 	32,  // 20: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
 	31,  // 21: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	82,  // 22: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	83,  // 22: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
 	39,  // 23: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
-	51,  // 24: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
+	52,  // 24: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
 	38,  // 25: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
 	37,  // 26: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
-	83,  // 27: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
-	84,  // 28: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
+	84,  // 27: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
+	85,  // 28: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
 	1,   // 29: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	47,  // 30: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	48,  // 30: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
 	41,  // 31: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
 	40,  // 32: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	45,  // 33: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
-	42,  // 34: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
-	43,  // 35: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
-	44,  // 36: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
-	1,   // 37: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
-	46,  // 38: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
-	2,   // 39: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	50,  // 40: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	51,  // 41: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	48,  // 42: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	49,  // 43: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 44: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 45: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	54,  // 46: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	61,  // 47: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	66,  // 48: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	63,  // 49: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
-	1,   // 50: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	57,  // 51: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 52: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	60,  // 53: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	85,  // 54: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	85,  // 55: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	86,  // 56: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	87,  // 57: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	77,  // 58: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	78,  // 59: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	88,  // 60: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	62,  // 61: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
-	63,  // 62: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
-	79,  // 63: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	85,  // 64: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	85,  // 65: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	66,  // 66: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	61,  // 67: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	61,  // 68: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	85,  // 69: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	85,  // 70: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	87,  // 71: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	89,  // 72: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	61,  // 73: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	61,  // 74: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 75: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	52,  // 76: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	55,  // 77: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	58,  // 78: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	69,  // 79: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	71,  // 80: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	67,  // 81: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	64,  // 82: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
-	73,  // 83: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	75,  // 84: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 85: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 86: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 87: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 88: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 89: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	90,  // 90: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	91,  // 91: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	92,  // 92: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	93,  // 93: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	94,  // 94: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	95,  // 95: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	96,  // 96: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
-	4,   // 97: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 98: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 99: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 100: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 101: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	97,  // 102: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	98,  // 103: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
-	99,  // 104: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	100, // 105: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	101, // 106: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	102, // 107: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	103, // 108: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	104, // 109: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	105, // 110: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	106, // 111: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	107, // 112: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	108, // 113: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	109, // 114: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	110, // 115: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	111, // 116: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	112, // 117: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	113, // 118: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	114, // 119: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
-	115, // 120: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
-	116, // 121: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
-	36,  // 122: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	53,  // 123: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	56,  // 124: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	59,  // 125: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	70,  // 126: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	72,  // 127: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	68,  // 128: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	65,  // 129: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
-	74,  // 130: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	76,  // 131: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 132: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 133: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 134: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 135: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 136: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	117, // 137: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	118, // 138: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	119, // 139: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	120, // 140: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	121, // 141: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	122, // 142: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	123, // 143: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
-	5,   // 144: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 145: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 146: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 147: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 148: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 149: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	22,  // 150: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
-	124, // 151: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	125, // 152: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	126, // 153: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	127, // 154: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	128, // 155: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	129, // 156: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	130, // 157: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	131, // 158: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	132, // 159: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	133, // 160: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	134, // 161: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	135, // 162: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	136, // 163: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	137, // 164: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	138, // 165: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	139, // 166: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
-	140, // 167: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
-	141, // 168: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
-	122, // [122:169] is the sub-list for method output_type
-	75,  // [75:122] is the sub-list for method input_type
-	75,  // [75:75] is the sub-list for extension type_name
-	75,  // [75:75] is the sub-list for extension extendee
-	0,   // [0:75] is the sub-list for field type_name
+	42,  // 33: starling.v1.NodeTroubles.limits:type_name -> starling.v1.LimitUsage
+	46,  // 34: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
+	43,  // 35: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
+	44,  // 36: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
+	45,  // 37: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
+	1,   // 38: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
+	47,  // 39: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
+	2,   // 40: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	51,  // 41: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	52,  // 42: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	49,  // 43: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	50,  // 44: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 45: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 46: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	55,  // 47: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	62,  // 48: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	67,  // 49: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	64,  // 50: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
+	1,   // 51: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	58,  // 52: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 53: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	61,  // 54: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	86,  // 55: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	86,  // 56: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	87,  // 57: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	88,  // 58: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	78,  // 59: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	79,  // 60: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	89,  // 61: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	63,  // 62: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
+	64,  // 63: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
+	80,  // 64: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	86,  // 65: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	86,  // 66: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	67,  // 67: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	62,  // 68: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	62,  // 69: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	86,  // 70: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	86,  // 71: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	88,  // 72: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	90,  // 73: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	62,  // 74: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	62,  // 75: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 76: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	53,  // 77: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	56,  // 78: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	59,  // 79: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	70,  // 80: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	72,  // 81: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	68,  // 82: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	65,  // 83: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
+	74,  // 84: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	76,  // 85: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 86: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 87: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 88: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 89: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 90: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	91,  // 91: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	92,  // 92: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	93,  // 93: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	94,  // 94: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	95,  // 95: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	96,  // 96: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	97,  // 97: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
+	4,   // 98: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 99: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 100: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 101: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 102: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	98,  // 103: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	99,  // 104: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
+	100, // 105: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	101, // 106: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	102, // 107: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	103, // 108: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	104, // 109: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	105, // 110: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	106, // 111: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	107, // 112: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	108, // 113: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	109, // 114: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	110, // 115: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	111, // 116: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	112, // 117: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	113, // 118: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	114, // 119: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	115, // 120: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	116, // 121: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	117, // 122: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	36,  // 123: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	54,  // 124: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	57,  // 125: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	60,  // 126: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	71,  // 127: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	73,  // 128: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	69,  // 129: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	66,  // 130: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
+	75,  // 131: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	77,  // 132: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 133: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 134: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 135: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 136: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 137: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	118, // 138: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	119, // 139: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	120, // 140: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	121, // 141: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	122, // 142: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	123, // 143: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	124, // 144: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
+	5,   // 145: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 146: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 147: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 148: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 149: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 150: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	22,  // 151: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
+	125, // 152: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	126, // 153: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	127, // 154: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	128, // 155: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	129, // 156: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	130, // 157: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	131, // 158: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	132, // 159: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	133, // 160: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	134, // 161: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	135, // 162: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	136, // 163: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	137, // 164: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	138, // 165: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	139, // 166: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	140, // 167: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	141, // 168: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	142, // 169: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	123, // [123:170] is the sub-list for method output_type
+	76,  // [76:123] is the sub-list for method input_type
+	76,  // [76:76] is the sub-list for extension type_name
+	76,  // [76:76] is the sub-list for extension extendee
+	0,   // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -7423,18 +7514,18 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_slow_proto_init()
 	file_starling_v1_top_proto_init()
 	file_starling_v1_undo_proto_init()
-	file_starling_v1_cluster_proto_msgTypes[43].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[48].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[57].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[60].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[67].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[44].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[49].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[58].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[61].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[68].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   76,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -52,11 +52,12 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"certificate_expires? certificate_renews? ca_expires?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
 		"foreign_gossip_ago_ms? rejected_nodes_ago_ms? " +
-		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? udp_blocked? " +
+		"stuck_locks? stuck_records? index_builds? limits? stream_lag_ms? stream_lag_table? udp_blocked? " +
 		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms? disk_forecast? data_set_aside? " +
 		"wanted_cache_bytes? counter_writers? counter_bucket?",
 	reflect.TypeFor[client.DiskForecast](): "full_in_ms bytes_per_hour buckets",
 	reflect.TypeFor[client.BucketGrowth](): "bucket bytes_per_hour",
+	reflect.TypeFor[client.LimitUsage]():   "kind subject? used limit",
 	reflect.TypeFor[client.Lag](): "severity findings worst? rebuilding hints oldest_hint_ms " +
 		"exchange_ms?HasExchange mended setback? setback_partitions gc?",
 	reflect.TypeFor[client.GCStatus]():     "queued_items oldest_ms overdue waits",

@@ -1,0 +1,21 @@
+package client
+
+import pb "github.com/starling-db/starling/proto/starling/v1"
+
+// LimitUsage is a node's usage of a resource that can run out during an outage.
+type LimitUsage struct {
+	// Kind is "hint_bytes", "hint_bytes_per_target", "archive_spool", "bucket_metadata" or "retry_marks".
+	// Later releases may add kinds.
+	Kind string
+	// Subject is the target node for "hint_bytes_per_target", and the item's bucket for "retry_marks".
+	Subject string
+	// Used and Limit are counts for "retry_marks", and otherwise bytes.
+	Used, Limit uint64
+}
+
+func limitUsageFromProto(limits []*pb.LimitUsage) (out []LimitUsage) {
+	for _, l := range limits {
+		out = append(out, LimitUsage{Kind: l.GetKind(), Subject: l.GetSubject(), Used: l.GetUsed(), Limit: l.GetLimit()})
+	}
+	return out
+}
