@@ -41,6 +41,18 @@ func (c *Cluster) SetLinkDelay(from, to int, d time.Duration) {
 	c.network.UpdateLink(c.sockets.host(from), c.sockets.host(to), func(w *memnet.LinkState) { w.Delay = d })
 }
 
+// Starve makes node i look like a process that runs only for a part of each period, until Heal. Its traffic with
+// nodes and clients waits in between, but its timers keep running.
+func (c *Cluster) Starve(i int, running, period time.Duration) {
+	pause := func(w *memnet.LinkState) { w.Pauses = memnet.Pauses{Running: running, Period: period} }
+	for j := testHost; j < len(c.members); j++ {
+		if j != i {
+			c.network.UpdateLink(c.sockets.host(i), c.sockets.host(j), pause)
+			c.network.UpdateLink(c.sockets.host(j), c.sockets.host(i), pause)
+		}
+	}
+}
+
 // SetDistance adds a round-trip time to all traffic between two groups of nodes. Heal does not remove it.
 func (c *Cluster) SetDistance(a, b []int, roundTrip time.Duration) {
 	for _, from := range c.hosts(a) {

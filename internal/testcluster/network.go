@@ -25,7 +25,7 @@ type sockets interface {
 	close()
 }
 
-// testHost is the host of the test itself. No link fault affects it.
+// testHost is the host of the test itself. Only Cluster.Starve affects its links.
 const testHost = -1
 
 // memorySockets implements sockets on the in-memory network.

@@ -41,6 +41,23 @@ type LinkState struct {
 	Cut bool
 	// Delay is added to the latency of streams, plus a random amount up to Jitter.
 	Delay, Jitter time.Duration
+	// Pauses delays both streams and packets.
+	Pauses Pauses
+}
+
+// Pauses describes a link that holds its traffic back, except for a time of Running at the start of each Period.
+// The zero value never pauses.
+type Pauses struct{ Running, Period time.Duration }
+
+// remaining returns the time until the current pause ends, or 0.
+func (p Pauses) remaining() time.Duration {
+	if p.Period == 0 {
+		return 0
+	}
+	if phase := time.Duration(time.Now().UnixNano()) % p.Period; phase >= p.Running {
+		return p.Period - phase
+	}
+	return 0
 }
 
 // Network connects hosts by IP address. It is safe for concurrent use.
@@ -176,7 +193,7 @@ func (n *Network) WaitToDeliver(from, to string, done <-chan struct{}) error {
 		return err
 	}
 	n.mu.Lock()
-	delay := n.distances[l] + n.links[l].Delay
+	delay := n.distances[l] + n.links[l].Delay + n.links[l].Pauses.remaining()
 	n.mu.Unlock()
 	return sleep(delay, done)
 }
@@ -236,7 +253,7 @@ func (n *Network) bottleneck(l link) (b *Bottleneck, sendBufferBytes int) {
 
 // latencyLocked returns a random latency. The caller must hold n.mu.
 func (n *Network) latencyLocked(w LinkState) time.Duration {
-	d := n.opts.MinLatency + w.Delay
+	d := n.opts.MinLatency + w.Delay + w.Pauses.remaining()
 	if spread := n.opts.MaxLatency - n.opts.MinLatency + w.Jitter; spread > 0 {
 		d += time.Duration(n.opts.Rand.Int64N(int64(spread)))
 	}

@@ -84,7 +84,7 @@ func (n *Network) send(from, to netip.AddrPort, b []byte) {
 		}
 	}
 	b = slices.Clone(b) // the sender may reuse its buffer
-	if d := queued + n.distances[l] + n.latencyLocked(LinkState{}); d > 0 {
+	if d := queued + n.distances[l] + n.latencyLocked(LinkState{Pauses: n.links[l].Pauses}); d > 0 {
 		time.AfterFunc(d, func() {
 			n.mu.Lock()
 			defer n.mu.Unlock()
