@@ -113,7 +113,7 @@ func (b *APIBackend) HasStreamEntries(ctx context.Context, bucket *metadata.Buck
 	return len(entries) > 0
 }
 
-// MembersWithoutStream returns the names of the members that do not confirm that they have built
+// MembersWithoutStream returns the names of the members that have not confirmed that they have built
 // bucket.StreamIndex, and that the bucket has the given schema.
 func (b *APIBackend) MembersWithoutStream(ctx context.Context, bucket *metadata.Bucket, schema string) []string {
 	return b.node.indexes.MembersWithout(ctx, bucket.ID, bucket.StreamIndex.ID, schema)

@@ -51,11 +51,16 @@ func (p *publisher) passBarrier(ctx context.Context, t *tableInfo) error {
 	if err := p.awaitMembers(ctx, t, t.bucket.Schema); err != nil {
 		return err
 	}
+	// An earlier round has stored this very revision, so it is chosen. Another would void the confirmations.
+	if t.bucket.Schema == p.barrierSchema {
+		return nil
+	}
 	chosen, err := p.alterStream(ctx, t.Stream.State, func(*table.Schema) {})
 	if err != nil {
 		return err
 	}
-	return p.awaitMembers(ctx, t, chosen.Encode())
+	p.barrierSchema = chosen.Encode()
+	return p.awaitMembers(ctx, t, p.barrierSchema)
 }
 
 func (p *publisher) awaitMembers(ctx context.Context, t *tableInfo, schema string) error {

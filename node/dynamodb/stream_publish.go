@@ -40,6 +40,8 @@ type publisher struct {
 	pass *indexPass // nil between passes
 	// cleared holds the marks that are known to be gone from their items, but may still be in the head.
 	cleared map[string]bool
+	// barrierSchema is the last schema that passBarrier has stored.
+	barrierSchema string
 	// sawHotItem is set when a page has a hot item with new records.
 	sawHotItem bool
 	// progressAt is when a step last succeeded.

@@ -36,7 +36,8 @@ type Options struct {
 
 // Manager manages the indexes of one node. It is safe for concurrent use.
 type Manager struct {
-	opts Options
+	opts    Options
+	reports reportCache
 	// numCandidates counts the items that queries have read because an index entry pointed to them.
 	// numStaleCandidates counts those that no longer matched the entry.
 	numCandidates, numStaleCandidates atomic.Uint64
@@ -44,7 +45,9 @@ type Manager struct {
 }
 
 // New returns a Manager, which builds no index until Run is called.
-func New(o Options) *Manager { return &Manager{opts: o} }
+func New(o Options) *Manager {
+	return &Manager{opts: o, reports: reportCache{byBucket: map[uint64]reports{}}}
+}
 
 // CreateIndex adds an index to the cluster metadata.
 func (m *Manager) CreateIndex(ctx context.Context, req *pb.CreateIndexRequest) (*pb.CreateIndexResponse, error) {
@@ -72,8 +75,8 @@ func (m *Manager) DropIndex(ctx context.Context, req *pb.DropIndexRequest) (*pb.
 }
 
 // ListIndexes returns a bucket's indexes with the build progress of the nodes. If a node does not
-// respond and is not known to be down, it is listed as still building, because queries may depend
-// on that node.
+// respond and is not known to be down, its last reply counts. Without one, it is listed as still
+// building, because queries may depend on that node.
 func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (*pb.ListIndexesResponse, error) {
 	// An index may have just been created or dropped on another node.
 	if err := m.opts.Buckets.RefreshMetadata(ctx); err != nil {
@@ -87,43 +90,37 @@ func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (
 	for _, ix := range b.ProtoWithoutSchema().GetIndexes() {
 		resp.Indexes = append(resp.Indexes, &pb.IndexStatus{Index: ix, Progress: 1, Legacy: b.IsLegacyIndex(ix)})
 	}
-	replies := map[ring.NodeID]*pb.ReadIndexProgressReply{}
-	addReply := func(node ring.NodeID, reply *pb.PeerReply) {
-		replies[node] = reply.GetIndexProgress()
-		for _, s := range resp.Indexes {
-			if progress := reply.GetIndexProgress().GetProgress()[s.Index.GetId()]; progress < 1 {
+	mayServe := func(node ring.NodeID) bool { return m.opts.View.Health(node) != coordinator.Down }
+	earlier := m.reports.get(b.ID)
+	fresh, missing := m.poll(ctx, b.ID, func(node ring.NodeID) bool {
+		isUnfinished := func(ix *metadata.Index) bool { return earlier[node].GetProgress()[ix.ID] < 1 }
+		return mayServe(node) && slices.ContainsFunc(b.Indexes, isUnfinished)
+	})
+	resp.Missing = missing
+	latest, shares := m.reports.get(b.ID), ownedShares(m.opts.View.Snapshot().Epoch, b)
+	for _, s := range resp.Indexes {
+		for node, reply := range latest {
+			if progress := reply.GetProgress()[s.Index.GetId()]; progress < 1 && (fresh[node] != nil || mayServe(node)) {
 				s.Building, s.Progress = append(s.Building, m.opts.View.Name(node)), min(s.Progress, progress)
-				slices.Sort(s.Building)
 			}
 		}
-	}
-	resp.Missing = m.opts.Peers.Broadcast(ctx, m.opts.View, &pb.PeerRequest{
-		Body: &pb.PeerRequest_IndexProgress{IndexProgress: &pb.ReadIndexProgress{BucketId: b.ID}},
-	}, addReply)
-	addReply(m.opts.View.Self(), m.localProgress(b.ID))
-	for _, node := range m.opts.View.Snapshot().DataHolders() {
-		if replies[node] == nil && m.opts.View.Health(node) != coordinator.Down {
-			addReply(node, nil)
-		}
-	}
-	shares := ownedShares(m.opts.View.Snapshot().Epoch, b)
-	for _, s := range resp.Indexes {
-		s.Counts = estimateCounts(s.Index.GetId(), replies, shares)
+		slices.Sort(s.Building)
+		s.Counts = estimateCounts(s.Index.GetId(), fresh, shares)
 	}
 	return resp, nil
 }
 
-// MembersWithout returns the names of the members that do not confirm that they have built an index of a
+// MembersWithout returns the names of the members that have not confirmed that they have built an index of a
 // table with a stream, and that the table has the given schema.
 func (m *Manager) MembersWithout(ctx context.Context, bucket, indexID uint64, schema string) (names []string) {
-	replies := map[ring.NodeID]*pb.PeerReply{m.opts.View.Self(): m.localProgress(bucket)}
-	m.opts.Peers.Broadcast(ctx, m.opts.View, &pb.PeerRequest{
-		Body: &pb.PeerRequest_IndexProgress{IndexProgress: &pb.ReadIndexProgress{BucketId: bucket}},
-	}, func(node ring.NodeID, reply *pb.PeerReply) { replies[node] = reply })
 	hash := sha256.Sum256([]byte(schema))
+	isUnconfirmed := func(node ring.NodeID) bool {
+		reply := m.reports.get(bucket)[node]
+		return reply.GetProgress()[indexID] < 1 || !bytes.Equal(reply.GetSchemaHash(), hash[:])
+	}
+	m.poll(ctx, bucket, isUnconfirmed)
 	for _, member := range m.opts.View.Snapshot().Members() {
-		reply := replies[member.ID].GetIndexProgress()
-		if reply.GetProgress()[indexID] < 1 || !bytes.Equal(reply.GetSchemaHash(), hash[:]) {
+		if isUnconfirmed(member.ID) {
 			names = append(names, m.opts.View.Name(member.ID))
 		}
 	}

@@ -28,18 +28,35 @@ func (p *Peers) Broadcast(
 func (p *Peers) Multicast(
 	ctx context.Context, view *cluster.View, ids []ring.NodeID, req *pb.PeerRequest, onReply func(ring.NodeID, *pb.PeerReply),
 ) (missing []string) {
-	ctx, cancel := context.WithTimeout(ctx, BroadcastTimeout)
-	defer cancel()
+	return p.MulticastWithin(ctx, view, ids, func(id ring.NodeID) time.Duration { return TimeoutIfAlive(view, id) }, req, onReply)
+}
+
+// TimeoutIfAlive returns BroadcastTimeout for a live node, and 0 for any other.
+func TimeoutIfAlive(view *cluster.View, id ring.NodeID) time.Duration {
+	if view.Alive(id) {
+		return BroadcastTimeout
+	}
+	return 0
+}
+
+// MulticastWithin is like Multicast with a timeout for each node. It does not ask a node whose timeout is 0.
+func (p *Peers) MulticastWithin(
+	ctx context.Context, view *cluster.View, ids []ring.NodeID, timeoutFor func(ring.NodeID) time.Duration,
+	req *pb.PeerRequest, onReply func(ring.NodeID, *pb.PeerReply),
+) (missing []string) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup // one goroutine per node
 	for _, id := range ids {
 		if id == view.Self() {
 			continue
 		}
+		timeout := timeoutFor(id)
 		wg.Go(func() {
 			var reply *pb.PeerReply
 			err := ErrNoAddress
-			if view.Alive(id) {
+			if timeout > 0 {
+				ctx, cancel := context.WithTimeout(ctx, timeout)
+				defer cancel()
 				// Only the body is shared, because each call sets the other fields of its request.
 				reply, err = p.Call(ctx, id, &pb.PeerRequest{Body: req.GetBody()})
 			}
