@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 )
 
 // HintLister lists the hints that the members hold.
@@ -38,6 +39,8 @@ type HintDrainCheck struct {
 	cachedHints  *pb.HintsResponse
 	cachedErr    error
 	cachedUptime time.Duration
+	// cleared holds the members that have reported that they hold no such hints. They need not answer again.
+	cleared map[ring.NodeID]bool
 }
 
 const (
@@ -57,7 +60,7 @@ var (
 
 // NewHintDrainCheck returns the check for a node that starts now.
 func NewHintDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *HintDrainCheck {
-	return &HintDrainCheck{view: view, hints: hints, gate: gate, startTime: view.MonotonicNow()}
+	return &HintDrainCheck{view: view, hints: hints, gate: gate, startTime: view.MonotonicNow(), cleared: map[ring.NodeID]bool{}}
 }
 
 // Check returns an error while other nodes may hold hints for writes that this node missed before
@@ -69,9 +72,6 @@ func (s *HintDrainCheck) Check(ctx context.Context) error {
 	resp, uptime, err := s.fetchHintReports(ctx)
 	if err == nil {
 		err = s.checkNoPendingHints(resp, uptime)
-	}
-	if err == nil && s.countSilentMembers(resp) == 0 {
-		s.drained.Store(true)
 	}
 	if err != nil && !s.gate.IsAuthenticated(ctx) {
 		return errHintsPending // hide node names from unauthenticated callers
@@ -113,7 +113,7 @@ func (s *HintDrainCheck) fetchHintReports(ctx context.Context) (_ *pb.HintsRespo
 }
 
 // checkNoPendingHints returns an error if a peer holds hints for writes that this node missed
-// before it started, or if a live member does not respond.
+// before it started, or if a live member has not reported yet. It updates cleared and drained.
 func (s *HintDrainCheck) checkNoPendingHints(resp *pb.HintsResponse, uptime time.Duration) error {
 	self := s.view.Self()
 	for _, h := range resp.GetHints() {
@@ -121,12 +121,23 @@ func (s *HintDrainCheck) checkNoPendingHints(resp *pb.HintsResponse, uptime time
 			return fmt.Errorf("node %s still holds %d hints for this node", h.GetHolder(), h.GetItems())
 		}
 	}
-	for _, name := range resp.GetMissing() {
-		for _, m := range s.view.Snapshot().Members() {
-			if s.view.Name(m.ID) == name && s.view.Alive(m.ID) {
-				return fmt.Errorf("node %s did not report whether it holds hints for this node", name)
-			}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var err error
+	allCleared := true
+	for _, m := range s.view.Snapshot().Members() {
+		name := s.view.Name(m.ID)
+		if s.cleared[m.ID] || !slices.Contains(resp.GetMissing(), name) {
+			s.cleared[m.ID] = true
+			continue
+		}
+		allCleared = false
+		if s.view.Alive(m.ID) {
+			err = fmt.Errorf("node %s did not report whether it holds hints for this node", name)
 		}
 	}
-	return nil
+	if allCleared {
+		s.drained.Store(true)
+	}
+	return err
 }
