@@ -18,7 +18,6 @@ import (
 	"github.com/starling-db/starling/antientropy/rollback"
 	"github.com/starling-db/starling/antientropy/watermark"
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
@@ -30,8 +29,8 @@ import (
 // Members describes the other nodes.
 type Members interface {
 	Name(ring.NodeID) string
-	// Health returns a node's health as used for request routing.
-	Health(ring.NodeID) coordinator.Health
+	// MayRespond reports whether a node is up or only slow.
+	MayRespond(ring.NodeID) bool
 	// FullyHealthy reports whether the node's health is coordinator.Up.
 	FullyHealthy(ring.NodeID) bool
 	// IsDiskFull reports whether a node is known to reject writes that add data.

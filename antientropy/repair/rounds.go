@@ -10,7 +10,6 @@ import (
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -113,7 +112,7 @@ func (r *Rounds) NodeName(id ring.NodeID) string { return r.opts.Members.Name(id
 
 // MayBeUp reports whether node id may be reachable, that is, it is not known to be down.
 func (r *Rounds) MayBeUp(id ring.NodeID) bool {
-	return id == r.opts.Self || r.opts.Members.Health(id) != coordinator.Down
+	return id == r.opts.Self || r.opts.Members.MayRespond(id)
 }
 
 // ReadClock returns a new timestamp. The clock may not exceed an upper bound that is stored on disk

@@ -107,7 +107,10 @@ const noReplyNanos = math.MinInt64
 
 // Responsive reports whether the node is alive according to gossip, replied recently, and has had
 // no connection failure since. A responsive Suspect is slow rather than down.
-func (d *Detector) Responsive(id ring.NodeID) bool {
+func (d *Detector) Responsive(id ring.NodeID) bool { return d.RepliedWithin(id, maxResponsiveReplyAge) }
+
+// RepliedWithin is like Responsive, but accepts a reply of up to the given age.
+func (d *Detector) RepliedWithin(id ring.NodeID, maxAge time.Duration) bool {
 	h := (*d.nodes.Load())[id]
 	if h == nil {
 		return id == d.opts.Self
@@ -116,7 +119,7 @@ func (d *Detector) Responsive(id ring.NodeID) bool {
 		return false
 	}
 	at := h.lastReplyNanos.Load()
-	return at != noReplyNanos && d.opts.Now().Sub(d.start)-time.Duration(at) <= maxResponsiveReplyAge
+	return at != noReplyNanos && d.opts.Now().Sub(d.start)-time.Duration(at) <= maxAge
 }
 
 // Latency returns the node's smoothed round-trip time, or 0 if none has been measured.

@@ -31,6 +31,16 @@ func (v *View) Responsive(id ring.NodeID) bool {
 	return v.detector.State(id) == membership.Alive || v.detector.Responsive(id)
 }
 
+// maxSlowPeerSilence spans several probes of a suspect peer.
+const maxSlowPeerSilence = 30 * time.Second
+
+// MayRespond reports whether background work that needs a peer should ask it. Health counts a slow peer as down
+// between its replies, which suits only requests that can use another node.
+func (v *View) MayRespond(id ring.NodeID) bool {
+	_, unready := v.peerReadiness.notReadySince(id)
+	return v.Health(id) != coordinator.Down || !unready && v.detector.RepliedWithin(id, maxSlowPeerSilence)
+}
+
 // GossipDead reports whether a peer is dead or has left, according to gossip.
 func (v *View) GossipDead(id ring.NodeID) bool {
 	s := v.detector.State(id)
