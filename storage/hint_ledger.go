@@ -113,3 +113,11 @@ func (hs *HintStore) HasHints(target NodeID) bool {
 	defer usage.mu.Unlock()
 	return usage.targets[target].Items != 0
 }
+
+// Usage returns the number and size of each target's hints. Unlike Stats, it does not look for the oldest.
+func (hs *HintStore) Usage() []HintStats { return hs.items.hintUsage.snapshot() }
+
+// Quotas returns the limits on the size of the hints for one target and for all, in bytes.
+func (hs *HintStore) Quotas() (perTarget, total int64) {
+	return hs.items.hintUsage.maxBytesPerTarget, hs.items.hintUsage.maxTotalBytes
+}

@@ -15,6 +15,7 @@ type itemTable struct {
 	engine    *engine
 	promises  *promiseTable // Paxos promises of linearizable items
 	hintUsage *hintUsage    // number and size of the stored hints, per target node
+	markUsage markUsage
 	indexes   IndexStore
 }
 
@@ -166,6 +167,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	}
 	b.moveQueueEntries(it.dbKey, it.old.queueTimes(), it.new.queueTimes(), &t.engine.purgeQueue)
 	b.noteRecord(&it.new)
+	t.markUsage.record(it)
 	t.engine.countDeleted(it, remove)
 	t.engine.addSummaryChange(b, it, len(encoded))
 	ch.dead = it.deadChange(ch.digest, remove)

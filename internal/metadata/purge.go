@@ -51,6 +51,11 @@ func (s *Snapshot) ShouldPurgeDropped(upTo causal.HLC) bool {
 	return count >= purgeBatchSize || count > 0 && upTo.Millis()-oldest.Millis() >= purgeAfterMillis
 }
 
+// Usage returns the size of all bucket entries, including those that await a purge, and its limit.
+func (c *Catalog) Usage() (usedBytes, maxBytes int) {
+	return c.meta.current.Load().doc.bucketBytes(), maxBucketEntriesBytes
+}
+
 // PurgeDropped removes the entries of buckets dropped at or before upTo, and returns how many it
 // removed. It fails unless all nodes take part. If a node does not support purging, the error is an
 // *UnsupportedFeatureError.

@@ -134,7 +134,7 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, metadataManager: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
-		processes: o.Processes, diskGrowth: o.DiskGrowth, prober: o.Prober, access: o.Access,
+		processes: o.Processes, diskGrowth: o.DiskGrowth, prober: o.Prober, access: o.Access, backup: o.Backup,
 		transactions: o.Transactions, streamLag: o.StreamLag, replicationLag: o.ReplicationLag,
 		fullestCounter: o.FullestCounter,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/antientropy/repair"
 	"github.com/starling-db/starling/antientropy/watermark"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -55,6 +56,7 @@ type statusHandler struct {
 	transactions    *transaction.Manager
 	streamLag       func() (table string, lag time.Duration)
 	fullestCounter  func() (bucket uint64, writers int)
+	backup          *backup.Service
 	diskGrowth      *diskgrowth.Monitor
 	peers           *peers.Peers
 	prober          *heartbeat.Prober
@@ -308,6 +310,7 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	out := &pb.NodeTroubles{
 		StreamLagMs: lag.Milliseconds(), StreamLagTable: table,
 		IndexBuilds:    uint32(s.store.Indexes().NumBuilding()),
+		Limits:         s.limitUsage(),
 		ThrottledUsers: s.admission.ThrottledUsers(),
 		Stalls:         s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic,
 		RejectedNodes: gossip.RefusedNodes,

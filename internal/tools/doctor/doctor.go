@@ -37,6 +37,8 @@ type clusterState struct {
 	layout  *ring.Layout
 	epoch   *ring.Epoch
 	archive *client.Archive
+
+	withSchemas []client.Bucket // the buckets with their schemas, if a member is silent
 }
 
 // Cluster is the part of a client that the checks use. All of its calls are read-only.
@@ -80,6 +82,11 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 	if s.sized, err = fetchSizesForQuotas(ctx, c, routing); err != nil {
 		return s, err
 	}
+	if len(silentMembers(s.status)) > 0 {
+		if s.withSchemas, err = c.ListBuckets(ctx); err != nil {
+			return s, err
+		}
+	}
 	if routing.Epoch != nil {
 		s.epoch, s.layout = routing.Epoch, routing.Epoch.Base
 	}
@@ -99,6 +106,8 @@ var checks = []struct {
 	{"access", checkAccess, "remote access is disabled, or it is protected by certificates or tokens"},
 	{"certs", checkCertificates, "no certificate or CA of a live node is about to expire"},
 	{"nodes", checkNodes, "all nodes are alive and ready"},
+	{"outage", checkOutage, ""},
+	{"limits", checkLimits, ""},
 	{"network", checkNetwork, "no responding node reports a broken, lossy or slow link, or blocked UDP"},
 	{"load", checkLoad, "no responding node is shedding load"},
 	{"disks", checkDiskGrowth, "no responding node predicts that its disk will fill up"},
