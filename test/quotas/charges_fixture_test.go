@@ -1,9 +1,7 @@
 package quotas
 
 import (
-	"crypto/hmac"
 	"crypto/rand"
-	"crypto/sha256"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -29,6 +27,7 @@ import (
 	"github.com/starling-db/starling/node/httpapi"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/requests"
 )
 
 const (
@@ -114,23 +113,8 @@ func (f *fixture) call(method, path, body string) string {
 
 // callDynamoDB signs and sends an operation. service is DynamoDB or DynamoDBStreams.
 func (f *fixture) callDynamoDB(service, operation, body string) string {
-	const signed = "host;x-amz-date;x-amz-target"
-	r, target := f.newRequest("POST", "/", body), service+"_20120810."+operation
-	now := time.Now().UTC().Format("20060102T150405Z")
-	scope := now[:8] + "/local/dynamodb/aws4_request"
-	canonical := fmt.Appendf(nil, "POST\n/\n\nhost:%s\nx-amz-date:%s\nx-amz-target:%s\n\n%s\n%x",
-		r.Host, now, target, signed, sha256.Sum256([]byte(f.expand(body))))
-	stringToSign := fmt.Sprintf("AWS4-HMAC-SHA256\n%s\n%s\n%x", now, scope, sha256.Sum256(canonical))
-	mac := []byte("AWS4" + f.secret)
-	for _, text := range append(strings.Split(scope, "/"), stringToSign) {
-		h := hmac.New(sha256.New, mac)
-		h.Write([]byte(text))
-		mac = h.Sum(nil)
-	}
-	r.Header.Set("X-Amz-Date", now)
-	r.Header.Set("X-Amz-Target", target)
-	r.Header.Set("Authorization",
-		fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s, SignedHeaders=%s, Signature=%x", f.keyID, scope, signed, mac))
+	r := f.newRequest("POST", "/", body)
+	requests.SignDynamoDB(r, service, operation, f.expand(body), f.keyID, f.secret)
 	return f.send(f.signing, r)
 }
 

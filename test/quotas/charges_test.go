@@ -2,19 +2,14 @@ package quotas
 
 import (
 	"maps"
-	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
-
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/test/requests"
 )
 
 // Each kind of request runs under both quotas, and its charges are compared with the storage engine's own
@@ -94,7 +89,7 @@ func TestEveryRequestTypeIsCharged(t *testing.T) {
 		name, _, _ := strings.Cut(r.name, ",")
 		listed = append(listed, name)
 	}
-	all := requestTypes()
+	all := slices.DeleteFunc(requests.Types(t), func(name string) bool { return strings.HasPrefix(name, "Cluster.") })
 	for _, name := range all {
 		if !slices.Contains(listed, name) {
 			t.Errorf("%q is neither in allRequests nor in uncharged", name)
@@ -105,35 +100,4 @@ func TestEveryRequestTypeIsCharged(t *testing.T) {
 			t.Errorf("%q is listed, but does not exist", name)
 		}
 	}
-}
-
-// requestTypes returns the names of the RPCs, the DynamoDB operations and the HTTP
-// routes, which are relative to a bucket.
-func requestTypes() (all []string) {
-	protoregistry.GlobalFiles.RangeFilesByPackage("starling.v1", func(file protoreflect.FileDescriptor) bool {
-		for i := range file.Services().Len() {
-			service := file.Services().Get(i)
-			for j := range service.Methods().Len() {
-				if service.Name() != "Cluster" && service.Name() != "Replica" {
-					all = append(all, string(service.Name()+"."+service.Methods().Get(j).Name()))
-				}
-			}
-		}
-		return true
-	})
-	for _, m := range findInSource("../../node/dynamodb/*.go", `"(\w+)":\s+newOperation\(`) {
-		all = append(all, m[1])
-	}
-	evaluate := strings.NewReplacer("bucketPath", "", "+", "", `"`, "").Replace
-	for _, m := range findInSource("../../node/httpapi/routes.go", `newRoute\("(\w+)", ([^,]+),`) {
-		all = append(all, m[1]+" "+evaluate(m[2]))
-	}
-	return all
-}
-
-func findInSource(files, pattern string) (matches [][]string) {
-	for _, path := range must(filepath.Glob(files)) {
-		matches = append(matches, regexp.MustCompile(pattern).FindAllStringSubmatch(string(must(os.ReadFile(path))), -1)...)
-	}
-	return matches
 }

@@ -1,0 +1,2 @@
+// Package outages runs every type of request beside a dead node and beside a slow one.
+package outages
