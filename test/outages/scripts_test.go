@@ -16,7 +16,7 @@ func scripts() []script {
 			rpcSteps(), routeSteps(), collectionSteps("/sets/{key}", "element", ""), collectionSteps("/maps/{key}", "field", "value"),
 			tableItemSteps(), tableAdminSteps(), adminSteps(), securitySteps(),
 		)},
-		backupScript(), topologyScript(), exceptionScript(), regionScript(),
+		backupScript(), firstBackupScript(), topologyScript(), exceptionScript(), regionScript(),
 	}
 }
 
@@ -149,6 +149,17 @@ func backupScript() script {
 	}
 }
 
+func firstBackupScript() script {
+	return script{
+		name:   "first backup",
+		before: []step{createBucket("plain", "lww"), do("PUT /items/{key}", `plain old`, anything)},
+		during: append(enableBackups(),
+			await("Cluster.RestoreBucket", `"bucket":"plain","to":"copy","apply":true`, `"copy"`),
+			await("GET /items/{key}", `copy`, `^old$`),
+		),
+	}
+}
+
 func topologyScript() script {
 	plan := do("Cluster.PlanChanges", ``, `"plan":"(?P<plan>[^"]+)"`)
 	apply := do("Cluster.ApplyChanges", `"plan":"$plan"`, `"task":"(?P<task>[^"]+)"`)
@@ -210,8 +221,8 @@ func exceptionScript() script {
 			step: await("Cluster.ListBuckets", `"name":"plain","usage":true`, `"items":"0"`),
 			row:  "Garbage collection", meanwhile: `"items":"1"`, doctor: `without n3, garbage collection stops`,
 		}, {
-			step: await("Cluster.DescribeArchive", ``, `"done":true`),
-			row:  "Full backups", meanwhile: `"fullBackup":{[^}]*"problem"`, doctor: `without n3, no complete full backup`,
+			step: await("Cluster.DescribeArchive", ``, `"done":true}`),
+			row:  "Full backups", meanwhile: `"fullBackup":{[^}]*"provisional"`, doctor: `without n3, no complete full backup`,
 		}, {
 			step: await("KV.Put", `"bucket":"all","key":`+key1, `"acknowledged":3`),
 			row:  "Requests that need every replica", meanwhile: failure + `.*Unavailable`, doctor: `without n3, requests to bucket all `,
@@ -234,7 +245,11 @@ func regionScript() script {
 		name:   "regions",
 		zones:  []string{"east/a", "east/b", "west/a"},
 		before: []step{createBucket("plain", "lww")},
-		during: []step{do("KV.Put", plain+`,"value":"val1"`, acknowledged)},
+		during: []step{
+			do("KV.Put", plain+`,"value":"val1"`, acknowledged),
+			markTime("written"), pause, // the write is now older than the bound
+			do("Guarantees.GetWrittenAt", `"writtenAt":{"level":"LEVEL_QUORUM"},"bounded":{`+bounded+`}`, `val1`),
+		},
 		outage: 10 * time.Second,
 		exceptions: []exception{{
 			step: await("Guarantees.GetBounded", bounded, `val1`),
