@@ -193,10 +193,6 @@ type NodeTroubles struct {
 	UDPBlocked bool `json:",omitempty"`
 	// IndexBuilds is the number of secondary indexes that the node has not finished building.
 	IndexBuilds uint32
-	// CounterWriters is the number of writers of the fullest counter whose writes the node has recently
-	// coordinated, or 0 if none has more than 1,000. CounterBucket is that counter's bucket.
-	CounterWriters uint32 `json:",omitempty"`
-	CounterBucket  string `json:",omitempty"`
 	// Limits lists the limits of which the node has used at least half.
 	Limits []LimitUsage `json:",omitempty"`
 	// StreamLag is the largest publication lag among the DynamoDB stream shards that the node publishes,
@@ -371,7 +367,6 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords, UDPBlocked: t.UdpBlocked,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
-		CounterWriters: t.CounterWriters, CounterBucket: t.CounterBucket,
 		Limits:        limitUsageFromProto(t.Limits),
 		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
 		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs), DiskForecast: diskForecastFromProto(t.DiskForecast),

@@ -4,12 +4,13 @@ import pb "github.com/starling-db/starling/proto/starling/v1"
 
 // LimitUsage is a node's usage of a resource that can run out during an outage.
 type LimitUsage struct {
-	// Kind is "hint_bytes", "hint_bytes_per_target", "archive_spool", "bucket_metadata" or "retry_marks".
-	// Later releases may add kinds.
+	// Kind is "hint_bytes", "hint_bytes_per_target", "archive_spool", "bucket_metadata", "retry_marks" or
+	// "counter_writers". Later releases may add kinds.
 	Kind string
-	// Subject is the target node for "hint_bytes_per_target", and the item's bucket for "retry_marks".
+	// Subject is the target node for "hint_bytes_per_target", and the item's bucket for the last two kinds.
 	Subject string
-	// Used and Limit are counts for "retry_marks", and otherwise bytes.
+	// Used and Limit are counts for the last two kinds, and otherwise bytes. A counter has several limits, of
+	// which Limit is the lowest.
 	Used, Limit uint64
 }
 

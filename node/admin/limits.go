@@ -31,5 +31,9 @@ func (s *statusHandler) limitUsage() (out []*pb.LimitUsage) {
 	for _, b := range snap.Buckets() {
 		add("retry_marks", b.Name, int64(marks[b.ID]), causal.MaxMarks)
 	}
+	bucket, writers := s.fullestCounter()
+	if b, exists := snap.BucketByID(bucket); exists {
+		add("counter_writers", b.Name, int64(writers), causal.MaxCounterWriters)
+	}
 	return out
 }

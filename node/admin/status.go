@@ -327,10 +327,6 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 		out.DuplicateNode, out.DuplicateAddr, out.DuplicateOriginalAddr = d.Name, d.Addr, d.OriginalAddr
 		out.DuplicateAgoMs = time.Since(d.At).Milliseconds()
 	}
-	bucket, writers := s.fullestCounter()
-	if b, exists := s.metadataManager.Snapshot().BucketByID(bucket); exists && writers > 0 {
-		out.CounterBucket, out.CounterWriters = b.Name, uint32(writers)
-	}
 	var last time.Time
 	if out.Shed, last = s.admission.ShedStats(); out.Shed > 0 {
 		out.ShedAgoMs = max(time.Since(last), 0).Milliseconds()

@@ -7,27 +7,35 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
+// counterWritersKind has a check of its own, because a healthy counter can use half of its lowest limit.
+const counterWritersKind = "counter_writers"
+
 // checkCounters reports the fullest counter once it has reached three quarters of a limit on its writers.
 func checkCounters(s *clusterState) []Finding {
-	var fullest client.NodeTroubles
+	var fullest client.LimitUsage
 	var node string
 	for _, n := range s.status.Nodes {
-		if n.Troubles != nil && n.Troubles.CounterWriters > fullest.CounterWriters {
-			fullest, node = *n.Troubles, n.Name
+		if n.Troubles == nil {
+			continue
+		}
+		for _, l := range n.Troubles.Limits {
+			if l.Kind == counterWritersKind && l.Used > fullest.Used {
+				fullest, node = l, n.Name
+			}
 		}
 	}
 	const lowest, highest = causal.MaxCounterWriters, causal.MaxCounterWritersForNodes
-	if fullest.CounterWriters < lowest*3/4 {
+	if fullest.Used < lowest*3/4 {
 		return nil
 	}
 	state := StateWarn
-	if fullest.CounterWriters >= highest*3/4 {
+	if fullest.Used >= highest*3/4 {
 		state = StateFail
 	}
 	return []Finding{{
 		State: state,
 		Message: fmt.Sprintf("a counter in bucket %s recently had %d writers; it rejects increments with a request ID "+
-			"at %d, and all increments at %d", fullest.CounterBucket, fullest.CounterWriters, lowest, highest),
+			"at %d, and all increments at %d", fullest.Subject, fullest.Used, lowest, highest),
 		Help:  counterAdvice(s.status),
 		Nodes: []string{node},
 	}}

@@ -17,6 +17,9 @@ func checkLimits(s *clusterState) (findings []Finding) {
 			continue
 		}
 		for _, l := range n.Troubles.Limits {
+			if l.Kind == counterWritersKind {
+				continue
+			}
 			i := slices.IndexFunc(closest, func(other client.LimitUsage) bool { return other.Kind == l.Kind })
 			if i < 0 {
 				i = len(findings)

@@ -3417,11 +3417,6 @@ type NodeTroubles struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of secondary indexes that the node has not finished building.
 	IndexBuilds uint32 `protobuf:"varint,40,opt,name=index_builds,json=indexBuilds,proto3" json:"index_builds,omitempty"`
-	// The number of writers of the fullest counter whose writes the node has recently coordinated, or 0 if
-	// none has more than 1,000.
-	CounterWriters uint32 `protobuf:"varint,50,opt,name=counter_writers,json=counterWriters,proto3" json:"counter_writers,omitempty"`
-	// The bucket of that counter.
-	CounterBucket string `protobuf:"bytes,51,opt,name=counter_bucket,json=counterBucket,proto3" json:"counter_bucket,omitempty"`
 	// The limits of which the node has used at least half.
 	Limits []*LimitUsage `protobuf:"bytes,45,rep,name=limits,proto3" json:"limits,omitempty"`
 	// The number of client requests rejected by load shedding.
@@ -3508,20 +3503,6 @@ func (x *NodeTroubles) GetIndexBuilds() uint32 {
 		return x.IndexBuilds
 	}
 	return 0
-}
-
-func (x *NodeTroubles) GetCounterWriters() uint32 {
-	if x != nil {
-		return x.CounterWriters
-	}
-	return 0
-}
-
-func (x *NodeTroubles) GetCounterBucket() string {
-	if x != nil {
-		return x.CounterBucket
-	}
-	return ""
 }
 
 func (x *NodeTroubles) GetLimits() []*LimitUsage {
@@ -3688,13 +3669,14 @@ func (x *NodeTroubles) GetWantedCacheBytes() uint64 {
 // LimitUsage is a node's usage of a resource that can run out during an outage.
 type LimitUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One of `hint_bytes`, `hint_bytes_per_target`, `archive_spool`, `bucket_metadata` and `retry_marks`.
+	// One of `hint_bytes`, `hint_bytes_per_target`, `archive_spool`, `bucket_metadata`, `retry_marks` and
+	// `counter_writers`.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// The target node for `hint_bytes_per_target`, and the item's bucket for `retry_marks`.
+	// The target node for `hint_bytes_per_target`, and the item's bucket for the last two kinds.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// The amount in use: a count for `retry_marks`, and otherwise bytes.
+	// The amount in use: a count for the last two kinds, and otherwise bytes.
 	Used uint64 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
-	// The limit, in the same unit.
+	// The limit, in the same unit. For `counter_writers`, it is the lowest of several, so `used` can exceed it.
 	Limit         uint64 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6798,11 +6780,9 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xe5\b\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\x95\b\n" +
 	"\fNodeTroubles\x12!\n" +
-	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12'\n" +
-	"\x0fcounter_writers\x182 \x01(\rR\x0ecounterWriters\x12%\n" +
-	"\x0ecounter_bucket\x183 \x01(\tR\rcounterBucket\x12/\n" +
+	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12/\n" +
 	"\x06limits\x18- \x03(\v2\x17.starling.v1.LimitUsageR\x06limits\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
 	"\vshed_ago_ms\x18\x02 \x01(\x03R\tshedAgoMs\x12\x16\n" +
