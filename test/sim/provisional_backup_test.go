@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"flag"
 	"testing"
 	"time"
 
@@ -8,10 +9,12 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
+var provisionalSeedsFlag = flag.Int("provisional-seeds", 4, "how many seeds TestProvisionalBackupSeeds runs")
+
 // TestProvisionalBackupSeeds enables backups after a node has died for good, and checks the restores.
 func TestProvisionalBackupSeeds(t *testing.T) {
 	long.Test(t)
-	all := runPlans(t, plansOf(*numSeedsFlag, newProvisionalPlan))
+	all := runPlans(t, plansOf(*provisionalSeedsFlag, newProvisionalPlan))
 	minimums{
 		seeds:   1,
 		judged:  map[string]int{restoreChecker: 2, restoredPrefix + "durable": 20, restoredPrefix + "lww": 5},
