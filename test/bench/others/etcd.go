@@ -36,6 +36,10 @@ func openEtcd(addrs []string, transactions bool) (*Store, error) {
 		}
 		conns = append(conns, c)
 	}
+	invoke := func(ctx context.Context, caller int, method string, request []byte) (reply []byte, err error) {
+		err = conns[caller%len(conns)].Invoke(ctx, "/etcdserverpb.KV/"+method, request, &reply, grpc.ForceCodecV2(rawCodec{}))
+		return reply, err
+	}
 	// The key and value are fields 1 and 2 of a PutRequest. The key is field 1 of a RangeRequest.
 	call := func(ctx context.Context, caller int, method string, fields ...[]byte) (reply []byte, err error) {
 		var request []byte
@@ -43,8 +47,7 @@ func openEtcd(addrs []string, transactions bool) (*Store, error) {
 			request = protowire.AppendTag(request, protowire.Number(i+1), protowire.BytesType)
 			request = protowire.AppendBytes(request, f)
 		}
-		err = conns[caller%len(conns)].Invoke(ctx, "/etcdserverpb.KV/"+method, request, &reply, grpc.ForceCodecV2(rawCodec{}))
-		return reply, err
+		return invoke(ctx, caller, method, request)
 	}
 	return &Store{
 		Get: func(ctx context.Context, caller int, key []byte) ([]byte, error) {
@@ -61,6 +64,25 @@ func openEtcd(addrs []string, transactions bool) (*Store, error) {
 			}
 			_, err := call(ctx, caller, "Put", key, value)
 			return err
+		},
+		PutPair: func(ctx context.Context, caller int, a, b, value []byte) error {
+			var request []byte
+			for _, key := range [][]byte{a, b} { // field 2 lists the operations
+				request = protowire.AppendBytes(protowire.AppendTag(request, 2, protowire.BytesType), encodePutOp(key, value))
+			}
+			reply, err := invoke(ctx, caller, "Txn", request)
+			if err == nil && !txnSucceeded(reply) {
+				err = errors.New("the transaction failed")
+			}
+			return err
+		},
+		PutInGroup: func(ctx context.Context, caller int, group, name string, value []byte) error {
+			_, err := call(ctx, caller, "Put", []byte(group+"/"+name), value)
+			return err
+		},
+		ReadGroup: func(ctx context.Context, caller int, group string) (int, error) {
+			reply, err := call(ctx, caller, "Range", []byte(group+"/"), []byte(group+"0")) // '0' follows '/'
+			return countProtoFields(reply, 2), err
 		},
 		Close: closeAll,
 	}, nil
@@ -113,6 +135,19 @@ func protoBytesField(message []byte, number protowire.Number) []byte {
 		message = message[size:]
 	}
 	return nil
+}
+
+// countProtoFields returns how often a message has the field with the given number.
+func countProtoFields(message []byte, number protowire.Number) (count int) {
+	for {
+		n, _, size := protowire.ConsumeField(message)
+		if size < 0 {
+			return count
+		}
+		if message = message[size:]; n == number {
+			count++
+		}
+	}
 }
 
 // rawCodec is a gRPC codec for messages that are already encoded.

@@ -35,8 +35,17 @@ func OpenRedis(ctx context.Context, addrs []string, callers int) (*Store, error)
 			c.appendCommand("GET", key)
 			return c.readReply(c.send())
 		},
-		Put:   func(_ context.Context, caller int, key, value []byte) error { return conns[caller].put(key, value) },
-		Close: closeAll,
+		Put: func(_ context.Context, caller int, key, value []byte) error {
+			return conns[caller].write("SET", key, value)
+		},
+		PutPair: func(_ context.Context, caller int, a, b, value []byte) error {
+			return conns[caller].write("MSET", a, value, b, value)
+		},
+		PutInGroup: func(_ context.Context, caller int, group, name string, value []byte) error {
+			return conns[caller].write("HSET", []byte(group), []byte(name), value)
+		},
+		ReadGroup: func(_ context.Context, caller int, group string) (int, error) { return conns[caller].readHash(group) },
+		Close:     closeAll,
 	}, nil
 }
 
@@ -100,9 +109,23 @@ func dialRedis(ctx context.Context, addr string) (*redisConn, error) {
 	return &redisConn{conn: c, r: bufio.NewReader(c), stopAutoClose: stop}, nil
 }
 
-// put pipelines a SET with a WAIT for one replica.
-func (c *redisConn) put(key, value []byte) error {
-	c.appendCommand("SET", key, value)
+// readHash reads all fields of a hash with their values, and returns their number.
+func (c *redisConn) readHash(key string) (int, error) {
+	c.appendCommand("HGETALL", []byte(key))
+	header, err := c.readReply(c.send())
+	if err != nil {
+		return 0, err
+	}
+	length, err := strconv.Atoi(string(header))
+	for i := 0; i < length && err == nil; i++ {
+		_, err = c.readReply(nil)
+	}
+	return length / 2, err
+}
+
+// write pipelines a command with a WAIT for one replica.
+func (c *redisConn) write(command string, args ...[]byte) error {
+	c.appendCommand(command, args...)
 	c.appendCommand("WAIT", []byte("1"), []byte("10000"))
 	_, err := c.readReply(c.send())
 	replicas, waitErr := c.readReply(err)
@@ -133,8 +156,8 @@ func (c *redisConn) send() error {
 // maxReplyBytes limits the memory that a reader allocates for one reply.
 const maxReplyBytes = 32 << 20
 
-// readReply reads a status, an integer or a value, which is nil for a missing key. If it is passed an
-// error from an earlier step, it returns that error without reading.
+// readReply reads a status, an integer, the length of an array, or a value, which is nil for a missing key.
+// If it is passed an error from an earlier step, it returns that error without reading.
 func (c *redisConn) readReply(prevErr error) ([]byte, error) {
 	if prevErr != nil {
 		return nil, prevErr
@@ -148,7 +171,7 @@ func (c *redisConn) readReply(prevErr error) ([]byte, error) {
 	}
 	kind, text := line[0], line[1:len(line)-2]
 	switch kind {
-	case '+', ':':
+	case '+', ':', '*':
 		return append([]byte(nil), text...), nil
 	case '-':
 		return nil, fmt.Errorf("redis: %s", text)

@@ -19,6 +19,11 @@ type Store struct {
 	Get func(ctx context.Context, caller int, key []byte) ([]byte, error)
 	// Put returns once the write has the durability that the database was configured for.
 	Put func(ctx context.Context, caller int, key, value []byte) error
+	// PutPair writes a value to two keys atomically. PutInGroup stores an item that ReadGroup reads together
+	// with the others of its group. All three are nil if the database has no such operation.
+	PutPair    func(ctx context.Context, caller int, a, b, value []byte) error
+	PutInGroup func(ctx context.Context, caller int, group, name string, value []byte) error
+	ReadGroup  func(ctx context.Context, caller int, group string) (numItems int, err error)
 	// Close closes the connections.
 	Close func() error
 }

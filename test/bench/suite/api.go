@@ -67,14 +67,21 @@ func (s *suite) measureAPI(ctx context.Context) error {
 // measureAPILoad runs all rounds of one measurement.
 func (s *suite) measureAPILoad(ctx context.Context, name string, clients map[string]*apiClient) error {
 	workload := readShare(0) // gives every operation a value, which reads ignore
-	measure := func(store string) (report, error) {
+	return s.measureRounds(ctx, name, s.opts.stores, func(store string) (report, error) {
 		return s.measureOperations(ctx, store, workload, func(ctx context.Context, worker int, op bench.Op) error {
 			op.Key.Sort = apiSortKey(rand.IntN(queryItems))
 			return apiLoads[name].send(clients[store], ctx, worker, op)
 		})
-	}
+	})
+}
+
+// measureRounds interleaves the runs of one measurement on some of the stores, and then takes its profile.
+func (s *suite) measureRounds(ctx context.Context, name string, stores []string, measure func(store string) (report, error)) error {
 	for i := range s.opts.runs {
 		for _, store := range s.storeOrder(i) {
+			if !slices.Contains(stores, store) {
+				continue
+			}
 			rep, err := measure(store)
 			if err != nil {
 				return fmt.Errorf("%s: %w", store, err)

@@ -56,7 +56,7 @@ const help = `Benchmark a cluster of real processes on loopback. Runs are interl
 and the last table compares the medians with their targets. Rows marked as "reference" do not affect
 the exit code.
 
---release checks for regressions against another starling binary. In the ycsb, bulk, size and api suites,
+--release checks for regressions against another starling binary. In the ycsb, bulk, size, api and app suites,
 each measurement may use at most 1.1 times that binary's server CPU time per operation, and must
 reach 0.85 times its throughput.
 
@@ -98,6 +98,11 @@ The last five start each run from a copy of the loaded cluster, and are not prof
 --suite api measures the DynamoDB API (get-item, query, update-item, put-item) and the HTTP API on an
 lww bucket (http-get, http-put). Items have 1 KiB and are chosen uniformly; a query returns the
 ten items of a partition key. --rate measures their cost at a fixed rate.
+
+--suite app measures an application's requests with Starling's default settings, beside Redis, NATS and
+etcd: gets and sets of 10,000 items of 1 KiB in a siblings bucket (default-get, default-set), sets of one
+such item (hot-set), queries of 100 items of 100 bytes (query-100), and transactions that write two
+items of 1 KiB (transaction).
 
 --suite growth runs each request type and background job with one and ten times the items, the deleted
 items and the buckets. Its target is that no count more than doubles without a known reason.

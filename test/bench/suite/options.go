@@ -21,6 +21,7 @@ const (
 	bulkSuite = "bulk"
 	sizeSuite = "size"
 	apiSuite  = "api"
+	appSuite  = "app"
 
 	growthSuite    = "growth"
 	queueSuite     = "queue"
@@ -40,16 +41,16 @@ var (
 	// allMeasurements lists the measurements of all suites in print order.
 	allMeasurements = slices.Concat(
 		allWorkloads, []string{writesWithoutReads}, bulkMeasurements, sizeMeasurements, []string{rescanRows},
-		apiMeasurements)
+		apiMeasurements, appMeasurements)
 )
 
 // suitesByFlag maps each flag that applies to only some suites to those suites.
 var suitesByFlag = map[string][]string{
-	"floor": {ycsbSuite}, "nats": {ycsbSuite}, "etcd": {ycsbSuite}, "redis": {ycsbSuite, bulkSuite},
+	"floor": {ycsbSuite}, "nats": {ycsbSuite, appSuite}, "etcd": {ycsbSuite, appSuite}, "redis": {ycsbSuite, bulkSuite, appSuite},
 	"workloads": {ycsbSuite}, "items": {ycsbSuite, apiSuite}, "value-bytes": {ycsbSuite},
 	"conflict": {ycsbSuite}, "rate": timedSuites, "production": {ycsbSuite},
 	"duration": timedSuites, "warmup": timedSuites, "clients": timedSuites,
-	"measure":    {bulkSuite, sizeSuite, apiSuite, queueSuite},
+	"measure":    {bulkSuite, sizeSuite, apiSuite, appSuite, queueSuite},
 	"small-rows": {bulkSuite}, "large-rows": {bulkSuite}, "import-rows": {bulkSuite},
 	"rows": {sizeSuite}, "scan-rows": {sizeSuite}, "overwrites": {sizeSuite},
 	"cache-mib": {sizeSuite}, "join-time": {sizeSuite}, "reclaim-time": {sizeSuite},
@@ -62,10 +63,10 @@ var suitesByFlag = map[string][]string{
 }
 
 // comparingSuites lists the suites that compare several stores.
-var comparingSuites = []string{ycsbSuite, bulkSuite, sizeSuite, apiSuite}
+var comparingSuites = []string{ycsbSuite, bulkSuite, sizeSuite, apiSuite, appSuite}
 
 // timedSuites lists the suites whose runs have a fixed duration.
-var timedSuites = []string{ycsbSuite, sizeSuite, apiSuite}
+var timedSuites = []string{ycsbSuite, sizeSuite, apiSuite, appSuite}
 
 // options holds the command-line flags.
 type options struct {
@@ -95,7 +96,7 @@ type options struct {
 
 func (o *options) addCommonFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk, size, api, growth, queue or endurance")
+	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk, size, api, app, growth, queue or endurance")
 	f.StringVar(&o.starlingBinary, "starling", "", "path of the starling binary (default: built by the script)")
 	f.StringVar(&o.releaseBinary, "release", "", `starling binary to check for regressions against (the store "release")`)
 	f.StringSliceVar(&o.settings, "setting", nil,
@@ -132,7 +133,7 @@ func (o *options) addSuiteFlags(cmd *cobra.Command) {
 		"run the nodes with TLS, access control, continuous backup and a memory limit of 1 GiB (Linux only)")
 	f.StringSliceVar(&o.measurements, "measure", nil, "measurements, in the order in which they run: "+
 		strings.Join(bulkMeasurements, ", ")+"; or "+strings.Join(allSizeMeasurements, ", ")+"; or "+
-		strings.Join(apiMeasurements, ", ")+"; or "+
+		strings.Join(apiMeasurements, ", ")+"; or "+strings.Join(appMeasurements, ", ")+"; or "+
 		strings.Join(growth.QueueKinds, ", ")+"; or all (default: all, but in the size suite only "+
 		strings.Join(defaultSizeMeasurements, ", ")+")")
 	f.IntVar(&o.smallRows, "small-rows", 300_000, "number of 16-byte rows to load and to read")
@@ -156,7 +157,7 @@ func usagef(format string, args ...any) error { return usageError{fmt.Errorf(for
 // validateAndResolve validates the flags and fills in the values that derive from them.
 func (o *options) validateAndResolve(cmd *cobra.Command) error {
 	if suiteStores[o.suite] == nil {
-		return usagef("--suite %s: want ycsb, bulk, size, api, growth, queue or endurance", o.suite)
+		return usagef("--suite %s: want ycsb, bulk, size, api, app, growth, queue or endurance", o.suite)
 	}
 	for _, name := range slices.Sorted(maps.Keys(suitesByFlag)) {
 		if cmd.Flags().Changed(name) && !slices.Contains(suitesByFlag[name], o.suite) {
@@ -181,6 +182,9 @@ func (o *options) validateAndResolve(cmd *cobra.Command) error {
 			return usagef("--items must be at least %d for the api suite", queryItems)
 		}
 		return o.resolveMeasurements(apiMeasurements)
+	case appSuite:
+		o.rows = appItems
+		return o.resolveMeasurements(appMeasurements)
 	case bulkSuite:
 		return o.resolveMeasurements(bulkMeasurements)
 	case sizeSuite:
@@ -228,7 +232,7 @@ func (o *options) checkValues() error {
 	return o.scaling.validate()
 }
 
-// resolveMeasurements validates --measure and --profile for the bulk, size, api and queue suites.
+// resolveMeasurements validates --measure and --profile for the bulk, size, api, app and queue suites.
 func (o *options) resolveMeasurements(all []string) error {
 	if len(o.measurements) == 0 || slices.Equal(o.measurements, []string{"all"}) {
 		o.measurements = all
@@ -243,7 +247,7 @@ func (o *options) resolveMeasurements(all []string) error {
 			return usagef("--measure: %s requires at least %d nodes", name, numReplicas)
 		}
 	}
-	starlingOnly := func(name string) bool { return !isBatchLoad(name) && !runsOnPebble(name) }
+	starlingOnly := func(name string) bool { return o.suite != appSuite && !isBatchLoad(name) && !runsOnPebble(name) }
 	supported := slices.DeleteFunc(slices.Clone(all), starlingOnly)
 	isSupported := func(name string) bool { return slices.Contains(supported, name) }
 	if !slices.ContainsFunc(o.stores, isStarling) && !slices.ContainsFunc(o.measurements, isSupported) {

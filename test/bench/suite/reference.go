@@ -142,6 +142,7 @@ var suiteStores = map[string][]string{
 	bulkSuite: {storeStarling, storeRelease, storePebble, storeRedis},
 	sizeSuite: {storeStarling, storeRelease, storePebble},
 	apiSuite:  {storeStarling, storeRelease},
+	appSuite:  {storeStarling, storeRelease, storeRedis, "nats", storeEtcd},
 
 	growthSuite: {storeStarling}, queueSuite: {storeStarling}, enduranceSuite: {storeStarling},
 }

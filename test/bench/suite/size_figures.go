@@ -55,7 +55,7 @@ func sumMetrics(ctx context.Context, nodes []*spawn.Server) (map[string]float64,
 // countRecords calls measure, and adds the figure recordsRead to its report if the store counts records.
 func (s *suite) countRecords(ctx context.Context, store string, measure func() (report, error)) (report, error) {
 	const metric = "starling_storage_records_examined_total"
-	if store == storePebble {
+	if !isStarling(store) {
 		return measure()
 	}
 	before, err := sumMetrics(ctx, s.clusters[store].Servers)

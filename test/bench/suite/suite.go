@@ -79,6 +79,8 @@ func (s *suite) measure(ctx context.Context) error {
 	switch s.opts.suite {
 	case apiSuite:
 		return s.measureAPI(ctx)
+	case appSuite:
+		return s.measureApp(ctx)
 	case bulkSuite:
 		return s.measureBulk(ctx)
 	case sizeSuite:
