@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -132,4 +134,26 @@ func TestChangedLevelsInvalidateMarkers(t *testing.T) {
 			t.Errorf("%+v: complete is %v", c, got)
 		}
 	}
+}
+
+// A job that starts over must ask a source that has refused it before, which may be the only one that is up to date.
+func TestRestartBesideSilentSourceAsksAllOthers(t *testing.T) {
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
+		r.setWatermarks(r.store, 0, r.hlc)
+		r.setWatermarks(r.sources[nodeID(2)], r.hlc, r.hlc)
+		r.down[nodeID(3)] = true
+		r.streamTask.NumRequiredSources = 3
+		r.streamTask.mayOmit = func(silent []ring.NodeID, _ bool) bool { return !slices.Contains(silent, nodeID(1)) }
+		hasRefused := false
+		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+			if from == nodeID(2) && !hasRefused {
+				hasRefused, *err = true, ErrRebuilding
+			}
+		}
+		if s, err := r.streamWithTimeout(6, time.Minute); err != nil {
+			t.Fatalf("Stream: %v (%+v)", err, s.Progress())
+		}
+		r.requireItemsFrom(2)
+	})
 }

@@ -441,6 +441,7 @@ func (r *streamRun) requireAnotherSource(ctx context.Context, j *job) error {
 		return err
 	}
 	clear(j.sourcesRead)
+	clear(j.sourceRetryTimes) // or a source that has refused once would count as silent in every pass
 	j.numExtraSources = 0
 	return r.retryLater(ctx, j, errSourcesBehind)
 }
