@@ -29,6 +29,12 @@ func (s BoundScope) CanIgnore(silent []ring.NodeID) bool {
 		// sloppy writes on request.
 		return !couldAcknowledge(s.W, ring.OwnersAndFallbacks)
 	}
+	// At LocalQuorum, streaming can omit a minority of the owners of every datacenter. A complete new owner may
+	// thus lack a write that its predecessor acknowledged with such owners, unless the write reached a majority.
+	if s.DefaultW == ring.LocalQuorum && !ring.IsPerDatacenter(s.W) &&
+		s.Epoch.SmallestQuorum(s.Group, s.W) < s.Epoch.SmallestQuorum(s.Group, ring.Majority) {
+		return false
+	}
 	// Old hints can be on any node, and a rebalance preserves only as many copies as the default W requires.
 	return !couldAcknowledge(s.W, ring.AnyNodes) && !couldAcknowledge(s.DefaultW, ring.AnyNodes)
 }

@@ -51,3 +51,26 @@ func TestBoundScope(t *testing.T) {
 		}
 	}
 }
+
+// At local_quorum, a replacement can finish without one owner in each datacenter. If those owners
+// acknowledged a write by themselves, the new owner is complete and yet lacks it.
+func TestBoundScopeAfterReplacementAtLocalQuorum(t *testing.T) {
+	var members []ring.Member
+	for i := range 6 {
+		members = append(members, ring.Member{ID: ring.NodeID{byte(i + 1)}, Zone: []string{"eu/z", "us/z"}[i%2], Weight: 1})
+	}
+	layout, err := ring.Plan(ring.PlanInput{Members: members, Partitions: 16, Replicas: 6, Version: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	silent := []ring.NodeID{members[0].ID}
+	for w, want := range map[int]bool{2: false, 4: true, ring.Majority: true, ring.LocalQuorum: true, ring.EachQuorum: true} {
+		scope := BoundScope{Epoch: ring.Genesis(layout), Group: 6, W: w, DefaultW: ring.LocalQuorum}
+		if got := scope.CanIgnore(silent); got != want {
+			t.Errorf("level %d, before a round: got %v, want %v", w, got, want)
+		}
+		if scope.IsPastRingChange = true; !scope.CanIgnore(silent) {
+			t.Errorf("level %d, after a round: the node is not ignored", w)
+		}
+	}
+}
