@@ -160,6 +160,8 @@ func (s *backupHandler) startRestore(
 	s.log.Info("bucket restore started", "bucket", b.Name, "from", p.Bucket.GetName(), "at", p.At.Next().Time())
 	if len(p.Losses) > 0 {
 		s.log.Warn("an accepted loss of data affects the restore", "bucket", b.Name, "warnings", p.Warnings)
+	} else if len(p.Warnings) > 0 {
+		s.log.Warn("the restore has warnings", "bucket", b.Name, "warnings", p.Warnings)
 	}
 	return b.Proto(), nil
 }

@@ -76,7 +76,7 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 		"SourceTableArn": arnPrefix + restore.Bucket, "RestoreDateTime": unixSeconds(plan.At),
 		"RestoreInProgress": t.bucket.Restore != nil,
 	}
-	if len(plan.Losses) > 0 { // the DynamoDB API has no member for warnings
+	if len(plan.Warnings) > 0 { // the DynamoDB API has no member for warnings
 		summary["StarlingWarnings"] = plan.Warnings
 	}
 	d.RestoreSummary = summary

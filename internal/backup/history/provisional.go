@@ -49,5 +49,5 @@ func (c *ConsistentCut) ProvisionalWarnings() []string {
 	}
 	return []string{"the data comes from a provisional full backup, which was taken while nodes were down; " +
 		"it may lack writes from before " + archive.FormatBoundary(until) +
-		" that were acknowledged below the bucket's default W"}
+		" that were acknowledged below the bucket's default W or with memory durability"}
 }

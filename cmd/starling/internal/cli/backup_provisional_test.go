@@ -4,6 +4,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -34,5 +35,23 @@ func TestCommandsReportProvisionalBackup(t *testing.T) {
 			}
 		}
 		c.wantOutput(t, "get early", "1", "bad")
+	})
+}
+
+func TestTableRestoreReportsProvisionalBackup(t *testing.T) {
+	s := scenario{dir: t.TempDir()}
+	useArchive := s.withArchive(t)
+	synctest.Test(t, func(t *testing.T) {
+		l := &lifecycle{T: t, useArchive: useArchive}
+		l.startCluster("first", 3)
+		l.callTable("CreateTable", "table", `,"BillingMode":"PAY_PER_REQUEST",
+			"AttributeDefinitions":[{"AttributeName":"k","AttributeType":"N"}],"KeySchema":[{"AttributeName":"k","KeyType":"HASH"}]`, "")
+		l.cli.cluster.Nodes[1].Stop()
+		time.Sleep(20 * time.Second)
+		l.command("backup", "enable")
+		l.command("backup", "now")
+		time.Sleep(10 * time.Second)
+		l.callDynamoDB("RestoreTableToPointInTime",
+			`{"SourceTableName":"table","TargetTableName":"restored","UseLatestRestorableTime":true}`, "provisional full backup")
 	})
 }
