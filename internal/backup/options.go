@@ -35,7 +35,7 @@ type Options struct {
 
 	// BucketUsage returns the cluster-wide sizes of buckets by ID, and omits those that are unknown.
 	BucketUsage func(ctx context.Context, ids []uint64) map[uint64]storage.Usage
-	// FormerWs returns, by bucket ID, the values that W had before it was raised while one of the members was down.
+	// FormerWs returns, by bucket ID, the values that W had during or shortly before the failure of one of the members.
 	FormerWs func(members []ring.NodeID) map[uint64][]int
 
 	Access   *auth.Manager  // users and permissions

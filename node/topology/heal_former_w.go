@@ -16,19 +16,26 @@ import (
 // formerWsMetaKey names the record that holds this node's healing.FormerW entries.
 const formerWsMetaKey = "healing/former-w"
 
-// formerWs remembers the buckets whose W was raised while a member was down. The cluster metadata has only
-// the current W, which says nothing about the writes that the member acknowledged earlier.
+// recentWPeriod is how long a member must stay well after a change of W. A member that seems well may have
+// failed already, or may have yet to deliver its writes at the former W.
+const recentWPeriod = time.Minute
+
+// formerWs remembers the buckets whose W changed during or shortly before a member's failure. The cluster metadata
+// has only the current W, which says nothing about the writes that the member acknowledged earlier.
 type formerWs struct {
 	mu   sync.Mutex
 	seen *metadata.Snapshot // the latest snapshot whose buckets have been compared
 	// lastDown holds the monotonic time at which each entry's member was last down.
 	lastDown map[healing.FormerW]time.Duration
+	// changedAt holds the monotonic time of each recent change whose member has been well ever since.
+	changedAt map[healing.FormerW]time.Duration
 }
 
 func (m *Manager) loadFormerWs() {
 	f := &m.formerWs
 	f.seen = m.opts.Metadata.Snapshot() // from before the node learns what changed while it was stopped
 	f.lastDown = make(map[healing.FormerW]time.Duration)
+	f.changedAt = make(map[healing.FormerW]time.Duration)
 	var saved []healing.FormerW
 	m.loadHealingRecord(formerWsMetaKey, &saved)
 	for _, entry := range saved {
@@ -43,10 +50,18 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	snap, now := m.opts.Metadata.Snapshot(), m.opts.View.MonotonicNow()
-	for _, entry := range m.raisedWhileDown(f.seen, snap) {
-		f.lastDown[entry] = now
+	for _, entry := range changedWs(f.seen, snap) {
+		f.changedAt[entry] = now
 	}
 	f.seen = snap
+	for entry, changedAt := range f.changedAt {
+		if !m.isWell(entry.Member) {
+			f.lastDown[entry] = now
+			delete(f.changedAt, entry)
+		} else if now-changedAt >= recentWPeriod {
+			delete(f.changedAt, entry)
+		}
+	}
 	for entry, lastDown := range f.lastDown {
 		_, exists := snap.BucketByID(entry.Bucket)
 		alive := m.isWell(entry.Member)
@@ -56,11 +71,13 @@ func (m *Manager) updateFormerWs() []healing.FormerW {
 			f.lastDown[entry] = now
 		}
 	}
-	return slices.SortedFunc(maps.Keys(f.lastDown), healing.FormerW.Compare)
+	all := maps.Clone(f.lastDown)
+	maps.Copy(all, f.changedAt) // these must survive a restart too
+	return slices.SortedFunc(maps.Keys(all), healing.FormerW.Compare)
 }
 
-// FormerWs returns, by bucket ID, the values that W had before it was raised while one of the given members
-// was down. It works whether or not self-healing is on.
+// FormerWs returns, by bucket ID, the values that W had during or shortly before the failure of one of the given
+// members. It works whether or not self-healing is on.
 func (m *Manager) FormerWs(members []ring.NodeID) map[uint64][]int {
 	byBucket := make(map[uint64][]int)
 	for _, entry := range m.updateFormerWs() {
@@ -81,22 +98,15 @@ func (m *Manager) ownFormerWs(report *pb.HealingReport) (entries []healing.Forme
 	return entries
 }
 
-// raisedWhileDown returns an entry for each member that is down and each bucket whose W is higher in after.
-func (m *Manager) raisedWhileDown(before, after *metadata.Snapshot) (entries []healing.FormerW) {
+// changedWs returns an entry for each member and each bucket whose W differs in after. Levels cannot be ordered by
+// their size: two nodes of different datacenters satisfy W = 2, but not a local quorum of two.
+func changedWs(before, after *metadata.Snapshot) (entries []healing.FormerW) {
 	if before == after {
 		return nil
 	}
 	for _, b := range after.Buckets() {
-		old, existed := before.BucketByID(b.ID)
-		if !existed || old.W == b.W {
-			continue
-		}
-		group := after.Epoch.Column(b.ID, b.ReplicationGroup)
-		if after.Epoch.SmallestQuorum(group, old.W) >= after.Epoch.SmallestQuorum(group, b.W) {
-			continue
-		}
-		for _, member := range after.Members() {
-			if !m.isWell(member.ID) {
+		if old, existed := before.BucketByID(b.ID); existed && old.W != b.W {
+			for _, member := range after.Members() {
 				entries = append(entries, healing.FormerW{Member: member.ID, Bucket: b.ID, W: old.W})
 			}
 		}

@@ -281,3 +281,20 @@ func TestPeriodicBackupWaitsForDeadNode(t *testing.T) {
 		c.wantRestore("during", false)
 	})
 }
+
+// The other nodes still take the crashed one for alive when they learn the new W.
+func TestProvisionalBackupRemembersRecentW(t *testing.T) {
+	testBackupOutage(t, testcluster.Options{Nodes: 3}, func(t *testing.T, c *backupOutage) {
+		c.alterBucket(&pb.AlterBucketRequest{Name: "default", W: levelOne})
+		time.Sleep(5 * time.Second)
+		c.Isolate(2)
+		c.set(2, "only on the third node")
+		c.alterBucket(&pb.AlterBucketRequest{Name: "default", W: levelQuorum})
+		c.Crash(2)
+		c.setArchiving(true)
+		time.Sleep(90 * time.Second)
+		if p := c.describeArchive(0).GetFullBackup(); !strings.Contains(p.GetProblem(), "the only copies") {
+			t.Errorf("the backup does not wait for the write at the former default W: %v", p)
+		}
+	})
+}

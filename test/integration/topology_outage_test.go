@@ -105,3 +105,19 @@ func TestRegionReturnsAfterRebalances(t *testing.T) {
 		})
 	})
 }
+
+// W = 2 and local_quorum need equally many replicas, but only the former accepts them from two regions.
+func TestHealingRemembersWOfAnotherKind(t *testing.T) {
+	long.Test(t)
+	testcluster.Test(t, func(t *testing.T) {
+		c := newThreeRegionCluster(t)
+		c.alterBucket(&pb.AlterBucketRequest{Name: "default", W: consistencyReplicas(2)})
+		c.Start(9)
+		c.Start(10)
+		c.Crash(2)
+		c.Crash(5)
+		c.waitHeldBack(pb.SelfHealingStatus_STATE_BLOCKED, "whose W is 2")
+		c.alterBucket(&pb.AlterBucketRequest{Name: "default", W: consistencyLevel(pb.Level_LEVEL_LOCAL_QUORUM)})
+		c.waitHeldBack(pb.SelfHealingStatus_STATE_BLOCKED, "whose W was 2")
+	})
+}

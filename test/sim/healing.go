@@ -106,15 +106,17 @@ func (s HealingStats) String() string {
 
 // setUp configures the buckets, starts the spares, fills the disks and turns self-healing on.
 func (h *healingRun) setUp() error {
-	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	const formerWPeriod = 65 * time.Second // for this long, a former W would prevent removals
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout+formerWPeriod)
 	defer cancel()
 	settings, admin := h.plan.Healing, h.c.admin(0)
 	var errs []error
-	for _, b := range h.plan.Buckets {
-		if settings.W > 2 {
+	if settings.W > 2 {
+		for _, b := range h.plan.Buckets {
 			_, err := admin.AlterBucket(ctx, &pb.AlterBucketRequest{Name: b.Name, W: replicaCountLevel(settings.W)})
 			errs = append(errs, err)
 		}
+		time.Sleep(formerWPeriod)
 	}
 	if settings.WeakLevel != "" {
 		b := &pb.Bucket{Name: weakBucket, N: 3, R: replicaCountLevel(1), W: replicaCountLevel(3)}

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// FormerW is the W that a bucket had before it was raised while Member was down.
+// FormerW is the W that a bucket had during or shortly before a failure of Member.
 type FormerW struct {
 	Member ring.NodeID `json:"member"`
 	Bucket uint64      `json:"bucket"`
@@ -21,7 +21,7 @@ func (f FormerW) Compare(o FormerW) int {
 	return cmp.Or(cmp.Compare(f.Bucket, o.Bucket), cmp.Compare(f.W, o.W), bytes.Compare(f.Member[:], o.Member[:]))
 }
 
-// checkFormerWs is like checkLoss for the writes that were acknowledged before a bucket's W was raised.
+// checkFormerWs is like checkLoss for the writes that were acknowledged before a bucket's W changed.
 func (in *Input) checkFormerWs(dead []ring.NodeID) *Decision {
 	e := in.View.Epoch
 	for _, former := range in.FormerWs {
