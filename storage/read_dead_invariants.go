@@ -33,7 +33,7 @@ func assertChunkMatchesRecords(c *deadChunk, it *pebble.Iterator, opts deadspan.
 	var sum deadspan.Summary
 	it.SetBounds(c.lower, c.upper)
 	for ok := it.First(); ok; ok = it.Next() {
-		item, err := rangeItem(it.Key(), it.Value())
+		item, err := rangeItem(it.Key(), it.Value(), false)
 		if err != nil {
 			return // the disk has damaged the record since it was cached
 		}

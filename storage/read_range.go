@@ -169,7 +169,7 @@ func (p *pageReader) load(ctx context.Context, it *pebble.Iterator) (item RangeI
 		return item, 0, p.engine.readError(key, err)
 	}
 	p.page.ReadBytes += size
-	item, err = rangeItem(key, value)
+	item, err = rangeItem(key, value, p.req.KeysOnly)
 	if err != nil {
 		return item, 0, p.engine.trackCorruption(err)
 	}
@@ -188,10 +188,9 @@ func (p *pageReader) shareProcessor(ctx context.Context) (err error) {
 }
 
 func (p *pageReader) add(item RangeItem, size int) {
-	if p.req.KeysOnly {
-		for i := range item.State.Versions {
-			item.State.Versions[i].Value = nil
-		}
+	// append grows a long slice by only a quarter, and would copy a large page many times.
+	if n := len(p.page.Items); n == cap(p.page.Items) && n < p.req.LimitItems {
+		p.page.Items = slices.Grow(p.page.Items, min(max(3*n, 4), p.req.LimitItems-n))
 	}
 	p.page.Items = append(p.page.Items, item)
 	p.size += int64(size)
@@ -207,17 +206,35 @@ func (p *pageReader) countSteps(it *pebble.Iterator) int {
 	return steps
 }
 
-// rangeItem decodes a record. It copies key and value, which the iterator will overwrite.
-func rangeItem(key, value []byte) (RangeItem, error) {
+// rangeItem decodes a record. The result does not alias key and value, which the iterator will overwrite.
+func rangeItem(key, value []byte, keysOnly bool) (RangeItem, error) {
 	key = slices.Clone(key)
 	if _, err := DecodeKey(key); err != nil {
 		return RangeItem{}, &CorruptRecordError{Key: key, RecordKind: "item key", Err: err}
 	}
-	r, err := decodeItem(key, slices.Clone(value))
+	decode := decodeCopy
+	if keysOnly {
+		decode = decodeWithoutValues
+	}
+	r, err := decode(key, value)
 	if err != nil {
 		return RangeItem{}, err
 	}
 	return RangeItem{Key: key[rangeKeyOffset:], State: r.state, StoredWithoutVote: r.storedWithoutVote}, nil
+}
+
+func decodeCopy(key, value []byte) (record, error) { return decodeItem(key, slices.Clone(value)) }
+
+// decodeWithoutValues is like decodeCopy, but omits the values, so that it rarely needs the copy.
+func decodeWithoutValues(key, value []byte) (record, error) {
+	r, err := decodeItem(key, value)
+	if err == nil && r.state.Lock() != nil { // a lock keeps its pending write, which aliases the record
+		r, err = decodeCopy(key, value)
+	}
+	for i := range r.state.Versions {
+		r.state.Versions[i].Value = nil
+	}
+	return r, err
 }
 
 // noteStripe returns the lock stripe of a database key, and records it for awaitCommits.
