@@ -76,17 +76,13 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 			return nil, err
 		}
 	}
-	resp, err := readQueryPages(ctx, s, b, read, limit, fingerprint)
-	if err == nil && req.GetCountOnly() {
-		resp.Count = uint32(len(resp.Items))
-		resp.Items = nil
-	}
-	return resp, err
+	return s.readQueryPages(ctx, b, read, limit, req.GetCountOnly(), fingerprint)
 }
 
-// readQueryPages reads pages from the replicas until they fill a response of up to limit items.
-func readQueryPages(
-	ctx context.Context, s *Service, b *metadata.Bucket, read coordinator.PageRequest, limit int, fingerprint []byte,
+// readQueryPages reads pages from the replicas until they fill a response of up to limit items. With
+// countOnly, the response has only their number.
+func (s *Service) readQueryPages(
+	ctx context.Context, b *metadata.Bucket, read coordinator.PageRequest, limit int, countOnly bool, fingerprint []byte,
 ) (*pb.QueryResponse, error) {
 	resp := &pb.QueryResponse{}
 	var last []byte               // last storage key read for the response
@@ -95,24 +91,28 @@ func readQueryPages(
 	if read.KeysOnly {
 		read.LimitBytes = min(read.LimitBytes, int64(maxUnreturned))
 	}
-	for size, pageNum := 0, 1; ; pageNum++ {
+	for found, size, pageNum := 0, 0, 1; ; pageNum++ {
 		start := time.Now()
-		read.LimitItems = limit - len(resp.Items)
+		read.LimitItems = limit - found
 		page, err := s.readRange(ctx, read)
 		explain := s.explainer.recordTrace(ctx, page.Trace, read.Explain)
 		// Return the partial result. If the error persists, the request for the next page reports
 		// it.
-		if err != nil && len(resp.Items) > 0 {
+		if err != nil && found > 0 {
 			resp.NextPageToken = encodePageToken(fingerprint, last)
 			return resp, nil
 		}
 		if err != nil {
 			return nil, err
 		}
-		items, truncated, err := s.pageToResponseItems(b, &page, read.KeysOnly, &size)
-		if err != nil {
+		var items []*pb.Item
+		truncated := false
+		if countOnly {
+			resp.Count += uint32(len(page.Items))
+		} else if items, truncated, err = s.pageToResponseItems(b, &page, read.KeysOnly, &size); err != nil {
 			return nil, err
 		}
+		found += len(page.Items)
 		if len(items) > 0 || !truncated {
 			last = page.LastKey
 		}
@@ -121,7 +121,7 @@ func readQueryPages(
 			return resp, nil
 		}
 		maxPageTime = max(maxPageTime, time.Since(start))
-		full := len(resp.Items) >= limit || size >= targetResponseBytes ||
+		full := found >= limit || size >= targetResponseBytes ||
 			size > admission.LargeMessageBytes && !s.gate.TryReserveMemory(ctx, size+admission.LargeMessageBytes)
 		isCostly := admission.BytesRead(ctx)-size > maxUnreturned/2 // the next page would probably exceed the limit
 		if truncated || full || isCostly || pageNum == maxQueryPages || deadlineWithin(ctx, 2*maxPageTime) {
@@ -205,6 +205,7 @@ func resumeAfter(read *coordinator.PageRequest, last []byte) {
 func (s *Service) pageToResponseItems(
 	b *metadata.Bucket, page *coordinator.Page, keysOnly bool, size *int,
 ) (out []*pb.Item, truncated bool, err error) {
+	out = make([]*pb.Item, 0, len(page.Items))
 	for i, item := range page.Items {
 		workers.YieldPeriodically(i)
 		key, err := storage.ParseItemKey(b.ID, item.Key)
