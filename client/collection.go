@@ -110,10 +110,10 @@ func (s Collection) Get(ctx context.Context, field string, opts ...CallOption) (
 	return getValue(ctx, s.client, s.bucket, NewKey(s.name, field), opts)
 }
 
-// Elements is like [Collection.Fields], but yields only the names.
+// Elements is like [Collection.Fields], but transfers and yields only the names.
 func (s Collection) Elements(ctx context.Context, opts ...CallOption) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		s.Fields(ctx, opts...)(func(f Field, err error) bool { return yield(f.Name, err) })
+		s.list(ctx, Range{KeysOnly: true}, opts)(func(f Field, err error) bool { return yield(f.Name, err) })
 	}
 }
 
@@ -122,12 +122,16 @@ func (s Collection) Elements(ctx context.Context, opts ...CallOption) iter.Seq2[
 //
 // Supported options: [R], [Consistency], [Sloppy], [Strict] and [Timeout] (per page).
 func (s Collection) Fields(ctx context.Context, opts ...CallOption) iter.Seq2[Field, error] {
+	return s.list(ctx, Range{}, opts)
+}
+
+func (s Collection) list(ctx context.Context, r Range, opts []CallOption) iter.Seq2[Field, error] {
 	return func(yield func(Field, error) bool) {
 		if o := readOptions.parse(opts); o.optionErr != nil {
 			yield(Field{}, o.optionErr.withOp("query"))
 			return
 		}
-		for page, err := range s.client.Query(ctx, s.bucket, []byte(s.name), Range{}, opts...) {
+		for page, err := range s.client.Query(ctx, s.bucket, []byte(s.name), r, opts...) {
 			if err != nil {
 				yield(Field{}, err)
 				return

@@ -67,13 +67,15 @@ type entryJSON struct {
 }
 
 func (r *request) listSetElements(ctx context.Context) error {
-	return r.listCollectionEntries(ctx, "elements", false)
-}
-func (r *request) listMapFields(ctx context.Context) error {
-	return r.listCollectionEntries(ctx, "fields", !r.keysOnly)
+	r.keysOnly = true
+	return r.listCollectionEntries(ctx, "elements")
 }
 
-func (r *request) listCollectionEntries(ctx context.Context, listName string, withValues bool) error {
+func (r *request) listMapFields(ctx context.Context) error {
+	return r.listCollectionEntries(ctx, "fields")
+}
+
+func (r *request) listCollectionEntries(ctx context.Context, listName string) error {
 	page, err := r.queryPage(ctx)
 	if err != nil {
 		return err
@@ -81,7 +83,7 @@ func (r *request) listCollectionEntries(ctx context.Context, listName string, wi
 	r.setExplainHeader(page.Explain)
 	return r.sendPage(listName, page.Resume, mapSlice(page.Items, func(item client.Item) (e entryJSON) {
 		e.Name, e.NameBase64 = textOrBinary(item.Key.Sort)
-		if withValues {
+		if !r.keysOnly {
 			// The merge conflict policy resolves concurrent writes, so there is only one version.
 			e.Value, e.ValueBase64 = textOrBinary(item.Versions[0].Value)
 		}
