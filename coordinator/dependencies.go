@@ -134,6 +134,8 @@ type Metrics interface {
 	RecordRefusedRetry()       // the replicas refused the lookup of a retry
 	// RecordLeafHash is called for each Merkle leaf hash that a replica returned instead of a digest.
 	RecordLeafHash(confirmed bool)
+	// RecordQueryLeafHash is called for each Merkle leaf hash that a replica returned instead of a page.
+	RecordQueryLeafHash(confirmed bool)
 	// RecordWriteGroup is called for each batch of single writes, with its number of writes.
 	RecordWriteGroup(writes int)
 	// RecordUngroupedWrite is called for each put or delete that takes the single path, from the start

@@ -173,6 +173,7 @@ type noopMetrics struct{}
 
 func (noopMetrics) RecordBlockingReadRepair()   {}
 func (noopMetrics) RecordAsyncReadRepair()      {}
+func (noopMetrics) RecordQueryLeafHash(bool)    {}
 func (noopMetrics) RecordLeafHash(bool)         {}
 func (noopMetrics) RecordRefusedRetry()         {}
 func (noopMetrics) RecordHedgedRead()           {}

@@ -30,16 +30,22 @@ type heldLeafHash struct {
 
 // mayUseLeafHashes reports whether the first messages of a read should ask for leaf hashes.
 func (r *inflightGet) mayUseLeafHashes(actions []quorum.Action) bool {
-	if len(actions) < 2 || r.req.Explain || r.req.lookup != nil || r.req.Policy == causal.Linear ||
-		r.pl.layoutOwnerSets != nil {
+	return !r.req.Explain && r.req.lookup == nil && r.req.Policy != causal.Linear &&
+		r.c.canCompareLeaves(r.pl, r.candidates, actions) && r.c.leafBreaker.Allow(r.req.Item.Bucket)
+}
+
+// canCompareLeaves reports whether a read's first messages go to several nearby owners of a partition
+// that is not being rebalanced.
+func (c *Coordinator) canCompareLeaves(pl *placement, candidates []readCandidate, actions []quorum.Action) bool {
+	if len(actions) < 2 || pl.layoutOwnerSets != nil {
 		return false
 	}
 	for _, a := range actions {
-		if to := r.candidates[a.Replica]; to.isFallback() || r.c.isDistant(r.pl.epoch, to.node) {
+		if to := candidates[a.Replica]; to.isFallback() || c.isDistant(pl.epoch, to.node) {
 			return false
 		}
 	}
-	return r.c.leafBreaker.Allow(r.req.Item.Bucket)
+	return true
 }
 
 // isDistant reports whether a second round trip to a node would take longer than the disk read that a

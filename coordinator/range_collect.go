@@ -24,7 +24,9 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 	r.tally = quorum.NewGet(r.plan)
 	r.replies = nil
 	r.awaitedReplicas = nil
-	r.send(r.tally.Start(), false)
+	first := r.tally.Start()
+	r.usesLeafHashes = r.mayUseLeafHashes(first)
+	r.send(first, firstRound)
 	hedge := time.NewTimer(r.hedgeDelay(r.awaitedReplicas[0]))
 	defer hedge.Stop()
 	for {
@@ -45,7 +47,7 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 			if len(actions) > 0 && len(r.awaitedReplicas) == 0 {
 				hedge.Reset(r.hedgeDelay(actions[0].Replica))
 			}
-			r.send(actions, false)
+			r.send(actions, laterRound)
 		case <-hedge.C:
 			if len(r.awaitedReplicas) > 0 && r.c.admission.WaitingForMemory(ctx) {
 				hedge.Reset(r.hedgeDelay(r.awaitedReplicas[0]))
@@ -74,13 +76,26 @@ func (r *inflightRange) hedgeDelay(replica int) time.Duration {
 	return delay
 }
 
-// send sends the range request to the replica of each action. It always requests full states,
-// regardless of the action's kind.
-func (r *inflightRange) send(actions []quorum.Action, hedged bool) {
+// rangeRound is the reason for sending range requests.
+type rangeRound int
+
+const (
+	firstRound  rangeRound = iota
+	laterRound             // an answer did not suffice
+	hedgedRound            // an answer is overdue
+)
+
+// send sends the range request to the replica of each action. A page has no digest, so every action
+// requests full states, unless a leaf hash can take the digest's place in the first round.
+func (r *inflightRange) send(actions []quorum.Action, round rangeRound) {
+	hedged := round == hedgedRound
 	// A slow read can outlive collectReplies, whose next call replaces these values.
-	ctx, request, answers := r.sendCtx, r.request(), r.answers
+	ctx, answers := r.sendCtx, r.answers
 	for _, a := range actions {
 		to := r.candidates[a.Replica]
+		request := r.request()
+		request.WantsLeafHash = r.usesLeafHashes && !to.isFallback()
+		request.LeafHashOnly = request.WantsLeafHash && round == firstRound && a.Kind == quorum.ReadDigest
 		handle := r.recorder.recordSend(traceEntry{replicaIndex: uint8(a.Replica), action: actionRange, hedged: hedged})
 		r.awaitedReplicas = append(r.awaitedReplicas, a.Replica)
 		r.c.spawn(func() {
@@ -95,7 +110,7 @@ func (r *inflightRange) send(actions []quorum.Action, hedged bool) {
 
 // onAnswer reports an answer to the quorum state machine and returns the reads to send next.
 func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
-	if a.err == nil && !a.reply.Exhausted && len(a.reply.Items) == 0 {
+	if a.err == nil && !a.reply.IsLeafHashOnly && !a.reply.Exhausted && len(a.reply.Items) == 0 {
 		a.err = errEmptyPage
 	}
 	r.awaitedReplicas = slices.DeleteFunc(r.awaitedReplicas, func(replica int) bool { return replica == a.replica })
@@ -109,6 +124,16 @@ func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 		return r.tally.MarkReadFailed(a.replica)
 	}
 	r.recorder.recordAnswer(a.traceIndex, 0)
+	if a.reply.IsLeafHashOnly {
+		r.heldLeafHashes = append(r.heldLeafHashes, a)
+		return r.compareLeafHashes()
+	}
+	actions := r.countReply(a)
+	return append(actions, r.compareLeafHashes()...)
+}
+
+// countReply counts a replica's page toward the quorum, and returns the reads to send next.
+func (r *inflightRange) countReply(a rangeAnswer) []quorum.Action {
 	r.replies = append(r.replies, a)
 	r.readBytes = max(r.readBytes, a.reply.ReadBytes)
 	if a.reply.StillStreaming {
@@ -126,7 +151,7 @@ func (r *inflightRange) hedge() int {
 		r.awaitedReplicas = r.awaitedReplicas[1:]
 		if actions := r.tally.MarkSlow(replica); len(actions) > 0 {
 			r.c.metrics.RecordHedgedRead()
-			r.send(actions, true)
+			r.send(actions, hedgedRound)
 			return actions[len(actions)-1].Replica
 		}
 	}

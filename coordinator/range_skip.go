@@ -33,12 +33,17 @@ func (r *inflightRange) readMerged(ctx context.Context) (mergedPage, error) {
 		if err != nil {
 			return mergedPage{}, err
 		}
-		page := mergeResponses(r.req.Policy, r.req.Reverse, r.req.LimitItems, max(now, r.c.clock.Peek()), replies)
+		asOf := max(now, r.c.clock.Peek())
+		if isConfirmed(replies) {
+			return confirmedPage(r.req.LimitItems, asOf, replies), nil
+		}
+		page := mergeResponses(r.req.Policy, r.req.Reverse, r.req.LimitItems, asOf, replies)
 		conflict := r.checkSpans(&page, replies)
 		if conflict == nil {
 			return page, nil
 		}
 		r.skip = &conflict.Retry
+		r.req.replicasDiffer = true
 		if r.skip.Bisect {
 			r.req.OverfetchItems = max(r.req.OverfetchItems, conflictOverfetchItems)
 		}
@@ -77,6 +82,7 @@ func (r *inflightRange) rereadWithValues(ctx context.Context, page *mergedPage) 
 	return r.rereadItems(ctx, page, diverged, func(ctx context.Context, key []byte) (causal.State, error) {
 		req := r.req
 		req.KeysOnly = false
+		req.replicasDiffer = true
 		req.Token = tokenOfKey(key)
 		req.Start, req.End = deadspan.Direction{}.Around(key)
 		single, err := r.c.Range(ctx, req)

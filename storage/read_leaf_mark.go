@@ -17,8 +17,16 @@ type LeafMark struct {
 // c before it exposes the hash, and must not use it in a linearizable bucket, because a leaf does not
 // show whether this node voted.
 func (s *Store) MarkLeaf(k Key) (m LeafMark, c Commit) {
-	e := s.engine
-	if k.Validate() != nil || e.enterOp() != nil {
+	if k.Validate() != nil {
+		return m, c
+	}
+	return s.MarkLeafOfToken(k.Bucket, k.Token)
+}
+
+// MarkLeafOfToken is like MarkLeaf for all of a bucket's keys with the given token.
+func (s *Store) MarkLeafOfToken(bucket, token uint64) (m LeafMark, c Commit) {
+	e, k := s.engine, Key{Bucket: bucket, Token: token}
+	if e.enterOp() != nil {
 		return m, c
 	}
 	defer e.ops.exit()

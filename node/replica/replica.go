@@ -398,15 +398,11 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 		}
 		incomplete = incomplete || mayLackItems
 	}
-	skip := req.Skip
 	if epoch.PartitionOf(first) == epoch.PartitionOf(last) { // a GC threshold holds for one partition
-		skip = withLocalCutoff(skip, before)
+		req.Skip = withLocalCutoff(req.Skip, before)
 	}
-	page, err := r.store.ReadPage(ctx, storage.RangeRequest{
-		Bucket: req.Bucket, Start: req.Start, End: req.End, Reverse: req.Reverse,
-		LimitItems: req.LimitItems, LimitBytes: req.LimitBytes, MaxItemBytes: req.MaxItemBytes, KeysOnly: req.KeysOnly,
-		AdmitLongRead: r.rangeSlots.acquire,
-	}, skip)
+	req.WantsLeafHash = req.WantsLeafHash && first == last && !incomplete
+	out, err := r.loadRange(ctx, req, first)
 	err = cmp.Or(r.checkNotDropped(req.Bucket), err)
 	if err == nil && r.cluster.Epoch() != epoch {
 		err = r.checkRangeEpoch(r.cluster.Epoch(), req, first, last)
@@ -414,14 +410,8 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	if err != nil {
 		return coordinator.RangeReply{}, err
 	}
-	out := coordinator.RangeReply{
-		Exhausted: page.Exhausted, StillStreaming: incomplete, Items: make([]coordinator.RangeItem, len(page.Items)),
-		Skipped: page.Skipped, ReadBytes: page.ReadBytes,
-	}
+	out.StillStreaming = incomplete
 	out.Watermarks = storage.WithWatermarks(before, r.rangeWatermarks(epoch, req.Group, first, last), causal.State{})
-	for i, item := range page.Items {
-		out.Items[i] = coordinator.RangeItem(item)
-	}
 	return out, nil
 }
 

@@ -302,6 +302,7 @@ func (p *Replicas) scanReplica(
 			Reverse: req.Reverse, LimitItems: uint32(req.LimitItems), LimitBytes: uint64(req.LimitBytes),
 			N: uint32(req.Group), MostItemBytes: uint64(req.MaxItemBytes),
 			Skip: encodeSkipOptions(req.Skip), KeysOnly: req.KeysOnly,
+			WantsLeafHash: req.WantsLeafHash, LeafHashOnly: req.LeafHashOnly,
 		}}})
 	if err != nil {
 		return coordinator.RangeReply{}, err
@@ -314,6 +315,13 @@ func (p *Replicas) scanReplica(
 	out.Watermarks = causal.State{Floor: lowWatermark, PurgeLevel: min(gcThreshold, lowWatermark)}
 	if err := p.clock.Observe(lowWatermark); err != nil {
 		return out, err
+	}
+	if req.WantsLeafHash {
+		out.LeafHash = leafhash.FromBytes(reply.GetRange().GetLeafHash())
+	}
+	if req.LeafHashOnly && !out.LeafHash.IsZero() {
+		out.IsLeafHashOnly = true
+		return out, nil
 	}
 	skipped, ok := decodeSkipped(req, reply.GetRange())
 	if !ok {

@@ -230,12 +230,13 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 		LimitBytes: int64(clampLimit(m.GetLimitBytes(), maxRangeBytes)), Epoch: req.GetEpoch(),
 		MaxItemBytes: int(min(m.GetMostItemBytes(), math.MaxInt32)),
 		Skip:         decodeSkipOptions(m.GetSkip()), KeysOnly: m.GetKeysOnly(),
+		WantsLeafHash: m.GetWantsLeafHash(), LeafHashOnly: m.GetLeafHashOnly(),
 	})
 	if err != nil {
 		return nil, err
 	}
 	reply := &pb.ReadRangeReply{
-		Exhausted: got.Exhausted, Incomplete: got.StillStreaming,
+		Exhausted: got.Exhausted, Incomplete: got.StillStreaming, LeafHash: got.LeafHash.Bytes(),
 		Items: encodeRangeItems(got.Items), ReadBytes: uint64(got.ReadBytes),
 		Spans: encodeSpans(got.Skipped.Spans), DigestCutoff: uint64(got.Skipped.Cutoff),
 	}

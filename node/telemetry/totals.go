@@ -123,6 +123,13 @@ func (m *Metrics) LeafHashTotals() (matches, mismatches int) {
 	return matches, mismatches
 }
 
+// QueryLeafHashTotals is like LeafHashTotals for the pages of queries.
+func (m *Metrics) QueryLeafHashTotals() (matches, mismatches int) {
+	forEachMetric(m.pagesConfirmed, func(d *dto.Metric) { matches = int(d.GetCounter().GetValue()) })
+	forEachMetric(m.pagesUnconfirmed, func(d *dto.Metric) { mismatches = int(d.GetCounter().GetValue()) })
+	return matches, mismatches
+}
+
 // hasLabel reports whether d has the named label with one of the given values.
 func hasLabel(d *dto.Metric, name string, values ...string) bool {
 	return slices.ContainsFunc(d.GetLabel(), func(l *dto.LabelPair) bool {
