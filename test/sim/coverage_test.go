@@ -43,6 +43,7 @@ var sampleMinimums = minimums{
 		pathUngrouped("replica_error"): 10, pathLeafMatch: 5000, pathLeafMismatch: 1000, pathPurge: 500,
 		pathDiscard: 1, pathRestoreMidRun: 2, pathReverted: 20, pathTwoCoordinators: 1,
 		pathBatchPart: 5000, pathDigestOnly: 50, pathSloppyDelete: 300,
+		pathQueryMatch: 120, pathQueryMismatch: 2,
 	},
 }
 
@@ -77,6 +78,7 @@ var swarmMinimums = minimums{
 		pathCrash: 250, pathSelfStop: 30, pathDiskLost: 5, pathTopologyChange: 140, pathDeparture: 25,
 		pathDiskFilled: 7, pathThinLinkMiB: 100, pathRestoreCutOff: 20, pathUndoCutOff: 8,
 		pathBatchPart: 45_000, pathDigestOnly: 1800, pathSloppyDelete: 3500,
+		pathQueryMatch: 1500, pathQueryMismatch: 40,
 	}),
 }
 

@@ -51,6 +51,8 @@ const (
 	pathLeafMismatch    = "read with differing leaf hashes"
 	pathManyWrites      = "item with over 128 writes during an owner's outage"
 	pathPurge           = "item purged"
+	pathQueryMatch      = "query confirmed by a leaf hash"
+	pathQueryMismatch   = "query with differing leaf hashes"
 	pathRestoreCutOff   = "restore to a time inside a partition"
 	pathRestoreMoved    = "restore moved to the next exact time"
 	pathRestoreMidRun   = "restore to a time during the workload"
@@ -106,6 +108,9 @@ func (c *cluster) collectMetrics(n *node.Node) {
 	matches, mismatches := n.Metrics().LeafHashTotals()
 	c.coverage.Reach(pathLeafMatch, matches)
 	c.coverage.Reach(pathLeafMismatch, mismatches)
+	matches, mismatches = n.Metrics().QueryLeafHashTotals()
+	c.coverage.Reach(pathQueryMatch, matches)
+	c.coverage.Reach(pathQueryMismatch, mismatches)
 	parts, digests := n.Store().RarePathTotals()
 	c.coverage.Reach(pathBatchPart, parts)
 	c.coverage.Reach(pathDigestOnly, digests)
