@@ -20,14 +20,15 @@ type leafRace struct {
 	key    storage.Key
 	owners []int
 	// newer is a state with two versions, of which the owners initially have one.
-	newer causal.State
+	newer   causal.State
+	isQuery bool // the read is a query instead of a get
 }
 
 const leafRacePause = 100 * time.Microsecond
 
-func newLeafRace(t *testing.T) *leafRace {
+func newLeafRace(t *testing.T, isQuery bool) *leafRace {
 	w := new(switchableTap)
-	r := &leafRace{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), tap: w}
+	r := &leafRace{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), tap: w, isQuery: isQuery}
 	w.set(rejectWrites(new(batchCounts), -1))
 	r.key = r.scriptedCluster.key("leaf-race")
 	r.owners = r.scriptedCluster.owners(r.key)
@@ -60,7 +61,7 @@ func (r *leafRace) readWhileNewerArrives(after time.Duration) int {
 	var once sync.Once
 	defer arrival.Wait()
 	r.tap.set(func(m message) tapAction {
-		if m.request.GetRead() != nil {
+		if m.request.GetRead() != nil || m.request.GetRange() != nil {
 			once.Do(func() {
 				arrival.Go(func() {
 					time.Sleep(after)
@@ -73,18 +74,31 @@ func (r *leafRace) readWhileNewerArrives(after time.Duration) int {
 		}
 		return deliver
 	})
+	options := &pb.ReadOptions{R: replicaCountLevel(2), Mode: quorumMode(true)}
+	if r.isQuery {
+		resp, err := r.c.kv(r.owners[0]).Query(r.Context(), &pb.QueryRequest{
+			Bucket: "default", PartitionKey: r.key.Partition, Options: options,
+		})
+		r.must(err)
+		if n := len(resp.GetItems()); n != 1 {
+			r.Fatalf("the query returned %d items, want 1", n)
+		}
+		return len(resp.GetItems()[0].GetVersions())
+	}
 	resp, err := r.c.kv(r.owners[0]).Get(r.Context(), &pb.GetRequest{
-		Bucket: "default", Key: &pb.ItemKey{PartitionKey: r.key.Partition},
-		Options: &pb.ReadOptions{R: replicaCountLevel(2), Mode: quorumMode(true)},
+		Bucket: "default", Key: &pb.ItemKey{PartitionKey: r.key.Partition}, Options: options,
 	})
 	r.must(err)
 	return len(resp.GetVersions())
 }
 
-func TestLeafHashDescribesReturnedState(t *testing.T) {
+func TestLeafHashDescribesReturnedState(t *testing.T) { checkLeafRaces(t, false) }
+func TestLeafHashDescribesReturnedPage(t *testing.T)  { checkLeafRaces(t, true) }
+
+func checkLeafRaces(t *testing.T, isQuery bool) {
 	t.Run("an acknowledged write arrives after the load", func(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
-			r := newLeafRace(t)
+			r := newLeafRace(t, isQuery)
 			r.merge(r.newer, r.owners[1:]...)
 			if n := r.readWhileNewerArrives(leafRacePause * 3 / 2); n != 2 {
 				t.Errorf("the read returned %d versions, but a quorum had stored 2", n)
@@ -93,7 +107,7 @@ func TestLeafHashDescribesReturnedState(t *testing.T) {
 	})
 	t.Run("an unacknowledged write arrives before the load", func(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
-			r := newLeafRace(t)
+			r := newLeafRace(t, isQuery)
 			n, holders := r.readWhileNewerArrives(leafRacePause/2), 0
 			for _, i := range r.owners {
 				if len(r.state(i, r.key).Versions) >= n {
