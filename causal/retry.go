@@ -92,12 +92,17 @@ func (s State) AppendForgotten(dst []RequestID, earlier State) []RequestID {
 			}
 		}
 	}
+	var checked []RequestID
 	for i := range earlier.Versions {
 		v := &earlier.Versions[i]
 		if s.Has(v.Dot) {
 			continue
 		}
 		add(v.RequestID)
+		if slices.Equal(v.Past.requestIDs, checked) { // writes that shared a read have the same history
+			continue
+		}
+		checked = v.Past.requestIDs
 		kept := newest.Past.requestIDs // usually almost the same list, which saves the searches
 		for _, id := range v.Past.requestIDs {
 			for len(kept) > 0 && kept[0] != id && kept[0].Compare(id) < 0 {

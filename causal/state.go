@@ -100,7 +100,8 @@ func (s State) Context() Past {
 
 // joinHistories returns the union of the causal histories of vs. If includeOwnWrites is true, the
 // result also includes the dot and request ID of each version. Siblings usually share most of their
-// history. To save sorting, joinHistories skips any history that is already included in vs[0].Past.
+// history. To save sorting, joinHistories skips any history that is already included in vs[0].Past, or
+// that equals the one before it, as the histories of writes that shared a read do.
 func joinHistories(vs []Version, includeOwnWrites bool) Past {
 	if len(vs) == 0 {
 		return Past{}
@@ -109,7 +110,7 @@ func joinHistories(vs []Version, includeOwnWrites bool) Past {
 	var vector []Dot
 	var replaced []RequestID
 	for i := range vs {
-		if p := vs[i].Past; !first.includes(p) {
+		if p := vs[i].Past; i > 0 && !p.Equal(vs[i-1].Past) && !first.includes(p) {
 			vector = append(vector, p.vector...)
 			replaced = append(replaced, p.requestIDs...)
 		}
