@@ -118,6 +118,7 @@ func populateMetrics(m *Metrics) {
 	m.RecordRequest("get", "quorum", "ok", time.Millisecond)
 	m.RecordPaxosRound(true)
 	m.RecordUngroupedWrite("alone")
+	m.RecordSharedOperation("read")
 	for _, method := range reflect.ValueOf(m).Methods() {
 		if method.Type().NumIn() == 0 && method.Type().NumOut() == 0 {
 			method.Call(nil)

@@ -106,6 +106,15 @@ func (m *Metrics) RequestTotals() (t RequestTotals) {
 	return t
 }
 
+// SharedTotals returns the number of reads and writes that sharing has saved since the node started, by kind.
+func (m *Metrics) SharedTotals() map[string]int {
+	totals := map[string]int{}
+	forEachMetric(m.sharedOperations, func(d *dto.Metric) {
+		totals[d.GetLabel()[0].GetValue()] = int(d.GetCounter().GetValue())
+	})
+	return totals
+}
+
 // GroupTotals returns the number of grouped writes since the node started, and that of ungrouped writes by reason.
 func (m *Metrics) GroupTotals() (grouped int, ungrouped map[string]int) {
 	ungrouped = map[string]int{}
