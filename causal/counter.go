@@ -88,7 +88,20 @@ type CounterWrite struct {
 	Reset bool
 	// ReadState is the state that the coordinator read from the replicas, if Reset is set.
 	ReadState State
+	// Others holds further increments that share this write's version. With this one, there must be at most
+	// [MaxSharedIncrements].
+	Others []Write
 }
+
+// MaxSharedIncrements is the maximum number of increments in one write.
+const MaxSharedIncrements = 64
+
+// IncrementSet is a bit set of the increments in one write. Position 0 is the write's own increment, and
+// those of [CounterWrite.Others] follow.
+type IncrementSet uint64
+
+// Has reports whether s includes the increment at a position.
+func (s IncrementSet) Has(position int) bool { return s&(1<<position) != 0 }
 
 // writerLimit returns the number of writers at which a counter rejects w, if w's writer is new.
 func (w *CounterWrite) writerLimit() int {
@@ -289,13 +302,22 @@ func CounterValue(s State) (*big.Int, error) {
 // lifetimes ended by cutoff into one sum. The parameters a and h must meet the requirements of
 // [Mint]. In addition, h must be at most RetryWindow after the timestamp in the writer's ID.
 func WriteCounter(s State, a Actor, h HLC, w Write, cutoff HLC) (v Version, repeated bool, err error) {
+	v, all, err := WriteSharedCounter(s, a, h, w, cutoff)
+	return v, all.Has(0), err
+}
+
+// WriteSharedCounter is like [WriteCounter], and also reports which of w.Counter.Others are repeated. The
+// increments are applied in order, each under its own writer limit. If one is rejected, none is applied.
+func WriteSharedCounter(s State, a Actor, h HLC, w Write, cutoff HLC) (v Version, repeated IncrementSet, err error) {
 	c, err := joinCounter(s)
 	if err != nil {
-		return Version{}, false, err
+		return Version{}, 0, err
 	}
-	if repeated = c.increments.sequenceOf(w.Counter.Writer) >= w.Counter.Sequence; !repeated {
-		if c, err = c.apply(w.Counter, w.Tombstone, cutoff.Millis()); err != nil {
-			return Version{}, false, err
+	for position, next := range append([]Write{w}, w.Counter.Others...) {
+		if c.increments.sequenceOf(next.Counter.Writer) >= next.Counter.Sequence {
+			repeated |= 1 << position
+		} else if c, err = c.apply(next.Counter, next.Tombstone, cutoff.Millis()); err != nil {
+			return Version{}, 0, err
 		}
 	}
 	v = Version{Dot: Dot{Actor: a, HLC: h}, Past: s.Context().compact(s, h), Value: encodeCounter(c)}

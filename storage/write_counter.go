@@ -20,15 +20,15 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 	}
 	state = state.WithWatermarksFrom(watermarks)
 	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)
-	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
+	h, err := s.counterTimestamp(clock, after, &p.Write)
 	if err != nil {
 		return PutResult{}, err
 	}
-	// A counter keeps one subtotal per writer. To keep it small, WriteCounter folds the subtotals
+	// A counter keeps one subtotal per writer. To keep it small, the write folds the subtotals
 	// of the writers that expired by foldCutoff into one sum. Folding discards no data, so unlike
 	// the cutoff for purging tombstones, foldCutoff need not wait for the backup archive.
 	foldCutoff := causal.PurgeBefore(state.PurgeLevel, clock.MaxOffset())
-	v, repeated, err := causal.WriteCounter(state, it.new.actor, h, p.Write, foldCutoff)
+	v, repeated, err := causal.WriteSharedCounter(state, it.new.actor, h, p.Write, foldCutoff)
 	if err != nil {
 		return PutResult{}, err
 	}
@@ -37,5 +37,19 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 		return PutResult{}, err
 	}
 	it.new.state, it.processID = next, s.engine.processID
-	return PutResult{State: next, Version: v, AlreadyApplied: repeated}, nil
+	return PutResult{State: next, Version: v, AlreadyApplied: repeated.Has(0), RepeatedIncrements: repeated}, nil
+}
+
+// counterTimestamp returns a timestamp that is valid for the request ID of each increment in w. Folding relies
+// on that: an old request must not bring in a tally of an expired writer by sharing a newer request's write.
+func (s *Store) counterTimestamp(clock *causal.Clock, after causal.HLC, w *causal.Write) (causal.HLC, error) {
+	oldest := w.RequestID
+	for i := range w.Counter.Others {
+		id := w.Counter.Others[i].RequestID
+		after = max(after, justBefore(id))
+		if id.Millis() < oldest.Millis() {
+			oldest = id
+		}
+	}
+	return s.segments.nextTimestamp(clock, max(after, justBefore(w.RequestID)), oldest)
 }

@@ -79,6 +79,8 @@ type PutResult struct {
 	// AlreadyApplied is set if the request ID was already applied. No version was then created,
 	// unless the item is a counter.
 	AlreadyApplied bool
+	// RepeatedIncrements is AlreadyApplied for each increment of a write to a counter.
+	RepeatedIncrements causal.IncrementSet
 	// PredecessorHashes, if not nil, identifies the state that the write replaced. A replica that has the
 	// same state can merge State without reading the item. See write_predecessor.go.
 	PredecessorHashes []byte
@@ -273,8 +275,7 @@ func requestTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID
 	if id.IsZero() {
 		return clock.NowAfter(after)
 	}
-	first := causal.NewHLC(id.Millis(), 0)
-	h, err := clock.NowAfter(max(after, first-min(first, 1)))
+	h, err := clock.NowAfter(max(after, justBefore(id)))
 	if err != nil {
 		return 0, err
 	}
@@ -284,6 +285,9 @@ func requestTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID
 	}
 	return h, nil
 }
+
+// justBefore returns the last timestamp before the time in a request ID.
+func justBefore(id causal.RequestID) causal.HLC { return max(causal.NewHLC(id.Millis(), 0), 1) - 1 }
 
 // CheckLimits returns *ItemLimitError if an item's new state has more siblings or bytes than Put
 // allows. It lets the coordinator of a linearizable write, which bypasses Put, enforce these limits

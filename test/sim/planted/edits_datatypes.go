@@ -2,7 +2,7 @@ package planted
 
 // dataTypeEdits plant the bugs in counters and sets.
 var dataTypeEdits = []edit{
-	insertBefore("storage/write_counter.go", "v, repeated, err := causal.WriteCounter(",
+	insertBefore("storage/write_counter.go", "v, repeated, err := causal.WriteSharedCounter(",
 		`if planted.Is("fold-before-threshold") { foldCutoff = causal.NewHLC(h.Millis()-500, 0) }`),
 	insertAfter("causal/counter.go", "func newerTally(a, b Tally) Tally {",
 		`if a == b && planted.Is("sum-equal-tallies") { a.Total += b.Total }`),
