@@ -151,21 +151,24 @@ func (m *putBatchModel) checkRandomBatch(t *testing.T) {
 	results := m.store.putBatchAndCheckRecords(t, puts)
 	for i, p := range pairs {
 		want, err := m.oracle.putAndWait(t, p.single)
-		outcome, duplicate := putOutcome(want, err), i > 0 && compareKeys(puts[i].Key, puts[i-1].Key) == 0
+		outcome := putOutcome(want, err)
 		if results[i].Superseded {
 			m.outcomes["superseded"]++
 		}
-		if results[i].Written != (outcome == "written" && (!duplicate || m.policy == causal.LastWriteWins)) {
-			t.Fatalf("Written is %t, but the oracle reports %s (duplicate: %t)", results[i].Written, outcome, duplicate)
+		if results[i].Written != (outcome == "written") {
+			t.Fatalf("Written is %t, but the oracle reports %s", results[i].Written, outcome)
 		}
 		got := results[i].PutResult
-		if !results[i].Written {
+		// A later put of the chain may have removed the siblings because of which this one was skipped.
+		isLimitOvertaken := outcome == "*storage.ItemLimitError" && m.policy == causal.Siblings &&
+			i+1 < len(puts) && repeatsKey(puts, i+1)
+		if !results[i].Written && !isLimitOvertaken {
 			if got, err = m.store.putAndWait(t, p.batched); putOutcome(got, err) != outcome {
 				t.Fatalf("Put of a skipped write: %s, want %s", putOutcome(got, err), outcome)
 			}
 		}
-		// A skipped retry sees the batch's later puts of its key, which the oracle has yet to apply.
-		isOvertaken := !results[i].Written && m.policy == causal.LastWriteWins &&
+		// A skipped retry and a chained sibling see the later puts of their key, which the oracle has yet to apply.
+		isOvertaken := (!results[i].Written || results[i].Superseded && m.policy == causal.Siblings) &&
 			i+1 < len(puts) && compareKeys(puts[i].Key, puts[i+1].Key) == 0
 		if got, want := describeVersions(got.State), describeVersions(want.State); got != want && !isOvertaken {
 			t.Fatalf("versions:\n%s\nwant:\n%s", got, want)
@@ -219,8 +222,8 @@ func TestPutBatchMatchesSinglePuts(t *testing.T) {
 				}
 			}
 			m.store.checkCache(t)
-			if n := m.outcomes["superseded"]; (n > 0) != (policy == causal.LastWriteWins) {
-				t.Errorf("%d puts were superseded", n)
+			if m.outcomes["superseded"] == 0 {
+				t.Error("no put was superseded")
 			}
 			m.store.checkHintUsage(t)
 			for _, outcome := range []string{

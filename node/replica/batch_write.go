@@ -147,14 +147,20 @@ func newWriteBatch(scope coordinator.BatchSettings, states []*coordinator.BatchI
 		PartitionKeys: lists[:0], SortKeys: lists[n:n], States: lists[2*n : 2*n], Predecessors: lists[3*n : 3*n],
 	}
 	hasPredecessors := false
-	for _, s := range states {
+	var timestamp causal.HLC
+	for i, s := range states {
+		// A replica must not acknowledge a new version at or below its closed timestamp. If the state holds
+		// several, the oldest one decides.
+		if i == 0 || !states[i-1].Superseded || scope.Policy == causal.LastWriteWins {
+			timestamp = s.Version.Dot.HLC
+		}
 		if s.Superseded {
 			continue
 		}
 		m.PartitionKeys = append(m.PartitionKeys, s.Item.Partition)
 		m.SortKeys = append(m.SortKeys, s.Item.Sort)
 		m.States = append(m.States, s.EncodedState)
-		m.Timestamps = append(m.Timestamps, uint64(s.Version.Dot.HLC))
+		m.Timestamps = append(m.Timestamps, uint64(timestamp))
 		m.Predecessors = append(m.Predecessors, s.PredecessorHashes)
 		hasPredecessors = hasPredecessors || s.PredecessorHashes != nil
 	}
