@@ -76,7 +76,7 @@ type CreatedBatch struct {
 type BatchItemState struct {
 	// Written is false if the write was skipped and had no effect. The other fields are then unset.
 	Written bool
-	// Superseded is set if the next written state is of the same item and replaces this one. Only
+	// Superseded is set if the next written state is of the same item and builds on this one. Only
 	// that state is stored and sent, and this one shares its outcomes.
 	Superseded   bool
 	Item         causal.ItemKey

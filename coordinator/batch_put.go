@@ -148,6 +148,9 @@ func (b *inflightBatchPut) createVersions() CreatedBatch {
 		default:
 			w.state = &created.States[i]
 			written = append(written, w)
+			if w.state.Superseded && b.req.chainsSiblings() {
+				b.c.metrics.RecordSharedOperation(sharedSiblingWrite)
+			}
 		}
 	}
 	b.writes = written

@@ -67,7 +67,42 @@ func (c *Coordinator) startBatches(req *batchRequest) {
 	}
 	req.settings.Epoch, req.settings.Group = epoch.Number, epoch.Column(req.settings.Bucket, req.settings.Group)
 	req.strict = req.strict || ring.IsPerDatacenter(req.w)
-	for pending := req.sortedWrites(); len(pending) > 0; {
+	others, chains := req.splitChains(req.sortedWrites())
+	c.runBatches(req, epoch, others)
+	for _, chain := range chains {
+		c.runBatches(req, epoch, chain)
+	}
+}
+
+// chainsSiblings reports whether the writes of one item share a state in which each keeps its version.
+func (req *batchRequest) chainsSiblings() bool {
+	return req.settings.Policy == causal.Siblings && !req.settings.Bulk
+}
+
+// splitChains takes the writes of each item that gets several siblings out of sorted. Such an item is often
+// large, so it gets its own batch, in which it delays no other item.
+func (req *batchRequest) splitChains(sorted []batchedWrite) (others []batchedWrite, chains [][]batchedWrite) {
+	if !req.chainsSiblings() {
+		return sorted, nil
+	}
+	for others = sorted[:0]; len(sorted) > 0; {
+		n := 1
+		for n < len(sorted) && req.compareItems(sorted[0], sorted[n]) == 0 {
+			n++
+		}
+		if n == 1 {
+			others = append(others, sorted[0])
+		} else {
+			chains = append(chains, slices.Clone(sorted[:n]))
+		}
+		sorted = sorted[n:]
+	}
+	return others, chains
+}
+
+// runBatches starts as many batches as the writes need, which must be in storage order.
+func (c *Coordinator) runBatches(req *batchRequest, epoch *ring.Epoch, pending []batchedWrite) {
+	for len(pending) > 0 {
 		b := &inflightBatchPut{requestLoop: requestLoop{c: c}, req: req, epoch: epoch}
 		if pending = b.fill(pending); len(b.writes) > 0 {
 			b.run()

@@ -141,6 +141,8 @@ type Metrics interface {
 	// RecordUngroupedWrite is called for each put or delete that takes the single path, from the start
 	// or after it has left its batch.
 	RecordUngroupedWrite(reason string)
+	// RecordSharedOperation is called for each read or write that a request saved by sharing that of another.
+	RecordSharedOperation(kind string)
 	// RecordPaxosRound is called when a majority has accepted a proposal. Its argument is true if
 	// the Paxos round needed only one network round trip.
 	RecordPaxosRound(once bool)

@@ -171,15 +171,16 @@ func (goroutineWorkers) Go(f func()) { go f() }
 
 type noopMetrics struct{}
 
-func (noopMetrics) RecordBlockingReadRepair()   {}
-func (noopMetrics) RecordAsyncReadRepair()      {}
-func (noopMetrics) RecordQueryLeafHash(bool)    {}
-func (noopMetrics) RecordLeafHash(bool)         {}
-func (noopMetrics) RecordRefusedRetry()         {}
-func (noopMetrics) RecordHedgedRead()           {}
-func (noopMetrics) RecordFallbackWrite()        {}
-func (noopMetrics) RecordWriteGroup(int)        {}
-func (noopMetrics) RecordUngroupedWrite(string) {}
-func (noopMetrics) RecordPaxosRound(bool)       {}
+func (noopMetrics) RecordBlockingReadRepair()    {}
+func (noopMetrics) RecordAsyncReadRepair()       {}
+func (noopMetrics) RecordLeafHash(bool)          {}
+func (noopMetrics) RecordRefusedRetry()          {}
+func (noopMetrics) RecordHedgedRead()            {}
+func (noopMetrics) RecordFallbackWrite()         {}
+func (noopMetrics) RecordSharedOperation(string) {}
+func (noopMetrics) RecordWriteGroup(int)         {}
+func (noopMetrics) RecordUngroupedWrite(string)  {}
+func (noopMetrics) RecordPaxosRound(bool)        {}
+func (noopMetrics) RecordQueryLeafHash(bool)     {}
 
 func (r *fakeReplicas) SupportsRelayedProposals() bool { return true }

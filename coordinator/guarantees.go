@@ -50,12 +50,12 @@ func (c *Coordinator) GetWithToken(ctx context.Context, req GetRequest, token *s
 }
 
 // PreReadWithToken is like GetWithToken, but for the read that precedes a write. It leaves token
-// unchanged. If token is nil, it is the same as Get.
+// unchanged. If token is nil, it is like Get, but concurrent calls may share a read.
 func (c *Coordinator) PreReadWithToken(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token,
 ) (GetResult, error) {
 	if token == nil {
-		return c.Get(ctx, req)
+		return c.getBeforeWrite(ctx, req)
 	}
 	result, _, err := c.readSatisfyingSession(ctx, req, token)
 	return result, err

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"math/bits"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -117,6 +118,9 @@ func (r *replica) CreateVersion(
 	if res.AlreadyApplied && !onlySpreadsMarks {
 		r.metrics.RecordDuplicatePut()
 	}
+	for range bits.OnesCount64(uint64(res.RepeatedIncrements >> 1)) { // the others that shared the write
+		r.metrics.RecordDuplicatePut()
+	}
 	durable := func(_ context.Context, done func(error)) {
 		commit.OnDone(func(err error) {
 			if err == nil {
@@ -128,7 +132,7 @@ func (r *replica) CreateVersion(
 	}
 	return coordinator.CreatedVersion{
 		State: res.State, Version: res.Version, IsDuplicate: res.AlreadyApplied, NotifyWhenDurable: durable,
-		PredecessorHashes: res.PredecessorHashes,
+		PredecessorHashes: res.PredecessorHashes, RepeatedIncrements: res.RepeatedIncrements,
 	}, nil
 }
 
