@@ -94,6 +94,12 @@ var dataTypeMinimums = minimums{
 	reached: map[string]int{pathPurge: 2500},
 }
 
+var sharingMinimums = minimums{
+	seeds:   numSampleSeeds,
+	judged:  map[string]int{sharingChecker: 900},
+	reached: map[string]int{pathShared("read"): 200, pathShared("sibling_write"): 150, pathShared("increment"): 450},
+}
+
 var threeRegionMinimums = []minimums{
 	{seeds: 2, reached: map[string]int{
 		pathResizeToNine: 1, pathResizeFromNine: 1, pathNineLocal: 2, pathNineLinear: 2, pathNineNearQuorum: 20,

@@ -171,6 +171,10 @@
 // Each seed of TestDefaultSeeds follows one of twelve scenarios with sloppy quorums: late attempts, retries from
 // slow clocks, buckets that are dropped in a partition, and a power failure after a split batch.
 //
+// # Shared operations
+//
+// TestSharingSeeds sends concurrent sets and increments of one item to a node that crashes or is cut off.
+//
 // # Scripted tests
 //
 // Scripted tests cover edge cases that random faults rarely trigger. Examples are

@@ -66,7 +66,8 @@ func (h hotKey) overwrite(at, n int) (resp *pb.PutResponse) {
 	return resp
 }
 
-func (h hotKey) wantValues(want ...string) {
+// values reads the item from all owners.
+func (h hotKey) values() []string {
 	h.Helper()
 	resp, err := h.c.kv(0).Get(context.Background(), &pb.GetRequest{
 		Bucket: "default", Key: &pb.ItemKey{PartitionKey: h.k.Partition},
@@ -77,7 +78,13 @@ func (h hotKey) wantValues(want ...string) {
 	for _, v := range resp.GetVersions() {
 		got = append(got, string(v.GetValue()))
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	return got
+}
+
+func (h hotKey) wantValues(want ...string) {
+	h.Helper()
+	if got := h.values(); !slices.Equal(got, want) {
 		h.Errorf("the item has the values %q, want %q", got, want)
 	}
 }

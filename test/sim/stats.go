@@ -68,6 +68,7 @@ const (
 
 func pathOutcome(o history.Outcome) string { return "operation " + string(o) }
 func pathFault(k FaultKind) string         { return "fault: " + string(k) }
+func pathShared(kind string) string        { return "shared operation: " + kind }
 func pathUngrouped(reason string) string   { return "write outside a group: " + reason }
 
 // Stats holds counters for one or more runs.
@@ -104,6 +105,9 @@ func (c *cluster) collectMetrics(n *node.Node) {
 	c.coverage.Reach(pathGrouped, grouped)
 	for reason, count := range ungrouped {
 		c.coverage.Reach(pathUngrouped(reason), count)
+	}
+	for kind, count := range n.Metrics().SharedTotals() {
+		c.coverage.Reach(pathShared(kind), count)
 	}
 	matches, mismatches := n.Metrics().LeafHashTotals()
 	c.coverage.Reach(pathLeafMatch, matches)
