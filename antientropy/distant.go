@@ -94,7 +94,8 @@ func (sess *session) fork(parallel *parallelSync) session {
 	fork.parallel = parallel
 	fork.CompareResponse = new(pb.CompareResponse)
 	fork.bytesChargedToBudget = 0
-	fork.numCorrectedLeaves = 0
+	fork.unchargedReadBytes = 0
+	fork.numCorrectedLeaves, fork.numLogProofs, fork.numLogFallbacks = 0, 0, 0
 	return fork
 }
 
@@ -107,6 +108,9 @@ func (sess *session) addResults(fork *session) {
 	sess.Refused += fork.Refused
 	sess.Bytes += fork.Bytes
 	sess.bytesChargedToBudget += fork.bytesChargedToBudget
+	sess.unchargedReadBytes += fork.unchargedReadBytes
+	sess.numLogProofs += fork.numLogProofs
+	sess.numLogFallbacks += fork.numLogFallbacks
 	sess.numCorrectedLeaves += fork.numCorrectedLeaves
 	sess.Doubtful = append(sess.Doubtful, fork.Doubtful...)
 }

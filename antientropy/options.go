@@ -2,8 +2,8 @@
 // handoff missed. See DeCandia et al., "Dynamo" (SOSP 2007), section 4.7.
 //
 // In a session, two owners compare their Merkle trees from the root down. For the leaves that
-// differ, or for key ranges within large leaves, they exchange item hashes. Each then sends the
-// states that the other lacks.
+// differ, or for the keys that a large leaf's log names, they exchange item hashes. Each then sends
+// the states that the other lacks.
 //
 // Merging states is lossless and idempotent, so an interrupted session is simply restarted. Runner
 // schedules and initiates sessions, and Responder serves the other side.
@@ -41,7 +41,7 @@ import (
 const (
 	MaxRootsPerRequest     = 4096 // partitions per request
 	MaxTreeNodesPerRequest = 1024 // Merkle tree nodes per request
-	MaxRangesPerRequest    = 1024 // key ranges per request
+	MaxRangesPerRequest    = 1024 // single buckets' leaves per request
 	MaxHashesPerPage       = 1024 // item hashes per request
 	// maxBatchBytes and maxBatchItems keep batches of item states small, so that the batches do not
 	// noticeably delay client requests.

@@ -3,6 +3,7 @@ package antientropy
 import (
 	"bytes"
 	"context"
+	"slices"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
@@ -12,19 +13,70 @@ import (
 // them and push them without a second read.
 
 // maxPageBytes ends a page. A larger record is not kept.
-const maxPageBytes = scanBytesPerRequest
+const maxPageBytes = 1 << 20
 
-// listPage returns the first page of the local items in a scan, and reports whether more may follow.
-func (sess *session) listPage(ctx context.Context, scan storage.LeafScan) (page []storage.LeafItem, more bool, err error) {
+// itemSelection selects the items with keys in (after, through] in the Merkle tree leaves first through last.
+type itemSelection struct {
+	first, last    int
+	after, through []byte   // either may be nil
+	keys           [][]byte // if not nil, selects only these keys, which ascend
+	mostDiffer     bool     // most values will be needed, so reading summaries first would save nothing
+}
+
+// keysThrough returns those of s.keys in (s.after, through]. through may be nil.
+func (s itemSelection) keysThrough(through []byte) [][]byte {
+	return slices.DeleteFunc(slices.Clone(s.keys), func(key []byte) bool {
+		return bytes.Compare(key, s.after) <= 0 || through != nil && bytes.Compare(key, through) > 0
+	})
+}
+
+// isEmpty reports whether s.after, which must not be nil, has reached the end of the selection.
+func (s itemSelection) isEmpty() bool {
+	return bytes.Equal(s.after, s.through) || s.keys != nil && bytes.Compare(s.after, s.keys[len(s.keys)-1]) >= 0
+}
+
+// listPage returns the first page of the local items in a scan, whether more may follow, and the bytes read.
+func (sess *session) listPage(
+	ctx context.Context, scan storage.LeafScan,
+) (page []storage.LeafItem, more bool, read int, err error) {
 	size := 0
-	_, err = sess.opts.Store.MerkleTrees().Scan(ctx, scan, func(item *storage.ScannedItem) (bool, error) {
+	stats, err := sess.opts.Store.MerkleTrees().Scan(ctx, scan, func(item *storage.ScannedItem) (bool, error) {
 		withRecord := !sess.scope.DryRun && item.RecordBytes() <= maxPageBytes
 		page = append(page, item.Clone(withRecord))
 		size += item.RecordBytes()
 		more = len(page) >= sess.pageItems || size >= maxPageBytes
 		return !more, nil
 	})
-	return page, more, err
+	return page, more, stats.BytesRead, err
+}
+
+// loadDiffering adds their records to those differing items of a page that scan has listed from summaries.
+// It returns the bytes that it read.
+func (sess *session) loadDiffering(
+	ctx context.Context, scan storage.LeafScan, page []storage.LeafItem, resp *pb.CompareItemsReply,
+) (read int, err error) {
+	scan.Keys, scan.UseSummaries = nil, false
+	for _, item := range itemsMissingOnPeer(page, resp) {
+		if item.IsRecordPending {
+			scan.Keys = append(scan.Keys, item.Key)
+		}
+	}
+	if len(scan.Keys) == 0 {
+		return 0, nil
+	}
+	size := 0
+	stats, err := sess.opts.Store.MerkleTrees().Scan(ctx, scan, func(item *storage.ScannedItem) (bool, error) {
+		for !bytes.Equal(page[0].Key, item.Key) {
+			page = page[1:]
+		}
+		page[0].Record = item.Clone(item.RecordBytes() <= maxPageBytes).Record
+		size += item.RecordBytes()
+		return size < maxPageBytes, nil // the records may have grown since they were listed
+	})
+	if stats.Damaged {
+		sess.markPartitionUnresolved()
+	}
+	return stats.BytesRead, err
 }
 
 // coveredBy returns the items of a page that a reply covers. The next page lists the others again.

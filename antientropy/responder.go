@@ -71,7 +71,8 @@ func (a Responder) CompareRoots(req *pb.CompareRoots) (*pb.CompareRootsReply, er
 		}
 	}
 	if len(reply.Differ) > 0 {
-		reply.BucketsHash = shared.bucketsHash()
+		// Without BucketsHash, releases 0.4 to 0.6 compare whole leaves instead of asking for key ranges.
+		reply.LeafLogBucketsHash = shared.bucketsHash()
 	}
 	return reply, nil
 }
@@ -109,7 +110,7 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 	}
 	first, last := int(req.GetFirstLeaf()), int(req.GetLastLeaf())
 	if req.GetRecount() {
-		_, err := rehashLeaves(ctx, a.Store, shared, first, last)
+		_, _, err := rehashLeaves(ctx, a.Store, shared, first, last)
 		return new(pb.CompareItemsReply), err
 	}
 	part := GroupPartition{shared.Group, int(req.GetPartition())}
@@ -149,11 +150,12 @@ func (a Responder) addDifferingItems(
 	}
 	scan := storage.LeafScan{
 		Buckets: shared.Buckets, First: int(req.GetFirstLeaf()), Last: int(req.GetLastLeaf()),
-		After: req.After, Through: req.Through,
+		After: req.After, Through: req.Through, Keys: req.GetKeys(),
+		UseSummaries: req.GetKeysOnly() || len(peerHashes) > 0 && !req.GetMostDiffer(),
 	}
 	var sent []*storage.Prefetched
 	size, ignored := 0, 0
-	skipped, err := a.Store.MerkleTrees().Scan(ctx, scan, func(item *storage.ScannedItem) (bool, error) {
+	stats, err := a.Store.MerkleTrees().Scan(ctx, scan, func(item *storage.ScannedItem) (bool, error) {
 		if _, same := peerHashes[item.Hash]; same {
 			peerHashes[item.Hash] = true
 			return true, nil
@@ -162,6 +164,11 @@ func (a Responder) addDifferingItems(
 			same, err := a.matchesAfterPurge(ctx, shared, item.Clone(false), causal.HLC(req.GetFloor()), peerHashes)
 			if same || err != nil {
 				ignored++
+				return true, err
+			}
+		}
+		if !req.GetKeysOnly() {
+			if intact, err := item.Load(); !intact {
 				return true, err
 			}
 		}
@@ -184,7 +191,8 @@ func (a Responder) addDifferingItems(
 		return reply.Through == nil, nil
 	})
 	// If a corrupt item was skipped, tell the initiator, which must not treat the item as absent.
-	reply.Damaged = reply.Damaged || skipped
+	reply.Damaged = reply.Damaged || stats.Damaged
+	reply.BytesRead = uint64(stats.BytesRead)
 	a.Store.MerkleTrees().ExpectOverwrites(sent)
 	return err
 }
@@ -214,6 +222,13 @@ func validateItemsRequest(plan SyncPlan, req *pb.CompareItems) error {
 			MaxHashesPerPage)
 	case req.After != nil && req.Through != nil && bytes.Compare(req.After, req.Through) >= 0:
 		return fmt.Errorf("%w: invalid key range: the end key must be greater than the start key", ErrInvalidMessage)
+	case len(req.GetKeys()) > MaxHashesPerPage:
+		return fmt.Errorf("%w: too many keys: %d (maximum %d)", ErrInvalidMessage, len(req.GetKeys()), MaxHashesPerPage)
+	}
+	for i := 1; i < len(req.GetKeys()); i++ {
+		if bytes.Compare(req.Keys[i-1], req.Keys[i]) >= 0 {
+			return fmt.Errorf("%w: keys are not sorted", ErrInvalidMessage)
+		}
 	}
 	return nil
 }
@@ -286,18 +301,23 @@ func decodeKey(key []byte) (storage.Key, error) {
 }
 
 // rehashLeaves recomputes the hashes of the Merkle tree leaves first through last in every bucket
-// of the group. It returns the number of leaves whose stored hash was wrong.
-func rehashLeaves(ctx context.Context, s Store, shared SharedReplicationGroup, first, last int) (numWrong int, err error) {
+// of the group. It returns the number of leaves whose stored hash was wrong, and the bytes that it read.
+func rehashLeaves(
+	ctx context.Context, s Store, shared SharedReplicationGroup, first, last int,
+) (numWrong, read int, err error) {
 	for _, bucket := range shared.Buckets {
 		result, err := s.MerkleTrees().Recount(ctx, storage.LeafRange{
 			Bucket: bucket, First: first, Last: last,
-		}, func(int) error { return nil })
+		}, func(n int) error {
+			read += n
+			return nil
+		})
 		if err != nil {
-			return numWrong, err
+			return numWrong, read, err
 		}
 		numWrong += result.CorrectedLeaves
 	}
-	return numWrong, nil
+	return numWrong, read, nil
 }
 
 // ToInts converts partition or Merkle node numbers from their wire type.

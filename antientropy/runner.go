@@ -57,6 +57,8 @@ type Stats struct {
 	// and the bytes of item state transferred.
 	FetchedItems, PushedItems, RejectedItems, TransferredBytes uint64
 	CorrectedLeaves                                            uint64 // local Merkle leaf hashes corrected
+	// These fields count the differing large leaves whose logs named the keys, and those that were read whole.
+	LogProofs, LogFallbacks uint64
 }
 
 // New returns a Runner that schedules no sessions until Run is called.
@@ -284,6 +286,8 @@ func (r *Runner) recordStats(sess *session, failed bool) {
 	t.RejectedItems += sess.Refused
 	t.TransferredBytes += sess.Bytes
 	t.CorrectedLeaves += uint64(sess.numCorrectedLeaves)
+	t.LogProofs += sess.numLogProofs
+	t.LogFallbacks += sess.numLogFallbacks
 	if failed {
 		t.FailedSessions++
 	}

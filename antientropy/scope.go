@@ -42,19 +42,30 @@ func (s Scope) isFullRepair() bool {
 }
 
 // requestOverheadBytes is the fixed cost of one anti-entropy request and its local reads, expressed
-// in bytes. session.yieldToForeground charges this cost, plus the bytes transferred, to the budget that
-// throttles background work.
+// in bytes. session.yieldToForeground charges this cost, plus the bytes read or transferred, to the
+// budget that throttles background work.
 const requestOverheadBytes = 4 << 10
 
 // errRepairWindowClosed stops a scheduled session when the repair window (the time of day in which
 // background repair may run) ends.
 var errRepairWindowClosed = errors.New("antientropy: the repair window has closed")
 
+// countReads notes the bytes that the two replicas have read for one request, for yieldToForeground to
+// charge. The rate applies to each node, so it counts and returns the larger amount.
+func (sess *session) countReads(local int, remote uint64) int {
+	const maxPlausibleRead = 1 << 30
+	read := max(local, int(min(remote, maxPlausibleRead)))
+	sess.unchargedReadBytes += read
+	return read
+}
+
 // yieldToForeground pauses a background anti-entropy session (one with scope.Group set) before its next
 // request, so that foreground work can run. If the repair window has closed, it returns
 // errRepairWindowClosed, but only for scheduled sessions. Watermark rounds and rebuilds run to
 // completion.
 func (sess *session) yieldToForeground(ctx context.Context) error {
+	read := sess.unchargedReadBytes
+	sess.unchargedReadBytes = 0
 	if sess.scope.Group == 0 {
 		return nil
 	}
@@ -65,7 +76,8 @@ func (sess *session) yieldToForeground(ctx context.Context) error {
 	if sess.scope.RebuildObserver != nil {
 		return sess.concurrencySlot.YieldForRebuild(ctx, requestOverheadBytes)
 	}
-	cost := requestOverheadBytes + int(sess.Bytes-sess.bytesChargedToBudget)
+	// A transferred item was also read, and counts once.
+	cost := requestOverheadBytes + max(int(sess.Bytes-sess.bytesChargedToBudget), read)
 	sess.bytesChargedToBudget = sess.Bytes
 	if err := sess.concurrencySlot.Yield(ctx, cost); err != nil {
 		return err

@@ -84,6 +84,8 @@ type session struct {
 	pageItems        int // the limit on the items of the next page; see nextPageItems
 	// canCompareRanges is true if the peer supports CompareRanges and knows the same buckets.
 	canCompareRanges bool
+	// canCompareLogs is true if the peer also keeps leaf logs.
+	canCompareLogs bool
 	// parallel is set if this value is one of several workers of a session.
 	parallel *parallelSync
 	// isScheduled is true if the Runner's schedule started the session, rather than a caller.
@@ -91,10 +93,14 @@ type session struct {
 	// bytesChargedToBudget is how many of the transferred bytes (CompareResponse.Bytes) have already been
 	// charged to the rate limit for background work. See session.yieldToForeground.
 	bytesChargedToBudget uint64
+	// unchargedReadBytes is the amount read since the last such charge. See session.countReads.
+	unchargedReadBytes int
 	// CompareResponse accumulates the session's results.
 	*pb.CompareResponse
 	// numCorrectedLeaves counts the wrong local Merkle leaf hashes that the session corrected.
 	numCorrectedLeaves int
+	// These fields count the differing large leaves that the logs did and did not explain.
+	numLogProofs, numLogFallbacks uint64
 }
 
 // run compares and repairs everything in scope. It stops at the first error that is not specific to
@@ -135,7 +141,8 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedReplicatio
 	if reply.GetCompareRoots() == nil {
 		return errReplyMismatch
 	}
-	sess.canCompareRanges = reply.GetCompareRoots().GetBucketsHash() == shared.bucketsHash()
+	sess.canCompareLogs = reply.GetCompareRoots().GetLeafLogBucketsHash() == shared.bucketsHash()
+	sess.canCompareRanges = sess.canCompareLogs || reply.GetCompareRoots().GetBucketsHash() == shared.bucketsHash()
 	sess.Partitions += uint64(len(partitions))
 	requested := make(map[int]bool, len(partitions))
 	for _, p := range partitions {
@@ -205,15 +212,16 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedReplication
 	leaves := walk.DifferingLeaves()
 	if sess.canCompareRanges {
 		var err error
-		leaves, err = sess.syncLargeLeaves(ctx, shared, leaves, local)
+		leaves, err = sess.syncByBucket(ctx, shared, leaves, local)
 		if err != nil {
-			return fmt.Errorf("failed to repair key ranges: %w", err)
+			return fmt.Errorf("failed to repair large Merkle tree leaves: %w", err)
 		}
 	}
 	isEmpty := func(leaf int) bool { return local[leaf] == storage.Leaf{} }
 	for _, run := range coalesceLeaves(leaves, isEmpty) {
 		sess.Leaves += uint64(run.numDiffering)
-		if err := sess.syncLeaves(ctx, shared, first+run.first, first+run.last); err != nil {
+		all := itemSelection{first: first + run.first, last: first + run.last, mostDiffer: run.mostItemsDiffer(local)}
+		if err := sess.syncLeaves(ctx, shared, all); err != nil {
 			return fmt.Errorf("failed to repair Merkle tree leaves %d to %d: %w", run.first, run.last, err)
 		}
 	}
@@ -223,6 +231,17 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedReplication
 // leafSpan is an inclusive range of adjacent Merkle tree leaves. numDiffering counts the leaves in
 // the range whose hashes differ between the two replicas.
 type leafSpan struct{ first, last, numDiffering int }
+
+// mostItemsDiffer reports whether the span has many differing leaves and hardly more local items, as when
+// an outdated replica catches up.
+func (s leafSpan) mostItemsDiffer(local []storage.Leaf) bool {
+	const minLeaves = 16
+	var items int64
+	for _, l := range local[s.first : s.last+1] {
+		items += l.Items
+	}
+	return s.numDiffering >= minLeaves && 3*items <= 4*int64(s.numDiffering)
+}
 
 // coalesceLeaves groups the sorted indexes of differing Merkle tree leaves into ranges. It joins
 // two ranges if all leaves between them are empty locally. Each range costs at least one request
@@ -246,46 +265,55 @@ func coalesceLeaves(leaves []int, isEmpty func(int) bool) (runs []leafSpan) {
 	return runs
 }
 
-// syncLeaves compares and repairs all items in the Merkle tree leaves first through last.
-func (sess *session) syncLeaves(ctx context.Context, shared SharedReplicationGroup, first, last int) error {
-	differed, err := sess.syncItems(ctx, shared, first, last, nil, nil)
+// syncLeaves compares and repairs a selection of whole Merkle tree leaves.
+func (sess *session) syncLeaves(ctx context.Context, shared SharedReplicationGroup, all itemSelection) error {
+	differed, err := sess.syncItems(ctx, shared, all)
 	if err != nil || differed || sess.scope.DryRun {
 		return err
 	}
-	return sess.correctLeafHashes(ctx, shared, first, last)
+	return sess.correctLeafHashes(ctx, shared, all.first, all.last)
 }
 
-// syncItems compares and repairs the items with keys in (after, through] in the Merkle tree leaves
-// first through last, one page at a time. Either bound may be nil.
+// syncItems compares and repairs the selected items, one page at a time.
 func (sess *session) syncItems(
-	ctx context.Context, shared SharedReplicationGroup, first, last int, after, through []byte,
+	ctx context.Context, shared SharedReplicationGroup, rest itemSelection,
 ) (differed bool, err error) {
+	// A dry run sends no values, and a rebuild usually sends all.
+	mostDiffer := !sess.scope.DryRun && (rest.mostDiffer || sess.scope.RebuildObserver != nil)
 	for {
 		watermarks := sess.opts.Store.WatermarksFor(shared.Group, firstToken(sess.plan, sess.currentPartition))
 		if err := sess.yieldToForeground(ctx); err != nil {
 			return false, err
 		}
-		local, more, err := sess.listPage(ctx, storage.LeafScan{
-			Buckets: shared.Buckets, First: first, Last: last, After: after, Through: through,
-		})
+		scan := storage.LeafScan{
+			Buckets: shared.Buckets, First: rest.first, Last: rest.last, After: rest.after, Through: rest.through,
+			Keys: rest.keys, UseSummaries: !mostDiffer,
+		}
+		local, more, read, err := sess.listPage(ctx, scan)
 		if err != nil {
 			return false, err
 		}
-		page := sess.newItemsRequest(shared, first, last)
-		page.After, page.KeysOnly = after, sess.scope.DryRun
+		page := sess.newItemsRequest(shared, rest.first, rest.last)
+		page.After, page.KeysOnly, page.MostDiffer = rest.after, sess.scope.DryRun, mostDiffer
 		page.Floor, page.PurgeLevel =
 			uint64(outgoingWatermarks(watermarks).Floor), uint64(outgoingWatermarks(watermarks).PurgeLevel)
 		for _, item := range local {
 			page.Hashes = append(page.Hashes, item.Hash)
 		}
-		page.Through = through
+		page.Through = rest.through
 		if more {
 			page.Through = local[len(local)-1].Key
 		}
+		page.Keys = rest.keysThrough(page.Through)
 		resp, items, err := sess.fetchItems(ctx, shared, page)
 		if err != nil {
 			return false, err
 		}
+		loaded, err := sess.loadDiffering(ctx, scan, local, resp)
+		if err != nil {
+			return false, err
+		}
+		sess.countReads(read+loaded, resp.GetBytesRead())
 		sess.Items += uint64(len(local))
 		sess.pageItems = nextPageItems(sess.pageItems, local, resp)
 		differed = differed || len(items) > 0 || len(resp.GetLacks()) > 0
@@ -300,13 +328,13 @@ func (sess *session) syncItems(
 		}
 		switch {
 		case resp.Through != nil:
-			after = resp.Through
+			rest.after = resp.Through
 		case more:
-			after = page.Through
+			rest.after = page.Through
 		default:
 			return differed, nil
 		}
-		if bytes.Equal(after, through) {
+		if rest.isEmpty() {
 			return differed, nil
 		}
 	}
@@ -325,8 +353,9 @@ func (sess *session) newItemsRequest(shared SharedReplicationGroup, first, last 
 // Either one side's leaf hash is wrong or the leaf changed after the comparison. It recomputes the
 // local hashes and, if they were correct, asks the peer to recompute its own.
 func (sess *session) correctLeafHashes(ctx context.Context, shared SharedReplicationGroup, first, last int) error {
-	numWrong, err := rehashLeaves(ctx, sess.opts.Store, shared, first, last)
+	numWrong, read, err := rehashLeaves(ctx, sess.opts.Store, shared, first, last)
 	sess.numCorrectedLeaves += numWrong
+	sess.countReads(read, 0) // the peer has the same items to read
 	if err != nil || numWrong > 0 {
 		return err
 	}

@@ -77,6 +77,7 @@
 //	'n' bucket index [stripe]           item counts of secondary indexes (index_counts.go)
 //	'p' bucket token partition sort     Paxos promises (paxos_promise.go)
 //	'q' bucket number                   bytes of quarantined records (quarantine.go)
+//	'r' slice bucket leaf time ...      recent changes of large Merkle leaves (merkle_log.go)
 //	's' name                            the store's system records (engine_meta.go)
 //	't' bucket leaf                     Merkle leaves (merkle_tree.go)
 //	'u' bucket token partition sort     summaries of large items (write_summary.go)

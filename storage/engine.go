@@ -57,7 +57,7 @@ type engine struct {
 	// sentRecords is the argument of the last call of MerkleTrees.ExpectOverwrites.
 	sentRecords  atomic.Pointer[[]*Prefetched]
 	merkleLeaves *leafIndex
-	chunks       chunkCache // sums of key ranges within large leaves
+	leafLog      leafLog // recent changes of large leaves
 	purgeQueue   purgeQueue
 	lastWrites   *lastWrites
 	segments     *BackupChangeLog // change log for continuous backup

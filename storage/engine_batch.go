@@ -22,6 +22,7 @@ type batch struct {
 	droppedBucket         *uint64         // the bucket that the batch drops, if any
 	segmentLogLocked      bool            // the caller already holds BackupChangeLog.mu for reading
 	hasHintsOrQuarantine  bool            // a written record has hints or is quarantined
+	skipsLeafLog          bool            // the batch copies or drops a range, which the other owners do not log either
 	hasIndexedItems       bool            // a written record belongs to a bucket with a secondary index
 	largestRecordBytes    int             // the size of the largest written item record
 	countedBytes          int             // see spaceMonitor.countStaged

@@ -35,6 +35,8 @@ var (
 	defaultLeafModTimeKey = []byte{systemPrefix, 's', 'l', 'i', 'c', 'e'}
 	// journalStartKey holds the time after which the backup journal lists every written key.
 	journalStartKey = append([]byte{systemPrefix}, "journal"...)
+	// leafLogLedgerKey holds the logLedger.
+	leafLogLedgerKey = append([]byte{systemPrefix}, "leaflog"...)
 	// summaryMarkerKey holds the value with which Open detects stale summaries, which are copies of
 	// large records without their values. See engine.summaryMarker.
 	summaryMarkerKey = []byte{systemPrefix, 'o', 'p', 't', 's'}

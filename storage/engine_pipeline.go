@@ -35,6 +35,7 @@ func (e *engine) applyAndPublish(b *batch, write func() error) error {
 func (e *engine) stageDerived(b *batch) error {
 	return errors.Join(
 		e.stageLeaves(b), // and the backup journal
+		e.stageLeafLog(b),
 		e.stageSummaries(b),
 		b.stagePurgeChanges(),
 		b.stageIndexCounts(),
@@ -103,7 +104,6 @@ func (e *engine) afterVisible(b *batch, err error) {
 	for _, r := range b.droppedLeaves {
 		e.measurements.invalidate(r, nil)
 	}
-	e.chunks.publish(b)
 	e.publishLeaves(b)
 	e.endLeafWrites(b)
 	e.purgeQueue.publish(b)
@@ -117,7 +117,6 @@ func (e *engine) afterVisible(b *batch, err error) {
 // forgetBucket removes a bucket from the in-memory structures once its drop is visible. The caches
 // that beforeVisible invalidates have already forgotten it. The caller must hold all item latches.
 func (e *engine) forgetBucket(bucket uint64) {
-	e.chunks.dropBucket(bucket)
 	e.merkleLeaves.drop(bucket)
 	e.measurements.invalidate(LeafRange{Bucket: bucket, Last: LeafCount - 1}, nil)
 	e.purgeQueue.dropBucket(bucket)

@@ -16,6 +16,8 @@ const (
 	purgeQueuePrefix = 'g'
 	// journalPrefix marks the lists of recently written keys that continuous backup keeps.
 	journalPrefix = 'c'
+	// leafLogPrefix marks the recent changes of large Merkle leaves.
+	leafLogPrefix = 'r'
 	// promisePrefix marks the Paxos promises of linearizable items.
 	promisePrefix = 'p'
 	// lockIndexPrefix marks the index of the items that transactions have locked.
@@ -62,6 +64,7 @@ var keyPrefixes = []struct {
 	{prefix: purgeQueuePrefix, onDrop: deletedAsRange, staleAfterDowngrade: true},
 	{prefix: promisePrefix, onDrop: deletedByOwner},
 	{prefix: hintPrefix, onDrop: deletedByOwner},
+	{prefix: leafLogPrefix, onDrop: deletedByOwner}, // a downgrade leaves a gap, which is harmless
 	{prefix: lockIndexPrefix, onDrop: keptOnDrop},
 	{prefix: indexStatePrefix, onDrop: keptOnDrop},
 	{prefix: indexCountPrefix, onDrop: keptOnDrop, staleAfterDowngrade: true}, // a drop sets the counts to zero

@@ -75,21 +75,17 @@ func TestJobsReadFewRecordsPerLatchHold(t *testing.T) {
 		s.checkMerkleLeaves(t)
 	}
 	s.fillTestLeaf(t, items)
-	whole := KeyRange{Bucket: testLeaf.bucket, Leaf: int(testLeaf.leaf)}
+	whole := ScrubPosition{Bucket: testLeaf.bucket, Leaf: int(testLeaf.leaf)}
 	check("scrub", func() {
-		_, _, _, err := s.trees.Scrub(ctx, ScrubPosition{whole.Bucket, whole.Leaf}, noThrottle)
+		_, _, _, err := s.trees.Scrub(ctx, whole, noThrottle)
 		must(t, err)
 	})
 	must(t, s.FaultInjector().addToLeaf(ctx, testLeaf, sizedLeaf{bytes: uncountedBytes}))
 	check("size count", func() { must(t, s.trees.CountSizes(ctx, noThrottle)) })
 	must(t, s.FaultInjector().InjectLeafError(ctx, whole.Bucket, whole.Leaf, Leaf{Items: 1}))
-	check("chunk hashing and verification", func() {
-		parts, _, err := s.trees.DivideRange(ctx, whole, 2)
+	check("recount", func() {
+		_, err := s.trees.Recount(ctx, testLeaf.asRange(), noThrottle)
 		must(t, err)
-		for _, part := range parts {
-			_, err := s.trees.VerifyRange(ctx, part)
-			must(t, err)
-		}
 	})
 	check("quarantine of an intact record", func() { s.addCorruptRecord(t, testLeafKey(0)) })
 	must(t, s.FaultInjector().InjectCorruption(ctx, testLeafKey(0)))

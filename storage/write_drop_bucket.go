@@ -40,6 +40,9 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 	if err != nil {
 		return err
 	}
+	if err := s.engine.dropLeafLog(ctx, bucket); err != nil {
+		return err
+	}
 	if hadItems {
 		// Pebble deletes fully covered SSTables only after the range tombstone is flushed, and the others
 		// when it leaves L0.

@@ -162,15 +162,14 @@ func (w *dropTwins) addExceptions() {
 	}
 }
 
-// readAll fills the item cache, the cache of dead spans and the chunks of the leaves.
+// readAll fills the item cache and the cache of dead spans.
 func (s *testStore) readAll(t *testing.T, keys []Key) {
 	for _, k := range keys {
 		start, end := QueryBounds(k.Token, k.Partition, nil, nil)
 		_, getErr := s.Get(t.Context(), k)
 		_, pageErr := s.ReadPage(t.Context(), RangeRequest{Bucket: k.Bucket, Start: start, End: end},
 			&deadspan.Options{AsOf: s.clock.Latest()})
-		_, _, divideErr := s.trees.DivideRange(t.Context(), KeyRange{Bucket: k.Bucket, Leaf: LeafOf(k.Token)}, 2)
-		if err := errors.Join(ignoreCorruptRecord(getErr), ignoreCorruptRecord(pageErr), divideErr); err != nil {
+		if err := errors.Join(ignoreCorruptRecord(getErr), ignoreCorruptRecord(pageErr)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -185,13 +184,6 @@ func (s *testStore) checkDerivedState(t *testing.T) {
 	s.checkHintUsage(t)
 	s.checkHintTotals(t)
 	s.countStoredPromises(t)
-	for stripe := range stripeCount {
-		for k, d := range s.engine.chunks.stripes[stripe] {
-			if d.total != s.engine.merkleLeaves.get(k) {
-				t.Errorf("the chunks of leaf %v do not add up to it", k)
-			}
-		}
-	}
 }
 
 // compare checks that s holds what the reference holds. Promises may be replaced by the closed timestamp.

@@ -172,6 +172,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	t.engine.addSummaryChange(b, it, len(encoded))
 	ch.dead = it.deadChange(ch.digest, remove)
 	b.recordChanges = append(b.recordChanges, ch)
+	b.skipsLeafLog = b.skipsLeafLog || it.isDropped
 	b.largestRecordBytes = max(b.largestRecordBytes, len(encoded))
 	b.hasHintsOrQuarantine = b.hasHintsOrQuarantine || len(it.new.hintTargets) > 0 || it.new.quarantined
 	// A quarantined record is excluded from its Merkle leaf, so that anti-entropy detects a

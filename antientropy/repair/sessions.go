@@ -190,7 +190,7 @@ func (s *Sessions) HandleSessionRequest(
 	return reply, err
 }
 
-// respond answers a peer's request to compare Merkle roots, inner tree nodes, key ranges or items.
+// respond answers a peer's request to compare Merkle roots, inner tree nodes, leaves or items.
 func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from), StaleHandler: s.opts.Watermarks}
 	switch body := m.GetBody().(type) {
