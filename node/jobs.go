@@ -53,6 +53,7 @@ func (n *Node) jobs() []job {
 		n.backgroundBudget.RunThrottle,
 		n.tombstonePurger.Run,
 		n.store.Disk().RunReclaimer,
+		n.store.Disk().RunLeafLogTrimmer,
 		n.prober.AnnounceDiskSpace,
 		n.locateHintBacklogs,
 		n.diskGrowth.Run,

@@ -11,6 +11,13 @@ func (m metricSource) ScrubStats() telemetry.Scrubs {
 	return telemetry.Scrubs(m.n.scrubber.Stats())
 }
 
+// LeafLogTotals returns the numbers of differing large Merkle leaves that the leaf logs did and did not
+// explain. Unlike the metrics, it is available after Close.
+func (n *Node) LeafLogTotals() (proofs, fallbacks int) {
+	t := n.repairSessions.Stats()
+	return int(t.LogProofs), int(t.LogFallbacks)
+}
+
 // RepairStats returns the anti-entropy metrics.
 func (m metricSource) RepairStats() telemetry.Repairs {
 	t := m.n.repairSessions.Stats()
@@ -19,8 +26,8 @@ func (m metricSource) RepairStats() telemetry.Repairs {
 		Partitions: t.ComparedPartitions, PartitionsDiffered: t.DifferingPartitions,
 		Leaves: t.DifferingLeaves, Items: t.ComparedItems,
 		Fetched: t.FetchedItems, Pushed: t.PushedItems, ItemsRefused: t.RejectedItems,
-		LeavesRehashed: t.CorrectedLeaves,
-		Bytes:          t.TransferredBytes, ThrottledTime: m.n.backgroundBudget.ThrottledTime(),
+		LeavesRehashed: t.CorrectedLeaves, LogProofs: t.LogProofs, LogFallbacks: t.LogFallbacks,
+		Bytes: t.TransferredBytes, ThrottledTime: m.n.backgroundBudget.ThrottledTime(),
 		Rate: m.n.backgroundBudget.RepairRate(),
 	}
 	if oldest, ok := m.n.repairSessions.OldestSyncTime(); ok {

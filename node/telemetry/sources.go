@@ -132,6 +132,8 @@ type Repairs struct {
 	Pushed             uint64        `metric:"repair_items_pushed_total" help:"Items sent to other nodes during anti-entropy repair."`
 	ItemsRefused       uint64        `metric:"repair_items_refused_total" help:"Number of items that this node or its peer refused to store during anti-entropy exchanges."`
 	LeavesRehashed     uint64        `metric:"repair_leaves_recounted_total" help:"Incorrect Merkle tree leaf hashes that this node detected and recomputed."`
+	LogProofs          uint64        `metric:"repair_leaf_log_hits_total" help:"Large Merkle tree leaves whose differing keys anti-entropy found in the log of recent changes."`
+	LogFallbacks       uint64        `metric:"repair_leaf_log_fallbacks_total" help:"Large Merkle tree leaves that anti-entropy read in full because the log of recent changes did not explain their difference."`
 	Bytes              uint64        `metric:"repair_bytes_total" help:"Total size, in bytes, of the items that anti-entropy sent and fetched."`
 	Rate               float64       `metric:"repair_rate_bytes_per_second" help:"Current rate limit for automatic repair. The limit falls when client latency rises."`
 	ThrottledTime      time.Duration `metric:"repair_held_seconds_total" help:"Total time during which repair was throttled to protect client latency."`
