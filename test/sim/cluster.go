@@ -198,7 +198,7 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 	crashes := m.crashes.Load()
 	n, err := node.Start(context.Background(), node.Options{
 		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand, MemoryLimit: c.memoryLimit, API: c.api,
-		MaxChunkItems:       4, // so that anti-entropy divides the simulation's small leaves
+		MaxChunkItems:       4, // so that the simulation's small leaves are logged
 		MinCachedDeadItems:  1, // so that queries cache its short runs of tombstones
 		MaxLatchesPerPart:   c.maxLatchesPerPart,
 		OnSloppyRead:        c.sloppyReads.record,

@@ -44,6 +44,7 @@ var sampleMinimums = minimums{
 		pathDiscard: 1, pathRestoreMidRun: 2, pathReverted: 20, pathTwoCoordinators: 1,
 		pathBatchPart: 5000, pathDigestOnly: 50, pathSloppyDelete: 300,
 		pathQueryMatch: 120, pathQueryMismatch: 2,
+		pathLeafLog: 25, pathLeafLogFallback: 3,
 	},
 }
 
@@ -79,6 +80,7 @@ var swarmMinimums = minimums{
 		pathDiskFilled: 7, pathThinLinkMiB: 100, pathRestoreCutOff: 20, pathUndoCutOff: 8,
 		pathBatchPart: 45_000, pathDigestOnly: 1800, pathSloppyDelete: 3500,
 		pathQueryMatch: 1500, pathQueryMismatch: 40,
+		pathLeafLog: 400, pathLeafLogFallback: 40,
 	}),
 }
 

@@ -47,6 +47,8 @@ const (
 	pathGrouped         = "write in a group"
 	pathHealing         = "healing committed"
 	pathIndexEntry      = "index entry verified"
+	pathLeafLog         = "large leaf explained by its log"
+	pathLeafLogFallback = "large leaf read in full"
 	pathLeafMatch       = "read confirmed by a leaf hash"
 	pathLeafMismatch    = "read with differing leaf hashes"
 	pathManyWrites      = "item with over 128 writes during an owner's outage"
@@ -115,6 +117,9 @@ func (c *cluster) collectMetrics(n *node.Node) {
 	matches, mismatches = n.Metrics().QueryLeafHashTotals()
 	c.coverage.Reach(pathQueryMatch, matches)
 	c.coverage.Reach(pathQueryMismatch, mismatches)
+	proofs, fallbacks := n.LeafLogTotals()
+	c.coverage.Reach(pathLeafLog, proofs)
+	c.coverage.Reach(pathLeafLogFallback, fallbacks)
 	parts, digests := n.Store().RarePathTotals()
 	c.coverage.Reach(pathBatchPart, parts)
 	c.coverage.Reach(pathDigestOnly, digests)

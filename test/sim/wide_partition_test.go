@@ -10,17 +10,15 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestWidePartitionKeyIsRepaired stores writes to one partition key on single owners, before and
-// after their leaf has been divided. No low watermark may pass a write that its owner lacks.
+// TestWidePartitionKeyIsRepaired stores writes to one partition key on single owners, in a leaf that is
+// large enough for a log. No low watermark may pass a write that its owner lacks.
 func TestWidePartitionKeyIsRepaired(t *testing.T) {
 	long.Test(t)
 	bubble.Test(t, func(t *testing.T) {
-		var divided atomic.Bool
+		var usedLog atomic.Bool
 		r := newScriptedCluster(t, 0, func(m message) tapAction {
-			for _, keys := range m.request.GetCompareRanges().GetRanges() {
-				if len(keys.GetAfter()) > 0 {
-					divided.Store(true)
-				}
+			if len(m.request.GetCompareItems().GetKeys()) > 0 {
+				usedLog.Store(true)
 			}
 			return deliver
 		}, func(*cluster) {})
@@ -42,8 +40,8 @@ func TestWidePartitionKeyIsRepaired(t *testing.T) {
 			r.checkDuringRounds(2)
 			r.await("replicas converge", twoRoundsTimeout, r.checkConverged)
 		}
-		if !divided.Load() {
-			t.Error("no session divided the leaf")
+		if !usedLog.Load() {
+			t.Error("no session found a key in the leaf's log")
 		}
 	})
 }

@@ -306,8 +306,8 @@ var singleItemBugs = []Bug{
 		Description: "merges ignore low watermarks and GC thresholds",
 	},
 	{
-		Name: "stale-chunk-sums", DetectingTest: "TestWidePartitionKeyIsRepaired",
-		Description: "writes do not update the sums of key ranges within a Merkle leaf",
+		Name: "leaf-log-without-proof", DetectingTest: "TestWidePartitionKeyIsRepaired",
+		Description: "anti-entropy trusts a Merkle leaf's recent changes although the bases differ",
 	},
 	{
 		Name: "skip-tree-update", DetectingSeed: 1,

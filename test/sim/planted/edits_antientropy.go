@@ -4,8 +4,7 @@ package planted
 var antiEntropyEdits = []edit{
 	insertBefore("storage/merkle_tree.go", "for i := range b.leafChanges {\n\t\tc := &b.leafChanges[i]\n",
 		`if planted.OneIn("skip-tree-update", 50) { b.leafChanges = nil }`),
-	replace("storage/merkle_chunks.go", "ch.sum = ch.sum.plus(change.leafDelta)",
-		`if !planted.Is("stale-chunk-sums") { ch.sum = ch.sum.plus(change.leafDelta) }`),
+	extendExpr("antientropy/leaf_log.go", "rest.local == rest.remote", `|| planted.Is("leaf-log-without-proof")`),
 
 	// Watermarks and tombstone GC.
 	insertBefore("storage/purge_load.go", "return p.loadCounts()",
