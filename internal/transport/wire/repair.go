@@ -30,6 +30,7 @@ func (w *writer) encodeHandoff(m *pb.Handoff) {
 func (w *writer) encodeCompareItemsReply(m *pb.CompareItemsReply) {
 	end := w.pos
 	w.prependRaw(m.ProtoReflect().GetUnknown())
+	w.varintField(8, m.BytesRead)
 	w.boolField(7, m.Slow)
 	w.boolField(6, m.Damaged)
 	w.fixed64Field(5, m.PurgeLevel)
