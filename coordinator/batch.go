@@ -79,6 +79,7 @@ type BatchItemState struct {
 	// Superseded is set if the next written state is of the same item and builds on this one. Only
 	// that state is stored and sent, and this one shares its outcomes.
 	Superseded   bool
+	OwnVersions  []causal.Version // if Superseded, the versions of the item right after this write
 	Item         causal.ItemKey
 	State        causal.State
 	Version      causal.Version // the new version

@@ -262,6 +262,9 @@ func (b *inflightBatchPut) countAck(w *batchedWrite, outcome WriteOutcome, now t
 		return
 	}
 	result := PutResult{Version: w.state.Version, State: w.state.State, Count: w.owners.count}
+	if w.state.Superseded { // the client gets the same answer as if the later writes had followed separately
+		result.State.Versions = w.state.OwnVersions
+	}
 	if !w.mayHaveSiblings {
 		result.NoSiblingAcks = int(w.noSiblingAcks)
 	}

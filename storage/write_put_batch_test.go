@@ -159,6 +159,9 @@ func (m *putBatchModel) checkRandomBatch(t *testing.T) {
 			t.Fatalf("Written is %t, but the oracle reports %s", results[i].Written, outcome)
 		}
 		got := results[i].PutResult
+		if results[i].Superseded {
+			got.State.Versions = results[i].OwnVersions
+		}
 		// A later put of the chain may have removed the siblings because of which this one was skipped.
 		isLimitOvertaken := outcome == "*storage.ItemLimitError" && m.policy == causal.Siblings &&
 			i+1 < len(puts) && repeatsKey(puts, i+1)
@@ -167,9 +170,8 @@ func (m *putBatchModel) checkRandomBatch(t *testing.T) {
 				t.Fatalf("Put of a skipped write: %s, want %s", putOutcome(got, err), outcome)
 			}
 		}
-		// A skipped retry and a chained sibling see the later puts of their key, which the oracle has yet to apply.
-		isOvertaken := (!results[i].Written || results[i].Superseded && m.policy == causal.Siblings) &&
-			i+1 < len(puts) && compareKeys(puts[i].Key, puts[i+1].Key) == 0
+		// A skipped retry sees the batch's later puts of its key, which the oracle has yet to apply.
+		isOvertaken := !results[i].Written && i+1 < len(puts) && compareKeys(puts[i].Key, puts[i+1].Key) == 0
 		if got, want := describeVersions(got.State), describeVersions(want.State); got != want && !isOvertaken {
 			t.Fatalf("versions:\n%s\nwant:\n%s", got, want)
 		}

@@ -64,7 +64,7 @@ func (r *replica) CreateVersions(
 			written = append(written, pending[i])
 			states[i] = coordinator.BatchItemState{
 				Written: true, Superseded: res.Superseded, Item: writes[i].Item, State: res.State, Version: res.Version,
-				PredecessorHashes: res.PredecessorHashes,
+				PredecessorHashes: res.PredecessorHashes, OwnVersions: res.OwnVersions,
 			}
 		}
 	}
