@@ -90,6 +90,8 @@ type Status struct {
 	SelfHealing *SelfHealing `json:",omitempty"`
 	// BlockedRebalance is set if a rebalance is blocked, even if self-healing is off. It is nil with [LocalOnly].
 	BlockedRebalance *BlockedRebalance `json:",omitempty"`
+	// LimitUsage lists the limits of which a responding node has used at least half.
+	LimitUsage []LimitUsage `json:",omitempty"`
 }
 
 // NodeStatus describes one node in a [Status].
@@ -193,8 +195,6 @@ type NodeTroubles struct {
 	UDPBlocked bool `json:",omitempty"`
 	// IndexBuilds is the number of secondary indexes that the node has not finished building.
 	IndexBuilds uint32
-	// Limits lists the limits of which the node has used at least half.
-	Limits []LimitUsage `json:",omitempty"`
 	// StreamLag is the largest publication lag among the DynamoDB stream shards that the node publishes,
 	// and StreamLagTable is the table that has it.
 	StreamLag      time.Duration `json:",omitempty"`
@@ -318,6 +318,7 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 		Links:             linkTroublesFromProto(reply), ExpiringTokens: expiringTokensFromProto(reply),
 		ThrottledUsers: throttledUsersFromProto(reply), SelfHealing: selfHealingFromProto(reply.SelfHealing),
 		BlockedRebalance: blockedRebalanceFromProto(reply.BlockedRebalance),
+		LimitUsage:       limitUsageFromProto(reply.Nodes),
 	}
 	if o.includePartitionLags {
 		s.Lags = mapSlice(reply.Lags, partitionLagFromProto)
@@ -367,7 +368,6 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords, UDPBlocked: t.UdpBlocked,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
-		Limits:        limitUsageFromProto(t.Limits),
 		DuplicateNode: t.DuplicateNode, DuplicateAddr: t.DuplicateAddr, DuplicateOriginalAddr: t.DuplicateOriginalAddr,
 		DuplicateAgo: durationFromMillis(t.DuplicateAgoMs), DiskForecast: diskForecastFromProto(t.DiskForecast),
 		ForeignGossipAgo: durationFromMillis(t.ForeignGossipAgoMs), RejectedNodesAgo: durationFromMillis(t.RejectedNodesAgoMs),

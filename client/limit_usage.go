@@ -4,6 +4,8 @@ import pb "github.com/starling-db/starling/proto/starling/v1"
 
 // LimitUsage is a node's usage of a resource that can run out during an outage.
 type LimitUsage struct {
+	// Node is the name of the node.
+	Node string
 	// Kind is "hint_bytes", "hint_bytes_per_target", "archive_spool", "bucket_metadata", "retry_marks" or
 	// "counter_writers". Later releases may add kinds.
 	Kind string
@@ -14,9 +16,11 @@ type LimitUsage struct {
 	Used, Limit uint64
 }
 
-func limitUsageFromProto(limits []*pb.LimitUsage) (out []LimitUsage) {
-	for _, l := range limits {
-		out = append(out, LimitUsage{Kind: l.GetKind(), Subject: l.GetSubject(), Used: l.GetUsed(), Limit: l.GetLimit()})
+func limitUsageFromProto(nodes []*pb.NodeStatus) (out []LimitUsage) {
+	for _, n := range nodes {
+		for _, l := range n.GetTroubles().GetLimits() {
+			out = append(out, LimitUsage{n.GetName(), l.GetKind(), l.GetSubject(), l.GetUsed(), l.GetLimit()})
+		}
 	}
 	return out
 }

@@ -13,15 +13,9 @@ const counterWritersKind = "counter_writers"
 // checkCounters reports the fullest counter once it has reached three quarters of a limit on its writers.
 func checkCounters(s *clusterState) []Finding {
 	var fullest client.LimitUsage
-	var node string
-	for _, n := range s.status.Nodes {
-		if n.Troubles == nil {
-			continue
-		}
-		for _, l := range n.Troubles.Limits {
-			if l.Kind == counterWritersKind && l.Used > fullest.Used {
-				fullest, node = l, n.Name
-			}
+	for _, l := range s.status.LimitUsage {
+		if l.Kind == counterWritersKind && l.Used > fullest.Used {
+			fullest = l
 		}
 	}
 	const lowest, highest = causal.MaxCounterWriters, causal.MaxCounterWritersForNodes
@@ -37,7 +31,7 @@ func checkCounters(s *clusterState) []Finding {
 		Message: fmt.Sprintf("a counter in bucket %s recently had %d writers; it rejects increments with a request ID "+
 			"at %d, and all increments at %d", fullest.Subject, fullest.Used, lowest, highest),
 		Help:  counterAdvice(s.status),
-		Nodes: []string{node},
+		Nodes: []string{fullest.Node},
 	}}
 }
 

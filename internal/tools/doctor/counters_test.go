@@ -9,8 +9,9 @@ import (
 func TestCounterCheck(t *testing.T) {
 	for writers, want := range map[uint64]string{3071: "", 3072: StateWarn, 15359: StateWarn, 15360: StateFail} {
 		s := healthyState()
-		s.status.Nodes[0].Troubles = &client.NodeTroubles{Limits: []client.LimitUsage{{Kind: "counter_writers", Used: writers, Subject: "views"}}}
-		s.status.Nodes[1].Troubles = &client.NodeTroubles{Limits: []client.LimitUsage{{Kind: "counter_writers", Used: 2000, Subject: "likes"}}}
+		s.status.LimitUsage = []client.LimitUsage{
+			{Kind: "counter_writers", Used: writers, Subject: "views"}, {Kind: "counter_writers", Used: 2000, Subject: "likes"},
+		}
 		var got string
 		for _, f := range checkCounters(&s) {
 			got += f.State

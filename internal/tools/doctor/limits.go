@@ -12,38 +12,33 @@ import (
 // node that is closest.
 func checkLimits(s *clusterState) (findings []Finding) {
 	var closest []client.LimitUsage // parallel to findings
-	for _, n := range s.status.Nodes {
-		if n.Troubles == nil {
+	for _, l := range s.status.LimitUsage {
+		if l.Kind == counterWritersKind {
 			continue
 		}
-		for _, l := range n.Troubles.Limits {
-			if l.Kind == counterWritersKind {
-				continue
-			}
-			i := slices.IndexFunc(closest, func(other client.LimitUsage) bool { return other.Kind == l.Kind })
-			if i < 0 {
-				i = len(findings)
-				findings, closest = append(findings, Finding{State: StateWarn}), append(closest, l)
-			}
-			f := &findings[i]
-			if len(f.Nodes) == 0 || usedFraction(l) > usedFraction(closest[i]) {
-				closest[i] = l
-				f.Message, f.Help = describeLimit(n.Name, l)
-			}
-			f.Nodes = slices.Compact(append(f.Nodes, n.Name))
+		i := slices.IndexFunc(closest, func(other client.LimitUsage) bool { return other.Kind == l.Kind })
+		if i < 0 {
+			i = len(findings)
+			findings, closest = append(findings, Finding{State: StateWarn}), append(closest, l)
 		}
+		f := &findings[i]
+		if len(f.Nodes) == 0 || usedFraction(l) > usedFraction(closest[i]) {
+			closest[i] = l
+			f.Message, f.Help = describeLimit(l)
+		}
+		f.Nodes = slices.Compact(append(f.Nodes, l.Node))
 	}
 	return findings
 }
 
 func usedFraction(l client.LimitUsage) float64 { return float64(l.Used) / float64(l.Limit) }
 
-func describeLimit(node string, l client.LimitUsage) (message, help string) {
+func describeLimit(l client.LimitUsage) (message, help string) {
 	const (
 		endOutage = "restart, replace or remove any node that is down"
 		noHints   = "; at the limit, it stops serving as a fallback, and missed writes must wait for repair"
 	)
-	usage := fmt.Sprintf("%s uses %s of %s", node, humanize.Bytes(l.Used), humanize.Bytes(l.Limit))
+	usage := fmt.Sprintf("%s uses %s of %s", l.Node, humanize.Bytes(l.Used), humanize.Bytes(l.Limit))
 	switch l.Kind {
 	case "hint_bytes_per_target":
 		return usage + " for hints to " + l.Subject + noHints, endOutage + ", or raise --hint-bytes-per-target"
@@ -59,5 +54,5 @@ func describeLimit(node string, l client.LimitUsage) (message, help string) {
 		return fmt.Sprintf("an item in bucket %s has had %d retried writes since its last garbage collection; "+
 			"at %d, it refuses retries", l.Subject, l.Used, l.Limit), endOutage + ", and check why clients retry"
 	}
-	return fmt.Sprintf("%s uses %d of %d for %s", node, l.Used, l.Limit, l.Kind), defaultAdvice
+	return fmt.Sprintf("%s uses %d of %d for %s", l.Node, l.Used, l.Limit, l.Kind), defaultAdvice
 }

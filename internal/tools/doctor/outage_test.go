@@ -49,7 +49,7 @@ func TestSlowNodeIsNoOutage(t *testing.T) {
 func TestLimitsDescribeTheClosestNode(t *testing.T) {
 	s := healthyState()
 	for i, used := range []uint64{60, 90, 70} {
-		s.status.Nodes[i].Troubles.Limits = []client.LimitUsage{{Kind: "future", Used: used, Limit: 100}}
+		s.status.LimitUsage = append(s.status.LimitUsage, client.LimitUsage{Node: s.status.Nodes[i].Name, Kind: "future", Used: used, Limit: 100})
 	}
 	want := []Finding{{State: StateWarn, Message: "b uses 90 of 100 for future", Help: defaultAdvice, Nodes: []string{"a", "b", "c"}}}
 	if got := checkLimits(&s); fmt.Sprint(got) != fmt.Sprint(want) {

@@ -35,7 +35,7 @@ import (
 var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Status](): "cluster cluster_id epoch partitions answered_by=Node version time nodes " +
 		"partition_lags=Lags? open_to? replication? partition_health? links? expiring_tokens? throttled_users? " +
-		"self_healing? blocked_rebalance? silent_datacenters?",
+		"self_healing? blocked_rebalance? silent_datacenters? limit_usage?",
 	reflect.TypeFor[client.BlockedRebalance](): "reason detail remedy",
 	reflect.TypeFor[client.SelfHealing](): "on state detail? reason? remedy? dead? delay_ms max_per_day actions_last_day " +
 		"suspended_until? blocking_buckets? expendable_buckets? disks?",
@@ -52,12 +52,12 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"certificate_expires? certificate_renews? ca_expires?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
 		"foreign_gossip_ago_ms? rejected_nodes_ago_ms? " +
-		"stuck_locks? stuck_records? index_builds? limits? stream_lag_ms? stream_lag_table? udp_blocked? " +
+		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? udp_blocked? " +
 		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms? disk_forecast? data_set_aside? " +
 		"wanted_cache_bytes?",
 	reflect.TypeFor[client.DiskForecast](): "full_in_ms bytes_per_hour buckets",
 	reflect.TypeFor[client.BucketGrowth](): "bucket bytes_per_hour",
-	reflect.TypeFor[client.LimitUsage]():   "kind subject? used limit",
+	reflect.TypeFor[client.LimitUsage]():   "node kind subject? used limit",
 	reflect.TypeFor[client.Lag](): "severity findings worst? rebuilding hints oldest_hint_ms " +
 		"exchange_ms?HasExchange mended setback? setback_partitions gc?",
 	reflect.TypeFor[client.GCStatus]():     "queued_items oldest_ms overdue waits",
