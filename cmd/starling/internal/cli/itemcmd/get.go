@@ -96,9 +96,9 @@ cover --at.`,
 	cmd.Flags().StringVar(&f.at, "at", "",
 		"read the item as of this time: 2026-05-04T12:03:06Z, or 15m for 15 minutes ago")
 	cmd.Flags().DurationVar(&f.maxStaleness, "max-staleness", 0,
-		"reflect every write that is older than this, such as 5s, from one nearby replica if possible")
+		"reflect every write that is older than this, such as 5s")
 	cmd.Flags().StringVar(&f.writtenAt, "written-at", "",
-		"limit --max-staleness to writes at this consistency level, such as quorum, so that it tolerates a dead owner")
+		"limit --max-staleness to writes at this level, to tolerate a dead owner")
 	f.addItemFlags(cmd)
 	f.AddReadFlags(cmd)
 	f.addExplainFlag(cmd)
