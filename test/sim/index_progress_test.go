@@ -79,15 +79,19 @@ func TestIndexReadinessWaitsForLiveNodes(t *testing.T) {
 			}
 			return false
 		})
-		got, err := c.indexesVia(0).List(c.Context())
+		if got, err := c.indexesVia(0).List(c.Context()); err != nil || !got[0].Ready {
+			c.Errorf("with a slow node that has confirmed before: got %+v, %v", got, err)
+		}
+		c.dropRequests(func(m message) bool { return m.to == 2 && m.request.GetIndexProgress() != nil })
+		got, err := c.indexesVia(1).List(c.Context())
 		if err != nil || got[0].Ready || !slices.Equal(got[0].Building, []string{nodeName(2)}) {
-			c.Errorf("with a slow node: got %+v, %v", got, err)
+			c.Errorf("with a live node that has never confirmed: got %+v, %v", got, err)
 		}
 		c.dropRequests()
 		time.Sleep(2 * time.Second)
 		c.scriptedCluster.c.crash(2, 100)
 		time.Sleep(30 * time.Second)
-		if got, err := c.indexesVia(0).List(c.Context()); err != nil || !got[0].Ready {
+		if got, err := c.indexesVia(1).List(c.Context()); err != nil || !got[0].Ready {
 			c.Errorf("with a dead node: got %+v, %v", got, err)
 		}
 	})
