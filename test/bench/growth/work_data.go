@@ -56,6 +56,8 @@ func dataRequests() []work {
 			return errorOf(f.client.Transactions().Get(ctx, []client.ItemRef{{Bucket: "linear", Key: firstKey}}))
 		}},
 		{name: "KV.Scan, small bucket", run: scan("small")},
+		// Only one owner loads a query's page, so it takes three queries to warm the caches of all three.
+		{name: "KV.Query, first read, expired items", run: queryHead("expiring"), once: true, growsWith: firstRead},
 		{name: "KV.Query, expired items", run: queryHead("expiring")},
 		{name: "Indexes.QueryIndex, expired items", run: queryIndex("expiring", "")},
 	}
