@@ -16,8 +16,9 @@ const (
 	// maxShareWait is the longest that a group waits for its predecessor. It then overtakes it, so that neither
 	// a stalled operation nor a distant quorum delays later requests much.
 	maxShareWait = 25 * time.Millisecond
-	// minShareTime is the least time until its deadline with which a request joins a group.
-	minShareTime = 4 * maxShareWait
+	// minShareTime is the least time until its deadline with which a request joins a group. It must be well below
+	// the 100 ms that the Go client gives an attempt in a fast cluster.
+	minShareTime = 2 * maxShareWait
 )
 
 // The kinds of operations that requests share. They are values of a metric label.

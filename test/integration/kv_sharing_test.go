@@ -133,6 +133,9 @@ func TestWritersShareWrite(t *testing.T) {
 		const repeated = 7
 		calls := newTallyCalls(20)
 		calls[repeated] = calls[0]
+		for i := range calls {
+			calls[i].timeout = 99 * time.Millisecond // what remains of a Go client's shortest attempt
+		}
 		c.sendTallies(calls)
 		versions := map[uint64]bool{}
 		for i, call := range calls {
