@@ -98,7 +98,7 @@ func TestBoundedReadSoonAfterRingChange(t *testing.T) {
 	}
 }
 
-// The reads begin before the failure detector has noticed, and go on until after it has.
+// The reads start before the failure is detected, and continue afterward.
 func TestBoundedReadBesideFrozenOwner(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newRegionalCluster(t)
