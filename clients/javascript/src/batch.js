@@ -1,6 +1,8 @@
 // Splits a batch into requests, and retries only the items that failed.
-import { BatchError, errorFromProblem, expected } from './errors.js';
-import { Attempts } from './retry.js';
+'use strict';
+
+const { BatchError, errorFromProblem, expected } = require('./errors.js');
+const { Attempts } = require('./retry.js');
 
 /** @typedef {import('./dispatcher.js').Dispatcher} Dispatcher */
 /** @typedef {import('./errors.js').StarlingError} StarlingError */
@@ -87,7 +89,7 @@ async function settle(dispatcher, route, scope, pending) {
  * @param {Dispatcher} dispatcher @param {Route} route @param {Fields[]} items
  * @param {import('./options.js').CallOptions} options @param {(json: any) => T} convert
  */
-export async function runBatch(dispatcher, route, items, options, convert) {
+async function runBatch(dispatcher, route, items, options, convert) {
   const scope = dispatcher.scope(options);
   // Only the last write to a key is sent, because the retry of an earlier one could overtake it.
   /** @type {Map<string, Entry>} */
@@ -98,3 +100,5 @@ export async function runBatch(dispatcher, route, items, options, convert) {
   throw new BatchError(entries.map(({ result, error }) =>
     (error ? { status: 'rejected', reason: error } : { status: 'fulfilled', value: convert(result) })));
 }
+
+module.exports = { runBatch };

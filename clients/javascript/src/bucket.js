@@ -1,17 +1,19 @@
-import { runBatch } from './batch.js';
-import { Entries, ReplicatedMap, ReplicatedSet } from './collections.js';
-import { Counter } from './counter.js';
-import {
+'use strict';
+
+const { runBatch } = require('./batch.js');
+const { Entries, ReplicatedMap, ReplicatedSet } = require('./collections.js');
+const { Counter } = require('./counter.js');
+const {
   base64, base64url, bucketPath, duration, int64, keyFields, keySegment, keyUrl, nameSegment, splitKey, toBuffer,
   wellFormed,
-} from './encoding.js';
-import { expected, SiblingsError } from './errors.js';
-import { follow, isScan } from './feed.js';
-import { itemFromJson, itemFromReply, writtenFromJson } from './item.js';
-import {
+} = require('./encoding.js');
+const { expected, SiblingsError } = require('./errors.js');
+const { follow, isScan } = require('./feed.js');
+const { itemFromJson, itemFromReply, writtenFromJson } = require('./item.js');
+const {
   CALL, checkOptions, conditionHeaders, CONDITIONS, EXPIRY, PAGING, RANGE, READ, withOptions, withParameter, WRITE,
-} from './options.js';
-import { backoff } from './retry.js';
+} = require('./options.js');
+const { backoff } = require('./retry.js');
 
 /** @typedef {import('./encoding.js').Bytes} Bytes */
 /** @typedef {import('./encoding.js').Duration} Duration */
@@ -36,9 +38,9 @@ import { backoff } from './retry.js';
  */
 
 /** The function of an `update` returns KEEP to write nothing. */
-export const KEEP = Symbol('KEEP');
+const KEEP = Symbol('KEEP');
 /** The function of an `update` returns DELETE to delete the item. */
-export const DELETE = Symbol('DELETE');
+const DELETE = Symbol('DELETE');
 
 const GET = [...READ, 'session', 'maxStaleness', 'writtenAt'];
 const ITEM_WRITE = [...WRITE, ...CONDITIONS, 'session'];
@@ -48,7 +50,7 @@ const INDEX_QUERY = [...CALL, ...PAGING, 'r', 'reverse', 'keysOnly'];
  * A bucket whose values have the type T.
  * @template T
  */
-export class Bucket {
+class Bucket {
   #dispatcher;
   #writers;
   #path;
@@ -307,3 +309,5 @@ function listOf(list) {
   if (typeof list === 'string') throw new TypeError('expected a list, got a string');
   return [...list];
 }
+
+module.exports = { Bucket, DELETE, KEEP };

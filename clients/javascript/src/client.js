@@ -1,14 +1,16 @@
-import { Bucket } from './bucket.js';
-import { Cluster } from './cluster.js';
-import { resolveCodec } from './codecs.js';
-import { Dispatcher } from './dispatcher.js';
-import { bucketPath, keyFields, duration } from './encoding.js';
-import { BucketExistsError, LeaseLostError } from './errors.js';
-import { itemFromJson } from './item.js';
-import { acquire } from './lease.js';
-import { CALL, checkOptions, withParameter } from './options.js';
-import { Session } from './session.js';
-import { Transaction } from './transaction.js';
+'use strict';
+
+const { Bucket } = require('./bucket.js');
+const { Cluster } = require('./cluster.js');
+const { resolveCodec } = require('./codecs.js');
+const { Dispatcher } = require('./dispatcher.js');
+const { bucketPath, keyFields, duration } = require('./encoding.js');
+const { BucketExistsError, LeaseLostError } = require('./errors.js');
+const { itemFromJson } = require('./item.js');
+const { acquire } = require('./lease.js');
+const { CALL, checkOptions, withParameter } = require('./options.js');
+const { Session } = require('./session.js');
+const { Transaction } = require('./transaction.js');
 
 /** @typedef {import('./codecs.js').CodecChoice} CodecChoice */
 /** @typedef {import('./lease.js').LeaseOptions} LeaseOptions */
@@ -39,7 +41,7 @@ import { Transaction } from './transaction.js';
 const BUCKET_SETTINGS = ['conflict', 'n', 'datacenters', 'r', 'w', 'durability', 'ttl', 'maxBytes', 'strict'];
 
 /** A client of one cluster. Share it: it connects on first use, and reuses its connections. */
-export class Client {
+class Client {
   #dispatcher;
   /** @type {Map<string, import('./counter.js').Writer>} */
   #writers = new Map();
@@ -162,3 +164,5 @@ export class Client {
     this.#dispatcher.cluster.close();
   }
 }
+
+module.exports = { Client };

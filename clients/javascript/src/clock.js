@@ -1,5 +1,7 @@
-import { randomUUID } from 'node:crypto';
-import { performance } from 'node:perf_hooks';
+'use strict';
+
+const { randomUUID } = require('node:crypto');
+const { performance } = require('node:perf_hooks');
 
 const MAX_JUMP_MS = 1000;
 
@@ -7,14 +9,14 @@ const MAX_JUMP_MS = 1000;
  * Returns a function that never underestimates the milliseconds since this call. It needs both clocks:
  * the monotonic one stops while the machine is suspended, and the wall clock can be set back.
  */
-export function stopwatch() {
+function stopwatch() {
   const monotonic = performance.now();
   const wall = Date.now();
   return () => Math.max(performance.now() - monotonic, Date.now() - wall);
 }
 
 /** Estimates the cluster's time from the monotonic clock, so that the local time may be wrong. */
-export class ClusterClock {
+class ClusterClock {
   #offset = 0;
   #wallOffset = Infinity;
 
@@ -44,3 +46,5 @@ export class ClusterClock {
     return `${hex.slice(0, 8)}-${hex.slice(8)}-7${randomUUID().slice(15)}`;
   }
 }
+
+module.exports = { ClusterClock, stopwatch };

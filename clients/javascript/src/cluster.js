@@ -1,12 +1,14 @@
 // The client's view of the cluster: its identity, its time, and which nodes to prefer.
-import { performance } from 'node:perf_hooks';
-import { createSecureContext } from 'node:tls';
-import { ClusterClock } from './clock.js';
-import { Endpoint } from './endpoint.js';
-import { expected, StarlingError } from './errors.js';
-import { checkOptions, withParameter } from './options.js';
-import { actionFor, isRefusal } from './retry.js';
-import { Scope } from './scope.js';
+'use strict';
+
+const { performance } = require('node:perf_hooks');
+const { createSecureContext } = require('node:tls');
+const { ClusterClock } = require('./clock.js');
+const { Endpoint } = require('./endpoint.js');
+const { expected, StarlingError } = require('./errors.js');
+const { checkOptions, withParameter } = require('./options.js');
+const { actionFor, isRefusal } = require('./retry.js');
+const { Scope } = require('./scope.js');
 
 const REFRESH_INTERVAL_MS = 30_000;
 const PROBE_INTERVAL_MS = 3000;
@@ -22,7 +24,7 @@ function parseSeed(address) {
   throw new TypeError('an address must have the form http://HOST:PORT or https://HOST:PORT');
 }
 
-export class Cluster {
+class Cluster {
   clock = new ClusterClock();
   /** @type {import('./scope.js').Lifetime} */
   lifetime = { closed: false, callbacks: new Set() };
@@ -199,3 +201,5 @@ export class Cluster {
     this.endpoints = [...endpoints];
   }
 }
+
+module.exports = { Cluster };

@@ -1,6 +1,8 @@
-import { randomUUID } from 'node:crypto';
-import { TextDecoder } from 'node:util';
-import { wellFormed } from './encoding.js';
+'use strict';
+
+const { randomUUID } = require('node:crypto');
+const { TextDecoder } = require('node:util');
+const { wellFormed } = require('./encoding.js');
 
 /**
  * Converts a bucket's values to and from bytes.
@@ -59,8 +61,10 @@ const CODECS = {
 };
 
 /** @param {CodecChoice} choice */
-export function resolveCodec(choice = 'bytes') {
+function resolveCodec(choice = 'bytes') {
   const codec = typeof choice === 'string' ? CODECS[choice] : choice;
   if (typeof codec?.encode === 'function' && typeof codec.decode === 'function') return codec;
   throw new TypeError('codec must be "bytes", "text", "json" or an object with encode and decode');
 }
+
+module.exports = { resolveCodec };

@@ -1,7 +1,9 @@
 // Sets and maps, in buckets with the conflict policy `merge`. Each element or field is an item.
-import { bytesField, keyUrl, toBuffer } from './encoding.js';
-import { outcomeUnknown } from './errors.js';
-import { EXPIRY, RANGE, READ, withOptions, withParameter, WRITE } from './options.js';
+'use strict';
+
+const { bytesField, keyUrl, toBuffer } = require('./encoding.js');
+const { outcomeUnknown } = require('./errors.js');
+const { EXPIRY, RANGE, READ, withOptions, withParameter, WRITE } = require('./options.js');
 
 /** @typedef {import('./encoding.js').Bytes} Bytes */
 /** @typedef {import('./options.js').InSession} InSession */
@@ -11,7 +13,7 @@ import { EXPIRY, RANGE, READ, withOptions, withParameter, WRITE } from './option
 /** @typedef {import('./options.js').WriteOptions & import('./options.js').ReadOptions} DeleteOptions */
 
 /** The requests that sets and maps have in common. */
-export class Entries {
+class Entries {
   #dispatcher;
   #path;
 
@@ -65,7 +67,7 @@ export class Entries {
 }
 
 /** A set of strings or byte strings. An addition wins over a concurrent deletion. */
-export class ReplicatedSet {
+class ReplicatedSet {
   #entries;
 
   /**
@@ -116,7 +118,7 @@ export class ReplicatedSet {
  * A map whose fields are written independently. The last write to a field wins.
  * @template T
  */
-export class ReplicatedMap {
+class ReplicatedMap {
   #entries;
   #codec;
 
@@ -166,3 +168,5 @@ export class ReplicatedMap {
     return this.entries();
   }
 }
+
+module.exports = { Entries, ReplicatedMap, ReplicatedSet };

@@ -1,6 +1,8 @@
-import { fitsInt64, int64 } from './encoding.js';
-import { expected, lastFailure, outcomeUnknown, StarlingError } from './errors.js';
-import { READ, withOptions, WRITE } from './options.js';
+'use strict';
+
+const { fitsInt64, int64 } = require('./encoding.js');
+const { expected, lastFailure, outcomeUnknown, StarlingError } = require('./errors.js');
+const { READ, withOptions, WRITE } = require('./options.js');
 
 /** @typedef {import('./options.js').InSession} InSession */
 /** @typedef {import('./options.js').WriteOptions & InSession} WriteOptions */
@@ -26,7 +28,7 @@ const SUCCESSOR_LIFETIME_MS = 540_000;
 const EXPIRY_MARGIN_MS = 2000;
 
 /** A counter in a bucket with the conflict policy `counter`. */
-export class Counter {
+class Counter {
   #dispatcher;
   #writers;
   #url;
@@ -169,3 +171,5 @@ async function laterTotalsRejected(writer, sequence, scope) {
 function refusesWriter({ reason }) {
   return ['WRITER_CLOSED', 'REQUEST_TOO_OLD', 'CLOCK_OFFSET'].includes(reason);
 }
+
+module.exports = { Counter };

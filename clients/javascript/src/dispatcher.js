@@ -1,10 +1,12 @@
 // Runs calls: discovery first, and then attempts until the rules in retry.js or the scope end them.
-import { stopwatch } from './clock.js';
-import { expected } from './errors.js';
-import { withParameter } from './options.js';
-import { Attempts, attemptTimeout, backoff, isRefusal } from './retry.js';
-import { Scope, Semaphore } from './scope.js';
-import { sessionState } from './session.js';
+'use strict';
+
+const { stopwatch } = require('./clock.js');
+const { expected } = require('./errors.js');
+const { withParameter } = require('./options.js');
+const { Attempts, attemptTimeout, backoff, isRefusal } = require('./retry.js');
+const { Scope, Semaphore } = require('./scope.js');
+const { sessionState } = require('./session.js');
 
 /** @typedef {import('./endpoint.js').Endpoint} Endpoint */
 /** @typedef {import('./options.js').CallOptions} CallOptions */
@@ -22,7 +24,7 @@ import { sessionState } from './session.js';
 const MAX_ATTEMPT_MS = 60_000;
 const MAX_CALLS_IN_FLIGHT = 128;
 
-export class Dispatcher {
+class Dispatcher {
   slots = new Semaphore(MAX_CALLS_IN_FLIGHT);
   #discovery = new Semaphore(1);
   #timeout;
@@ -168,3 +170,5 @@ export class Dispatcher {
     }
   }
 }
+
+module.exports = { Dispatcher };

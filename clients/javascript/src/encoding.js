@@ -1,12 +1,14 @@
 // Converts keys, integers and durations to and from their wire formats, without loss.
-import { isUtf8 } from 'node:buffer';
+'use strict';
+
+const { isUtf8 } = require('node:buffer');
 
 /** @typedef {string | Uint8Array} Bytes A string stands for its UTF-8 encoding. */
 /** @typedef {Bytes | readonly [partitionKey: Bytes, sortKey: Bytes]} Key */
 /** @typedef {number | string} Duration Milliseconds, or text such as `90s` or `7d`. */
 
 /** @param {unknown} text */
-export function wellFormed(text) {
+function wellFormed(text) {
   if (typeof text !== 'string') throw new TypeError(`expected a string, got ${typeof text}`);
   if (/\p{Surrogate}/u.test(text)) throw new TypeError('the string has a lone surrogate, which UTF-8 cannot encode');
   return text;
@@ -16,50 +18,50 @@ export function wellFormed(text) {
  * Returns a copy, so that a retry sends the same bytes even if the caller reuses its buffer.
  * @param {Bytes} bytes
  */
-export function toBuffer(bytes) {
+function toBuffer(bytes) {
   if (bytes instanceof Uint8Array) return Buffer.from(bytes);
   if (typeof bytes === 'string') return Buffer.from(wellFormed(bytes));
   throw new TypeError(`expected a string or a Uint8Array, got ${typeof bytes}`);
 }
 
 /** @param {Bytes} bytes */
-export const base64url = (bytes) => toBuffer(bytes).toString('base64url');
+const base64url = (bytes) => toBuffer(bytes).toString('base64url');
 
 /** @param {Bytes} bytes */
-export const base64 = (bytes) => toBuffer(bytes).toString('base64');
+const base64 = (bytes) => toBuffer(bytes).toString('base64');
 
 /** @param {Bytes} key */
-export function keySegment(key) {
+function keySegment(key) {
   const segment = base64url(key);
   if (!segment) throw new TypeError('a partition key, element, field or lease name must not be empty');
   return segment;
 }
 
 /** @param {string} name The name of a bucket or an index. */
-export function nameSegment(name) {
+function nameSegment(name) {
   if (/^\.{0,2}$/.test(wellFormed(name))) throw new TypeError(`invalid name "${name}"`);
   return encodeURIComponent(name);
 }
 
 /** @param {string} name */
-export const bucketPath = (name) => `/v1/buckets/${nameSegment(name)}`;
+const bucketPath = (name) => `/v1/buckets/${nameSegment(name)}`;
 
 /** @param {Key} key @returns {readonly [Bytes, Bytes]} */
-export function splitKey(key) {
+function splitKey(key) {
   if (typeof key === 'string' || key instanceof Uint8Array) return [key, ''];
   if (Array.isArray(key) && key.length === 2) return key;
   throw new TypeError('a key must be a string, a Uint8Array or [partitionKey, sortKey]');
 }
 
 /** @param {string} route @param {Key} key */
-export function keyUrl(route, key) {
+function keyUrl(route, key) {
   const [partition, sort] = splitKey(key);
   const url = `${route}/${keySegment(partition)}?encoding=base64url`;
   return sort === '' ? url : `${url}&sort=${base64url(sort)}`;
 }
 
 /** @param {Key} key */
-export function keyFields(key) {
+function keyFields(key) {
   const [partition, sort] = splitKey(key);
   return { partition_key_base64: base64(partition), sort_key_base64: base64(sort) };
 }
@@ -68,24 +70,29 @@ export function keyFields(key) {
  * Reads a JSON field that has a `_base64` variant. The result is a string if it is valid UTF-8.
  * @param {Record<string, any>} object @param {string} name @returns {string | Buffer}
  */
-export function bytesField(object, name) {
+function bytesField(object, name) {
   if (name in object) return object[name];
   const bytes = Buffer.from(object[`${name}_base64`] ?? '', 'base64');
   return isUtf8(bytes) ? bytes.toString() : bytes;
 }
 
 /** @param {bigint} value */
-export const fitsInt64 = (value) => BigInt.asIntN(64, value) === value;
+const fitsInt64 = (value) => BigInt.asIntN(64, value) === value;
 
 /** @param {number | bigint} value */
-export function int64(value) {
+function int64(value) {
   if (typeof value === 'bigint' ? fitsInt64(value) : Number.isSafeInteger(value)) return BigInt(value);
   throw new TypeError(`expected a safe integer or a 64-bit bigint, got ${typeof value} ${value}`);
 }
 
 /** @param {Duration} value */
-export function duration(value) {
+function duration(value) {
   if (typeof value === 'string') return value;
   if (Number.isFinite(value) && value > 0) return `${Math.ceil(value)}ms`;
   throw new TypeError(`expected a positive number of milliseconds or text such as "7d", got ${value}`);
 }
+
+module.exports = {
+  base64, base64url, bucketPath, bytesField, duration, fitsInt64, int64, keyFields, keySegment, keyUrl, nameSegment,
+  splitKey, toBuffer, wellFormed,
+};

@@ -1,7 +1,9 @@
 // Single HTTP exchanges with one address, over pooled connections.
-import http from 'node:http';
-import https from 'node:https';
-import { errorFromProblem, StarlingError, TimeoutError, UnavailableError } from './errors.js';
+'use strict';
+
+const http = require('node:http');
+const https = require('node:https');
+const { errorFromProblem, StarlingError, TimeoutError, UnavailableError } = require('./errors.js');
 
 /**
  * @typedef {object} Message
@@ -18,7 +20,7 @@ import { errorFromProblem, StarlingError, TimeoutError, UnavailableError } from 
 // Contexts and session tokens can exceed Node's default limit of 16 KiB.
 const MAX_HEADER_BYTES = 1 << 20;
 
-export class Endpoint {
+class Endpoint {
   /** The endpoint failed, and has not answered since. */
   down = false;
   hasAnswered = false;
@@ -121,7 +123,7 @@ export class Endpoint {
 }
 
 /** @param {string} origin @param {NodeJS.ErrnoException} cause */
-export function networkError(origin, cause) {
+function networkError(origin, cause) {
   const reason = /CERT|SSL|TLS|VERIFY|PURPOSE|EPROTO/.test(cause.code ?? '') ? 'TLS_FAILED' : 'UNREACHABLE';
   return new UnavailableError(reason, `the connection to ${origin} failed: ${cause.message || cause.code}`, { cause });
 }
@@ -138,3 +140,5 @@ function proxyError(origin, status) {
   const detail = `${origin} answered with status ${status}, but not in the format of Starling's HTTP API`;
   return errorFromProblem({ reason, status, outcome, detail });
 }
+
+module.exports = { Endpoint, networkError };

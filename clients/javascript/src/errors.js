@@ -1,3 +1,5 @@
+'use strict';
+
 /**
  * @typedef {object} ErrorDetails
  * @property {'rejected' | 'unknown'} [outcome]
@@ -7,7 +9,7 @@
  */
 
 /** The base class of the library's errors. Arguments of the wrong form cause a TypeError instead. */
-export class StarlingError extends Error {
+class StarlingError extends Error {
   /** @param {string} reason @param {string} message @param {ErrorDetails} details */
   constructor(reason, message, { outcome, status, metadata = {}, cause } = {}) {
     super(message, cause === undefined ? undefined : { cause });
@@ -23,40 +25,40 @@ export class StarlingError extends Error {
 }
 
 /** The write may or may not take effect. `cause` is the error that ended the retries. */
-export class OutcomeUnknownError extends StarlingError {}
+class OutcomeUnknownError extends StarlingError {}
 /** The call's signal was aborted, or the client was closed. */
-export class AbortError extends StarlingError {}
+class AbortError extends StarlingError {}
 /** No node, or too few replicas, could serve the call. */
-export class UnavailableError extends StarlingError {}
+class UnavailableError extends StarlingError {}
 /** No answer arrived before the deadline. */
-export class TimeoutError extends UnavailableError {}
+class TimeoutError extends UnavailableError {}
 /** The cluster shed the call until its deadline. */
-export class OverloadedError extends StarlingError {}
+class OverloadedError extends StarlingError {}
 /** A user's rate quota or a bucket's size quota is exhausted. */
-export class QuotaError extends StarlingError {}
+class QuotaError extends StarlingError {}
 /** The write's condition was not met, or its fencing token is stale. */
-export class PreconditionError extends StarlingError {}
+class PreconditionError extends StarlingError {}
 /** The node found the request invalid. */
-export class InvalidArgumentError extends StarlingError {}
+class InvalidArgumentError extends StarlingError {}
 /** The credentials are invalid or lack a permission. */
-export class PermissionError extends StarlingError {}
+class PermissionError extends StarlingError {}
 /** The nodes belong to another cluster. */
-export class WrongClusterError extends StarlingError {}
+class WrongClusterError extends StarlingError {}
 /** The bucket, the index or the item to touch does not exist. */
-export class NotFoundError extends StarlingError {}
+class NotFoundError extends StarlingError {}
 /** The bucket already exists. */
-export class BucketExistsError extends StarlingError {}
+class BucketExistsError extends StarlingError {}
 /** One value was required, but the item has several. */
-export class SiblingsError extends StarlingError {}
+class SiblingsError extends StarlingError {}
 /** The lease has another holder. */
-export class LeaseHeldError extends StarlingError {}
+class LeaseHeldError extends StarlingError {}
 /** The lease could not be renewed in time. */
-export class LeaseLostError extends StarlingError {}
+class LeaseLostError extends StarlingError {}
 /** The changes after the checkpoint are no longer retained. */
-export class WatchTooOldError extends StarlingError {}
+class WatchTooOldError extends StarlingError {}
 
 /** Some items of a batch failed. `outcome` is `rejected` only if no item can have been written. */
-export class BatchError extends StarlingError {
+class BatchError extends StarlingError {
   /** @param {PromiseSettledResult<unknown>[]} results */
   constructor(results) {
     /** @type {StarlingError[]} */
@@ -99,13 +101,13 @@ const CLASS_BY_STATUS = {
 /** @typedef {ErrorDetails & {reason: string, detail: string, status: number}} Problem */
 
 /** @param {Problem} problem */
-export function errorFromProblem(problem) {
+function errorFromProblem(problem) {
   const ErrorClass = CLASS_BY_REASON[problem.reason] ?? CLASS_BY_STATUS[problem.status] ?? StarlingError;
   return new ErrorClass(problem.reason, problem.detail, problem);
 }
 
 /** @param {StarlingError} cause */
-export function outcomeUnknown(cause) {
+function outcomeUnknown(cause) {
   const message = `the write may or may not take effect: ${cause.message}`;
   return new OutcomeUnknownError('OUTCOME_UNKNOWN', message, { outcome: 'unknown', cause });
 }
@@ -114,7 +116,7 @@ export function outcomeUnknown(cause) {
  * Narrows a caught value to a StarlingError, and rethrows anything else.
  * @param {unknown} caught
  */
-export function expected(caught) {
+function expected(caught) {
   if (caught instanceof StarlingError) return caught;
   throw caught;
 }
@@ -123,6 +125,13 @@ export function expected(caught) {
  * Returns the error that ended a call, even if an earlier attempt has an unknown outcome.
  * @param {unknown} caught
  */
-export function lastFailure(caught) {
+function lastFailure(caught) {
   return expected(caught instanceof OutcomeUnknownError ? caught.cause : caught);
 }
+
+module.exports = {
+  AbortError, BatchError, BucketExistsError, errorFromProblem, expected, InvalidArgumentError, lastFailure,
+  LeaseHeldError, LeaseLostError, NotFoundError, outcomeUnknown, OutcomeUnknownError, OverloadedError,
+  PermissionError, PreconditionError, QuotaError, SiblingsError, StarlingError, TimeoutError, UnavailableError,
+  WatchTooOldError, WrongClusterError,
+};

@@ -1,10 +1,12 @@
 // Follows a bucket's change feed across connections and nodes.
-import { performance } from 'node:perf_hooks';
-import { networkError } from './endpoint.js';
-import { errorFromProblem, expected, UnavailableError } from './errors.js';
-import { itemFromJson } from './item.js';
-import { withParameter } from './options.js';
-import { backoff, isRefusal, isTransient } from './retry.js';
+'use strict';
+
+const { performance } = require('node:perf_hooks');
+const { networkError } = require('./endpoint.js');
+const { errorFromProblem, expected, UnavailableError } = require('./errors.js');
+const { itemFromJson } = require('./item.js');
+const { withParameter } = require('./options.js');
+const { backoff, isRefusal, isTransient } = require('./retry.js');
 
 /**
  * - `change`: an item was written, or deleted if it does not exist. Changes can repeat.
@@ -61,7 +63,7 @@ async function* readEvents(incoming, scope, origin) {
 }
 
 /** @param {string} since */
-export const isScan = (since) => since === 'beginning' || since.startsWith('scan.');
+const isScan = (since) => since === 'beginning' || since.startsWith('scan.');
 
 /**
  * @template T
@@ -69,7 +71,7 @@ export const isScan = (since) => since === 'beginning' || since.startsWith('scan
  * @param {import('./codecs.js').Codec<T>} codec @param {WatchOptions} options
  * @returns {AsyncGenerator<FeedEvent<T>, void, undefined>}
  */
-export async function* follow(dispatcher, route, codec, { since, r, signal }, calledAt = performance.now()) {
+async function* follow(dispatcher, route, codec, { since, r, signal }, calledAt = performance.now()) {
   const { cluster } = dispatcher;
   if (since === undefined) cluster.clock.invalidate(); // an old estimate may have drifted
   const askedAt = performance.now();
@@ -115,3 +117,5 @@ export async function* follow(dispatcher, route, codec, { since, r, signal }, ca
   }
   throw scope.error();
 }
+
+module.exports = { follow, isScan };

@@ -1,6 +1,8 @@
-import { inspect } from 'node:util';
-import { bytesField } from './encoding.js';
-import { SiblingsError } from './errors.js';
+'use strict';
+
+const { inspect } = require('node:util');
+const { bytesField } = require('./encoding.js');
+const { SiblingsError } = require('./errors.js');
 
 /** @typedef {import('./encoding.js').Bytes} Bytes */
 /** @typedef {{bytes?: Buffer, version?: string, expires?: string}} Version */
@@ -15,7 +17,7 @@ import { SiblingsError } from './errors.js';
  * An item as a read found it: with no value, one value, or several concurrent values (siblings).
  * @template T
  */
-export class Item {
+class Item {
   #codec;
   #versions;
   /** @type {T[] | undefined} */
@@ -79,7 +81,7 @@ function liveVersions(versions) {
 }
 
 /** @template T @param {import('./codecs.js').Codec<T>} codec @param {Record<string, any>} json @returns {Item<T>} */
-export function itemFromJson(codec, json) {
+function itemFromJson(codec, json) {
   const key = /** @type {const} */ ([bytesField(json, 'partition_key'), bytesField(json, 'sort_key')]);
   return new Item(codec, key, liveVersions(json.versions), json.context);
 }
@@ -89,7 +91,7 @@ export function itemFromJson(codec, json) {
  * @param {import('./codecs.js').Codec<T>} codec @param {readonly [Bytes, Bytes]} key
  * @param {import('./endpoint.js').Reply} reply @returns {Item<T>}
  */
-export function itemFromReply(codec, key, { status, incoming, body, json }) {
+function itemFromReply(codec, key, { status, incoming, body, json }) {
   const headers = /** @type {Record<string, string | undefined>} */ (incoming.headers);
   const versions = status === 200
     ? [{ bytes: body, version: headers['starling-version'], expires: headers['starling-expires'] }]
@@ -98,6 +100,8 @@ export function itemFromReply(codec, key, { status, incoming, body, json }) {
 }
 
 /** @param {Record<string, any>} json @returns {Written} */
-export function writtenFromJson({ version, context, expires }) {
+function writtenFromJson({ version, context, expires }) {
   return { version, context, expires: expires && new Date(expires) };
 }
+
+module.exports = { Item, itemFromJson, itemFromReply, writtenFromJson };

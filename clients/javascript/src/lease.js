@@ -1,7 +1,9 @@
-import { bucketPath, keyUrl } from './encoding.js';
-import { AbortError, expected, lastFailure, LeaseHeldError, LeaseLostError } from './errors.js';
-import { checkOptions, withOptions } from './options.js';
-import { Attempts, backoff, isTransient } from './retry.js';
+'use strict';
+
+const { bucketPath, keyUrl } = require('./encoding.js');
+const { AbortError, expected, lastFailure, LeaseHeldError, LeaseLostError } = require('./errors.js');
+const { checkOptions, withOptions } = require('./options.js');
+const { Attempts, backoff, isTransient } = require('./retry.js');
 
 /** @typedef {import('./dispatcher.js').Dispatcher} Dispatcher */
 /** @typedef {import('./dispatcher.js').Result} Result */
@@ -24,7 +26,7 @@ const CHECK_INTERVAL_MS = 1000;
 const timeLeft = (grant) => Math.max(grant.json.valid_for_ms - grant.sinceSent(), 0);
 
 /** A lease that renews itself, and keeps the process running, until it is released or lost. */
-export class Lease {
+class Lease {
   #dispatcher;
   #url;
   #controller = new AbortController();
@@ -117,7 +119,7 @@ export class Lease {
 }
 
 /** @param {Dispatcher} dispatcher @param {string} name @param {LeaseOptions} options */
-export async function acquire(dispatcher, name, options) {
+async function acquire(dispatcher, name, options) {
   checkOptions(options, ['ttl', 'wait', 'label', 'bucket', 'signal']);
   const { ttl, label, signal, bucket = 'leases', wait = Infinity } = options;
   const leaseUrl = keyUrl(`${bucketPath(bucket)}/leases`, [name, '']);
@@ -143,3 +145,5 @@ export async function acquire(dispatcher, name, options) {
   } while (!waiting.ended);
   throw attempts.finalError(waiting.error());
 }
+
+module.exports = { acquire, Lease };

@@ -1,5 +1,7 @@
 // Validates the options of a call, and converts them to query parameters and headers.
-import { base64url, duration, int64, wellFormed } from './encoding.js';
+'use strict';
+
+const { base64url, duration, int64, wellFormed } = require('./encoding.js');
 
 /** @typedef {import('./encoding.js').Bytes} Bytes */
 /** @typedef {import('./encoding.js').Duration} Duration */
@@ -26,13 +28,13 @@ import { base64url, duration, int64, wellFormed } from './encoding.js';
 /** @typedef {{limit?: number, pageSize?: number}} Paging `limit` bounds the total number of results. */
 /** @typedef {ReadOptions & Paging & {prefix?: Bytes, from?: Bytes, to?: Bytes, reverse?: boolean}} RangeOptions */
 
-export const CALL = ['timeout', 'signal'];
-export const READ = [...CALL, 'r', 'strict', 'sloppy'];
-export const WRITE = [...CALL, 'w', 'strict', 'sloppy', 'durability'];
-export const EXPIRY = ['ttl', 'keepTtl'];
-export const CONDITIONS = ['ifAbsent', 'ifPresent', 'ifVersion', 'ifValue', 'ifAtLeast', 'fence'];
-export const PAGING = ['limit', 'pageSize'];
-export const RANGE = [...READ, ...PAGING, 'prefix', 'from', 'to', 'reverse'];
+const CALL = ['timeout', 'signal'];
+const READ = [...CALL, 'r', 'strict', 'sloppy'];
+const WRITE = [...CALL, 'w', 'strict', 'sloppy', 'durability'];
+const EXPIRY = ['ttl', 'keepTtl'];
+const CONDITIONS = ['ifAbsent', 'ifPresent', 'ifVersion', 'ifValue', 'ifAtLeast', 'fence'];
+const PAGING = ['limit', 'pageSize'];
+const RANGE = [...READ, ...PAGING, 'prefix', 'from', 'to', 'reverse'];
 
 // Ignoring one of these when it is undefined would silently make a write unconditional.
 const GUARDS = ['context', 'ifVersion', 'ifValue', 'ifAtLeast', 'fence'];
@@ -40,7 +42,7 @@ const FLAGS = ['strict', 'sloppy', 'keepTtl', 'ifAbsent', 'ifPresent', 'reverse'
 const AMOUNTS = ['timeout', 'wait', 'limit'];
 
 /** @param {Record<string, any>} options @param {string[]} allowed */
-export function checkOptions(options, allowed) {
+function checkOptions(options, allowed) {
   if (typeof options !== 'object' || options === null) throw new TypeError('options must be an object');
   for (const name in options) {
     const value = options[name];
@@ -77,7 +79,7 @@ const PARAMETERS = {
 };
 
 /** @param {string} url @param {string} name @param {unknown} value */
-export function withParameter(url, name, value) {
+function withParameter(url, name, value) {
   if (value === undefined) return url;
   return `${url}${url.includes('?') ? '&' : '?'}${name}=${encodeURIComponent(String(value))}`;
 }
@@ -86,7 +88,7 @@ export function withParameter(url, name, value) {
  * Checks the options, and appends those that are query parameters to a URL.
  * @param {string} url @param {Record<string, any>} options @param {string[]} allowed
  */
-export function withOptions(url, options, allowed) {
+function withOptions(url, options, allowed) {
   checkOptions(options, allowed);
   for (const option in options) {
     const parameter = PARAMETERS[option];
@@ -98,7 +100,7 @@ export function withOptions(url, options, allowed) {
 }
 
 /** @param {Conditions<unknown> & {context?: string}} options */
-export function conditionHeaders({ context, ifAbsent, ifPresent, ifVersion }) {
+function conditionHeaders({ context, ifAbsent, ifPresent, ifVersion }) {
   if (ifPresent && ifVersion !== undefined) throw new TypeError('ifPresent cannot be combined with ifVersion');
   /** @type {Record<string, string>} */
   const headers = {};
@@ -108,3 +110,7 @@ export function conditionHeaders({ context, ifAbsent, ifPresent, ifVersion }) {
   if (ifAbsent) headers['if-none-match'] = '*';
   return headers;
 }
+
+module.exports = {
+  CALL, checkOptions, conditionHeaders, CONDITIONS, EXPIRY, PAGING, RANGE, READ, withOptions, withParameter, WRITE,
+};

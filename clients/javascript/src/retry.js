@@ -1,5 +1,7 @@
 // The rules for retries. This file uses no clock, randomness or I/O.
-import { AbortError, outcomeUnknown, PreconditionError } from './errors.js';
+'use strict';
+
+const { AbortError, outcomeUnknown, PreconditionError } = require('./errors.js');
 
 /** @typedef {import('./errors.js').StarlingError} StarlingError */
 /** @typedef {'fail' | 'next-node' | 'each-node-once' | 'back-off' | 'await-quota' | 'new-id'} Action */
@@ -39,19 +41,19 @@ const ACTION_BY_REASON = {
 const isMisdirected = (error) => error.status === 421;
 
 /** @param {StarlingError} error @returns {Action} */
-export function actionFor(error) {
+function actionFor(error) {
   if (error.metadata.too_old) return 'fail';
   return isMisdirected(error) ? 'each-node-once' : ACTION_BY_REASON[error.reason] ?? 'fail';
 }
 
 /** @param {StarlingError} error Reports whether the node will refuse this client again. */
-export const isRefusal = (error) => isMisdirected(error) || error.reason === 'TLS_FAILED';
+const isRefusal = (error) => isMisdirected(error) || error.reason === 'TLS_FAILED';
 
 /** @param {StarlingError} error Reports whether a feed or a lease should outlast the error. */
-export const isTransient = (error) => actionFor(error) !== 'fail' && !isRefusal(error);
+const isTransient = (error) => actionFor(error) !== 'fail' && !isRefusal(error);
 
 /** @param {number} round From 0. @param {number} random From 0 to 1. */
-export const backoff = (round, random) => Math.min(25 * 2 ** round, 1000) * (0.5 + random);
+const backoff = (round, random) => Math.min(25 * 2 ** round, 1000) * (0.5 + random);
 
 /**
  * Returns the milliseconds for an attempt that leave time to try another node.
@@ -59,13 +61,13 @@ export const backoff = (round, random) => Math.min(25 * 2 ** round, 1000) * (0.5
  * @param {number} remaining
  * @param {number} timeouts The number of earlier attempts that timed out.
  */
-export function attemptTimeout({ bulk, body }, remaining, timeouts) {
+function attemptTimeout({ bulk, body }, remaining, timeouts) {
   const share = remaining < 400 ? remaining : remaining / 2;
   return bulk ? share : Math.min(share, 1000 * (1 + (body?.length ?? 0) / 2 ** 22) * 2 ** timeouts);
 }
 
 /** The failed attempts of one call, or of one item of a batch. */
-export class Attempts {
+class Attempts {
   /** @type {string | undefined} */
   requestId;
   /** Once true, this stays true: a rejected retry does not reveal the outcome of earlier attempts. */
@@ -105,3 +107,5 @@ export class Attempts {
     return error;
   }
 }
+
+module.exports = { actionFor, Attempts, attemptTimeout, backoff, isRefusal, isTransient };

@@ -1,6 +1,8 @@
 // Deadlines and cancellation. Every wait in the library ends with its scope.
-import { performance } from 'node:perf_hooks';
-import { AbortError, TimeoutError } from './errors.js';
+'use strict';
+
+const { performance } = require('node:perf_hooks');
+const { AbortError, TimeoutError } = require('./errors.js');
 
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
@@ -30,7 +32,7 @@ function subscribe(signal, callback) {
 }
 
 /** A scope ends at its deadline, when its signal aborts, or when the client closes. */
-export class Scope {
+class Scope {
   #lifetime;
   #deadline;
   #signal;
@@ -97,7 +99,7 @@ export class Scope {
 }
 
 /** Bounds the number of tasks that run at once. The deadlines of the waiting tasks bound the queue. */
-export class Semaphore {
+class Semaphore {
   #free;
   /** @type {Set<() => void>} */
   #sleepers = new Set();
@@ -123,3 +125,5 @@ export class Semaphore {
     }
   }
 }
+
+module.exports = { Scope, Semaphore };

@@ -1,11 +1,13 @@
-import { wellFormed } from './encoding.js';
-import { Semaphore } from './scope.js';
+'use strict';
+
+const { wellFormed } = require('./encoding.js');
+const { Semaphore } = require('./scope.js');
 
 // Each concurrent call adds a token to the next request's header, whose size proxies limit.
 const MAX_CALLS_IN_FLIGHT = 4;
 const TOO_LARGE = 'too-large';
 
-export class SessionState {
+class SessionState {
   slots = new Semaphore(MAX_CALLS_IN_FLIGHT);
   /** @type {Set<string>} */
   tokens = new Set();
@@ -36,14 +38,14 @@ export class SessionState {
 const states = new WeakMap();
 
 /** @param {Session} session */
-export function sessionState(session) {
+function sessionState(session) {
   const state = states.get(session);
   if (!state) throw new TypeError('session must come from Client.session()');
   return state;
 }
 
 /** Calls that share a session read their own writes, and never read older versions than before. */
-export class Session {
+class Session {
   /** @param {string} token */
   constructor(token = '') {
     const state = new SessionState();
@@ -60,3 +62,5 @@ export class Session {
     return sessionState(this).token;
   }
 }
+
+module.exports = { Session, SessionState, sessionState };

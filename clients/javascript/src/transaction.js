@@ -1,5 +1,7 @@
-import { base64, duration, int64, keyFields } from './encoding.js';
-import { CALL, checkOptions, CONDITIONS, EXPIRY } from './options.js';
+'use strict';
+
+const { base64, duration, int64, keyFields } = require('./encoding.js');
+const { CALL, checkOptions, CONDITIONS, EXPIRY } = require('./options.js');
 
 /** @typedef {import('./encoding.js').Key} Key */
 /** @typedef {import('./options.js').Expiry} Expiry */
@@ -7,7 +9,7 @@ import { CALL, checkOptions, CONDITIONS, EXPIRY } from './options.js';
 /** @template T @typedef {import('./options.js').Conditions<T> & {context?: string}} Conditions */
 
 /** Collects up to 100 actions on items of linearizable buckets. `commit` applies all or none. */
-export class Transaction {
+class Transaction {
   #dispatcher;
   /** @type {object[]} */
   #actions = [];
@@ -91,3 +93,5 @@ export class Transaction {
     return this;
   }
 }
+
+module.exports = { Transaction };

@@ -1,11 +1,13 @@
 // Lets the conformance scenarios in test/clients call the library, with one JSON request per line.
-import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
-import { createInterface } from 'node:readline';
+'use strict';
+
+const { once } = require('node:events');
+const { readFileSync } = require('node:fs');
+const { createInterface } = require('node:readline');
 
 const realNow = Date.now;
 Date.now = () => realNow() + Number(process.env.CLOCK_SKEW_MS ?? 0);
-const { Client } = await import('starling-db');
+const { Client } = require('starling-db');
 
 const clients = new Map();
 const sessions = new Map();

@@ -1,12 +1,14 @@
 // Exact sequences of faults, from a scripted server. The conformance scenarios use real nodes.
-import assert from 'node:assert/strict';
-import { execFile, execFileSync } from 'node:child_process';
-import { getEventListeners, once } from 'node:events';
-import http from 'node:http';
-import https from 'node:https';
-import test from 'node:test';
-import { promisify } from 'node:util';
-import { Client } from 'starling-db';
+'use strict';
+
+const assert = require('node:assert/strict');
+const { execFile, execFileSync } = require('node:child_process');
+const { getEventListeners, once } = require('node:events');
+const http = require('node:http');
+const https = require('node:https');
+const test = require('node:test');
+const { promisify } = require('node:util');
+const { Client } = require('starling-db');
 
 const CLUSTER_TIME = Date.UTC(2040, 0);
 const UNKNOWN = { name: 'OutcomeUnknownError', outcome: 'unknown' };
@@ -264,7 +266,7 @@ test('a process exits without closing its client', async (t) => {
   const endless = (response) => response.write('id: one\n\n');
   const { origin } = await serve(t, value, endless, ok({ token: '1', valid_for_ms: 3_600_000 }));
   const program = `
-    import { Client } from '${new URL('../src/index.js', import.meta.url)}';
+    import { Client } from ${JSON.stringify(require.resolve('starling-db'))};
     const db = new Client('${origin}', { timeout: 3_600_000 });
     await db.bucket('b').get('k');
     for await (const event of db.bucket('b').watch()) break;

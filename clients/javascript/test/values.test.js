@@ -1,7 +1,9 @@
-import assert from 'node:assert/strict';
-import test from 'node:test';
-import { inspect } from 'node:util';
-import { Client } from 'starling-db';
+'use strict';
+
+const assert = require('node:assert/strict');
+const test = require('node:test');
+const { inspect } = require('node:util');
+const { Client } = require('starling-db');
 
 // With no time for a call, the client sends nothing.
 const db = new Client('http://127.0.0.1:1', { timeout: 0 });
