@@ -360,8 +360,9 @@ var flagCases = map[string]flagCase{
 	"doctor node": {
 		args: "--config $DIR/missing", rejectedFlags: connectionFlagNames, hasConfigFlags: true, flags: configProbes,
 	},
-	"dev": {args: "--nodes 0", rejectedFlags: connectionFlagNames + " json raw", flags: mergeProbes(
+	"dev": {args: "--nodes 0", rejectedFlags: connectionFlagNames + " raw", flags: mergeProbes(
 		flagProbes{"--verbose": noVisibleEffect, "--api-cors-origins localhost": "invalid origin"},
+		testedIn("dev_json_test.go", "--output json", "--random-ports", "--exit-with-stdin"),
 		testedIn("dev_test.go", "--dir", "--archive", "--nodes", "--datacenters", "--ephemeral"))},
 	"tour": {args: "--pause -1s", rejectedFlags: connectionFlagNames + " json raw",
 		flags: testedIn("tour_test.go", "--dir", "--keep", "--pause")},

@@ -48,7 +48,7 @@ var globalFlagsByLocalCommand = map[string][]string{
 // their errors as JSON.
 var unsupportedFormats = map[string][]cmdenv.Format{
 	"completion":      {cmdenv.JSON},
-	"dev":             {cmdenv.JSON, cmdenv.Raw},
+	"dev":             {cmdenv.Raw},
 	"help":            {cmdenv.JSON},
 	"tour":            {cmdenv.JSON, cmdenv.Raw},
 	"backup copy":     {cmdenv.Raw},

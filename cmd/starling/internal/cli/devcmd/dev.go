@@ -46,6 +46,8 @@ type devFlags struct {
 	datacenters    int
 	ephemeral      bool
 	verbose        bool
+	randomPorts    bool
+	exitWithStdin  bool
 	nodesFlagGiven bool // --nodes was given
 }
 
@@ -60,28 +62,30 @@ Ctrl-C. The data is stored on disk and is reused by the next run with the same -
 The cluster serves the HTTP API. It also runs continuous backup, which starling watch and starling
 restore require. The backups and their encryption key are stored under --dir, unless you name another
 directory with --archive. If that directory differs from the previous run's, backups start over.
-The default archive retains two days of backups. A directory that you name is never pruned.`,
+The default archive retains two days of backups. A directory that you name is never pruned.
+
+With -o json, the command prints one line with the addresses when the cluster is ready for writes.`,
 		Example: `  starling dev
   starling dev --ephemeral --nodes 3
   starling dev --archive backups
-  starling dev --ephemeral --nodes 6 --datacenters 2`,
+  starling dev --ephemeral --nodes 6 --datacenters 2
+  starling dev --ephemeral --nodes 1 --random-ports --exit-with-stdin -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			f.nodesFlagGiven = cmd.Flags().Changed("nodes")
-			if err := config.CheckOrigins(f.corsOrigins); err != nil {
-				return cmdenv.Usagef("--api-cors-origins: %w", err)
+			if err := f.validate(cmd.Flags().Changed("dir")); err != nil {
+				return err
 			}
-			if f.nodes < 1 || f.nodes > maxDevNodes {
-				return cmdenv.Usagef("invalid --nodes %d: must be 1 to %d", f.nodes, maxDevNodes)
+			ctx, cancel := context.WithCancel(cmd.Context())
+			defer cancel()
+			if f.exitWithStdin {
+				// A read of stdin cannot be interrupted, so nothing waits for this goroutine.
+				go func() {
+					_, _ = io.Copy(io.Discard, env.In) // an error also ends the input
+					cancel()
+				}()
 			}
-			if f.datacenters < 1 || f.datacenters > f.nodes {
-				return cmdenv.Usagef("invalid --datacenters %d: must be 1 to %d, the number of nodes",
-					f.datacenters, f.nodes)
-			}
-			if f.ephemeral && cmd.Flags().Changed("dir") {
-				return cmdenv.Usagef("--ephemeral cannot be combined with --dir")
-			}
-			return runDev(cmd.Context(), env, f)
+			return runDev(ctx, env, f)
 		},
 	}
 	flags := cmd.Flags()
@@ -93,8 +97,30 @@ The default archive retains two days of backups. A directory that you name is ne
 	flags.IntVar(&f.nodes, "nodes", 5, "number of nodes")
 	flags.IntVar(&f.datacenters, "datacenters", 1, "number of datacenters (dc1, dc2, ...) to create for a new cluster")
 	flags.BoolVar(&f.ephemeral, "ephemeral", false, "use a temporary data directory and delete it on exit")
+	flags.BoolVar(&f.randomPorts, "random-ports", false,
+		"listen on ports that the operating system selects; requires --nodes 1")
+	flags.BoolVar(&f.exitWithStdin, "exit-with-stdin", false,
+		"shut down when stdin closes, as a pipe does when the parent process dies")
 	flags.BoolVar(&f.verbose, "verbose", false, "log informational messages as well as warnings and errors")
 	return cmd
+}
+
+func (f devFlags) validate(dirFlagGiven bool) error {
+	if err := config.CheckOrigins(f.corsOrigins); err != nil {
+		return cmdenv.Usagef("--api-cors-origins: %w", err)
+	}
+	switch {
+	case f.nodes < 1 || f.nodes > maxDevNodes:
+		return cmdenv.Usagef("invalid --nodes %d: must be 1 to %d", f.nodes, maxDevNodes)
+	case f.datacenters < 1 || f.datacenters > f.nodes:
+		return cmdenv.Usagef("invalid --datacenters %d: must be 1 to %d, the number of nodes", f.datacenters, f.nodes)
+	case f.ephemeral && dirFlagGiven:
+		return cmdenv.Usagef("--ephemeral cannot be combined with --dir")
+	case f.randomPorts && f.nodes != 1:
+		// Several nodes must know the gossip port of the first one before it starts.
+		return cmdenv.Usagef("--random-ports requires --nodes 1")
+	}
+	return nil
 }
 
 func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
@@ -108,9 +134,11 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	if err != nil {
 		return err
 	}
-	ports, err := findFreeDevPorts(indexes[len(indexes)-1] + 1)
-	if err != nil {
-		return err
+	ports := randomPorts
+	if !f.randomPorts {
+		if ports, err = findFreeDevPorts(indexes[len(indexes)-1] + 1); err != nil {
+			return err
+		}
 	}
 	// Keep running if the log is piped to a program that exits before this one.
 	signal.Ignore(syscall.SIGPIPE)
@@ -139,7 +167,10 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	}()
 	for _, i := range indexes {
 		c := devConfig(f, ports, i)
-		c.Join, c.BootstrapExpect = []string{ports.addr(indexes[0], gossipPortOffset)}, len(indexes)
+		c.BootstrapExpect = len(indexes)
+		if !f.randomPorts {
+			c.Join = []string{ports.addr(indexes[0], gossipPortOffset)}
+		}
 		c.Archive, c.ArchiveKey = archive.Location, archive.KeyFile
 		if err := d.startNode(ctx, c); err != nil {
 			return err
@@ -151,7 +182,10 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	if err := cmdenv.WriteFile(filepath.Join(f.dir, readyMarkerFile), nil, 0o600); err != nil {
 		return err
 	}
-	if err := d.awaitDiscovery(ctx); err != nil {
+	if err := d.awaitDiscovery(ctx); err != nil && ctx.Err() == nil {
+		if env.Output == cmdenv.JSON { // a program takes the output as a promise that writes succeed
+			return fmt.Errorf("the nodes failed to discover each other: %w", err)
+		}
 		env.Notef("Not all nodes have discovered each other yet: %v", err)
 	}
 	if err := d.configureBackups(ctx, f, archive); err != nil && ctx.Err() == nil {
@@ -163,7 +197,15 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	if f.archive == "" && archive.Location != "" {
 		defer startPruning(ctx, archive, telemetry.NewLogger(d.log, config.Default()))()
 	}
-	d.printWelcome(f, archive, time.Since(began))
+	switch {
+	case ctx.Err() != nil: // the startup was interrupted
+	case env.Output == cmdenv.JSON:
+		if err := d.printAddresses(f.dir); err != nil {
+			return err
+		}
+	default:
+		d.printWelcome(f, archive, time.Since(began))
+	}
 	err = d.wait(ctx)
 	if err == nil && !f.verbose {
 		d.log.Close() // suppress warnings about peers that have already shut down
@@ -334,6 +376,28 @@ func awaitPeersReady(ctx context.Context, addr string, nodes int) error {
 			return errors.Join(ctx.Err(), c.Close())
 		}
 	}
+}
+
+// printAddresses prints the line of JSON that tells a program that the cluster is ready.
+func (d *devCluster) printAddresses(dir string) error {
+	type addresses struct {
+		Name       string `json:"name"`
+		ClientAddr string `json:"client_addr"`
+		APIURL     string `json:"api_url"`
+		ConsoleURL string `json:"console_url"`
+	}
+	ready := struct {
+		Nodes []addresses `json:"nodes"`
+		Dir   string      `json:"dir"`
+	}{Dir: dir}
+	for _, n := range d.nodes {
+		a := n.Addrs()
+		ready.Nodes = append(ready.Nodes, addresses{n.Name(), a.Client, "http://" + a.API, "http://" + a.HTTP})
+	}
+	if err := render.EncodeJSON(d.env.Stdout, ready); err != nil {
+		return err
+	}
+	return d.env.Stdout.Flush()
 }
 
 // printWelcome prints the addresses of the nodes and some commands to try.

@@ -28,9 +28,15 @@ const (
 // fixed offsets from it.
 type devPorts int
 
+// randomPorts lets the operating system select each port, so that concurrent clusters cannot collide.
+const randomPorts devPorts = 0
+
 // addr returns a loopback address of the node with the given index. port is an offset such as
 // clientPortOffset.
 func (p devPorts) addr(node, port int) string {
+	if p == randomPorts {
+		return "127.0.0.1:0"
+	}
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(int(p)+node*devNodePortStride+port))
 }
 
