@@ -1,23 +1,26 @@
 'use strict';
 
-const { runBatch } = require('./batch.js');
+const { identity, runBatch } = require('./batch.js');
 const { Entries, ReplicatedMap, ReplicatedSet } = require('./collections.js');
 const { Counter } = require('./counter.js');
 const {
-  base64, base64url, bucketPath, duration, int64, keyFields, keySegment, keyUrl, nameSegment, splitKey, toBuffer,
-  wellFormed,
+  base64, base64url, bucketPath, duration, headerList, int64, keyFields, keySegment, keyUrl, nameSegment, splitKey,
+  toBuffer, wellFormed,
 } = require('./encoding.js');
-const { expected, SiblingsError } = require('./errors.js');
+const { expected } = require('./errors.js');
 const { follow, isScan } = require('./feed.js');
+const { parseHistory } = require('./history.js');
 const { itemFromJson, itemFromReply, writtenFromJson } = require('./item.js');
 const {
   CALL, checkOptions, conditionHeaders, CONDITIONS, EXPIRY, PAGING, RANGE, READ, withOptions, withParameter, WRITE,
 } = require('./options.js');
+const { countRange, deleteRange } = require('./ranges.js');
 const { backoff } = require('./retry.js');
 
 /** @typedef {import('./encoding.js').Bytes} Bytes */
 /** @typedef {import('./encoding.js').Duration} Duration */
 /** @typedef {import('./encoding.js').Key} Key */
+/** @typedef {import('./encoding.js').Time} Time */
 /** @typedef {import('./options.js').CallOptions} CallOptions */
 /** @typedef {import('./options.js').Expiry} Expiry */
 /** @typedef {import('./options.js').InSession} InSession */
@@ -29,6 +32,11 @@ const { backoff } = require('./retry.js');
 /** @template T @typedef {import('./item.js').Item<T>} Item */
 /** @template T @typedef {import('./options.js').Conditions<T>} Conditions */
 /** @template T @typedef {T | typeof KEEP | typeof DELETE} Change */
+/**
+ * @template T
+ * @typedef {ReadOptions & WriteOptions & Expiry & InSession &
+ *   {merge?: (values: T[]) => T | Promise<T>, fence?: string}} UpdateOptions
+ */
 /** @typedef {string | number | bigint} IndexValue */
 /**
  * `equal` fixes the leading fields, and the other bounds apply to the next field. `from` and `to`
@@ -42,9 +50,11 @@ const KEEP = Symbol('KEEP');
 /** The function of an `update` returns DELETE to delete the item. */
 const DELETE = Symbol('DELETE');
 
-const GET = [...READ, 'session', 'maxStaleness', 'writtenAt'];
+const GET = [...READ, 'session', 'maxStaleness', 'writtenAt', 'at'];
 const ITEM_WRITE = [...WRITE, ...CONDITIONS, 'session'];
 const INDEX_QUERY = [...CALL, ...PAGING, 'r', 'reverse', 'keysOnly'];
+// A longer wait in one request would delay the discovery of a frozen node.
+const POLL_MS = 3000;
 
 /**
  * A bucket whose values have the type T.
@@ -74,19 +84,63 @@ class Bucket {
   /**
    * Reads an item. An absent item has no value, but still has a context. `writtenAt` limits
    * `maxStaleness` to the writes at that level, so that the read tolerates a dead owner.
-   * @param {Key} key @param {ReadOptions & InSession & {maxStaleness?: Duration, writtenAt?: Level}} options
+   * `at` reads the item from the backup archive as of a past time, and returns no context.
+   * @param {Key} key
+   * @param {ReadOptions & InSession & {maxStaleness?: Duration, writtenAt?: Level, at?: Time}} options
    * @returns {Promise<Item<T>>}
    */
   async get(key, options = {}) {
     const url = withOptions(keyUrl(`${this.#path}/items`, key), options, GET);
     const dispatcher = this.#dispatcher;
     const scope = dispatcher.scope(options);
-    let reply = await dispatcher.call({ kind: 'read', method: 'GET', url, raw: true, absentOk: true }, options, scope);
+    const isPast = options.at !== undefined;
+    const reply = await dispatcher.call(
+      { operation: 'get', kind: 'read', bulk: isPast, method: 'GET', url, raw: true, absentOk: true }, options, scope);
     const item = itemFromReply(this.codec, splitKey(key), reply);
+    if (isPast) item.notices = headerList(reply.incoming.headers['starling-notices']);
     const headersFit = item.context !== 'too-large' && (reply.status !== 200 || item.version);
-    if (headersFit) return item;
-    reply = await dispatcher.call({ kind: 'read', method: 'GET', url: `${url}&format=json` }, options, scope);
-    return itemFromJson(this.codec, reply.json);
+    if (headersFit || isPast) return item;
+    const { json } = await dispatcher.call(
+      { operation: 'get', kind: 'read', method: 'GET', url: `${url}&format=json` }, options, scope);
+    return itemFromJson(this.codec, json);
+  }
+
+  /**
+   * Waits until an item of a linearizable bucket no longer has `version`, or until it exists if `version`
+   * is undefined, and returns it. The timeout covers the whole wait, and is unlimited by default.
+   * @param {Key} key @param {string | undefined} version @param {CallOptions} options @returns {Promise<Item<T>>}
+   */
+  async waitChange(key, version, options = {}) {
+    const url = `${withOptions(keyUrl(`${this.#path}/items`, key), options, CALL)}&wait=true`;
+    const headers = version === undefined ? undefined : { 'if-none-match': `"${wellFormed(version)}"` };
+    const { signal, timeout = Infinity } = options;
+    const waiting = this.#dispatcher.scope({ signal, timeout });
+    for (;;) {
+      // Each poll has the client's usual time beyond its wait, so an unreachable cluster ends the call.
+      const limit = Math.min(waiting.remaining, POLL_MS + this.#dispatcher.scope({}).remaining);
+      const reply = await this.#dispatcher.call({
+        operation: 'waitChange', kind: 'read', holdMs: POLL_MS, method: 'GET', url, headers, raw: true, absentOk: true,
+      }, { signal, timeout: limit });
+      const isUnchanged = reply.status === (version === undefined ? 404 : 304);
+      if (!isUnchanged) return itemFromReply(this.codec, splitKey(key), reply);
+      // A node ends a wait after three quarters of the time, so the last polls would follow ever faster.
+      if (waiting.remaining < 100) await waiting.sleep(Infinity);
+    }
+  }
+
+  /**
+   * Reads an item's past values and deletions from the backup archive. The period is by default the last
+   * hour. A long one can need more than the client's usual timeout.
+   * @param {Key} key @param {CallOptions & {since?: Time, until?: Time}} options
+   * @returns {Promise<import('./history.js').History<T>>}
+   */
+  async history(key, options = {}) {
+    const url = withOptions(keyUrl(`${this.#path}/history`, key), options, [...CALL, 'since', 'until']);
+    /** @param {Buffer} body */
+    const read = (body) => parseHistory(this.codec, splitKey(key), body);
+    const { json } = await this.#dispatcher.call(
+      { operation: 'history', kind: 'read', bulk: true, method: 'GET', url, events: true, read }, options);
+    return json;
   }
 
   /**
@@ -95,7 +149,7 @@ class Bucket {
    * @param {WriteOptions & ReadOptions & Expiry & Conditions<T> & InSession} options
    */
   async set(key, value, options = {}) {
-    return this.#write(this.#target('items', key, options, [...ITEM_WRITE, ...EXPIRY, 'r']), value, options);
+    return this.#write('set', this.#target('items', key, options, [...ITEM_WRITE, ...EXPIRY, 'r']), value, options);
   }
 
   /**
@@ -106,7 +160,7 @@ class Bucket {
   async put(key, value, options = {}) {
     const target = this.#target('items', key, options, [...ITEM_WRITE, ...EXPIRY, 'context']);
     if (options.context === undefined) target.url += '&siblings=keep';
-    return this.#write(target, value, options);
+    return this.#write('put', target, value, options);
   }
 
   /**
@@ -115,7 +169,17 @@ class Bucket {
    */
   async delete(key, options = {}) {
     const target = this.#target('items', key, options, [...ITEM_WRITE, 'r', 'context']);
-    await this.#dispatcher.call({ ...target, kind: 'flagged', method: 'DELETE', absentOk: true }, options);
+    await this.#dispatcher.call(
+      { ...target, operation: 'delete', kind: 'flagged', method: 'DELETE', absentOk: true }, options);
+  }
+
+  /**
+   * Deletes the items of a partition key in a range of sort keys, or with `all: true` all of them. It is
+   * not atomic, takes at least a second, and spares later writes. The timeout applies to each request.
+   * @param {Bytes} partitionKey @param {import('./ranges.js').DeleteOptions & {all?: boolean}} options
+   */
+  async deleteRange(partitionKey, options) {
+    return deleteRange(this.#dispatcher, 'deleteRange', keyUrl(`${this.#path}/query`, [partitionKey, '']), options);
   }
 
   /**
@@ -123,22 +187,32 @@ class Bucket {
    * In a linearizable bucket, it starts over after a conflict, but never after an unknown outcome.
    * @param {Key} key
    * @param {(value: T | undefined) => Change<T> | Promise<Change<T>>} change
-   * @param {ReadOptions & WriteOptions & Expiry & InSession &
-   *   {merge?: (values: T[]) => T | Promise<T>, fence?: string}} options
+   * @param {UpdateOptions<T>} options
    * @returns {Promise<T | undefined>} The new value.
    */
   async update(key, change, options = {}) {
     checkOptions(options, [...WRITE, ...EXPIRY, 'r', 'session', 'fence', 'merge']);
+    return this.#dispatcher.track(() => this.#update(key, change, options));
+  }
+
+  /**
+   * @param {Key} key @param {(value: T | undefined) => Change<T> | Promise<Change<T>>} change
+   * @param {UpdateOptions<T>} options @returns {Promise<T | undefined>}
+   */
+  async #update(key, change, options) {
     const { merge, r, ttl, keepTtl, ...writeOptions } = options;
     const { strict, sloppy, session, signal } = options;
     const scope = this.#dispatcher.scope(options);
     for (let round = 0; ; round++) {
-      const { values, context } = await this.get(key, { r, strict, sloppy, session, signal, timeout: scope.remaining })
-        .catch((caught) => { throw Object.assign(expected(caught), { outcome: 'rejected' }); });
-      if (values.length > 1 && !merge) {
-        throw new SiblingsError('SIBLINGS', 'the item has siblings; pass a merge function', { outcome: 'rejected' });
+      let item, current;
+      try {
+        item = await this.get(key, { r, strict, sloppy, session, signal, timeout: scope.remaining });
+        if (!merge) current = item.value;
+      } catch (caught) {
+        throw Object.assign(expected(caught), { outcome: 'rejected' });
       }
-      const current = merge && values.length > 1 ? await merge(values) : values[0];
+      const { values, context } = item;
+      if (merge) current = values.length > 1 ? await merge(values) : values[0];
       const next = await change(current);
       if (next === KEEP) return current;
       const guarded = { ...writeOptions, context, timeout: scope.remaining };
@@ -158,7 +232,9 @@ class Bucket {
    */
   async touch(key, ttl, options = {}) {
     const url = withParameter(this.#target('touch', key, options, [...WRITE, 'r', 'fence']).url, 'ttl', duration(ttl));
-    return writtenFromJson((await this.#dispatcher.call({ kind: 'identified', method: 'POST', url }, options)).json);
+    const { json } = await this.#dispatcher.call(
+      { operation: 'touch', kind: 'identified', method: 'POST', url }, options);
+    return writtenFromJson(json);
   }
 
   /**
@@ -170,8 +246,19 @@ class Bucket {
   async increment(key, delta = 1, options = {}) {
     const target = this.#target('numbers', key, options, [...CALL, ...EXPIRY, ...CONDITIONS]);
     target.url += `&int64=string&delta=${int64(delta)}`;
-    const { json } = await this.#dispatcher.call({ ...target, kind: 'flagged', method: 'POST' }, options);
+    const { json } = await this.#dispatcher.call(
+      { ...target, operation: 'increment', kind: 'flagged', method: 'POST' }, options);
     return json.value === undefined ? undefined : BigInt(json.value);
+  }
+
+  /**
+   * Reads a decimal integer in a linearizable bucket, whatever the codec. An absent item counts as 0.
+   * @param {Key} key @param {CallOptions & {r?: Level}} options
+   */
+  async getNumber(key, options = {}) {
+    const url = withOptions(`${keyUrl(`${this.#path}/numbers`, key)}&int64=string`, options, [...CALL, 'r']);
+    const { json } = await this.#dispatcher.call({ operation: 'getNumber', kind: 'read', method: 'GET', url }, options);
+    return BigInt(json.value);
   }
 
   /**
@@ -181,7 +268,8 @@ class Bucket {
   async getMany(keys, options = {}) {
     const url = withOptions(`${this.#path}/batch/get`, options, READ);
     const items = listOf(keys).map(keyFields);
-    return runBatch(this.#dispatcher, { url, kind: 'read' }, items, options, (json) => itemFromJson(this.codec, json));
+    return runBatch(this.#dispatcher, { operation: 'getMany', url, kind: 'read' }, items, options,
+      (json) => itemFromJson(this.codec, json));
   }
 
   /**
@@ -194,7 +282,27 @@ class Bucket {
       if (!Array.isArray(entry)) throw new TypeError('each entry must be [key, value]');
       return { ...keyFields(entry[0]), value_base64: base64(this.codec.encode(entry[1])) };
     });
-    return runBatch(this.#dispatcher, { url, kind: 'flagged' }, items, options, writtenFromJson);
+    return runBatch(this.#dispatcher, { operation: 'setMany', url, kind: 'flagged' }, items, options, writtenFromJson);
+  }
+
+  /**
+   * Puts items independently of each other, each with its own context and TTL. The keys must differ.
+   * Throws a BatchError if any write fails.
+   * @param {Iterable<readonly [Key, Input<T>] | readonly [Key, Input<T>, {context?: string, ttl?: Duration}]>} entries
+   * @param {WriteOptions & {ttl?: Duration}} options
+   */
+  async putMany(entries, options = {}) {
+    const url = withOptions(`${this.#path}/batch/put?siblings=keep`, options, [...WRITE, 'ttl']);
+    const items = listOf(entries).map((entry) => {
+      if (!Array.isArray(entry)) throw new TypeError('each entry must be [key, value] or [key, value, options]');
+      const [key, value, own = {}] = entry;
+      checkOptions(own, ['context', 'ttl']);
+      const ttl = own.ttl === undefined ? undefined : duration(own.ttl);
+      const context = own.context === undefined ? undefined : wellFormed(own.context);
+      return { ...keyFields(key), value_base64: base64(this.codec.encode(value)), context, ttl };
+    });
+    if (new Set(items.map(identity)).size < items.length) throw new TypeError('the keys of putMany must differ');
+    return runBatch(this.#dispatcher, { operation: 'putMany', url, kind: 'flagged' }, items, options, writtenFromJson);
   }
 
   /**
@@ -203,7 +311,8 @@ class Bucket {
    */
   async deleteMany(keys, options = {}) {
     const url = withOptions(`${this.#path}/batch/delete`, options, [...WRITE, 'r']);
-    await runBatch(this.#dispatcher, { url, kind: 'flagged' }, listOf(keys).map(keyFields), options, () => undefined);
+    const items = listOf(keys).map(keyFields);
+    await runBatch(this.#dispatcher, { operation: 'deleteMany', url, kind: 'flagged' }, items, options, () => {});
   }
 
   /**
@@ -211,7 +320,15 @@ class Bucket {
    * @param {Bytes} partitionKey @param {import('./options.js').RangeOptions & Listing} options
    */
   query(partitionKey, options = {}) {
-    return this.#list(keyUrl(`${this.#path}/query`, [partitionKey, '']), options, [...RANGE, 'keysOnly']);
+    return this.#list('query', keyUrl(`${this.#path}/query`, [partitionKey, '']), options, [...RANGE, 'keysOnly']);
+  }
+
+  /**
+   * Counts the items of a partition key, or those in a range. The timeout applies to each request.
+   * @param {Bytes} partitionKey @param {import('./ranges.js').CountOptions} options
+   */
+  async count(partitionKey, options = {}) {
+    return countRange(this.#dispatcher, 'count', keyUrl(`${this.#path}/count`, [partitionKey, '']), options);
   }
 
   /**
@@ -219,7 +336,8 @@ class Bucket {
    * @param {ReadOptions & Listing & {prefix?: Bytes}} options
    */
   scan(options = {}) {
-    return this.#list(`${this.#path}/items?encoding=base64url`, options, [...READ, ...PAGING, 'prefix', 'keysOnly']);
+    const url = `${this.#path}/items?encoding=base64url`;
+    return this.#list('scan', url, options, [...READ, ...PAGING, 'prefix', 'keysOnly']);
   }
 
   /**
@@ -236,7 +354,7 @@ class Bucket {
         url = withParameter(url, name, typeof value === 'bigint' || Number.isFinite(value) ? value : wellFormed(value));
       }
     }
-    return this.#list(url, others, INDEX_QUERY);
+    return this.#list('queryIndex', url, others, INDEX_QUERY);
   }
 
   /**
@@ -245,10 +363,12 @@ class Bucket {
    * @returns {AsyncGenerator<import('./feed.js').FeedEvent<T>, void, undefined>}
    */
   watch(options = {}) {
-    checkOptions(options, ['since', 'prefix', 'r', 'signal']);
-    const { since, prefix, r } = options;
+    checkOptions(options, ['since', 'prefix', 'r', 'strict', 'sloppy', 'signal']);
+    const { since, prefix, r, strict, sloppy } = options;
     if (since === '') throw new TypeError('since must not be empty');
-    if (r !== undefined && !isScan(String(since))) throw new TypeError('r requires a feed that starts with a scan');
+    if ((r !== undefined || strict || sloppy) && !isScan(String(since))) {
+      throw new TypeError('r, strict and sloppy require a feed that starts with a scan');
+    }
     const route = withOptions(`${this.#path}/watch?encoding=base64url`, { prefix }, ['prefix']);
     return follow(this.#dispatcher, route, this.codec, options);
   }
@@ -266,7 +386,7 @@ class Bucket {
    * @param {Bytes} key
    */
   setOf(key) {
-    return new ReplicatedSet(new Entries(this.#dispatcher, `${this.#path}/sets/${keySegment(key)}`));
+    return new ReplicatedSet(new Entries(this.#dispatcher, this.#path, 'set', keySegment(key)));
   }
 
   /**
@@ -274,7 +394,7 @@ class Bucket {
    * @param {Bytes} key @returns {ReplicatedMap<T>}
    */
   mapOf(key) {
-    return new ReplicatedMap(new Entries(this.#dispatcher, `${this.#path}/maps/${keySegment(key)}`), this.codec);
+    return new ReplicatedMap(new Entries(this.#dispatcher, this.#path, 'map', keySegment(key)), this.codec);
   }
 
   /** @param {string} route @param {Key} key @param {Conditions<T>} options @param {string[]} allowed */
@@ -284,20 +404,24 @@ class Bucket {
     return { url, headers: conditionHeaders(options) };
   }
 
-  /** @param {{url: string}} target @param {Input<T>} value @param {CallOptions & InSession} options */
-  async #write(target, value, options) {
+  /**
+   * @param {string} operation @param {{url: string}} target @param {Input<T>} value
+   * @param {CallOptions & InSession} options
+   */
+  async #write(operation, target, value, options) {
     const body = toBuffer(this.codec.encode(value));
-    const { json } = await this.#dispatcher.call({ ...target, kind: 'flagged', method: 'PUT', body }, options);
+    const { json } = await this.#dispatcher.call(
+      { ...target, operation, kind: 'flagged', method: 'PUT', body }, options);
     return writtenFromJson(json);
   }
 
   /**
-   * @param {string} url @param {CallOptions & Listing} options @param {string[]} allowed
+   * @param {string} operation @param {string} url @param {CallOptions & Listing} options @param {string[]} allowed
    * @returns {AsyncGenerator<Item<T>, void, undefined>}
    */
-  #list(url, options, allowed) {
+  #list(operation, url, options, allowed) {
     const target = withOptions(url, options, allowed);
-    return this.#dispatcher.pages(target, options, 'items', (json) => itemFromJson(this.codec, json));
+    return this.#dispatcher.pages(operation, target, options, 'items', (json) => itemFromJson(this.codec, json));
   }
 }
 

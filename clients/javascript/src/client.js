@@ -1,13 +1,14 @@
 'use strict';
 
+const { acquire, leaseUrl } = require('./acquisition.js');
 const { Bucket } = require('./bucket.js');
 const { Cluster } = require('./cluster.js');
 const { resolveCodec } = require('./codecs.js');
+const { createBucket, ensureBucket } = require('./creation.js');
 const { Dispatcher } = require('./dispatcher.js');
-const { bucketPath, keyFields, duration } = require('./encoding.js');
-const { BucketExistsError, LeaseLostError } = require('./errors.js');
+const { base64url, bucketPath, duration, headerList, keyFields } = require('./encoding.js');
+const { LeaseLostError } = require('./errors.js');
 const { itemFromJson } = require('./item.js');
-const { acquire } = require('./lease.js');
 const { CALL, checkOptions, withParameter } = require('./options.js');
 const { Session } = require('./session.js');
 const { Transaction } = require('./transaction.js');
@@ -21,9 +22,12 @@ const { Transaction } = require('./transaction.js');
  * @property {boolean} [discover] If false, the client uses only the given addresses, such as a proxy.
  * @property {string} [datacenter] The datacenter to prefer; by default that of the first node to answer.
  * @property {string} [clusterId] The cluster to accept; by default that of the first node to answer.
- * @property {string} [token] A user's bearer token. It requires https.
- * @property {Pick<import('node:tls').ConnectionOptions,
- *   'ca' | 'cert' | 'key' | 'pfx' | 'passphrase' | 'servername'>} [tls]
+ * @property {string | (() => string | Promise<string>)} [token] A user's bearer token. It requires https. A
+ *   function is called for each call, and again if a node refuses the token.
+ * @property {string} [tokenFile] A file with the token, which the client reads again when it changes.
+ * @property {import('./credentials.js').TlsOptions} [tls]
+ * @property {import('./diagnostics.js').AttemptHook} [onAttempt] Runs before each attempt, in the caller's async
+ *   context. If it returns a function, that function runs once when the attempt ends.
  */
 /**
  * @typedef {object} BucketSettings
@@ -51,8 +55,9 @@ class Client {
    * @param {ClientOptions} options
    */
   constructor(addresses, options = {}) {
-    checkOptions(options, ['timeout', 'discover', 'datacenter', 'clusterId', 'token', 'tls']);
-    this.#dispatcher = new Dispatcher(new Cluster([addresses].flat(), options), options.timeout ?? 10_000);
+    checkOptions(options, ['timeout', 'discover', 'datacenter', 'clusterId', 'token', 'tokenFile', 'tls', 'onAttempt']);
+    const cluster = new Cluster([addresses].flat(), options);
+    this.#dispatcher = new Dispatcher(cluster, options.timeout ?? 10_000, options.onAttempt);
   }
 
   /**
@@ -67,7 +72,8 @@ class Client {
   }
 
   /**
-   * Creates a bucket. With `existOk`, it may already exist, but only with the same settings.
+   * Creates a bucket. With `existOk`, it may already exist, if it has the same conflict policy and the
+   * settings that the call names. That case needs neither a majority nor the `manage` permission.
    * @template {CodecChoice} [C='bytes']
    * @param {string} name @param {BucketSettings & CallOptions & {codec?: C, existOk?: boolean}} options
    * @returns {Promise<Bucket<import('./codecs.js').ValueOf<C>>>}
@@ -77,27 +83,27 @@ class Client {
     const { codec, existOk, timeout, signal, ttl, maxBytes, ...settings } = options;
     const bucket = this.bucket(name, { codec });
     const json = { ...settings, ttl: ttl === undefined ? undefined : duration(ttl), max_bytes: maxBytes };
-    const { status, retried } = await this.#dispatcher.call(
-      { kind: 'idempotent', bulk: true, method: 'PUT', url: bucketPath(name), body: Buffer.from(JSON.stringify(json)) },
-      { timeout, signal },
-    );
-    if (status === 201 || retried || existOk) return bucket;
-    throw new BucketExistsError('BUCKET_EXISTS', `bucket "${name}" exists; set existOk to use it`, {
-      outcome: 'rejected',
-    });
+    const dispatcher = this.#dispatcher;
+    const scope = dispatcher.scope({ timeout, signal });
+    await dispatcher.track(() => (existOk ? ensureBucket : createBucket)(dispatcher, name, json, scope));
+    return bucket;
   }
 
   /**
-   * Deletes a bucket and all its items.
-   * @param {string} name @param {CallOptions} options
+   * Deletes a bucket and all its items. `onMissedNodes` receives the names of any nodes that have not
+   * confirmed the drop, and may serve the bucket until they learn of it.
+   * @param {string} name @param {CallOptions & {onMissedNodes?: (names: string[]) => void}} options
    */
   async dropBucket(name, options = {}) {
-    checkOptions(options, CALL);
+    checkOptions(options, [...CALL, 'onMissedNodes']);
     const path = bucketPath(name);
-    await this.#dispatcher.call({ kind: 'once', method: 'DELETE', url: withParameter(path, 'confirm', name) }, options);
+    const { incoming } = await this.#dispatcher.call(
+      { operation: 'dropBucket', kind: 'once', method: 'DELETE', url: withParameter(path, 'confirm', name) }, options);
     for (const url of this.#writers.keys()) {
       if (url.startsWith(`${path}/`)) this.#writers.delete(url);
     }
+    const missed = headerList(incoming.headers['starling-missed-nodes']);
+    if (missed.length > 0) options.onMissedNodes?.(missed);
   }
 
   /**
@@ -114,6 +120,20 @@ class Client {
   }
 
   /**
+   * Reports whether this user has committed a transaction with a token in the last ten minutes. A delayed
+   * request can still commit afterward.
+   * @param {string} token @param {CallOptions} options @returns {Promise<boolean>}
+   */
+  async isCommitted(token, options = {}) {
+    checkOptions(options, CALL);
+    if (token === '') throw new TypeError('a token must not be empty');
+    const url = `/v1/transactions/tokens/${base64url(token)}?encoding=base64url`;
+    const { json } = await this.#dispatcher.call(
+      { operation: 'isCommitted', kind: 'read', method: 'GET', url }, options);
+    return json.committed;
+  }
+
+  /**
    * Reads up to 100 items of linearizable buckets as of one instant.
    * @template T
    * @param {Iterable<readonly [Bucket<T>, import('./encoding.js').Key]>} references @param {CallOptions} options
@@ -125,7 +145,8 @@ class Client {
     const items = list.map(([bucket, key]) => ({ bucket: bucket.name, ...keyFields(key) }));
     const body = Buffer.from(JSON.stringify({ items }));
     const url = '/v1/transactions/get';
-    const { json } = await this.#dispatcher.call({ kind: 'read', bulk: true, method: 'POST', url, body }, options);
+    const { json } = await this.#dispatcher.call(
+      { operation: 'snapshot', kind: 'read', bulk: true, method: 'POST', url, body }, options);
     return list.map(([bucket], i) => itemFromJson(bucket.codec, json.items[i]));
   }
 
@@ -138,13 +159,22 @@ class Client {
    */
   async lease(name, work, options = {}) {
     if (typeof work !== 'function') throw new TypeError('expected lease(name, callback, options)');
+    return this.#dispatcher.track(() => this.#hold(name, work, options));
+  }
+
+  /**
+   * @template T
+   * @param {string} name @param {(lease: import('./lease.js').Lease) => T | Promise<T>} work
+   * @param {LeaseOptions} options @returns {Promise<T>}
+   */
+  async #hold(name, work, options) {
     const lease = await this.acquireLease(name, options);
     const isLost = () => lease.signal.reason instanceof LeaseLostError;
     try {
       const result = await work(lease);
       if (!isLost()) return result;
     } catch (error) {
-      if (!(isLost() && error instanceof Error && error.name === 'AbortError')) throw error;
+      if (!(isLost() && /** @type {Error | undefined} */ (error)?.name === 'AbortError')) throw error;
     } finally {
       await lease.release();
     }
@@ -156,12 +186,45 @@ class Client {
    * @param {string} name @param {LeaseOptions} options
    */
   acquireLease(name, options = {}) {
-    return acquire(this.#dispatcher, name, options);
+    return this.#dispatcher.track(() => acquire(this.#dispatcher, name, options));
   }
 
-  /** Aborts all calls, feeds and leases. A process can exit without closing an idle client. */
-  close() {
-    this.#dispatcher.cluster.close();
+  /**
+   * Describes the holder of a lease, or returns undefined if the lease is free.
+   * @param {string} name @param {CallOptions & {bucket?: string}} options
+   * @returns {Promise<{token: string, label?: string, since: Date, expires?: Date} | undefined>}
+   */
+  async leaseHolder(name, options = {}) {
+    checkOptions(options, [...CALL, 'bucket']);
+    const url = leaseUrl(name, options.bucket);
+    const { status, json } = await this.#dispatcher.call(
+      { operation: 'leaseHolder', kind: 'read', method: 'GET', url, absentOk: true }, options);
+    if (status === 404) return undefined;
+    const { token, label, since, expires } = json;
+    return { token, label, since: new Date(since), expires: expires && new Date(expires) };
+  }
+
+  /**
+   * Aborts all calls, feeds and leases. A process can exit without closing an idle client.
+   *
+   * With `drain`, it first waits until no call is running, and returns a promise. That includes calls
+   * that start meanwhile, the callbacks of `lease`, and the releases after aborted acquisitions, but not
+   * feeds or `waitChange`. `timeout` and `signal` end that wait early; by default it is unlimited.
+   * @template {boolean} [D=false]
+   * @param {CallOptions & {drain?: D}} [options]
+   * @returns {D extends true ? Promise<void> : void}
+   */
+  close(options) {
+    const dispatcher = this.#dispatcher;
+    if (!options?.drain) return /** @type {any} */ (dispatcher.cluster.close());
+    checkOptions(options, [...CALL, 'drain']);
+    const scope = dispatcher.scope({ timeout: options.timeout ?? Infinity, signal: options.signal });
+    return /** @type {any} */ (dispatcher.drain(scope).then(() => dispatcher.cluster.close()));
+  }
+
+  /** Closes the client after its calls have finished. */
+  async [Symbol.asyncDispose]() {
+    await this.close({ drain: true });
   }
 }
 

@@ -1,18 +1,21 @@
-// The client's view of the cluster: its identity, its time, and which nodes to prefer.
+// The client's view of the cluster: its identity, its time, and which addresses to prefer.
 'use strict';
 
 const { performance } = require('node:perf_hooks');
-const { createSecureContext } = require('node:tls');
 const { ClusterClock } = require('./clock.js');
+const { Credentials } = require('./credentials.js');
+const { publish } = require('./diagnostics.js');
 const { Endpoint } = require('./endpoint.js');
-const { expected, StarlingError } = require('./errors.js');
-const { checkOptions, withParameter } = require('./options.js');
-const { actionFor, isRefusal } = require('./retry.js');
+const { expected, StarlingError, TimeoutError } = require('./errors.js');
+const { Exchange } = require('./exchange.js');
+const { blamesAddress } = require('./retry.js');
 const { Scope } = require('./scope.js');
 
+/** @typedef {{address: string, datacenter: string, alive: boolean, tls_name?: string}} Member */
+
 const REFRESH_INTERVAL_MS = 30_000;
+// A probe may take all the time until the next one.
 const PROBE_INTERVAL_MS = 3000;
-const PROBE_TIMEOUT_MS = 1000;
 
 /**
  * The error omits the address, which could contain a password.
@@ -30,35 +33,32 @@ class Cluster {
   lifetime = { closed: false, callbacks: new Set() };
   #seeds;
   #protocol;
-  #tls;
+  #servername;
   #id;
-  #token;
   #datacenter;
+  #datacenterIsUnknown = false;
   #discover;
   #refreshAt = Infinity;
   #turn = Math.floor(Math.random() * 1000);
 
   /** @param {(string | URL)[]} addresses @param {import('./client.js').ClientOptions} options */
-  constructor(addresses, { clusterId, datacenter, discover = true, tls, token }) {
+  constructor(addresses, options) {
+    const { clusterId, datacenter, discover = true, tls, token, tokenFile } = options;
     const urls = addresses.map(parseSeed);
     if (new Set(urls.map((url) => url.protocol)).size !== 1) {
       throw new TypeError('expected one or more addresses, either all http or all https');
     }
     this.#protocol = urls[0].protocol;
-    if ((tls || token) && this.#protocol !== 'https:') throw new TypeError('tls and token require https addresses');
-    if (token !== undefined && (typeof token !== 'string' || !/^[!-~]+$/.test(token))) {
-      throw new TypeError('token must be a nonempty ASCII string without white space');
+    if ((tls || token || tokenFile) && this.#protocol !== 'https:') {
+      throw new TypeError('tls and token require https addresses');
     }
     if (datacenter && !discover) throw new TypeError('datacenter requires discovery');
-    checkOptions(tls ?? {}, ['ca', 'cert', 'key', 'pfx', 'passphrase', 'servername']);
-    /** @type {import('node:https').AgentOptions} */
-    const agentOptions = tls ? { secureContext: createSecureContext(tls), servername: tls.servername } : {};
-    this.#tls = agentOptions;
+    this.credentials = new Credentials(options);
+    this.#servername = tls?.servername;
     this.#id = clusterId;
-    this.#token = token;
     this.#datacenter = datacenter;
     this.#discover = discover;
-    this.#seeds = urls.map((url) => new Endpoint(url, agentOptions));
+    this.#seeds = urls.map((url) => new Endpoint(url, this.#servername));
     /** The seeds always remain, because the advertised addresses may be unreachable from here. */
     this.endpoints = this.#seeds;
   }
@@ -66,24 +66,22 @@ class Cluster {
   close() {
     this.lifetime.closed = true;
     for (const callback of this.lifetime.callbacks) callback();
-    for (const endpoint of this.endpoints) endpoint.closeIdleConnections();
+    for (const endpoint of this.endpoints) endpoint.retireConnections();
   }
 
   /**
-   * Rotates among the best endpoints that a call has not tried yet.
-   * @param {Endpoint[]} tried @param {boolean} cautious The call cannot afford an address that never answers.
+   * Rotates among the best endpoints.
+   * @param {Endpoint[]} avoided
+   * @param {{isRetry: boolean, once: boolean}} attempt Either kind cannot afford an address that never answers.
    */
-  pick(tried, cautious = tried.length > 0) {
+  pick(avoided, { isRetry, once }) {
     // Until an advertised address answers, a firewall may hide them all.
-    if (cautious && !this.endpoints.some(({ member, hasAnswered }) => member && hasAnswered)) {
-      const seed = this.#seeds.find((each) => each.hasAnswered && !each.down && !tried.includes(each));
-      if (seed) return seed;
-    }
+    const cautious = once || (isRetry && !this.endpoints.some(({ member, hasAnswered }) => member && hasAnswered));
     /** @type {Endpoint[]} */
     let best = [];
     let bestRank = Infinity;
     for (const endpoint of this.endpoints) {
-      const rank = tried.includes(endpoint) ? Infinity : this.#rank(endpoint);
+      const rank = avoided.includes(endpoint) ? Infinity : this.#rank(endpoint, cautious);
       if (rank < bestRank) {
         best = [];
         bestRank = rank;
@@ -94,93 +92,127 @@ class Cluster {
     return best[this.#refreshAt === Infinity ? 0 : this.#turn++ % best.length];
   }
 
-  /** @param {Endpoint} endpoint */
-  #rank({ down, member }) {
-    if (down) return 4;
-    if (!member) return 2;
-    if (!member.alive) return 3;
-    return member.datacenter === this.#datacenter ? 0 : 1;
+  /** @param {Endpoint} endpoint @param {boolean} cautious */
+  #rank({ down, hasAnswered, member }, cautious) {
+    const penalty = (down ? 8 : 0) + (cautious && !hasAnswered ? 4 : 0);
+    if (!member) return penalty + 2;
+    if (!member.alive) return penalty + 3;
+    return penalty + (member.datacenter === this.#datacenter ? 0 : 1);
   }
 
   /**
-   * Makes one attempt, and learns from it whether the endpoint works.
-   * @param {Endpoint} endpoint @param {import('./endpoint.js').Message} message
-   * @param {Scope} scope @param {number} timeout
+   * Starts one exchange. It takes ownership of the message's headers.
+   * @param {Endpoint} endpoint @param {import('./exchange.js').Message & {headers: Record<string, string>}} message
+   * @param {import('./credentials.js').Identity} identity @param {() => void} onEnd
    */
-  async exchange(endpoint, { method, url, headers: given, body, raw, absentOk, stream }, scope, timeout) {
-    const headers = { ...given };
+  send(endpoint, message, { token, context }, onEnd) {
+    const { headers } = message;
     if (this.#id !== undefined) headers['starling-cluster'] = this.#id;
-    if (this.#token) headers.authorization = `Bearer ${this.#token}`;
+    if (token) headers.authorization = `Bearer ${token}`;
     // A proxy can resend a request by itself, so no attempt through one is certain to be the first.
     if (!endpoint.member && headers['starling-attempt'] === 'first') delete headers['starling-attempt'];
-    // The node gives up first, so that it can still report the reason.
-    if (!stream) url = withParameter(url, 'timeout', `${Math.ceil(timeout * 0.9)}ms`);
-    try {
-      const reply = await endpoint.exchange({ method, url, headers, body, raw, absentOk, stream }, scope, timeout);
-      endpoint.down = false;
-      endpoint.hasAnswered = true;
-      this.#maintain(endpoint);
-      return reply;
-    } catch (caught) {
-      this.noteFailure(endpoint, expected(caught));
-      throw caught;
-    }
-  }
-
-  /** @param {Endpoint} endpoint @param {StarlingError} error */
-  noteFailure(endpoint, error) {
-    if (actionFor(error) !== 'next-node' && !isRefusal(error)) return;
-    endpoint.closeIdleConnections(); // they are probably stale too
-    endpoint.probedAt = performance.now();
-    if (endpoint.down) return;
-    endpoint.down = true;
-    if (this.#refreshAt === Infinity) return;
-    this.#refreshAt = Math.min(this.#refreshAt, performance.now() + PROBE_INTERVAL_MS);
-    // If a firewall hides all advertised addresses, calls should not have to time out on each one.
-    for (const other of this.endpoints) {
-      if (other.probedAt === -Infinity) this.#probe(other);
-    }
+    return new Exchange(endpoint, message, context, onEnd);
   }
 
   /**
-   * Starts the probes that are due. Calls drive them, so an idle client has no timers.
-   * @param {Endpoint} working
+   * Records an answer, and starts the probes that are due. Calls drive them, so an idle client has no timers.
+   * @param {Endpoint} endpoint @param {number} askedAt
    */
-  #maintain(working) {
+  noteAnswer(endpoint, askedAt) {
+    endpoint.hasAnswered = true;
+    if (endpoint.down && askedAt > endpoint.failedAt) {
+      endpoint.down = false;
+      publish({ event: 'address-recovered', address: endpoint.origin });
+    }
+    if (this.#refreshAt === Infinity) return;
     const now = performance.now();
     if (now > this.#refreshAt) {
       this.#refreshAt = now + PROBE_INTERVAL_MS;
-      this.#probe(working);
+      this.#probe(endpoint);
     }
-    for (const endpoint of this.endpoints) {
-      if (endpoint.down && this.#id && now > endpoint.probedAt + PROBE_INTERVAL_MS) this.#probe(endpoint);
+    for (const other of this.endpoints) {
+      if (other.down && now > other.probedAt + PROBE_INTERVAL_MS) this.#probe(other);
+    }
+  }
+
+  /** @param {Endpoint} endpoint @param {StarlingError} error @param {number} askedAt */
+  noteError(endpoint, error, askedAt) {
+    if (blamesAddress(error)) this.noteFailure(endpoint, error.reason);
+    else if (error.reason !== 'UNEXPECTED_RESPONSE') this.noteAnswer(endpoint, askedAt);
+  }
+
+  /** @param {Endpoint} endpoint @param {string} reason */
+  noteFailure(endpoint, reason) {
+    // The other connections are probably stale too, unless a node has just answered.
+    if (reason !== 'QUORUM_UNAVAILABLE') endpoint.closeIdleConnections();
+    endpoint.failedAt = performance.now();
+    if (endpoint.down) return;
+    endpoint.down = true;
+    endpoint.probedAt = endpoint.failedAt;
+    publish({ event: 'address-failed', address: endpoint.origin, reason });
+    if (this.#refreshAt === Infinity) return;
+    this.#refreshAt = Math.min(this.#refreshAt, endpoint.failedAt + PROBE_INTERVAL_MS);
+    // If a firewall hides all advertised addresses, calls should not have to wait for each one.
+    for (const other of this.endpoints) {
+      if (!other.hasAnswered && other.probedAt === -Infinity) this.#probe(other);
     }
   }
 
   /** @param {Endpoint} endpoint */
-  #probe(endpoint) {
-    if (this.lifetime.closed) return;
-    endpoint.probedAt = performance.now();
-    this.refresh(endpoint, new Scope(this.lifetime, PROBE_TIMEOUT_MS), PROBE_TIMEOUT_MS)
-      .catch(() => { endpoint.down = true; });
+  async #probe(endpoint) {
+    const askedAt = endpoint.probedAt = performance.now();
+    try {
+      this.learn(await this.#fetchView(endpoint, new Scope(this.lifetime, PROBE_INTERVAL_MS, undefined, true)));
+      this.noteAnswer(endpoint, askedAt);
+    } catch (caught) {
+      const reason = caught instanceof StarlingError ? caught.reason : 'UNEXPECTED_RESPONSE';
+      if (!this.lifetime.closed) this.noteFailure(endpoint, reason);
+    }
   }
 
-  /** @param {Endpoint} endpoint @param {Scope} scope @param {number} timeout */
-  async refresh(endpoint, scope, timeout) {
-    const message = { method: 'GET', url: '/v1/cluster' };
-    const { json } = await this.exchange(endpoint, message, scope, timeout).catch((error) => {
-      if (error.reason !== 'UNKNOWN_ROUTE') throw error;
-      throw new StarlingError(error.reason, `${endpoint.origin} runs Starling 0.5 or earlier; upgrade the cluster`);
-    });
+  /** @param {Endpoint} endpoint @param {Scope} scope */
+  async #fetchView(endpoint, scope) {
+    const { credentials } = this;
+    const token = credentials.hasTokenFunction ? await credentials.requestToken(scope) : undefined;
+    const identity = credentials.current(token);
+    if (scope.ended) throw scope.error();
+    /** @type {import('./scope.js').Sleepers} */
+    const sleepers = new Set();
+    const message = { method: 'GET', url: '/v1/cluster', headers: {} };
+    const exchange = this.send(endpoint, message, identity, () => sleepers.forEach((wake) => wake()));
+    exchange.unref();
+    await scope.sleep(Infinity, sleepers);
+    exchange.fail(new TimeoutError('TIMEOUT', `${endpoint.origin} did not answer in time`));
+    if (!exchange.result || exchange.result instanceof StarlingError) throw expected(exchange.result);
+    return exchange.result;
+  }
+
+  /**
+   * Adopts a node's answer to `GET /v1/cluster`.
+   * @param {import('./exchange.js').Reply} reply
+   */
+  learn({ json, endpoint }) {
     if (!json?.cluster_id) throw new StarlingError('UNEXPECTED_RESPONSE', `${endpoint.origin} is not a Starling node`);
     this.#id ??= json.cluster_id;
     this.#datacenter ??= json.datacenter;
     this.#refreshAt = performance.now() + REFRESH_INTERVAL_MS;
     this.clock.set(json.time_ms);
-    if (this.#discover) this.#setMembers(json.nodes);
+    if (!this.#discover) return;
+    this.#setMembers(json.nodes);
+    this.#checkDatacenter([json, ...json.nodes].map(({ datacenter }) => datacenter));
   }
 
-  /** @param {{address: string, datacenter: string, alive: boolean, tls_name?: string}[]} members */
+  /** @param {string[]} known */
+  #checkDatacenter(known) {
+    const datacenter = this.#datacenter ?? '';
+    const isUnknown = datacenter !== '' && !known.includes(datacenter);
+    if (isUnknown && !this.#datacenterIsUnknown) {
+      publish({ event: 'unknown-datacenter', datacenter, known: [...new Set(known)].sort() });
+    }
+    this.#datacenterIsUnknown = isUnknown;
+  }
+
+  /** @param {Member[]} members */
   #setMembers(members) {
     const endpoints = new Set(this.#seeds);
     for (const seed of this.#seeds) seed.member = undefined;
@@ -191,12 +223,12 @@ class Cluster {
       // An address can pass to a node with another name, as a pod's does.
       const endpoint = this.#seeds.find((seed) => seed.origin === url.origin)
         ?? this.endpoints.find((known) => known.origin === url.origin && known.member?.tls_name === member.tls_name)
-        ?? new Endpoint(url, { ...this.#tls, servername: member.tls_name ?? this.#tls.servername });
+        ?? new Endpoint(url, member.tls_name ?? this.#servername);
       endpoint.member = member;
       endpoints.add(endpoint);
     }
     for (const endpoint of this.endpoints) {
-      if (!endpoints.has(endpoint)) endpoint.closeIdleConnections();
+      if (!endpoints.has(endpoint)) endpoint.retireConnections();
     }
     this.endpoints = [...endpoints];
   }

@@ -1,7 +1,7 @@
 'use strict';
 
 const { randomUUID } = require('node:crypto');
-const { TextDecoder } = require('node:util');
+const { TextDecoder, types } = require('node:util');
 const { wellFormed } = require('./encoding.js');
 
 /**
@@ -29,7 +29,7 @@ const ESCAPE_QUOTE_OR_NUMBER = /\\["\\]|"|-?\d[\d.eE+-]*/g;
 function stringify(document) {
   const text = JSON.stringify(document, (_, value) => {
     if (typeof value === 'bigint') return MARK + value;
-    if (value instanceof Set || value instanceof Map) throw new TypeError('JSON cannot represent a Set or a Map');
+    if (types.isSet(value) || types.isMap(value)) throw new TypeError('JSON cannot represent a Set or a Map');
     if (typeof value !== 'number') return value;
     if (!Number.isFinite(value)) throw new TypeError(`JSON cannot represent ${value}`);
     // The exponent keeps a large number from being read back as a bigint.

@@ -2,10 +2,12 @@
 'use strict';
 
 const { bytesField, keyUrl, toBuffer } = require('./encoding.js');
-const { outcomeUnknown } = require('./errors.js');
-const { EXPIRY, RANGE, READ, withOptions, withParameter, WRITE } = require('./options.js');
+const { EXPIRY, RANGE, READ, withOptions, WRITE } = require('./options.js');
+const { countRange, deleteRange } = require('./ranges.js');
 
 /** @typedef {import('./encoding.js').Bytes} Bytes */
+/** @typedef {import('./ranges.js').Bounds} Bounds */
+/** @typedef {import('./ranges.js').CountOptions} CountOptions */
 /** @typedef {import('./options.js').InSession} InSession */
 /** @typedef {import('./options.js').RangeOptions} RangeOptions */
 /** @typedef {import('./options.js').ReadOptions & InSession} GetOptions */
@@ -15,12 +17,19 @@ const { EXPIRY, RANGE, READ, withOptions, withParameter, WRITE } = require('./op
 /** The requests that sets and maps have in common. */
 class Entries {
   #dispatcher;
+  #type;
   #path;
+  #countPath;
 
-  /** @param {import('./dispatcher.js').Dispatcher} dispatcher @param {string} path */
-  constructor(dispatcher, path) {
+  /**
+   * @param {import('./dispatcher.js').Dispatcher} dispatcher @param {string} bucketPath
+   * @param {'set' | 'map'} type @param {string} segment The encoded key.
+   */
+  constructor(dispatcher, bucketPath, type, segment) {
     this.#dispatcher = dispatcher;
-    this.#path = path;
+    this.#type = type;
+    this.#path = `${bucketPath}/${type}s/${segment}`;
+    this.#countPath = `${bucketPath}/count/${segment}`;
   }
 
   /** @param {Bytes} name @param {object} options @param {string[]} allowed */
@@ -31,38 +40,47 @@ class Entries {
   /** @param {Bytes} name @param {GetOptions} options */
   async get(name, options) {
     const url = this.#url(name, options, READ);
-    const reply = await this.#dispatcher.call({ kind: 'read', method: 'GET', url, raw: true, absentOk: true }, options);
+    const operation = this.#type === 'set' ? 'set.has' : 'map.get';
+    const reply = await this.#dispatcher.call(
+      { operation, kind: 'read', method: 'GET', url, raw: true, absentOk: true }, options);
     return reply.status === 404 ? undefined : reply.body;
   }
 
   /** @param {Bytes} name @param {Buffer | undefined} body @param {PutOptions} options */
   async put(name, body, options) {
     const url = this.#url(name, options, [...WRITE, ...EXPIRY]);
-    await this.#dispatcher.call({ kind: 'flagged', method: 'PUT', url, body }, options);
+    const operation = this.#type === 'set' ? 'set.add' : 'map.set';
+    await this.#dispatcher.call({ operation, kind: 'flagged', method: 'PUT', url, body }, options);
   }
 
   /** @param {Bytes} name @param {DeleteOptions & InSession} options */
   async delete(name, options) {
     const url = this.#url(name, options, [...WRITE, 'r']);
-    await this.#dispatcher.call({ kind: 'flagged', method: 'DELETE', url }, options);
+    await this.#dispatcher.call({ operation: `${this.#type}.delete`, kind: 'flagged', method: 'DELETE', url }, options);
   }
 
-  /** @param {DeleteOptions} options */
+  /** @param {DeleteOptions & Bounds} options */
   async clear(options) {
-    const all = withOptions(`${this.#path}?encoding=base64url&all=true`, options, [...WRITE, 'r']);
-    const scope = this.#dispatcher.scope(options);
-    for (let url = all; ;) {
-      const { status, json } = await this.#dispatcher.call({ kind: 'once', method: 'DELETE', url }, options, scope)
-        .catch((error) => { throw url !== all && error.outcome === 'rejected' ? outcomeUnknown(error) : error; });
-      if (status !== 202) return;
-      url = withParameter(all, 'page_token', json.next_page_token);
-    }
+    const dispatcher = this.#dispatcher;
+    const range = 'prefix' in options || 'from' in options || 'to' in options ? options : { ...options, all: true };
+    const route = `${this.#path}?encoding=base64url`;
+    await deleteRange(dispatcher, `${this.#type}.clear`, route, range, dispatcher.scope(options));
   }
 
-  /** @template T @param {RangeOptions} options @param {string} list @param {(entry: any) => T} convert */
-  list(options, list, convert) {
-    const url = withOptions(`${this.#path}?encoding=base64url`, options, RANGE);
-    return this.#dispatcher.pages(url, options, list, convert);
+  /** @param {CountOptions} options */
+  count(options) {
+    return countRange(this.#dispatcher, `${this.#type}.count`, `${this.#countPath}?encoding=base64url`, options);
+  }
+
+  /**
+   * @template T
+   * @param {'values' | 'entries' | 'keys'} method @param {RangeOptions} options @param {(entry: any) => T} convert
+   */
+  list(method, options, convert) {
+    let url = withOptions(`${this.#path}?encoding=base64url`, options, RANGE);
+    if (method === 'keys') url += '&keys_only=true';
+    const list = this.#type === 'set' ? 'elements' : 'fields';
+    return this.#dispatcher.pages(`${this.#type}.${method}`, url, options, list, convert);
   }
 }
 
@@ -94,11 +112,19 @@ class ReplicatedSet {
   }
 
   /**
-   * Deletes all elements, but not atomically.
-   * @param {DeleteOptions} options
+   * Deletes all elements, or those in a range, but not atomically.
+   * @param {DeleteOptions & Bounds} options
    */
   clear(options = {}) {
     return this.#entries.clear(options);
+  }
+
+  /**
+   * Counts all elements, or those in a range.
+   * @param {CountOptions} options
+   */
+  count(options = {}) {
+    return this.#entries.count(options);
   }
 
   /**
@@ -106,7 +132,7 @@ class ReplicatedSet {
    * @param {RangeOptions} options
    */
   values(options = {}) {
-    return this.#entries.list(options, 'elements', (entry) => bytesField(entry, 'name'));
+    return this.#entries.list('values', options, (entry) => bytesField(entry, 'name'));
   }
 
   [Symbol.asyncIterator]() {
@@ -148,11 +174,19 @@ class ReplicatedMap {
   }
 
   /**
-   * Deletes all fields, but not atomically.
-   * @param {DeleteOptions} options
+   * Deletes all fields, or those in a range, but not atomically.
+   * @param {DeleteOptions & Bounds} options
    */
   clear(options = {}) {
     return this.#entries.clear(options);
+  }
+
+  /**
+   * Counts all fields, or those in a range.
+   * @param {CountOptions} options
+   */
+  count(options = {}) {
+    return this.#entries.count(options);
   }
 
   /**
@@ -160,8 +194,16 @@ class ReplicatedMap {
    * @param {RangeOptions} options @returns {AsyncGenerator<[string | Buffer, T], void, undefined>}
    */
   entries(options = {}) {
-    return this.#entries.list(options, 'fields', (entry) =>
+    return this.#entries.list('entries', options, (entry) =>
       [bytesField(entry, 'name'), this.#codec.decode(Buffer.from(bytesField(entry, 'value')))]);
+  }
+
+  /**
+   * Iterates over the fields like `entries`, without transferring their values.
+   * @param {RangeOptions} options
+   */
+  keys(options = {}) {
+    return this.#entries.list('keys', options, (entry) => bytesField(entry, 'name'));
   }
 
   [Symbol.asyncIterator]() {

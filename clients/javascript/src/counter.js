@@ -49,7 +49,8 @@ class Counter {
    */
   async get(options = {}) {
     const url = withOptions(`${this.#url}&int64=string`, options, [...READ, 'session']);
-    const { json } = await this.#dispatcher.call({ kind: 'read', method: 'GET', url }, options);
+    const { json } = await this.#dispatcher.call(
+      { operation: 'counter.get', kind: 'read', method: 'GET', url }, options);
     return BigInt(json.value);
   }
 
@@ -75,7 +76,7 @@ class Counter {
   async reset(options = {}) {
     const url = withOptions(this.#url, options, [...WRITE, 'r', 'session']);
     this.#writers.delete(this.#url); // its total may include increments that no node has seen
-    await this.#dispatcher.call({ kind: 'flagged', method: 'DELETE', url }, options);
+    await this.#dispatcher.call({ operation: 'counter.reset', kind: 'flagged', method: 'DELETE', url }, options);
   }
 
   /**
@@ -94,7 +95,8 @@ class Counter {
       return writer.bucketId ? `${query}&bucket_id=${writer.bucketId}` : query;
     };
     try {
-      const reply = await this.#dispatcher.call({ kind: 'idempotent', method: 'POST', url, lateQuery }, options, scope);
+      const reply = await this.#dispatcher.call(
+        { operation: 'counter.add', kind: 'idempotent', method: 'POST', url, lateQuery }, options, scope);
       if (!writer) return;
       finish(writer, sequence, true);
       writer.bucketId = reply.json.bucket_id;
@@ -113,7 +115,8 @@ class Counter {
         writer.expires = 0;
         if (!await laterTotalsRejected(writer, sequence, scope)) throw outcomeUnknown(error);
         const plain = `${url}&delta=${delta}`;
-        await this.#dispatcher.call({ kind: 'once', frequent: true, method: 'POST', url: plain }, options, scope);
+        await this.#dispatcher.call(
+          { operation: 'counter.add', kind: 'once', frequent: true, method: 'POST', url: plain }, options, scope);
         return;
       }
       // The total of a later increment includes this delta, so it is too late to withdraw it.

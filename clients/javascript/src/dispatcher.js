@@ -1,37 +1,41 @@
-// Runs calls: discovery first, and then attempts until the rules in retry.js or the scope end them.
+// Admits calls in order, discovers the cluster before the first one, and knows which are running.
 'use strict';
 
-const { stopwatch } = require('./clock.js');
-const { expected } = require('./errors.js');
+const { setImmediate } = require('node:timers/promises');
+const { Call } = require('./call.js');
+const { expected, outcomeUnknown, StarlingError, TimeoutError, withCallerStack } = require('./errors.js');
 const { withParameter } = require('./options.js');
-const { Attempts, attemptTimeout, backoff, isRefusal } = require('./retry.js');
+const { Outcome } = require('./outcome.js');
+const { SingleRequest } = require('./request.js');
+const { Durations } = require('./retry.js');
 const { Scope, Semaphore } = require('./scope.js');
 const { sessionState } = require('./session.js');
 
-/** @typedef {import('./endpoint.js').Endpoint} Endpoint */
 /** @typedef {import('./options.js').CallOptions} CallOptions */
-/**
- * @typedef {object} Policy
- * @property {import('./retry.js').Kind} kind
- * @property {boolean} [bulk] The request may take much longer than one for a single item.
- * @property {boolean} [urgent] The request waits neither for other calls nor for the clock.
- * @property {boolean} [frequent] A request of kind `once` is too frequent to get a new connection.
- * @property {() => string} [lateQuery] Returns more of the URL, once, just before the first attempt.
- */
-/** @typedef {import('./endpoint.js').Message & Policy} Request */
-/** @typedef {import('./endpoint.js').Reply & {sinceSent: () => number, retried: boolean}} Result */
+/** @typedef {import('./request.js').Request} Request */
+/** @typedef {import('./request.js').Result} Result */
 
-const MAX_ATTEMPT_MS = 60_000;
 const MAX_CALLS_IN_FLIGHT = 128;
 
+/** @type {Request} */
+const DISCOVERY = { operation: 'discover', kind: 'read', method: 'GET', url: '/v1/cluster' };
+
 class Dispatcher {
-  slots = new Semaphore(MAX_CALLS_IN_FLIGHT);
+  durations = new Durations();
+  #slots = new Semaphore(MAX_CALLS_IN_FLIGHT);
   #discovery = new Semaphore(1);
+  #running = 0;
+  /** @type {import('./scope.js').Sleepers} */
+  #drainers = new Set();
   #timeout;
 
-  /** @param {import('./cluster.js').Cluster} cluster @param {number} timeout */
-  constructor(cluster, timeout) {
+  /**
+   * @param {import('./cluster.js').Cluster} cluster @param {number} timeout
+   * @param {import('./diagnostics.js').AttemptHook} [onAttempt]
+   */
+  constructor(cluster, timeout, onAttempt) {
     this.cluster = cluster;
+    this.onAttempt = onAttempt;
     this.#timeout = timeout;
   }
 
@@ -45,121 +49,115 @@ class Dispatcher {
    * @returns {Promise<Result>}
    */
   async call(request, options, scope = this.scope(options)) {
-    const attempts = new Attempts(request.kind);
+    const outcome = new Outcome(request.kind);
     const session = options.session === undefined ? undefined : sessionState(options.session);
-    const send = () => this.#send(request, scope, attempts, session);
+    const work = new SingleRequest(request, outcome, this.cluster.clock, session);
     try {
-      if (request.urgent) return await send();
-      if (!this.cluster.clock.valid) await this.discover(scope);
-      if (session) return await session.slots.run(scope, () => this.slots.run(scope, send));
-      return await this.slots.run(scope, send);
+      await this.run(request, scope, work, session?.slots);
+      return work.result;
     } catch (caught) {
-      throw attempts.finalError(expected(caught));
+      if (!(caught instanceof StarlingError)) {
+        throw outcome.maybeApplied ? outcomeUnknown(/** @type {Error} */ (caught)) : caught;
+      }
+      throw withCallerStack(outcome.finalError(caught));
     }
   }
 
   /**
-   * @param {Request} request @param {Scope} scope @param {Attempts} attempts
-   * @param {import('./session.js').SessionState} [session]
+   * Waits for a slot and for discovery, and then makes attempts.
+   * @param {import('./retry.js').Policy} policy @param {Scope} scope @param {import('./call.js').Work} work
+   * @param {Semaphore} [sessionSlots]
    */
-  #send(request, scope, attempts, session) {
-    const { kind } = request;
-    const headers = { ...request.headers };
-    /** @type {Request | undefined} */
-    let message;
-    return this.retry(request, scope, attempts, async (endpoint, timeout) => {
-      message ??= { ...request, headers, url: request.url + (request.lateQuery?.() ?? '') };
-      if (kind === 'identified' || kind === 'flagged') {
-        attempts.requestId ??= this.cluster.clock.newId();
-        headers['idempotency-key'] = attempts.requestId;
+  async run(policy, scope, work, sessionSlots) {
+    // A request that waits for a change may do so for ever, so it must hold up neither calls nor a drain.
+    const queues = policy.urgent || policy.holdMs ? [] : sessionSlots ? [sessionSlots, this.#slots] : [this.#slots];
+    let held = 0;
+    if (!policy.holdMs) this.#running++;
+    try {
+      let waited = false;
+      for (; held < queues.length; held++) {
+        if (queues[held].tryAcquire()) continue;
+        await queues[held].acquire(scope);
+        waited = true;
       }
-      if (kind === 'flagged') headers['starling-attempt'] = attempts.maybeApplied ? 'retry' : 'first';
-      // A stale connection would leave the outcome unknown, and this request cannot be repeated.
-      if (kind === 'once' && !request.frequent) endpoint.closeIdleConnections();
-      const observe = session?.attach(headers);
-      const sinceSent = stopwatch();
-      const { status, incoming, body, json } = await this.cluster.exchange(endpoint, message, scope, timeout);
-      observe?.(incoming.headers);
-      return { status, incoming, body, json, sinceSent, retried: attempts.maybeApplied };
-    });
+      // A write that is sent too late would only turn a rejection into an unknown outcome.
+      if (waited && !scope.aborted && scope.remaining < 2 * this.durations.median) {
+        throw new TimeoutError('TIMEOUT', 'the call waited too long behind other calls, and was not sent');
+      }
+      if (!policy.urgent && !this.cluster.clock.valid) await this.discover(scope);
+      await new Call(this, policy, scope, work).run();
+    } finally {
+      while (held > 0) queues[--held].release();
+      if (!policy.holdMs) this.#leave();
+    }
   }
 
   /**
    * Fetches the cluster's identity, time and nodes, unless they are known.
    * @param {Scope} scope @returns {Promise<void>}
    */
-  discover(scope) {
-    return this.#discovery.run(scope, async () => {
+  async discover(scope) {
+    if (!this.#discovery.tryAcquire()) await this.#discovery.acquire(scope);
+    const outcome = new Outcome('read');
+    try {
       if (this.cluster.clock.valid) return;
-      const attempts = new Attempts('read');
-      await this.retry({ kind: 'read' }, scope, attempts, (node, timeout) => this.cluster.refresh(node, scope, timeout))
-        .catch((caught) => { throw attempts.finalError(expected(caught)); });
-    });
+      const work = new SingleRequest(DISCOVERY, outcome, this.cluster.clock);
+      await new Call(this, DISCOVERY, scope, work).run().catch((caught) => {
+        const error = outcome.finalError(expected(caught));
+        if (error.reason !== 'UNKNOWN_ROUTE') throw withCallerStack(error);
+        throw new StarlingError(error.reason, 'the nodes run Starling 0.5 or earlier; upgrade the cluster');
+      });
+      this.cluster.learn(work.result);
+    } finally {
+      this.#discovery.release();
+    }
   }
 
   /**
-   * @template T
-   * @param {Policy} policy @param {Scope} scope @param {Pick<Attempts, 'record'>} attempts
-   * @param {(endpoint: Endpoint, timeout: number) => Promise<T>} attempt
-   * @returns {Promise<T>}
+   * Makes `drain` wait for a task that pauses between its requests.
+   * @template T @param {() => Promise<T>} task
    */
-  async retry(policy, scope, attempts, attempt) {
-    const { cluster } = this;
-    /** @type {Endpoint[]} */
-    let tried = [];
-    let endpoint = cluster.pick(tried, policy.kind === 'once');
-    let [pauses, timeouts, refusals, unable] = [0, 0, 0, false];
-    while (!scope.ended) {
-      const canFailOver = cluster.endpoints.length > 1 && policy.kind !== 'once';
-      const timeout = canFailOver ? attemptTimeout(policy, scope.remaining, timeouts) : scope.remaining;
-      let error;
-      try {
-        return await attempt(endpoint, Math.min(Math.ceil(timeout), MAX_ATTEMPT_MS));
-      } catch (caught) {
-        error = expected(caught);
-      }
-
-      const action = attempts.record(error);
-      if (action === 'fail') throw error;
-      if (action === 'await-quota') {
-        await scope.sleep((Number(error.metadata.retry_after_ms) || 0) + backoff(pauses++, Math.random()));
-        continue;
-      }
-      if (action === 'new-id' && !error.metadata.evicted) {
-        cluster.clock.invalidate();
-        await this.discover(scope);
-      }
-      if (['TIMEOUT', 'OUTCOME_UNKNOWN', 'QUORUM_NOT_REACHED'].includes(error.reason)) timeouts++;
-      if (isRefusal(error)) refusals++;
-      else if (action === 'each-node-once') unable = true;
-
-      const roundIsOver = tried.push(endpoint) >= cluster.endpoints.length;
-      if (roundIsOver) {
-        if (unable || refusals === tried.length) throw error;
-        tried = [];
-        refusals = 0;
-      }
-      if (roundIsOver || action === 'back-off') await scope.sleep(backoff(pauses++, Math.random()));
-      endpoint = cluster.pick(tried);
+  async track(task) {
+    this.#running++;
+    try {
+      return await task();
+    } finally {
+      this.#leave();
     }
-    throw scope.error();
+  }
+
+  #leave() {
+    if (--this.#running === 0) for (const wake of this.#drainers) wake();
+  }
+
+  /**
+   * Waits until no call is running, or until the scope ends.
+   * @param {Scope} scope
+   */
+  async drain(scope) {
+    do {
+      if (this.#running > 0) await scope.sleep(Infinity, this.#drainers);
+      await setImmediate(); // the end of one request may start the next
+    } while (this.#running > 0 && !scope.ended);
   }
 
   /**
    * Iterates over a paged list, and fetches each page when it is needed.
    * @template T
-   * @param {string} url @param {CallOptions & import('./options.js').Paging} options
+   * @param {string} operation @param {string} url @param {CallOptions & import('./options.js').Paging} options
    * @param {string} list The name of the list in a page. @param {(entry: any) => T} convert
    * @returns {AsyncGenerator<T, void, undefined>}
    */
-  async *pages(url, options, list, convert) {
+  async *pages(operation, url, options, list, convert) {
     let left = options.limit ?? Infinity;
     let token;
     while (left > 0) {
       const sized = withParameter(url, 'limit', Math.min(left, options.pageSize ?? 1000));
       const scope = this.scope(options);
       /** @type {Request} */
-      const request = { kind: 'read', bulk: true, method: 'GET', url: withParameter(sized, 'page_token', token) };
+      const request = {
+        operation, kind: 'read', bulk: true, method: 'GET', url: withParameter(sized, 'page_token', token),
+      };
       const { json } = await this.call(request, options, scope);
       for (const entry of json[list].slice(0, left)) {
         if (scope.aborted) throw scope.error();

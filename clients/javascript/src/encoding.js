@@ -2,9 +2,12 @@
 'use strict';
 
 const { isUtf8 } = require('node:buffer');
+// These checks also work across realms, as under Jest, where `instanceof` does not.
+const { isDate, isUint8Array } = require('node:util').types;
 
 /** @typedef {string | Uint8Array} Bytes A string stands for its UTF-8 encoding. */
 /** @typedef {Bytes | readonly [partitionKey: Bytes, sortKey: Bytes]} Key */
+/** @typedef {Date | string} Time A string must have the format of RFC 3339. */
 /** @typedef {number | string} Duration Milliseconds, or text such as `90s` or `7d`. */
 
 /** @param {unknown} text */
@@ -19,7 +22,7 @@ function wellFormed(text) {
  * @param {Bytes} bytes
  */
 function toBuffer(bytes) {
-  if (bytes instanceof Uint8Array) return Buffer.from(bytes);
+  if (isUint8Array(bytes)) return Buffer.from(bytes);
   if (typeof bytes === 'string') return Buffer.from(wellFormed(bytes));
   throw new TypeError(`expected a string or a Uint8Array, got ${typeof bytes}`);
 }
@@ -48,7 +51,7 @@ const bucketPath = (name) => `/v1/buckets/${nameSegment(name)}`;
 
 /** @param {Key} key @returns {readonly [Bytes, Bytes]} */
 function splitKey(key) {
-  if (typeof key === 'string' || key instanceof Uint8Array) return [key, ''];
+  if (typeof key === 'string' || isUint8Array(key)) return [key, ''];
   if (Array.isArray(key) && key.length === 2) return key;
   throw new TypeError('a key must be a string, a Uint8Array or [partitionKey, sortKey]');
 }
@@ -76,6 +79,9 @@ function bytesField(object, name) {
   return isUtf8(bytes) ? bytes.toString() : bytes;
 }
 
+/** @param {string | string[] | undefined} header A comma-separated list. */
+const headerList = (header) => (header ? String(header).split(/,\s*/) : []);
+
 /** @param {bigint} value */
 const fitsInt64 = (value) => BigInt.asIntN(64, value) === value;
 
@@ -92,7 +98,14 @@ function duration(value) {
   throw new TypeError(`expected a positive number of milliseconds or text such as "7d", got ${value}`);
 }
 
+/** @param {Time} value */
+function timestamp(value) {
+  if (typeof value === 'string') return wellFormed(value);
+  if (isDate(value) && !Number.isNaN(value.getTime())) return value.toISOString();
+  throw new TypeError(`expected a valid Date or an RFC 3339 time, got ${value}`);
+}
+
 module.exports = {
-  base64, base64url, bucketPath, bytesField, duration, fitsInt64, int64, keyFields, keySegment, keyUrl, nameSegment,
-  splitKey, toBuffer, wellFormed,
+  base64, base64url, bucketPath, bytesField, duration, fitsInt64, headerList, int64, keyFields, keySegment, keyUrl,
+  nameSegment, splitKey, timestamp, toBuffer, wellFormed,
 };

@@ -106,10 +106,20 @@ function errorFromProblem(problem) {
   return new ErrorClass(problem.reason, problem.detail, problem);
 }
 
-/** @param {StarlingError} cause */
+/** @param {Error} cause */
 function outcomeUnknown(cause) {
   const message = `the write may or may not take effect: ${cause.message}`;
   return new OutcomeUnknownError('OUTCOME_UNKNOWN', message, { outcome: 'unknown', cause });
+}
+
+/**
+ * Replaces the stack of an error that arose in a socket's event. In an async function, the new stack
+ * leads to the caller that awaits it.
+ * @param {StarlingError} error
+ */
+function withCallerStack(error) {
+  Error.captureStackTrace(error, withCallerStack);
+  return error;
 }
 
 /**
@@ -133,5 +143,6 @@ module.exports = {
   AbortError, BatchError, BucketExistsError, errorFromProblem, expected, InvalidArgumentError, lastFailure,
   LeaseHeldError, LeaseLostError, NotFoundError, outcomeUnknown, OutcomeUnknownError, OverloadedError,
   PermissionError, PreconditionError, QuotaError, SiblingsError, StarlingError, TimeoutError, UnavailableError,
-  WatchTooOldError, WrongClusterError,
+  WatchTooOldError,
+  withCallerStack, WrongClusterError,
 };

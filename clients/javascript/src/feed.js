@@ -2,11 +2,12 @@
 'use strict';
 
 const { performance } = require('node:perf_hooks');
-const { networkError } = require('./endpoint.js');
 const { errorFromProblem, expected, UnavailableError } = require('./errors.js');
+const { EventParser } = require('./events.js');
+const { networkError } = require('./exchange.js');
 const { itemFromJson } = require('./item.js');
-const { withParameter } = require('./options.js');
-const { backoff, isRefusal, isTransient } = require('./retry.js');
+const { READ, withOptions, withParameter } = require('./options.js');
+const { backoff, blamesAddress, isRefusal, isTransient } = require('./retry.js');
 
 /**
  * - `change`: an item was written, or deleted if it does not exist. Changes can repeat.
@@ -21,6 +22,8 @@ const { backoff, isRefusal, isTransient } = require('./retry.js');
  * @property {string | Date} [since] A checkpoint, a time, or `beginning`. The default is the call of `watch`.
  * @property {import('./encoding.js').Bytes} [prefix] Selects partition keys.
  * @property {import('./options.js').Level} [r] The consistency of the scan after `beginning`.
+ * @property {boolean} [strict] Applies to that scan, as does `sloppy`.
+ * @property {boolean} [sloppy]
  * @property {AbortSignal} [signal]
  */
 
@@ -37,19 +40,11 @@ async function* readEvents(incoming, scope, origin) {
   const giveUp = () => incoming.destroy(new Error('the feed is silent'));
   const unsubscribe = scope.onAbort(giveUp);
   let timer = setTimeout(giveUp, SILENCE_MS);
-  let partial = '';
-  /** @type {string[][]} */
-  const fields = [];
+  const parser = new EventParser();
   try {
     for await (const text of incoming.setEncoding('utf8')) {
       clearTimeout(timer); // a slow consumer is not a silent node
-      const lines = text.split('\n');
-      lines[0] = partial + lines[0];
-      partial = lines.pop();
-      for (const line of lines) {
-        if (line) fields.push(line.split(/: (.*)/s));
-        else yield Object.fromEntries(fields.splice(0));
-      }
+      yield* parser.push(text);
       timer = setTimeout(giveUp, SILENCE_MS);
     }
   } catch (cause) {
@@ -71,7 +66,8 @@ const isScan = (since) => since === 'beginning' || since.startsWith('scan.');
  * @param {import('./codecs.js').Codec<T>} codec @param {WatchOptions} options
  * @returns {AsyncGenerator<FeedEvent<T>, void, undefined>}
  */
-async function* follow(dispatcher, route, codec, { since, r, signal }, calledAt = performance.now()) {
+async function* follow(dispatcher, route, codec, options, calledAt = performance.now()) {
+  const { since, r, strict, sloppy, signal } = options;
   const { cluster } = dispatcher;
   if (since === undefined) cluster.clock.invalidate(); // an old estimate may have drifted
   const askedAt = performance.now();
@@ -82,24 +78,24 @@ async function* follow(dispatcher, route, codec, { since, r, signal }, calledAt 
   // That estimate lags by up to a round trip, so it can precede the creation of a new bucket.
   let latestStart = since ? undefined : new Date(cluster.clock.time(calledAt + performance.now() - askedAt) + 1);
   const scope = dispatcher.scope({ signal, timeout: Infinity });
-  let [failures, refusals] = [0, 0];
-  /** @type {import('./endpoint.js').Endpoint[]} */
-  let tried = [];
+  let failures = 0;
   while (!scope.aborted) {
-    const endpoint = cluster.pick(tried);
     let url = withParameter(`${route}&heartbeat=${HEARTBEAT_MS}ms`, 'since', position);
-    if (isScan(position)) url = withParameter(url, 'r', r);
+    if (isScan(position)) url = withOptions(url, { r, strict, sloppy }, READ);
+    let reply;
     try {
-      const { incoming } = await cluster.exchange(endpoint, { method: 'GET', url, stream: true }, scope, SILENCE_MS);
+      reply = await dispatcher.call(
+        { operation: 'watch', kind: 'read', holdMs: HEARTBEAT_MS, method: 'GET', url, events: true, stream: true },
+        {}, scope);
       latestStart = undefined;
-      for await (const { event, data, id } of readEvents(incoming, scope, endpoint.origin)) {
+      for await (const { event, data, id } of readEvents(reply.incoming, scope, reply.endpoint.origin)) {
         if (scope.aborted) break;
         if (event === 'problem') throw errorFromProblem(JSON.parse(data));
         if (event === 'reset') yield { type: 'reset' };
         if (event === 'change') yield { type: 'change', item: itemFromJson(codec, JSON.parse(data)) };
         if (!id) continue;
         position = id;
-        [failures, refusals, tried] = [0, 0, []];
+        failures = 0;
         yield { type: 'checkpoint', checkpoint: id };
       }
     } catch (caught) {
@@ -109,9 +105,9 @@ async function* follow(dispatcher, route, codec, { since, r, signal }, calledAt 
         [position, latestStart] = [latestStart.toISOString(), undefined];
         continue;
       }
-      cluster.noteFailure(endpoint, error);
-      if (isRefusal(error) ? ++refusals >= cluster.endpoints.length : !isTransient(error)) throw error;
-      if (tried.push(endpoint) >= cluster.endpoints.length) [refusals, tried] = [0, []];
+      if (reply && blamesAddress(error)) cluster.noteFailure(reply.endpoint, error.reason);
+      // A refusal ends the call above only after all addresses have refused.
+      if (!isTransient(error) && !(reply && isRefusal(error))) throw error;
       await scope.sleep((Number(error.metadata.retry_after_ms) || 0) + backoff(failures++, Math.random()));
     }
   }

@@ -16,10 +16,15 @@ const { Session } = require('./session.js');
 const { Transaction } = require('./transaction.js');
 
 /** @typedef {import('./client.js').ClientOptions} ClientOptions */
+/** @typedef {import('./diagnostics.js').Attempt} Attempt */
+/** @typedef {import('./diagnostics.js').AttemptEnd} AttemptEnd */
+/** @typedef {import('./diagnostics.js').Diagnostic} Diagnostic */
 /** @typedef {import('./encoding.js').Key} Key */
 /** @typedef {import('./item.js').Written} Written */
 /** @template T @typedef {import('./codecs.js').Codec<T>} Codec */
 /** @template T @typedef {import('./feed.js').FeedEvent<T>} FeedEvent */
+/** @template T @typedef {import('./history.js').History<T>} History */
+/** @template T @typedef {import('./history.js').HistoryEntry<T>} HistoryEntry */
 
 // Node finds the names for `import` by parsing this statement, so it must remain a plain list.
 module.exports = {

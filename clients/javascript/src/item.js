@@ -40,6 +40,11 @@ class Item {
     this.version = only?.version;
     /** The expiration time of the only value. */
     this.expires = only?.expires ? new Date(only.expires) : undefined;
+    /**
+     * After a read with `at`, the kinds of the archive's notices for that time, such as `inexact`.
+     * @type {string[] | undefined}
+     */
+    this.notices = undefined;
   }
 
   /** All values. They are decoded on first use, so that a malformed one does not end a scan or a feed. */
@@ -49,12 +54,13 @@ class Item {
   }
 
   /**
-   * The value, or undefined if there is none. Throws a SiblingsError if there are several.
+   * The value, or undefined if there is none. Throws a SiblingsError if there are several with different bytes.
    * @returns {T | undefined}
    */
   get value() {
     const { values } = this;
-    if (values.length <= 1) return values[0];
+    const first = this.#versions[0]?.bytes;
+    if (values.length <= 1 || this.#versions.every(({ bytes }) => bytes && first?.equals(bytes))) return values[0];
     throw new SiblingsError('SIBLINGS', `the item has ${values.length} siblings; use values, or update with merge`);
   }
 
@@ -89,7 +95,7 @@ function itemFromJson(codec, json) {
 /**
  * @template T
  * @param {import('./codecs.js').Codec<T>} codec @param {readonly [Bytes, Bytes]} key
- * @param {import('./endpoint.js').Reply} reply @returns {Item<T>}
+ * @param {import('./exchange.js').Reply} reply @returns {Item<T>}
  */
 function itemFromReply(codec, key, { status, incoming, body, json }) {
   const headers = /** @type {Record<string, string | undefined>} */ (incoming.headers);
@@ -104,4 +110,4 @@ function writtenFromJson({ version, context, expires }) {
   return { version, context, expires: expires && new Date(expires) };
 }
 
-module.exports = { Item, itemFromJson, itemFromReply, writtenFromJson };
+module.exports = { Item, itemFromJson, itemFromReply, liveVersions, writtenFromJson };

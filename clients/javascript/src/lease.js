@@ -1,19 +1,17 @@
 'use strict';
 
-const { bucketPath, keyUrl } = require('./encoding.js');
-const { AbortError, expected, lastFailure, LeaseHeldError, LeaseLostError } = require('./errors.js');
-const { checkOptions, withOptions } = require('./options.js');
-const { Attempts, backoff, isTransient } = require('./retry.js');
+const { AbortError, expected, lastFailure, LeaseLostError } = require('./errors.js');
 
 /** @typedef {import('./dispatcher.js').Dispatcher} Dispatcher */
-/** @typedef {import('./dispatcher.js').Result} Result */
+/** @typedef {import('./request.js').Result} Result */
 /**
  * @typedef {object} LeaseOptions
  * @property {import('./encoding.js').Duration} [ttl] How long the lease outlasts its last renewal; 15 s by default.
  * @property {number} [wait] Milliseconds after which no new attempt starts; unlimited by default.
  * @property {string} [label] Describes the holder to others.
  * @property {string} [bucket] The default is `leases`. It is created if necessary.
- * @property {AbortSignal} [signal] Ends the wait. It has no effect once the lease is held.
+ * @property {AbortSignal} [signal] Ends the wait, and releases a lease that is granted too late. It has no
+ *   effect once the lease is held.
  */
 
 // Timers stop while the machine is suspended, so a holder reads the clocks at least this often.
@@ -79,7 +77,8 @@ class Lease {
 
   /** @param {string} method @param {import('./options.js').CallOptions} options */
   #call(method, options) {
-    return this.#dispatcher.call({ kind: 'idempotent', urgent: true, method, url: this.#url }, options);
+    const operation = method === 'PUT' ? 'lease.renew' : 'lease.release';
+    return this.#dispatcher.call({ operation, kind: 'idempotent', urgent: true, method, url: this.#url }, options);
   }
 
   async #keepAlive() {
@@ -118,32 +117,4 @@ class Lease {
   }
 }
 
-/** @param {Dispatcher} dispatcher @param {string} name @param {LeaseOptions} options */
-async function acquire(dispatcher, name, options) {
-  checkOptions(options, ['ttl', 'wait', 'label', 'bucket', 'signal']);
-  const { ttl, label, signal, bucket = 'leases', wait = Infinity } = options;
-  const leaseUrl = keyUrl(`${bucketPath(bucket)}/leases`, [name, '']);
-  const url = withOptions(leaseUrl, { ttl, label }, ['ttl', 'label']);
-  const waiting = dispatcher.scope({ signal, timeout: wait });
-  const attempts = new Attempts('idempotent');
-  // All attempts have one key, so that they recognize a lease that was granted in a lost reply.
-  await dispatcher.discover(dispatcher.scope({ signal })).catch((error) => { throw attempts.finalError(error); });
-  const headers = { 'idempotency-key': dispatcher.cluster.clock.newId() };
-  let round = 0;
-  do {
-    try {
-      const grant = await dispatcher.call({ kind: 'idempotent', method: 'POST', url, headers }, { signal });
-      if (timeLeft(grant) > 0) return new Lease(dispatcher, leaseUrl, grant);
-    } catch (caught) {
-      const error = lastFailure(caught);
-      attempts.maybeApplied ||= expected(caught).outcome === 'unknown';
-      attempts.record(error);
-      const contended = error instanceof LeaseHeldError || error instanceof LeaseLostError;
-      if (!contended && !isTransient(error)) break;
-    }
-    await waiting.sleep(backoff(round++, Math.random()) / 2);
-  } while (!waiting.ended);
-  throw attempts.finalError(waiting.error());
-}
-
-module.exports = { acquire, Lease };
+module.exports = { Lease, timeLeft };

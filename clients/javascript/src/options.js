@@ -1,7 +1,7 @@
 // Validates the options of a call, and converts them to query parameters and headers.
 'use strict';
 
-const { base64url, duration, int64, wellFormed } = require('./encoding.js');
+const { base64url, duration, int64, timestamp, wellFormed } = require('./encoding.js');
 
 /** @typedef {import('./encoding.js').Bytes} Bytes */
 /** @typedef {import('./encoding.js').Duration} Duration */
@@ -38,7 +38,10 @@ const RANGE = [...READ, ...PAGING, 'prefix', 'from', 'to', 'reverse'];
 
 // Ignoring one of these when it is undefined would silently make a write unconditional.
 const GUARDS = ['context', 'ifVersion', 'ifValue', 'ifAtLeast', 'fence'];
-const FLAGS = ['strict', 'sloppy', 'keepTtl', 'ifAbsent', 'ifPresent', 'reverse', 'keysOnly', 'existOk', 'discover'];
+const FLAGS = [
+  'strict', 'sloppy', 'keepTtl', 'ifAbsent', 'ifPresent', 'reverse', 'keysOnly', 'existOk', 'discover', 'all', 'drain',
+];
+const CALLBACKS = ['onAttempt', 'onMissedNodes'];
 const AMOUNTS = ['timeout', 'wait', 'limit'];
 
 /** @param {Record<string, any>} options @param {string[]} allowed */
@@ -53,6 +56,8 @@ function checkOptions(options, allowed) {
       throw new TypeError(`${name} must be a boolean`);
     } else if (AMOUNTS.includes(name) && !(typeof value === 'number' && value >= 0)) {
       throw new TypeError(`${name} must be a nonnegative number`);
+    } else if (CALLBACKS.includes(name) && typeof value !== 'function') {
+      throw new TypeError(`${name} must be a function`);
     }
   }
 }
@@ -76,6 +81,10 @@ const PARAMETERS = {
   to: ['to', base64url],
   reverse: ['reverse', String],
   keysOnly: ['keys_only', String],
+  all: ['all', String],
+  at: ['at', timestamp],
+  since: ['since', timestamp],
+  until: ['until', timestamp],
 };
 
 /** @param {string} url @param {string} name @param {unknown} value */

@@ -1,10 +1,13 @@
-// The rules for retries. This file uses no clock, randomness or I/O.
+// The rules for attempts, as docs/develop/other-languages.md specifies them. This file uses no clock,
+// randomness or I/O.
 'use strict';
 
-const { AbortError, outcomeUnknown, PreconditionError } = require('./errors.js');
-
 /** @typedef {import('./errors.js').StarlingError} StarlingError */
-/** @typedef {'fail' | 'next-node' | 'each-node-once' | 'back-off' | 'await-quota' | 'new-id'} Action */
+/**
+ * What follows a failed attempt. After `wait`, the other attempts decide.
+ * @typedef {'fail' | 'wait' | 'next-node' | 'each-node-once' | 'back-off' | 'await-quota' | 'new-id' |
+ *   'new-credentials'} Action
+ */
 /**
  * How an operation can be repeated:
  * - `read`: it has no effect.
@@ -14,8 +17,21 @@ const { AbortError, outcomeUnknown, PreconditionError } = require('./errors.js')
  * - `once`: only after a rejection.
  * @typedef {'read' | 'idempotent' | 'identified' | 'flagged' | 'once'} Kind
  */
+/**
+ * @typedef {object} Policy
+ * @property {string} operation Names the call for hooks and diagnostics.
+ * @property {string} url
+ * @property {Kind} kind
+ * @property {Buffer} [body]
+ * @property {boolean} [bulk] The request may take much longer than one for a single item.
+ * @property {boolean} [urgent] The request keeps a lease, and waits neither for other calls nor for the clock.
+ * @property {boolean} [frequent] A request of kind `once` is too frequent to get a new connection.
+ * @property {number} [holdMs] A healthy node may stay silent for this long, while it waits for a change.
+ */
 
-const MAX_NEW_IDS = 5;
+const MAX_ATTEMPT_MS = 60_000;
+const MIN_HEDGE_DELAY_MS = 50;
+const RECENT_DURATIONS = 16;
 
 /** @type {Record<string, Action | undefined>} */
 const ACTION_BY_REASON = {
@@ -52,60 +68,65 @@ const isRefusal = (error) => isMisdirected(error) || error.reason === 'TLS_FAILE
 /** @param {StarlingError} error Reports whether a feed or a lease should outlast the error. */
 const isTransient = (error) => actionFor(error) !== 'fail' && !isRefusal(error);
 
+/** @param {StarlingError} error Reports whether other calls should avoid the address. */
+const blamesAddress = (error) =>
+  actionFor(error) === 'next-node' || isRefusal(error) || error.reason === 'QUORUM_UNAVAILABLE';
+
+/** @param {StarlingError} error Reports whether newer credentials could succeed. */
+const blamesCredentials = ({ reason }) => reason === 'UNAUTHENTICATED' || reason === 'TLS_FAILED';
+
 /** @param {number} round From 0. @param {number} random From 0 to 1. */
 const backoff = (round, random) => Math.min(25 * 2 ** round, 1000) * (0.5 + random);
 
 /**
- * Returns the milliseconds for an attempt that leave time to try another node.
- * @param {{bulk?: boolean, body?: Buffer}} request
- * @param {number} remaining
- * @param {number} timeouts The number of earlier attempts that timed out.
+ * Returns the milliseconds of silence after which the next attempt starts.
+ * @param {Policy} policy
+ * @param {number} remaining The call's remaining time when the silence began.
+ * @param {number} attempts The number of attempts so far.
+ * @param {number} median The median duration of recent attempts.
  */
-function attemptTimeout({ bulk, body }, remaining, timeouts) {
-  const share = remaining < 400 ? remaining : remaining / 2;
-  return bulk ? share : Math.min(share, 1000 * (1 + (body?.length ?? 0) / 2 ** 22) * 2 ** timeouts);
+function hedgeDelay({ kind, bulk, urgent, body, holdMs = 0 }, remaining, attempts, median) {
+  if (kind === 'once') return Infinity;
+  const available = Math.min(remaining, MAX_ATTEMPT_MS);
+  const usual = 1000 * (1 + (body?.length ?? 0) / 2 ** 22) * 2 ** Math.max(attempts - 3, 0);
+  const delay = bulk ? available / 2 : Math.min(usual, available / 3);
+  // Slow transfers of large values raise the median, which must not cost a lease its second attempt.
+  return holdMs + Math.max(delay, MIN_HEDGE_DELAY_MS, urgent ? 0 : 2 * median);
 }
 
-/** The failed attempts of one call, or of one item of a batch. */
-class Attempts {
-  /** @type {string | undefined} */
-  requestId;
-  /** Once true, this stays true: a rejected retry does not reveal the outcome of earlier attempts. */
-  maybeApplied = false;
-  /** @type {StarlingError | undefined} */
-  #error;
-  #newIds = 0;
-  #kind;
+/**
+ * Returns an attempt's `timeout` parameter. The node gives up first, so that it can still report the reason.
+ * @param {Policy} policy @param {number} remaining
+ */
+function nodeTimeout({ holdMs }, remaining) {
+  const available = Math.min(remaining, MAX_ATTEMPT_MS);
+  // A node waits for a change during three quarters of the timeout.
+  return Math.ceil(Math.min(available - Math.min(available / 10, 250), holdMs ? holdMs * 4 / 3 : Infinity));
+}
 
-  /** @param {Kind} kind */
-  constructor(kind) {
-    this.#kind = kind;
+/** The durations of the latest successful attempts on single items. */
+class Durations {
+  /** @type {number[]} */
+  #recent = [];
+  #sorted = new Float64Array(RECENT_DURATIONS);
+  #next = 0;
+
+  /** @param {number} ms */
+  add(ms) {
+    this.#recent[this.#next] = ms;
+    this.#next = (this.#next + 1) % RECENT_DURATIONS;
   }
 
-  /** @param {StarlingError} error @returns {Action} */
-  record(error) {
-    if (error.outcome === 'unknown' && this.#kind !== 'read') this.maybeApplied = true;
-    // A stray node, or a last attempt that had little time, should not hide the actual problem.
-    const saysLittle = isRefusal(error) || error.reason === 'TIMEOUT';
-    if (!this.#error || isRefusal(this.#error) || !saysLittle) this.#error = error;
-    if (this.maybeApplied && this.#kind === 'once') return 'fail';
-    const action = actionFor(error);
-    if (action !== 'new-id') return action;
-    if (this.maybeApplied || !this.requestId || ++this.#newIds > MAX_NEW_IDS) return 'fail';
-    this.requestId = undefined;
-    return action;
-  }
-
-  /** @param {StarlingError} ending The error with which the retries ended. */
-  finalError(ending) {
-    const error = ending instanceof AbortError ? ending : this.#error ?? ending;
-    // A retry fails its condition only if no attempt was applied. The node first commits the request
-    // ID as rejected, so an attempt that arrives later fails too.
-    const settled = this.#kind === 'flagged' && error instanceof PreconditionError;
-    if (this.maybeApplied && !settled) return outcomeUnknown(error);
-    error.outcome = this.#kind === 'read' ? undefined : 'rejected';
-    return error;
+  /** The lower median, or 0 before the first success. */
+  get median() {
+    const count = this.#recent.length;
+    if (count === 0) return 0;
+    this.#sorted.fill(Infinity).set(this.#recent);
+    return this.#sorted.sort()[(count - 1) >> 1];
   }
 }
 
-module.exports = { actionFor, Attempts, attemptTimeout, backoff, isRefusal, isTransient };
+module.exports = {
+  actionFor, backoff, blamesAddress, blamesCredentials, Durations, hedgeDelay, isRefusal, isTransient, MAX_ATTEMPT_MS,
+  nodeTimeout,
+};

@@ -8,6 +8,8 @@ const MAX_TIMER_MS = 2 ** 31 - 1;
 
 /** @typedef {{closed: boolean, callbacks: Set<() => void>}} Lifetime A client runs the callbacks when it closes. */
 
+/** @typedef {Set<(result?: boolean) => void>} Sleepers Each function ends a sleep with its argument. */
+
 /** @type {WeakMap<AbortSignal, {callbacks: Set<() => void>, listener: () => void}>} */
 const subscriptions = new WeakMap();
 
@@ -34,21 +36,26 @@ function subscribe(signal, callback) {
 /** A scope ends at its deadline, when its signal aborts, or when the client closes. */
 class Scope {
   #lifetime;
-  #deadline;
   #signal;
+  #background;
 
-  /** @param {Lifetime} lifetime @param {number} timeout @param {AbortSignal} [signal] */
-  constructor(lifetime, timeout, signal) {
+  /**
+   * @param {Lifetime} lifetime @param {number} timeout @param {AbortSignal} [signal]
+   * @param {boolean} [background] The scope's timers do not keep the process running.
+   */
+  constructor(lifetime, timeout, signal, background) {
     if (signal !== undefined && typeof signal?.addEventListener !== 'function') {
       throw new TypeError('signal must be an AbortSignal');
     }
     this.#lifetime = lifetime;
-    this.#deadline = performance.now() + timeout;
+    /** A monotonic time. */
+    this.deadline = performance.now() + timeout;
     this.#signal = signal;
+    this.#background = background;
   }
 
   get remaining() {
-    return Math.max(this.#deadline - performance.now(), 0);
+    return Math.max(this.deadline - performance.now(), 0);
   }
 
   get aborted() {
@@ -79,29 +86,52 @@ class Scope {
   /**
    * Resolves after `ms`, or earlier if the scope ends.
    * @param {number} ms
-   * @param {Set<() => void>} [sleepers] Holds a function that ends the sleep, for as long as it lasts.
-   * @returns {Promise<void>}
+   * @param {Sleepers} [sleepers] Holds a function that ends the sleep, for as long as it lasts.
+   * @returns {Promise<boolean | undefined>} The argument of that function.
    */
   sleep(ms, sleepers) {
-    if (this.ended) return Promise.resolve();
+    const { remaining } = this;
+    if (this.aborted || remaining < 1) return Promise.resolve(undefined);
     return new Promise((resolve) => {
-      const wake = () => {
+      /** @param {boolean} [result] */
+      const wake = (result) => {
         clearTimeout(timer);
         unsubscribe();
         sleepers?.delete(wake);
-        resolve();
+        resolve(result);
       };
-      const timer = setTimeout(wake, Math.ceil(Math.min(ms, this.remaining, MAX_TIMER_MS)));
+      const timer = setTimeout(wake, Math.ceil(Math.min(ms, remaining, MAX_TIMER_MS)));
+      if (this.#background) timer.unref();
       const unsubscribe = this.onAbort(wake);
       sleepers?.add(wake);
     });
   }
+
+  /**
+   * Waits for a promise, but throws if the scope ends first.
+   * @template T @param {Promise<T>} promise
+   */
+  async race(promise) {
+    /** @type {Sleepers} */
+    const sleepers = new Set();
+    let settled = false;
+    const onSettled = () => {
+      settled = true;
+      for (const wake of sleepers) wake();
+    };
+    promise.then(onSettled, onSettled);
+    while (!settled) {
+      if (this.ended) throw this.error();
+      await this.sleep(Infinity, sleepers);
+    }
+    return promise;
+  }
 }
 
-/** Bounds the number of tasks that run at once. The deadlines of the waiting tasks bound the queue. */
+/** Bounds the number of tasks that run at once. The others wait in order, and their deadlines bound the queue. */
 class Semaphore {
   #free;
-  /** @type {Set<() => void>} */
+  /** @type {Sleepers} */
   #sleepers = new Set();
 
   /** @param {number} size */
@@ -109,20 +139,25 @@ class Semaphore {
     this.#free = size;
   }
 
-  /** @template T @param {Scope} scope @param {() => Promise<T>} task */
-  async run(scope, task) {
-    while (this.#free === 0) {
-      if (scope.ended) throw scope.error();
-      await scope.sleep(Infinity, this.#sleepers);
-    }
+  tryAcquire() {
+    if (this.#free === 0) return false;
     this.#free--;
-    try {
-      return await task();
-    } finally {
-      this.#free++;
-      const [wake] = this.#sleepers;
-      wake?.();
+    return true;
+  }
+
+  /** @param {Scope} scope */
+  async acquire(scope) {
+    while (!this.tryAcquire()) {
+      if (scope.ended) throw scope.error();
+      if (await scope.sleep(Infinity, this.#sleepers)) return;
     }
+  }
+
+  /** Passes the slot straight to the first waiter, so that a newcomer cannot take it. */
+  release() {
+    const [wake] = this.#sleepers;
+    if (wake) wake(true);
+    else this.#free++;
   }
 }
 

@@ -45,6 +45,17 @@ class Transaction {
   }
 
   /**
+   * Changes an item's TTL without rewriting its value. The TTL `none` makes it permanent.
+   * @template T
+   * @param {Bucket<T>} bucket @param {Key} key @param {import('./encoding.js').Duration} ttl
+   * @param {Conditions<T>} options
+   */
+  touch(bucket, key, ttl, options = {}) {
+    checkOptions(options, [...CONDITIONS, 'context']);
+    return this.#push({ op: 'touch' }, bucket, key, { ...options, ttl: duration(ttl) }, ['ttl']);
+  }
+
+  /**
    * Requires a condition of an item without changing the item.
    * @template T @param {Bucket<T>} bucket @param {Key} key @param {Conditions<T>} condition
    */
@@ -63,7 +74,8 @@ class Transaction {
     const url = '/v1/transactions/write?int64=string';
     const body = Buffer.from(JSON.stringify({ actions: this.#actions, token: options.token }));
     const numbers = new Array(this.#actions.length).fill(undefined);
-    const reply = await this.#dispatcher.call({ kind: 'flagged', bulk: true, method: 'POST', url, body }, options);
+    const reply = await this.#dispatcher.call(
+      { operation: 'transaction', kind: 'flagged', bulk: true, method: 'POST', url, body }, options);
     for (const { action, value } of reply.json.numbers ?? []) numbers[action] = BigInt(value);
     return { numbers, repeated: reply.json.repeated };
   }

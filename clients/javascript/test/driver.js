@@ -2,7 +2,6 @@
 'use strict';
 
 const { once } = require('node:events');
-const { readFileSync } = require('node:fs');
 const { createInterface } = require('node:readline');
 
 const realNow = Date.now;
@@ -12,6 +11,7 @@ const { Client } = require('starling-db');
 const clients = new Map();
 const sessions = new Map();
 const releases = new Map();
+const controllers = new Map();
 
 const send = (message) => process.stdout.write(`${JSON.stringify(message)}\n`);
 const fromBase64 = (text) => Buffer.from(text ?? '', 'base64');
@@ -33,6 +33,7 @@ function parse(request) {
   const output = (value) => (codec === 'bytes' && value ? toBase64(value) : value);
   const options = Object.fromEntries(Object.entries(request.options ?? {})
     .map(([name, value]) => [camelCase(name), name === 'prefix' ? fromBase64(value) : value]));
+  if (controllers.has(request.id)) options.signal = controllers.get(request.id).signal;
   if (request.session) {
     const name = `${request.client}/${request.session}`;
     if (!sessions.has(name)) sessions.set(name, db.session());
@@ -54,9 +55,9 @@ function parse(request) {
 }
 
 const writes = {
-  open({ client, addresses, options: { ca, cert, key, ...options } }) {
-    const read = (path) => path && readFileSync(path);
-    if (ca || cert) options.tls = { ca: read(ca), cert: read(cert), key: read(key) };
+  open({ client, addresses, options: { ca, cert, key, traceparent, ...options } }) {
+    if (ca || cert) options.tls = { caFile: ca, certFile: cert, keyFile: key };
+    if (traceparent) options.onAttempt = ({ headers }) => { headers.traceparent = traceparent; };
     clients.set(client, new Client(addresses, options));
   },
   close: (r) => r.db.close(),
@@ -86,23 +87,26 @@ const writes = {
   },
   lease: (r) => r.db.lease(r.name, async (lease) => {
     r.emit({ type: 'held', token: lease.token });
-    await Promise.race([once(lease.signal, 'abort'), new Promise((resolve) => releases.set(r.id, resolve))]);
+    const released = new Promise((resolve) => releases.set(r.id, resolve));
+    await Promise.race([once(lease.signal, 'abort', { signal: r.options.signal }), released]);
     if (!lease.held) r.emit({ type: 'lost' });
   }, r.options),
   release: (r) => releases.get(r.target)(),
+  cancel: (r) => controllers.get(r.target)?.abort(),
 };
 
 const reads = {
   get: async (r) => r.item(await r.bucket.get(r.key, r.options)),
   value: async (r) => r.output((await r.bucket.get(r.key, r.options)).value),
+  history: async (r) => (await r.bucket.history(r.key, r.options)).entries
+    .map(({ time, item }) => ({ time, values: item.values.map(r.output) })),
   get_many: async (r) => (await r.bucket.getMany(r.keys, r.options)).map(r.item),
   snapshot: async (r) => (await r.db.snapshot(r.keys.map((key) => [r.bucket, key]), r.options)).map(r.item),
   query: (r) => collect(r.bucket.query(r.partition, r.options), r.item),
   scan: (r) => collect(r.bucket.scan(r.options), r.item),
   query_index: (r) => collect(r.bucket.queryIndex(r.index, { ...r.options, equal: r.equal }), r.item),
   counter_get: async (r) => String(await r.bucket.counter(r.key).get(r.options)),
-  number_get: async (r) =>
-    String((await r.db.bucket(r.bucket.name, { codec: 'json' }).get(r.key, r.options)).value ?? 0),
+  number_get: async (r) => String(await r.bucket.getNumber(r.key, r.options)),
   set_list: (r) => collect(r.bucket.setOf(r.partition).values(r.options), String),
   map_list: async (r) => Object.fromEntries(
     await collect(r.bucket.mapOf(r.partition).entries(r.options), ([name, value]) => [name, r.output(value)])),
@@ -114,10 +118,13 @@ const reads = {
 createInterface({ input: process.stdin }).on('close', () => process.exit()).on('line', async (line) => {
   const request = JSON.parse(line);
   const { id, op } = request;
+  if (op !== 'open') controllers.set(id, new AbortController());
   try {
     const result = await (reads[op] ?? writes[op])(parse(request));
     send({ id, result: op in reads ? result ?? null : null });
   } catch ({ name, reason, outcome, message }) {
     send({ id, error: { type: name, reason, outcome, message } });
+  } finally {
+    controllers.delete(id);
   }
 });

@@ -1,0 +1,155 @@
+// One HTTP request and its response.
+'use strict';
+
+const { performance } = require('node:perf_hooks');
+const { errorFromProblem, StarlingError, UnavailableError } = require('./errors.js');
+
+/** @typedef {import('./endpoint.js').Endpoint} Endpoint */
+/**
+ * @typedef {object} Message
+ * @property {string} method
+ * @property {string} url
+ * @property {Record<string, string>} [headers]
+ * @property {Buffer} [body]
+ * @property {boolean} [raw] A successful response holds an item's value instead of JSON.
+ * @property {boolean} [absentOk] NOT_FOUND is a result instead of an error.
+ * @property {boolean} [events] The response consists of server-sent events, and the route takes no timeout.
+ * @property {boolean} [stream] The caller reads a successful response from `Reply.incoming`.
+ * @property {(body: Buffer) => unknown} [read] Converts a successful response to `Reply.json`, or to an error.
+ */
+/**
+ * @typedef {{status: number, incoming: import('node:http').IncomingMessage, body: Buffer, json?: any,
+ *   endpoint: Endpoint}} Reply
+ */
+
+// Node reports only whole writes, so a large body is written in pieces to observe its progress.
+const PIECE_BYTES = 64 << 10;
+
+class Exchange {
+  startedAt = performance.now();
+  /** The monotonic time at which a byte was last sent or received. */
+  progressAt = this.startedAt;
+  /** A node may have received the request. */
+  sent;
+  /** @type {Reply | StarlingError | undefined} An error's outcome is `unknown` if a node may have acted. */
+  result;
+  #outgoing;
+  #endpoint;
+  #onEnd;
+
+  /**
+   * @param {Endpoint} endpoint @param {Message} message
+   * @param {import('node:tls').SecureContext | undefined} context @param {() => void} onEnd Follows `result`.
+   */
+  constructor(endpoint, message, context, onEnd) {
+    this.#endpoint = endpoint;
+    this.#onEnd = onEnd;
+    const outgoing = this.#outgoing = endpoint.request(message, context);
+    this.sent = outgoing.reusedSocket;
+    if (!this.sent) {
+      outgoing.on('socket', (socket) => socket.once(endpoint.secure ? 'secureConnect' : 'connect', () => {
+        this.sent = true;
+        this.progressAt = performance.now();
+      }));
+    }
+    /** @param {Error} cause */
+    const onError = (cause) => this.fail(networkError(endpoint.origin, cause));
+    outgoing.on('error', onError).on('response', (incoming) => this.#receive(message, incoming.on('error', onError)));
+    const { body } = message;
+    if (body && body.length > PIECE_BYTES) {
+      outgoing.setHeader('content-length', body.length);
+      this.#upload(body);
+    } else {
+      outgoing.end(body);
+    }
+  }
+
+  /** Lets the process exit before the response arrives. */
+  unref() {
+    this.#outgoing.on('socket', (socket) => socket.unref());
+  }
+
+  /** Closes the connection, unless it has returned to the pool. */
+  close() {
+    this.#outgoing.destroy();
+  }
+
+  /** @param {StarlingError} error */
+  fail(error) {
+    if (this.result) return;
+    if (this.sent) error.outcome = 'unknown';
+    this.#end(error);
+    this.close();
+  }
+
+  /** @param {Reply | StarlingError} result */
+  #end(result) {
+    this.result ??= result;
+    this.#onEnd();
+  }
+
+  /** @param {Buffer} rest */
+  #upload(rest) {
+    this.#outgoing.write(rest.subarray(0, PIECE_BYTES), (error) => {
+      if (error || this.#outgoing.destroyed) return;
+      this.progressAt = performance.now();
+      if (rest.length > PIECE_BYTES) this.#upload(rest.subarray(PIECE_BYTES));
+      else this.#outgoing.end();
+    });
+  }
+
+  /** @param {Message} message @param {import('node:http').IncomingMessage} incoming */
+  #receive(message, incoming) {
+    const [status, endpoint] = [incoming.statusCode ?? 0, this.#endpoint];
+    this.progressAt = performance.now();
+    if (message.stream && status === 200) return this.#end({ status, incoming, body: Buffer.alloc(0), endpoint });
+    /** @type {Buffer[]} */
+    const chunks = [];
+    incoming.on('data', (chunk) => {
+      chunks.push(chunk);
+      this.progressAt = performance.now();
+    });
+    incoming.on('end', () => {
+      this.#end(interpret(message, { status, incoming, body: Buffer.concat(chunks), json: undefined, endpoint }));
+      if (!this.#outgoing.writableEnded) this.close(); // the node has answered without reading the whole body
+    });
+  }
+}
+
+/** @param {Message} message @param {Reply} reply */
+function interpret(message, reply) {
+  const { status, body, incoming, endpoint: { origin } } = reply;
+  if (status === 200 || status === 304 ? message.raw : status < 300 && body.length === 0) return reply;
+  try {
+    reply.json = status === 200 && message.read ? message.read(body) : JSON.parse(body.toString());
+  } catch {
+    return proxyError(origin, status);
+  }
+  if (reply.json instanceof StarlingError) return reply.json;
+  if (status <= 300) return reply;
+  if (!incoming.headers['content-type']?.startsWith('application/problem+json') || !reply.json?.reason) {
+    return proxyError(origin, status);
+  }
+  return message.absentOk && reply.json.reason === 'NOT_FOUND' ? reply : errorFromProblem(reply.json);
+}
+
+/** @param {string} origin @param {NodeJS.ErrnoException} cause */
+function networkError(origin, cause) {
+  const reason = /CERT|SSL|TLS|VERIFY|PURPOSE|EPROTO/.test(cause.code ?? '') ? 'TLS_FAILED' : 'UNREACHABLE';
+  return new UnavailableError(reason, `the connection to ${origin} failed: ${cause.message || cause.code}`, { cause });
+}
+
+/**
+ * Describes a response that no node has produced. Only a 4xx status proves that nothing was forwarded.
+ * @param {string} origin @param {number} status
+ */
+function proxyError(origin, status) {
+  let reason = 'UNEXPECTED_RESPONSE';
+  if (status === 429) reason = 'OVERLOADED';
+  if (status >= 500) reason = 'UNREACHABLE';
+  const outcome = status >= 400 && status < 500 ? 'rejected' : 'unknown';
+  const detail = `${origin} answered with status ${status}, but not in the format of Starling's HTTP API`;
+  return errorFromProblem({ reason, status, outcome, detail });
+}
+
+module.exports = { Exchange, networkError };

@@ -1,0 +1,104 @@
+// Decides what the failures of overlapping attempts prove. This file uses no clock, randomness or I/O.
+'use strict';
+
+const { AbortError, outcomeUnknown, PreconditionError } = require('./errors.js');
+const { isRefusal } = require('./retry.js');
+
+/** @typedef {import('./errors.js').StarlingError} StarlingError */
+/** @typedef {import('./retry.js').Action} Action */
+/** @typedef {{number: number, isRetry: boolean}} Ticket Identifies an attempt. */
+
+const MAX_NEW_IDS = 5;
+
+/** What is known about one call, or about one item of a batch. */
+class Outcome {
+  /** @type {string | undefined} */
+  requestId;
+  /** An attempt has ended without a rejection. A rejected retry does not undo this. */
+  maybeApplied = false;
+  /** @type {StarlingError | undefined} */
+  #error;
+  #begun = 0;
+  #open = 0;
+  #newIds = 0;
+  #idRefused = false;
+  #settled = false;
+  #kind;
+
+  /** @param {import('./retry.js').Kind} kind */
+  constructor(kind) {
+    this.#kind = kind;
+  }
+
+  /** After a refusal of the request ID, only the open attempts can still succeed. */
+  get canSend() {
+    return !this.#idRefused || this.#open === 0;
+  }
+
+  get #uncertain() {
+    return this.#kind !== 'read' && (this.maybeApplied || this.#open > 0);
+  }
+
+  /** @returns {Ticket} */
+  begin() {
+    const isRetry = this.#uncertain;
+    this.#open++;
+    return { number: ++this.#begun, isRetry };
+  }
+
+  /**
+   * Records the end of an attempt that did not succeed.
+   * @param {boolean} maybeApplied
+   */
+  end(maybeApplied) {
+    this.#open--;
+    if (maybeApplied && this.#kind !== 'read') this.maybeApplied = true;
+  }
+
+  /**
+   * Records a failed attempt, and returns what follows.
+   * @param {Ticket} ticket @param {StarlingError} error
+   * @param {Action} action What would follow if this attempt were the only one.
+   * @returns {Action}
+   */
+  fail(ticket, error, action) {
+    this.end(error.outcome === 'unknown');
+    this.remember(error);
+    if (this.maybeApplied && this.#kind === 'once') return 'fail';
+    if (action !== 'fail' && action !== 'new-id') return action;
+    // A declared retry fails its condition only if no attempt was applied. The node first commits the
+    // request ID as rejected, so an attempt that arrives later fails too.
+    this.#settled = this.#kind === 'flagged' && ticket.isRetry && error instanceof PreconditionError;
+    if (this.#settled) return 'fail';
+    if (this.#uncertain) {
+      // A later attempt may be the very reason for the error of an earlier one.
+      if (ticket.number < this.#begun) return 'wait';
+      this.#idRefused = action === 'new-id' || Boolean(error.metadata.too_old);
+      return this.canSend ? 'fail' : 'wait';
+    }
+    if (action === 'fail' || !this.requestId || ++this.#newIds > MAX_NEW_IDS) return 'fail';
+    this.requestId = undefined;
+    this.#idRefused = false;
+    return 'new-id';
+  }
+
+  /**
+   * Keeps the error that explains the failure best.
+   * @param {StarlingError} error
+   */
+  remember(error) {
+    // A stray node, or a last attempt that had little time, should not hide the actual problem.
+    const saysLittle = isRefusal(error) || error.reason === 'TIMEOUT';
+    if (!this.#error || isRefusal(this.#error) || !saysLittle) this.#error = error;
+  }
+
+  /** @param {StarlingError} ending The error with which the attempts ended. */
+  finalError(ending) {
+    const error = ending instanceof AbortError ? ending : this.#error ?? ending;
+    if (this.#uncertain && !this.#settled) return outcomeUnknown(error);
+    error.outcome = this.#kind === 'read' ? undefined : 'rejected';
+    return error;
+  }
+}
+
+module.exports = { Outcome };
