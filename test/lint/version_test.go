@@ -27,6 +27,7 @@ func TestVersionIsConsistent(t *testing.T) {
 		{"deploy/helm/Chart.yaml", `appVersion: "` + version + `"`},
 		{"clients/python/pyproject.toml", `version = "` + version + `"`},
 		{"clients/javascript/package.json", `  "version": "` + version + `",`},
+		{"package.json", `  "version": "` + version + `",`},
 	} {
 		text, err := os.ReadFile("../../" + c.file)
 		if err != nil {

@@ -33,11 +33,18 @@ run() { env/bin/python -I "$1"; }`
 	installFromGit = `/usr/bin/python3 -m venv --without-pip --system-site-packages env
 env/bin/python -m pip install --no-build-isolation "git+file://$checkout#subdirectory=clients/python"
 run() { env/bin/python -I "$1"; }`
-	installTarball = `echo '{"type": "module"}' >package.json
-npm install --offline --no-audit --no-update-notifier --cache cache "$packages/starling-db-$version.tgz"
-ls node_modules/starling-db/types/index.d.ts
-run() { node "$1"; }`
 )
+
+// installWithNpm returns such commands for a source of the JavaScript package. The compiler that
+// generates the declarations is replaced by one that fails, because users have only Node and npm.
+func installWithNpm(source string) string {
+	return `echo '{"type": "module"}' >package.json
+mkdir tools && ln -s /bin/false tools/tsc
+PATH=$PWD/tools:$PATH npm install --offline --no-audit --no-update-notifier --cache cache "` + source + `"
+ls $(node -p 'Object.values(require("starling-db/package.json").exports).flatMap((e) => e.types ? "node_modules/starling-db/" + e.types : []).join(" ")')
+node --input-type=commonjs -e 'require("starling-db/testing"); import("starling-db").then((m) => assert(m.Client === require("starling-db").Client))'
+run() { node "$1"; }`
+}
 
 // TestLibraries installs the release's Python and JavaScript packages outside the checkout, and runs
 // their examples.
@@ -52,13 +59,16 @@ func TestLibraries(t *testing.T) {
 
 	python := libraryExamples(t, "docs/develop/python.md", "python", "merge", "counter", "lease", "asyncio")
 	blocking := slices.DeleteFunc(slices.Clone(python), func(e example) bool { return strings.Contains(e.code, "asyncio") })
+	javascript := libraryExamples(t, "docs/develop/javascript.md", "js", "merge", "counter", "lease")
 	for _, c := range []struct {
 		name, install string
 		examples      []example
 	}{
 		{"wheel", installWheel, append(libraryExamples(t, "README.md", "python", "starling"), blocking...)},
 		{"git", installFromGit, python},
-		{"npm", installTarball, libraryExamples(t, "docs/develop/javascript.md", "js", "merge", "counter", "lease")},
+		{"npm", installWithNpm("$packages/starling-db-$version.tgz"), javascript},
+		{"npm-clone", installWithNpm("$checkout/clients/javascript"), javascript[:1]},
+		{"npm-git", installWithNpm("git+file://$checkout"), javascript[:1]},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()

@@ -1,0 +1,42 @@
+export type StarlingError = import('./errors.js').StarlingError;
+export type Action = import('./retry.js').Action;
+/**
+ * Identifies an attempt.
+ */
+export type Ticket = {
+    number: number;
+    isRetry: boolean;
+};
+/** What is known about one call, or about one item of a batch. */
+export class Outcome {
+    /** @param {import('./retry.js').Kind} kind */
+    constructor(kind: import('./retry.js').Kind);
+    /** @type {string | undefined} */
+    requestId: string | undefined;
+    /** An attempt has ended without a rejection. A rejected retry does not undo this. */
+    maybeApplied: boolean;
+    /** After a refusal of the request ID, only the open attempts can still succeed. */
+    get canSend(): boolean;
+    /** @returns {Ticket} */
+    begin(): Ticket;
+    /**
+     * Records the end of an attempt that did not succeed.
+     * @param {boolean} maybeApplied
+     */
+    end(maybeApplied: boolean): void;
+    /**
+     * Records a failed attempt, and returns what follows.
+     * @param {Ticket} ticket @param {StarlingError} error
+     * @param {Action} action What would follow if this attempt were the only one.
+     * @returns {Action}
+     */
+    fail(ticket: Ticket, error: StarlingError, action: Action): Action;
+    /**
+     * Keeps the error that explains the failure best.
+     * @param {StarlingError} error
+     */
+    remember(error: StarlingError): void;
+    /** @param {StarlingError} ending The error with which the attempts ended. */
+    finalError(ending: StarlingError): import("./errors.js").StarlingError;
+    #private;
+}
