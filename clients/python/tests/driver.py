@@ -21,7 +21,7 @@ if skew_ms := int(os.environ.get("CLOCK_SKEW_MS") or 0):
 ASYNC = sys.argv[1] == "asyncio"
 starling = importlib.import_module("starling")
 Client = importlib.import_module("starling.asyncio" if ASYNC else "starling").Client
-clients, sessions, released = {}, {}, set()
+clients, sessions, tasks, released = {}, {}, {}, set()
 output_lock = threading.Lock()
 
 
@@ -47,6 +47,8 @@ def parse_options(fields):
     for name, value in (fields.get("options") or {}).items():
         if name.endswith("_ms"):
             options[name[:-3]] = value / 1000
+        elif name == "traceparent":
+            options["on_attempt"] = lambda attempt, value=value: attempt.headers.update(traceparent=value)
         elif name in ("ca", "cert", "key"):
             options[name + "_file"] = value
         else:
@@ -76,11 +78,15 @@ class Request:
         return b64decode(value or "") if self.codec is starling.BYTES else value
 
     async def serve(self):
+        if ASYNC:
+            tasks[self.fields["id"]] = asyncio.current_task()
         try:
             self.emit(result=await self.on_client(self.fields, self.options))
-        except Exception as error:
+        except (Exception, asyncio.CancelledError) as error:
             self.emit(error={"type": type(error).__name__, "message": str(error),
                              **{name: getattr(error, name, None) for name in ("reason", "outcome")}})
+        finally:
+            tasks.pop(self.fields["id"], None)
 
     async def on_client(self, f, options):
         db = self.db
@@ -97,6 +103,9 @@ class Request:
                 await self.lease()
             case "release":
                 released.add(f["target"])
+            case "cancel" if ASYNC:
+                if task := tasks.get(f["target"]):
+                    task.cancel()
             case op:
                 if f.get("session"):
                     db = sessions.setdefault((db, f["session"]), db.session())
@@ -111,6 +120,9 @@ class Request:
         match f["op"].split("_"):
             case ["get" | "delete" as op]:
                 return await done(getattr(bucket, op)(key, **options))
+            case ["history"]:
+                return [{"time": change.time.isoformat(), "values": change.item.values}
+                        async for change in each(bucket.history(key, **options))]
             case ["value"]:
                 return (await done(bucket.get(key, **options))).value
             case ["set" | "put" as op]:

@@ -1,16 +1,35 @@
 """A server for the replies that a real node cannot be made to send on demand."""
 
+import asyncio
 import contextlib
+import inspect
 import json
+import math
 import socket
 import ssl
 import subprocess
 import threading
+import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
+from unittest import mock
 from urllib.parse import parse_qsl, urlsplit
 
+import starling.asyncio
+
 TIME_MS = 1_000_000_000_000
+PATIENCE = 60  # seconds; only a failing test waits this long
+
+
+def patch(test, target, name, replacement):
+    patcher = mock.patch.object(target, name, replacement)
+    patcher.start()
+    test.addCleanup(patcher.stop)
+
+
+def no_hedging(test, policy=starling._policy):
+    """Keep a stalled machine from adding attempts to an exact sequence."""
+    patch(test, policy, "hedge_delay", lambda *_: math.inf)
 
 
 def reply(body, status=200, **headers):
@@ -24,12 +43,12 @@ def reply(body, status=200, **headers):
     return send
 
 
-def error(reason, outcome="rejected"):
-    return {"reason": reason, "detail": reason, "outcome": outcome}
+def error(reason, outcome="rejected", **metadata):
+    return {"reason": reason, "detail": reason, "outcome": outcome, "metadata": metadata}
 
 
-def problem(reason):
-    return reply(error(reason), 409, content_type="application/problem+json")
+def problem(reason, outcome="rejected", **metadata):
+    return reply(error(reason, outcome, **metadata), 409, content_type="application/problem+json")
 
 
 def value(body, **headers):
@@ -87,10 +106,11 @@ class Handler(BaseHTTPRequestHandler):
         node, url = self.server, urlsplit(self.path)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         if url.path == "/v1/cluster":
+            node.discoveries += 1
             return node.discovery(self)
         node.requests.append(SimpleNamespace(
             method=self.command, params=dict(parse_qsl(url.query)), headers=self.headers, body=body,
-            connection=self.connection))
+            connection=self.connection, path=url.path))
         (node.script.pop(0) if len(node.script) > 1 else node.script[0])(self)
 
     do_GET = do_PUT = do_POST = do_DELETE = answer
@@ -99,11 +119,17 @@ class Handler(BaseHTTPRequestHandler):
 class Node(ThreadingHTTPServer):
     """Answers with the functions in `script`, and repeats the last one."""
 
-    def __init__(self, certificate=None):
+    request_queue_size = 256
+    discoveries = 0
+
+    def __init__(self, certificate=None, client_ca=None):
         super().__init__(("127.0.0.1", 0), Handler)
         if certificate:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             tls.load_cert_chain(certificate)
+            if client_ca:
+                tls.verify_mode = ssl.CERT_REQUIRED
+                tls.load_verify_locations(client_ca)
             self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
         self.address = f"127.0.0.1:{self.server_port}"
         self.url = f"{'https' if certificate else 'http'}://{self.address}"
@@ -122,3 +148,48 @@ class Node(ThreadingHTTPServer):
         self.stopped.set()
         self.shutdown()
         self.server_close()
+
+
+class ClientTest(unittest.IsolatedAsyncioTestCase):
+    """A client of a scripted node. `both_clients` repeats the tests of a subclass with asyncio."""
+
+    library = starling
+
+    def setUp(self):
+        no_hedging(self)
+        self.node = self.start_node()
+        self.connect(self.node.url)
+
+    async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)
+
+    def start_node(self, *certificates):
+        node = Node(*certificates)
+        self.addCleanup(node.stop)
+        return node
+
+    def connect(self, urls, **options):
+        self.db = db = self.library.Client(urls, timeout=PATIENCE, **options)
+        self.bucket = db.bucket("b", codec=starling.JSON)
+        self.addAsyncCleanup(self.call, db.close if self.library is starling else db.aclose)
+
+    async def call(self, method, *args, **options):
+        """Call a method of either client without blocking the test."""
+        if inspect.iscoroutinefunction(method):
+            return await method(*args, **options)
+        return await asyncio.to_thread(method, *args, **options)
+
+    async def collect(self, iterator):
+        return list(iterator) if self.library is starling else [entry async for entry in iterator]
+
+    async def until(self, condition):
+        async def poll():
+            while not condition():
+                await asyncio.sleep(0.002)
+        await asyncio.wait_for(poll(), PATIENCE)
+
+
+def both_clients(test):
+    """Return the asyncio twin of a ClientTest."""
+    members = {"library": starling.asyncio, "__module__": test.__module__}
+    return type("Asyncio" + test.__name__, (test,), members)

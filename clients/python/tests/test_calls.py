@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-import importlib.util
+import importlib
 import inspect
 import json
 import os
@@ -20,12 +20,11 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import starling
-from starling._call import READ, Call
 from scripted import (
-    TIME_MS, Node, cut, drop, error, hang, members, problem, reply, self_signed, trickle, value, written,
+    PATIENCE, TIME_MS, Node, cut, drop, error, hang, members, no_hedging, problem, reply, self_signed,
+    trickle, value, written,
 )
 
-PATIENCE = 60  # seconds; only a failing test waits this long
 OK = b"HTTP/1.1 200 OK\r\n"
 
 
@@ -39,6 +38,7 @@ def granted(ms):
 
 class CommonTests:
     def setUp(self):
+        no_hedging(self)
         self.node = self.start_node()
         self.connect(self.node)
 
@@ -84,11 +84,6 @@ class CommonTests:
         for _ in range(4):
             await done(self.db.create_bucket("b", exist_ok=True))
         self.assertEqual(silent.requests, [])
-
-    async def test_short_call_leaves_time_for_another_node(self):
-        self.node.discovery = members(self.node, self.start_node())
-        await done(self.bucket.set("k", 1))
-        self.assertEqual(self.db._dispatcher._attempt_timeout(Call(READ, "GET", "/"), 0.8, 0), 0.4)
 
     async def test_token_reaches_only_a_node_with_the_advertised_name(self):
         trust = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -267,7 +262,6 @@ class BlockingTest(CommonTests, unittest.IsolatedAsyncioTestCase):
         self.assertEqual(later, [start, "1"])
 
 
-@unittest.skipUnless(importlib.util.find_spec("aiohttp"), "requires aiohttp")
 class AsyncioTest(CommonTests, unittest.IsolatedAsyncioTestCase):
     module = "starling.asyncio"
 

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import gc
-import importlib.util
+import importlib
 import inspect
 import os
 import queue
@@ -17,11 +17,10 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Callable
 from unittest import mock
 
-from scripted import Node, cut, reply
+from scripted import Node, cut, no_hedging, reply
 
 PATIENCE = 60  # seconds; only a failing test waits this long
 STREAM = b"HTTP/1.1 200 OK\r\n\r\n"
-requires_aiohttp = unittest.skipUnless(importlib.util.find_spec("aiohttp"), "requires aiohttp")
 
 
 def import_without_fork_handlers(name: str) -> Any:
@@ -33,7 +32,7 @@ def import_without_fork_handlers(name: str) -> Any:
     with mock.patch.dict(sys.modules), mock.patch("os.register_at_fork"):
         for loaded in [module for module in sys.modules if module.split(".")[0] == "starling"]:
             del sys.modules[loaded]
-        return importlib.import_module(name)
+        return __import__(name)
 
 
 class CommonTests:
@@ -45,7 +44,10 @@ class CommonTests:
         self.addCleanup(self.node.stop)
         self.loop = asyncio.new_event_loop()
         self.addCleanup(self.loop.close)
-        self.db = self.load(self.module).Client(self.node.url, timeout=PATIENCE)
+        library = self.load("starling.asyncio")
+        no_hedging(self, library._policy)
+        clients = library if self.module == "starling" else library.asyncio
+        self.db = clients.Client(self.node.url, timeout=PATIENCE)
         self.addCleanup(self.close)
 
     def close(self) -> None:
@@ -85,9 +87,9 @@ class CommonTests:
     def test_child_does_not_wait_for_the_threads_of_its_parent(self) -> None:
         session, dispatcher = self.db.session(), self.db._dispatcher
         with contextlib.ExitStack() as held:
-            session._session._calls.extend([mock.Mock()] * 4)  # as many as a session allows in flight
-            for owner in session._session, dispatcher.cluster, dispatcher.writers, dispatcher.transport:
-                held.enter_context(getattr(owner, "_lock", contextlib.nullcontext()))
+            for gate in session._session._gate, dispatcher._calls, dispatcher._first_discovery:
+                gate._running.update(mock.Mock() for _ in range(128))
+            held.enter_context(dispatcher.writers._lock)
             self.in_child(lambda: self.done(session.bucket("b").counter("k").add()))
 
     def test_child_leaves_the_connection_of_its_parent_usable(self) -> None:
@@ -165,12 +167,12 @@ class BlockingTest(CommonTests, unittest.TestCase):
         self.assertEqual(sorted(self.node.sent("total")[1:]), ["1", "2", "3", "4"])
 
     def test_child_does_not_reuse_the_connection_of_an_unfinished_call(self) -> None:
-        transport = self.db._dispatcher.transport
-        with mock.patch.object(transport, "_give_back") as postponed:
+        pool = self.db._dispatcher.pool
+        with mock.patch.object(pool, "give_back") as postponed:
             self.add()
 
         def finish() -> None:
-            transport._give_back(*postponed.call_args.args)
+            pool.give_back(*postponed.call_args.args)
             self.add()
 
         self.in_child(finish)
@@ -191,7 +193,6 @@ class BlockingTest(CommonTests, unittest.TestCase):
         self.assertEqual(len({r.connection for r in self.node.requests}), 2)
 
 
-@requires_aiohttp
 class AsyncioTest(CommonTests, unittest.TestCase):
     module = "starling.asyncio"
 
@@ -199,7 +200,7 @@ class AsyncioTest(CommonTests, unittest.TestCase):
 class SamePIDTests(CommonTests):
     """A child in a new PID namespace can have the ID of its parent."""
 
-    load = staticmethod(importlib.import_module)
+    load = staticmethod(__import__)
 
     def in_child(self, function: Callable[[], object]) -> None:
         with mock.patch("os.getpid", return_value=os.getpid()):
@@ -210,6 +211,5 @@ class BlockingSamePIDTest(SamePIDTests, unittest.TestCase):
     module = "starling"
 
 
-@requires_aiohttp
 class AsyncioSamePIDTest(SamePIDTests, unittest.TestCase):
     module = "starling.asyncio"

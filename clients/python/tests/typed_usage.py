@@ -11,13 +11,20 @@ def blocking(db: starling.Client) -> str | None:
     names.update("a", lambda name: name.upper(), default="", merge=max)
     names.set_many({"a": "b"})
     db.transaction().set(names, "a", "b").commit().numbers.append(names.counter("a").get())
+    assert isinstance(names, starling.Bucket) and isinstance(names.counter("a"), starling.Counter)
+    created: starling.Bucket[bytes] = db.create_bucket("files")
+    fields: starling.Map[bytes] = created.map_at("a")
+    transaction: starling.Transaction = db.transaction().delete(created, "a")
+    print(fields.count() + 1, transaction.commit().repeated)
+    for change in names.history("a"):
+        return names.get("a", at=change.time).value
     for item in names.scan():
         return item.value
     return names.get("a").value
 
 
 async def awaited(db: starling.asyncio.Client) -> bytes | None:
-    files = db.session().bucket("files")
+    files: starling.asyncio.Bucket[bytes] = db.session().bucket("files")
     files.get("a").value  # type: ignore
     await (await db.create_bucket("tags")).set_at("a").add("b")
     async for _, value in files.map_at("a").items():

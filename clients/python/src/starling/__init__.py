@@ -7,6 +7,10 @@
 """
 
 from ._blocking import Bucket, Client, Counter, Lease, Map, Number, Session, Set, Transaction
+from ._history import Change, HistoryNotice
+from ._lease import LeaseHolder
+from ._observe import Attempt, AttemptResult
+from ._ranges import Deleted
 from ._transaction import Commit
 from ._values import BYTES, JSON, TEXT, Checkpoint, Codec, Item, Key, Reset, Version, Written
 from .errors import (
@@ -16,9 +20,10 @@ from .errors import (
 )
 
 __all__ = [
-    "AlreadyExistsError", "AuthError", "BYTES", "BatchError", "Bucket", "Checkpoint", "Client", "Codec",
-    "Commit", "Counter", "DeadlineError", "InvalidArgumentError", "Item", "JSON", "Key", "Lease",
-    "LeaseHeldError", "LeaseLostError", "Map", "NotFoundError", "Number", "OutcomeUnknownError",
+    "AlreadyExistsError", "Attempt", "AttemptResult", "AuthError", "BYTES", "BatchError", "Bucket",
+    "Change", "Checkpoint", "Client", "Codec", "Commit", "Counter", "DeadlineError", "Deleted",
+    "HistoryNotice", "InvalidArgumentError", "Item", "JSON", "Key", "Lease", "LeaseHeldError",
+    "LeaseHolder", "LeaseLostError", "Map", "NotFoundError", "Number", "OutcomeUnknownError",
     "OverloadedError", "PreconditionError", "QuotaError", "Reset", "Session", "Set", "SiblingsError",
     "StaleTokenError", "StarlingError", "TEXT", "Transaction", "UnavailableError", "Version",
     "WatchTooOldError", "Written", "WrongClusterError",

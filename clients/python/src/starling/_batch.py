@@ -3,10 +3,10 @@
 from dataclasses import dataclass
 from typing import Any, Callable, Iterator
 
-from ._call import READ, WRITE, Call
-from ._handle import Handle
+from ._call import READ, WRITE, Call, Overlap
+from ._http import Response
+from ._items import Items
 from ._retry import Action, Failure, outcome_unknown, problem_failure
-from ._transport import Response
 from ._values import Duration, KeyLike, to_json
 from ._wire import Fields
 from .errors import BatchError, BatchOutcomeUnknownError, StarlingError
@@ -15,56 +15,80 @@ _MAX_ITEMS = 1000
 _MAX_BYTES = 3 << 20  # leaves room for the field names and request IDs in a body of 4 MiB
 
 
-@dataclass
+@dataclass(eq=False)
 class Entry:
     key: KeyLike
     fields: Fields
+    done: bool = False
     result: Any = None
     error: StarlingError | None = None
     maybe_applied: bool = False
 
 
 class _BatchCall(Call):
-    def __init__(self, path: str, params: Fields, entries: list[Entry], writes: bool) -> None:
-        super().__init__(WRITE if writes else READ, "POST", path, params, slow=True)
-        self.pending = entries
+    """A batch. Each attempt sends the entries that are pending when it starts, which are its `part`."""
+
+    def __init__(self, bucket: Items[Any, Any], action: str, params: Fields, entries: list[Entry]) -> None:
+        super().__init__(READ if action == "get" else WRITE, "POST", f"{bucket._path}/batch/{action}", params,
+                         operation="batch_" + action, bucket=bucket.name, slow=True)
+        self._pending = entries
         self._item_failure: Failure | None = None
 
-    def prepare(self, new_id: Callable[[], str]) -> None:
-        for entry in self.pending:
+    def prepare(self, new_id: Callable[[], str]) -> list[Entry]:
+        for entry in self._pending:
             if self.kind.has_id and "request_id" not in entry.fields:
                 entry.fields["request_id"] = new_id()
-        self.body = to_json({"items": [entry.fields for entry in self.pending]})
+        self.body = to_json({"items": [entry.fields for entry in self._pending]})
+        return self._pending
 
-    def check(self, response: Response) -> Failure | None:
+    def check(self, response: Response, part: list[Entry], overlap: Overlap) -> Failure | None:
         if response.status != 200:
-            return super().check(response)
-        retry = []
-        for entry, result in list(zip(self.pending, response.json()["results"], strict=True)):
+            return super().check(response, part, overlap)
+        failures = {}
+        for entry, result in list(zip(part, response.json()["results"], strict=True)):
             if "error" not in result:
-                entry.result, entry.error = result["written" if self.kind.writes else "item"], None
-                continue
-            failed = problem_failure(result["error"])
-            entry.error = failed.error
-            entry.maybe_applied |= failed.maybe_applied
-            if failed.action is not Action.FAIL:
-                retry.append(entry)
-                self._item_failure = failed
-        self.pending = retry
-        return self._item_failure if retry else None
-
-    def record(self, failed: Failure) -> None:
-        if failed is not self._item_failure:  # the whole request failed
-            for entry in self.pending:
-                entry.error = None
+                entry.result = result["written" if self.kind.writes else "item"]
+                entry.done, entry.error = True, None
+            elif not entry.done:
+                failed = problem_failure(result["error"])
+                entry.error = failed.error
                 entry.maybe_applied |= self.kind.writes and failed.maybe_applied
-        self.maybe_applied = any(entry.maybe_applied for entry in self.pending)
+                if not self._is_final(failed, overlap):
+                    failures[entry] = failed
+        self._pending = [entry for entry in self._pending if entry in failures]
+        remaining = [failures[entry] for entry in self._pending]
+        self._item_failure = min(remaining, key=_urgency) if remaining else None
+        return self._item_failure
+
+    def _is_final(self, failed: Failure, overlap: Overlap) -> bool:
+        if failed.action is Action.FAIL:
+            return overlap.latest or overlap.alone or not self.kind.writes
+        return failed.action is Action.AWAIT_OPEN and overlap.alone
+
+    def record(self, failed: Failure, part: list[Entry]) -> None:
+        if failed is not self._item_failure:  # the whole request failed
+            for entry in part:
+                entry.maybe_applied |= self.kind.writes and failed.maybe_applied
+            if failed.action in (Action.FAIL, Action.NEW_ID):  # it can be the last word on an entry
+                for entry in self._pending:
+                    entry.error = failed.error
+        self.maybe_applied = any(entry.maybe_applied for entry in self._pending)
 
     def discard_id(self) -> bool:
-        return any([e.fields.pop("request_id", None) for e in self.pending if not e.maybe_applied])
+        # An entry that may have been applied must keep its ID, so the refusal is its end.
+        self._pending = [e for e in self._pending if self.kind.has_id and not e.maybe_applied]
+        self.maybe_applied = False
+        for entry in self._pending:
+            del entry.fields["request_id"]
+        return bool(self._pending)
 
     def final_error(self, error: StarlingError) -> StarlingError:
         return error  # each entry has its own outcome
+
+
+def _urgency(failed: Failure) -> int:
+    """Order the failures of items. The first decides the next attempt, so those that allow one lead."""
+    return {Action.NEW_ID: 1, Action.AWAIT_OPEN: 2, Action.FAIL: 3}.get(failed.action, 0)
 
 
 def _chunks(entries: list[Entry]) -> Iterator[list[Entry]]:
@@ -82,27 +106,27 @@ def _chunks(entries: list[Entry]) -> Iterator[list[Entry]]:
 
 
 async def read_batch(
-    handle: Handle[Any], path: str, params: Fields, entries: list[Entry], timeout: Duration | None,
+    bucket: Items[Any, Any], params: Fields, entries: list[Entry], timeout: Duration | None,
 ) -> None:
-    deadline = handle._dispatcher.deadline(timeout)
+    deadline = bucket._dispatcher.deadline(timeout)
     for chunk in _chunks(entries):
-        await handle._send_until(_BatchCall(path, params, chunk, writes=False), deadline)
+        await bucket._send_until(_BatchCall(bucket, "get", params, chunk), deadline)
         for entry in chunk:
             if entry.error:
                 raise entry.error
 
 
 async def write_batch(
-    handle: Handle[Any], path: str, params: Fields, entries: list[Entry], timeout: Duration | None,
+    bucket: Items[Any, Any], action: str, params: Fields, entries: list[Entry], timeout: Duration | None,
 ) -> None:
-    deadline = handle._dispatcher.deadline(timeout)
+    deadline = bucket._dispatcher.deadline(timeout)
     for chunk in _chunks(entries):
-        call = _BatchCall(path, params, chunk, writes=True)
         try:
-            await handle._send_until(call, deadline)
+            await bucket._send_until(_BatchCall(bucket, action, params, chunk), deadline)
         except StarlingError as error:
-            for entry in call.pending:
-                entry.error = entry.error or error
+            for entry in chunk:
+                if not entry.done:
+                    entry.error = entry.error or error
     errors = {e.key: outcome_unknown(e.error) if e.maybe_applied else e.error for e in entries if e.error}
     if errors:
         worst = max(errors.values(), key=lambda e: e.outcome == "unknown")

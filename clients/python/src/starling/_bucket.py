@@ -5,12 +5,13 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any, AsyncGenerator, Callable, Iterable, Mapping, Union
 
+from . import _ranges as ranges
 from . import _wire as wire
 from ._batch import Entry, read_batch, write_batch
-from ._call import TOUCH, WRITE
-from ._datatypes import Counter, Map, Number, Set
+from ._call import READ, TOUCH, WRITE
 from ._feed import Feed
 from ._handle import M, iteration, operation
+from ._history import SILENCE_SECONDS, Change, HistoryNotice, history
 from ._items import Items
 from ._pages import PAGE_SIZE, paged
 from ._process import now
@@ -22,6 +23,8 @@ from ._wire import UNSET
 from .errors import PreconditionError, StaleTokenError
 
 IndexValue = Union[str, int, float, Decimal]
+# A wait consists of requests of this length, so that it notices a frozen node soon.
+_MIN_HOLD_SECONDS, _MAX_HOLD_SECONDS = 0.3, 3.0
 
 
 class Bucket(Items[M, V]):
@@ -43,17 +46,55 @@ class Bucket(Items[M, V]):
     @operation
     async def get(
         self, key: KeyLike, *, r: Level = None, strict: bool = False, sloppy: bool = False,
-        max_staleness: Duration | None = None, written_at: Level = None, timeout: Duration | None = None,
+        max_staleness: Duration | None = None, written_at: Level = None, at: datetime | str | None = None,
+        timeout: Duration | None = None,
     ) -> Item[V]:
         """Read an item. A missing item is false, and has the value None.
 
         written_at limits max_staleness to the writes at that level, so that the read tolerates a dead owner.
+        at reads the item's state at a past time from the backup archive. Such an item has no context.
         """
         staleness = wire.duration_text("max_staleness", max_staleness)
         params = {
             "r": r, "strict": strict, "sloppy": sloppy, "max_staleness": staleness, "written_at": written_at,
         }
+        if at is not None:
+            past = params | {"at": wire.moment_text("at", at)}
+            return await self._read_past(to_key(key), past, self._dispatcher.deadline(timeout))
         return await self._read(to_key(key), params, self._dispatcher.deadline(timeout))
+
+    @operation
+    async def wait_for_change(
+        self, key: KeyLike, version: str | None, *, wait: Duration = 30, timeout: Duration | None = None,
+    ) -> Item[V]:
+        """Return an item of a linearizable bucket once its version differs, or as it is after `wait`.
+
+        With version=None, the call waits for a missing item to appear. timeout applies to each request.
+        """
+        give_up, unchanged = now() + wire.seconds("wait", wait), 404 if version is None else 304
+        while (left := give_up - now()) > 0:
+            call = self._call(READ, "GET", "items", "wait_for_change", to_key(key), {"wait": True})
+            call.hold = min(max(left, _MIN_HOLD_SECONDS), _MAX_HOLD_SECONDS)
+            if version is not None:
+                call.headers["If-None-Match"] = wire.header_value("version", f'"{version}"')
+            deadline = self._dispatcher.deadline(timeout) + call.hold
+            if (await self._send_until(call, deadline)).status != unchanged:
+                break
+        return await self._read(to_key(key), {}, self._dispatcher.deadline(timeout))
+
+    @iteration
+    def history(
+        self, key: KeyLike, *, since: datetime | str | None = None, until: datetime | str | None = None,
+        on_notice: Callable[[HistoryNotice], object] | None = None, timeout: Duration | None = None,
+    ) -> AsyncGenerator[Change[V], None]:
+        """Iterate over an item's changes in the backup archive, oldest first.
+
+        on_notice receives the periods that are not known exactly; by default, they are logged.
+        timeout limits the node's silence, and is 30 seconds by default.
+        """
+        params = {"since": wire.moment_text("since", since), "until": wire.moment_text("until", until)}
+        silence = SILENCE_SECONDS if timeout is None else wire.seconds("timeout", timeout)
+        return history(self, to_key(key), params, silence, on_notice)
 
     @operation
     async def set(
@@ -123,16 +164,19 @@ class Bucket(Items[M, V]):
             self.codec, context=context, if_present=if_present, if_version=if_version, if_value=if_value)
         params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, "durability": durability,
                   "fence": wire.fence_text(fence)}
-        await self._send(self._call(WRITE, "DELETE", "items", to_key(key), params, condition), timeout)
+        call = self._call(WRITE, "DELETE", "items", "delete", to_key(key), params, condition)
+        await self._send(call, timeout)
 
     @operation
     async def touch(
         self, key: KeyLike, ttl: TTL, *, r: Level = None, w: Level = None, strict: bool = False,
-        sloppy: bool = False, timeout: Duration | None = None,
+        sloppy: bool = False, durability: str | None = None, fence: int | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Change an item's TTL, or remove it with "none". Raises NotFoundError if the item is missing."""
-        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, **wire.ttl_fields(ttl)}
-        await self._send(self._call(TOUCH, "POST", "touch", to_key(key), params), timeout)
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, "durability": durability,
+                  "fence": wire.fence_text(fence), **wire.ttl_fields(ttl)}
+        await self._send(self._call(TOUCH, "POST", "touch", "touch", to_key(key), params), timeout)
 
     @operation
     async def get_many(
@@ -142,30 +186,57 @@ class Bucket(Items[M, V]):
         """Return an item for each key, in order."""
         entries = _key_entries(keys)
         params = {"r": r, "strict": strict, "sloppy": sloppy}
-        await read_batch(self, self._path + "/batch/get", params, entries, timeout)
+        await read_batch(self, params, entries, timeout)
         return [self._parse(entry.result) for entry in entries]
 
     @operation
     async def set_many(
         self, items: Mapping[Any, V] | Iterable[tuple[KeyLike, V]], *, ttl: TTL = None, r: Level = None,
-        w: Level = None, strict: bool = False, sloppy: bool = False, timeout: Duration | None = None,
+        w: Level = None, strict: bool = False, sloppy: bool = False, durability: str | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Set items independently, each with a value below 3 MiB. BatchError lists those that failed."""
         entries = _last_per_key(
             Entry(key, wire.key_fields(to_key(key)) | wire.bytes_fields(value=self.codec.encode(value)))
             for key, value in (items.items() if isinstance(items, Mapping) else items))
-        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, **wire.ttl_fields(ttl)}
-        await write_batch(self, self._path + "/batch/put", params, entries, timeout)
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, "durability": durability,
+                  **wire.ttl_fields(ttl)}
+        await write_batch(self, "put", params, entries, timeout)
 
     @operation
     async def delete_many(
         self, keys: Iterable[KeyLike], *, r: Level = None, w: Level = None, strict: bool = False,
-        sloppy: bool = False, timeout: Duration | None = None,
+        sloppy: bool = False, durability: str | None = None, timeout: Duration | None = None,
     ) -> None:
         """Delete items independently. BatchError lists those that failed."""
         entries = _last_per_key(_key_entries(keys))
-        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy}
-        await write_batch(self, self._path + "/batch/delete", params, entries, timeout)
+        params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, "durability": durability}
+        await write_batch(self, "delete", params, entries, timeout)
+
+    @operation
+    async def count(
+        self, partition: Name, *, prefix: Name | None = None, start: Name | None = None,
+        end: Name | None = None, r: Level = None, strict: bool = False, sloppy: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Count the items that query would return. timeout applies to each step."""
+        params = ranges.bounds(prefix, start, end) | {"r": r, "strict": strict, "sloppy": sloppy}
+        return await ranges.count(self, partition, params, timeout)
+
+    @operation
+    async def delete_range(
+        self, partition: Name, *, prefix: Name | None = None, start: Name | None = None,
+        end: Name | None = None, all: bool = False, r: Level = None, w: Level = None, strict: bool = False,
+        sloppy: bool = False, durability: str | None = None, timeout: Duration | None = None,
+    ) -> ranges.Deleted:
+        """Delete the items within the bounds, or with all=True the whole partition key.
+
+        The call is not atomic, and timeout applies to each step. After OutcomeUnknownError, some of the
+        items may remain.
+        """
+        params = {**ranges.bounds(prefix, start, end), "all": all, "r": r, "w": w, "strict": strict,
+                  "sloppy": sloppy, "durability": durability}
+        return await ranges.delete(self, "query", partition, params, timeout)
 
     @iteration
     def query(
@@ -175,11 +246,10 @@ class Bucket(Items[M, V]):
         timeout: Duration | None = None,
     ) -> AsyncGenerator[Item[V], None]:
         """Iterate over a partition key's items in order of sort key. start and end are inclusive."""
-        params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "from": wire.url_key(start),
-                  "to": wire.url_key(end), "reverse": reverse, "keys_only": keys_only, "r": r,
+        params = {**ranges.bounds(prefix, start, end), "reverse": reverse, "keys_only": keys_only, "r": r,
                   "strict": strict, "sloppy": sloppy}
         path = f"{self._path}/query/{wire.key_segment(partition)}"
-        return paged(self, path, params, self._parse, timeout, limit, page_size)
+        return paged(self, "query", path, params, self._parse, timeout, limit, page_size)
 
     @iteration
     def scan(
@@ -190,7 +260,7 @@ class Bucket(Items[M, V]):
         """Iterate over all items, or those whose partition key has the prefix, in no particular order."""
         params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "keys_only": keys_only, "r": r,
                   "strict": strict, "sloppy": sloppy}
-        return paged(self, self._path + "/items", params, self._parse, timeout, limit, page_size)
+        return paged(self, "scan", self._path + "/items", params, self._parse, timeout, limit, page_size)
 
     @iteration
     def query_index(
@@ -207,35 +277,20 @@ class Bucket(Items[M, V]):
         params = {"equal": list(map(_index_text, equal)), "reverse": reverse, "keys_only": keys_only, "r": r,
                   **{name: _index_text(bound) for name, bound in bounds.items() if bound is not None}}
         path = f"{self._path}/indexes/{wire.name_segment(index)}/items"
-        return paged(self, path, params, self._parse, timeout, limit, page_size)
+        return paged(self, "query_index", path, params, self._parse, timeout, limit, page_size)
 
     @iteration
     def watch(
         self, since: str | datetime | None = None, *, prefix: Name | None = None, r: Level = None,
+        strict: bool = False, sloppy: bool = False,
     ) -> AsyncGenerator[Item[V] | Checkpoint | Reset, None]:
         """Follow the changes since a checkpoint, a time, "beginning" or, by default, this call.
 
         A deleted item is false. Events can repeat. Once connected, the feed reconnects until it is
-        closed. r applies to the scan that "beginning" starts.
+        closed. r, strict and sloppy apply to the scan that "beginning" starts.
         """
         start = wire.time_text(since.timestamp()) if isinstance(since, datetime) else since
-        return Feed(self, self._path + "/watch", self.codec, start, prefix, r).events()
-
-    def counter(self, key: KeyLike) -> Counter[M]:
-        """Return the counter at a key."""
-        return Counter(self, key)
-
-    def number(self, key: KeyLike) -> Number[M]:
-        """Return the atomic number at a key."""
-        return Number(self, key)
-
-    def set_at(self, key: Name) -> Set[M]:
-        """Return the set at a partition key."""
-        return Set(self, key)
-
-    def map_at(self, key: Name) -> Map[M, V]:
-        """Return the map at a partition key."""
-        return Map(self, key)
+        return Feed(self, start, prefix, {"r": r, "strict": strict, "sloppy": sloppy}).events()
 
     def _parse(self, fields: wire.Fields) -> Item[V]:
         return wire.parse_item(fields, self.codec)

@@ -1,11 +1,11 @@
 """A request, and what must stay the same across its attempts."""
 
-from typing import Callable, NamedTuple
+from typing import Any, Callable, NamedTuple
 
+from ._http import Response
 from ._retry import Failure, outcome_unknown, response_failure
-from ._transport import Response
 from ._wire import Fields, query_string
-from .errors import PreconditionError, StarlingError
+from .errors import StarlingError
 
 
 class Kind(NamedTuple):
@@ -16,6 +16,8 @@ class Kind(NamedTuple):
     has_retry_flag: bool = False
     repeatable: bool = True
     streaming: bool = False
+    skips_queue: bool = False
+    outlives_client: bool = False
 
 
 READ = Kind(writes=False)
@@ -23,46 +25,62 @@ STREAM = Kind(writes=False, streaming=True)
 WRITE = Kind(has_id=True, has_retry_flag=True)
 TOUCH = Kind(has_id=True)
 IDEMPOTENT = Kind()
+RENEWAL = Kind(skips_queue=True)
+RELEASE = Kind(skips_queue=True, outlives_client=True)
 # A repeated drop could remove what another client has created since the first attempt.
 DROP = Kind(repeatable=False)
 # Nodes cannot recognize the repetition of an increment that has no writer.
 PLAIN_INCREMENT = Kind(repeatable=False)
 
 
-class Call:
-    """A call. If it is `slow`, a healthy node may need more than a second to answer."""
+class Overlap(NamedTuple):
+    """How an attempt relates to the other attempts of its call."""
 
-    maybe_applied = False
-    sent_at = 0.0  # the start of the latest attempt
+    latest: bool
+    alone: bool  # no other attempt is open
+
+
+class Call:
+    """A call. If it is `slow`, a healthy node may need more than a second to answer.
+
+    `operation` and `bucket` name the call in the log and the hook.
+    """
+
+    maybe_applied = False  # by an attempt that did not succeed
+    sent_at = 0.0  # the start of the attempt that succeeded
+    hold = 0.0  # for how many seconds the node is asked to hold the request
 
     def __init__(
         self, kind: Kind, method: str, path: str, params: Fields | None = None, body: bytes | None = None,
-        *, slow: bool = False, missing_ok: bool = False,
+        *, operation: str = "", bucket: str | None = None, slow: bool = False, missing_ok: bool = False,
     ) -> None:
         self.kind = kind
         self.method = method
         self.target = f"{path}?{query_string(params or {})}"
         self.body = body
         self.headers: dict[str, str] = {}
+        self.operation = operation
+        self.bucket = bucket
         self.slow = slow
         self.missing_ok = missing_ok
 
-    def prepare(self, new_id: Callable[[], str]) -> None:
-        """Complete the request for an attempt."""
+    def prepare(self, new_id: Callable[[], str]) -> Any:
+        """Complete the request for an attempt. `check` and `record` receive the result as `part`."""
         if self.kind.has_id and "Idempotency-Key" not in self.headers:
             self.headers["Idempotency-Key"] = new_id()
 
-    def check(self, response: Response) -> Failure | None:
+    def check(self, response: Response, part: Any, overlap: Overlap) -> Failure | None:
         """Return None if the response completes the call."""
-        if response.status < 300 or response.status == 300 and self.method == "GET":
-            if self.kind.writes and response.status == 200:
+        status = response.status
+        if status < 300 or status == 300 and self.method == "GET" or status == 304 and self.hold:
+            if self.kind.writes and status in (200, 202):
                 response.json()  # a malformed reply is no acknowledgment
             return None
         failed = response_failure(response)
         return None if self.missing_ok and failed.error.reason == "NOT_FOUND" else failed
 
-    def record(self, failed: Failure) -> None:
-        """Remember a failed attempt, which may take effect even if a later one is rejected."""
+    def record(self, failed: Failure, part: Any) -> None:
+        """Remember a failed or abandoned attempt, which may take effect even if another is rejected."""
         self.maybe_applied |= self.kind.writes and failed.maybe_applied
 
     def discard_id(self) -> bool:
@@ -70,8 +88,4 @@ class Call:
         return self.kind.has_id and not self.maybe_applied and bool(self.headers.pop("Idempotency-Key"))
 
     def final_error(self, error: StarlingError) -> StarlingError:
-        # A retry fails its condition only if no attempt was applied. The node first commits the request
-        # ID as rejected, so an attempt that arrives later fails too.
-        if self.kind.has_retry_flag and isinstance(error, PreconditionError):
-            return error
         return outcome_unknown(error) if self.maybe_applied else error

@@ -1,37 +1,31 @@
 """What the blocking and the asyncio client have in common."""
 
-import os
 import ssl
 from abc import ABC, abstractmethod
-from typing import Any, Iterable, Union, overload
+from typing import Any, Generic, Iterable, TypeVar
 
 from . import _wire as wire
 from ._bucket import Bucket
 from ._call import DROP, IDEMPOTENT, READ, Call
 from ._cluster import Cluster, parse_url
+from ._credentials import Credentials, File, Token
 from ._dispatcher import Dispatcher
 from ._handle import Handle, M, operation
+from ._lease import LeaseHolder, lease_path
+from ._observe import Hook
+from ._process import now
+from ._retry import backoff, last_failure, outcome_unknown
 from ._session import SessionState
-from ._transaction import Transaction, item_fields
+from ._settings import difference
+from ._transaction import item_fields
 from ._transport import Transport
-from ._values import BYTES, Codec, Duration, Item, KeyLike, Level, V, to_json
-from .errors import AlreadyExistsError
+from ._values import BYTES, Codec, Duration, Item, KeyLike, Level, Name, to_json
+from .errors import AlreadyExistsError, NotFoundError, StarlingError
 
-File = Union[str, os.PathLike[str], None]
-
-
-class _Buckets(Handle[M]):
-    @overload
-    def bucket(self, name: str) -> Bucket[M, bytes]: ...
-    @overload
-    def bucket(self, name: str, *, codec: Codec[V]) -> Bucket[M, V]: ...
-
-    def bucket(self, name: str, *, codec: Codec[Any] = BYTES) -> Bucket[M, Any]:
-        """Return an existing bucket, without contacting the cluster."""
-        return Bucket(self, name, codec)
+B = TypeVar("B")
 
 
-class Session(_Buckets[M]):
+class Session(Handle[M]):
     """Calls on a session's buckets observe its earlier reads and writes, whatever their R and W.
 
     Sessions cover single items, counters, elements and fields. Other calls are rejected.
@@ -41,7 +35,8 @@ class Session(_Buckets[M]):
 
     def __init__(self, client: Handle[M], token: str | None) -> None:
         super().__init__(client)
-        self._session = SessionState(token and wire.header_value("a session's token", token))
+        token = token and wire.header_value("a session's token", token)
+        self._session = SessionState(self._dispatcher, token)
 
     @property
     def token(self) -> str:
@@ -49,12 +44,14 @@ class Session(_Buckets[M]):
         return self._session.token
 
 
-class BaseClient(_Buckets[M], ABC):
+class BaseClient(Handle[M], Generic[M, B], ABC):
+    """B is the class of the client's buckets."""
+
     def __init__(
         self, urls: str | Iterable[str] = "http://127.0.0.1:7404", *, timeout: Duration = 10,
         datacenter: str | None = None, discover: bool = True, cluster_id: str | None = None,
-        token: str | None = None, ca_file: File = None, cert_file: File = None, key_file: File = None,
-        ssl_context: ssl.SSLContext | None = None,
+        token: Token = None, token_file: File = None, ca_file: File = None, cert_file: File = None,
+        key_file: File = None, ssl_context: ssl.SSLContext | None = None, on_attempt: Hook | None = None,
     ) -> None:
         """Create a client, which connects on first use.
 
@@ -63,9 +60,11 @@ class BaseClient(_Buckets[M], ABC):
         datacenter: the datacenter to prefer; by default, that of the first node that answers.
         discover: whether to use the other nodes too. Pass False behind a proxy.
         cluster_id: the only cluster to accept; by default, the first one that answers.
-        token, or cert_file and key_file: the user's credentials, which require https.
+        token, token_file, or cert_file and key_file: the user's credentials, which require https. token
+            can be a function, which runs before each request and must not block.
         ca_file: the authority that signed the nodes' certificates; by default, those of the system.
-        ssl_context: an alternative to the three files.
+        ssl_context: an alternative to the three TLS files. Unlike them and token_file, it is not reloaded.
+        on_attempt: receives an Attempt before it starts, and can return a function for its AttemptResult.
         """
         seeds = [parse_url(url) for url in ([urls] if isinstance(urls, str) else urls)]
         schemes = {scheme for scheme, _ in seeds}
@@ -73,21 +72,23 @@ class BaseClient(_Buckets[M], ABC):
             raise ValueError("expected at least one URL, and the same scheme in all")
         if datacenter and not discover:
             raise ValueError("datacenter cannot be combined with discover=False")
-        if "http" in schemes and (token or ca_file or cert_file or key_file or ssl_context):
-            raise ValueError("a token and TLS settings require https URLs")
-        if token is not None:
-            token = wire.header_value("token", token.strip())
         if cluster_id is not None:
             cluster_id = wire.header_value("cluster_id", cluster_id).lower()
-        tls = _tls_context(ssl_context, ca_file, cert_file, key_file) if "https" in schemes else None
+        credentials = Credentials(
+            "https" in schemes, token, token_file, ca_file, cert_file, key_file, ssl_context)
         cluster = Cluster([address for _, address in seeds], cluster_id, datacenter, discover)
-        self._dispatcher = Dispatcher(self._transport(tls), cluster, token, wire.seconds("timeout", timeout))
+        self._dispatcher = Dispatcher(
+            self._transport(), cluster, credentials, wire.seconds("timeout", timeout), on_attempt)
         self._session = None
         self._urls = [f"{scheme}://{address}" for scheme, address in seeds]
 
     @abstractmethod
-    def _transport(self, tls: ssl.SSLContext | None) -> Transport:
+    def _transport(self) -> Transport:
         """Create the transport that matches M."""
+
+    @abstractmethod
+    def _bucket(self, name: str, codec: Codec[Any]) -> B:
+        """Create a bucket that matches M."""
 
     def __repr__(self) -> str:
         return f"<Client {' '.join(self._urls)}>"
@@ -98,35 +99,88 @@ class BaseClient(_Buckets[M], ABC):
         n: int | None = None, datacenters: dict[str, int] | None = None, r: Level = None, w: Level = None,
         durability: str | None = None, ttl: Duration | None = None, max_bytes: int | None = None,
         strict: bool = False, timeout: Duration | None = None,
-    ) -> Bucket[M, Any]:
-        """Create a bucket and return it. exist_ok accepts an existing bucket with the same settings.
+    ) -> B:
+        """Create a bucket and return it.
 
+        exist_ok accepts an existing bucket if its conflict policy and the settings that the call names
+        match. That needs neither a majority of the nodes nor the permission to manage buckets.
         conflict is "siblings" (the default), "lww", "counter", "merge" or "linearizable".
         strict makes strict quorums the default, which a call overrides with sloppy.
         """
-        bucket = self.bucket(name, codec=codec)
-        settings = {"conflict": conflict, "n": n, "datacenters": datacenters, "r": r, "w": w,
-                    "durability": durability, "max_bytes": max_bytes, "strict": strict,
-                    **wire.ttl_fields(ttl)}
-        call = Call(IDEMPOTENT, "PUT", bucket._path, body=to_json(wire.present(settings)), slow=True)
-        created = (await self._send(call, timeout)).status == 201
+        bucket, deadline = self._bucket(name, codec), self._dispatcher.deadline(timeout)
+        settings = wire.present({
+            "conflict": conflict, "n": n, "datacenters": datacenters, "r": r, "w": w,
+            "durability": durability, "max_bytes": max_bytes, "strict": strict, **wire.ttl_fields(ttl)})
+        if exist_ok and await self._exists(name, settings, deadline):
+            return bucket
+        call = Call(IDEMPOTENT, "PUT", wire.bucket_path(name), body=to_json(settings),
+                    operation="create_bucket", bucket=name, slow=True)
+        try:
+            created = (await self._send_until(call, deadline)).status == 201
+        except StarlingError as error:
+            if exist_ok and isinstance(last_failure(error), AlreadyExistsError):
+                await self._accept_rival(name, settings, deadline, error)
+                return bucket
+            raise
         if not (created or exist_ok or call.maybe_applied):
             raise AlreadyExistsError(f"bucket {name!r} exists; pass exist_ok=True to use it", "BUCKET_EXISTS")
         return bucket
 
+    async def _exists(self, name: str, settings: wire.Fields, deadline: float) -> bool:
+        """Report whether a bucket exists. Raises AlreadyExistsError if it contradicts the settings."""
+        call = Call(READ, "GET", wire.bucket_path(name), operation="get_bucket", bucket=name, slow=True)
+        try:
+            found = (await self._send_until(call, deadline)).json()
+        except NotFoundError:
+            return False
+        if setting := difference(settings, found):
+            raise AlreadyExistsError(
+                f"bucket {name!r} exists with {setting}={found.get(setting)!r}, but the call expects "
+                f"{settings.get(setting, 'siblings')!r}; change the call or the bucket",
+                "BUCKET_EXISTS", {"setting": setting})
+        return True
+
+    async def _accept_rival(
+        self, name: str, settings: wire.Fields, deadline: float, refusal: StarlingError,
+    ) -> None:
+        """Compare the bucket that another client has just created. The next node may not know it yet."""
+        for delay in backoff():
+            try:
+                if await self._exists(name, settings, deadline):
+                    return
+            except StarlingError as error:
+                if refusal.outcome == "unknown" and not isinstance(error, AlreadyExistsError):
+                    raise outcome_unknown(error) from error
+                raise
+            if now() + 1.5 * delay >= deadline:
+                raise refusal
+            await self._dispatcher.transport.sleep(delay)
+
     @operation
-    async def drop_bucket(self, name: str, *, timeout: Duration | None = None) -> None:
-        """Delete a bucket with all its items."""
+    async def drop_bucket(self, name: str, *, timeout: Duration | None = None) -> list[str]:
+        """Delete a bucket with all its items. Return the names of the nodes that have not yet learned it."""
         self._dispatcher.writers.forget(name)
-        await self._send(Call(DROP, "DELETE", wire.bucket_path(name), {"confirm": name}), timeout)
+        call = Call(DROP, "DELETE", wire.bucket_path(name), {"confirm": name}, operation="drop_bucket",
+                    bucket=name, slow=True)
+        missed = (await self._send(call, timeout)).headers.get("starling-missed-nodes")
+        return missed.split(", ") if missed else []
 
-    def session(self, token: str | None = None) -> Session[M]:
-        """Start a session, or resume one from its token."""
-        return Session(self, token)
+    @operation
+    async def lease_holder(
+        self, name: Name, *, bucket: str = "leases", timeout: Duration | None = None,
+    ) -> LeaseHolder | None:
+        """Return the current holder of a lease, or None if the lease is free."""
+        call = Call(READ, "GET", lease_path(bucket, name), {"encoding": "base64url"}, operation="lease_get",
+                    bucket=bucket, missing_ok=True)
+        response = await self._send(call, timeout)
+        return None if response.status == 404 else LeaseHolder.parse(response.json())
 
-    def transaction(self, *, token: str | None = None) -> Transaction[M]:
-        """Start a transaction. With an idempotency token, its commit is safe to repeat for ten minutes."""
-        return Transaction(self, token)
+    @operation
+    async def committed(self, token: str, *, timeout: Duration | None = None) -> bool:
+        """Report whether a transaction with this idempotency token has committed in the last ten minutes."""
+        call = Call(READ, "GET", "/v1/transactions/tokens/" + wire.key_segment(token),
+                    {"encoding": "base64url"}, operation="transaction_status", slow=True)
+        return bool((await self._send(call, timeout)).json()["committed"])
 
     @operation
     async def snapshot(
@@ -135,16 +189,6 @@ class BaseClient(_Buckets[M], ABC):
         """Read up to 100 items of linearizable buckets, given as (bucket, key), as of one instant."""
         pairs = list(items)
         body = to_json({"items": [item_fields(self, bucket, key) for bucket, key in pairs]})
-        response = await self._send(Call(READ, "POST", "/v1/transactions/get", body=body, slow=True), timeout)
+        call = Call(READ, "POST", "/v1/transactions/get", body=body, operation="snapshot", slow=True)
+        response = await self._send(call, timeout)
         return [bucket._parse(found) for (bucket, _), found in zip(pairs, response.json()["items"])]
-
-
-def _tls_context(context: ssl.SSLContext | None, ca: File, cert: File, key: File) -> ssl.SSLContext:
-    if context and (ca or cert or key):
-        raise ValueError("ssl_context cannot be combined with ca_file, cert_file or key_file")
-    if key and not cert:
-        raise ValueError("key_file requires cert_file")
-    context = context or ssl.create_default_context(cafile=ca)
-    if cert:
-        context.load_cert_chain(cert, key)
-    return context

@@ -1,16 +1,19 @@
-"""What the client knows of the cluster: its identity, its time and the health of its nodes."""
+"""What the client knows of the cluster: its identity, its time and the health of its addresses."""
 
 import itertools
 import os
 from dataclasses import dataclass
-from typing import Collection
+from typing import Any, Callable, Collection
 from urllib.parse import urlsplit
 
+from ._http import Address
+from ._observe import log
 from ._process import PerProcess
-from ._transport import Address
 from ._wire import Fields
 
-_REFRESH_INTERVAL = 30.0
+PROBE_SECONDS = 3.0
+_REFRESH_SECONDS = 30.0
+_DURATIONS = 16
 
 
 def parse_url(url: str) -> tuple[str, Address]:
@@ -28,17 +31,20 @@ def parse_url(url: str) -> tuple[str, Address]:
 
 @dataclass(eq=False)
 class Node:
+    """An address, and whatever stands behind it."""
+
     address: Address
     datacenter: str | None = None
     alive: bool = True
     advertised: bool = False  # any other address could be a proxy
     has_answered: bool = False
-    failures: int = 0
-    avoid_until: float = 0.0
+    failed: bool = False
+    failed_at: float = 0.0
+    probe_at: float = 0.0
 
 
 class Cluster(PerProcess):
-    """Threads update the nodes' health without the lock, because it affects only their order."""
+    """Calls update this state without a lock, because a lost update affects only the order of addresses."""
 
     def __init__(
         self, seeds: list[Address], cluster_id: str | None, datacenter: str | None, discover: bool,
@@ -49,29 +55,36 @@ class Cluster(PerProcess):
         self.known = False
         self.clock_offset = 0.0  # from the local monotonic clock to the cluster's Unix time
         self.refresh_at = 0.0
+        self.wary = False  # whether the addresses that have never answered need a probe
+        self.median = 0.0  # the duration of recent successful attempts on single items
         self.nodes = self._seeds = [Node(address) for address in dict.fromkeys(seeds)]
         self._datacenter = datacenter
+        self._datacenter_missing = False
+        self._durations: list[float] = []
         self._preferred = self.nodes
         self._rank_at = 0.0
 
     def _reset(self) -> None:
         self._rotation = itertools.count(os.urandom(1)[0])
 
-    def learn(self, source: Node, reply: Fields, now: float) -> bool:
-        """Apply a reply to GET /v1/cluster. Return False if it describes another cluster."""
-        with self._lock:
-            self.id = self.id or reply["cluster_id"]
-            if self.id != reply["cluster_id"]:
-                return False
-            self.clock_offset = reply["time_ms"] / 1000 - now
-            source.datacenter = reply["datacenter"]
-            self._datacenter = self._datacenter or source.datacenter
-            if self.discover:
-                self._set_members(reply["nodes"])
-            self.refresh_at = now + _REFRESH_INTERVAL
-            self._rank_at = 0.0
-            self.known = True
-            return True
+    def learn(self, source: Node, reply: Fields, now: float, asked: float | None = None) -> bool:
+        """Apply a reply to GET /v1/cluster. Return False if it describes another cluster.
+
+        Pass `asked` if the reply may have waited in its socket. It then only bounds the cluster's time.
+        """
+        self.id = self.id or reply["cluster_id"]
+        if self.id != reply["cluster_id"]:
+            return False
+        time = reply["time_ms"] / 1000
+        self.clock_offset = min(max(self.clock_offset, time - now), time - (now if asked is None else asked))
+        source.datacenter = reply["datacenter"]
+        self._datacenter = self._datacenter or source.datacenter
+        if self.discover:
+            self._set_members(reply["nodes"])
+        self.refresh_at = now + _REFRESH_SECONDS
+        self._rank_at = 0.0
+        self.known = True
+        return True
 
     def _set_members(self, members: list[Fields]) -> None:
         old = {node.address: node for node in self.nodes}
@@ -83,37 +96,53 @@ class Cluster(PerProcess):
             node = new[address] = old.get(address) or Node(address)
             node.datacenter, node.alive, node.advertised = member["datacenter"], member["alive"], True
         self.nodes = list(new.values())
+        found = {node.datacenter for node in self.nodes if node.datacenter is not None}
+        if self._datacenter not in found and not self._datacenter_missing:
+            log.warning("no node is in datacenter %r, so calls use those in %s",
+                        self._datacenter, sorted(found))
+        self._datacenter_missing = self._datacenter not in found
 
     def next_node(self, now: float) -> Node:
         """Spread first attempts over the healthy nodes of the local datacenter, if there are any."""
         if now >= self._rank_at:
             self._rank_at = now + 1
             direct = any(node.advertised and node.has_answered for node in self.nodes)
-            ranks = {node: (node.avoid_until > now, *self._rank(node), direct and not node.advertised)
-                     for node in self.nodes}
+            ranks = {node: (node.failed, *self._distance(node), self.wary and not node.has_answered,
+                            direct and not node.advertised) for node in self.nodes}
             best = min(ranks.values())
             self._preferred = [node for node, rank in ranks.items() if rank == best]
         preferred = self._preferred
         return preferred[next(self._rotation) % len(preferred)]
 
-    def safest_node(self, excluded: Collection[Node] = ()) -> Node | None:
-        """Return the node that is most likely to answer."""
+    def best_node(self, cost: Callable[[Node], Any], excluded: Collection[Node] = ()) -> Node | None:
+        """Return the node with the lowest cost, and among those one that is near and has answered."""
         nodes = self.nodes
         start = next(self._rotation) % len(nodes) if self.known else 0
         nodes = [node for node in nodes[start:] + nodes[:start] if node not in excluded]
-        nodes.sort(key=lambda node: (node.failures > 0, *self._rank(node), not node.has_answered))
+        nodes.sort(key=lambda node: (cost(node), *self._distance(node), not node.has_answered))
         return nodes[0] if nodes else None
 
-    def _rank(self, node: Node) -> tuple[bool, bool]:
+    def _distance(self, node: Node) -> tuple[bool, bool]:
         # Without discovery, only the seeds that were asked have a known datacenter.
         return not node.alive, self.discover and node.datacenter != self._datacenter
 
-    def mark_healthy(self, node: Node) -> None:
-        node.has_answered, node.failures, node.avoid_until = True, 0, 0.0
+    def add_duration(self, seconds: float) -> None:
+        self._durations = durations = [*self._durations[1 - _DURATIONS:], seconds]
+        self.median = sorted(durations)[(len(durations) - 1) // 2]
 
-    def mark_failed(self, node: Node, now: float) -> None:
-        if now >= node.avoid_until:  # concurrent failures count once
-            node.failures = min(node.failures + 1, 5)
-            node.avoid_until = now + 2 * 2**node.failures
-        self._rank_at = 0.0
-        self.refresh_at = min(self.refresh_at, now + 2)
+    def mark_answered(self, node: Node, asked: float) -> None:
+        """Trust an address, unless it has failed since it was asked."""
+        if not node.has_answered:
+            node.has_answered, self._rank_at = True, 0.0
+        if node.failed and asked > node.failed_at:
+            node.failed, self._rank_at = False, 0.0
+            log.info("address %s answers again", node.address)
+
+    def mark_failed(self, node: Node, reason: str, now: float) -> None:
+        node.failed_at = now
+        if not node.failed:
+            node.failed, node.probe_at = True, now + PROBE_SECONDS
+            self.wary, self._rank_at = True, 0.0
+            self.refresh_at = min(self.refresh_at, now + PROBE_SECONDS)
+            log.warning("address %s failed (%s); calls prefer the others until it answers",
+                        node.address, reason)

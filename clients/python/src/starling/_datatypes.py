@@ -1,12 +1,13 @@
 """Counters, numbers, sets and maps."""
 
-from typing import Any, AsyncGenerator, Generic
+from typing import Any, AsyncGenerator, Callable, Generic
 
+from . import _ranges as ranges
 from . import _wire as wire
 from ._call import IDEMPOTENT, PLAIN_INCREMENT, READ, WRITE, Call
 from ._handle import Handle, M, iteration, operation
 from ._items import Items
-from ._pages import paged
+from ._pages import PAGE_SIZE, paged
 from ._process import now
 from ._retry import last_failure, outcome_unknown
 from ._values import TTL, Duration, KeyLike, Level, Name, V, to_key
@@ -30,8 +31,34 @@ class _Integer(Handle[M]):
     ) -> int:
         """Return the value, which is 0 at first."""
         params = {"r": r, "strict": strict, "sloppy": sloppy}
-        call = self._bucket._call(READ, "GET", self._route, self._key, params)
+        call = self._bucket._call(READ, "GET", self._route, self._route[:-1] + "_get", self._key, params)
         return int((await self._send(call, timeout)).json()["value"])
+
+
+class _Increment(Call):
+    """An increment that joins its writer's total only when its first attempt starts.
+
+    Later totals would otherwise include an increment that times out in the queue without being sent.
+    """
+
+    writer: Writer | None = None
+    sequence = 0
+
+    def __init__(self, counter: _Integer[Any], delta: int, params: wire.Fields, deadline: float) -> None:
+        bucket = counter._bucket
+        super().__init__(IDEMPOTENT, "POST", "", operation="counter_add", bucket=bucket.name)
+        self.target = bucket._call(IDEMPOTENT, "POST", "counters", "", counter._key, params).target
+        self._counter = counter
+        self._delta = delta
+        self._deadline = deadline
+
+    def prepare(self, new_id: Callable[[], str]) -> None:
+        if not self.writer:
+            counter, offset = self._counter, self._counter._dispatcher.cluster.clock_offset
+            writer, tally = counter._dispatcher.writers.add(
+                counter._bucket.name, counter._key, self._delta, now() + offset, self._deadline + offset)
+            self.writer, self.sequence = writer, tally["sequence"]
+            self.target += wire.query_string(tally)
 
 
 class Counter(_Integer[M]):
@@ -47,7 +74,6 @@ class Counter(_Integer[M]):
         """Add a 64-bit integer exactly once, or at most once if the outcome is unknown."""
         delta = wire.int64(delta)
         deadline = min(self._dispatcher.deadline(timeout), now() + WRITER_SECONDS)
-        await self._dispatcher.refresh(deadline)
         try:
             await self._add(delta, {"w": w, "strict": strict, "sloppy": sloppy}, deadline)
         except StarlingError as error:
@@ -57,40 +83,44 @@ class Counter(_Integer[M]):
             await self._add(delta, {"w": w, "strict": strict, "sloppy": sloppy}, deadline)
 
     async def _add(self, delta: int, params: wire.Fields, deadline: float) -> None:
-        writers, offset = self._dispatcher.writers, self._dispatcher.cluster.clock_offset
-        writer, tally = writers.add(self._bucket.name, self._key, delta, now() + offset, deadline + offset)
+        writers, call = self._dispatcher.writers, _Increment(self, delta, params, deadline)
         try:
-            await self._send_total(writer, tally | params, deadline)
+            await self._send_total(call, deadline)
             return
         except StarlingError as error:
+            if not (writer := call.writer):
+                raise
             if last_failure(error).reason in _WRITER_REFUSED:
                 writer.expires = 0
             if isinstance(error, OutcomeUnknownError):
                 raise
             if error.reason != "TOO_MANY_SIBLINGS":
-                if writers.withdraw(writer, tally["sequence"], delta):
+                if writers.withdraw(writer, call.sequence, delta):
                     raise
                 raise outcome_unknown(error) from error
             # The counter is full. Later totals include this delta too, so it can leave the writer only
             # if all of them are rejected and no more follow.
-            ended = writers.retire(writer, tally["sequence"])
-            if not ended.done():
-                await self._dispatcher.transport.wait(ended, deadline - now())
-            if not ended.done() or writer.last_maybe_applied > tally["sequence"]:
+            waiter = self._dispatcher.transport.waiter()
+            writers.retire(writer, call.sequence, waiter)
+            await waiter.wait(deadline - now())
+            if writer.has_later_calls(call.sequence) or writer.last_maybe_applied > call.sequence:
                 raise outcome_unknown(error) from error
-        call = self._bucket._call(PLAIN_INCREMENT, "POST", self._route, self._key, params | {"delta": delta})
-        await self._send_until(call, deadline)
+        params = params | {"delta": delta}
+        plain = self._bucket._call(PLAIN_INCREMENT, "POST", self._route, "counter_add", self._key, params)
+        await self._send_until(plain, deadline)
 
-    async def _send_total(self, writer: Writer, params: wire.Fields, deadline: float) -> None:
+    async def _send_total(self, call: _Increment, deadline: float) -> None:
         maybe_applied = True  # also if the call is canceled
         try:
-            call = self._bucket._call(IDEMPOTENT, "POST", self._route, self._key, params)
-            writer.bucket_id = (await self._send_until(call, deadline)).json()["bucket_id"]
+            reply = (await self._send_until(call, deadline)).json()
+            assert call.writer
+            call.writer.bucket_id = reply["bucket_id"]
         except StarlingError as error:
             maybe_applied = isinstance(error, OutcomeUnknownError)
             raise
         finally:
-            self._dispatcher.writers.finish(writer, params["sequence"], maybe_applied)
+            if call.writer:
+                self._dispatcher.writers.finish(call.writer, call.sequence, maybe_applied)
 
     @operation
     async def reset(
@@ -100,7 +130,7 @@ class Counter(_Integer[M]):
         """Remove the increments that a read observes. Concurrent increments remain."""
         self._dispatcher.writers.forget(self._bucket.name, self._key)
         params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy}
-        call = self._bucket._call(WRITE, "DELETE", self._route, self._key, params)
+        call = self._bucket._call(WRITE, "DELETE", self._route, "counter_reset", self._key, params)
         await self._send(call, timeout)
 
 
@@ -117,7 +147,7 @@ class Number(_Integer[M]):
         """Add delta and return the sum, or None if a retry found that a later write had replaced it."""
         params = {"delta": wire.int64(delta), "fence": wire.fence_text(fence), **wire.ttl_fields(ttl)}
         condition = wire.condition(self._bucket.codec, if_at_least=if_at_least)
-        call = self._bucket._call(WRITE, "POST", self._route, self._key, params, condition)
+        call = self._bucket._call(WRITE, "POST", self._route, "number_add", self._key, params, condition)
         total: int | None = (await self._send(call, timeout)).json().get("value")
         return total
 
@@ -127,12 +157,33 @@ class _Collection(Handle[M], Generic[M, V]):
 
     def __init__(self, bucket: Items[M, V], key: Name) -> None:
         super().__init__(bucket)
+        self._bucket = bucket
+        self._key = key
         self._codec = bucket.codec
         self._path = f"{bucket._path}/{self._route}/{wire.key_segment(key)}"
 
     def _call(self, method: str, name: Name, params: wire.Fields, body: bytes | None = None) -> Call:
         return Call(READ if method == "GET" else WRITE, method, f"{self._path}/{wire.key_segment(name)}",
-                    params | {"encoding": "base64url"}, body, missing_ok=method != "PUT")
+                    params | {"encoding": "base64url"}, body, missing_ok=method != "PUT",
+                    operation=f"{self._route[:-1]}_{method.lower()}", bucket=self._bucket.name)
+
+    @operation
+    async def count(
+        self, *, prefix: Name | None = None, start: Name | None = None, end: Name | None = None,
+        r: Level = None, strict: bool = False, sloppy: bool = False, timeout: Duration | None = None,
+    ) -> int:
+        """Count the elements or fields."""
+        params = ranges.bounds(prefix, start, end) | {"r": r, "strict": strict, "sloppy": sloppy}
+        return await ranges.count(self._bucket, self._key, params, timeout)
+
+    @operation
+    async def clear(
+        self, *, r: Level = None, w: Level = None, strict: bool = False, sloppy: bool = False,
+        timeout: Duration | None = None,
+    ) -> ranges.Deleted:
+        """Remove all elements or fields, like Bucket.delete_range."""
+        params = {"encoding": "base64url", "all": True, "r": r, "w": w, "strict": strict, "sloppy": sloppy}
+        return await ranges.delete(self._bucket, self._route, self._key, params, timeout)
 
     @operation
     async def contains(
@@ -169,13 +220,15 @@ class Set(_Collection[M, Any]):
 
     @iteration
     def members(
-        self, *, prefix: Name | None = None, r: Level = None, strict: bool = False, sloppy: bool = False,
-        timeout: Duration | None = None,
+        self, *, prefix: Name | None = None, start: Name | None = None, end: Name | None = None,
+        reverse: bool = False, limit: int | None = None, page_size: int = PAGE_SIZE, r: Level = None,
+        strict: bool = False, sloppy: bool = False, timeout: Duration | None = None,
     ) -> AsyncGenerator[bytes, None]:
         """Iterate over the elements in order."""
-        params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "r": r, "strict": strict,
+        params = {**ranges.bounds(prefix, start, end), "reverse": reverse, "r": r, "strict": strict,
                   "sloppy": sloppy}
-        return paged(self, self._path, params, _parse_name, timeout, list_name="elements")
+        return paged(self._bucket, "set_list", self._path, params, _parse_name, timeout, limit, page_size,
+                     "elements")
 
 
 class Map(_Collection[M, V]):
@@ -204,16 +257,29 @@ class Map(_Collection[M, V]):
 
     @iteration
     def items(
-        self, *, prefix: Name | None = None, r: Level = None, strict: bool = False, sloppy: bool = False,
-        timeout: Duration | None = None,
+        self, *, prefix: Name | None = None, start: Name | None = None, end: Name | None = None,
+        reverse: bool = False, limit: int | None = None, page_size: int = PAGE_SIZE, r: Level = None,
+        strict: bool = False, sloppy: bool = False, timeout: Duration | None = None,
     ) -> AsyncGenerator[tuple[bytes, V], None]:
         """Iterate over the pairs of field and value in order."""
         def parse(entry: wire.Fields) -> tuple[bytes, V]:
             return _parse_name(entry), self._codec.decode(wire.parse_bytes(entry, "value") or b"")
 
-        params = {"encoding": "base64url", "prefix": wire.url_key(prefix), "r": r, "strict": strict,
+        params = {**ranges.bounds(prefix, start, end), "reverse": reverse, "r": r, "strict": strict,
                   "sloppy": sloppy}
-        return paged(self, self._path, params, parse, timeout, list_name="fields")
+        return paged(self._bucket, "map_list", self._path, params, parse, timeout, limit, page_size, "fields")
+
+    @iteration
+    def keys(
+        self, *, prefix: Name | None = None, start: Name | None = None, end: Name | None = None,
+        reverse: bool = False, limit: int | None = None, page_size: int = PAGE_SIZE, r: Level = None,
+        strict: bool = False, sloppy: bool = False, timeout: Duration | None = None,
+    ) -> AsyncGenerator[bytes, None]:
+        """Iterate over the fields in order, without transferring their values."""
+        params = {**ranges.bounds(prefix, start, end), "reverse": reverse, "keys_only": True, "r": r,
+                  "strict": strict, "sloppy": sloppy}
+        return paged(self._bucket, "map_list", self._path, params, _parse_name, timeout, limit, page_size,
+                     "fields")
 
 
 def _parse_name(entry: wire.Fields) -> bytes:

@@ -5,15 +5,15 @@ from contextlib import aclosing
 from typing import Any, AsyncGenerator, Generic, Iterator
 
 from ._call import STREAM, Call
-from ._handle import Handle
+from ._items import Items
 from ._process import now
 from ._retry import Action, backoff, problem_failure
-from ._values import Checkpoint, Codec, Item, Level, Name, Reset, V
-from ._wire import parse_item, time_text, url_key
+from ._values import Checkpoint, Item, Name, Reset, V
+from ._wire import Fields, parse_item, time_text, url_key
 from .errors import UnavailableError, WatchTooOldError
 
 _HEARTBEAT_SECONDS = 1
-_MAX_SILENCE = 4 * _HEARTBEAT_SECONDS
+_MAX_SILENCE = 4 * _HEARTBEAT_SECONDS  # three missed heartbeats
 
 
 class EventParser:
@@ -33,26 +33,21 @@ class EventParser:
 
 
 class Feed(Generic[V]):
-    def __init__(
-        self, handle: Handle[Any], path: str, codec: Codec[V], since: str | None, prefix: Name | None,
-        r: Level,
-    ) -> None:
-        self._handle = handle
-        self._path = path
-        self._codec = codec
+    def __init__(self, bucket: Items[Any, V], since: str | None, prefix: Name | None, quorum: Fields) -> None:
+        self._bucket = bucket
         self._since = since or ""
         self._prefix = url_key(prefix)
-        self._r = r
+        self._quorum = quorum
         self._created = now()
         self._has_connected = False
         self._delays = backoff()
         if since == "":
             raise ValueError('since must be a checkpoint, a time, "beginning" or None, but is empty')
-        if since is None and r is not None:
-            raise ValueError('r applies only to a feed that starts at "beginning"')
+        if since is None and any(quorum.values()):
+            raise ValueError('r, strict and sloppy apply only to a feed that starts at "beginning"')
 
     async def events(self) -> AsyncGenerator[Item[V] | Checkpoint | Reset, None]:
-        dispatcher = self._handle._dispatcher
+        dispatcher = self._bucket._dispatcher
         earliest = latest = ""
         if not self._since:
             # Fix the start at the call to watch, so that neither a late first iteration nor an early
@@ -79,18 +74,20 @@ class Feed(Generic[V]):
     async def _connection(self) -> AsyncGenerator[Item[V] | Checkpoint | Reset, None]:
         scanning = self._since.startswith(("beginning", "scan."))
         params = {"encoding": "base64url", "prefix": self._prefix, "since": self._since,
-                  "r": self._r if scanning else None, "heartbeat": f"{_HEARTBEAT_SECONDS}s"}
-        stream = (await self._handle._send(Call(STREAM, "GET", self._path, params), None)).stream
+                  **(self._quorum if scanning else {}), "heartbeat": f"{_HEARTBEAT_SECONDS}s"}
+        path, name = self._bucket._path + "/watch", self._bucket.name
+        call = Call(STREAM, "GET", path, params, operation="watch", bucket=name)
+        stream = (await self._bucket._send(call, None)).stream
         assert stream
         self._has_connected = True
         parser = EventParser()
         try:
-            while not self._handle._dispatcher.closed and (chunk := await stream.read(_MAX_SILENCE)):
+            while not self._bucket._dispatcher.closed and (chunk := await stream.read(_MAX_SILENCE)):
                 for fields in parser.parse(chunk):
                     if event := fields.get("event"):
                         data = json.loads(fields["data"])
                     if event == "change":
-                        yield parse_item(data, self._codec)
+                        yield parse_item(data, self._bucket.codec)
                     elif event == "reset":
                         yield Reset()
                     elif event == "problem":
@@ -101,4 +98,4 @@ class Feed(Generic[V]):
                         self._since, self._delays = fields["id"], backoff()
                         yield Checkpoint(self._since)
         finally:
-            await stream.close()
+            stream.close()

@@ -5,6 +5,7 @@ methods must be awaited.
 """
 
 import functools
+import inspect
 from typing import (
     Any, AsyncGenerator, Callable, Concatenate, Coroutine, Generator, Generic, ParamSpec, Protocol, TypeVar,
     cast, overload,
@@ -12,10 +13,12 @@ from typing import (
 
 from ._call import Call
 from ._dispatcher import Dispatcher
+from ._http import Response
 from ._session import SessionState
-from ._transport import Response
+from ._transport_blocking import iterate, run
 from ._values import Duration
 
+C = TypeVar("C", bound=type)
 M = TypeVar("M")
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -40,9 +43,7 @@ class Handle(Generic[M]):
         return self._send_until(call, self._dispatcher.deadline(timeout))
 
     def _send_until(self, call: Call, deadline: float) -> Coroutine[Any, Any, Response]:
-        if self._session:
-            return self._session.send(self._dispatcher, call, deadline)
-        return self._dispatcher.send(call, deadline)
+        return (self._session or self._dispatcher).send(call, deadline)
 
 
 class Operation(Protocol[P, R]):
@@ -59,15 +60,35 @@ class Iteration(Protocol[P, R]):
     def __get__(self, obj: Handle[Async], owner: Any) -> Callable[P, AsyncGenerator[R, None]]: ...
 
 
+_adapters: dict[object, Callable[[Any], Any]] = {}
+
+
 def operation(function: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> Operation[P, R]:
-    @functools.wraps(function)
-    def method(self: Handle[Any], /, *args: P.args, **kwargs: P.kwargs) -> Any:
-        return self._dispatcher.transport.call(function(self, *args, **kwargs))
-    return cast("Operation[P, R]", method)
+    """Mark a coroutine function. The asyncio classes inherit it unchanged."""
+    _adapters[function] = run
+    return cast("Operation[P, R]", function)
 
 
 def iteration(function: Callable[Concatenate[Any, P], AsyncGenerator[R, None]]) -> Iteration[P, R]:
+    """Mark a function that returns an asynchronous generator."""
+    _adapters[function] = iterate
+    return cast("Iteration[P, R]", function)
+
+
+def blocking(cls: C) -> C:
+    """Override a class's operations and iterations with methods that block."""
+    for name, function in inspect.getmembers(cls, inspect.isfunction):
+        if function in _adapters:
+            setattr(cls, name, _blocking_method(function, _adapters[function]))
+    return cls
+
+
+def _blocking_method(function: Callable[..., Any], adapt: Callable[[Any], Any]) -> Callable[..., Any]:
     @functools.wraps(function)
-    def method(self: Handle[Any], /, *args: P.args, **kwargs: P.kwargs) -> Any:
-        return self._dispatcher.transport.iterate(function(self, *args, **kwargs))
-    return cast("Iteration[P, R]", method)
+    def method(*args: Any, **kwargs: Any) -> Any:
+        return adapt(function(*args, **kwargs))
+
+    # unittest.mock follows __wrapped__, and would take the method for a coroutine function.
+    del vars(method)["__wrapped__"]
+    vars(method)["__signature__"] = inspect.signature(function)
+    return method

@@ -5,10 +5,13 @@ from typing import Generic
 from . import _wire as wire
 from ._call import READ, WRITE, Call, Kind
 from ._handle import Handle, M
+from ._http import Response
 from ._values import Codec, Item, Key, V, Version, Written
 
 
 class Items(Handle[M], Generic[M, V]):
+    __slots__ = ("name", "codec")  # shows them to create_autospec
+
     def __init__(self, parent: Handle[M], name: str, codec: Codec[V]) -> None:
         super().__init__(parent)
         if not isinstance(codec, Codec):
@@ -18,11 +21,11 @@ class Items(Handle[M], Generic[M, V]):
         self._path = wire.bucket_path(name)
 
     def _call(
-        self, kind: Kind, method: str, route: str, key: Key, params: wire.Fields,
+        self, kind: Kind, method: str, route: str, operation: str, key: Key, params: wire.Fields,
         condition: wire.Fields | None = None, body: bytes | None = None,
     ) -> Call:
         call = Call(kind, method, f"{self._path}/{route}/{wire.url_key(key.partition)}", params, body,
-                    missing_ok=method in ("GET", "DELETE"))
+                    operation=operation, bucket=self.name, missing_ok=method in ("GET", "DELETE"))
         # Keys are always in base64url, which no proxy rewrites as it would "/" or "..".
         call.target += "encoding=base64url&" + (f"sort={wire.url_key(key.sort)}&" if key.sort else "")
         if condition:
@@ -31,20 +34,31 @@ class Items(Handle[M], Generic[M, V]):
         return call
 
     async def _read(self, key: Key, params: wire.Fields, deadline: float) -> Item[V]:
-        response = await self._send_until(self._call(READ, "GET", "items", key, params), deadline)
+        response = await self._send_until(self._call(READ, "GET", "items", "get", key, params), deadline)
         headers = response.headers
         context, version = headers.get("starling-context", "too-large"), headers.get("starling-version", "")
         if context == "too-large" or response.status == 200 and not version:  # the headers were full
-            call = self._call(READ, "GET", "items", key, params | {"format": "json"})
+            call = self._call(READ, "GET", "items", "get", key, params | {"format": "json"})
             return wire.parse_item((await self._send_until(call, deadline)).json(), self.codec)
-        if response.status == 200:
-            versions = [Version(version, response.body, wire.parse_time(headers.get("starling-expires")))]
-        else:
-            versions = wire.parse_versions(response.json()) if response.status == 300 else []
-        return Item(key, versions, context, self.codec)
+        return Item(key, _versions(response), context, self.codec)
+
+    async def _read_past(self, key: Key, params: wire.Fields, deadline: float) -> Item[V]:
+        call = self._call(READ, "GET", "items", "get", key, params)
+        call.slow = True
+        response = await self._send_until(call, deadline)
+        item = Item(key, _versions(response), "", self.codec)
+        item.notices = tuple(response.headers.get("starling-notices", "").replace(",", " ").split())
+        return item
 
     async def _write(
         self, key: Key, value: V, params: wire.Fields, condition: wire.Fields, deadline: float,
     ) -> Written:
-        call = self._call(WRITE, "PUT", "items", key, params, condition, self.codec.encode(value))
+        call = self._call(WRITE, "PUT", "items", "put", key, params, condition, self.codec.encode(value))
         return wire.parse_written((await self._send_until(call, deadline)).json())
+
+
+def _versions(response: Response) -> list[Version]:
+    if response.status == 200:
+        expires = wire.parse_time(response.headers.get("starling-expires"))
+        return [Version(response.headers.get("starling-version", ""), response.body, expires)]
+    return wire.parse_versions(response.json()) if response.status == 300 else []

@@ -3,9 +3,11 @@
 import contextlib
 import math
 from abc import ABC, abstractmethod
+from dataclasses import dataclass
+from datetime import datetime
 
 from . import _wire as wire
-from ._call import IDEMPOTENT, Call
+from ._call import IDEMPOTENT, RELEASE, RENEWAL, Call, Kind
 from ._dispatcher import Dispatcher
 from ._process import Process, now, this_process
 from ._retry import backoff, last_failure
@@ -14,9 +16,32 @@ from .errors import DeadlineError, LeaseHeldError, LeaseLostError, StarlingError
 
 # The holder gives up this many seconds early, because timers fire late.
 _MARGIN = 0.05
+# An interrupted acquire tries to release its lease for at most this many seconds.
+_ABANDON_SECONDS = 5.0
+
+
+@dataclass(frozen=True)
+class LeaseHolder:
+    """The holder of a lease, with its fencing token and its description of itself."""
+
+    token: int
+    label: str
+    since: datetime | None
+    expires: datetime | None
+
+    @staticmethod
+    def parse(fields: wire.Fields) -> "LeaseHolder":
+        return LeaseHolder(int(fields["token"], 16), fields.get("label", ""),
+                           wire.parse_time(fields.get("since")), wire.parse_time(fields.get("expires")))
+
+
+def lease_path(bucket: str, name: Name) -> str:
+    return f"{wire.bucket_path(bucket)}/leases/{wire.key_segment(name)}"
 
 
 class BaseLease(ABC):
+    __slots__ = ("name", "token", "__dict__", "__weakref__")  # shows them to create_autospec
+
     #: The fencing token, which is higher than that of every earlier holder. Pass it as `fence`.
     token: int
 
@@ -26,13 +51,16 @@ class BaseLease(ABC):
     ) -> None:
         self.name = name
         self._dispatcher = dispatcher
-        self._path = f"{wire.bucket_path(bucket)}/leases/{wire.key_segment(name)}"
+        self._path = lease_path(bucket, name)
+        self._bucket = bucket
         self._ttl = wire.seconds("ttl", ttl)
         self._wait = math.inf if wait is None else wire.seconds("wait", wait) if wait else 0
         self._params = {"encoding": "base64url", "ttl": wire.duration_text("ttl", ttl), "label": label}
         self._process: Process | None = None
         self._until = 0.0
         self._ended = False
+        self._key = ""
+        self._may_hold = False  # a request of the acquire may have been granted
         self._renewal_error: StarlingError | None = None
 
     @property
@@ -44,27 +72,54 @@ class BaseLease(ABC):
     async def _pause(self, seconds: float) -> None:
         """Sleep, but no longer than until the holder leaves its block."""
 
-    async def _acquire(self) -> None:
+    def _call(self, kind: Kind, method: str, operation: str, params: wire.Fields) -> Call:
+        return Call(kind, method, self._path, params, operation=operation, bucket=self._bucket)
+
+    def _acquire_call(self, kind: Kind) -> Call:
+        # All attempts share a key, with which a repeat finds the lease that a lost reply granted.
+        call = self._call(kind, "POST", "lease_acquire", self._params)
+        call.headers["Idempotency-Key"] = self._key
+        return call
+
+    def _begin(self) -> None:
         if self._process is not None:
             raise RuntimeError("a lease can be entered only once; call lease() again")
         self._process = this_process()
+
+    async def _acquire(self) -> None:
+        """Wait for the lease, but send no further request once `_ended` is set."""
         dispatcher, give_up = self._dispatcher, now() + self._wait
-        await dispatcher.refresh(dispatcher.deadline())
-        # All attempts share a key, with which a repeat finds the lease that a lost reply granted.
-        call = Call(IDEMPOTENT, "POST", self._path, self._params)
-        call.headers["Idempotency-Key"] = dispatcher.new_id()
-        for delay in backoff():
+        await dispatcher.connect(dispatcher.deadline())
+        self._key = dispatcher.new_id()
+        call, delays = self._acquire_call(IDEMPOTENT), backoff()
+        while not self._ended:
             try:
+                self._may_hold = True
                 self.token, self._until = await self._request(call, dispatcher.deadline())
-                if self.held:
+                if now() < self._until:
                     return
                 call.maybe_applied = True
                 raise call.final_error(DeadlineError("the lease was granted too late", "TIMEOUT"))
             except StarlingError as error:
+                self._may_hold = call.maybe_applied
                 transient = (LeaseHeldError, LeaseLostError, UnavailableError)
-                if now() >= give_up or not isinstance(last_failure(error), transient):
+                if self._ended or now() >= give_up or not isinstance(last_failure(error), transient):
                     raise
-            await dispatcher.transport.sleep(max(min(delay, give_up - now()), 0))
+            await dispatcher.transport.sleep(max(min(next(delays), give_up - now()), 0))
+
+    async def _abandon(self) -> None:
+        """Release the lease if an interrupted acquire may have obtained it."""
+        self._ended = True
+        if self._may_hold:
+            deadline = min(now() + _ABANDON_SECONDS, self._dispatcher.deadline())
+            with contextlib.suppress(StarlingError):  # another holder has the lease, or it expires
+                if now() >= self._until:  # only a repeat can reveal the token
+                    self.token, self._until = await self._request(self._acquire_call(RELEASE), deadline)
+                await self._delete(deadline)
+
+    async def _delete(self, deadline: float) -> None:
+        params = {"encoding": "base64url", "token": wire.fence_text(self.token)}
+        await self._dispatcher.send(self._call(RELEASE, "DELETE", "lease_release", params), deadline)
 
     async def _request(self, call: Call, deadline: float) -> tuple[int, float]:
         reply = (await self._dispatcher.send(call, deadline)).json()
@@ -78,7 +133,8 @@ class BaseLease(ABC):
                 continue
             # A renewal that hangs leaves time for another, and never outlasts the lease.
             deadline = min(now() + self._ttl / 3, self._until, self._dispatcher.deadline())
-            call = Call(IDEMPOTENT, "PUT", self._path, self._params | {"token": wire.fence_text(self.token)})
+            params = self._params | {"token": wire.fence_text(self.token)}
+            call = self._call(RENEWAL, "PUT", "lease_renew", params)
             try:
                 _, until = await self._request(call, deadline)
                 if self.held:  # a loss is final
@@ -91,9 +147,7 @@ class BaseLease(ABC):
 
     async def _release(self, was_held: bool, block_failed: bool) -> None:
         if was_held:
-            params = {"encoding": "base64url", "token": wire.fence_text(self.token)}
-            deadline = min(self._until, self._dispatcher.deadline())
             with contextlib.suppress(StarlingError):  # the lease then expires
-                await self._dispatcher.send(Call(IDEMPOTENT, "DELETE", self._path, params), deadline)
+                await self._delete(min(self._until, self._dispatcher.deadline()))
         elif not block_failed:
             raise LeaseLostError(f"lease {self.name!r} was lost", "LEASE_LOST") from self._renewal_error

@@ -32,13 +32,14 @@ def this_process() -> Process:
 class PerProcess(ABC):
     """An object with sockets or identities that a forked child must not inherit.
 
-    Use that state only under `_lock`, which replaces it first if it belongs to another process.
+    Before using that state, call `_claim` or take `_lock`. Both replace it if it belongs to another
+    process. The lock is reentrant, because a signal handler or a finalizer can interrupt its holder.
     """
 
     def __init__(self) -> None:
         self._owner: Process | None = None
         # Each process has its own lock, because a thread that held one at the fork never releases it.
-        self._locks: dict[Process, threading.Lock] = {}
+        self._locks: dict[Process, threading.RLock] = {}
         self._take_ownership()
         _instances.add(self)
 
@@ -46,16 +47,19 @@ class PerProcess(ABC):
     def _reset(self) -> None:
         """Create that state. This runs once in each process, under the lock."""
 
-    @property
-    def _lock(self) -> threading.Lock:
-        if self._owner != (process := this_process()):
+    def _claim(self) -> None:
+        if self._owner != this_process():
             self._take_ownership()
-        return self._locks[process]
+
+    @property
+    def _lock(self) -> "threading.RLock":
+        self._claim()
+        return self._locks[this_process()]
 
     def _take_ownership(self) -> None:
         process = this_process()
         # A child may have several threads by now. They agree on the lock, because setdefault is atomic.
-        with self._locks.setdefault(process, threading.Lock()):
+        with self._locks.setdefault(process, threading.RLock()):
             if self._owner != process:
                 self._reset()
                 self._owner = process

@@ -5,7 +5,7 @@ import random
 from typing import Iterator, NamedTuple
 
 from . import errors
-from ._transport import Response
+from ._http import Response
 from ._wire import Fields
 
 
@@ -16,6 +16,7 @@ class Action(enum.Enum):
     BACK_OFF = enum.auto()
     AWAIT_QUOTA = enum.auto()
     NEW_ID = enum.auto()
+    AWAIT_OPEN = enum.auto()  # the request ID is no longer accepted, so only an open attempt can succeed
 
 
 _RULES: dict[str, tuple[type[errors.StarlingError], Action]] = {
@@ -69,7 +70,7 @@ def problem_failure(problem: Fields) -> Failure:
     if problem.get("status") == 421:
         action = Action.ASK_OTHERS
     elif "too_old" in error.metadata:
-        action = Action.FAIL
+        action = Action.AWAIT_OPEN
     return Failure(error, action, problem.get("outcome") == "unknown")
 
 

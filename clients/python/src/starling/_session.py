@@ -1,60 +1,49 @@
 """The tokens of a session."""
 
-from collections import deque
-from concurrent.futures import Future
-
 from ._call import Call
 from ._dispatcher import Dispatcher
-from ._process import PerProcess, now
-from ._transport import Response
+from ._gate import Gate, Ticket
+from ._http import Response
 from .errors import DeadlineError
 
 # Each concurrent call adds a token to the next request, whose headers must fit through a proxy.
 _MAX_IN_FLIGHT = 4
+# Nodes reject this marker, so the session fails instead of losing its guarantees.
+_TOO_LARGE = "too-large"
 
 
-class SessionState(PerProcess):
-    def __init__(self, token: str | None) -> None:
-        super().__init__()
-        self._tokens = [token] if token and token != "new" else []
-
-    def _reset(self) -> None:
-        self._calls: deque[Future[None]] = deque()  # those in flight, then those that wait
+class SessionState:
+    def __init__(self, dispatcher: Dispatcher, token: str | None) -> None:
+        self._dispatcher = dispatcher
+        self._gate = Gate(dispatcher.transport, _MAX_IN_FLIGHT)
+        # Each token has a key of its own, so that no call can remove one that it did not send.
+        self._tokens: dict[object, str] = {object(): token} if token and token != "new" else {}
 
     @property
     def token(self) -> str:
-        return "".join(self._tokens) or "new"
+        return _join(self._tokens.copy())
 
-    async def send(self, dispatcher: Dispatcher, call: Call, deadline: float) -> Response:
-        admitted: Future[None] = Future()
-        with self._lock:
-            self._calls.append(admitted)
-            self._admit()
+    async def send(self, call: Call, deadline: float) -> Response:
+        ticket = Ticket(self._dispatcher.transport)
         try:
-            if not admitted.done():
-                await dispatcher.transport.wait(admitted, deadline - now())
-            if not admitted.done():
+            if not (self._gate.enter(ticket) or await self._gate.wait(ticket, deadline)):
                 raise DeadlineError("the session's earlier calls used up the timeout", "TIMEOUT")
-            sent = self._tokens
-            call.headers["Starling-Session"] = "".join(sent) or "new"
-            response = await dispatcher.send(call, deadline)
+            sent = self._tokens.copy()
+            call.headers["Starling-Session"] = _join(sent)
+            response = await self._dispatcher.send(call, deadline)
             self._replace(sent, response.headers.get("starling-session", "new"))
             return response
         finally:
-            with self._lock:
-                self._calls.remove(admitted)
-                self._admit()
+            self._gate.leave(ticket)
 
-    def _admit(self) -> None:
-        for i in range(min(len(self._calls), _MAX_IN_FLIGHT)):
-            if not self._calls[i].done():
-                self._calls[i].set_result(None)
+    def _replace(self, sent: dict[object, str], received: str) -> None:
+        # The reply covers the tokens that were sent, but not those of concurrent calls. It is added
+        # first, so that the session is complete after each step and needs no lock.
+        if received != "new" and _TOO_LARGE not in sent.values():
+            self._tokens[object()] = received
+            for key in sent:
+                self._tokens.pop(key, None)
 
-    def _replace(self, sent: list[str], received: str) -> None:
-        with self._lock:
-            if "too-large" in (received, *self._tokens):
-                # Nodes reject this marker, so the session fails instead of losing its guarantees.
-                self._tokens = ["too-large"]
-            elif received != "new":
-                # The reply covers the tokens that were sent, but not those of concurrent calls.
-                self._tokens = [t for t in self._tokens if t not in sent and t != received] + [received]
+
+def _join(tokens: dict[object, str]) -> str:
+    return _TOO_LARGE if _TOO_LARGE in tokens.values() else "".join(dict.fromkeys(tokens.values())) or "new"

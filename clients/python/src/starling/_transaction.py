@@ -1,7 +1,7 @@
 """Atomic writes to several items."""
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 from . import _wire as wire
 from ._bucket import Bucket
@@ -9,6 +9,8 @@ from ._call import WRITE, Call
 from ._handle import Handle, M, operation
 from ._values import TTL, Duration, KeyLike, V, to_json, to_key
 from ._wire import UNSET
+
+T = TypeVar("T", bound="Transaction[Any]")
 
 
 @dataclass(frozen=True)
@@ -37,43 +39,43 @@ class Transaction(Handle[M]):
         self._actions: list[wire.Fields] = []
 
     def set(
-        self, bucket: Bucket[M, V], key: KeyLike, value: V, *, ttl: TTL = None, if_absent: bool = False,
+        self: T, bucket: Bucket[M, V], key: KeyLike, value: V, *, ttl: TTL = None, if_absent: bool = False,
         if_present: bool = False, if_version: str | None = UNSET, if_value: V = UNSET,
         fence: int | None = None,
-    ) -> "Transaction[M]":
+    ) -> T:
         """Write an item."""
         fields = wire.bytes_fields(value=bucket.codec.encode(value)) | wire.ttl_fields(ttl)
         return self._append("put", bucket, key, fence, fields, if_absent=if_absent, if_present=if_present,
                             if_version=if_version, if_value=if_value)
 
     def add(
-        self, bucket: Bucket[M, Any], key: KeyLike, delta: int, *, ttl: TTL = None,
+        self: T, bucket: Bucket[M, Any], key: KeyLike, delta: int, *, ttl: TTL = None,
         if_at_least: int | None = None, fence: int | None = None,
-    ) -> "Transaction[M]":
+    ) -> T:
         """Add to a number."""
         fields = {"delta": wire.int64(delta), **wire.ttl_fields(ttl)}
         return self._append("add", bucket, key, fence, fields, if_at_least=if_at_least)
 
     def delete(
-        self, bucket: Bucket[M, V], key: KeyLike, *, if_present: bool = False,
+        self: T, bucket: Bucket[M, V], key: KeyLike, *, if_present: bool = False,
         if_version: str | None = UNSET, if_value: V = UNSET, fence: int | None = None,
-    ) -> "Transaction[M]":
+    ) -> T:
         """Delete an item."""
         return self._append("delete", bucket, key, fence, {}, if_present=if_present, if_version=if_version,
                             if_value=if_value)
 
     def check(
-        self, bucket: Bucket[M, V], key: KeyLike, *, if_absent: bool = False, if_present: bool = False,
+        self: T, bucket: Bucket[M, V], key: KeyLike, *, if_absent: bool = False, if_present: bool = False,
         if_version: str | None = UNSET, if_value: V = UNSET, if_at_least: int | None = None,
-    ) -> "Transaction[M]":
+    ) -> T:
         """Require a condition of an item without writing it."""
         return self._append("check", bucket, key, None, {}, if_absent=if_absent, if_present=if_present,
                             if_version=if_version, if_value=if_value, if_at_least=if_at_least)
 
     def _append(
-        self, op: str, bucket: Bucket[M, Any], key: KeyLike, fence: int | None, fields: wire.Fields,
+        self: T, op: str, bucket: Bucket[M, Any], key: KeyLike, fence: int | None, fields: wire.Fields,
         **conditions: Any,
-    ) -> "Transaction[M]":
+    ) -> T:
         action = {"op": op, "fence": wire.fence_text(fence), **item_fields(self, bucket, key), **fields}
         self._actions.append(wire.present(action | wire.condition(bucket.codec, **conditions)))
         return self
@@ -82,6 +84,6 @@ class Transaction(Handle[M]):
     async def commit(self, *, timeout: Duration | None = None) -> Commit:
         """Apply all actions or none. Without a token, each call is a new transaction."""
         body = to_json(wire.present({"token": self._token, "actions": self._actions}))
-        call = Call(WRITE, "POST", "/v1/transactions/write", body=body, slow=True)
+        call = Call(WRITE, "POST", "/v1/transactions/write", body=body, operation="transaction", slow=True)
         reply = (await self._send(call, timeout)).json()
         return Commit([number["value"] for number in reply.get("numbers", [])], reply["repeated"])

@@ -1,85 +1,75 @@
-"""The interface between the protocol and I/O.
+"""The interface between the protocol and waiting.
 
 The protocol exists once, as coroutines that await only a Transport. The asyncio transport suspends
 them. The blocking transport blocks instead, so they run to completion without an event loop.
 """
 
-import json
-import ssl
-from concurrent.futures import Future
-from dataclasses import dataclass
-from typing import Any, AsyncGenerator, Coroutine, Mapping, NamedTuple, Protocol
+import select
+import time
+from typing import Protocol, Sequence
 
-# How long an unused connection stays eligible for reuse, in seconds.
-IDLE_TIMEOUT = 30.0
+from ._exchange import Exchange
+from ._process import now, this_process
 
 
-class Address(NamedTuple):
-    host: str
-    port: int
-    tls_name: str = ""  # the name in the node's certificate, if it is not the host
+class Waiter(Protocol):
+    """A wake-up call for one caller."""
 
-    def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+    async def wait(self, timeout: float) -> None:
+        """Pause until `wake` has been called or the timeout passes."""
 
-
-class Request(NamedTuple):
-    method: str
-    target: str
-    headers: dict[str, str]
-    body: bytes | None
-    streaming: bool
-
-
-class Stream(Protocol):
-    async def read(self, timeout: float) -> bytes:
-        """Return the next bytes, or none if the stream has ended, broken or stayed silent."""
-
-    async def close(self) -> None:
-        """Close the stream's connection."""
-
-
-@dataclass(repr=False, slots=True)
-class Response:
-    status: int
-    headers: Mapping[str, str]  # looked up in lower case
-    body: bytes
-    stream: Stream | None = None  # replaces the body if a streaming request succeeds
-
-    def json(self) -> Any:
-        return json.loads(self.body)
-
-
-class NoResponse(NamedTuple):
-    """A failed exchange. It omits the HTTP library's exception, which can hold the credentials."""
-
-    reason: str
-    detail: str
-    sent: bool  # the request may have reached the node
-
-    @staticmethod
-    def from_error(error: BaseException, sent: bool) -> "NoResponse":
-        if isinstance(error, TimeoutError):
-            return NoResponse("TIMEOUT", "no complete response in time", sent)
-        reason = "UNTRUSTED" if isinstance(error, ssl.SSLCertVerificationError) else "UNREACHABLE"
-        return NoResponse(reason, str(error) if isinstance(error, OSError) else type(error).__name__, sent)
+    def wake(self) -> bool:
+        """End the wait from any thread, without blocking. Return False if the caller cannot resume."""
 
 
 class Transport(Protocol):
-    async def send(self, address: Address, request: Request, timeout: float) -> Response | NoResponse:
-        """Send a request at most once. The timeout covers everything from name lookup to the last byte."""
+    async def wait(self, exchanges: Sequence[Exchange], timeout: float) -> None:
+        """Pause the call until one of the exchanges can advance, or at most for the timeout."""
 
     async def sleep(self, seconds: float) -> None:
         """Pause the call."""
 
-    async def wait(self, future: "Future[None]", timeout: float) -> None:
-        """Pause the call until the future is done or the timeout passes."""
+    def waiter(self) -> Waiter:
+        """Return a waiter for the current call."""
 
-    async def close(self) -> None:
-        """Close the connections."""
+    def thread(self) -> int | None:
+        """Identify the current thread if a waiting call blocks it."""
 
-    def call(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        """Convert a coroutine to what a public method returns: its result, or an awaitable."""
 
-    def iterate(self, generator: AsyncGenerator[Any, None]) -> Any:
-        """Convert a generator to the kind that a public method returns."""
+def poll(exchanges: Sequence[Exchange], timeout: float) -> None:
+    """Block until one of the exchanges can advance, or at most for the timeout."""
+    timeout = max(timeout, 0)
+    if not exchanges:
+        time.sleep(timeout)
+    elif hasattr(select, "poll"):
+        poller = select.poll()
+        for e in exchanges:
+            poller.register(e.connection.sock, e.reads * select.POLLIN | e.writes * select.POLLOUT)
+        poller.poll(timeout * 1000)
+    else:
+        writers = [e.connection.sock for e in exchanges if e.writes]
+        select.select([e.connection.sock for e in exchanges if e.reads], writers, writers, timeout)
+
+
+class BodyStream:
+    """The body of a response that is read while it arrives."""
+
+    def __init__(self, transport: Transport, exchange: Exchange, start: bytes) -> None:
+        self._transport = transport
+        self._exchange = exchange
+        self._start = start
+
+    async def read(self, timeout: float) -> bytes:
+        exchange, deadline = self._exchange, now() + timeout
+        data, self._start = self._start, b""
+        # A forked child reconnects instead of taking its parent's events.
+        while not data and not exchange.result and exchange.connection.process == this_process():
+            if (left := deadline - now()) <= 0:
+                break
+            await self._transport.wait([exchange], left)
+            exchange.advance()
+            data = getattr(exchange.result, "body", b"") or exchange.parser.take_body()
+        return data
+
+    def close(self) -> None:
+        self._exchange.close()

@@ -1,6 +1,8 @@
 """Keys, codecs and the results of calls."""
 
+import functools
 import json
+import math
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Callable, Generic, Literal, NamedTuple, TypeVar, Union
@@ -47,8 +49,12 @@ class Codec(Generic[V]):
     """A pair of functions that convert a bucket's values to and from bytes."""
 
     def __init__(self, encode: Callable[[V], bytes], decode: Callable[[bytes], V]) -> None:
-        self.encode: Callable[[V], bytes] = lambda value: to_bytes(encode(value))
+        self.encode: Callable[[V], bytes] = functools.partial(_encode, encode)
         self.decode = decode
+
+
+def _encode(encode: Callable[[V], bytes], value: V) -> bytes:
+    return to_bytes(encode(value))
 
 
 BYTES: Codec[bytes] = Codec(to_bytes, bytes)
@@ -71,12 +77,21 @@ class Item(Generic[V]):
     Pass `context` to put or delete to replace exactly the versions that were read.
     """
 
+    #: After a read of the past, why the result may be inexact, such as "gap".
+    notices: tuple[str, ...] = ()
+
     def __init__(self, key: Key, versions: list[Version], context: str, codec: Codec[V]) -> None:
         self.key = key
         self.versions = versions
         self.context = context
         self._codec = codec
         self._values: list[V] | None = None
+
+    def __getstate__(self) -> dict[str, Any]:
+        if self._codec.decode in (BYTES.decode, TEXT.decode, JSON.decode):
+            return vars(self) | {"_codec": Codec[Any](to_bytes, self._codec.decode)}
+        # The functions of another codec may be lambdas, so its values are pickled instead.
+        return vars(self) | {"_values": self.values, "_codec": BYTES}
 
     def __bool__(self) -> bool:
         return any(not v.tombstone for v in self.versions)
@@ -93,9 +108,10 @@ class Item(Generic[V]):
 
     @property
     def value(self) -> V | None:
-        """The only value, or None. Raises SiblingsError if there are several."""
+        """The only value, or None. Raises SiblingsError if there are siblings with different bytes."""
         values = self.values
-        _require_one(len(values))
+        if len(values) > 1:
+            self._only()
         return values[0] if values else None
 
     @property
@@ -112,13 +128,12 @@ class Item(Generic[V]):
 
     def _only(self) -> Version | None:
         live = [v for v in self.versions if not v.tombstone]
-        _require_one(len(live))
-        return live[0] if live else None
-
-
-def _require_one(siblings: int) -> None:
-    if siblings > 1:
-        raise SiblingsError(f"the item has {siblings} siblings; merge its values", "SIBLINGS")
+        if len(live) < 2:
+            return live[0] if live else None
+        if any(v.data is None or v.data != live[0].data for v in live):
+            raise SiblingsError(f"the item has {len(live)} siblings; merge its values", "SIBLINGS")
+        # Equal siblings are one value, which lasts as long as any of them.
+        return max(live, key=lambda v: v.expires.timestamp() if v.expires else math.inf)
 
 
 @dataclass(frozen=True)

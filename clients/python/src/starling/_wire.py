@@ -98,6 +98,15 @@ def time_text(unix_time: float) -> str:
     return datetime.fromtimestamp(unix_time, timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
+def moment_text(name: str, moment: datetime | str | None) -> str | None:
+    """Return a time in RFC 3339. A naive datetime is in local time."""
+    if isinstance(moment, datetime):
+        return moment.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
+    if moment is None or isinstance(moment, str):
+        return moment
+    raise TypeError(f"{name} must be a datetime or RFC 3339 text, got {type(moment).__name__}")
+
+
 def parse_time(text: str | None) -> datetime | None:
     if not text:
         return None

@@ -5,10 +5,12 @@ each writer. Requests can therefore arrive twice or out of order.
 """
 
 from collections import OrderedDict
-from concurrent.futures import Future
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from typing import Iterator
 
 from ._process import PerProcess
+from ._transport import Waiter
 from ._values import Key
 from ._wire import INT64, Fields, uuid7
 
@@ -28,13 +30,16 @@ class Writer:
     bucket_id: str | None = None
     in_flight: set[int] = field(default_factory=set)  # sequence numbers
     last_maybe_applied: int = 0  # the highest sequence number whose call ended without a rejection
-    waiters: "dict[int, Future[None]]" = field(default_factory=dict)  # by sequence number; see retire
+    waiters: dict[int, Waiter] = field(default_factory=dict)  # by sequence number; see retire
+
+    def has_later_calls(self, sequence: int) -> bool:
+        return max(self.in_flight.copy(), default=0) > sequence
 
     def wake_waiters(self) -> None:
-        if self.waiters:
-            latest = max(self.in_flight, default=0)
-            for sequence in [s for s in self.waiters if s > latest]:
-                self.waiters.pop(sequence).set_result(None)
+        for sequence, waiter in self.waiters.copy().items():
+            if not self.has_later_calls(sequence):
+                self.waiters.pop(sequence, None)
+                waiter.wake()
 
 
 class Writers(PerProcess):
@@ -42,18 +47,35 @@ class Writers(PerProcess):
 
     def _reset(self) -> None:
         self._writers: OrderedDict[tuple[str, Key], Writer] = OrderedDict()
+        self._busy = False
 
-    def add(self, bucket: str, key: Key, delta: int, time: float, deadline: float) -> tuple[Writer, Fields]:
-        """Return the writer and parameters for an increment. Both times are in the cluster's clock."""
+    @contextmanager
+    def _exclusive(self) -> Iterator[bool]:
+        """Hold the lock. The result is True in a signal handler or finalizer that interrupted its holder."""
         with self._lock:
-            writer = self._writers.pop((bucket, key), None)
+            interrupted = self._busy
+            try:
+                self._busy = True
+                yield interrupted
+            finally:
+                self._busy = interrupted
+
+    def add(
+        self, bucket: str, key: Key, delta: int, time: float, deadline: float | None = None,
+    ) -> tuple[Writer, Fields]:
+        """Return the writer and parameters for an increment. Both times are in the cluster's clock."""
+        deadline = time if deadline is None else deadline
+        with self._exclusive() as interrupted:
+            # The interrupted code may have updated half of a writer, so this call gets one of its own.
+            writers = OrderedDict() if interrupted else self._writers
+            writer = writers.pop((bucket, key), None)
             if not writer or writer.expires < deadline + 2 or writer.total + delta not in INT64:
                 is_successor = writer and writer.expires
                 expires = time + _SUCCESSOR_SECONDS if is_successor else deadline + WRITER_SECONDS
                 writer = Writer(uuid7(expires), expires)
-            self._writers[bucket, key] = writer
-            if len(self._writers) > _MAX_WRITERS:
-                self._writers.popitem(last=False)
+            writers[bucket, key] = writer
+            if len(writers) > _MAX_WRITERS:
+                writers.popitem(last=False)
             writer.sequence += 1
             writer.total += delta
             writer.in_flight.add(writer.sequence)
@@ -62,24 +84,22 @@ class Writers(PerProcess):
 
     def finish(self, writer: Writer, sequence: int, maybe_applied: bool) -> None:
         """Record the end of the call that sent a total."""
-        with self._lock:
-            writer.in_flight.remove(sequence)
+        with self._exclusive():
             if maybe_applied:
                 writer.last_maybe_applied = max(writer.last_maybe_applied, sequence)
+            writer.in_flight.remove(sequence)
             writer.wake_waiters()
 
-    def retire(self, writer: Writer, sequence: int) -> "Future[None]":
-        """Stop using a writer. The result is done when the calls with later totals have ended."""
-        ended: Future[None] = Future()
-        with self._lock:
+    def retire(self, writer: Writer, sequence: int, waiter: Waiter) -> None:
+        """Stop using a writer, and wake the waiter when the calls with later totals have ended."""
+        with self._exclusive():
             writer.expires = 0
-            writer.waiters[sequence] = ended
+            writer.waiters[sequence] = waiter
             writer.wake_waiters()
-        return ended
 
     def withdraw(self, writer: Writer, sequence: int, delta: int) -> bool:
         """Undo a rejected increment. Return False if a later total already includes it."""
-        with self._lock:
+        with self._exclusive():
             if writer.sequence != sequence:
                 return False
             writer.total -= delta
@@ -87,6 +107,6 @@ class Writers(PerProcess):
 
     def forget(self, bucket: str, key: Key | None = None) -> None:
         """Forget the writer of one counter, or all those of a bucket."""
-        with self._lock:
-            for counter in [(bucket, key)] if key else [c for c in self._writers if c[0] == bucket]:
+        with self._exclusive():
+            for counter in [(bucket, key)] if key else [c for c in list(self._writers) if c[0] == bucket]:
                 self._writers.pop(counter, None)

@@ -16,6 +16,11 @@ class StarlingError(Exception):
         self.reason = reason
         self.metadata = metadata or {}
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Pickling would otherwise drop the cause, which explains an unknown outcome.
+        cause = {"__cause__": self.__cause__} if isinstance(self.__cause__, StarlingError) else {}
+        return type(self), self.args, vars(self) | cause
+
 
 class OutcomeUnknownError(StarlingError):
     """The write may have taken effect, or may still do so. `__cause__` is the last failure."""
@@ -56,7 +61,7 @@ class NotFoundError(StarlingError):
 
 
 class AlreadyExistsError(StarlingError):
-    """The bucket or index exists."""
+    """The bucket or index exists. With exist_ok, metadata["setting"] names a setting that differs."""
 
 
 class PreconditionError(StarlingError):

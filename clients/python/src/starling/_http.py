@@ -1,0 +1,150 @@
+"""HTTP/1.1 messages, without I/O.
+
+The standard library's client can only block on one socket, and reports no progress. A call must watch
+several attempts at once, and must know when each of them last moved a byte.
+"""
+
+import json
+from dataclasses import dataclass
+from typing import Any, NamedTuple, Protocol
+
+_MAX_HEAD_BYTES = 1 << 20
+
+
+class Address(NamedTuple):
+    host: str
+    port: int
+    tls_name: str = ""  # the name in the node's certificate, if it is not the host
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class Stream(Protocol):
+    async def read(self, timeout: float) -> bytes:
+        """Return the next bytes, or none if the stream has ended, broken or stayed silent."""
+
+    def close(self) -> None:
+        """Close the stream's connection."""
+
+
+@dataclass(repr=False, slots=True)
+class Response:
+    status: int
+    headers: dict[str, str]  # with names in lower case
+    body: bytes
+    stream: Stream | None = None  # replaces the body if a streaming request succeeds
+
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+
+def encode_request(
+    address: Address, method: str, target: str, headers: dict[str, str], body: bytes | None,
+) -> bytes:
+    """Encode a request, whose target and headers the caller has validated."""
+    head = f"{method} {target} HTTP/1.1\r\nHost: {address}\r\n"
+    for name, value in headers.items():
+        head += f"{name}: {value}\r\n"
+    if method != "GET":
+        head += f"Content-Length: {len(body or b'')}\r\n"
+    return f"{head}Accept-Encoding: identity\r\n\r\n".encode() + (body or b"")
+
+
+class ResponseParser:
+    """Parses one response. Its errors never quote the response, which can hold values."""
+
+    status = 0  # set once the headers are complete
+    done = False
+    keep_alive = False
+    _chunked = False
+    _in_trailer = False
+    _remaining: int | None = None  # of the body or the current chunk; None if the body ends at EOF
+
+    def __init__(self) -> None:
+        self.headers: dict[str, str] = {}
+        self._buffer = b""
+        self._body: list[bytes] = []
+
+    def take_body(self) -> bytes:
+        """Return the part of the body that has arrived since the last call."""
+        body, self._body = self._body, []
+        return b"".join(body)
+
+    def feed(self, data: bytes) -> None:
+        """Consume bytes, or EOF if there are none. Raises ConnectionError if the response is invalid."""
+        if not data:
+            if not self.status or self._remaining is not None:
+                raise ConnectionError("the connection closed before the response was complete")
+            self.done = True
+            return
+        try:
+            self._buffer = self._parse(self._buffer + data)
+        except ValueError:
+            raise ConnectionError("the response is not valid HTTP") from None
+        if len(self._buffer) > _MAX_HEAD_BYTES:
+            raise ConnectionError("the response's headers are too large")
+        if self.done and self._buffer:
+            self.keep_alive = False
+
+    def _parse(self, data: bytes) -> bytes:
+        """Return the bytes that cannot be consumed yet."""
+        while not self.status:
+            head, complete, rest = data.partition(b"\r\n\r\n")
+            if not complete:
+                return data
+            self._parse_head(head.decode("latin-1"))
+            data = rest
+        if self._chunked:
+            return self._parse_chunks(data)
+        if self._remaining is None:
+            self._body.append(data)
+            return b""
+        self._body.append(part := data[:self._remaining])
+        self._remaining -= len(part)
+        self.done = self._remaining == 0
+        return data[len(part):]
+
+    def _parse_head(self, head: str) -> None:
+        first, *lines = head.split("\r\n")
+        status = int(first[9:12])
+        if not first.startswith("HTTP/1.") or status < 100:
+            raise ValueError
+        if status < 200:
+            return  # an interim response precedes the real one
+        headers = self.headers
+        for line in lines:
+            name, _, value = line.partition(":")
+            headers[name.lower()] = value.strip()
+        if status in (204, 304):
+            self._remaining = 0
+        elif "chunked" in headers.get("transfer-encoding", "").lower():
+            self._chunked, self._remaining = True, 0
+        elif "content-length" in headers:
+            self._remaining = _size(headers["content-length"], 10)
+        closes = first[7] == "0" or "close" in headers.get("connection", "").lower()
+        self.status, self.keep_alive = status, self._remaining is not None and not closes
+
+    def _parse_chunks(self, data: bytes) -> bytes:
+        position = 0
+        while position < len(data) and not self.done:
+            if self._remaining:
+                self._body.append(part := data[position:position + self._remaining])
+                self._remaining -= len(part)
+                position += len(part)
+                continue
+            if (end := data.find(b"\r\n", position)) < 0:
+                break
+            line, position = data[position:end], end + 2
+            if self._in_trailer:
+                self.done = not line
+            elif line:  # an empty line ends the previous chunk
+                self._remaining = _size(line.partition(b";")[0], 16)
+                self._in_trailer = self._remaining == 0
+        return data[position:]
+
+
+def _size(text: str | bytes, base: int) -> int:
+    if (size := int(text, base)) < 0:
+        raise ValueError
+    return size

@@ -1,0 +1,313 @@
+"""Tests overlapping attempts, addresses and bursts. The tests decide when a hedge is due, not the clock."""
+
+import asyncio
+import json
+import math
+import socket
+import sys
+import threading
+import time
+import unittest
+
+import starling
+from scripted import (
+    PATIENCE, ClientTest, both_clients, drop, error, hang, members, patch, problem, reply, value, written,
+)
+from starling import _policy, _probes
+from starling._exchange import Exchange
+from starling._http import Address
+from starling._process import now
+
+TOO_OLD = error("OUTCOME_UNKNOWN", "unknown", too_old="true")
+
+
+def results(*outcomes):
+    return reply({"results": [{"error": o} if o else {"written": {}} for o in outcomes]})
+
+
+class OverlapTest(ClientTest):
+    def setUp(self):
+        super().setUp()
+        self.ended, self.started = {}, {}
+        self.connect(self.node.url, on_attempt=self.observe)
+
+    def observe(self, attempt):
+        if attempt.operation != "discover":
+            self.started[attempt.number] = now()
+            attempt.headers["X-Attempt"] = str(attempt.number)
+            return lambda result: self.ended.setdefault(attempt.number, result.reason)
+
+    def overlap(self, *replies):
+        """Start an attempt for each reply, as soon as the previous one has arrived."""
+        def delay(call, attempts, remaining, median):
+            if attempts >= len(replies) or call.operation == "discover" or len(self.node.requests) > attempts:
+                return math.inf
+            # Until then, the hedge stays just ahead of the clock.
+            return 0 if len(self.node.requests) == attempts else 0.002 + now() - self.started[attempts]
+
+        patch(self, _policy, "hedge_delay", delay)
+        self.node.script = [lambda h: replies[min(int(h.headers["X-Attempt"]), len(replies)) - 1](h)]
+
+    def after(self, condition, send):
+        def wait(handler):
+            while not condition() and not self.node.stopped.wait(0.002):
+                pass
+            send(handler)
+        return wait
+
+    def after_arrival(self, count, send):
+        return self.after(lambda: len(self.node.requests) >= count, send)
+
+    def after_end(self, number, send):
+        return self.after(lambda: number in self.ended, send)
+
+    async def test_silence_at_one_address_starts_a_retry_on_a_new_connection(self):
+        self.overlap(hang, written)
+        await self.call(self.bucket.set, "k", 1)
+        self.assertEqual(self.node.sent("Starling-Attempt"), ["first", "retry"])
+        self.assertEqual(len(set(self.node.sent("Idempotency-Key"))), 1)
+        self.assertEqual(len({r.connection for r in self.node.requests}), 2)
+        self.assertEqual(self.ended, {2: None, 1: "ABANDONED"})
+
+    async def test_earlier_attempt_can_win_with_its_session_token(self):
+        self.overlap(self.after_arrival(2, value(1, starling_session="first.")), hang)
+        session = self.db.session()
+        self.assertEqual((await self.call(session.bucket("b").get, "k")).value, b"1")
+        self.assertEqual(session.token, "first.")
+
+    async def test_fifth_attempt_closes_the_second(self):
+        self.overlap(self.after_arrival(5, written), hang, hang, hang, hang)
+        await self.call(self.bucket.set, "k", 1)
+        self.assertEqual(list(self.ended.items())[:2], [(2, "ABANDONED"), (1, None)])
+
+    async def test_rejection_beside_an_open_attempt_is_unknown(self):
+        self.overlap(hang, problem("FORBIDDEN"))
+        with self.assertRaises(starling.OutcomeUnknownError):
+            await self.call(self.bucket.set, "k", 1)
+
+    async def test_failed_condition_of_an_earlier_attempt_settles_nothing(self):
+        self.overlap(self.after_arrival(2, problem("PRECONDITION_FAILED")), self.after_end(1, written))
+        self.assertEqual((await self.call(self.bucket.set, "k", 1, if_absent=True)).version, "v")
+
+    async def test_failed_condition_of_a_retry_settles_an_open_attempt(self):
+        self.overlap(hang, problem("PRECONDITION_FAILED"))
+        with self.assertRaises(starling.PreconditionError):
+            await self.call(self.bucket.set, "k", 1, if_absent=True)
+
+    async def test_refused_id_waits_for_the_open_attempt(self):
+        self.overlap(self.after_end(2, written), problem("REQUEST_TOO_OLD"))
+        await self.call(self.bucket.set, "k", 1)
+        self.assertEqual(len(self.node.requests), 2)
+
+    async def test_expired_id_waits_for_the_open_attempt(self):
+        self.overlap(self.after_end(2, written), problem("OUTCOME_UNKNOWN", "unknown", too_old="true"))
+        await self.call(self.bucket.set, "k", 1)
+        self.assertEqual(len(self.node.requests), 2)
+
+    async def test_increment_of_an_open_attempt_stays_in_the_total(self):
+        self.overlap(hang, problem("FORBIDDEN"))
+        with self.assertRaises(starling.OutcomeUnknownError):
+            await self.call(self.bucket.counter("k").add, 1)
+        self.node.script = [written]
+        await self.call(self.bucket.counter("k").add, 10)
+        self.assertEqual(self.node.sent("total"), ["1", "1", "11"])
+
+    async def test_lease_is_dated_by_the_attempt_that_won(self):
+        self.overlap(self.after_arrival(2, reply({"token": "ff", "valid_for_ms": 3_600_000})), hang)
+        lease = self.db.lease("l", ttl=3600)
+        await lease._acquire()
+        self.assertLess(lease._until + starling._lease._MARGIN, self.started[2] + 3600)
+
+    async def test_batch_matches_an_earlier_reply_to_the_items_that_it_carried(self):
+        self.overlap(self.after_end(2, results(TOO_OLD, None)), results(None, TOO_OLD))
+        await self.call(self.bucket.set_many, {"a": 1, "b": 2})
+
+    async def test_batch_item_that_is_rejected_beside_an_open_attempt_is_unknown(self):
+        self.overlap(hang, results(None, error("FORBIDDEN")))
+        with self.assertRaises(starling.BatchError) as caught:
+            await self.call(self.bucket.set_many, {"a": 1, "b": 2})
+        self.assertEqual({key: e.outcome for key, e in caught.exception.errors.items()}, {"b": "unknown"})
+
+
+class BatchTest(ClientTest):
+    def ids(self):
+        return [[item["request_id"] for item in json.loads(r.body)["items"]] for r in self.node.requests]
+
+    async def test_first_attempt_declares_itself_and_a_refused_item_gets_a_new_id(self):
+        def lww(handler):  # a node rejects only an ID that is known to be unused
+            first = handler.headers["Starling-Attempt"] == "first"
+            results(None, error("REQUEST_TOO_OLD") if first else TOO_OLD)(handler)
+
+        self.node.script = [lww, results(None)]
+        await self.call(self.bucket.set_many, {"a": 1, "b": 2})
+        (_, refused), [new] = self.ids()
+        self.assertNotEqual(new, refused)
+
+    async def test_item_that_may_be_applied_keeps_its_id_and_spares_the_others(self):
+        refusal = error("REQUEST_TOO_OLD")
+        for second in results(refusal, refusal), problem("CLOCK_OFFSET"):
+            self.node.script = [results(error("OUTCOME_UNKNOWN", "unknown"), refusal), second, results(None)]
+            with self.assertRaises(starling.BatchError) as caught:
+                await self.call(self.bucket.set_many, {"a": 1, "b": 2})
+            self.assertEqual({key: e.outcome for key, e in caught.exception.errors.items()}, {"a": "unknown"})
+
+
+class AddressTest(ClientTest):
+    async def test_failed_address_is_trusted_only_after_a_probe(self):
+        patch(self, starling._cluster, "PROBE_SECONDS", 0)
+        other = self.start_node()
+        self.node.discovery = members(self.node, other)
+        self.node.script, other.script, other.discovery = [value(1)], [drop, value(1)], hang
+        await self.calls_until(lambda: other.requests and other.discoveries)
+        for _ in range(10):
+            await self.call(self.bucket.get, "k")
+        self.assertEqual(len(other.requests), 1)
+        other.discovery = self.node.discovery
+        patch(self, _probes, "PROBE_SECONDS", 0)
+        for node in self.db._dispatcher.cluster.nodes:
+            node.probe_at = 0
+        await self.calls_until(lambda: len(other.requests) > 1)
+
+    async def test_possible_proxy_is_asked_three_times_but_a_node_once(self):
+        for discover, attempts in (False, 3), (True, 1):
+            self.connect(self.node.url, discover=discover)
+            self.node.script, self.node.requests = [problem("QUORUM_UNAVAILABLE")], []
+            with self.assertRaises(starling.UnavailableError):
+                await self.call(self.bucket.get, "k")
+            self.assertEqual(len({r.connection for r in self.node.requests}), attempts)
+
+    async def test_drop_goes_to_an_address_that_has_answered(self):
+        unproven = self.start_node()
+        self.node.discovery, unproven.discovery = members(self.node, unproven), hang
+        for _ in range(4):
+            await self.call(self.db.drop_bucket, "b")
+        self.assertEqual(unproven.requests, [])
+
+    async def test_name_with_a_dead_first_address(self):
+        with socket.socket() as unused:
+            unused.bind(("127.0.0.1", 0))
+            addresses = unused.getsockname(), self.node.server_address
+            targets = [(socket.AF_INET, 0, 0, "", address) for address in addresses]
+
+            def getaddrinfo(*args, flags=0, **options):
+                if flags:
+                    raise socket.gaierror
+                return targets.copy()
+
+            def no_threads(*args):
+                raise RuntimeError("can't start new thread")
+
+            patch(self, socket, "getaddrinfo", getaddrinfo)
+            for start in starling._exchange._thread.start_new_thread, no_threads:
+                patch(self, starling._exchange, "_thread", type("", (), {"start_new_thread": start}))
+                self.connect("http://node.test:1", discover=False)
+                self.assertEqual((await self.call(self.bucket.set, "k", 1)).version, "v")
+
+    async def calls_until(self, condition):
+        deadline = now() + PATIENCE
+        while not condition():
+            self.assertLess(now(), deadline)
+            await self.call(self.bucket.get, "k")
+
+
+AsyncioOverlapTest, AsyncioBatchTest = both_clients(OverlapTest), both_clients(BatchTest)
+AsyncioAddressTest = both_clients(AddressTest)
+
+
+class BurstTest(ClientTest):
+    library = starling.asyncio
+
+    def limit(self, calls):
+        patch(self, starling._dispatcher, "MAX_CALLS", calls)
+        self.order = []
+        self.connect(self.node.url, on_attempt=lambda attempt: self.order.append(attempt.bucket))
+
+    async def test_burst_runs_in_order_after_one_discovery(self):
+        self.limit(4)
+        names = [f"b{n}" for n in range(40)]
+        await asyncio.gather(*(self.db.bucket(name).set("k", b"") for name in names))
+        self.assertEqual(self.node.discoveries, 1)
+        self.assertEqual(self.order, [None, *names])
+        self.assertLessEqual(len({r.connection for r in self.node.requests}), 4)
+
+    async def test_call_that_times_out_in_the_queue_leaves_no_trace(self):
+        self.limit(1)
+        self.node.script = [hang, written]
+        blocker = asyncio.create_task(self.bucket.get("k"))
+        await self.until(self.node.hanging.is_set)
+        later = asyncio.create_task(self.bucket.counter("k").add(10))
+        with self.assertRaises(starling.DeadlineError):
+            await self.bucket.counter("k").add(1, timeout=0.02)
+        blocker.cancel()
+        await later
+        self.assertEqual(self.node.requests[1].params["total"], "10")
+        self.assertFalse(self.db._dispatcher.cluster.nodes[0].failed)
+
+    async def test_call_without_time_to_finish_is_not_sent(self):
+        self.limit(1)
+        await self.bucket.set("k", 1)
+        self.db._dispatcher.cluster._durations = [PATIENCE] * 16
+        _, late = await asyncio.gather(*(self.bucket.set("k", n) for n in (2, 3)), return_exceptions=True)
+        self.assertIsInstance(late, starling.DeadlineError)
+        self.assertEqual([r.body for r in self.node.requests], [b"1", b"2"])
+
+    async def test_renewal_skips_the_queue(self):
+        self.limit(1)
+        granted = reply({"token": "ff", "valid_for_ms": 3_600_000})
+        self.node.script = [lambda h: (hang if h.command == "GET" else granted)(h)]
+        async with self.db.lease("l", ttl=36_000):  # a renewal is due at all times
+            blocker = asyncio.create_task(self.bucket.get("k"))
+            await self.until(self.node.hanging.is_set)
+            count = len(self.node.requests)
+            await self.until(lambda: len(self.node.requests) > count + 1)
+            blocker.cancel()
+
+    async def test_loop_that_cannot_watch_sockets(self):
+        def unsupported(*args):
+            raise NotImplementedError
+
+        for name in "add_reader", "add_writer":
+            patch(self, asyncio.get_running_loop(), name, unsupported)
+        self.assertEqual((await self.bucket.set("k", 1)).version, "v")
+
+
+class ProgressTest(unittest.TestCase):
+    """The test is the server, so it knows that bytes have moved before it looks at the exchange."""
+
+    def exchange(self, request):
+        listener = socket.create_server(("127.0.0.1", 0))
+        self.addCleanup(listener.close)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        exchange = Exchange(Address(*listener.getsockname()), None, request, None)
+        self.addCleanup(exchange.close)
+        exchange.advance()
+        server = listener.accept()[0]
+        self.addCleanup(server.close)
+        self.advance_until(exchange, lambda: exchange.sent)
+        return exchange, server
+
+    def advance_until(self, exchange, condition):
+        deadline = now() + PATIENCE
+        while not condition():
+            self.assertLess(now(), deadline)
+            time.sleep(0.001)
+            exchange.advance()
+
+    def test_download_is_progress_but_waiting_is_not(self):
+        exchange, server = self.exchange(b"request")
+        exchange.progress_at = 0
+        exchange.advance()
+        self.assertEqual(exchange.progress_at, 0)
+        server.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nx")
+        self.advance_until(exchange, lambda: exchange.progress_at)
+        self.assertIsNone(exchange.result)
+
+    @unittest.skipUnless(sys.platform == "linux", "only Linux reports its send buffer")
+    def test_upload_is_progress_until_the_send_buffer_is_empty(self):
+        exchange, server = self.exchange(bytes(1 << 18))
+        self.advance_until(exchange, lambda: not exchange.writes)
+        exchange.progress_at = 0
+        reader = threading.Thread(target=server.recv, args=(1 << 18, socket.MSG_WAITALL))
+        reader.start()
+        self.advance_until(exchange, lambda: exchange.progress_at)
+        reader.join()
