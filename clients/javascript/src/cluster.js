@@ -116,9 +116,10 @@ class Cluster {
 
   /**
    * Records an answer, and starts the probes that are due. Calls drive them, so an idle client has no timers.
-   * @param {Endpoint} endpoint @param {number} askedAt
+   * @param {Endpoint} endpoint
+   * @param {number} askedAt When an attempt began. One from before a failure does not show a recovery.
    */
-  noteAnswer(endpoint, askedAt) {
+  noteAnswer(endpoint, askedAt = Infinity) {
     endpoint.hasAnswered = true;
     if (endpoint.down && askedAt > endpoint.failedAt) {
       endpoint.down = false;
@@ -160,10 +161,10 @@ class Cluster {
 
   /** @param {Endpoint} endpoint */
   async #probe(endpoint) {
-    const askedAt = endpoint.probedAt = performance.now();
+    endpoint.probedAt = performance.now();
     try {
       this.learn(await this.#fetchView(endpoint, new Scope(this.lifetime, PROBE_INTERVAL_MS, undefined, true)));
-      this.noteAnswer(endpoint, askedAt);
+      this.noteAnswer(endpoint);
     } catch (caught) {
       const reason = caught instanceof StarlingError ? caught.reason : 'UNEXPECTED_RESPONSE';
       if (!this.lifetime.closed) this.noteFailure(endpoint, reason);

@@ -2,74 +2,20 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { execFile, execFileSync } = require('node:child_process');
+const { execFile } = require('node:child_process');
 const { getEventListeners, once } = require('node:events');
-const http = require('node:http');
-const https = require('node:https');
 const test = require('node:test');
 const { promisify } = require('node:util');
-const { Client } = require('starling-db');
+const { useClock } = require('./clock.js');
+const {
+  badGateway, CLUSTER_TIME, connect, cut, drop, grantOnly, listen, members, ok, problem, selfSigned, serve, UNKNOWN,
+  value,
+} = require('./server.js');
 
-const CLUSTER_TIME = Date.UTC(2040, 0);
-const UNKNOWN = { name: 'OutcomeUnknownError', outcome: 'unknown' };
-
-const ok = (json = {}) => (response) => response.end(JSON.stringify(json));
-const problem = (status, reason) => (response) => response
-  .writeHead(status, { 'content-type': 'application/problem+json' })
-  .end(JSON.stringify({ status, reason, detail: reason, outcome: 'rejected' }));
-const value = (response) => response.writeHead(200, { 'starling-context': 'c', 'starling-version': 'v' }).end('1');
-const drop = (response) => response.destroy();
-const cut = (response) => response.writeHead(200, { 'content-length': 9 }).write('{', () => response.destroy());
-const badGateway = (response) => response.writeHead(502).end('<html>');
-const grantOnly = (ms) => (response) =>
-  response.req.method === 'POST' && ok({ token: '1', valid_for_ms: ms })(response);
-const members = (...nodes) => ok({
-  cluster_id: 'id', time_ms: CLUSTER_TIME, datacenter: '',
-  nodes: nodes.map((node) => ({ alive: true, datacenter: '', ...node })),
-});
-
-/** Returns a new key and certificate. */
-function selfSigned(name) {
-  const command = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout -';
-  const names = `-subj /O=${name} -addext subjectAltName=${name}`;
-  return execFileSync('openssl', `${command} ${names}`.split(' '), { stdio: 'pipe' });
-}
-
-/** Starts a server, and returns its address. */
-async function listen(t, handler, pem) {
-  const server = pem ? https.createServer({ key: pem, cert: pem }, handler) : http.createServer(handler);
-  server.keepAliveTimeout = 0;
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  t.after(() => server.close().closeAllConnections());
-  return `127.0.0.1:${server.address().port}`;
-}
-
-function connect(t, origin, options) {
-  const db = new Client(origin, { timeout: 60_000, ...options });
-  t.after(() => db.close());
-  return db;
-}
-
-/** To a process, a suspend is a jump of the wall clock alone. */
-function suspend(t, ms) {
+/** To a process, a suspend is a jump of the wall clock alone. `useClock` restores it. */
+function suspend(ms) {
   const { now } = Date;
-  t.mock.method(Date, 'now', () => now() + ms);
-}
-
-/** Answers each request with the next step. The last step repeats. */
-async function serve(t, ...steps) {
-  const requests = [];
-  const address = await listen(t, async (request, response) => {
-    const url = new URL(request.url, origin);
-    if (url.pathname === '/v1/cluster') return members({ address })(response);
-    const body = String(Buffer.concat(await request.toArray()));
-    requests.push({ ...request.headers, ...Object.fromEntries(url.searchParams), body, socket: request.socket });
-    (steps.length > 1 ? steps.shift() : steps[0])(response);
-  });
-  const origin = `http://${address}`;
-  const db = connect(t, origin);
-  const sent = (name) => requests.map((request) => request[name]);
-  return { db, origin, sent, bucket: db.bucket('b', { codec: 'json' }) };
+  Date.now = () => now() + ms;
 }
 
 test('retries keep one ID from the cluster clock, and are flagged after an unknown outcome', async (t) => {
@@ -106,6 +52,7 @@ for (const reason of ['PRECONDITION_FAILED', 'STALE_TOKEN']) {
 }
 
 test('calls fall back to the seed while no advertised address has answered', async (t) => {
+  useClock(t);
   const wasted = [];
   const silent = ({ method }, response) => {
     if (method !== 'GET') wasted.push(method);
@@ -119,6 +66,7 @@ test('calls fall back to the seed while no advertised address has answered', asy
 });
 
 test('a token reaches a node only while it has the advertised name', async (t) => {
+  useClock(t);
   const ca = ['IP:127.0.0.1', 'DNS:a.test'].map(selfSigned);
   const tokens = new Set();
   const node = { tls_name: 'b.test' };
@@ -132,7 +80,7 @@ test('a token reaches a node only while it has the advertised name', async (t) =
   await assert.rejects(bucket.set('k', ''));
   assert.equal(tokens.size, 0);
   node.tls_name = 'a.test';
-  suspend(t, 60_000); // forces discovery
+  suspend(60_000); // forces discovery
   await bucket.set('k', '');
   assert.deepEqual([...tokens], ['Bearer secret']);
 });
@@ -223,16 +171,17 @@ test('an uncertain increment is not sent again after a reset', async (t) => {
 });
 
 test('a lease expires during a suspend', async (t) => {
-  const { db } = await serve(t, grantOnly(3_600_000));
+  const { db, advance } = await serve(t, grantOnly(3_600_000));
   const [polled, { signal }] = [await db.acquireLease('a'), await db.acquireLease('b')];
-  suspend(t, 3_600_000);
+  suspend(3_600_000);
   assert.equal(polled.held, false);
-  await once(signal, 'abort', { signal: AbortSignal.timeout(60_000) });
+  await advance(1000);
+  assert.equal(signal.aborted, true);
 });
 
 test('a lease is lost while its renewal hangs', async (t) => {
-  const { db } = await serve(t, grantOnly(500));
-  const work = ({ signal }) => signal.aborted || once(signal, 'abort');
+  const { db, advance } = await serve(t, grantOnly(500));
+  const work = ({ signal }) => Promise.all([once(signal, 'abort'), advance(300).then(() => advance(200))]);
   await assert.rejects(db.lease('l', work), { name: 'LeaseLostError' });
 });
 
@@ -264,7 +213,11 @@ test('many calls share bounded connections and one abort listener', async (t) =>
 
 test('a process exits without closing its client', async (t) => {
   const endless = (response) => response.write('id: one\n\n');
-  const { origin } = await serve(t, value, endless, ok({ token: '1', valid_for_ms: 3_600_000 }));
+  // The process has a real clock, and may repeat a request on a slow machine.
+  const { origin } = await serve(t, (response) => {
+    const [, route] = /\/(items|watch|leases)/.exec(response.req.url);
+    ({ items: value, watch: endless, leases: ok({ token: '1', valid_for_ms: 3_600_000 }) })[route](response);
+  });
   const program = `
     import { Client } from ${JSON.stringify(require.resolve('starling-db'))};
     const db = new Client('${origin}', { timeout: 3_600_000 });

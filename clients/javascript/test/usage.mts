@@ -1,5 +1,6 @@
 // Compiled against the generated declarations, as an application would be.
-import { Bucket, Client, DELETE, FeedEvent, KEEP, StarlingError } from 'starling-db';
+import { Bucket, Client, DELETE, FeedEvent, History, KEEP, StarlingError } from 'starling-db';
+import 'starling-db/testing';
 
 const db = new Client(['http://127.0.0.1:7404'], { timeout: 1000 });
 const carts: Bucket<string[]> = await db.createBucket('carts', { codec: 'json', existOk: true });
@@ -18,6 +19,17 @@ await db.transaction().set(notes, 'a', 'b', { ifAbsent: true }).increment(notes,
 for await (const [, note] of notes.mapOf('m')) note.toUpperCase();
 export const feed: AsyncIterable<FeedEvent<string>> = notes.watch();
 export const isUnknown = (error: unknown) => error instanceof StarlingError && error.outcome === 'unknown';
+const past: History<string> = await notes.history('a', { since: new Date(0) });
+(await notes.get('a', { at: past.entries[0].time })).value?.toUpperCase();
+export const closed: void = db.close();
+export const drained: Promise<void> = db.close({ drain: true });
+new Client('https://node', { token: async () => 't', tls: { caFile: 'ca.crt' }, onAttempt: () => {} });
+new Client('http://node', {
+  onAttempt({ headers }) {
+    headers.traceparent = '00';
+    return ({ status, reason }) => console.log(status ?? reason);
+  },
+});
 
 // @ts-expect-error: the values are strings
 await notes.set('a', 1);

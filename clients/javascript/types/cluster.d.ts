@@ -33,9 +33,10 @@ export class Cluster {
     }, { token, context }: import('./credentials.js').Identity, onEnd: () => void): Exchange;
     /**
      * Records an answer, and starts the probes that are due. Calls drive them, so an idle client has no timers.
-     * @param {Endpoint} endpoint @param {number} askedAt
+     * @param {Endpoint} endpoint
+     * @param {number} askedAt When an attempt began. One from before a failure does not show a recovery.
      */
-    noteAnswer(endpoint: Endpoint, askedAt: number): void;
+    noteAnswer(endpoint: Endpoint, askedAt?: number): void;
     /** @param {Endpoint} endpoint @param {StarlingError} error @param {number} askedAt */
     noteError(endpoint: Endpoint, error: StarlingError, askedAt: number): void;
     /** @param {Endpoint} endpoint @param {string} reason */
