@@ -69,6 +69,19 @@ class OverlapTest(ClientTest):
         self.assertEqual(len({r.connection for r in self.node.requests}), 2)
         self.assertEqual(self.ended, {2: None, 1: "ABANDONED"})
 
+    async def test_overtaken_address_is_avoided(self):
+        other = self.start_node()
+        self.connect([self.node.url, other.url], discover=False, on_attempt=self.observe)
+        self.overlap(hang, value(1))
+        other.script, other.requests = self.node.script, self.node.requests
+        await self.call(self.bucket.get, "k")
+        self.node.script = other.script = [value(1)]
+        other.discovery = self.node.discovery = hang
+        for _ in range(4):
+            await self.call(self.bucket.get, "k")
+        silent, *later = self.node.sent("Host")
+        self.assertNotIn(silent, later)
+
     async def test_earlier_attempt_can_win_with_its_session_token(self):
         self.overlap(self.after_arrival(2, value(1, starling_session="first.")), hang)
         session = self.db.session()
@@ -168,6 +181,22 @@ class AddressTest(ClientTest):
             node.probe_at = 0
         await self.calls_until(lambda: len(other.requests) > 1)
 
+    async def test_only_long_silence_at_the_deadline_fails_an_address(self):
+        await self.call(self.bucket.set, "k", 1)
+        self.node.script, self.node.discovery = [hang], hang
+        for threshold, failed in (PATIENCE, False), (0, True):
+            patch(self, _policy, "SILENCE_SECONDS", threshold)
+            self.node.requests = []
+            while not self.node.requests:  # a stalled machine can miss the deadline before it sends
+                with self.assertRaises(starling.DeadlineError):
+                    await self.call(self.bucket.get, "k", timeout=0.05)
+            self.assertEqual(self.db._dispatcher.cluster.nodes[0].failed, failed)
+
+    async def test_retry_at_the_same_address_has_a_new_connection(self):
+        self.node.script = [problem("OVERLOADED"), written]
+        await self.call(self.bucket.set, "k", 1)
+        self.assertEqual(len({r.connection for r in self.node.requests}), 2)
+
     async def test_possible_proxy_is_asked_three_times_but_a_node_once(self):
         for discover, attempts in (False, 3), (True, 1):
             self.connect(self.node.url, discover=discover)
@@ -223,12 +252,12 @@ class BurstTest(ClientTest):
         self.connect(self.node.url, on_attempt=lambda attempt: self.order.append(attempt.bucket))
 
     async def test_burst_runs_in_order_after_one_discovery(self):
-        self.limit(4)
-        names = [f"b{n}" for n in range(40)]
+        self.limit(32)
+        names = [f"b{n}" for n in range(80)]
         await asyncio.gather(*(self.db.bucket(name).set("k", b"") for name in names))
         self.assertEqual(self.node.discoveries, 1)
         self.assertEqual(self.order, [None, *names])
-        self.assertLessEqual(len({r.connection for r in self.node.requests}), 4)
+        self.assertLessEqual(len({r.connection for r in self.node.requests}), 32)
 
     async def test_call_that_times_out_in_the_queue_leaves_no_trace(self):
         self.limit(1)

@@ -61,11 +61,12 @@ class Attempts:
         dispatcher = self._dispatcher
         probes = dispatcher.probes.borrow(now())
         try:
-            while not self._ended and (self._open or self._next) and (time := now()) < self._deadline:
+            # An attempt that is open at the deadline ends in _advance, which first reads what has arrived.
+            while not self._ended and (self._open or self._next and now() < self._deadline):
                 if self._needs_time:
                     await self._update_time()
                     continue
-                if time >= (wake_at := self._next_start()):
+                if (wake_at := self._next_start()) <= now() < self._deadline:
                     self._start()
                     wake_at = self._next_start()
                 exchanges = [probe.exchange for probe in probes]
@@ -117,12 +118,13 @@ class Attempts:
             identity = dispatcher.credentials.current(now())
         except AuthError as error:
             return self._end(error)
-        node, used = self._next[0] if self._next else self._plan().after_silence(self._silent()), False
+        node = self._next[0] if self._next else self._plan().after_silence(self._silent())
+        used = self._count > 0 and self._plan().uses[node] > 0
         if self._count:
-            used = self._plan().uses[node] > 0
             self._plan().uses[node] += 1
-            log.info("%s in bucket %s: attempt %d goes to %s after %s", call.operation, call.bucket,
-                     self._count + 1, node.address, self._last_reason if self._next else "silence")
+            name = f"{call.operation} in bucket {call.bucket}" if call.bucket else call.operation
+            log.info("%s: attempt %d goes to %s after %s", name, self._count + 1, node.address,
+                     self._last_reason if self._next else "silence")
         if len(self._open) == policy.MAX_OPEN_ATTEMPTS:
             self._abandon(self._open[1])  # the oldest is the most likely to finish if all are slow
         self._next, self._hedging = None, True

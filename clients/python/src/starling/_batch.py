@@ -69,7 +69,7 @@ class _BatchCall(Call):
         if failed is not self._item_failure:  # the whole request failed
             for entry in part:
                 entry.maybe_applied |= self.kind.writes and failed.maybe_applied
-            if failed.action in (Action.FAIL, Action.NEW_ID):  # it can be the last word on an entry
+            if failed.action is Action.FAIL:  # it explains more than an item's earlier error
                 for entry in self._pending:
                     entry.error = failed.error
         self.maybe_applied = any(entry.maybe_applied for entry in self._pending)

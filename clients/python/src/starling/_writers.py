@@ -70,7 +70,7 @@ class Writers(PerProcess):
             writers = OrderedDict() if interrupted else self._writers
             writer = writers.pop((bucket, key), None)
             if not writer or writer.expires < deadline + 2 or writer.total + delta not in INT64:
-                is_successor = writer and writer.expires
+                is_successor = writer and 0 < writer.expires < deadline + 2  # the process is long-lived
                 expires = time + _SUCCESSOR_SECONDS if is_successor else deadline + WRITER_SECONDS
                 writer = Writer(uuid7(expires), expires)
             writers[bucket, key] = writer
