@@ -86,10 +86,11 @@ test('a failed condition of the first attempt waits for the retry', async (t) =>
 });
 
 test('a failed condition of the first attempt does not settle a lost retry', async (t) => {
-  const { call, first, second, next } = await overlap(t, set);
+  const { call, first, second, ended, next } = await overlap(t, set);
   second.answer(drop);
   const third = await next();
   first.answer(conflict);
+  await ended(1);
   third.answer(ok({ version: 'v' }));
   assert.equal((await call).version, 'v');
 });
