@@ -2,6 +2,7 @@ package storage
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -12,6 +13,10 @@ import (
 // no live version, or a later request has replaced the specified versions or updated their TTL.
 var ErrNothingToTouch = errors.New(
 	"storage: cannot update the TTL: the item does not exist, or the specified versions have since changed")
+
+// errTouchOvertaken rejects a touch that would undo a later write or touch (see isOvertakenTouch).
+var errTouchOvertaken = fmt.Errorf("%w: the item has received another TTL since this touch was first sent; "+
+	"read the item, and if the touch is still needed, send it with a new request ID", ErrRequestIDTooOld)
 
 // updateTTL computes an item's new state for a write that changes only the TTL. It merges the
 // coordinator's read result into the item, and changes the expiration time of the live versions.
@@ -28,6 +33,9 @@ func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (Pu
 	}
 	if len(p.TTLUpdate.OnlyDots) > 0 && isStaleTTLUpdate(state, p.Write.RequestID, h) {
 		return PutResult{}, ErrNothingToTouch
+	}
+	if isOvertakenTouch(state, &p.Write, clock.MaxOffset()) {
+		return PutResult{}, errTouchOvertaken
 	}
 	dots := p.TTLUpdate.OnlyDots
 	if p.Policy == causal.AddWins {
@@ -68,6 +76,20 @@ const staleTTLUpdateAge = 50 * time.Millisecond
 // instead, it retries with a new request ID.
 func isStaleTTLUpdate(state causal.State, id causal.RequestID, h causal.HLC) bool {
 	return state.LastTouched().Millis() >= id.Millis() && h.Millis()-id.Millis() > staleTTLUpdateAge.Milliseconds()
+}
+
+// isOvertakenTouch reports whether a value was written or touched with another TTL after the touch w began. Another
+// attempt of w may have been acknowledged before that. Listed versions do not reveal this if the HTTP API has read
+// them on behalf of a delayed request. A value with the same TTL may be the work of w's other attempt, so w proceeds.
+func isOvertakenTouch(state causal.State, w *causal.Write, maxClockOffset time.Duration) bool {
+	return slices.ContainsFunc(state.Versions, func(v causal.Version) bool {
+		changedMillis, ttlMillis := max(v.Dot.HLC, v.Touched).Millis(), int64(0)
+		if v.ExpiresAt != 0 {
+			ttlMillis = v.ExpiresAt.Millis() - changedMillis
+		}
+		isLater := changedMillis > w.RequestID.Millis()+maxClockOffset.Milliseconds()
+		return !v.Tombstone && isLater && ttlMillis != w.TTL.Milliseconds()
+	})
 }
 
 // mergeReadState returns the item merged with the state that the coordinator read from the
