@@ -15,6 +15,8 @@ type Options struct {
 	Min, Initial, Max int
 	// MaxQueuedBytes limits the memory of the requests that wait in Limiter.AcquireFair.
 	MaxQueuedBytes int
+	// MaxWaiters limits the calls that wait in Limiter.Acquire. The default is 4,096.
+	MaxWaiters int
 }
 
 // EnsureDefaults adjusts the fields so that 1 <= Min <= Initial <= Max.

@@ -1,6 +1,7 @@
 package adaptive
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -12,7 +13,7 @@ const (
 	// permitTTL is how long a request counts against the limit. A slower request is usually blocked
 	// on a hung peer; it keeps running but no longer blocks others.
 	permitTTL = 500 * time.Millisecond
-	// maxWaiters is the maximum length of the wait queue.
+	// maxWaiters is the default for the maximum length of a wait queue.
 	maxWaiters = 4096
 	// Blocked Acquire calls (waiters) get permits in FIFO order. A waiter becomes stale after
 	// waiterStaleAfter, and newer waiters then go first. To avoid starvation, one in every
@@ -34,7 +35,8 @@ func (e *LimitExceededError) Error() string {
 
 // Limiter issues permits up to the limit computed by a Controller. It is safe for concurrent use.
 type Limiter struct {
-	now func() time.Time
+	now        func() time.Time
+	maxWaiters int // see Options.MaxWaiters
 
 	mu         sync.Mutex
 	controller *Controller
@@ -81,7 +83,10 @@ type Permit struct {
 
 // NewLimiter returns a Limiter that measures latency with the clock now.
 func NewLimiter(o Options, now func() time.Time) *Limiter {
-	return &Limiter{now: now, controller: NewController(o, now()), fair: fairQueue{users: map[string]*userQueue{}}}
+	return &Limiter{
+		now: now, maxWaiters: cmp.Or(o.MaxWaiters, maxWaiters), controller: NewController(o, now()),
+		fair: fairQueue{users: map[string]*userQueue{}},
+	}
 }
 
 // SetAllowance adds d to the latency thresholds and to the lifetime of permits. It is the time that
@@ -118,7 +123,7 @@ func (l *Limiter) Acquire(ctx context.Context) (*Permit, error) {
 		l.mu.Unlock()
 		return p, nil
 	}
-	if len(l.waiters) >= maxWaiters {
+	if len(l.waiters) >= l.maxWaiters {
 		l.waiters[0].permitCh <- nil
 		l.waiters = slices.Delete(l.waiters, 0, 1)
 	}
