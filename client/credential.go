@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,6 +24,8 @@ const (
 	// tokenRefreshInterval is the interval at which the WithToken callback is polled for a new
 	// token.
 	tokenRefreshInterval = time.Minute
+	// tokenFileRefreshInterval is the equivalent for WithTokenFile.
+	tokenFileRefreshInterval = time.Second
 	// renewRetryDelay is how long a failure to get a token is cached, so that an incorrect password
 	// is not resent with every call. If the Client still has a valid token, it waits for the longer
 	// tokenRefreshInterval instead.
@@ -36,20 +40,42 @@ const (
 // with "starling user token" or [Client.CreateToken].
 //
 // The token function is called before the first request, about once a minute after that, and
-// whenever a node rejects the token, so it can read a rotated token from a file. WithToken requires
+// whenever a node rejects the token. For a token in a file, use [WithTokenFile]. WithToken requires
 // [WithTLS], for which the CA certificate (ca.crt) is sufficient.
 func WithToken(token func(context.Context) (string, error)) Option {
-	return func(o *options) {
-		o.credential = &credential{fetchToken: func(ctx context.Context, _ *Client) (cachedToken, error) {
-			text, err := token(ctx)
-			if err != nil {
-				return cachedToken{}, status.Error(codes.Unauthenticated, "failed to get an access token: "+err.Error())
-			}
-			return cachedToken{
-				token: secret.New(strings.TrimSpace(text)), renewAt: time.Now().Add(tokenRefreshInterval),
-			}, nil
-		}}
+	return func(o *options) { o.credential = tokenCredential(token, tokenRefreshInterval) }
+}
+
+// WithTokenFile is like [WithToken] for a token in a file, which you can replace while the Client runs. The Client
+// reads the file at most once a second, and whenever a node rejects the token. While the file is empty or
+// unreadable, the Client keeps its last token.
+func WithTokenFile(path string) Option {
+	read := func() (string, error) {
+		content, err := os.ReadFile(path)
+		text := strings.TrimSpace(string(content))
+		if err == nil && text == "" {
+			err = fmt.Errorf("%s is empty", path)
+		}
+		return text, err
 	}
+	return func(o *options) {
+		o.credential = tokenCredential(func(context.Context) (string, error) { return read() }, tokenFileRefreshInterval)
+		o.credential.isReplaced = func(token secret.Text) bool {
+			text, err := read()
+			return err == nil && text != token.Reveal()
+		}
+	}
+}
+
+// tokenCredential returns a credential that calls token at the given interval.
+func tokenCredential(token func(context.Context) (string, error), interval time.Duration) *credential {
+	return &credential{fetchToken: func(ctx context.Context, _ *Client) (cachedToken, error) {
+		text, err := token(ctx)
+		if err != nil {
+			return cachedToken{}, status.Error(codes.Unauthenticated, "failed to get an access token: "+err.Error())
+		}
+		return cachedToken{token: secret.New(strings.TrimSpace(text)), renewAt: time.Now().Add(interval)}, nil
+	}}
 }
 
 // WithLogin authenticates the Client with a user name and password instead of a certificate. The
@@ -98,6 +124,8 @@ func toStatusError(err error) error {
 // tokens.
 type credential struct {
 	fetchToken func(context.Context, *Client) (cachedToken, error)
+	// isReplaced, if not nil, reports whether fetchToken would now return another token.
+	isReplaced func(secret.Text) bool
 
 	mu                sync.Mutex
 	cached            cachedToken
@@ -204,20 +232,32 @@ func (k *credential) invalidateTokenForRetry(generation uint64) bool {
 	if k == nil {
 		return false
 	}
+	isReplaced := k.isCachedTokenReplaced()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := time.Now()
+	if isReplaced {
+		k.lastRenewErr = nil // the file was being replaced
+	}
 	switch {
 	case k.failedRecently(now, renewRetryDelay) || k.cached.fetchedAt.IsZero():
 		return false
 	case k.generation.Load() != generation || k.cached.rejected:
 		return true
-	case now.Sub(k.cached.fetchedAt) < minTokenAgeToReplace:
+	case !isReplaced && (k.isReplaced != nil || now.Sub(k.cached.fetchedAt) < minTokenAgeToReplace):
 		return false
 	}
 	k.cached.rejected = true
 	k.generation.Add(1) // makes KV.Session streams reopen with a new token
 	return true
+}
+
+// isCachedTokenReplaced reports whether a token file has a new token. The caller must not hold mu.
+func (k *credential) isCachedTokenReplaced() bool {
+	k.mu.Lock()
+	token := k.cached.token
+	k.mu.Unlock()
+	return k.isReplaced != nil && k.isReplaced(token)
 }
 
 // currentGeneration returns the counter that identifies the current bearer token, or 0 if the

@@ -255,6 +255,43 @@ func TestTokenAuthentication(t *testing.T) {
 	}
 }
 
+// The old token is revoked right after the client has read it, and the file is empty for a moment.
+func TestTokenFileRotation(t *testing.T) {
+	t.Parallel()
+	g, ctx := startLoginNode(t), t.Context()
+	admin, path := g.mustOpenClient(g.adminCertDir), filepath.Join(t.TempDir(), "token")
+	write := func(text string) {
+		if err := os.WriteFile(path, []byte(text+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rotate := func() string {
+		token, err := admin.CreateToken(ctx, "admin", time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		write(token.Text())
+		return token.Text()
+	}
+	old := rotate()
+	c := g.mustOpenClient(g.caOnlyDir, client.WithTokenFile(path))
+	put := func(when string) {
+		if _, err := c.Put(ctx, "default", client.NewKey("k", ""), nil); err != nil {
+			t.Errorf("%s: %v", when, err)
+		}
+	}
+	for range 2 {
+		write("")
+		put("with an empty file")
+		next := rotate()
+		if _, err := admin.RevokeToken(ctx, old); err != nil {
+			t.Fatal(err)
+		}
+		put("after the old token was revoked")
+		old = next
+	}
+}
+
 // TestTokenRefresh checks that a client keeps working when its token expires, by getting a new one from
 // its callback.
 func TestTokenRefresh(t *testing.T) {
