@@ -1,6 +1,13 @@
 package client
 
-import pb "github.com/starling-db/starling/proto/starling/v1"
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
 
 // Attempt says whether a request ID that the caller supplies was sent before. See [WithAttempt].
 type Attempt uint8
@@ -40,20 +47,68 @@ func (o *callOptions) initialAttempt(supplied RequestID) pb.Attempt {
 	return pb.Attempt(o.attempt)
 }
 
-// writeIdentity is the request ID of a single write, and what its next request says about it.
+// writeIdentity is the request ID of a single write.
 type writeIdentity struct {
-	id      RequestID
-	attempt pb.Attempt
-	clock   *serverClock // set while id is generated and unsent
+	id     RequestID
+	clock  *serverClock // nil if the caller has supplied id
+	dating sync.Once
 	// numRejectedIDs counts the call's earlier IDs, which nodes have rejected as too old.
 	numRejectedIDs int
 }
 
-// beginAttempt returns the attempt field of a request that is about to be sent. It dates a new ID, because nodes
-// would take the wait for a concurrency slot for a delay in which a retry may have overtaken the request.
-func (w *writeIdentity) beginAttempt() pb.Attempt {
-	if w.clock != nil {
-		w.id, w.clock = w.id.WithMillis(w.clock.nowMillis()), nil
+// date sets the time in a generated ID when its first request is about to be sent. Nodes would take the wait for a
+// concurrency slot for a delay in which a retry may have overtaken the request.
+func (w *writeIdentity) date() {
+	w.dating.Do(func() {
+		if w.clock != nil {
+			w.id = w.id.WithMillis(w.clock.nowMillis())
+		}
+	})
+}
+
+// attemptHistory tells an attempt about the earlier attempts of its call. It is in the attempt's context.
+type attemptHistory struct {
+	isRepeat     bool // an attempt has preceded this one
+	maybeApplied bool // an earlier attempt is open or may have taken effect
+	isHedge      bool // the attempt is a hedged read
+	// open lists the earlier attempts that were open when this one began.
+	open []*attemptStatus
+}
+
+type attemptHistoryKey struct{}
+
+func historyOf(ctx context.Context) attemptHistory {
+	h, _ := ctx.Value(attemptHistoryKey{}).(attemptHistory)
+	return h
+}
+
+// declareRetry returns the request that the attempt with the context ctx must send. A retry gets a copy, because
+// an earlier attempt may still be reading request.
+func declareRetry[R proto.Message](ctx context.Context, request R) R {
+	h := historyOf(ctx)
+	if !h.isRepeat {
+		return request
 	}
-	return w.attempt
+	request = proto.CloneOf(request)
+	switch r := any(request).(type) {
+	case *pb.PutRequest:
+		r.Attempt = h.declare(r.Attempt)
+	case *pb.DeleteRequest:
+		r.Attempt = h.declare(r.Attempt)
+	case *pb.ChangeRequest:
+		r.Again = true
+	case *pb.TouchRequest:
+		r.Again = true
+	case *pb.TransactRequest:
+		r.Again = true
+	}
+	return request
+}
+
+// declare returns the attempt field of a write that initially had the given one.
+func (h attemptHistory) declare(initial pb.Attempt) pb.Attempt {
+	if h.maybeApplied {
+		return pb.Attempt_ATTEMPT_RETRY
+	}
+	return initial
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -345,6 +346,11 @@ func sendBatchWithRetries[R any](ctx context.Context, c *Client, op callSpec, ba
 	done func(index int, reply R, err error),
 ) {
 	op.target.partitionKey = batch[0].partitionKey
+	var size int
+	for _, item := range batch {
+		size += item.requestBytes
+	}
+	op.isLargeBatch = size > maxThrottledValueBytes
 	b := nodeBatch[R]{retry: newRetryState(c, op), pendingItems: batch, maybeApplied: make(map[int]bool),
 		onItemDone: done}
 	for {
@@ -354,22 +360,15 @@ func sendBatchWithRetries[R any](ctx context.Context, c *Client, op callSpec, ba
 				sent[i].attempt = pb.Attempt_ATTEMPT_RETRY
 			}
 		}
-		replies, failed := sendAttempt(ctx, b.retry,
-			func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) ([]batchReply[R], error) {
-				replies, err := send(ctx, e, sent, opts...)
-				if err == nil && len(replies) != len(sent) {
-					return nil, grpcstatus.Errorf(codes.Internal, "received %d results for %d items",
-						len(replies), len(sent))
-				}
-				b.addr = e.addr
-				return replies, err
-			})
-		if failed == nil {
-			failed = b.handleReplies(replies)
-		} else if b.retry.mayHaveTakenEffect(*failed) {
+		b.retry.numMaybeApplied = 0 // b.maybeApplied has the earlier attempts
+		answer, failed := sendAttempt(ctx, b.retry, batchAttempt(sent, send))
+		if b.retry.numMaybeApplied > 0 {
 			for _, item := range sent {
 				b.maybeApplied[item.index] = true
 			}
+		}
+		if failed == nil {
+			failed = b.handleReplies(answer)
 		}
 		if failed == nil {
 			return
@@ -381,12 +380,40 @@ func sendBatchWithRetries[R any](ctx context.Context, c *Client, op callSpec, ba
 	}
 }
 
+// batchAnswer is a node's reply to a batch.
+type batchAnswer[R any] struct {
+	replies []batchReply[R]
+	addr    string
+}
+
+func (a batchAnswer[R]) hasItemError() bool {
+	return slices.ContainsFunc(a.replies, func(r batchReply[R]) bool { return r.err != nil })
+}
+
+// batchAttempt returns a function that sends items in one request.
+func batchAttempt[R any](
+	items []batchItem, send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
+) attemptFunc[batchAnswer[R]] {
+	return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (batchAnswer[R], error) {
+		sent := items
+		if historyOf(ctx).maybeApplied {
+			sent = slices.Clone(items) // an earlier attempt may still be reading them
+			for i := range sent {
+				sent[i].attempt = pb.Attempt_ATTEMPT_RETRY
+			}
+		}
+		replies, err := send(ctx, e, sent, opts...)
+		if err == nil && len(replies) != len(sent) {
+			err = grpcstatus.Errorf(codes.Internal, "received %d results for %d items", len(replies), len(sent))
+		}
+		return batchAnswer[R]{replies, e.addr}, err
+	}
+}
+
 // nodeBatch holds the retry state of the items of a batch call that are sent to one node
 // in a single request.
 type nodeBatch[R any] struct {
-	retry *retryState
-	// addr is the address of the node that the last attempt was sent to.
-	addr         string
+	retry        *retryState
 	pendingItems []batchItem
 	// maybeApplied marks the items that a failed attempt may have written anyway. Its keys are
 	// indexes into the caller's slice.
@@ -401,17 +428,17 @@ type nodeBatch[R any] struct {
 // how to retry. It returns nil if no item is pending. If the items failed for different reasons, it
 // prefers a failure classified as retryOnceOnOtherNode, because that retry is immediate and happens
 // only once.
-func (b *nodeBatch[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
+func (b *nodeBatch[R]) handleReplies(answer batchAnswer[R]) *failedAttempt {
 	var zero R
 	var failed *failedAttempt
 	var retry []batchItem
-	for i, r := range replies {
+	for i, r := range answer.replies {
 		item := b.pendingItems[i]
 		if r.err == nil {
 			b.onItemDone(item.index, r.response, nil)
 			continue
 		}
-		itemErr := b.retry.attemptError(b.addr, grpcstatus.FromProto(r.err), item.overwritesAllVersions)
+		itemErr := b.retry.attemptError(answer.addr, grpcstatus.FromProto(r.err), item.overwritesAllVersions)
 		a := failedAttempt{err: itemErr, maybeSent: true}
 		if b.retry.mayHaveTakenEffect(a) {
 			b.maybeApplied[item.index] = true

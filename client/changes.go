@@ -298,25 +298,19 @@ func (s *changeStream) open(ctx context.Context, timeout time.Duration) (*pb.Wat
 	}
 	op := callSpec{opName: "watch", target: routeTarget{bucket: s.bucket}, timeout: timeout,
 		optionErr: s.callOpts.validateRead()}
-	return invoke(ctx, s.client, op, func(tryCtx context.Context, e *endpoint,
-		_ ...grpc.CallOption) (*pb.WatchResponse, error) {
-		s.close()
-		var streamCtx context.Context
-		streamCtx, s.cancel = context.WithCancel(valuesContext{ctx, tryCtx})
-		// If the attempt times out before the first reply arrives, close the stream. After that
-		// reply, the stream outlives the attempt.
-		defer context.AfterFunc(tryCtx, s.cancel)()
-		s.tokenGeneration = s.client.opts.credential.currentGeneration()
-		stream, err := e.kv.Watch(streamCtx, request)
-		if err != nil {
-			return nil, err
-		}
-		reply, err := stream.Recv()
-		if err == nil {
-			s.stream, s.addr = stream, e.addr
-		}
-		return reply, err
-	})
+	s.close()
+	opened, err := invoke(ctx, s.client, op,
+		func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (replyStream[pb.WatchResponse], error) {
+			generation := s.client.opts.credential.currentGeneration()
+			opened, err := openStream(ctx, tryCtx, e, e.kv.Watch, request)
+			opened.tokenGeneration = generation
+			return opened, err
+		})
+	if err != nil {
+		return nil, err
+	}
+	s.stream, s.cancel, s.addr, s.tokenGeneration = opened.stream, opened.cancel, opened.addr, opened.tokenGeneration
+	return opened.reply, nil
 }
 
 func (s *changeStream) close() {

@@ -134,10 +134,7 @@ func (c *Client) conditionalWrite(
 		id[:], o.writeOptionsProto(c.opts.datacenter), op.maybeSentBefore()
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint,
 		opts ...grpc.CallOption) (*pb.ChangeResponse, error) {
-		// Mark any further attempt as a retry, because this attempt may take effect even if it
-		// fails.
-		defer func() { request.Again = true }()
-		return sendOnStreamOrUnary(ctx, e, fieldConditionalWrite, request, (*pb.SessionReply).GetChange,
+		return sendOnStreamOrUnary(ctx, e, fieldConditionalWrite, declareRetry(ctx, request), (*pb.SessionReply).GetChange,
 			e.kv.Change, opts)
 	})
 	if err != nil {

@@ -93,10 +93,10 @@ func (p *endpointPool) directReadOwners(
 	for _, o := range owners {
 		e := p.endpoints[o.addr]
 		if e != nil && e.servesDirectReads(bucket, now) {
-			o.endpoint, o.slow = e, e.shouldAvoid(now)
+			o.endpoint, o.slow = e, e.shouldAvoid()
 			usable = append(usable, o)
 		} else if local := datacenter == "" || o.datacenter == datacenter; local && (e == nil ||
-			!e.mux.hasStream() && e.mux.canSend(0) && !e.shouldAvoid(now)) {
+			!e.mux.hasStream() && e.mux.canSend(0) && !e.shouldAvoid()) {
 			return nil
 		}
 	}

@@ -41,7 +41,7 @@ func (r *directRead) runRound(
 ) (unconfirmed []ownerCandidate, ok bool) {
 	r.limiterOutcome = adaptive.Failed
 	// Limit the wait, so that there is time left for a server-coordinated get.
-	deadline = earliest(deadline, start.Add(baseAttemptTimeout))
+	deadline = start.Add(min(deadline.Sub(start)/3, baseAttemptTimeout))
 	for i := range r.calls {
 		c := &r.calls[i]
 		c.deadline = deadline
@@ -107,7 +107,7 @@ func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 	if delay == 0 {
 		delay = defaultDirectReadWait
 	}
-	late := time.NewTimer(delay)
+	late := time.NewTimer(min(delay, deadline.Sub(start)))
 	defer late.Stop()
 	for {
 		select {

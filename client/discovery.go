@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -71,9 +72,11 @@ const (
 	requiredFastProbes = 3
 )
 
-// probeLoop periodically probes the nodes that were marked slow, to find out when they have
-// recovered without risking a user's call on them.
+// probeLoop periodically probes the nodes that have failed or were marked slow, to find out when they
+// have recovered without risking a user's call on them.
 func (d *discovery) probeLoop(ctx context.Context) {
+	var probes sync.WaitGroup
+	defer probes.Wait()
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
 	for {
@@ -81,6 +84,9 @@ func (d *discovery) probeLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
+		}
+		for _, addr := range d.pool.failedAndDue(time.Now()) {
+			probes.Go(func() { _, _ = d.fetchRing(ctx, addr) }) // an answer marks the node healthy
 		}
 		for _, e := range d.pool.dueForProbe(time.Now()) {
 			healthy := d.probe(ctx, e)

@@ -90,15 +90,15 @@
 // If a get takes more than twice the recent p95 latency, the client also sends it to a second node
 // and uses the first response. The other request is canceled or its response is ignored. By default
 // at most 5% of gets are hedged ([HedgeShare]), and none are hedged while many calls are being
-// retried. Writes and multi-item calls are never hedged.
+// retried.
 //
 // # Deadlines
 //
 // Every call has a time limit, which is the earlier of the [Timeout] option and the context's
 // deadline. If neither is set, the Client's default applies ([DefaultCallTimeout]). The limit is
 // sent with the request, so nodes stop working on a call that has timed out. The limit covers all
-// attempts together. Each attempt gets only part of the remaining time, which leaves time to try
-// another node if one hangs. For queries and scans, Timeout applies to each page.
+// attempts together. If a node stays silent, the client sends the next attempt without abandoning
+// the first. For queries and scans, Timeout applies to each page.
 //
 // # Errors
 //

@@ -1,12 +1,9 @@
 package client
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"time"
-
-	"google.golang.org/grpc"
 )
 
 // Limits on hedged reads. A slow read is also sent to a second node, and the first response is
@@ -27,7 +24,7 @@ const (
 
 // HedgeShare sets the maximum fraction of gets, from 0 to 1, that are also sent to a second node
 // because the first is slower than usual. Zero disables hedging. The default is
-// [DefaultHedgeShare]. Writes and multi-item calls are never hedged.
+// [DefaultHedgeShare]. It does not affect the retry of a call whose node stays silent.
 func HedgeShare(share float64) Option {
 	return func(o *options) { o.hedgeShare = min(max(share, 0), 1) }
 }
@@ -117,93 +114,23 @@ func (e *endpoint) recordReadLatency(d time.Duration) {
 	e.mu.Unlock()
 }
 
-// attemptFunc sends one attempt of a call to one node.
-type attemptFunc[T any] func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (T, error)
-
-// sendHedged sends an attempt to e. If the call may be hedged and e does not respond within the
-// hedge delay, it also sends the attempt to the next node on the route. The first successful
-// response wins, and cancel stops the other request, since both use ctx. responder is the node
-// whose reply is returned. If no request succeeds, the error is the one from e.
-func sendHedged[T any](
-	ctx context.Context, cancel context.CancelFunc, p *retryState, e *endpoint, send attemptFunc[T],
-	opts ...grpc.CallOption,
-) (reply T, responder *endpoint, err error) {
+// delayBeforeHedge returns how long an attempt waits before it is hedged, or 0 if it is not hedged.
+func (p *retryState) delayBeforeHedge(now time.Time) time.Duration {
 	c := p.client
-	if !p.call.allowHedge || c.hedges.maxHedgeFraction == 0 {
-		reply, err = send(ctx, e, opts...)
-		return reply, e, err
+	if !p.call.allowHedge || c.hedges.maxHedgeFraction == 0 || len(p.route) == 1 {
+		return 0
 	}
-	start := time.Now()
-	delay := c.hedges.hedgeDelay(c.pool, start)
-	if delay == 0 || len(p.route) == 1 {
-		reply, err = send(ctx, e, opts...)
-		c.hedges.recordCompletedRead(e, time.Since(start), err)
-		return reply, e, err
-	}
-	h := hedgedRequest[T]{client: c, addr: p.route[p.routeIndex]}
-	h.wg.Add(1)
-	timer := time.AfterFunc(delay, func() { h.run(ctx, cancel, send) })
-	reply, err = send(ctx, e, opts...)
-	took := time.Since(start)
-	if !timer.Stop() {
-		if err == nil {
-			cancel()
-		}
-		h.wg.Wait()
-	}
-	if h.sent {
-		p.advanceRoute()
-		p.numAttempts++
-	}
-	if err == nil || !h.succeeded {
-		c.hedges.recordCompletedRead(e, took, err)
-		return reply, e, err
-	}
-	c.metrics.hedgesWon.Add(1)
-	e.recordReadLatency(took) // e lost the race, so its real latency is at least this long
-	p.recordLatency(e, took, time.Now())
-	p.recordLatency(h.endpoint, h.latency, time.Now())
-	c.hedges.recordCompletedRead(h.endpoint, h.latency, nil)
-	return h.reply, h.endpoint, nil
+	return c.hedges.hedgeDelay(c.pool, now)
 }
 
-// recordCompletedRead records a completed read that was eligible for hedging.
-func (h *hedgeState) recordCompletedRead(responder *endpoint, took time.Duration, err error) {
-	if err == nil {
-		responder.recordReadLatency(took)
-		h.creditBudget()
-	}
+// admitHedge reports whether the next node is healthy, and the retry and hedging budgets allow a hedged read.
+func (p *retryState) admitHedge() bool {
+	c := p.client
+	return !c.pool.shouldAvoid(p.route[p.routeIndex]) && c.retryBudget.hasHeadroom() && c.hedges.trySpendToken()
 }
 
-// hedgedRequest is the second request of a hedged read, sent to another node because the first is
-// slow.
-type hedgedRequest[T any] struct {
-	client *Client
-	addr   string
-	// wg tracks the goroutine that sends the request. Wait for it before reading the fields
-	// below.
-	wg        sync.WaitGroup
-	sent      bool
-	succeeded bool
-	endpoint  *endpoint
-	reply     T
-	latency   time.Duration
-}
-
-// run sends the hedged request if the node is healthy and the retry and hedging budgets allow it.
-// If that request succeeds, run cancels the original one.
-func (h *hedgedRequest[T]) run(ctx context.Context, cancel context.CancelFunc, send attemptFunc[T]) {
-	defer h.wg.Done()
-	start := time.Now()
-	e, err := h.client.pool.getOrCreate(h.addr)
-	if err != nil || e.shouldAvoid(start) || ctx.Err() != nil || !h.client.retryBudget.hasHeadroom() ||
-		!h.client.hedges.trySpendToken() {
-		return
-	}
-	h.sent, h.endpoint = true, e
-	h.client.metrics.hedges.Add(1)
-	if h.reply, err = send(ctx, e); err == nil {
-		h.succeeded, h.latency = true, time.Since(start)
-		cancel()
-	}
+// recordCompletedRead records a successful read that was eligible for hedging.
+func (h *hedgeState) recordCompletedRead(responder *endpoint, took time.Duration) {
+	responder.recordReadLatency(took)
+	h.creditBudget()
 }

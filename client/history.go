@@ -168,13 +168,12 @@ func (c *Client) readPast(
 		ctx, cancel = context.WithTimeout(ctx, o.timeout)
 		defer cancel()
 	}
-	s := pastStream{cancel: func() {}}
-	defer func() { s.cancel() }()
 	op := callSpec{opName: opName, target: routeTarget{bucket: req.GetBucket()}, optionErr: o.validateRead()}
-	reply, err := invoke(ctx, c, op, func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (*pb.HistoryResponse, error) {
-		return s.open(ctx, tryCtx, e, req)
+	s, err := invoke(ctx, c, op, func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (pastStream, error) {
+		return openStream(ctx, tryCtx, e, e.kv.History, req)
 	})
-	for ; err == nil; reply, err = s.next(ctx, opName) {
+	defer s.close()
+	for reply := s.reply; err == nil; reply, err = nextPastReply(ctx, s, opName) {
 		if o.archiveProgress != nil {
 			o.archiveProgress(int64(reply.GetBytesRead()))
 		}
@@ -190,25 +189,9 @@ func (c *Client) readPast(
 }
 
 // pastStream is an open History call.
-type pastStream struct {
-	stream grpc.ServerStreamingClient[pb.HistoryResponse]
-	addr   string
-	cancel context.CancelFunc
-}
+type pastStream = replyStream[pb.HistoryResponse]
 
-// open returns the first response. After that, the stream outlives tryCtx, the context of the attempt.
-func (s *pastStream) open(ctx, tryCtx context.Context, e *endpoint, req *pb.HistoryRequest) (_ *pb.HistoryResponse, err error) {
-	s.cancel()
-	ctx, s.cancel = context.WithCancel(valuesContext{ctx, tryCtx})
-	defer context.AfterFunc(tryCtx, s.cancel)()
-	if s.stream, err = e.kv.History(ctx, req); err != nil {
-		return nil, err
-	}
-	s.addr = e.addr
-	return s.stream.Recv()
-}
-
-func (s *pastStream) next(ctx context.Context, opName string) (*pb.HistoryResponse, error) {
+func nextPastReply(ctx context.Context, s pastStream, opName string) (*pb.HistoryResponse, error) {
 	reply, err := s.stream.Recv()
 	switch {
 	case err == nil:

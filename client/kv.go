@@ -58,11 +58,12 @@ func (c *Client) put(
 		s := o.session // if the closure below captured o, o would escape to the heap
 		request := &pb.PutRequest{
 			Bucket: bucket, Key: key.proto(), Value: value,
-			Context: o.causalContext.Bytes(), RequestId: w.id[:],
+			Context: o.causalContext.Bytes(), RequestId: w.id[:], Attempt: o.initialAttempt(o.requestID),
 			Options: o.writeOptionsProto(c.opts.datacenter), Ttl: o.ttl,
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
-			request.Attempt = w.beginAttempt()
+			w.date()
+			request := declareRetry(ctx, request)
 			if s != nil {
 				reply, err := s.send(ctx, e, request, opts)
 				return reply.GetPut(), err
@@ -96,9 +97,11 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 		request := &pb.DeleteRequest{
 			Bucket: bucket, Key: key.proto(),
 			Context: o.causalContext.Bytes(), RequestId: w.id[:], Options: o.writeOptionsProto(c.opts.datacenter),
+			Attempt: o.initialAttempt(o.requestID),
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.DeleteResponse, error) {
-			request.Attempt = w.beginAttempt()
+			w.date()
+			request := declareRetry(ctx, request)
 			if s != nil {
 				reply, err := s.send(ctx, e, request, opts)
 				return reply.GetDelete(), err

@@ -18,6 +18,8 @@ const (
 	initialConcurrency     = 16
 	maxConcurrency         = 4096
 	maxThrottledValueBytes = 64 << 10
+	// maxWaitingCalls only bounds the queue. A waiting call costs little more than its caller's goroutine.
+	maxWaitingCalls = 1 << 16
 )
 
 // acquireConcurrencySlot acquires a concurrency slot for an attempt. Multi-item calls and large
@@ -27,11 +29,16 @@ func (p *retryState) acquireConcurrencySlot(ctx context.Context, e *endpoint) (*
 	if callopts.From(ctx).Priority {
 		return nil, nil
 	}
-	if p.call.attemptTimeout == 0 || p.call.attemptTimeout > attemptTimeout(maxThrottledValueBytes) ||
-		p.call.retrySafety == kindRead && e.mux.hasLargeValues(p.call.target.bucket) {
+	if p.call.attemptTimeout == 0 || p.movesLargeValue(e) {
 		return nil, nil
 	}
 	return p.client.limiterFor(p.allowance).Acquire(ctx)
+}
+
+// movesLargeValue reports whether the call sends many bytes, or can expect many from e.
+func (p *retryState) movesLargeValue(e *endpoint) bool {
+	return p.call.isLargeBatch || p.call.attemptTimeout > attemptTimeout(maxThrottledValueBytes) ||
+		p.call.attemptTimeout > 0 && p.call.retrySafety == kindRead && e.mux.hasLargeValues(p.call.target.bucket)
 }
 
 // throttledError returns the error for an attempt that did not get a concurrency slot.

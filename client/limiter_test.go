@@ -77,3 +77,27 @@ func TestConcurrencyLimitTimeout(t *testing.T) {
 		}
 	})
 }
+
+func TestBurstIsWorkedOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		cluster.Intercept(delayGetsAndPuts(10 * time.Millisecond))
+		var calls sync.WaitGroup
+		var numFailed atomic.Int64
+		for i := range 12_000 {
+			calls.Go(func() {
+				if _, err := c.Put(t.Context(), bucket, client.NewKey(fmt.Sprint(i), ""), nil); err != nil {
+					numFailed.Add(1)
+				}
+			})
+		}
+		calls.Wait()
+		if n := numFailed.Load(); n > 0 {
+			t.Errorf("%d calls failed", n)
+		}
+		if n := c.Stats().Retries; n > 0 {
+			t.Errorf("%d attempts were retried", n)
+		}
+	})
+}

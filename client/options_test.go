@@ -45,7 +45,7 @@ func TestEarliestDeadlineApplies(t *testing.T) {
 		const short = time.Second
 		c := openClient(t, cluster, client.DefaultCallTimeout(time.Minute))
 		shortTimeoutClient := openClient(t, cluster, client.DefaultCallTimeout(short))
-		serverTimeouts := make(chan time.Duration, 10)
+		serverTimeouts := make(chan time.Duration, client.DefaultTries)
 		cluster.Intercept(func(ctx context.Context, method string, _ any) error {
 			if method != "Get" {
 				return nil
@@ -80,8 +80,10 @@ func TestEarliestDeadlineApplies(t *testing.T) {
 			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s: %v", test.name, err)
 			}
-			if d := <-serverTimeouts; d > short {
-				t.Errorf("%s: the server received a timeout of %v", test.name, d)
+			for more := true; more; more = len(serverTimeouts) > 0 {
+				if d := <-serverTimeouts; d > short {
+					t.Errorf("%s: the server received a timeout of %v", test.name, d)
+				}
 			}
 		}
 		if _, err := client.Open(t.Context(), cluster.Addrs(),

@@ -80,7 +80,7 @@ func invokeWrite[T any](
 	defer func() { w.end(ctx, err) }()
 	deadline := c.opts.callDeadline(ctx, op.timeout, time.Now())
 	for numIDs := 1; ; numIDs++ {
-		op.identity = &writeIdentity{id: op.requestID, attempt: o.initialAttempt(o.requestID), numRejectedIDs: numIDs - 1}
+		op.identity = &writeIdentity{id: op.requestID, numRejectedIDs: numIDs - 1}
 		if o.requestID.IsZero() {
 			op.identity.clock = c.requestIDs.clock
 		}

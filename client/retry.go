@@ -108,8 +108,8 @@ func (b *retryBackoff) next() time.Duration {
 func (b *retryBackoff) reset() { b.delays.Reset() }
 
 const (
-	// baseAttemptTimeout is the maximum timeout for the first attempt of a single-item call if the
-	// client has other nodes to try. In a fast cluster, the timeout shrinks to attemptTimeoutFactor
+	// baseAttemptTimeout is the longest time for which the first attempt of a single-item call may be
+	// silent before the next one starts. In a fast cluster, the time shrinks to attemptTimeoutFactor
 	// times the typical latency, but not below minAttemptTimeout.
 	baseAttemptTimeout   = 500 * time.Millisecond
 	minAttemptTimeout    = 100 * time.Millisecond
@@ -125,7 +125,7 @@ func attemptTimeout(bytes int) time.Duration {
 }
 
 // attemptTimeoutReduction returns how much to subtract from baseAttemptTimeout, so that a hung node
-// is abandoned sooner in a fast cluster. typical is the median latency across nodes, or 0 if
+// is overtaken sooner in a fast cluster. typical is the median latency across nodes, or 0 if
 // unknown.
 func attemptTimeoutReduction(typical time.Duration) time.Duration {
 	if typical == 0 {

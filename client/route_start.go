@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/starling-db/starling/ring"
 )
@@ -25,7 +24,7 @@ func (d *discovery) routeStart(to routeTarget) (route []string, isPartial bool) 
 	if !t.epoch.Joint() {
 		ids = t.epoch.Guardians(p, group)
 	}
-	offset, now := d.firstOwner(&to, owners), time.Now()
+	offset := d.firstOwner(&to, owners)
 	route = make([]string, 0, routeStartLength)
 	for i, id := range ids {
 		if i < owners {
@@ -36,7 +35,7 @@ func (d *discovery) routeStart(to routeTarget) (route []string, isPartial bool) 
 			break
 		}
 		isPreferred := node.liveness == rankAlive && (d.datacenter == "" || node.datacenter == d.datacenter)
-		if !isPreferred || node.addr == to.avoidAddr || slices.Contains(route, node.addr) || d.pool.shouldAvoid(node.addr, now) {
+		if !isPreferred || node.addr == to.avoidAddr || slices.Contains(route, node.addr) || d.pool.shouldAvoid(node.addr) {
 			continue
 		}
 		if route = append(route, node.addr); len(route) == routeStartLength {

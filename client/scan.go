@@ -69,10 +69,8 @@ type scanStream struct {
 	options  ScanOptions
 	callOpts *callOptions
 
-	// stream is nil before the first page and after a failure.
-	stream grpc.ServerStreamingClient[pb.ScanResponse]
-	// cancel closes the stream, whose context outlives the call that opened it.
-	cancel context.CancelFunc
+	// open is zero before the first page and after a failure.
+	open replyStream[pb.ScanResponse]
 	// finished is true after the last page.
 	finished bool
 	// serverIgnoresPrefix is true once a node has returned an item that does not match
@@ -95,10 +93,7 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	}
 	op := callSpec{opName: "scan", target: routeTarget{bucket: r.bucket, level: r.callOpts.readLevel()},
 		timeout: r.callOpts.timeout, optionErr: r.callOpts.validateRead()}
-	reply, err := invoke(ctx, r.client, op,
-		func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (*pb.ScanResponse, error) {
-			return r.receive(valuesContext{ctx, tryCtx}, tryCtx, e)
-		})
+	reply, err := r.receive(ctx, op)
 	if err != nil {
 		return Page{}, err
 	}
@@ -149,56 +144,38 @@ func countUpToNthMatch(items []*pb.Item, prefix []byte, n int) int {
 	return len(items)
 }
 
-// valuesContext takes its cancellation from the embedded Context and its values from another. A
-// stream uses it to outlive the attempt that opened it, while keeping that attempt's tracing
-// values.
-type valuesContext struct {
-	context.Context
-	values context.Context
-}
-
-func (c valuesContext) Value(key any) any { return c.values.Value(key) }
-
-// receive reads one reply, first opening a stream to e if necessary. It returns a nil reply at the
-// end of the stream. scanCtx bounds the stream's lifetime, and tryCtx bounds the wait for this
-// reply.
-func (r *scanStream) receive(scanCtx, tryCtx context.Context, e *endpoint) (*pb.ScanResponse, error) {
-	if r.stream == nil {
-		var ctx context.Context
-		ctx, r.cancel = context.WithCancel(scanCtx)
-		limit := max(r.options.Limit, 0)
-		if r.serverIgnoresPrefix {
-			limit = r.rereadLimit
-		}
-		r.streamHasLimit = limit > 0
-		stream, err := e.kv.Scan(ctx, &pb.ScanRequest{
-			Bucket: r.bucket, ResumeToken: r.options.Resume, Limit: uint64(limit),
-			KeysOnly: r.options.KeysOnly, Prefix: r.options.Prefix,
-			Options: r.callOpts.readOptionsProto(r.client.opts.datacenter),
+// receive reads one reply, or nil at the end of the stream. The first attempt continues the open stream, if there
+// is one. Every other attempt opens its own.
+func (r *scanStream) receive(ctx context.Context, op callSpec) (*pb.ScanResponse, error) {
+	limit := max(r.options.Limit, 0)
+	if r.serverIgnoresPrefix {
+		limit = r.rereadLimit
+	}
+	previous := r.open
+	next, err := invoke(ctx, r.client, op,
+		func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (s replyStream[pb.ScanResponse], err error) {
+			if previous.stream != nil && !historyOf(tryCtx).isRepeat {
+				s, err = previous.receive(tryCtx)
+			} else {
+				s, err = openStream(ctx, tryCtx, e, e.kv.Scan, &pb.ScanRequest{
+					Bucket: r.bucket, ResumeToken: r.options.Resume, Limit: uint64(limit),
+					KeysOnly: r.options.KeysOnly, Prefix: r.options.Prefix,
+					Options: r.callOpts.readOptionsProto(r.client.opts.datacenter),
+				})
+			}
+			if errors.Is(err, io.EOF) {
+				return s, nil
+			}
+			return s, err
 		})
-		if err != nil {
-			r.close()
-			return nil, err
-		}
-		r.stream = stream
+	if r.open = next; next.stream != previous.stream {
+		previous.close()
+		r.streamHasLimit = limit > 0
 	}
-	// Recv has no deadline of its own, so cancel the stream when this attempt times out.
-	stop := context.AfterFunc(tryCtx, r.cancel)
-	reply, err := r.stream.Recv()
-	stop()
-	if errors.Is(err, io.EOF) {
-		return nil, nil
-	}
-	if err != nil {
-		r.close()
-		return nil, err
-	}
-	return reply, nil
+	return next.reply, err
 }
 
 func (r *scanStream) close() {
-	if r.cancel != nil {
-		r.cancel()
-	}
-	r.stream, r.cancel = nil, nil
+	r.open.close()
+	r.open = replyStream[pb.ScanResponse]{}
 }

@@ -195,6 +195,7 @@ func (s *sessionMux) readLoop(st sessionStream) error {
 		if err != nil {
 			return err
 		}
+		s.received.replies.Add(int64(len(frame.GetReplies())))
 		done = s.matchReplies(frame.GetReplies(), done[:0])
 		now := time.Now()
 		for _, c := range done {

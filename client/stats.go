@@ -147,7 +147,7 @@ func (d *discovery) nodeStats(now time.Time) []NodeStats {
 	for addr := range d.addresses(t) {
 		n := NodeStats{Addr: addr}
 		if e := endpoints[addr]; e != nil {
-			n = e.stats(now)
+			n = e.stats()
 		}
 		switch ranks[addr] { // a seed address that is not in the ring defaults to rankAlive
 		case rankDead:
@@ -161,14 +161,14 @@ func (d *discovery) nodeStats(now time.Time) []NodeStats {
 	return nodes
 }
 
-func (e *endpoint) stats(now time.Time) NodeStats {
+func (e *endpoint) stats() NodeStats {
 	n := NodeStats{Addr: e.addr, Connected: e.conn == nil || e.conn.GetState() == connectivity.Ready}
 	n.Session = n.Connected && e.mux.hasStream()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	n.Latency = e.outlier.latency
 	switch {
-	case now.UnixNano() < e.avoidUntilNanos.Load():
+	case e.hasFailed():
 		n.Avoided = "failed"
 	case e.outlier.ejected:
 		n.Avoided = "slow"

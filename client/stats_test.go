@@ -179,6 +179,7 @@ func TestStatsShowNodes(t *testing.T) {
 			mustGet(t, c, key)
 		}
 		want("one takes no requests", avoided(map[*memcluster.Node]string{owners[0]: "slow", owners[1]: "failed"})...)
+		owners[1].Intercept(nil) // its next probe succeeds
 		cluster.SetLiveness(owners[0].Name, pb.Liveness_LIVENESS_DEAD)
 		cluster.SetLiveness(owners[2].Name, pb.Liveness_LIVENESS_SUSPECT)
 		time.Sleep(5 * time.Second) // wait for the next ring refresh

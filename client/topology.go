@@ -212,7 +212,7 @@ func (d *discovery) route(to routeTarget) []string {
 	}
 	offset := d.firstOwner(&to, owners)
 	r := routeBuilder{
-		now: time.Now(), pool: d.pool, avoidAddr: to.avoidAddr, addedAddrs: make(map[string]bool, len(nodes)+len(d.seeds)),
+		pool: d.pool, avoidAddr: to.avoidAddr, addedAddrs: make(map[string]bool, len(nodes)+len(d.seeds)),
 	}
 	if to.seedsFirst {
 		r.addAll(d.seeds)
@@ -233,7 +233,6 @@ func (d *discovery) route(to routeTarget) []string {
 
 // routeBuilder builds a route, the ordered list of distinct node addresses that a call tries.
 type routeBuilder struct {
-	now                          time.Time
 	pool                         *endpointPool
 	avoidAddr                    string // address of a node to try last
 	addedAddrs                   map[string]bool
@@ -245,7 +244,7 @@ func (r *routeBuilder) add(addr string) {
 		return
 	}
 	r.addedAddrs[addr] = true
-	if addr == r.avoidAddr || r.pool.shouldAvoid(addr, r.now) {
+	if addr == r.avoidAddr || r.pool.shouldAvoid(addr) {
 		r.avoidedAddrs = append(r.avoidedAddrs, addr)
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -130,20 +131,24 @@ func (t touchCall) send(ctx context.Context, versions []*pb.Dot, o *callOptions,
 		Bucket: t.bucket, Key: t.key.proto(), Ttl: o.ttl, Versions: versions, Fence: o.fencingToken,
 		RequestId: id[:], Again: op.hasCallerRequestID, Options: o.writeOptionsProto(t.client.opts.datacenter),
 	}
-	request.Options.R = o.r.proto() // the coordinator also reads the item
-	unsupported := false
+	request.Options.R = o.r.proto()           // the coordinator also reads the item
+	var unsupported, maybeApplied atomic.Bool // attempts can overlap
 	once := func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
 		var to peer.Peer
-		reply, err := e.kv.Touch(ctx, request, append(slices.Clip(opts), grpc.Peer(&to))...)
-		request.Again, unsupported = true, status.Code(err) == codes.Unimplemented
-		if err != nil && !unsupported {
+		reply, err := e.kv.Touch(ctx, declareRetry(ctx, request), append(slices.Clip(opts), grpc.Peer(&to))...)
+		isUnimplemented := status.Code(err) == codes.Unimplemented
+		if status.Code(err) != codes.Canceled {
+			unsupported.Store(isUnimplemented)
+		}
+		if err != nil && !isUnimplemented {
 			failed := failedAttempt{err: newError(t.opName, e.addr, status.Convert(err)), maybeSent: to.Addr != nil}
-			*uncertain = *uncertain || !failed.hadNoEffect()
+			maybeApplied.CompareAndSwap(false, !failed.hadNoEffect())
 		}
 		return reply, err
 	}
 	reply, err := invoke(ctx, t.client, op, once)
-	if unsupported {
+	*uncertain = *uncertain || maybeApplied.Load()
+	if err != nil && unsupported.Load() {
 		return nil, ErrUnsupported
 	}
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 )
 
 // Tracer holds the hooks that a Client invokes during calls. Install it with [Trace]. Any hook may
@@ -76,26 +75,4 @@ func (t *Tracer) traceparentInterceptor(
 		ctx = metadata.AppendToOutgoingContext(ctx, traceparentHeader, parent)
 	}
 	return invoke(ctx, method, req, reply, conn, opts...)
-}
-
-// withAttemptTracing wraps send so that each request is reported to the Tracer. ctx is the call's
-// context. The parameter first is the node that the attempt goes to initially. A request to any
-// other node is reported as a hedge.
-func withAttemptTracing[T any](
-	ctx context.Context, p *retryState, first *endpoint, send attemptFunc[T],
-) attemptFunc[T] {
-	onAttempt := p.client.opts.tracer.Attempt
-	if onAttempt == nil {
-		return send
-	}
-	return func(tryCtx context.Context, e *endpoint, opts ...grpc.CallOption) (T, error) {
-		a := TracedAttempt{Addr: e.addr, Began: time.Now(), Hedge: e != first}
-		reply, err := send(tryCtx, e, opts...)
-		a.Took = time.Since(a.Began)
-		if err != nil {
-			a.Err = p.attemptError(e.addr, status.Convert(err), p.call.overwritesAllVersions)
-		}
-		onAttempt(ctx, a)
-		return reply, err
-	}
 }

@@ -140,10 +140,7 @@ func (t Transactions) send(
 ) (*pb.TransactResponse, error) {
 	return invoke(ctx, t.client, op,
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.TransactResponse, error) {
-			// Mark any further attempt as a retry, because this attempt may take effect even if it
-			// fails.
-			defer func() { request.Again = true }()
-			return e.transactions.Transact(ctx, request, opts...)
+			return e.transactions.Transact(ctx, declareRetry(ctx, request), opts...)
 		})
 }
 

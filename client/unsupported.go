@@ -191,17 +191,24 @@ func unsupportedMessage(feature string, nodes []string) string {
 		": upgrade all nodes"
 }
 
+// replyFrom is a reply with the address that sent it.
+type replyFrom[Reply any] struct {
+	reply Reply
+	addr  string
+}
+
 // invokeClusterChecked is like invokeCluster, for a request with fields that an old node would
 // silently ignore. ignored returns the feature that the reply shows to be missing, or "".
 func invokeClusterChecked[Request, Reply any](ctx context.Context, c *Client, op callSpec,
 	method func(pb.ClusterClient, context.Context, Request, ...grpc.CallOption) (Reply, error), request Request,
 	ignored func(Reply) string,
 ) (Reply, error) {
-	var addr string // of the last attempt; cluster calls are not hedged
-	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (Reply, error) {
-		addr = e.addr
-		return method(e.cluster, ctx, request, opts...)
-	})
+	answer, err := invoke(ctx, c, op,
+		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (replyFrom[Reply], error) {
+			reply, err := method(e.cluster, ctx, request, opts...)
+			return replyFrom[Reply]{reply, e.addr}, err
+		})
+	reply, addr := answer.reply, answer.addr
 	if err != nil {
 		return reply, err
 	}

@@ -46,12 +46,15 @@ func (c *Client) WaitChange(
 	}
 	op := callSpec{
 		opName: "wait for a change", target: routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true},
-		timeout: longPollTimeout, optionErr: o.optionErr, feature: "waiting for a change",
+		timeout: longPollTimeout, optionErr: o.optionErr, feature: "waiting for a change", isLongPoll: true,
 	}
 	maxSilence := initialPingTimeout
 	for {
 		reply, unresponsiveNode, err := pollChange(ctx, c, op, request, maxSilence)
 		if unresponsiveNode != nil { // fail over, and double maxSilence in case all nodes are merely slow
+			if c.discovery.mayBeProxy(unresponsiveNode.addr) {
+				c.pool.replace(unresponsiveNode)
+			}
 			unresponsiveNode.markFailed(time.Now())
 			op.target.avoidAddr, maxSilence = unresponsiveNode.addr, 2*maxSilence
 			continue

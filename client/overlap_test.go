@@ -1,0 +1,244 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/lease"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// repeatableCalls creates buckets, and returns a call of each kind that is safe to repeat.
+func repeatableCalls(t *testing.T, c *client.Client) map[string]func(context.Context) error {
+	for name, conflict := range map[string]client.Conflict{
+		"lww": client.ConflictLWW, "linear": client.ConflictLinearizable, "counters": client.ConflictCounter,
+	} {
+		if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: name, Conflict: conflict}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	k := client.NewKey("k", "")
+	errorOf := func(_ any, err error) error { return err }
+	return map[string]func(context.Context) error{
+		"get":     func(ctx context.Context) error { return errorOf(c.Get(ctx, bucket, k)) },
+		"set":     func(ctx context.Context) error { return errorOf(c.Set(ctx, bucket, k, nil)) },
+		"lww put": func(ctx context.Context) error { return errorOf(c.Put(ctx, "lww", k, nil)) },
+		"delete":  func(ctx context.Context) error { return errorOf(c.Delete(ctx, bucket, client.NewKey("d", ""))) },
+		"counter": func(ctx context.Context) error { return errorOf(c.Counter("counters", k).Add(ctx, 1)) },
+		"number":  func(ctx context.Context) error { return errorOf(c.Add(ctx, "linear", k, 1)) },
+		"batch":   func(ctx context.Context) error { return c.BatchPut(ctx, "lww", []client.PutItem{{Key: k}})[0].Err },
+		"list":    func(ctx context.Context) error { return errorOf(c.ListBuckets(ctx)) },
+		"scan": func(ctx context.Context) error {
+			for _, err := range c.Scan(ctx, bucket, client.ScanOptions{}) {
+				return err
+			}
+			return nil
+		},
+	}
+}
+
+func runAll(t *testing.T, calls map[string]func(context.Context) error, timeout time.Duration) {
+	var running sync.WaitGroup
+	for name, call := range calls {
+		running.Go(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			if err := call(ctx); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
+	running.Wait()
+}
+
+func TestFrozenNodeBehindALoadBalancer(t *testing.T) {
+	for name, dialNode := range map[string]func(context.Context) error{"refused": refuse, "firewalled": dropPackets} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) {
+				r := newRelay(t)
+				r.dialNode = dialNode
+				c := r.open(t, balancerAddr)
+				calls := repeatableCalls(t, c)
+				for i := range 150 { // more than the retry budget
+					calls[strconv.Itoa(i)] = calls["get"]
+				}
+				held, err := lease.Acquire(t.Context(), c, "lease", lease.TTL(6*time.Second))
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer held.Release()
+				for node := range 6 {
+					r.frozen[node%3].Store(true)
+					if node >= 3 {
+						time.Sleep(8 * time.Second) // the lease finds the frozen node alone
+					}
+					for range 8 {
+						runAll(t, calls, client.DefaultTimeout)
+						time.Sleep(3 * time.Second)
+					}
+					r.frozen[node%3].Store(false)
+				}
+				if err := context.Cause(held.Context()); err != nil {
+					t.Error(err)
+				}
+				if n, err := c.Counter("counters", client.NewKey("k", "")).Value(t.Context()); n != 48 {
+					t.Errorf("the counter is %d (%v), want 48", n, err)
+				}
+			})
+		})
+	}
+}
+
+// testOneAndThreeAddresses runs test with a client that reaches only the load balancer, and with a direct one.
+func testOneAndThreeAddresses(t *testing.T, test func(*testing.T, *relay, *client.Client)) {
+	t.Run("one address", func(t *testing.T) {
+		testcluster.Test(t, func(t *testing.T) {
+			r := newRelay(t)
+			r.dialNode = refuse
+			test(t, r, r.open(t, balancerAddr))
+		})
+	})
+	t.Run("three addresses", func(t *testing.T) {
+		testcluster.Test(t, func(t *testing.T) {
+			r := newRelay(t)
+			test(t, r, r.open(t, r.ClientAddr(0)))
+		})
+	})
+}
+
+func TestSlowReplyWithinTheTimeout(t *testing.T) {
+	testOneAndThreeAddresses(t, func(t *testing.T, r *relay, c *client.Client) {
+		calls := repeatableCalls(t, c)
+		for range 10 {
+			runAll(t, calls, client.DefaultTimeout)
+		}
+		r.replyDelay.Store(int64(600 * time.Millisecond))
+		for range 10 {
+			runAll(t, calls, time.Second)
+		}
+	})
+}
+
+func TestLargeValueOnAThinLink(t *testing.T) {
+	testOneAndThreeAddresses(t, func(t *testing.T, r *relay, c *client.Client) {
+		k, value := client.NewKey("large", ""), make([]byte, 10_000_000)
+		for i := range 100 { // the client learns to expect quick replies
+			mustGet(t, c, mustPutKey(t, c, i))
+			time.Sleep(10 * time.Millisecond)
+		}
+		for _, seconds := range []int{4, 8} {
+			r.bytesPerSecond.Store(int64(len(value) / seconds))
+			before := r.numBytes.Load()
+			if _, err := c.Set(t.Context(), bucket, k, value); err != nil {
+				t.Fatalf("a transfer of %d s: %v", seconds, err)
+			}
+			mustGet(t, c, k)
+			mustGet(t, c, k)
+			if copies := float64(r.numBytes.Load()-before) / float64(len(value)); copies > 3.5 {
+				t.Errorf("three transfers of %d s carried %.1f copies", seconds, copies)
+			}
+		}
+	})
+}
+
+func mustPutKey(t *testing.T, c *client.Client, i int) client.Key {
+	k := client.NewKey(strconv.Itoa(i), "")
+	mustPut(t, c, k, "v")
+	return k
+}
+
+func TestFailedNodeIsTrustedAfterAProbe(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		r := newRelay(t)
+		c := r.open(t, r.ClientAddr(0))
+		r.frozen[1].Store(true)
+		numDelayed := 0
+		for i := range 200 {
+			start := time.Now()
+			if mustPutKey(t, c, i); time.Since(start) >= 100*time.Millisecond {
+				numDelayed++
+			}
+			time.Sleep(200 * time.Millisecond)
+		}
+		if numDelayed != 1 {
+			t.Errorf("%d calls waited for the frozen node, want 1", numDelayed)
+		}
+		r.frozen[1].Store(false)
+		time.Sleep(10 * time.Second)
+		for _, node := range c.Stats().Nodes {
+			if node.Avoided != "" {
+				t.Errorf("%s is avoided as %s", node.Addr, node.Avoided)
+			}
+		}
+	})
+}
+
+// The node refuses the first attempt after the client has sent a retry, which then finds the condition true.
+func TestRefusalOfAFirstAttemptAwaitsItsRetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 3)
+		c, k := openClient(t, cluster), client.NewKey("k", "")
+		if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "b", Conflict: client.ConflictLinearizable}); err != nil {
+			t.Fatal(err)
+		}
+		cluster.Intercept(func(_ context.Context, _ string, request any) error {
+			if change, ok := request.(*pb.ChangeRequest); ok && change.GetAgain() {
+				time.Sleep(500 * time.Millisecond)
+			} else if ok {
+				time.Sleep(600 * time.Millisecond)
+			}
+			return nil
+		})
+		var other sync.WaitGroup
+		defer other.Wait()
+		other.Go(func() {
+			time.Sleep(700 * time.Millisecond)
+			if _, err := c.Put(t.Context(), "b", k, []byte("theirs")); err != nil {
+				t.Error(err)
+			}
+		})
+		_, err := c.Put(t.Context(), "b", k, []byte("mine"), client.IfPresent())
+		time.Sleep(5 * time.Second)
+		if err != nil {
+			got, _ := c.Get(t.Context(), "b", k)
+			t.Errorf("got %v, and the item has %+v", err, got)
+		}
+	})
+}
+
+// A node lets a first attempt overwrite newer values until its deadline, so no retry may start before then.
+func TestRetryWaitsForTheDeadlineOfAFirstLWWAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
+		if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "b", Conflict: client.ConflictLWW}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * client.DefaultRefresh)
+		var firstDeadline atomic.Pointer[time.Time]
+		cluster.Intercept(func(ctx context.Context, _ string, request any) error {
+			put, ok := request.(*pb.PutRequest)
+			switch deadline, _ := ctx.Deadline(); {
+			case ok && put.GetAttempt() == pb.Attempt_ATTEMPT_FIRST:
+				firstDeadline.Store(&deadline)
+				time.Sleep(2 * time.Second)
+				return errors.New("paused")
+			case ok && time.Now().Before(*firstDeadline.Load()):
+				t.Errorf("the retry came %v before the first attempt's deadline", time.Until(*firstDeadline.Load()))
+			}
+			return nil
+		})
+		if _, err := c.Put(t.Context(), "b", client.NewKey("k", ""), nil); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+	})
+}
