@@ -10,6 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/lease"
@@ -131,7 +134,9 @@ func TestLargeValueOnAThinLink(t *testing.T) {
 	testOneAndThreeAddresses(t, func(t *testing.T, r *relay, c *client.Client) {
 		k, value := client.NewKey("large", ""), make([]byte, 10_000_000)
 		for i := range 100 { // the client learns to expect quick replies
-			mustGet(t, c, mustPutKey(t, c, i))
+			small := client.NewKey(strconv.Itoa(i), "")
+			mustPut(t, c, small, "v")
+			mustGet(t, c, small)
 			time.Sleep(10 * time.Millisecond)
 		}
 		for _, seconds := range []int{4, 8} {
@@ -149,34 +154,28 @@ func TestLargeValueOnAThinLink(t *testing.T) {
 	})
 }
 
-func mustPutKey(t *testing.T, c *client.Client, i int) client.Key {
-	k := client.NewKey(strconv.Itoa(i), "")
-	mustPut(t, c, k, "v")
-	return k
-}
-
 func TestFailedNodeIsTrustedAfterAProbe(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		r := newRelay(t)
-		c := r.open(t, r.ClientAddr(0))
-		r.frozen[1].Store(true)
-		numDelayed := 0
-		for i := range 200 {
-			start := time.Now()
-			if mustPutKey(t, c, i); time.Since(start) >= 100*time.Millisecond {
-				numDelayed++
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 3)
+		c, k := openClient(t, cluster), client.NewKey("k", "")
+		mustPut(t, c, k, "v")
+		owner := cluster.Owners(t, k.Partition)[0]
+		countPutsAtOwner := func(d time.Duration) int {
+			before := owner.Calls("Put")
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
+				if _, err := c.Set(t.Context(), bucket, k, nil); err != nil {
+					t.Fatal(err)
+				}
 			}
-			time.Sleep(200 * time.Millisecond)
+			return owner.Calls("Put") - before
 		}
-		if numDelayed != 1 {
-			t.Errorf("%d calls waited for the frozen node, want 1", numDelayed)
+		owner.Intercept(func(context.Context, string, any) error { return status.Error(codes.Unavailable, "broken") })
+		if n := countPutsAtOwner(20 * time.Second); n != 1 {
+			t.Errorf("%d calls went to the failed node, want 1", n)
 		}
-		r.frozen[1].Store(false)
-		time.Sleep(10 * time.Second)
-		for _, node := range c.Stats().Nodes {
-			if node.Avoided != "" {
-				t.Errorf("%s is avoided as %s", node.Addr, node.Avoided)
-			}
+		owner.Intercept(nil)
+		if countPutsAtOwner(3*time.Second) == 0 {
+			t.Error("no call went to the node after it had recovered")
 		}
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 )
 
 // Attempts overlap, so the first attempt of a write can be acknowledged while its retry is still on its way.
@@ -284,6 +285,7 @@ func TestLateRetryChangesNothing(t *testing.T) {
 }
 
 func TestLateRetryOfAnEvictedRequestID(t *testing.T) {
+	long.Test(t)
 	testOverlap(t, lateRetry{pb.Attempt_ATTEMPT_FIRST, slices.Repeat([]string{"20"}, 140), time.Second}.test)
 }
 
