@@ -29,7 +29,7 @@ const (
 /usr/bin/python3 -m pip --python env/bin/python install --find-links "$packages" "starling-db==$version"
 ls env/lib/*/site-packages/starling/py.typed
 run() { env/bin/python -I "$1"; }`
-	// This environment sees Debian's setuptools and aiohttp.
+	// This environment sees Debian's setuptools.
 	installFromGit = `/usr/bin/python3 -m venv --without-pip --system-site-packages env
 env/bin/python -m pip install --no-build-isolation "git+file://$checkout#subdirectory=clients/python"
 run() { env/bin/python -I "$1"; }`

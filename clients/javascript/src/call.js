@@ -107,6 +107,7 @@ class Call {
   #advance() {
     const now = performance.now();
     if (this.#open.length === 0 && this.#retry?.at === Infinity) throw this.#retry.error;
+    if (this.#open.length > 1 && this.#policy.kind === 'read') this.#keepOneResponse();
     if (this.#nextStart() <= now) this.#start();
     let next = this.#nextStart();
     for (const { endpoint, exchange } of this.#open) {
@@ -115,6 +116,19 @@ class Call {
       next = Math.min(next, limit);
     }
     return Math.max(next - now, 0);
+  }
+
+  /** Closes the rivals of a response that has begun, whose copies of it would compete for the link. */
+  #keepOneResponse() {
+    const { startedAt } = this.#open[this.#open.length - 1].exchange;
+    // A response that began before the latest attempt has stalled, or that attempt would not exist.
+    const receiving = this.#open.find(({ exchange }) => exchange.respondedAt >= startedAt);
+    if (!receiving) return;
+    this.#noteOvertaken(receiving);
+    for (let i = this.#open.length - 1; i >= 0; i--) {
+      if (this.#open[i] !== receiving) this.#abandon(i, 'SUPERSEDED');
+    }
+    this.#retry = undefined;
   }
 
   /** Returns the monotonic time at which the next attempt is due. */

@@ -33,17 +33,20 @@ class Exchange {
   sent;
   /** @type {Reply | StarlingError | undefined} An error's outcome is `unknown` if a node may have acted. */
   result;
+  /** The monotonic time at which a successful response began, if it has. */
+  respondedAt = -Infinity;
   #outgoing;
   #endpoint;
-  #onEnd;
+  #onChange;
 
   /**
    * @param {Endpoint} endpoint @param {Message} message
-   * @param {import('node:tls').SecureContext | undefined} context @param {() => void} onEnd Follows `result`.
+   * @param {import('node:tls').SecureContext | undefined} context
+   * @param {() => void} onChange Follows `result`, and also the start of a response that is slow to finish.
    */
-  constructor(endpoint, message, context, onEnd) {
+  constructor(endpoint, message, context, onChange) {
     this.#endpoint = endpoint;
-    this.#onEnd = onEnd;
+    this.#onChange = onChange;
     const outgoing = this.#outgoing = endpoint.request(message, context);
     this.sent = outgoing.reusedSocket;
     if (!this.sent) {
@@ -85,7 +88,7 @@ class Exchange {
   /** @param {Reply | StarlingError} result */
   #end(result) {
     this.result ??= result;
-    this.#onEnd();
+    this.#onChange();
   }
 
   /** @param {Buffer} rest */
@@ -103,11 +106,12 @@ class Exchange {
     const [status, endpoint] = [incoming.statusCode ?? 0, this.#endpoint];
     this.progressAt = performance.now();
     if (message.stream && status === 200) return this.#end({ status, incoming, body: Buffer.alloc(0), endpoint });
+    if (status <= 300) this.respondedAt = this.progressAt;
     /** @type {Buffer[]} */
     const chunks = [];
     incoming.on('data', (chunk) => {
-      chunks.push(chunk);
       this.progressAt = performance.now();
+      if (chunks.push(chunk) === 2) this.#onChange(); // a small response should not cost a second wake-up
     });
     incoming.on('end', () => {
       this.#end(interpret(message, { status, incoming, body: Buffer.concat(chunks), json: undefined, endpoint }));

@@ -31,6 +31,8 @@
 
 const MAX_ATTEMPT_MS = 60_000;
 const MIN_HEDGE_DELAY_MS = 50;
+// Nodes refuse a late touch only if the change that it would undo is this much newer than its request ID.
+const MIN_TOUCH_DELAY_MS = 500;
 const RECENT_DURATIONS = 16;
 
 /** @type {Record<string, Action | undefined>} */
@@ -85,13 +87,14 @@ const backoff = (round, random) => Math.min(25 * 2 ** round, 1000) * (0.5 + rand
  * @param {number} attempts The number of attempts so far.
  * @param {number} median The median duration of recent attempts.
  */
-function hedgeDelay({ kind, bulk, urgent, body, holdMs = 0 }, remaining, attempts, median) {
+function hedgeDelay({ operation, kind, bulk, urgent, body, holdMs = 0 }, remaining, attempts, median) {
   if (kind === 'once') return Infinity;
   const available = Math.min(remaining, MAX_ATTEMPT_MS);
   const usual = 1000 * (1 + (body?.length ?? 0) / 2 ** 22) * 2 ** Math.max(attempts - 3, 0);
   const delay = bulk ? available / 2 : Math.min(usual, available / 3);
+  const minimum = operation === 'touch' ? MIN_TOUCH_DELAY_MS : MIN_HEDGE_DELAY_MS;
   // Slow transfers of large values raise the median, which must not cost a lease its second attempt.
-  return holdMs + Math.max(delay, MIN_HEDGE_DELAY_MS, urgent ? 0 : 2 * median);
+  return holdMs + Math.max(delay, minimum, urgent ? 0 : 2 * median);
 }
 
 /**

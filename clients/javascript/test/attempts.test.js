@@ -18,6 +18,7 @@ test('delays follow the policy', () => {
     [single, 60_000, 5, 0, 4000],
     [single, 900, 1, 0, 300],
     [single, 60, 1, 0, 50],
+    [{ kind: 'identified', operation: 'touch' }, 900, 1, 0, 500],
     [single, 900, 1, 700, 1400],
     [{ ...single, urgent: true }, 900, 1, 700, 300],
     [{ ...single, body: Buffer.alloc(8 << 20) }, 10_000, 1, 0, 3000],
@@ -61,6 +62,19 @@ test('a slow attempt keeps all the time, and its reply counts', async (t) => {
   first.answer((response) => response.setHeader('starling-session', 'first.').end('{}'));
   await call;
   assert.equal(session.token, 'first.');
+});
+
+test('a response that begins closes the other attempts of a read', async (t) => {
+  const { bucket, next, hedge } = await serveByHand(t);
+  const call = bucket.get('k');
+  const [first, second] = [await next(), await hedge()];
+  first.answer(async (response) => {
+    response.writeHead(200, { 'starling-context': 'c', 'starling-version': 'v' }).write('1');
+    response.write('2');
+    await until(() => second.socket.destroyed);
+    response.end('3');
+  });
+  assert.equal((await call).value, 123);
 });
 
 test('a fifth attempt closes the second', async (t) => {

@@ -35,9 +35,10 @@ export type Reply = {
 export class Exchange {
     /**
      * @param {Endpoint} endpoint @param {Message} message
-     * @param {import('node:tls').SecureContext | undefined} context @param {() => void} onEnd Follows `result`.
+     * @param {import('node:tls').SecureContext | undefined} context
+     * @param {() => void} onChange Follows `result`, and also the start of a response that is slow to finish.
      */
-    constructor(endpoint: Endpoint, message: Message, context: import('node:tls').SecureContext | undefined, onEnd: () => void);
+    constructor(endpoint: Endpoint, message: Message, context: import('node:tls').SecureContext | undefined, onChange: () => void);
     startedAt: number;
     /** The monotonic time at which a byte was last sent or received. */
     progressAt: number;
@@ -45,6 +46,8 @@ export class Exchange {
     sent: boolean;
     /** @type {Reply | StarlingError | undefined} An error's outcome is `unknown` if a node may have acted. */
     result: Reply | StarlingError | undefined;
+    /** The monotonic time at which a successful response began, if it has. */
+    respondedAt: number;
     /** Lets the process exit before the response arrives. */
     unref(): void;
     /** Closes the connection, unless it has returned to the pool. */

@@ -60,7 +60,7 @@ export class Durations {
  * @param {number} attempts The number of attempts so far.
  * @param {number} median The median duration of recent attempts.
  */
-export function hedgeDelay({ kind, bulk, urgent, body, holdMs }: Policy, remaining: number, attempts: number, median: number): number;
+export function hedgeDelay({ operation, kind, bulk, urgent, body, holdMs }: Policy, remaining: number, attempts: number, median: number): number;
 /** @param {StarlingError} error Reports whether the node will refuse this client again. */
 export function isRefusal(error: StarlingError): boolean;
 /** @param {StarlingError} error Reports whether a feed or a lease should outlast the error. */

@@ -69,6 +69,16 @@ class OverlapTest(ClientTest):
         self.assertEqual(len({r.connection for r in self.node.requests}), 2)
         self.assertEqual(self.ended, {2: None, 1: "ABANDONED"})
 
+    async def test_reply_that_begins_closes_the_other_attempts_of_a_read(self):
+        def in_two_parts(handler):
+            handler.wfile.write(b"HTTP/1.1 200 OK\r\nStarling-Context: c\r\nStarling-Version: v\r\n"
+                                b"Content-Length: 2\r\n\r\n1")
+            self.after_end(2, lambda h: h.wfile.write(b"2"))(handler)
+
+        self.overlap(self.after_arrival(2, in_two_parts), hang)
+        self.assertEqual((await self.call(self.bucket.get, "k", timeout=20)).value, 12)
+        self.assertEqual(self.ended, {2: "ABANDONED", 1: None})
+
     async def test_overtaken_address_is_avoided(self):
         other = self.start_node()
         self.connect([self.node.url, other.url], discover=False, on_attempt=self.observe)

@@ -3,7 +3,7 @@
 import math
 import unittest
 
-from starling._call import DROP, READ, WRITE, Call
+from starling._call import DROP, READ, RENEWAL, TOUCH, WRITE, Call
 from starling._cluster import Cluster
 from starling._http import Address, ResponseParser
 from starling._policy import Retries, hedge_delay, node_timeout
@@ -22,6 +22,8 @@ class PolicyTest(unittest.TestCase):
         self.assertEqual(hedge_delay(GET, 1, 0.75, 0), 0.25)
         self.assertEqual(hedge_delay(GET, 1, 0.01, 0), 0.05)
         self.assertEqual(hedge_delay(GET, 1, 0.75, 2), 4)
+        self.assertEqual(hedge_delay(Call(RENEWAL, "PUT", "/"), 1, 0.75, 2), 0.25)
+        self.assertEqual(hedge_delay(Call(TOUCH, "POST", "/"), 1, 0.75, 0), 0.5)
         self.assertEqual(hedge_delay(Call(READ, "GET", "/", slow=True), 1, 10, 0), 5)
         self.assertEqual(hedge_delay(Call(DROP, "DELETE", "/"), 1, 10, 0), math.inf)
 

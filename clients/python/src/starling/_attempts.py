@@ -165,6 +165,7 @@ class Attempts:
 
     def _advance(self) -> Response | None:
         for attempt in self._open.copy():
+            status = attempt.exchange.parser.status
             attempt.exchange.advance()
             if reply := self._reply(attempt):
                 if isinstance(result := self._interpret(attempt, reply), Response):
@@ -173,7 +174,18 @@ class Attempts:
                 self._fail(attempt, reply, result)
                 if self._ended:
                     break
+            elif not (status or self._call.kind.writes) and 200 <= attempt.exchange.parser.status <= 300:
+                self._keep_only(attempt)
+                break
         return None
+
+    def _keep_only(self, receiving: _Attempt) -> None:
+        """Close the other attempts of a read, whose copies of a large reply would compete for the link."""
+        self._blame_overtaken(receiving)
+        for other in self._open.copy():
+            if other is not receiving:
+                self._abandon(other)
+        self._next = None
 
     def _reply(self, attempt: _Attempt) -> Response | NoResponse | None:
         exchange = attempt.exchange

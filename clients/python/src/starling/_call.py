@@ -18,12 +18,14 @@ class Kind(NamedTuple):
     streaming: bool = False
     skips_queue: bool = False
     outlives_client: bool = False
+    min_hedge_seconds: float = 0.05
 
 
 READ = Kind(writes=False)
 STREAM = Kind(writes=False, streaming=True)
 WRITE = Kind(has_id=True, has_retry_flag=True)
-TOUCH = Kind(has_id=True)
+# Nodes refuse a late touch only if the change that it would undo is half a second newer than its ID.
+TOUCH = Kind(has_id=True, min_hedge_seconds=0.5)
 IDEMPOTENT = Kind()
 RENEWAL = Kind(skips_queue=True)
 RELEASE = Kind(skips_queue=True, outlives_client=True)
