@@ -25,8 +25,27 @@ func testBuckets(s scenario) {
 	}
 }
 
-// withoutFailover returns a client of the first proxy only. An attempt can then use the whole deadline,
-// so a busy machine causes no retry that would turn a rejection into an unknown outcome.
+func testExistingBucket(s scenario) {
+	s.skipReleased()
+	u := s.withoutFailover().in(s.bucket + "-tuned")
+	u.do("create_bucket", fields{"options": fields{"conflict": "lww", "r": "one", "ttl_ms": 3_600_000}})
+	create := func(options fields) fields {
+		options["exist_ok"] = true
+		return fields{"options": options}
+	}
+	// Only a creation needs a majority and the manage permission.
+	s.intercept(attempt.forward)
+	u.do("create_bucket", create(fields{"conflict": "lww"}))
+	u.do("create_bucket", create(fields{"conflict": "lww", "r": "one", "ttl_ms": 3_600_000}))
+	for _, a := range s.seen() {
+		s.equal("method", a.Method, http.MethodGet)
+	}
+	for _, different := range []fields{{}, {"conflict": "lww", "r": "all"}, {"conflict": "lww", "ttl_ms": 60_000}} {
+		s.equal(fmt.Sprint("error for ", different), u.fail("create_bucket", create(different)).Reason, "BUCKET_EXISTS")
+	}
+}
+
+// withoutFailover returns a client of the first proxy only.
 func (s scenario) withoutFailover() user {
 	return s.driver.open(s.T, fields{"discover": false}, s.urls[0]).in(s.bucket)
 }
@@ -44,9 +63,7 @@ func testLevels(s scenario) {
 }
 
 func testStrictBucket(s scenario) {
-	if s.driver.sources != root {
-		s.Skip("the released libraries have neither option")
-	}
+	s.skipReleased()
 	strict := fields{"options": fields{"strict": true, "exist_ok": true}}
 	s.withoutFailover().rejected("BUCKET_EXISTS", "create_bucket", strict)
 	other := s.in(s.bucket + "-strict")
@@ -60,9 +77,7 @@ func testStrictBucket(s scenario) {
 }
 
 func testBoundedReads(s scenario) {
-	if s.driver.sources != root {
-		s.Skip("the released libraries have no written-at level")
-	}
+	s.skipReleased()
 	get := fields{"key": ann, "options": fields{"max_staleness_ms": 5000, "written_at": "quorum"}}
 	sent := s.during(func() { s.do("get", get) })
 	s.equal("written_at", sent[0].URL.Query().Get("written_at"), "quorum")
@@ -91,6 +106,14 @@ func testSiblings(s scenario) {
 	s.wantValues(ann, "survivor")
 	s.do("delete", fields{"key": ann})
 	s.wantValues(ann)
+}
+
+func testEqualSiblings(s scenario) {
+	s.skipReleased()
+	s.do("put", write(ann, "a", nil))
+	s.do("put", write(ann, "a", nil))
+	s.wantValues(ann, "a", "a")
+	s.equal("value", result[[]byte](s.user, "value", fields{"key": ann}), []byte("a"))
 }
 
 func testUpdate(s scenario) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,6 +31,9 @@ var driverCommands = map[string][]string{
 	"asyncio":    {python, "clients/python/tests/driver.py", "asyncio"},
 	"javascript": {"node", "clients/javascript/test/driver.js"},
 }
+
+// goLibrary names the driver of the Go client, which runs only the tests of attempts and credentials.
+const goLibrary = "go"
 
 // fields is a JSON object.
 type fields = map[string]any
@@ -105,8 +109,15 @@ func eachLibrary(t *testing.T, test func(*testing.T, *driver)) { eachLibraryIn(t
 
 // eachLibraryIn is like eachLibrary for the libraries in another source tree.
 func eachLibraryIn(t *testing.T, sources string, test func(*testing.T, *driver)) {
+	eachDriver(t, sources, slices.Collect(maps.Keys(driverCommands)), test)
+}
+
+// allClients returns the names of the libraries and of the Go client.
+func allClients() []string { return append(slices.Collect(maps.Keys(driverCommands)), goLibrary) }
+
+func eachDriver(t *testing.T, sources string, libraries []string, test func(*testing.T, *driver)) {
 	var running sync.WaitGroup
-	for library := range driverCommands {
+	for _, library := range libraries {
 		running.Go(func() {
 			t.Run(library, func(t *testing.T) { test(t, startDriver(t, sources, library)) })
 		})
@@ -118,6 +129,11 @@ func startDriver(t *testing.T, sources, library string, env ...string) *driver {
 	output, childOutput, err := os.Pipe()
 	must(t, err)
 	command := driverCommands[library]
+	if library == goLibrary {
+		self, err := os.Executable()
+		must(t, err)
+		command = []string{self, goDriverArgument}
+	}
 	d := &driver{library: library, sources: sources}
 	d.process = &spawn.Process{
 		Name: library, Binary: command[0], Args: command[1:], LogFile: filepath.Join(t.TempDir(), "log"),

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,6 +18,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	if slices.Contains(os.Args, goDriverArgument) {
+		runGoDriver()
+		return
+	}
 	m.Run()
 	if err := proctest.RemoveBinary(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -66,13 +71,7 @@ func (c *cluster) stored(u user, k key) []string {
 			client.R(client.All), client.Strict())
 		return err
 	})
-	var it item
-	for _, version := range read.Versions {
-		if !version.Tombstone {
-			it.Values = append(it.Values, version.Value)
-		}
-	}
-	return it.texts()
+	return itemOf(read).texts()
 }
 
 // runCLI runs a starling command in a directory, and returns its standard output.
@@ -97,15 +96,24 @@ type scenario struct {
 	cluster *cluster
 }
 
+// skipReleased skips a scenario for a feature or a fix that the released libraries lack.
+func (s scenario) skipReleased() {
+	if s.driver.sources != root {
+		s.Skip("the released libraries predate this behavior")
+	}
+}
+
 var scenarios = []struct {
 	name, conflict string
 	run            func(scenario)
 }{
 	{"buckets", "siblings", testBuckets},
+	{"existing bucket", "lww", testExistingBucket},
 	{"levels", "siblings", testLevels},
 	{"strict bucket", "siblings", testStrictBucket},
 	{"bounded reads", "linearizable", testBoundedReads},
 	{"siblings", "siblings", testSiblings},
+	{"equal siblings", "siblings", testEqualSiblings},
 	{"update", "siblings", testUpdate},
 	{"codecs", "lww", testCodecs},
 	{"keys", "lww", testKeys},
@@ -120,6 +128,8 @@ var scenarios = []struct {
 	{"transactions", "linearizable", testTransactions},
 	{"sessions", "lww", testSessions},
 	{"lease", "linearizable", testLease},
+	{"canceled acquire", "linearizable", testCanceledAcquire},
+	{"history", "lww", testHistory},
 	{"feed", "lww", testFeed},
 	{"failover", "lww", testFailover},
 	{"one address", "siblings", testOneAddress},
@@ -129,6 +139,7 @@ var scenarios = []struct {
 	{"overload", "lww", testOverload},
 	{"wrong clock", "siblings", testWrongClock},
 	{"connection reuse", "lww", testConnectionReuse},
+	{"attempt hook", "lww", testAttemptHook},
 }
 
 func (c *cluster) runScenarios(t *testing.T, d *driver) {

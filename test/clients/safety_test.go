@@ -179,3 +179,14 @@ func testConnectionReuse(s scenario) {
 		s.Errorf("%d requests opened %d connections, want at most %d", len(sent), got, limit)
 	}
 }
+
+func testAttemptHook(s scenario) {
+	s.skipReleased()
+	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+	s.intercept(afterLostReply(attempt.forward))
+	s.driver.open(s.T, fields{"traceparent": parent}, s.urls[0]).in(s.bucket).do("set", write(ann, "a", nil))
+	must(s.T, atLeast("attempts", len(s.seen()), 2))
+	for _, a := range s.seen() {
+		s.equal("traceparent", a.Header.Get("Traceparent"), parent)
+	}
+}

@@ -3,11 +3,16 @@
 package clients
 
 import (
+	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
+
+	"github.com/starling-db/starling/test/proctest"
 )
 
 func testLease(s scenario) {
@@ -53,6 +58,74 @@ func testLease(s scenario) {
 		c.await(s.T, "held", "")
 		rival.do("release", fields{"target": c.id})
 		s.equal("error after a release", c.wait().Error, (*libraryError)(nil))
+	}
+}
+
+// testCanceledAcquire cancels a call after the cluster has granted its lease, but before the reply arrives.
+func testCanceledAcquire(s scenario) {
+	s.skipReleased()
+	if s.driver.library == "python" {
+		s.Skip("a blocking call cannot be canceled")
+	}
+	lease := fields{"name": s.bucket, "options": fields{"ttl_ms": 3_600_000}}
+	var granted atomic.Bool
+	canceled := make(chan struct{})
+	s.intercept(func(a attempt) (*http.Response, error) {
+		reply, err := a.forward()
+		if err == nil && reply.StatusCode < 300 {
+			granted.Store(true)
+			select {
+			case <-canceled:
+			case <-a.Context().Done():
+			}
+		}
+		return reply, err
+	})
+	abandoned := s.start("lease", lease)
+	s.cluster.Within(proctest.WaitTimeout, "the lease is granted", granted.Load)
+	s.do("cancel", fields{"target": abandoned.id})
+	close(canceled)
+	if abandoned.wait().Error == nil {
+		s.Error("the canceled call succeeded")
+	}
+	next := s.withoutFailover().start("lease", lease)
+	next.await(s.T, "held", "")
+	s.do("release", fields{"target": next.id})
+	s.equal("error after a release", next.wait().Error, (*libraryError)(nil))
+}
+
+func testHistory(s scenario) {
+	s.skipReleased()
+	type change struct {
+		Time string
+		item
+	}
+	var changes []change
+	// The archive may merge the changes of one second, so each write waits for the previous one.
+	for i, value := range []string{"a", "\xff"} {
+		s.do("set", write(ann, value, nil))
+		eventually(s.T, func() error {
+			reply := s.start("history", fields{"key": ann}).wait()
+			if reply.Error != nil {
+				return fmt.Errorf("%+v", *reply.Error)
+			}
+			changes = nil
+			must(s.T, json.Unmarshal(reply.Result, &changes))
+			changes = slices.DeleteFunc(changes, func(c change) bool { return len(c.Values) == 0 })
+			return atLeast("changes", len(changes), i+1)
+		})
+	}
+	for i, want := range []string{"a", "\xff"} {
+		s.equal("change", changes[i].texts(), []string{want})
+		var past item
+		eventually(s.T, func() error {
+			reply := s.start("get", fields{"key": ann, "options": fields{"at": changes[i].Time}}).wait()
+			if reply.Error != nil {
+				return fmt.Errorf("%+v", *reply.Error)
+			}
+			return json.Unmarshal(reply.Result, &past)
+		})
+		s.equal("value at "+changes[i].Time, past.texts(), []string{want})
 	}
 }
 

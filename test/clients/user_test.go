@@ -156,3 +156,11 @@ func atLeast(what string, got, want int) error {
 	}
 	return nil
 }
+
+// atMost returns an error if a count exceeds a maximum.
+func atMost(what string, got, want int) error {
+	if got > want {
+		return fmt.Errorf("%s: got %d, want at most %d", what, got, want)
+	}
+	return nil
+}
