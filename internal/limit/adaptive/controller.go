@@ -17,6 +17,9 @@ type Options struct {
 	MaxQueuedBytes int
 	// MaxWaiters limits the calls that wait in Limiter.Acquire. The default is 4,096.
 	MaxWaiters int
+	// IsRemote says that latency includes a network, whose delay no limit can reduce. Requests that are slow at Min,
+	// although the server sheds none, then show the unloaded latency.
+	IsRemote bool
 }
 
 // EnsureDefaults adjusts the fields so that 1 <= Min <= Initial <= Max.
@@ -61,7 +64,7 @@ type Controller struct {
 	// numOverdue counts the requests of Limiter.AcquireFair that still run although their permits have expired.
 	numOverdue int
 	// baselineLatency is the unloaded latency, or 0 if unknown. It is sampled only while demand is
-	// low: at most opts.Min requests are in flight, and the limit would allow more.
+	// low: at most opts.Min requests are in flight, and the limit would allow more (but see Options.IsRemote).
 	baselineLatency time.Duration
 
 	// Statistics of the current sampling window. The limit is adjusted at the end of each window.
@@ -147,7 +150,8 @@ func (c *Controller) Release(now time.Time, latency time.Duration, inFlightAtSta
 			c.numSlow++
 		}
 	}
-	if outcome == Done && inFlightAtStart <= c.opts.Min && c.inFlight <= c.opts.Min && c.limit > c.opts.Min {
+	if outcome == Done && inFlightAtStart <= c.opts.Min && c.inFlight <= c.opts.Min &&
+		(c.limit > c.opts.Min || c.opts.IsRemote) {
 		c.baselineSamples++
 		c.baselineLatencySum += latency
 	}
@@ -168,13 +172,16 @@ func (c *Controller) maybeEndWindow(now time.Time) {
 }
 
 func (c *Controller) adjustLimit() {
-	if c.baselineSamples > 0 {
+	isAtMin := c.opts.IsRemote && c.limit == c.opts.Min
+	if c.baselineSamples > 0 && (!isAtMin || c.numShed == 0) {
 		// Raise the estimate of the unloaded latency slowly, so that a temporary slowdown is not
 		// mistaken for normal. Lower it immediately, in case the first estimate was made during a
 		// slowdown.
 		if mean := c.baselineLatencySum / time.Duration(c.baselineSamples); c.baselineLatency == 0 ||
 			mean < c.baselineLatency {
 			c.baselineLatency = mean
+		} else if isAtMin {
+			c.baselineLatency += (mean - c.baselineLatency) / 4 // the limit cannot rise until this has
 		} else {
 			c.baselineLatency += (mean - c.baselineLatency) / 64
 		}

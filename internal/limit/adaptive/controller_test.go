@@ -89,6 +89,34 @@ func TestLimitPreservesThroughputAndLatency(t *testing.T) {
 	}
 }
 
+// A burst leaves no moment of low demand in which to measure a long round trip.
+func TestBurstOnDistantServer(t *testing.T) {
+	for name, earlier := range map[string]time.Duration{"new client": 0, "longer route": 5 * time.Second} {
+		now := time.Unix(1000, 0)
+		c := NewController(Options{Min: 2, Initial: 16, Max: 2048, IsRemote: true}, now)
+		if earlier > 0 {
+			simulateLoad(c, &now, serverModel{time.Millisecond, 2000}, 20, earlier)
+		}
+		if throughput, _ := simulateLoad(c, &now, serverModel{150 * time.Millisecond, 2000}, 4000, 30*time.Second); throughput < 1600 {
+			t.Errorf("%s: %.0f a second at a limit of %d, want 80 %% of 2,000", name, throughput, c.Limit())
+		}
+	}
+}
+
+func TestSheddingKeepsRemoteLimitAtMin(t *testing.T) {
+	now := time.Unix(1000, 0)
+	c := NewController(Options{Min: 2, Initial: 2, Max: 2048, IsRemote: true}, now)
+	for i := range 300 {
+		position := c.TryAcquire(now)
+		now = now.Add(150 * time.Millisecond)
+		c.Release(now, 150*time.Millisecond, position, []Outcome{Shed, Done, Done}[i%3])
+		c.hitLimit = true
+	}
+	if c.Limit() != 2 {
+		t.Errorf("the limit is %d although the server sheds a third of the requests, want 2", c.Limit())
+	}
+}
+
 func TestLimitGrowsWithDemand(t *testing.T) {
 	c, now := newTestController()
 	fast := serverModel{10 * time.Millisecond, 200_000}
