@@ -159,8 +159,8 @@ type ClusterClient interface {
 	// StartUndo starts a task that reverts the changes that a bucket received during a time window,
 	// or only lists them. If the same undo is already running, the call returns that task.
 	StartUndo(ctx context.Context, in *StartUndoRequest, opts ...grpc.CallOption) (*StartUndoResponse, error)
-	// StartItemUndo is like StartUndo for one item. It is a separate call because release 0.5 would ignore
-	// the key, and revert the whole bucket.
+	// StartItemUndo is like StartUndo for one item or one partition key. It is a separate call because
+	// release 0.5 would ignore the key, and revert the whole bucket.
 	StartItemUndo(ctx context.Context, in *StartItemUndoRequest, opts ...grpc.CallOption) (*StartUndoResponse, error)
 	// ListUndoItems lists the items that an undo task processed. Each node retains the lists of its
 	// last 8 undo tasks until it restarts.
@@ -777,8 +777,8 @@ type ClusterServer interface {
 	// StartUndo starts a task that reverts the changes that a bucket received during a time window,
 	// or only lists them. If the same undo is already running, the call returns that task.
 	StartUndo(context.Context, *StartUndoRequest) (*StartUndoResponse, error)
-	// StartItemUndo is like StartUndo for one item. It is a separate call because release 0.5 would ignore
-	// the key, and revert the whole bucket.
+	// StartItemUndo is like StartUndo for one item or one partition key. It is a separate call because
+	// release 0.5 would ignore the key, and revert the whole bucket.
 	StartItemUndo(context.Context, *StartItemUndoRequest) (*StartUndoResponse, error)
 	// ListUndoItems lists the items that an undo task processed. Each node retains the lists of its
 	// last 8 undo tasks until it restarts.

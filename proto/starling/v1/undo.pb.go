@@ -120,7 +120,10 @@ type StartItemUndoRequest struct {
 	// The undo, which must have no prefix.
 	Undo *StartUndoRequest `protobuf:"bytes,1,opt,name=undo,proto3" json:"undo,omitempty"`
 	// The key of the only item to consider.
-	Key           *ItemKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Key *ItemKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// If set instead of `key`, all items with exactly this partition key are considered, such as a whole
+	// set or map. Release 0.6 rejects such a request, because it has no `key`.
+	PartitionKey  []byte `protobuf:"bytes,3,opt,name=partition_key,json=partitionKey,proto3" json:"partition_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -165,6 +168,13 @@ func (x *StartItemUndoRequest) GetUndo() *StartUndoRequest {
 func (x *StartItemUndoRequest) GetKey() *ItemKey {
 	if x != nil {
 		return x.Key
+	}
+	return nil
+}
+
+func (x *StartItemUndoRequest) GetPartitionKey() []byte {
+	if x != nil {
+		return x.PartitionKey
 	}
 	return nil
 }
@@ -374,10 +384,11 @@ const file_starling_v1_undo_proto_rawDesc = "" +
 	"\x05to_ms\x18\x03 \x01(\x03R\x04toMs\x12\x16\n" +
 	"\x06prefix\x18\x04 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05apply\x18\x05 \x01(\bR\x05apply\x12\x14\n" +
-	"\x05fence\x18\x06 \x01(\x06R\x05fence\"q\n" +
+	"\x05fence\x18\x06 \x01(\x06R\x05fence\"\x96\x01\n" +
 	"\x14StartItemUndoRequest\x121\n" +
 	"\x04undo\x18\x01 \x01(\v2\x1d.starling.v1.StartUndoRequestR\x04undo\x12&\n" +
-	"\x03key\x18\x02 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\"K\n" +
+	"\x03key\x18\x02 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\x12#\n" +
+	"\rpartition_key\x18\x03 \x01(\fR\fpartitionKey\"K\n" +
 	"\x14ListUndoItemsRequest\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\"i\n" +
