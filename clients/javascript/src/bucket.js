@@ -7,7 +7,7 @@ const {
   base64, base64url, bucketPath, duration, headerList, int64, keyFields, keySegment, keyUrl, nameSegment, splitKey,
   toBuffer, wellFormed,
 } = require('./encoding.js');
-const { expected } = require('./errors.js');
+const { expected, OutcomeUnknownError, StarlingError } = require('./errors.js');
 const { follow, isScan } = require('./feed.js');
 const { parseHistory } = require('./history.js');
 const { itemFromJson, itemFromReply, writtenFromJson } = require('./item.js');
@@ -232,9 +232,15 @@ class Bucket {
    */
   async touch(key, ttl, options = {}) {
     const url = withParameter(this.#target('touch', key, options, [...WRITE, 'r', 'fence']).url, 'ttl', duration(ttl));
-    const { json } = await this.#dispatcher.call(
-      { operation: 'touch', kind: 'identified', method: 'POST', url }, options);
-    return writtenFromJson(json);
+    try {
+      const { json } = await this.#dispatcher.call(
+        { operation: 'touch', kind: 'identified', method: 'POST', url }, options);
+      return writtenFromJson(json);
+    } catch (caught) {
+      // If this client's view of the time lags, each touch soon after a write seems overtaken by it.
+      if (isTooOld(caught)) this.#dispatcher.cluster.clock.invalidate();
+      throw caught;
+    }
   }
 
   /**
@@ -423,6 +429,12 @@ class Bucket {
     const target = withOptions(url, options, allowed);
     return this.#dispatcher.pages(operation, target, options, 'items', (json) => itemFromJson(this.codec, json));
   }
+}
+
+/** @param {unknown} caught */
+function isTooOld(caught) {
+  const error = caught instanceof OutcomeUnknownError ? caught.cause : caught;
+  return error instanceof StarlingError && Boolean(error.metadata.too_old);
 }
 
 /**

@@ -20,9 +20,15 @@ class ClusterClock {
   #offset = 0;
   #wallOffset = Infinity;
 
-  /** @param {number} time A node's Unix time in milliseconds. */
-  set(time) {
-    this.#offset = time - performance.now();
+  /**
+   * @param {number} time A node's Unix time in milliseconds.
+   * @param {number} [askedAt] The monotonic time of the request. With it, the reply only bounds a valid
+   *   estimate, because it may have waited for a busy process.
+   */
+  set(time, askedAt) {
+    const lowest = time - performance.now();
+    const isBound = askedAt !== undefined && this.valid;
+    this.#offset = isBound ? Math.min(Math.max(this.#offset, lowest), time - askedAt) : lowest;
     this.#wallOffset = Date.now() - performance.now();
   }
 

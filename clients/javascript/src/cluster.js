@@ -161,9 +161,10 @@ class Cluster {
 
   /** @param {Endpoint} endpoint */
   async #probe(endpoint) {
-    endpoint.probedAt = performance.now();
+    const askedAt = endpoint.probedAt = performance.now();
     try {
-      this.learn(await this.#fetchView(endpoint, new Scope(this.lifetime, PROBE_INTERVAL_MS, undefined, true)));
+      const scope = new Scope(this.lifetime, PROBE_INTERVAL_MS, undefined, true);
+      this.learn(await this.#fetchView(endpoint, scope), askedAt);
       this.noteAnswer(endpoint);
     } catch (caught) {
       const reason = caught instanceof StarlingError ? caught.reason : 'UNEXPECTED_RESPONSE';
@@ -190,14 +191,14 @@ class Cluster {
 
   /**
    * Adopts a node's answer to `GET /v1/cluster`.
-   * @param {import('./exchange.js').Reply} reply
+   * @param {import('./exchange.js').Reply} reply @param {number} [askedAt] See `ClusterClock.set`.
    */
-  learn({ json, endpoint }) {
+  learn({ json, endpoint }, askedAt) {
     if (!json?.cluster_id) throw new StarlingError('UNEXPECTED_RESPONSE', `${endpoint.origin} is not a Starling node`);
     this.#id ??= json.cluster_id;
     this.#datacenter ??= json.datacenter;
     this.#refreshAt = performance.now() + REFRESH_INTERVAL_MS;
-    this.clock.set(json.time_ms);
+    this.clock.set(json.time_ms, askedAt);
     if (!this.#discover) return;
     this.#setMembers(json.nodes);
     this.#checkDatacenter([json, ...json.nodes].map(({ datacenter }) => datacenter));

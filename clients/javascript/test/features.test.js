@@ -3,7 +3,8 @@
 
 const assert = require('node:assert/strict');
 const test = require('node:test');
-const { ok, problem, serve, value } = require('./server.js');
+const { until, useClock } = require('./clock.js');
+const { connect, listen, ok, problem, serve, UNKNOWN, value } = require('./server.js');
 
 const BUCKET = { conflict: 'siblings', n: 3, r: 'two', w: 'quorum', durability: 'sync', ttl: '168h0m0s' };
 const missing = problem(404, 'UNKNOWN_BUCKET');
@@ -101,4 +102,41 @@ test('putMany sends the context and TTL of each item, and refuses a repeated key
   assert.deepEqual(items.map(({ context, ttl }) => [context, ttl]), [[undefined, undefined], ['c', '1000ms']]);
   assert.deepEqual(sent('siblings'), ['keep']);
   await assert.rejects(bucket.putMany([['a', 1], ['a', 2]]), TypeError);
+});
+
+/** Starts a node whose clock runs with the client's. It holds a discovery while `node.hold` is set. */
+async function serveTime(t, step) {
+  const advance = useClock(t);
+  const node = { discoveries: 0, hold: false, lags: [] };
+  const address = await listen(t, (request, response) => {
+    if (request.url.startsWith('/v1/cluster')) {
+      const answer = ok({ cluster_id: 'id', time_ms: Date.now(), datacenter: '', nodes: [] });
+      node.discoveries++;
+      if (node.hold) node.answer = () => answer(response);
+      return node.hold || answer(response);
+    }
+    node.lags.push(Date.now() - parseInt(request.headers['idempotency-key'].replace('-', '').slice(0, 12), 16));
+    return step(response);
+  });
+  return { node, advance, bucket: connect(t, `http://${address}`).bucket('b') };
+}
+
+test('a refresh whose reply is read late does not set the clock back', async (t) => {
+  const { node, advance, bucket } = await serveTime(t, ok({ version: 'v' }));
+  await bucket.touch('k', '1m');
+  await advance(60_000);
+  node.hold = true;
+  await bucket.touch('k', '1m');
+  await until(() => node.answer);
+  await advance(2000);
+  node.answer();
+  for (let i = 0; i < 5; i++) await bucket.touch('k', '1m');
+  assert.equal(node.lags.at(-1), 0);
+});
+
+test('a touch that seems overtaken corrects the clock', async (t) => {
+  const overtaken = problem(504, 'OUTCOME_UNKNOWN', { outcome: 'unknown', metadata: { too_old: 'true' } });
+  const { node, bucket } = await serveTime(t, overtaken);
+  for (let i = 0; i < 2; i++) await assert.rejects(bucket.touch('k', '1m'), UNKNOWN);
+  assert.deepEqual([node.lags.length, node.discoveries], [2, 2]);
 });

@@ -43,9 +43,9 @@ export class Cluster {
     noteFailure(endpoint: Endpoint, reason: string): void;
     /**
      * Adopts a node's answer to `GET /v1/cluster`.
-     * @param {import('./exchange.js').Reply} reply
+     * @param {import('./exchange.js').Reply} reply @param {number} [askedAt] See `ClusterClock.set`.
      */
-    learn({ json, endpoint }: import('./exchange.js').Reply): void;
+    learn({ json, endpoint }: import('./exchange.js').Reply, askedAt?: number | undefined): void;
     #private;
 }
 import { ClusterClock } from "./clock.js";
