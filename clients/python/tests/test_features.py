@@ -31,6 +31,10 @@ class FeaturesTest(ClientTest):
         await self.create(conflict="linearizable", r=2, w="QUORUM", ttl=timedelta(minutes=90), max_bytes=0)
         self.assertEqual([r.method for r in self.node.requests], ["GET", "GET"])
 
+    async def test_empty_settings_select_the_default(self):
+        self.node.script = [reply(BUCKET)]
+        await self.create(conflict="linear", n=0, durability="")
+
     async def test_mismatch_names_the_setting(self):
         self.node.script = [reply(BUCKET)]
         mismatches = {"conflict": None, "r": "quorum", "ttl": 5400.001, "n": 5, "strict": True}
@@ -56,6 +60,27 @@ class FeaturesTest(ClientTest):
         self.assertEqual((past.value, past.notices), (1, ("gap", "inexact")))
         self.assertEqual(self.node.sent("since")[0], "2027-01-02T03:00:00.000001Z")
         self.assertEqual(self.node.sent("at"), [None, None, "2027-01-02T03:04:04Z"])
+
+    async def test_history_keeps_notices_of_one_kind_and_period(self):
+        period = {"kind": "warning", "from": entry(1)[1]["at"], "to": entry(2)[1]["at"]}
+        warnings, notices = [("notice", period | {"message": text}) for text in "ab"], []
+        self.node.script = [events(*warnings), events(*warnings, ("end", {}))]
+        await self.collect(self.bucket.history("k", on_notice=notices.append))
+        self.assertEqual([notice.message for notice in notices], ["a", "b"])
+
+    async def test_resumed_history_stays_in_order_although_its_default_period_has_moved(self):
+        def state(second):
+            return "entry", entry(second)[1] | {"change": "state"}
+
+        self.node.script = [events(state(1), entry(5)), events(state(2), entry(5), entry(7), ("end", {}))]
+        changes = await self.collect(self.bucket.history("k"))
+        self.assertEqual([change.happened_at.second for change in changes], [1, 5, 7])
+
+    async def test_touch_that_seems_overtaken_corrects_the_clock(self):
+        self.node.script = [problem("OUTCOME_UNKNOWN", "unknown", too_old="true")]
+        with self.assertRaises(starling.OutcomeUnknownError):
+            await self.call(self.bucket.touch, "k", 60)
+        self.assertEqual((len(self.node.requests), self.node.discoveries), (1, 2))
 
     async def test_history_reports_an_error_in_the_stream(self):
         self.node.script = [events(entry(1), ("problem", {"reason": "FORBIDDEN", "detail": ""}))]

@@ -111,6 +111,28 @@ class SignalTest(unittest.TestCase):
         self.assertEqual(sum(latest.values()), interruptions + 1)
         self.assertEqual(session.token, "t.")
 
+    def test_exception_after_a_probe_does_not_share_its_connection(self):
+        def advance_and_interrupt(borrowed):
+            if not (unfinished := advance(borrowed)) and borrowed:
+                del probes.advance
+                raise KeyboardInterrupt
+            return unfinished
+
+        def answer_after_the_request(handler):
+            self.node.hanging.wait(PATIENCE)
+            discovery(handler)
+
+        bucket, dispatcher, discovery = self.db.bucket("b"), self.db._dispatcher, self.node.discovery
+        bucket.set("k", b"")
+        probes, advance = dispatcher.probes, dispatcher.probes.advance
+        probes.advance, probes._check_at, dispatcher.cluster.refresh_at = advance_and_interrupt, 0, 0
+        self.node.script, self.node.discovery = [hang, written], answer_after_the_request
+        with self.assertRaises(KeyboardInterrupt):
+            bucket.set("k", b"")
+        bucket.set("k", b"")
+        (idle,) = dispatcher.pool._idle.values()
+        self.assertEqual(len(idle), len(set(idle)))
+
     def test_call_can_interrupt_the_first_discovery(self):
         def interrupt(attempt):
             if not nested:

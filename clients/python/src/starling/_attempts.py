@@ -1,6 +1,5 @@
 """Runs the attempts of one call, which overlap while the open ones are silent."""
 
-import contextlib
 import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -64,7 +63,8 @@ class Attempts:
             # An attempt that is open at the deadline ends in _advance, which first reads what has arrived.
             while not self._ended and (self._open or self._next and now() < self._deadline):
                 if self._needs_time:
-                    await self._update_time()
+                    self._needs_time = False
+                    await dispatcher.update_time(self._deadline)
                     continue
                 if (wake_at := self._next_start()) <= now() < self._deadline:
                     self._start()
@@ -76,7 +76,10 @@ class Attempts:
                 if not self._ended and not (self._open and self._open[-1].exchange.result):
                     await dispatcher.transport.wait(exchanges, min(wake_at, self._deadline) - now())
                 if probes:
-                    probes = dispatcher.probes.advance(probes)
+                    # An exception from a signal handler must not return a finished probe, whose
+                    # connection is in the pool by then and would enter it a second time.
+                    borrowed, probes = probes, []
+                    probes = dispatcher.probes.advance(borrowed)
                 # The sockets are read before any silence is judged, so a busy process blames no node.
                 if response := self._advance():
                     return response
@@ -87,12 +90,6 @@ class Attempts:
                 dispatcher.probes.give_back(probes)
         error = self._error or DeadlineError("the deadline passed before any attempt", "TIMEOUT")
         raise error if self._settled else self._call.final_error(error)
-
-    async def _update_time(self) -> None:
-        """Ask for the cluster's time after a refusal of the request ID, which is dated by it."""
-        self._needs_time = False
-        with contextlib.suppress(StarlingError):
-            await self._dispatcher.discover(now() + min(1.0, (self._deadline - now()) / 4))
 
     def _next_start(self) -> float:
         if self._next:

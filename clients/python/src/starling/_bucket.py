@@ -20,7 +20,7 @@ from ._values import (
     TTL, Checkpoint, Duration, Item, KeyLike, Level, Name, Reset, V, Written, to_bytes, to_key,
 )
 from ._wire import UNSET
-from .errors import PreconditionError, StaleTokenError
+from .errors import OutcomeUnknownError, PreconditionError, StaleTokenError
 
 IndexValue = Union[str, int, float, Decimal]
 # A wait consists of requests of this length, so that it notices a frozen node soon.
@@ -176,7 +176,14 @@ class Bucket(Items[M, V]):
         """Change an item's TTL, or remove it with "none". Raises NotFoundError if the item is missing."""
         params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, "durability": durability,
                   "fence": wire.fence_text(fence), **wire.ttl_fields(ttl)}
-        await self._send(self._call(TOUCH, "POST", "touch", "touch", to_key(key), params), timeout)
+        deadline = self._dispatcher.deadline(timeout)
+        try:
+            await self._send_until(self._call(TOUCH, "POST", "touch", "touch", to_key(key), params), deadline)
+        except OutcomeUnknownError as error:
+            # If this client's view of the time lags, each touch soon after a write seems overtaken by it.
+            if "too_old" in error.metadata:
+                await self._dispatcher.update_time(deadline)
+            raise
 
     @operation
     async def get_many(

@@ -1,5 +1,6 @@
 """The state that a client shares with its buckets and sessions, and the queue of its calls."""
 
+import contextlib
 from typing import Any
 
 from ._attempts import Attempts
@@ -18,7 +19,7 @@ from ._transport import Transport
 from ._values import Duration
 from ._wire import seconds, uuid7
 from ._writers import Writers
-from .errors import DeadlineError
+from .errors import DeadlineError, StarlingError
 
 
 class _Discovery(Call):
@@ -63,6 +64,11 @@ class Dispatcher:
     async def discover(self, deadline: float) -> None:
         """Update the view of the cluster and its time."""
         await Attempts(self, _Discovery(), deadline).run()
+
+    async def update_time(self, deadline: float) -> None:
+        """Ask for the cluster's time after a refusal of the request ID, which is dated by it."""
+        with contextlib.suppress(StarlingError):
+            await self.discover(now() + min(1.0, (deadline - now()) / 4))
 
     async def connect(self, deadline: float) -> None:
         """Discover the cluster unless it is known. One call asks, and the others wait for its result."""

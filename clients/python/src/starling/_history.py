@@ -16,6 +16,7 @@ from ._values import Item, Key, V
 
 # A node sends a progress event every ten seconds, and can be silent until the first.
 SILENCE_SECONDS = 30.0
+_IDENTIFYING_FIELDS = "time", "change", "from", "kind", "message"
 
 
 @dataclass(frozen=True)
@@ -53,6 +54,7 @@ async def history(
     """Yield the changes. A broken stream starts again, and its repeated events are skipped."""
     seen: set[tuple[str, ...]] = set()
     delays, deadline = backoff(), now() + timeout
+    latest = ""  # the time of the last change; these whole seconds in UTC sort as text
     while True:
         call = bucket._call(STREAM, "GET", "history", "history", key, params)
         call.slow, call.missing_ok = True, False
@@ -63,17 +65,18 @@ async def history(
             while chunk := await stream.read(timeout):
                 for fields in parser.parse(chunk):
                     event, data = fields.get("event", ""), json.loads(fields.get("data", "{}"))
-                    identity = event, *(data.get(name) for name in ("time", "change", "from", "kind"))
+                    identity = event, *(data.get(name) for name in _IDENTIFYING_FIELDS)
                     if event == "end":
                         return
                     if event == "problem":
                         failed = problem_failure(data)
                     elif event in ("entry", "notice") and identity not in seen:
                         seen.add(identity)
-                        if event == "entry":
-                            yield _change(bucket, key, data)
-                        else:
+                        if event == "notice":
                             (on_notice or _log_notice)(_notice(data))
+                        elif data["at"] >= latest:  # the default period, and its first state, move with time
+                            latest = data["at"]
+                            yield _change(bucket, key, data)
                         deadline = now() + timeout
         finally:
             stream.close()

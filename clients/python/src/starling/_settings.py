@@ -40,6 +40,8 @@ _MEANINGS: dict[str, Callable[[Any], object]] = {
 def difference(wanted: Fields, found: Fields) -> str | None:
     """Return the first setting that differs. The conflict policy counts even if it is not wanted."""
     for name, value in ({"conflict": None} | wanted).items():
+        if name != "conflict" and value == "" or (name, value) == ("n", 0):
+            continue  # as in the HTTP API, these select the default
         meaning = _MEANINGS.get(name, lambda same: same)
         if meaning(value) != meaning(found.get(name)):
             return name
