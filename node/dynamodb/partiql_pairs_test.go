@@ -26,6 +26,7 @@ var (
 		"$a": {`'a'`, `{"S":"a"}`}, "$ab": {`'a''b'`, `{"S":"a'b"}`}, "$c": {`'c?'`, `{"S":"c?"}`},
 		"$1": {`1`, `{"N":"1"}`}, "$2": {`-2.50`, `{"N":"-2.5"}`}, "$null": {`NULL`, `{"NULL":true}`},
 		"$NULL": {`'NULL'`, `{"S":"NULL"}`}, "$bytes": {"", `{"B":"AP8="}`},
+		"$S": {`'S'`, `{"S":"S"}`}, "$B": {`'B'`, `{"S":"B"}`},
 		"$list": {`[1, TRUE]`, `{"L":[{"N":"1"},{"BOOL":true}]}`}, "$map": {`{'x': 1}`, `{"M":{"x":{"N":"1"}}}`},
 		"$set": {`<<'b', 'a'>>`, `{"SS":["a","b"]}`}, "$subset": {`<<'a'>>`, `{"SS":["a"]}`},
 	}
@@ -33,7 +34,8 @@ var (
 		same("n < $1"), same("n BETWEEN $2 AND $1"), same("contains(z, $a)"), same("size(v) > $1"), same("v.x = $1"),
 		same("begins_with(v, $a)"), {"v != $bytes", "v <> $bytes"}, {`"v" IN [$a, $1]`, "v IN ($a, $1)"},
 		{"z IS MISSING", "attribute_not_exists(z)"}, {"v IS NOT MISSING", "attribute_exists(v)"},
-		{"v IS NULL", "attribute_type(v, $NULL)"},
+		{"v IS NULL", "attribute_type(v, $NULL)"}, {"v IS STRING", "attribute_type(v, $S)"},
+		{"v IS BINARY", "attribute_type(v, $B)"}, {"contains(z, $a) = FALSE", "NOT contains(z, $a)"},
 	}
 	pairUpdates = []spelling{
 		same("SET n = n + $1"), same("SET n = $1 - n, v = n"), same("SET v = list_append(v, $list)"), same("REMOVE v, z"),

@@ -1,6 +1,8 @@
 package expr
 
 import (
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/starling-db/starling/node/dynamodb/attr"
@@ -49,9 +51,9 @@ func (p *statementParser) parsePredicate() *node {
 	left := p.parseSum()
 	switch {
 	case p.text.accept("!="):
-		return p.text.buildOperation(opNotEqual, left, p.parseSum())
+		return p.buildComparison(opNotEqual, left, p.parseSum())
 	case p.atKeyword("=", "<>", "<", "<=", ">", ">="):
-		return p.text.buildOperation(Operator(p.text.nextToken()), left, p.parseSum())
+		return p.buildComparison(Operator(p.text.nextToken()), left, p.parseSum())
 	case p.text.accept("IS"):
 		return p.negateIf(p.text.accept("NOT"), p.parseTypeTest(left))
 	case p.atKeyword("NOT", "BETWEEN", "IN", "LIKE"):
@@ -60,14 +62,44 @@ func (p *statementParser) parsePredicate() *node {
 	return left
 }
 
+// buildComparison also lets a condition be compared with TRUE or FALSE. The result is then the condition or its
+// negation, so that begins_with(sk, 'a') = TRUE still selects a range of keys.
+func (p *statementParser) buildComparison(op Operator, left, right *node) *node {
+	if right.isCondition() {
+		left, right = right, left // valid only for the symmetric operators below; any other is refused either way
+	}
+	if left.isCondition() && right.value.Type == attr.Bool && (op == Equal || op == opNotEqual) {
+		return p.negateIf(right.value.Bool != (op == Equal), left)
+	}
+	return p.text.buildOperation(op, left, right)
+}
+
+// typesByName has the type names that can follow IS: those of PartiQL, and those of DynamoDB's manual.
+var typesByName = map[string]typeSet{
+	"NULL": {attr.Null}, "BOOL": {attr.Bool}, "BOOLEAN": {attr.Bool}, "STRING": {attr.String},
+	"NUMBER": numberType, "NUMERIC": numberType, "DECIMAL": numberType, "BINARY": {attr.Binary}, "BLOB": {attr.Binary},
+	"LIST": {attr.List}, "MAP": {attr.Map}, "TUPLE": {attr.Map}, "STRUCT": {attr.Map}, "BAG": setTypes,
+}
+
+var typeTestNames = append([]string{"MISSING"}, slices.Sorted(maps.Keys(typesByName))...)
+
 func (p *statementParser) parseTypeTest(left *node) *node {
+	types := typesByName[p.expectOneOf(typeTestNames...)]
 	switch {
-	case p.expectOneOf("MISSING", "NULL") == "NULL":
-		return p.text.buildOperation(opHasType, left, newConstant(attr.Value{Type: attr.String, Text: string(attr.Null)}))
+	case types != nil:
+		return p.buildTypeTest(left, types)
 	case !left.value.IsMissing(): // generated statements test their parameters
 		return newOperation(opNotExists, left)
 	}
 	return p.text.buildOperation(opNotExists, left)
+}
+
+func (p *statementParser) buildTypeTest(operand *node, types typeSet) *node {
+	test := p.text.buildOperation(opHasType, operand, newConstant(attr.Value{Type: attr.String, Text: string(types[0])}))
+	if len(types) == 1 {
+		return test
+	}
+	return newOperation(opOr, test, p.buildTypeTest(operand, types[1:]))
 }
 
 func (p *statementParser) parseMembership(left *node) *node {

@@ -33,7 +33,14 @@ var statementConditions = map[string]bool{
 	`n IN [2, 1]`: true, `n IN (1)`: true, `n IN []`: false, `n NOT IN (2, 3)`: true, `n NOT BETWEEN 0 AND 2`: false,
 	`_m.l[1].x = 2`: true, `_m['l'][0] = 1`: true, `_m = {'l': [1, {'x': 2}]}`: true, `contains(<<2, 1>>, n)`: true,
 	`BEGINS_WITH(data, 'it')`: true, `Size(_m.l) = 2`: true, `attribute_type(n, 'S')`: false,
-	"n /* = 2 */ = 1 -- AND FALSE\n;": true,
+	`data IS STRING`: true, `n IS string`: false, `none IS STRING`: false, `none IS NOT STRING`: true, `nil IS STRING`: false,
+	`yes IS BOOL`: true, `yes IS BOOLEAN`: true, `n IS NUMBER`: true, `n IS NUMERIC`: true, `n IS DECIMAL`: true,
+	`data IS BLOB`: false, `_m IS MAP`: true, `_m IS TUPLE`: true, `_m IS STRUCT`: true, `_m.l IS LIST`: true,
+	`_m.l IS BAG`: false, `<<1>> IS BAG`: true, `<<'a'>> IS NOT BAG`: false, `size(data) IS NUMBER`: true,
+	`attribute_exists(n) = TRUE`: true, `attribute_exists(n) = false`: false, `attribute_exists(none) <> TRUE`: true,
+	`begins_with(data, 'it') != FALSE`: true, `FALSE = contains(data, 'x')`: true, `(n = 2) = FALSE`: true,
+	`NOT attribute_type(n, 'N') = TRUE`: false,
+	"n /* = 2 */ = 1 -- AND FALSE\n;":   true,
 }
 
 func TestStatementConditions(t *testing.T) {
@@ -59,6 +66,11 @@ var statementsByError = map[string][]string{
 	"syntax error": {
 		"", "DROP TABLE t", "SELECT * FROM t; x", "SELECT * FROM t /*", "SELECT * FROM 't'", "UPDATE t WHERE k = 'a'",
 		selectWhere + "a = 'x", selectWhere + "a = MISSING", selectWhere + "1", `INSERT INTO t VALUE {'a': "b"}`,
+	},
+	"STRING or": {selectWhere + "a IS TIMESTAMP", selectWhere + "a IS"},
+	"cannot be an operand": {
+		selectWhere + "attribute_exists(a) = 1", selectWhere + "attribute_exists(a) > FALSE", selectWhere + "TRUE < attribute_exists(a)",
+		selectWhere + "attribute_exists(a) = b",
 	},
 	"LIMIT":             {"SELECT * FROM t LIMIT 1", selectWhere + "a = 1 limit 1"},
 	"LIKE":              {selectWhere + "a LIKE 'x'", selectWhere + "a NOT LIKE 'x'"},
