@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -204,7 +205,8 @@ type uploadGuard struct {
 func (u uploadGuard) Create(ctx context.Context, name string, object io.Reader, size int64) error {
 	err := u.conn.checkUnchanged(ctx, u.opened)
 	if err == nil {
-		err = u.Backend.Create(ctx, name, object, size)
+		folder, nameInFolder, _ := strings.Cut(name, "/")
+		err = u.Backend.Create(history.WithLifetime(ctx, u.opened.Sub(folder), u.opened.key, nameInFolder), name, object, size)
 	}
 	if err == nil {
 		u.conn.numUploads.Add(1)

@@ -277,7 +277,7 @@ func (c *copyPass) transfer(ctx context.Context, name string, size int64) error 
 		}
 		return reopened, err
 	}}
-	err = c.dst.store.Create(ctx, name, object, size)
+	err = c.dst.store.Create(history.WithLifetime(ctx, c.dst.store, c.dst.archive.opts.Key, name), name, object, size)
 	if err = errors.Join(err, r.Close()); errors.Is(err, store.ErrExists) {
 		return c.checkCopied(ctx, name)
 	} else if err != nil {

@@ -24,7 +24,7 @@ func TestCopyRetriesAnObjectTooLargeToBuffer(t *testing.T) {
 	}
 	source.Inject(faultys3.Sequence(faultys3.TruncateResponse, faultys3.None, faultys3.TruncateResponse))
 	destination.Inject(faultys3.Sequence(faultys3.Disconnect))
-	c := copyPass{src: &inventory{store: from}, dst: &inventory{store: to}, result: new(CopyResult)}
+	c := copyPass{src: &inventory{store: from}, dst: &inventory{store: to, archive: new(Archive)}, result: new(CopyResult)}
 	if err := c.transfer(t.Context(), "a", size); err != nil {
 		t.Fatal(err)
 	}

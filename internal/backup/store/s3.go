@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -56,6 +57,9 @@ func openS3(address *url.URL, o Options) (*Store, error) {
 	if err := s3utils.CheckValidBucketNameStrict(address.Host); err != nil {
 		return invalid("%v", err)
 	}
+	if strings.HasSuffix(address.Host, "--x-s3") {
+		return invalid("%v", errS3Express)
+	}
 	params, err := parseS3Params(address.RawQuery)
 	if err != nil {
 		return invalid("%v", err)
@@ -67,6 +71,9 @@ func openS3(address *url.URL, o Options) (*Store, error) {
 	}
 	if endpointURL.User != nil {
 		return invalid(noCredentials)
+	}
+	if params.addressing == "virtual" && net.ParseIP(endpointURL.Hostname()) != nil {
+		return invalid("addressing=virtual requires an endpoint with a host name, not an IP address")
 	}
 	b := &s3Backend{
 		location: strings.TrimSuffix("s3://"+address.Host+address.Path, "/"), bucket: address.Host, params: params, opts: o,

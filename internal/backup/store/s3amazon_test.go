@@ -13,13 +13,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 )
 
 func TestUploadsCarryEncryptionAndStorageClass(t *testing.T) {
 	const arn = "arn:aws:kms:eu-west-1:111122223333:key/1234"
 	for params, want := range map[string][3]string{
 		"&sse=AES256":                             {"AES256"},
-		"&sse=aws:kms&storage-class=STANDARD_IA":  {"aws:kms", "", "STANDARD_IA"},
+		"&sse=aws:kms&storage-class=TAPE_POOL":    {"aws:kms", "", "TAPE_POOL"},
 		"&sse=aws:kms:dsse&sse-kms-key-id=" + arn: {"aws:kms:dsse", arn},
 	} {
 		address, o := startFakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
@@ -47,6 +48,35 @@ func TestUploadsCarryEncryptionAndStorageClass(t *testing.T) {
 	}
 }
 
+func TestStorageClassAppliesOnlyWhereItPays(t *testing.T) {
+	var sent atomic.Value
+	address, o := startFakeS3(t, func(_ http.ResponseWriter, r *http.Request) bool {
+		sent.Store(r.Header.Get("X-Amz-Storage-Class"))
+		return false
+	})
+	for i, c := range []struct {
+		class    string
+		size     int
+		lifetime time.Duration // 0 if unknown
+		want     bool
+	}{
+		{"STANDARD_IA", 1 << 20, 30 * day, true}, {"STANDARD_IA", 1 << 20, 8 * day, false},
+		{"STANDARD_IA", 1 << 20, 0, false}, {"STANDARD_IA", 127 << 10, 1000 * day, false},
+		{"GLACIER_IR", 400_000, 90 * day, true}, {"GLACIER_IR", 1 << 20, 30 * day, false},
+		{"INTELLIGENT_TIERING", 1 << 20, 8 * day, false}, {"REDUCED_REDUNDANCY", 1, 0, true},
+	} {
+		ctx := t.Context()
+		if c.lifetime > 0 {
+			ctx = WithLifetime(ctx, func() time.Duration { return c.lifetime })
+		}
+		s := mustOpen(t, address+"&storage-class="+c.class, o)
+		mustSucceed(t, s.Create(ctx, strconv.Itoa(i), bytes.NewReader(make([]byte, c.size)), int64(c.size)))
+		if want := map[bool]string{true: c.class}[c.want]; sent.Load() != want {
+			t.Errorf("%+v: the object has the class %q, want %q", c, sent.Load(), want)
+		}
+	}
+}
+
 // decodePart removes the chunk signatures from a part, which gofakes3 does only for whole objects.
 func decodePart(r *http.Request) {
 	if r.URL.Query().Has("partNumber") {
@@ -61,7 +91,8 @@ func TestInvalidS3Parameters(t *testing.T) {
 	for _, query := range []string{
 		"sse=kms", "sse=", "sse=AES256&sse=aws:kms", "sse=AES256;region=x", "sse-kms-key-id=k",
 		"sse=AES256&sse-kms-key-id=k", "sse=aws:kms&sse-kms-key-id=a%0Ab", "storage-class=GLACIER",
-		"storage-class=DEEP_ARCHIVE", "storage-class=glacier",
+		"storage-class=DEEP_ARCHIVE", "storage-class=glacier", "storage-class=EXPRESS_ONEZONE",
+		"addressing=dns", "addressing=", "addressing=path&addressing=virtual",
 	} {
 		if _, err := parseS3Params(query); err == nil {
 			t.Errorf("%s was accepted", query)
@@ -120,10 +151,7 @@ func TestExplicitEndpointIsLiteral(t *testing.T) {
 	}))
 	defer server.Close()
 	_, o := startFakeS3(t, nil)
-	// Every name leads to the loopback server, without a DNS lookup.
-	o.dial = func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
-	}
+	o.dial = dialOnly(server)
 	send := func(bucket, endpoint string) error {
 		s := mustOpen(t, "s3://"+bucket+"?endpoint=http://"+endpoint, o)
 		defer s.CloseIdle()
@@ -153,6 +181,44 @@ func TestExplicitEndpointIsLiteral(t *testing.T) {
 		if err := send(c[0], c[1]); err != nil || host.Load() != c[0]+"."+c[2] {
 			t.Errorf("%q: the request went to %q: %v", c, host.Load(), err)
 		}
+	}
+}
+
+func TestAddressing(t *testing.T) {
+	var target atomic.Value
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		target.Store(r.Host + r.URL.Path)
+		w.WriteHeader(http.StatusNoContent)
+	}))
+	defer server.Close()
+	_, o := startFakeS3(t, nil)
+	o.dial = dialOnly(server)
+	for params, want := range map[string]string{
+		"store.example":                              "store.example/vault/a",
+		"store.example:9000&addressing=virtual":      "vault.store.example:9000/a",
+		"s3.eu-west-1.amazonaws.com&addressing=path": "s3.eu-west-1.amazonaws.com/vault/a",
+	} {
+		s := mustOpen(t, "s3://vault?region=eu-west-1&endpoint=http://"+params, o)
+		s.transport.Proxy = nil
+		if err := s.Delete(t.Context(), "a"); err != nil || target.Load() != want {
+			t.Errorf("%s: the request went to %q, want %q: %v", params, target.Load(), want, err)
+		}
+		s.CloseIdle()
+	}
+	for address, want := range map[string]string{
+		"s3://vault?endpoint=http://127.0.0.1:1&addressing=virtual": "host name",
+		"s3://vault--usw2-az1--x-s3?endpoint=http://127.0.0.1:1":    "S3 Express",
+	} {
+		if _, err := Open(address, o); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error about %q", address, err, want)
+		}
+	}
+}
+
+// dialOnly makes every name lead to a loopback server, without a DNS lookup.
+func dialOnly(server *httptest.Server) func(context.Context, string, string) (net.Conn, error) {
+	return func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 )
 
@@ -17,6 +18,7 @@ type s3Params struct {
 	endpoint, region string
 	encryption       serverSideEncryption
 	storageClass     string
+	addressing       string // a key of bucketLookups
 }
 
 var (
@@ -24,25 +26,34 @@ var (
 	kmsKeyPattern       = regexp.MustCompile(`^[[:graph:]]*$`)
 )
 
+// bucketLookups says where a request names the bucket. By default, it is in the host name for Amazon and a few other
+// providers, and otherwise in the path.
+var bucketLookups = map[string]minio.BucketLookupType{
+	"": minio.BucketLookupAuto, "virtual": minio.BucketLookupDNS, "path": minio.BucketLookupPath,
+}
+
+// errS3Express refuses Amazon's directory buckets. Planning depends on listings that are sorted and can start at a name.
+var errS3Express = errors.New("S3 Express One Zone is not supported; use a general purpose bucket")
+
 // parseS3Params parses the query of an s3:// URL. Its errors quote no values, which could be
 // misplaced secrets.
 func parseS3Params(rawQuery string) (p s3Params, err error) {
 	// Releases up to 0.5 skip malformed and repeated parameters, and their URLs must keep working.
 	isStrict := strings.Contains(rawQuery, "sse=") || strings.Contains(rawQuery, "sse-kms-key-id=") ||
-		strings.Contains(rawQuery, "storage-class=")
+		strings.Contains(rawQuery, "storage-class=") || strings.Contains(rawQuery, "addressing=")
 	query, err := url.ParseQuery(rawQuery)
 	if err != nil && isStrict {
 		return p, errors.New("the URL parameters must have the form NAME=VALUE&NAME=VALUE")
 	}
 	fields := map[string]*string{
 		"endpoint": &p.endpoint, "region": &p.region, "sse": &p.encryption.algorithm,
-		"sse-kms-key-id": &p.encryption.kmsKey, "storage-class": &p.storageClass,
+		"sse-kms-key-id": &p.encryption.kmsKey, "storage-class": &p.storageClass, "addressing": &p.addressing,
 	}
 	for name, values := range query {
 		switch {
 		case fields[name] == nil:
 			return p, fmt.Errorf(
-				"unknown URL parameter %q: must be endpoint, region, sse, sse-kms-key-id or storage-class", name)
+				"unknown URL parameter %q: must be endpoint, region, addressing, sse, sse-kms-key-id or storage-class", name)
 		case len(values) > 1 && isStrict, values[0] == "" && name != "region":
 			return p, fmt.Errorf("the %s must be given once, with a value", name)
 		}
@@ -52,7 +63,12 @@ func parseS3Params(rawQuery string) (p s3Params, err error) {
 }
 
 func (p s3Params) validate() error {
+	_, isKnownAddressing := bucketLookups[p.addressing]
 	switch e := p.encryption; {
+	case !isKnownAddressing:
+		return errors.New("addressing must be virtual or path")
+	case p.storageClass == "EXPRESS_ONEZONE":
+		return errS3Express
 	case !slices.Contains([]string{"", "AES256", "aws:kms", "aws:kms:dsse"}, e.algorithm):
 		return errors.New("sse must be AES256, aws:kms or aws:kms:dsse")
 	case e.kmsKey != "" && e.Type() != encrypt.KMS:

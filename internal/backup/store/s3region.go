@@ -20,7 +20,8 @@ func (b *s3Backend) useRegion(region string) error {
 	client, err := minio.NewCore(b.endpoint.Host, &minio.Options{
 		Creds: credentials.New(&credentialProvider{cache: b.credentials}), Secure: b.endpoint.Scheme == "https",
 		Region: region, Transport: noDelayTransport{responseCheckingTransport{b.transport}},
-		MaxRetries: 1, // one attempt, because s3Backend.retry does the retrying
+		BucketLookup: bucketLookups[b.params.addressing],
+		MaxRetries:   1, // one attempt, because s3Backend.retry does the retrying
 	})
 	if err == nil {
 		b.pinEndpoint(client, region)

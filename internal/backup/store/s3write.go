@@ -21,8 +21,8 @@ const (
 	uploadIDHeader = "X-Amz-Meta-Starling-Upload"
 )
 
-func (b *s3Backend) putOptions() minio.PutObjectOptions {
-	o := minio.PutObjectOptions{ContentType: "application/octet-stream", StorageClass: b.params.storageClass}
+func (b *s3Backend) putOptions(storageClass string) minio.PutObjectOptions {
+	o := minio.PutObjectOptions{ContentType: "application/octet-stream", StorageClass: storageClass}
 	if b.params.encryption.algorithm != "" {
 		o.ServerSideEncryption = b.params.encryption
 	}
@@ -34,14 +34,14 @@ func (b *s3Backend) putOptions() minio.PutObjectOptions {
 
 func (b *s3Backend) Replace(ctx context.Context, name string, object io.Reader, size int64) error {
 	return b.wrapUploadError(b.upload(ctx, object, size, func(ctx context.Context, body *uploadBody) error {
-		return b.put(ctx, name, body, b.putOptions(), false)
+		return b.put(ctx, name, body, b.putOptions(b.storageClass(ctx, size)), false)
 	}))
 }
 
 func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, size int64) error {
-	id, deleted := rand.Text(), false
+	id, deleted, class := rand.Text(), false, b.storageClass(ctx, size)
 	return b.wrapUploadError(b.upload(ctx, object, size, func(ctx context.Context, body *uploadBody) error {
-		o := b.putOptions()
+		o := b.putOptions(class)
 		o.UserMetadata = map[string]string{uploadIDHeader: id}
 		if deleted {
 			return b.put(ctx, name, body, o, false)

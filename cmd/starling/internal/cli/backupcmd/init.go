@@ -36,7 +36,8 @@ running cluster.
 
 LOCATION is a directory that all nodes can access, or s3://BUCKET/PREFIX. For an object store other
 than Amazon S3, append ?endpoint=https://HOST:PORT. The URL parameters sse, sse-kms-key-id and
-storage-class set the server-side encryption and the storage class of uploads.
+storage-class set the server-side encryption and the storage class of large, long-lived objects.
+Add addressing=virtual if the store expects the bucket in the host name. S3 Express is not supported.
 
 ` + credentialsHelp + `
 
