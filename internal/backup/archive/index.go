@@ -30,8 +30,8 @@ const (
 	// fingerprintBits is the size of the hash of a bucket ID in the index. Buckets whose
 	// fingerprints collide share an entry, so their readers read more but miss nothing.
 	fingerprintBits = 20
-	// maxCoalescedGapBytes is the largest gap between two runs of blocks that coalesceBlockRuns may
-	// close. A reader then downloads the unneeded bytes in the gap, but saves one request.
+	// maxCoalescedGapBytes is the largest gap between two runs of blocks that the index or an Extent
+	// may close. A reader then downloads the unneeded bytes in the gap, but saves one request.
 	maxCoalescedGapBytes = 128 << 10
 )
 
@@ -126,7 +126,7 @@ func EncodeIndexedLog(l LogHeader, body ObjectBody) (payload []byte, sizes []int
 
 // EncodeIndexedFullBackup returns the header, block sizes and blocks of a full backup with a bucket
 // index. EncodeIndexedLog joins nearby block ranges in the index to save read requests. This
-// function does not, because a restore reads each token range with a separate request anyway.
+// function does not, because a restore reads only some of the token ranges, and joins them itself.
 func EncodeIndexedFullBackup(b FullBackupHeader, body ObjectBody) (payload []byte, sizes []int, blocks io.ReaderAt) {
 	first := slices.IndexFunc(b.Ranges, func(r Range) bool { return r.NumBlocks > 0 })
 	if first < 0 {

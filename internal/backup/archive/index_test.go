@@ -54,7 +54,7 @@ func filterBucket(items []Item, bucket uint64) (out []Item) {
 	return out
 }
 
-// TestBucketItems checks that BucketItems returns exactly the items of one bucket, in order. The
+// TestBucketItems checks that BucketExtents finds exactly the items of one bucket, in order. The
 // larger cases have several batches, and lanes (groups of buckets) that span several blocks.
 func TestBucketItems(t *testing.T) {
 	for _, c := range []struct{ buckets, items, size int }{{1, 3, 9}, {3, 50, 9}, {200, 900, 9}, {30, 100, 90_000}} {
@@ -70,9 +70,9 @@ func TestBucketItems(t *testing.T) {
 		must(t, err)
 		for bucket := range uint64(c.buckets + 1) {
 			split := rng.IntN(o.NumBlocks() + 1)
-			head, err := collectItems(o.BucketItems(bucket, 0, split))
+			head, err := collectItems(bucketItems(o, bucket, 0, split))
 			must(t, err)
-			tail, err := collectItems(o.BucketItems(bucket, split, o.NumBlocks()))
+			tail, err := collectItems(bucketItems(o, bucket, split, o.NumBlocks()))
 			must(t, err)
 			if got, want := append(head, tail...), filterBucket(items, bucket); !reflect.DeepEqual(got, want) {
 				t.Fatalf("%+v, bucket %d: got %d items, want %d in order", c, bucket, len(got), len(want))
@@ -100,7 +100,7 @@ func TestDamageNeverHidesItems(t *testing.T) {
 			}
 			onlyIndex := i == 0 && at < intact.offsets[numIndexBlocks]
 			for bucket := uint64(1); bucket <= 3; bucket++ {
-				got, err := collectItems(o.BucketItems(bucket, 0, o.NumBlocks()))
+				got, err := collectItems(bucketItems(o, bucket, 0, o.NumBlocks()))
 				if err == nil && !reflect.DeepEqual(got, filterBucket(items, bucket)) || err != nil && onlyIndex {
 					t.Fatalf("byte %d, bucket %d: %d items, %v", at, bucket, len(got), err)
 				}
@@ -133,11 +133,11 @@ func TestFailedIndexReadIsRetried(t *testing.T) {
 	})
 	must(t, err)
 	failure = errors.New("unreachable")
-	if _, err := collectItems(o.BucketItems(1000, 0, o.NumBlocks())); !errors.Is(err, failure) {
+	if _, err := collectItems(bucketItems(o, 1000, 0, o.NumBlocks())); !errors.Is(err, failure) {
 		t.Errorf("got %v, want the store's error", err)
 	}
 	failure = nil
-	if got, err := collectItems(o.BucketItems(7, 0, o.NumBlocks())); len(got) != 1 || err != nil {
+	if got, err := collectItems(bucketItems(o, 7, 0, o.NumBlocks())); len(got) != 1 || err != nil {
 		t.Errorf("got %d items, %v", len(got), err)
 	}
 }

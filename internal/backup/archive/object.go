@@ -33,6 +33,8 @@ const (
 	// index of a typical log object. It is small because a restore makes this read on every object,
 	// even on objects without items of the restored bucket.
 	headerPrefetchBytes = 512
+	// maxIndexPrefetchBytes limits how much of the bucket index is read together with a long header.
+	maxIndexPrefetchBytes = 256 << 10
 )
 
 // ErrDecrypt indicates that authentication failed, because the data was modified or the key is
@@ -150,7 +152,9 @@ type Object struct {
 	cipher  cipher.AEAD
 	offsets []int64 // byte offset of each block, followed by the end of the last block
 	read    ReadFunc
-	index   indexCache // records which blocks hold each bucket's items; loaded on first use
+	// prefetched holds the leading bytes of the object that Open read. They usually include the index.
+	prefetched []byte
+	index      indexCache // records which blocks hold each bucket's items; loaded on first use
 	// fallbackVersions, if not nil, returns the other stored versions of the object, from which
 	// damaged blocks are read.
 	fallbackVersions func() ([]ReadFunc, error)
@@ -159,7 +163,13 @@ type Object struct {
 // Open reads and authenticates an object's header. It returns a *DamagedError if the header is
 // corrupt or the key is wrong. Errors from read are returned unchanged.
 func (k Key) Open(name string, read ReadFunc) (*Object, error) {
-	header, err := readHeader(read)
+	return k.OpenPrefetching(name, read, 0)
+}
+
+// OpenPrefetching is like Open, but its first request is for at least the given number of bytes. The
+// bucket index and the extents that lie within them need no further request.
+func (k Key) OpenPrefetching(name string, read ReadFunc, prefetchBytes int64) (*Object, error) {
+	header, err := readHeader(read, max(prefetchBytes, headerPrefetchBytes))
 	if err == nil {
 		o := &Object{Name: name, Salt: [saltSize]byte(header[1:]), read: read}
 		if err = o.initFromHeader(k, header); err == nil {
@@ -174,11 +184,11 @@ func (k Key) Open(name string, read ReadFunc) (*Object, error) {
 
 var errInvalidObject = errors.New("not a valid archive object")
 
-// readHeader returns the header of an object, including its authentication tag. The first read may
+// readHeader returns the header of an object, including its authentication tag. It may
 // fetch more than the header. Those extra bytes remain available between the length and the
 // capacity of the returned slice.
-func readHeader(read ReadFunc) ([]byte, error) {
-	header, err := readRange(read, 0, headerPrefetchBytes)
+func readHeader(read ReadFunc, prefetchBytes int64) ([]byte, error) {
+	header, err := readRange(read, 0, prefetchBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -193,8 +203,8 @@ func readHeader(read ReadFunc) ([]byte, error) {
 		return nil, fmt.Errorf("%w: header is too large: %d bytes (maximum %d)", errInvalidObject, length,
 			maxHeaderSize)
 	}
-	if length += headerPrefixSize + authTagSize; length > int64(len(header)) && len(header) == headerPrefetchBytes {
-		rest, err := readRange(read, headerPrefetchBytes, length-headerPrefetchBytes)
+	if length += headerPrefixSize + authTagSize; length > int64(len(header)) && int64(len(header)) == prefetchBytes {
+		rest, err := readRange(read, prefetchBytes, length+indexSizeHint(header)-prefetchBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -204,6 +214,17 @@ func readHeader(read ReadFunc) ([]byte, error) {
 		return nil, fmt.Errorf("%w: header is truncated after %d of %d bytes", errInvalidObject, len(header), length)
 	}
 	return header[:length:len(header)], nil
+}
+
+// indexSizeHint returns the stored size of the bucket index according to the start of a header, or 0. The
+// header is not authenticated yet, so the result may only determine how much is read.
+func indexSizeHint(header []byte) int64 {
+	d := decoder{b: header[headerPrefixSize:]}
+	count, marker, index := d.uvarint(maxHeaderSize), d.uvarint(maxBlockSize), d.uvarint(maxIndexPrefetchBytes)
+	if d.err != nil || count < numIndexBlocks || marker != 0 {
+		return 0
+	}
+	return int64(index) + numIndexBlocks*authTagSize
 }
 
 func readRange(read ReadFunc, from, size int64) ([]byte, error) {
@@ -232,7 +253,7 @@ func (o *Object) initFromHeader(k Key, sealed []byte) (err error) {
 		offset += int64(n) + authTagSize
 		o.offsets = append(o.offsets, offset)
 	}
-	o.HeaderPayload, o.index.prefetched = r.b, sealed[:cap(sealed)]
+	o.HeaderPayload, o.prefetched = r.b, sealed[:cap(sealed)]
 	return r.err
 }
 
@@ -291,8 +312,13 @@ func (o *Object) readBlock(r io.Reader, block int, sealed []byte) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
-	if n < len(sealed) {
-		return o.recoverBlock(block, fmt.Errorf("truncated after %d of %d bytes", n, len(sealed)))
+	return o.decryptBlock(block, sealed[:n])
+}
+
+// decryptBlock decrypts a block in place. sealed holds the bytes of the block that the store returned.
+func (o *Object) decryptBlock(block int, sealed []byte) ([]byte, error) {
+	if size := o.offsets[block+1] - o.offsets[block]; int64(len(sealed)) < size {
+		return o.recoverBlock(block, fmt.Errorf("truncated after %d of %d bytes", len(sealed), size))
 	}
 	packed, err := o.cipher.Open(sealed[:0], nonce(block+1), sealed, nil)
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 )
 
 // blockRanges returns the blocks to read from a log object, as ranges [first, end) of block
-// indexes. It includes only the segments that start before the given time. Each range costs one
-// read request, and an object can have hundreds of segments, so adjacent ranges are joined.
+// indexes. It includes only the segments that start before the given time. An object can have
+// hundreds of segments, so adjacent ranges are joined.
 func blockRanges(segments []archive.Segment, at causal.HLC) [][2]int {
 	return blockRangesBetween(segments, 0, at)
 }

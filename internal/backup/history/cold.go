@@ -105,7 +105,7 @@ func (c *ConsistentCut) probeColdLog(ctx context.Context) error {
 		if i < 0 || h.sampledHeaders[l.names[i]] != nil || h.damageByObject[l.names[i]] != nil {
 			continue
 		}
-		if _, err := h.open(ctx, l.names[i].String()); IsCold(err) { // reading the cut reports other errors
+		if _, err := h.fetchLogHeader(ctx, l.names[i]); IsCold(err) { // reading the cut reports other errors
 			cold, _ = err, c.damagedObjects.recordIfDamaged(err)
 		}
 	}

@@ -3,21 +3,12 @@ package history
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
-)
-
-const (
-	// maxConcurrentReads is the number of objects read in parallel to hide the store's latency.
-	maxConcurrentReads = 4
 )
 
 // Bucket identifies the bucket to read from the archive.
@@ -34,8 +25,11 @@ type Bucket struct {
 	// existed at the restore time.
 	SuccessorID uint64
 	// successorCheckEnd is the restore time if the log must be checked for writes to SuccessorID,
-	// and 0 otherwise. See bucketItems.
+	// and 0 otherwise. See checkSuccessor.
 	successorCheckEnd causal.HLC
+	// sharesExtents makes the requests for a log object independent of the period that is read. They
+	// are then larger, but the readCache can serve those of other periods.
+	sharesExtents bool
 	// Linearizable is set for a linearizable bucket. A cut of such a bucket omits Paxos proposals
 	// that were rejected later.
 	Linearizable bool
@@ -101,8 +95,10 @@ func (c *ConsistentCut) FullBackupTimes() (replayFrom, lastEnd causal.HLC) {
 func (c *ConsistentCut) History() *History { return c.history }
 
 // ForBucket plans a snapshot of another bucket at the same time as c. If c tolerates gaps (see
-// PlanPartialCut), the result does too.
+// PlanPartialCut), the result does too. It is meant for reading a few seconds of transaction records,
+// which a caller may repeat for many nearby times, so such cuts share their requests.
 func (c *ConsistentCut) ForBucket(ctx context.Context, b Bucket) (*ConsistentCut, error) {
+	b.sharesExtents = true
 	return c.history.planCut(ctx, b, c.at, c.logStart, c.allowGaps)
 }
 
@@ -145,43 +141,47 @@ func (c *ConsistentCut) ForEachItemInLeaves(
 func (c *ConsistentCut) read(
 	ctx context.Context, selected func(leaf int) bool, visitBackup, visitLog func(key []byte, s causal.State) error,
 ) error {
-	h, b, backups := c.history, c.bucket, c.backups
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxConcurrentReads)
-	for i, p := range backups.ranges {
-		if !p.containsAny(selected) {
+	reads := c.backupReads(selected, visitBackup)
+	for _, n := range c.history.logs {
+		if n.From >= c.at || n.End <= c.lookbackStart() {
 			continue
 		}
-		group.Go(func() error {
-			return c.damagedObjects.recordIfDamaged(forEachState(p.object, p.firstBlock, p.firstBlock+p.NumBlocks, b,
-				func(leaf int, key []byte, s causal.State) error {
-					if backups.rangeByLeaf[leaf] != i+1 {
-						return nil // a newer full backup covers this item's token range
-					}
-					if !selected(leaf) {
-						return nil
-					}
-					return visitBackup(key, s)
-				}))
-		})
-	}
-	for _, n := range h.logs {
-		switch {
-		case c.replays(n):
-			group.Go(func() error { return c.damagedObjects.recordIfDamaged(c.readLogObject(ctx, n, selected, visitLog)) })
-		case n.From < c.at && n.End > c.lookbackStart():
-			group.Go(func() error { // the archive need not keep this object
-				if err := c.readLogObject(ctx, n, selected, visitLog); !isDamaged(err) && !errors.Is(err, store.ErrNotFound) {
-					return err
-				}
-				return nil
-			})
+		r := c.logRead(n, c.lookbackStart(), c.at, c.unlessInBackup(selected, visitLog))
+		if !c.replays(n) {
+			r.mayBeMissing, r.mayBeDamaged = true, true // the archive need not keep this object
 		}
+		reads = append(reads, r)
 	}
-	if err := group.Wait(); err != nil {
+	if err := c.readObjects(ctx, reads); err != nil {
 		return err
 	}
 	return c.finishRead()
+}
+
+// backupReads returns one read for each full backup object that has a range with a selected leaf.
+func (c *ConsistentCut) backupReads(
+	selected func(leaf int) bool, visit func(key []byte, s causal.State) error,
+) (reads []*objectRead) {
+	var objects []*archive.Object
+	blocks := make(map[*archive.Object][][2]int)
+	for _, r := range c.backups.ranges {
+		if r.NumBlocks == 0 || !r.containsAny(selected) {
+			continue
+		}
+		if blocks[r.object] == nil {
+			objects = append(objects, r.object)
+		}
+		blocks[r.object] = append(blocks[r.object], [2]int{r.firstBlock, r.firstBlock + r.NumBlocks})
+	}
+	for _, o := range objects {
+		reads = append(reads, blocksRead(o, blocks[o], func(block, leaf int, key []byte, s causal.State) error {
+			if !c.backups.takesLeafFrom(o, block, leaf) || !selected(leaf) {
+				return nil
+			}
+			return visit(key, s)
+		}))
+	}
+	return reads
 }
 
 // replays reports whether the cut needs a log object.
@@ -198,79 +198,40 @@ func (c *ConsistentCut) lookbackStart() causal.HLC {
 	return causal.NewHLC(max(0, c.minBackupWatermark.Millis()-clockOffsetMargin.Milliseconds()), 0)
 }
 
-// readLogObject calls visit with the item versions in a log object. It skips changes made after the
-// snapshot time, and changes that the item's full backup already includes.
-func (c *ConsistentCut) readLogObject(
-	ctx context.Context, n archive.Name, selected func(leaf int) bool, visit func([]byte, causal.State) error,
-) error {
-	b, at, watermarks := c.bucket, c.at, c.backups.watermarkByLeaf
-	log, o, err := c.history.openLog(ctx, n)
-	if err != nil {
-		return err
+// unlessInBackup returns a visitor of the log that passes item versions to visit. It skips changes made
+// after the snapshot time, and changes that the item's full backup already includes.
+func (c *ConsistentCut) unlessInBackup(selected func(leaf int) bool, visit func([]byte, causal.State) error) stateVisitor {
+	at, watermarks := c.at, c.backups.watermarkByLeaf
+	return func(_, leaf int, key []byte, s causal.State) error {
+		if !selected(leaf) {
+			return nil
+		}
+		var versions, touched []causal.Version
+		for _, v := range s.Versions {
+			// A transaction that locks or unlocks the item does not change the version's dot,
+			// so also consider the time of the last lock change.
+			switch changed := max(v.Dot.HLC, s.Transaction().Changed); {
+			case changed > at:
+			case changed > watermarks[leaf], causal.HLC(s.Ballot().Number) > watermarks[leaf]:
+				// Rejecting a write to a linearizable item changes the item's ballot but not
+				// its dot, so the ballot is checked too.
+				versions = append(versions, v)
+			case v.Touched > watermarks[leaf]:
+				// Only the TTL changed since the full backup. The value is still needed, because
+				// the backup's replica may have missed the touch and discarded the value.
+				touched = append(touched, v)
+			}
+		}
+		if len(touched) > 0 {
+			if err := visit(key, causal.State{Versions: touched, Floor: watermarks[leaf]}); err != nil {
+				return err
+			}
+		}
+		if len(versions) == 0 {
+			return nil
+		}
+		return visit(key, causal.State{Versions: versions})
 	}
-	for _, p := range blockRangesBetween(log.Segments, c.lookbackStart(), at) {
-		err := forEachState(o, p[0], p[1], b, func(leaf int, key []byte, s causal.State) error {
-			if !selected(leaf) {
-				return nil
-			}
-			var versions, touched []causal.Version
-			for _, v := range s.Versions {
-				// A transaction that locks or unlocks the item does not change the version's dot,
-				// so also consider the time of the last lock change.
-				switch changed := max(v.Dot.HLC, s.Transaction().Changed); {
-				case changed > at:
-				case changed > watermarks[leaf], causal.HLC(s.Ballot().Number) > watermarks[leaf]:
-					// Rejecting a write to a linearizable item changes the item's ballot but not
-					// its dot, so the ballot is checked too.
-					versions = append(versions, v)
-				case v.Touched > watermarks[leaf]:
-					// Only the TTL changed since the full backup. The value is still needed, because
-					// the backup's replica may have missed the touch and discarded the value.
-					touched = append(touched, v)
-				}
-			}
-			if len(touched) > 0 {
-				if err := visit(key, causal.State{Versions: touched, Floor: watermarks[leaf]}); err != nil {
-					return err
-				}
-			}
-			if len(versions) == 0 {
-				return nil
-			}
-			return visit(key, causal.State{Versions: versions})
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return ctx.Err()
-}
-
-// forEachState calls visit with the decoded items of a bucket in the blocks [first, end). The leaf
-// argument is the item's part of the ring: the top 16 bits of its ring token.
-func forEachState(
-	o *archive.Object, first, end int, b Bucket, visit func(leaf int, key []byte, s causal.State) error,
-) error {
-	for item, err := range bucketItems(o, first, end, b) {
-		if err != nil {
-			return err
-		}
-		if len(item.Key) < 8 {
-			return &archive.DamagedError{Name: o.Name,
-				Err: fmt.Errorf("an item key is too short (%d bytes)", len(item.Key))}
-		}
-		if b.ItemKey != "" && b.ItemKey != string(item.Key) {
-			continue
-		}
-		state, err := causal.DecodeState(slices.Clone(item.State))
-		if err != nil {
-			return &archive.DamagedError{Name: o.Name, Err: err}
-		}
-		if err := visit(int(binary.BigEndian.Uint16(item.Key)), item.Key, state); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // backupRange locates one token range within a full backup object.
@@ -305,20 +266,27 @@ type backupSet struct {
 	damagedRanges []backupRange
 }
 
+// takesLeafFrom reports whether a block of o belongs to the range that supplies a leaf. Otherwise a newer
+// full backup covers the leaf.
+func (b *backupSet) takesLeafFrom(o *archive.Object, block, leaf int) bool {
+	if b.rangeByLeaf[leaf] == 0 {
+		return false
+	}
+	r := &b.ranges[b.rangeByLeaf[leaf]-1]
+	return r.object == o && r.firstBlock <= block && block < r.firstBlock+r.NumBlocks
+}
+
 // chooseFullBackups selects a full backup of the bucket for each leaf (1/65,536 of the ring). It
 // takes the newest backup that ends by the restore time and is not known to be damaged. A leaf
 // without such a backup is restored from the log alone, starting at the bucket's creation.
 func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC) (*backupSet, error) {
 	out := &backupSet{watermarkByLeaf: make([]causal.HLC, archive.NumLeaves)}
 	missing, numCold := archive.NumLeaves, 0
-	for _, n := range h.fullBackups {
-		if missing == 0 || numCold == maxColdFullBackups || n.End <= max(b.Created, b.RestoreStartedAt) {
-			break
+	for n, err := range h.prefetchHeaders(ctx, h.fullBackupCandidates(b, at)) {
+		var ranges []backupRange
+		if err == nil {
+			ranges, err = h.usableRanges(ctx, n, b, at)
 		}
-		if n.From >= at {
-			continue
-		}
-		ranges, err := h.usableRanges(ctx, n, b, at)
 		if errors.Is(err, store.ErrNotFound) {
 			continue // pruned after the listing
 		}
@@ -330,7 +298,7 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 				numCold++
 			}
 			out.damageErrs, out.damagedRanges = append(out.damageErrs, err), append(out.damagedRanges, ranges...)
-			continue
+			ranges = nil
 		}
 		for _, p := range ranges {
 			out.ranges = append(out.ranges, p)
@@ -340,6 +308,9 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 				out.ranges = out.ranges[:len(out.ranges)-1]
 			}
 		}
+		if missing == 0 || numCold == maxColdFullBackups {
+			break
+		}
 	}
 	for leaf, rangeNum := range out.rangeByLeaf {
 		if rangeNum == 0 {
@@ -347,6 +318,19 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 		}
 	}
 	return out, nil
+}
+
+// fullBackupCandidates returns the full backups that may hold bucket b as of the given time, newest first.
+func (h *History) fullBackupCandidates(b Bucket, at causal.HLC) (out []archive.Name) {
+	for _, n := range h.fullBackups {
+		if n.End <= max(b.Created, b.RestoreStartedAt) {
+			break
+		}
+		if n.From < at {
+			out = append(out, n)
+		}
+	}
+	return out
 }
 
 // usableRanges returns the token ranges in the full backup n that can serve as a starting point for

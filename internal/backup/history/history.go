@@ -40,7 +40,7 @@ type History struct {
 	// sampledHeaders holds the log headers that were read to check the archive for gaps. Each
 	// header's Segments list is cut down to its first entries (see initialSegments).
 	sampledHeaders map[archive.Name]*archive.LogHeader
-	headerCache    *headerCache
+	cache          *readCache
 	evidence       *headerEvidence // facts from log headers that reveal missing objects
 	// damageByObject holds the read errors of two kinds of objects: corrupt or cold objects, and log
 	// objects that were deleted after the archive was listed.
@@ -111,7 +111,7 @@ func (h *History) load(
 ) error {
 	h.completeLogSpans, h.damageByObject = retained, make(map[archive.Name]error)
 	h.sampledHeaders = make(map[archive.Name]*archive.LogHeader)
-	h.headerCache = &headerCache{entries: make(map[byteRange][]byte)}
+	h.cache = newReadCache()
 	h.evidence = &headerEvidence{
 		archivedTimes:     make(map[[16]byte]map[causal.HLC]struct{}),
 		uploadTimes:       make(map[[16]byte]map[causal.HLC]causal.HLC),
@@ -170,29 +170,6 @@ func (h *History) list(ctx context.Context, kind archive.Kind) (names []archive.
 		}
 	}
 	return names, nil
-}
-
-func (h *History) open(ctx context.Context, name string) (*archive.Object, error) {
-	return Open(ctx, h.store, h.key, name)
-}
-
-// openLog opens a log object. It reuses the header if sampleHeaders has already downloaded it.
-func (h *History) openLog(ctx context.Context, n archive.Name) (archive.LogHeader, *archive.Object, error) {
-	return h.openLogFrom(ctx, h.headerCache.replayingView(h.store), n)
-}
-
-// openLogFrom opens a log object in s. It also records the object's header as evidence for
-// detecting missing objects (see ObserveHeader).
-func (h *History) openLogFrom(
-	ctx context.Context, s *store.Store, n archive.Name,
-) (l archive.LogHeader, o *archive.Object, err error) {
-	if o, err = Open(ctx, s, h.key, n.String()); err == nil {
-		l, err = o.LogHeader()
-	}
-	if err == nil {
-		h.ObserveHeader(n, l)
-	}
-	return l, o, err
 }
 
 // MetadataNames returns the names of the cluster metadata objects that a restore to the given time

@@ -20,9 +20,16 @@ const notePrefix = "note/"
 // Open opens an object. If the store keeps versions, and the current one is damaged or is a delete
 // marker, Open and the returned object read the newest intact version instead.
 func Open(ctx context.Context, s *store.Store, k archive.Key, name string) (*archive.Object, error) {
-	o, err := k.Open(name, reportingCold(name, func(from, size int64) (io.ReadCloser, error) {
+	return openPrefetching(ctx, s, k, name, 0)
+}
+
+// openPrefetching is like Open. See archive.Key.OpenPrefetching.
+func openPrefetching(
+	ctx context.Context, s *store.Store, k archive.Key, name string, prefetchBytes int64,
+) (*archive.Object, error) {
+	o, err := k.OpenPrefetching(name, reportingCold(name, func(from, size int64) (io.ReadCloser, error) {
 		return s.Read(ctx, name, from, size)
-	}))
+	}), prefetchBytes)
 	if s.Versions == nil || IsCold(err) {
 		return o, err
 	}

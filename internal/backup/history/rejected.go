@@ -2,16 +2,12 @@ package history
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/internal/backup/store"
 )
 
 // The archive of a linearizable bucket contains Paxos proposals. An item's newest proposal may
@@ -72,40 +68,19 @@ func (h *History) LookaheadGaps(at causal.HLC) []Gap {
 func (c *ConsistentCut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 	r := &rejectionFilter{items: make(map[string]*itemRejections)}
 	horizon := rejectionLookaheadEnd(c.at)
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxConcurrentReads)
+	add := func(_, _ int, key []byte, s causal.State) error {
+		r.add(key, s, c.at)
+		return nil
+	}
+	var reads []*objectRead
 	for _, n := range c.history.logs {
-		if n.End <= c.at || n.From >= horizon {
-			continue
-		}
-		group.Go(func() error {
-			err := c.readRejections(ctx, n, horizon, r)
-			if errors.Is(err, store.ErrNotFound) {
-				return nil
-			}
-			return c.damagedObjects.recordIfDamaged(err)
-		})
-	}
-	return r, group.Wait()
-}
-
-// readRejections adds to r the rejected writes that the log object n records. It reads only the
-// segments that overlap the time range (c.at, horizon].
-func (c *ConsistentCut) readRejections(ctx context.Context, n archive.Name, horizon causal.HLC, r *rejectionFilter) error {
-	log, o, err := c.history.openLog(ctx, n)
-	if err != nil {
-		return err
-	}
-	for _, p := range blockRangesBetween(log.Segments, c.at, horizon) {
-		err := forEachState(o, p[0], p[1], c.bucket, func(_ int, key []byte, s causal.State) error {
-			r.add(key, s, c.at)
-			return nil
-		})
-		if err != nil {
-			return err
+		if n.End > c.at && n.From < horizon {
+			read := c.logRead(n, c.at, horizon, add)
+			read.mayBeMissing = true
+			reads = append(reads, read)
 		}
 	}
-	return ctx.Err()
+	return r, c.readObjects(ctx, reads)
 }
 
 // add records the request IDs that s lists as refused. s is an item state from the log after the

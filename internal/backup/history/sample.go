@@ -244,7 +244,7 @@ func (h *History) readSampledHeaders(ctx context.Context, names []archive.Name) 
 	group.SetLimit(maxConcurrentHeaderReads)
 	for i, n := range names {
 		group.Go(func() error {
-			headers[i], _, errs[i] = h.openLogFrom(ctx, h.headerCache.recordingView(h.store), n)
+			headers[i], _, errs[i] = h.openLog(ctx, n)
 			headers[i].Segments = initialSegments(n, headers[i].Segments)
 			if isDamaged(errs[i]) || errors.Is(errs[i], store.ErrNotFound) {
 				return nil

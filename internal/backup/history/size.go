@@ -52,6 +52,7 @@ type cutBlock struct {
 
 // EstimateBytes estimates the uncompressed size of the keys and states that ForEachItem would visit,
 // counting only the keys that include accepts. An item counts once for each time that it occurs.
+// include is called concurrently.
 // Calls on cuts of the same History must not be concurrent.
 func (c *ConsistentCut) EstimateBytes(ctx context.Context, include func(key []byte) bool) (uint64, error) {
 	backupBlocks, err := c.sampleBackupRanges()
@@ -62,18 +63,26 @@ func (c *ConsistentCut) EstimateBytes(ctx context.Context, include func(key []by
 	if err != nil {
 		return 0, err
 	}
-	total := 0.0
-	for _, sampled := range sampleBySize(append(backupBlocks, logBlocks...), sizeSamples) {
+	samples := sampleBySize(append(backupBlocks, logBlocks...), sizeSamples)
+	sizes, reads := make([]int, len(samples)), make([]*objectRead, len(samples))
+	for i, sampled := range samples {
 		b := sampled.value
-		err := forEachState(b.object, b.index, b.index+1, c.bucket, func(leaf int, key []byte, s causal.State) error {
+		reads[i] = blocksRead(b.object, [][2]int{{b.index, b.index + 1}}, func(_, leaf int, key []byte, s causal.State) error {
 			if c.readsFrom(b, leaf, s) && include(key) {
-				total += sampled.factor * float64(len(key)+s.Size())
+				sizes[i] += len(key) + s.Size()
 			}
 			return nil
 		})
-		if err != nil {
-			return 0, err
+	}
+	if err := c.bucket.decodeObjects(ctx, reads); err != nil {
+		return 0, err
+	}
+	total := 0.0
+	for i, sampled := range samples {
+		if c.history.cache.forgetIfDamaged(reads[i].damage); reads[i].damage != nil {
+			return 0, reads[i].damage
 		}
+		total += sampled.factor * float64(sizes[i])
 	}
 	return uint64(total), nil
 }

@@ -3,7 +3,6 @@ package archive
 import (
 	"errors"
 	"fmt"
-	"iter"
 	"sync/atomic"
 
 	"golang.org/x/sync/singleflight"
@@ -12,37 +11,12 @@ import (
 // indexCache holds an object's bucket index, which lists the blocks that contain each bucket's
 // items. Concurrent readers share one fetch of the index.
 type indexCache struct {
-	// prefetched holds the leading bytes of the object that Open read. They often include the
-	// index.
-	prefetched   []byte
 	loadGroup    singleflight.Group
 	decodedIndex atomic.Pointer[bucketIndex]
 }
 
-// BucketItems is like Items, but yields only the items of one bucket. It reads only the blocks
-// that the bucket index lists. If the index is missing or damaged, it reads all the blocks.
-func (o *Object) BucketItems(bucket uint64, first, end int) iter.Seq2[Item, error] {
-	return func(yield func(Item, error) bool) {
-		runs, err := o.bucketBlockRuns(bucket, first, end)
-		if err != nil {
-			yield(Item{}, err)
-			return
-		}
-		for _, r := range runs {
-			for item, err := range o.Items(r.first, r.end) {
-				if err == nil && item.Bucket != bucket {
-					continue
-				}
-				if !yield(item, err) || err != nil {
-					return
-				}
-			}
-		}
-	}
-}
-
 // ForEachBucketBlock calls visit with the index and the stored size in bytes of each block that
-// BucketItems would read.
+// BucketExtents would want.
 func (o *Object) ForEachBucketBlock(bucket uint64, first, end int, visit func(index int, size int64)) error {
 	runs, err := o.bucketBlockRuns(bucket, first, end)
 	if err != nil {
@@ -104,15 +78,9 @@ func (o *Object) loadIndex() (bucketIndex, error) {
 // readIndex fetches, decrypts and decodes the bucket index. It returns nil if the index is
 // unusable.
 func (o *Object) readIndex() (bucketIndex, error) {
-	from, end := o.offsets[numIndexBlocks-1], o.offsets[numIndexBlocks]
-	numPrefetched := int64(len(o.index.prefetched))
-	sealed := append([]byte(nil), o.index.prefetched[min(from, numPrefetched):min(end, numPrefetched)]...)
-	if from = max(from, numPrefetched); from < end {
-		rest, err := readRange(o.read, from, end-from)
-		if err != nil {
-			return nil, err
-		}
-		sealed = append(sealed, rest...)
+	sealed, err := o.readAt(o.offsets[numIndexBlocks-1], o.offsets[numIndexBlocks])
+	if err != nil {
+		return nil, err
 	}
 	var x bucketIndex
 	// Ignore a damaged index here, because the caller can find the items without it. Object.Items

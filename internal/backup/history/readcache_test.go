@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"sync"
 	"testing"
@@ -29,17 +30,30 @@ func TestSampledHeadersAreReadOnce(t *testing.T) {
 	must(t, cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil }))
 }
 
-func TestHeaderCacheIsBounded(t *testing.T) {
-	c := headerCache{entries: make(map[byteRange][]byte)}
-	large, small := byteRange{name: "large"}, byteRange{name: "small"}
-	c.put(large, make([]byte, maxHeaderCacheBytes))
-	c.put(small, []byte{1})
-	if _, ok := c.take(small); ok {
-		t.Error("the cache exceeded its bound")
+func TestReadCacheIsBounded(t *testing.T) {
+	c := newReadCache()
+	put := func(name string, size int) { c.put(byteRange{name, 0, int64(size)}, make([]byte, size)) }
+	has := func(name string, size int) bool {
+		_, ok := c.get(byteRange{name, 0, int64(size)})
+		return ok
 	}
-	c.take(large)
-	c.put(small, []byte{1})
-	if _, ok := c.take(small); !ok {
-		t.Error("taking an entry did not free its space")
+	put("header", 512)
+	for i := range 2 * largeReadCacheBytes >> 20 {
+		put(fmt.Sprint(i), 1<<20)
+		if !has("0", 1<<20) {
+			t.Fatalf("read %d evicted the most recently used entry", i)
+		}
+	}
+	if has("1", 1<<20) || len(c.entries) > 1+largeReadCacheBytes>>20 {
+		t.Errorf("the cache has %d entries, which exceeds its bound", len(c.entries))
+	}
+	if !has("header", 512) {
+		t.Error("large reads evicted a small one")
+	}
+	for name := range c.entries {
+		c.forget(name)
+	}
+	if c.small.freeBytes != smallReadCacheBytes || c.large.freeBytes != largeReadCacheBytes {
+		t.Errorf("an empty cache has %d and %d free bytes", c.small.freeBytes, c.large.freeBytes)
 	}
 }
