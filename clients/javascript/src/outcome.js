@@ -87,9 +87,7 @@ class Outcome {
    * @param {StarlingError} error
    */
   remember(error) {
-    // A stray node, or a last attempt that had little time, should not hide the actual problem.
-    const saysLittle = isRefusal(error) || error.reason === 'TIMEOUT';
-    if (!this.#error || isRefusal(this.#error) || !saysLittle) this.#error = error;
+    if (!this.#error || relevance(error) >= relevance(this.#error)) this.#error = error;
   }
 
   /** @param {StarlingError} ending The error with which the attempts ended. */
@@ -99,6 +97,16 @@ class Outcome {
     error.outcome = this.#kind === 'read' ? undefined : 'rejected';
     return error;
   }
+}
+
+/**
+ * A stray node, a last attempt that had little time, or a dead node should not hide the actual problem.
+ * @param {StarlingError} error
+ */
+function relevance(error) {
+  if (isRefusal(error)) return 0;
+  if (error.reason === 'TIMEOUT') return 1;
+  return error.reason === 'UNREACHABLE' ? 2 : 3;
 }
 
 module.exports = { Outcome };

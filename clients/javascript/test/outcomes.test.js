@@ -168,3 +168,12 @@ test('a batch reply without results leaves the outcome unknown', async (t) => {
   const { bucket } = await serve(t, ok());
   await assert.rejects(bucket.deleteMany(['a']), { name: 'BatchError', outcome: 'unknown' });
 });
+
+test("a connection error does not hide a node's answer", () => {
+  for (const reasons of [['QUORUM_UNAVAILABLE', 'UNREACHABLE'], ['UNREACHABLE', 'QUORUM_UNAVAILABLE']]) {
+    const outcome = new Outcome('flagged');
+    const errors = reasons.map((reason) => errorFromProblem({ status: 503, reason, outcome: 'rejected' }));
+    for (const error of errors) outcome.fail(outcome.begin(), error, actionFor(error));
+    assert.equal(outcome.finalError(errors[1]).reason, 'QUORUM_UNAVAILABLE');
+  }
+});
