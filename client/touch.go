@@ -93,10 +93,16 @@ func (t touchCall) run(ctx context.Context, ttl CallOption, opts []CallOption) (
 			return &Updated{Value: value, Found: true, Written: w, Versions: w.Versions, Context: w.Context}, nil
 		case errors.Is(err, ErrUnsupported):
 			return t.touchViaUpdate(ctx, opts)
-		case !isWriteConflict(err) || try == maxTouchAttempts || !workers.Sleep(ctx, backoff.next()):
+		case !isWriteConflict(err) && !isOvertaken(err, &o) || try == maxTouchAttempts || !workers.Sleep(ctx, backoff.next()):
 			return nil, err
 		}
 	}
+}
+
+// isOvertaken reports whether a node has refused a touch that may be sent with a new request ID. Nodes refuse an
+// ID that is older than the value's current TTL, because its call may have returned. This call has not.
+func isOvertaken(err error, o *callOptions) bool {
+	return o.requestID.IsZero() && errors.Is(err, ErrTooOld) && !errors.Is(err, ErrOutcomeUnknown)
 }
 
 // maxTouchAttempts limits the attempts of a Touch that races with other writes.

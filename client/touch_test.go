@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -114,6 +116,42 @@ func TestTouchRaces(t *testing.T) {
 		i.checkValue("new", u.Written.Expires)
 	})
 }
+
+// A node refuses a delayed touch of a value that has received another TTL. The call is still running, so it must
+// touch that value.
+func TestSlowTouchRacesWithASet(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		r := newRelay(t)
+		c, k := r.open(t, r.ClientAddr(0)), client.NewKey("k", "")
+		mustPut(t, c, k, "old")
+		var other sync.WaitGroup
+		defer other.Wait()
+		other.Go(func() {
+			time.Sleep(800 * time.Millisecond)
+			if _, err := c.Set(t.Context(), bucket, k, []byte("new")); err != nil {
+				t.Error(err)
+			}
+		})
+		var delay sync.Once
+		slow, err := client.Open(t.Context(), []string{r.ClientAddr(0)}, client.DialWith(r.dial),
+			client.RandomFrom(readerFunc(func(b []byte) (int, error) {
+				delay.Do(func() { time.Sleep(time.Second) }) // the process pauses after it has dated the ID
+				return rand.Read(b)
+			})))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer slow.Close()
+		u, err := slow.Touch(t.Context(), bucket, k, time.Hour)
+		if err != nil || string(u.Value) != "new" {
+			t.Errorf("got %+v, %v; want a touch of the new value", u, err)
+		}
+	})
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // If a Touch's reply is lost and the new TTL expires before the retry, Touch must return
 // ErrOutcomeUnknown instead of ErrNotFound.
