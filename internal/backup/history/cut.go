@@ -282,7 +282,7 @@ func (b *backupSet) takesLeafFrom(o *archive.Object, block, leaf int) bool {
 func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC) (*backupSet, error) {
 	out := &backupSet{watermarkByLeaf: make([]causal.HLC, archive.NumLeaves)}
 	missing, numCold := archive.NumLeaves, 0
-	for n, err := range h.prefetchHeaders(ctx, h.fullBackupCandidates(b, at)) {
+	for n, err := range h.prefetchHeaders(ctx, slices.Values(h.fullBackupCandidates(b, at))) {
 		var ranges []backupRange
 		if err == nil {
 			ranges, err = h.usableRanges(ctx, n, b, at)

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
+	"sort"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
@@ -22,13 +24,17 @@ const (
 // changed both before and after it. The time is exact if no such segment has a later change, or if other
 // segments hold what it hides. If inexact is true, the first result is the next time that may be exact.
 func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
-	c := exactnessCheck{
-		history: h, at: at, nextEnd: make(map[[16]byte]causal.HLC),
-		headers: make(map[archive.Name]archive.LogHeader),
-	}
+	return h.isInexactAt(ctx, at, newExactnessMemo())
+}
+
+// isInexactAt implements IsInexactAt. The calls that share a memo must be for ascending times.
+func (h *History) isInexactAt(
+	ctx context.Context, at causal.HLC, memo *exactnessMemo,
+) (until causal.HLC, inexact bool, err error) {
+	c := exactnessCheck{history: h, at: at, memo: memo, nextEnd: make(map[[16]byte]causal.HLC)}
 	segments, err := c.findSegments(ctx)
 	if fallback := h.withoutPack(err); fallback != nil {
-		return fallback.IsInexactAt(ctx, at)
+		return fallback.isInexactAt(ctx, at, memo)
 	}
 	if err != nil {
 		return 0, false, err
@@ -64,30 +70,68 @@ func (s locatedSegment) spans(at causal.HLC) bool {
 type exactnessCheck struct {
 	history *History
 	at      causal.HLC
+	memo    *exactnessMemo
 	// nextEnd holds the first time, from at on, at which each node is known to have ended a segment.
 	nextEnd map[[16]byte]causal.HLC
 	// laterLogs holds each node's first objects that reach at, by end time. It includes packed objects,
 	// whose headers the pack has dropped.
 	laterLogs []archive.Name
-	headers   map[archive.Name]archive.LogHeader // of laterLogs, as far as they were read
 	bytesRead int
+}
+
+// exactnessMemo holds what the check of one time has found and the checks of later times need again.
+type exactnessMemo struct {
+	logs map[archive.Name]openedLog // the objects that reach the latest checked time
+	// settledBytes holds the uncompressed size of each segment that has no change after a checked time.
+	settledBytes map[segmentID]int
+}
+
+// segmentID identifies a segment with items.
+type segmentID struct {
+	object     string
+	firstBlock int
+}
+
+func newExactnessMemo() *exactnessMemo {
+	return &exactnessMemo{logs: make(map[archive.Name]openedLog), settledBytes: make(map[segmentID]int)}
+}
+
+// openLogsAt returns the log objects that start before c.at and reach it.
+func (c *exactnessCheck) openLogsAt(ctx context.Context) (out []openedLog) {
+	maps.DeleteFunc(c.memo.logs, func(n archive.Name, _ openedLog) bool { return n.End < c.at })
+	var unread []archive.Name
+	for _, n := range c.history.logs {
+		if n.From >= c.at || n.End < c.at {
+			continue
+		}
+		if l, ok := c.memo.logs[n]; ok {
+			out = append(out, l)
+		} else {
+			unread = append(unread, n)
+		}
+	}
+	for l := range c.history.openLogs(ctx, unread) {
+		c.memo.logs[l.name], out = l, append(out, l)
+		if l.err != nil && !isDamaged(l.err) {
+			break
+		}
+	}
+	slices.SortFunc(out, func(a, b openedLog) int { return CompareLogs(a.name, b.name) })
+	return out
 }
 
 // findSegments returns the segments that span c.at.
 func (c *exactnessCheck) findSegments(ctx context.Context) (out []locatedSegment, err error) {
 	c.indexNames()
-	for _, n := range c.history.logs {
-		if n.From >= c.at || n.End < c.at {
-			continue
-		}
-		log, o, err := c.history.openLog(ctx, n)
+	for _, l := range c.openLogsAt(ctx) {
+		n, err := l.name, l.err
 		if isDamaged(err) && (n.NumEarlierMerged == 0 || c.history.damageByObject[n] != nil) {
 			continue // reading the cut later reports the damage
 		} else if err != nil {
 			return nil, err
 		}
 		end := 0
-		for _, s := range log.Segments {
+		for _, s := range l.header.Segments {
 			first := end
 			for _, blocks := range s.BlockCounts {
 				end += blocks
@@ -97,7 +141,7 @@ func (c *exactnessCheck) findSegments(ctx context.Context) (out []locatedSegment
 			}
 			c.nextEnd[n.Node] = min(c.nextEnd[n.Node], s.End)
 			if s.From < c.at && c.at < s.End {
-				out = append(out, locatedSegment{s, n.Node, o, first, end})
+				out = append(out, locatedSegment{s, n.Node, l.object, first, end})
 			}
 		}
 	}
@@ -105,12 +149,12 @@ func (c *exactnessCheck) findSegments(ctx context.Context) (out []locatedSegment
 }
 
 func (c *exactnessCheck) indexNames() {
-	counts := make(map[[16]byte]int)
-	for _, n := range c.history.listedLogs {
-		if n.End >= c.at && counts[n.Node] < maxProofHeadersPerNode {
-			counts[n.Node]++
-			c.nextEnd[n.Node] = cmp.Or(c.nextEnd[n.Node], n.End)
-			c.laterLogs = append(c.laterLogs, n)
+	for logs := c.history.listedLogs; len(logs) > 0; {
+		own := logs[:sort.Search(len(logs), func(i int) bool { return logs[i].Node != logs[0].Node })]
+		logs = logs[len(own):]
+		if later := own[numEndingBy(own, max(c.at, 1)-1):]; len(later) > 0 {
+			c.nextEnd[later[0].Node] = later[0].End
+			c.laterLogs = append(c.laterLogs, later[:min(len(later), maxProofHeadersPerNode)]...)
 		}
 	}
 	slices.SortStableFunc(c.laterLogs, func(a, b archive.Name) int { return cmp.Compare(a.End, b.End) })
@@ -155,7 +199,7 @@ func (c *exactnessCheck) mayHaveJustJoined(ctx context.Context, s locatedSegment
 			continue
 		}
 		seen[n.Node] = true
-		if header, err := c.header(ctx, n); err != nil || header.HasMember(s.node) {
+		if header, _, err := c.history.openLog(ctx, n); err != nil || header.HasMember(s.node) {
 			return true
 		}
 	}
@@ -166,11 +210,21 @@ func (c *exactnessCheck) mayHaveJustJoined(ctx context.Context, s locatedSegment
 // did not count on s.
 func (c *exactnessCheck) wasCompleteWithout(ctx context.Context, s locatedSegment) (bool, error) {
 	latest, isAware := make(map[[16]byte]archive.LogHeader), make(map[[16]byte]bool)
-	for _, n := range c.laterLogs {
-		if isAware[n.Node] {
-			continue
+	unaware := func(yield func(archive.Name) bool) {
+		for _, n := range c.laterLogs {
+			if !isAware[n.Node] && !yield(n) {
+				return
+			}
 		}
-		header, err := c.header(ctx, n)
+	}
+	for n, err := range c.history.prefetchHeaders(ctx, unaware) {
+		if isAware[n.Node] {
+			continue // the header was requested before that was known
+		}
+		var header archive.LogHeader
+		if err == nil {
+			header, _, err = c.history.openLog(ctx, n)
+		}
 		if errors.Is(err, store.ErrNotFound) || isDamaged(err) {
 			continue
 		} else if err != nil {
@@ -197,25 +251,20 @@ func mayCountOn(n archive.Name, header archive.LogHeader, s locatedSegment) bool
 	})
 }
 
-func (c *exactnessCheck) header(ctx context.Context, n archive.Name) (archive.LogHeader, error) {
-	if header, ok := c.headers[n]; ok {
-		return header, nil
-	}
-	header, _, err := c.history.openLog(ctx, n)
-	if header.Segments = nil; err == nil {
-		c.headers[n] = header
-	}
-	return header, err
-}
-
 // hasNoLaterChange reports whether all items of s already had their state at c.at. That is the case during
 // a node's downtime, which the first segment after the restart spans.
 func (c *exactnessCheck) hasNoLaterChange(s locatedSegment) (bool, error) {
 	if c.bytesRead > maxProofBytes {
 		return false, nil
 	}
+	id, before := segmentID{s.object.Name, s.firstBlock}, c.bytesRead
+	if size, ok := c.memo.settledBytes[id]; ok {
+		c.bytesRead += size // the result must not depend on the memo
+		return c.bytesRead <= maxProofBytes, nil
+	}
 	for item, err := range s.object.Items(s.firstBlock, s.endBlock) {
 		if isDamaged(err) {
+			c.history.cache.forgetIfDamaged(err)
 			return false, nil
 		} else if err != nil {
 			return false, err
@@ -225,6 +274,7 @@ func (c *exactnessCheck) hasNoLaterChange(s locatedSegment) (bool, error) {
 			return false, nil
 		}
 	}
+	c.memo.settledBytes[id] = c.bytesRead - before
 	return true, nil
 }
 

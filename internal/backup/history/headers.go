@@ -55,7 +55,7 @@ func (h *History) fetchLogHeader(ctx context.Context, n archive.Name) (*archive.
 
 // prefetchHeaders yields each name once its header is in the cache, or with the error from opening the
 // object. It reads ahead of the consumer, but the objects that the consumer does not reach have no effect.
-func (h *History) prefetchHeaders(ctx context.Context, names []archive.Name) iter.Seq2[archive.Name, error] {
+func (h *History) prefetchHeaders(ctx context.Context, names iter.Seq[archive.Name]) iter.Seq2[archive.Name, error] {
 	type result struct {
 		name archive.Name
 		err  error
@@ -71,7 +71,7 @@ func (h *History) prefetchHeaders(ctx context.Context, names []archive.Name) ite
 			}
 			return r
 		}
-		for r := range (readAhead[archive.Name, result]{load: load, abort: cancel, slowStart: true}).over(slices.Values(names)) {
+		for r := range (readAhead[archive.Name, result]{load: load, abort: cancel, slowStart: true}).over(names) {
 			if !yield(r.name, r.err) {
 				return
 			}
@@ -90,7 +90,7 @@ type openedLog struct {
 // openLogs calls openLog for each name, and yields the results in order. It uses prefetchHeaders.
 func (h *History) openLogs(ctx context.Context, names []archive.Name) iter.Seq[openedLog] {
 	return func(yield func(openedLog) bool) {
-		for n, err := range h.prefetchHeaders(ctx, names) {
+		for n, err := range h.prefetchHeaders(ctx, slices.Values(names)) {
 			l := openedLog{name: n, err: err}
 			if err == nil {
 				l.header, l.object, l.err = h.openLog(ctx, n)

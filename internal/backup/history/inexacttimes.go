@@ -2,12 +2,13 @@ package history
 
 import (
 	"context"
+	"slices"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// maxChecksPerPeriod limits the calls of IsInexactAt for one period inside segments. Each can read those segments.
+// maxChecksPerPeriod limits the calls of IsInexactAt for one period inside segments.
 const maxChecksPerPeriod = 64
 
 // InexactTimes returns the segment boundaries from first through last for which IsInexactAt is true, and
@@ -17,6 +18,7 @@ func (h *History) InexactTimes(ctx context.Context, first, last causal.HLC) (ine
 	if err != nil {
 		return nil, nil, err
 	}
+	memo := newExactnessMemo()
 	for _, span := range candidates {
 		for at, checks := span.From, 0; at < span.End; checks++ {
 			if checks == maxChecksPerPeriod {
@@ -24,7 +26,7 @@ func (h *History) InexactTimes(ctx context.Context, first, last causal.HLC) (ine
 				break
 			}
 			at = BoundaryAtOrAfter(at.Next())
-			until, isInexact, err := h.IsInexactAt(ctx, at)
+			until, isInexact, err := h.isInexactAt(ctx, at, memo)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -39,11 +41,9 @@ func (h *History) InexactTimes(ctx context.Context, first, last causal.HLC) (ine
 
 // insideSegments returns the boundaries from first through last that lie inside a segment with items.
 func (h *History) insideSegments(ctx context.Context, first, last causal.HLC) (inside archive.Spans, err error) {
-	for _, n := range h.logs {
-		if n.From >= last || n.End <= first {
-			continue
-		}
-		log, _, err := h.openLog(ctx, n)
+	names := slices.DeleteFunc(slices.Clone(h.logs), func(n archive.Name) bool { return n.From >= last || n.End <= first })
+	for l := range h.openLogs(ctx, names) {
+		log, err := l.header, l.err
 		if fallback := h.withoutPack(err); fallback != nil {
 			return fallback.insideSegments(ctx, first, last)
 		}

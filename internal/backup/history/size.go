@@ -125,13 +125,18 @@ func (c *ConsistentCut) sampleLogObjects(ctx context.Context) (blocks []weighted
 			logs = append(logs, weighted[archive.Name]{n, float64(c.history.logSizes[n]), 1})
 		}
 	}
+	var names []archive.Name
+	factors := make(map[archive.Name]float64)
 	for _, sampled := range sampleBySize(logs, sizeSamples) {
-		log, o, err := c.history.openLog(ctx, sampled.value)
-		if err != nil {
-			return nil, err
+		names, factors[sampled.value] = append(names, sampled.value), sampled.factor
+	}
+	for l := range c.history.openLogs(ctx, names) {
+		log, o := l.header, l.object
+		if l.err != nil {
+			return nil, l.err
 		}
 		add := func(index int, size int64) {
-			blocks = append(blocks, weighted[cutBlock]{cutBlock{object: o, index: index}, float64(size), sampled.factor})
+			blocks = append(blocks, weighted[cutBlock]{cutBlock{object: o, index: index}, float64(size), factors[l.name]})
 		}
 		for _, r := range blockRanges(log.Segments, c.at) {
 			if err := o.ForEachBucketBlock(c.bucket.ID, r[0], r[1], add); err != nil {
