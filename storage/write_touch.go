@@ -34,9 +34,6 @@ func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (Pu
 	if len(p.TTLUpdate.OnlyDots) > 0 && isStaleTTLUpdate(state, p.Write.RequestID, h) {
 		return PutResult{}, ErrNothingToTouch
 	}
-	if isOvertakenTouch(state, &p.Write, clock.MaxOffset()) {
-		return PutResult{}, errTouchOvertaken
-	}
 	dots := p.TTLUpdate.OnlyDots
 	if p.Policy == causal.AddWins {
 		dots = withHiddenSiblings(state, dots)
@@ -44,6 +41,10 @@ func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (Pu
 	next, v := causal.Touch(state, dots, h, p.Write.TTL)
 	if v == nil {
 		return PutResult{}, ErrNothingToTouch
+	}
+	// This comes second, because clients of all releases recover from ErrNothingToTouch by reading again.
+	if isOvertakenTouch(state, &p.Write, clock.MaxOffset()) {
+		return PutResult{}, errTouchOvertaken
 	}
 	it.new.state, it.processID = next, s.engine.processID
 	return PutResult{State: next, Version: *v}, nil
