@@ -89,6 +89,7 @@ func TestTLS(t *testing.T) {
 		token := admin(t, "user", "token", d.library)
 		reader := d.open(t, fields{"ca": ca, "token": token}, address)
 		reader.wantValues(k, "a")
+		reader.do("create_bucket", fields{"options": fields{"exist_ok": true}}) // without the manage permission
 		reader.rejected("FORBIDDEN", "set", write(k, "b", nil))
 		d.open(t, fields{"ca": ca}, address).rejected("UNAUTHENTICATED", "set", write(k, "b", nil))
 		d.open(t, fields{"ca": path("foreign/ca.crt"), "token": token, "timeout_ms": 2000}, address).
