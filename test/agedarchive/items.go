@@ -4,11 +4,19 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
+)
+
+// These are the mean ages of the low watermark and of the tombstone GC threshold, with the default ten
+// minutes between watermark rounds.
+const (
+	watermarkLag   = 5 * time.Minute
+	gcThresholdLag = 15 * time.Minute
 )
 
 // bucket holds the current states of a bucket's items while the log is synthesized.
@@ -29,6 +37,8 @@ func (b *bucket) apply(w Write, actor causal.Actor, random *rand.ChaCha8) []arch
 	id, _ := causal.NewRequestID(at.Millis(), random) // ChaCha8 never fails
 	write := causal.Write{RequestID: id, Value: []byte(w.Value(b.name)), Tombstone: w.IsDelete}
 	if b.policy != causal.Linear {
+		gcThreshold := causal.NewHLC(w.Time.Add(-gcThresholdLag).UnixMilli(), 0)
+		before, _ = b.policy.Purge(before, gcThreshold, causal.PurgeBefore(gcThreshold, 0))
 		write.Context = before.Context()
 		b.states[w.Key], _ = causal.Mint(b.policy, before, actor, at, write)
 		return []archive.Item{b.item(w.Key)}

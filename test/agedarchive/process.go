@@ -14,10 +14,6 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// watermarkLag is the age of the low watermark in a synthesized full backup: half of the default interval
-// between watermark rounds.
-const watermarkLag = 5 * time.Minute
-
 // process continues the uploads of a stopped server process, with the product's spool, packer and encoders.
 type process struct {
 	cluster *Cluster

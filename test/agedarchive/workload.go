@@ -17,8 +17,9 @@ const (
 
 const (
 	numNodes = 3
-	// numHotKeys is no multiple of numNodes, so that the nodes take turns in writing each key.
-	numHotKeys = 1000
+	// numHotKeys is no multiple of numNodes, so that the nodes take turns in writing each key. A key rests
+	// for 28 minutes, in which garbage collection removes its causal history.
+	numHotKeys = 5000
 	// Every uniqueKeyPeriod-th write has a key of its own, so that an answer depends on all parts of the log.
 	uniqueKeyPeriod = 97
 	deletePeriod    = 11

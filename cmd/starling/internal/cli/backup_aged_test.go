@@ -19,6 +19,7 @@ import (
 	"maps"
 	"net"
 	"regexp"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -48,6 +49,7 @@ var (
 // TestRecoveryFromAgedArchive runs each operation on an archive of 36 hours, and reports its cost.
 func TestRecoveryFromAgedArchive(t *testing.T) {
 	long.Test(t)
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the archive alone takes most of a gigabyte
 	selected := regexp.MustCompile(*agedOnly)
 	synctest.Test(t, func(t *testing.T) {
 		age, cpuBefore := time.Duration(*agedHours)*time.Hour, processCPUTime(t)
@@ -212,8 +214,8 @@ func (r recovery) getAtOverHTTP() (func() error, error) {
 }
 
 func (r recovery) history() (func() error, error) {
-	const bucket, key = agedarchive.Carts, "hot1"
-	from := r.at.Add(-r.period)
+	const bucket = agedarchive.Carts
+	key, from := r.lastPut().Key, r.at.Add(-r.period)
 	var got []string
 	for event, err := range r.client.History(r.t.Context(), bucket, client.NewKey(key, ""), client.HistoryOptions{From: from, To: r.at}) {
 		switch {
@@ -350,10 +352,13 @@ func (r recovery) catchUp() (func() error, error) {
 	}, nil
 }
 
+// joinValues omits tombstones. In the archive, a purged one remains as a sibling of the item's next value.
 func joinValues(versions []client.Version) string {
 	var values []string
 	for _, v := range versions {
-		values = append(values, string(v.Value))
+		if !v.Tombstone {
+			values = append(values, string(v.Value))
+		}
 	}
 	return strings.Join(values, " and ")
 }
