@@ -26,14 +26,6 @@ var controlCharacters = map[EscapeMode]map[byte]byte{
 
 func (m EscapeMode) isDump() bool { return m == EscapesPostgres || m == EscapesMySQL }
 
-// dumpDialect returns the dialect of a dump, which has quotes only if MySQL wrote it with ENCLOSED BY.
-func dumpDialect(delimiter string, quotes QuoteMode) dialect {
-	if quotes == QuotesCSV {
-		return dialect{delimiter: delimiter, escaped: true, quoted: true, hasNullWord: true}
-	}
-	return dialect{delimiter: delimiter, escaped: true, rowTerminators: []string{"\r\n", "\n", "\r"}}
-}
-
 // unescapeDump decodes a field of a dump. A character that starts no escape represents itself after a
 // backslash.
 func (m EscapeMode) unescapeDump(field string) (string, error) {
@@ -93,6 +85,7 @@ func (w *lookaheadBuffer) extendToTerminator(r *record, off int, terminators []s
 		}
 		switch _, next, err := w.peekLine(r.end); {
 		case errors.Is(err, io.EOF):
+			r.unterminated = true
 			return w.buf[off:r.end], nil
 		case err != nil:
 			return nil, err
@@ -149,15 +142,6 @@ func (t *tableReader) emptyLineIsData(end int) bool {
 		return true
 	}
 	return slices.Equal(t.dialect.rowTerminators, []string{"\r\n"}) && string(t.input.buf[:end]) == "\n"
-}
-
-// suspectEnclosedFields warns once if a MySQL dump seems to have been written with ENCLOSED BY.
-func (t *tableReader) suspectEnclosedFields(r record, line int) {
-	isEnclosed := func(field string) bool { return len(field) > 1 && field[0] == '"' && field[len(field)-1] == '"' }
-	if t.mayBeEnclosed && slices.ContainsFunc(r.fields, isEnclosed) {
-		t.mayBeEnclosed = false
-		t.warn(fmt.Sprintf("line %d: the quotation marks are kept as text; %s", line, quotesFlagHint))
-	}
 }
 
 // suspectMixedLineEnds warns once about a CR before the LF that ends a row of a MySQL dump.

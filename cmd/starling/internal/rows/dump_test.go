@@ -62,7 +62,7 @@ func TestDumpSyntax(t *testing.T) {
 		return Options{Columns: list("id", "name"), Escapes: mode, Quotes: quotes}
 	}
 	postgres, mysql := with("postgres", ""), with("mysql", "")
-	const codes = "1\t" + `\1011\7\08\x414\x9g\xg\303\xa9\f\Z\N\é`
+	const codes = "1\t" + `\1011\7\08\x414\x9g\xg\303\xa9\f\Z\N\é` + "\n"
 	for name, c := range map[string]tableCase{
 		"PostgreSQL's codes": {codes, postgres, list("A1\a\x008A4\tgxgé\fZNé"), ""},
 		"MySQL's codes":      {codes, mysql, list("10117\x008x414x9gxg303xa9f\x1aNé"), ""},

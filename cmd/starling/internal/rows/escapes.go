@@ -52,16 +52,17 @@ func (m EscapeMode) decodes() bool {
 }
 
 // decode replaces the escapes in a field. EscapesCassandra decodes one level. A null becomes "".
-func (m EscapeMode) decode(field, delimiter string) (string, error) {
+// A backslash can protect the characters in punctuation.
+func (m EscapeMode) decode(field, punctuation string) (string, error) {
 	switch {
 	case m != EscapesDouble && field == nullMarker:
 		return "", nil
 	case m.isDump():
 		return m.unescapeDump(field)
 	case m != EscapesDouble:
-		return unescape(field, `\"'`+delimiter, true)
+		return unescape(field, `\"'`+punctuation, true)
 	}
-	formatted, err := unescape(field, `\"`+delimiter, false)
+	formatted, err := unescape(field, `\"`+punctuation, false)
 	if err != nil {
 		return "", err
 	}
@@ -117,13 +118,16 @@ func (d dialect) cut(text, separator []byte) (before, after []byte, found bool) 
 	return text, nil, false
 }
 
+// punctuation returns the characters that separate and enclose fields.
+func (d dialect) punctuation() string { return d.delimiter + d.quote }
+
 // decodeFields replaces the escapes in r.fields, if the table has escapes.
 func (t *tableReader) decodeFields(r record) (err error) {
 	if !t.dialect.escaped {
 		return nil
 	}
 	for i, field := range r.fields {
-		if r.fields[i], err = t.escapes.decode(field, t.dialect.delimiter); err != nil {
+		if r.fields[i], err = t.escapes.decode(field, t.dialect.punctuation()); err != nil {
 			return fmt.Errorf("field %d: %w; check that --escapes matches the file", i+1, err)
 		}
 	}
@@ -131,9 +135,9 @@ func (t *tableReader) decodeFields(r record) (err error) {
 }
 
 // decodable reports whether all escapes in r are valid in mode m.
-func (m EscapeMode) decodable(r record, delimiter string) bool {
+func (m EscapeMode) decodable(r record, punctuation string) bool {
 	return !slices.ContainsFunc(r.fields, func(field string) bool {
-		_, err := m.decode(field, delimiter)
+		_, err := m.decode(field, punctuation)
 		return err != nil
 	})
 }
@@ -161,7 +165,7 @@ func (t *tableReader) decideEscapes() error {
 		if !r.malformed {
 			// Quotes show nothing if another program has saved the file with every field quoted.
 			quotedByOldPython := r.quotedForBackslash && !r.quotedNeedlessly
-			once = once || quotedByOldPython || !EscapesDouble.decodable(r, t.dialect.delimiter)
+			once = once || quotedByOldPython || !EscapesDouble.decodable(r, t.dialect.punctuation())
 			twice = twice || r.hasBareBackslash
 		}
 		off = r.end
@@ -197,12 +201,12 @@ func (t *tableReader) suspectEscapes(text []byte) string {
 	d := t.dialect
 	d.escaped = true
 	r, err := t.input.peekRecord(0, d, 0)
-	if err != nil || r.malformed || r.hasEscapedQuote || !EscapesBackslash.decodable(r, d.delimiter) {
+	if err != nil || r.malformed || r.hasEscapedQuote || !EscapesBackslash.decodable(r, d.punctuation()) {
 		return ""
 	}
 	t.escapes = EscapesNone // one warning is enough
-	return fmt.Sprintf("line %d seems to have backslash escapes, which are not decoded; use --escapes cassandra, "+
-		"--escapes postgres or --escapes mysql for a file from that database, "+
-		"--escapes backslash for other escaped files, or --escapes none if backslashes are "+
-		"part of the text", t.input.consumedLines+1)
+	return fmt.Sprintf("line %d seems to have backslash escapes, which are not decoded; use --escapes none "+
+		"if backslashes are part of the text, as in PostgreSQL's CSV and the output of psql -A or mysql --raw; "+
+		"--escapes postgres or --escapes mysql for COPY without CSV, INTO OUTFILE or mysql --batch; "+
+		"--escapes cassandra for a file from cqlsh; or --escapes backslash for other escaped files", t.input.consumedLines+1)
 }

@@ -100,7 +100,7 @@ func TestEscapes(t *testing.T) {
 	}
 	tableCase{"1\t\"a\\tb\"\n2\t\\\"c\n", Options{Columns: list("id", "name"), Escapes: EscapesCassandra},
 		list("a\tb", `"c`), ""}.check(t, "TSV")
-	tableCase{"{}\n", Options{Escapes: EscapesNone}, nil, "the file is JSON"}.check(t, "JSON")
+	tableCase{"{}\n", Options{Escapes: EscapesCassandra}, nil, "the file is JSON"}.check(t, "JSON")
 }
 
 // copyTo encodes a field as cqlsh does, on Python 3.10 or later if mode is EscapesDouble.

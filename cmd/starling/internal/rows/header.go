@@ -23,12 +23,14 @@ const maxTitleLines = 50
 // header. With o.Columns, the first row takes the header's place.
 func findHeader(w *lookaheadBuffer, o Options) (delimiter, warning string, err error) {
 	candidates, declared := delimiters, o.Format != Auto
-	if o.Format == TSV {
+	if o.Delimiter != "" {
+		candidates, declared = []string{o.Delimiter}, true
+	} else if o.Format == TSV {
 		candidates = []string{"\t"}
 	} else if o.Escapes.isDump() {
 		candidates = dumpDelimiters
 	}
-	blank := ` "` + strings.Join(delimiters, "")
+	blank := ` "` + strings.Join(delimiters, "") + o.Delimiter
 	if len(o.Columns) > 0 {
 		blank = " " // a row of data can consist of punctuation
 	}
@@ -40,7 +42,7 @@ func findHeader(w *lookaheadBuffer, o Options) (delimiter, warning string, err e
 			return "", "", err
 		}
 		if sep, ok := bytes.CutPrefix(first, []byte("sep=")); ok && utf8.RuneCount(sep) == 1 {
-			if declared = true; o.Format != TSV {
+			if declared = true; o.Format != TSV && o.Delimiter == "" {
 				candidates = []string{string(sep)}
 			}
 		} else if blankCanBeData || len(bytes.Trim(first, blank)) > 0 {
@@ -52,35 +54,39 @@ func findHeader(w *lookaheadBuffer, o Options) (delimiter, warning string, err e
 		return "", "", errors.New("the file is not text: its first line contains a NUL byte; " +
 			"if the file is an archive, extract it first")
 	}
+	if err := rejectOtherOutput(w, o); err != nil {
+		return "", "", err
+	}
 	if len(o.Columns) > 0 {
 		delimiter, warning = delimiterOfRows(w, first, candidates, o)
 		return delimiter, warning, nil
 	}
-	delimiter, columns, hasKeys := bestDelimiter(w, 0, candidates, o.KeyFields)
+	delimiter, columns, hasKeys := bestDelimiter(w, 0, candidates, o)
 	if hasKeys {
 		return delimiter, "", nil
 	}
-	if line := findLaterHeaderLine(w, candidates, o.KeyFields); line > 0 {
+	if line := findLaterHeaderLine(w, candidates, o); line > 0 {
 		return "", "", fmt.Errorf("line %d (%.40q) looks like a title, and the header with column %q is on line %d: "+
 			"use --skip-rows %d; %s", w.consumedLines+1, first, o.KeyFields[0], line, line-1, ColumnsFlagHint)
 	}
 	if columns < 2 && !declared {
 		return "", "", fmt.Errorf("cannot detect the format: %.40q is neither JSON nor a header with several columns; "+
-			"use --skip-rows if that line is a title, or specify --format; %s", first, ColumnsFlagHint)
+			"use --skip-rows if that line is a title, or specify --format or --delimiter; %s", first, ColumnsFlagHint)
 	}
 	return delimiter, "", nil
 }
 
-// bestDelimiter picks the delimiter of the header line at offset off. keys are the column names
-// that the header should contain. If a candidate yields all of them, that candidate wins and
-// hasKeys is true. Otherwise the candidate that yields the most columns wins.
-func bestDelimiter(w *lookaheadBuffer, off int, candidates, keys []string) (best string, columns int, hasKeys bool) {
+// bestDelimiter picks the delimiter of the header line at offset off. If a candidate yields all of
+// o.KeyFields, that candidate wins and hasKeys is true.
+// Otherwise the candidate that yields the most columns wins.
+func bestDelimiter(w *lookaheadBuffer, off int, candidates []string, o Options) (best string, columns int, hasKeys bool) {
+	keys := o.KeyFields
 	best = candidates[0]
 	for _, delimiter := range candidates {
-		r, err := w.peekRecord(off, dialect{delimiter: delimiter, quoted: true, trimLeadingSpaces: true},
+		r, err := w.peekRecord(off, dialect{delimiter: delimiter, quoted: true, quote: o.quote(), trimLeadingSpaces: true},
 			formatDetectionBytes)
 		if err == nil && r.malformed {
-			r, err = w.peekRecord(off, dialect{delimiter: delimiter}, formatDetectionBytes)
+			r, err = w.peekRecord(off, dialect{delimiter: delimiter, quote: o.quote()}, formatDetectionBytes)
 		}
 		if err != nil {
 			break // readHeader will hit the same error and report it
@@ -96,9 +102,9 @@ func bestDelimiter(w *lookaheadBuffer, off int, candidates, keys []string) (best
 }
 
 // findLaterHeaderLine looks for the header below the first line, in case that line is a title. It
-// returns the number of the first line that has all keys as column names, or 0 if there is none.
-func findLaterHeaderLine(w *lookaheadBuffer, candidates, keys []string) int {
-	if len(keys) == 0 {
+// returns the number of the first line that has all key fields as column names, or 0 if there is none.
+func findLaterHeaderLine(w *lookaheadBuffer, candidates []string, o Options) int {
+	if len(o.KeyFields) == 0 {
 		return 0
 	}
 	for n, off := 1, 0; n <= maxTitleLines && off <= formatDetectionBytes; n++ {
@@ -106,7 +112,7 @@ func findLaterHeaderLine(w *lookaheadBuffer, candidates, keys []string) int {
 		if _, off, err = w.peekLine(off); err != nil {
 			break
 		}
-		if _, _, hasKeys := bestDelimiter(w, off, candidates, keys); hasKeys {
+		if _, _, hasKeys := bestDelimiter(w, off, candidates, o); hasKeys {
 			return w.consumedLines + n + 1
 		}
 	}

@@ -62,7 +62,7 @@ func startsWithJSONLine(head []byte) bool {
 func delimiterOfRows(w *lookaheadBuffer, first []byte, candidates []string, o Options) (best, warning string) {
 	present := slices.DeleteFunc(slices.Clone(candidates), func(d string) bool { return !bytes.Contains(first, []byte(d)) })
 	switch {
-	case len(o.Columns) == 1:
+	case len(o.Columns) == 1 || len(candidates) == 1:
 		return candidates[0], "" // any delimiter that the file lacks would fit, and hide further columns
 	case len(present) == 1 && !o.Escapes.isDump(): // the first line of a dump can be part of a row
 		return present[0], ""
@@ -81,8 +81,8 @@ func delimiterOfRows(w *lookaheadBuffer, first []byte, candidates []string, o Op
 					"check that --columns names every column", best, rival, rivalWidth)
 			}
 		case n == mostRows && n > 0 && (best != "\t" || !o.Escapes.isDump()):
-			warning = fmt.Sprintf("the delimiter is ambiguous, so it is read as %q; if it is %q, add the first line %q",
-				best, delimiter, "sep="+delimiter)
+			warning = fmt.Sprintf("the delimiter is ambiguous, so it is read as %q; if it is %q, use --delimiter %[2]q",
+				best, delimiter)
 		}
 		for _, width := range slices.Sorted(maps.Keys(rowsByWidth)) {
 			if width > 1 && rowsByWidth[width] > rivalRows {

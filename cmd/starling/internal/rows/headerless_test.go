@@ -9,7 +9,7 @@ func TestColumns(t *testing.T) {
 	for name, c := range map[string]struct{ file, columns, names, message string }{
 		"commas":           {"1,a\r\n2,b\r\n", "id,name", "a b", ""},
 		"semicolons":       {"\ufeff\n1;a,b\n2;c\n", "id,name", "a,b c", ""},
-		"two delimiters":   {"1,a;b\n", "id,name", "a;b", `add the first line "sep=;"`},
+		"two delimiters":   {"1,a;b\n", "id,name", "a;b", `use --delimiter ";"`},
 		"declared":         {"sep=;\n1;a,b\n", "id,name", "a,b", ""},
 		"one column":       {"a;b\nc,d\n", "name", "a;b", "expected 1, found 2"},
 		"too few names":    {"1,a,x\n", "id,name", "", "expected 2, found 3"},

@@ -64,6 +64,11 @@ func (w *lookaheadBuffer) fill() bool {
 	return n > 0
 }
 
+// endsLine reports whether a line terminator precedes offset end, which peekLine has returned.
+func (w *lookaheadBuffer) endsLine(end int) bool {
+	return w.buf[end-1] == '\n' || w.buf[end-1] == '\r'
+}
+
 // consume discards the given number of lines, which end at offset end.
 func (w *lookaheadBuffer) consume(end, lines int) {
 	w.buf, w.consumedLines = w.buf[end:], w.consumedLines+lines
@@ -72,14 +77,14 @@ func (w *lookaheadBuffer) consume(end, lines int) {
 // dialect describes how a table separates and quotes its fields.
 type dialect struct {
 	delimiter string
-	// quoted enables the quoting of RFC 4180. Otherwise a quotation mark is ordinary text.
+	// quoted enables the quoting of RFC 4180, with the character in quote. Otherwise that character is
+	// ordinary text.
 	quoted bool
+	quote  string
 	// trimLeadingSpaces makes the spaces before a field part of the delimiter.
 	trimLeadingSpaces bool
 	// escaped makes a backslash protect the next character. Fields retain their escapes.
 	escaped bool
-	// hasNullWord makes an unquoted NULL equivalent to nullMarker.
-	hasNullWord bool
 	// rowTerminators is set for a dump without quotes, whose rows continue past escaped or other line breaks.
 	rowTerminators []string
 }
@@ -91,6 +96,10 @@ const maxColumns = 1 << 17
 // record is one row of a table, split into fields.
 type record struct {
 	fields []string
+	// isQuoted has an element for each field.
+	isQuoted []bool
+	// unterminated is set if the file ends before the record's line terminator.
+	unterminated bool
 	// tooWide is set if more than maxColumns fields were found. The others are dropped.
 	tooWide bool
 	// end is the buffer offset just past the record. numLines is the number of lines that it spans.
@@ -114,18 +123,20 @@ func (w *lookaheadBuffer) peekRecord(off int, d dialect, limit int) (record, err
 	if err != nil {
 		return record{}, err
 	}
-	r := record{end: end, numLines: 1}
+	r := record{end: end, numLines: 1, unterminated: !w.endsLine(end)}
 	if d.rowTerminators != nil {
 		if rest, err = w.extendToTerminator(&r, off, d.rowTerminators); err != nil {
 			return record{}, err
 		}
 	}
-	for delimiter, more := []byte(d.delimiter), true; more; {
+	delimiter, quote := []byte(d.delimiter), []byte(d.quote)
+	for more := true; more; {
 		if d.trimLeadingSpaces {
 			rest = bytes.TrimLeft(rest, " ")
 		}
 		var field []byte
-		if d.quoted && bytes.HasPrefix(rest, []byte(`"`)) {
+		isQuoted := d.quoted && bytes.HasPrefix(rest, quote)
+		if isQuoted {
 			if field, rest, err = w.readQuotedField(&r, d, rest[1:], off, limit); err != nil || r.malformed {
 				return r, err
 			}
@@ -140,10 +151,7 @@ func (w *lookaheadBuffer) peekRecord(off int, d dialect, limit int) (record, err
 			}
 		} else {
 			field, rest, more = d.cut(rest, delimiter)
-			if d.hasNullWord && string(field) == "NULL" {
-				field = []byte(nullMarker)
-			}
-			if _, _, found := d.cut(field, []byte(`"`)); found {
+			if _, _, found := d.cut(field, quote); found {
 				r.hasBareQuote = true
 			}
 			if d.escaped && bytes.Contains(field, []byte(`\\`)) {
@@ -154,7 +162,7 @@ func (w *lookaheadBuffer) peekRecord(off int, d dialect, limit int) (record, err
 			r.tooWide = true
 			continue
 		}
-		r.fields = append(r.fields, string(field))
+		r.fields, r.isQuoted = append(r.fields, string(field)), append(r.isQuoted, isQuoted)
 	}
 	return r, nil
 }
@@ -165,12 +173,13 @@ func (w *lookaheadBuffer) peekRecord(off int, d dialect, limit int) (record, err
 func (w *lookaheadBuffer) readQuotedField(
 	r *record, d dialect, text []byte, off, limit int,
 ) (field, rest []byte, err error) {
+	quote := []byte(d.quote)
 	for lineStart := off; ; {
-		part, after, found := d.cut(text, []byte(`"`))
+		part, after, found := d.cut(text, quote)
 		field = append(field, part...)
 		switch {
-		case found && bytes.HasPrefix(after, []byte(`"`)):
-			field, text, r.hasEscapedQuote = append(field, '"'), after[1:], true
+		case found && bytes.HasPrefix(after, quote):
+			field, text, r.hasEscapedQuote = append(field, quote...), after[1:], true
 			continue
 		case found:
 			return field, after, nil
@@ -186,5 +195,6 @@ func (w *lookaheadBuffer) readQuotedField(
 			return nil, nil, err
 		}
 		lineStart, r.end, r.numLines = r.end, next, r.numLines+1
+		r.unterminated = !w.endsLine(next)
 	}
 }

@@ -90,27 +90,6 @@ func (r *Reader) Next() (Row, error) {
 	return row, err
 }
 
-// Options describe a file. With the zero value, Open detects the format and quoting from the
-// content.
-type Options struct {
-	Format Format
-	// DynamoDBTable names the table that the rows are for, if any. Each item in the output of a scan
-	// and each request in a batch-write-item file is then a row. Text that does not look like JSON is
-	// read as JSON Lines instead of CSV or TSV.
-	DynamoDBTable string
-	// Quotes applies to CSV and TSV. Open rejects it for JSON.
-	Quotes QuoteMode
-	// Escapes applies to CSV and TSV. Open rejects it for JSON.
-	Escapes EscapeMode
-	// Columns names the columns of a CSV or TSV file that has no header. Open rejects it for JSON.
-	Columns []string
-	// SkipLines is the number of lines to ignore at the start of the file.
-	SkipLines int
-	// KeyFields are fields that every row should have. Open uses them to recognize the header line
-	// and its delimiter.
-	KeyFields []string
-}
-
 // Open detects the compression, encoding and format of a file, and reads its header. The caller must
 // call Close.
 func Open(file io.Reader, o Options) (*Reader, error) {
@@ -118,11 +97,14 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 }
 
 func open(file io.Reader, o Options, choice *tableChoice) (*Reader, error) {
+	if err := o.Validate(); err != nil {
+		return nil, err
+	}
 	text, changed, err := decodeText(bufio.NewReaderSize(file, formatDetectionBytes), 0, maxZstdWindow)
 	if err != nil {
 		return nil, err
 	}
-	bareCR := endsLinesWithCR(peekHead(text))
+	bareCR := endsLinesWithCR(peekHead(text), o.quote()[0])
 	if o.Escapes.isDump() && bytes.IndexByte(peekHead(text), '\n') >= 0 {
 		bareCR = false // a dump can have a carriage return in an unquoted field
 	}
@@ -145,22 +127,35 @@ func open(file io.Reader, o Options, choice *tableChoice) (*Reader, error) {
 	if format == Auto && o.DynamoDBTable != "" {
 		format = JSONLines
 	}
-	switch {
-	case format != JSONLines && format != JSON:
+	if format != JSONLines && format != JSON {
 		return openTable(&lookaheadBuffer{r: text, crEndsLine: bareCR, consumedLines: o.SkipLines}, o)
-	case o.Quotes != QuotesAuto && len(peekHead(text)) > 0:
-		return nil, errors.New("--quotes applies only to CSV and TSV, but the file is JSON")
-	case (o.Escapes != EscapesUnset || len(o.Columns) > 0) && len(peekHead(text)) > 0:
-		return nil, errors.New("--columns and --escapes apply only to CSV and TSV, but the file is JSON; " +
-			"use --format csv if it is not")
-	case format == JSON:
-		return &Reader{Format: JSON, next: newJSONReader(text).nextRow}, nil
-	case bareCR:
+	}
+	return openJSON(text, format, o, changed, bareCR)
+}
+
+// openJSON returns a Reader for the format JSON or JSONLines. changed is true if text differs from the
+// file's bytes, and bareCR if a carriage return ends its lines.
+func openJSON(text *bufio.Reader, format Format, o Options, changed, bareCR bool) (*Reader, error) {
+	if flag := o.tableFlag(); flag != "" && len(peekHead(text)) > 0 {
+		return nil, fmt.Errorf("%s applies only to CSV and TSV, but the file is JSON; use --format csv if it is not", flag)
+	}
+	reader := &Reader{Format: format}
+	detector := newEscapedJSONDetector(peekHead(text), o)
+	if o.Escapes.isDump() {
+		changed = true
+		text = bufio.NewReaderSize(transform.NewReader(text, &jsonUnescaper{}), formatDetectionBytes)
+	}
+	if format == JSON {
+		reader.next = detector.watch(newJSONReader(text).nextRow)
+		return reader, nil
+	}
+	if bareCR {
 		text = bufio.NewReaderSize(transform.NewReader(text, crToLF{}), formatDetectionBytes)
 	}
 	l := newLineReader(text, 0, 0)
 	l.skippedLines = o.SkipLines
-	return &Reader{Format: JSONLines, Seekable: !changed && !bareCR && o.SkipLines == 0, next: l.nextRow}, nil
+	reader.Seekable, reader.next = !changed && !bareCR && o.SkipLines == 0, detector.watch(l.nextRow)
+	return reader, nil
 }
 
 // Resume continues reading a JSON Lines file after a row that an earlier, Seekable Reader returned.
@@ -259,7 +254,8 @@ func (v *jsonReader) nextRow() (Row, error) {
 			if _, readErr := v.limiter.r.Peek(1); readErr != nil && errors.Is(err, readErr) {
 				return Row{}, err
 			}
-			return Row{}, fmt.Errorf("unexpected data after the end of the JSON array")
+			return Row{}, errors.New("unexpected data after the end of the JSON array; " +
+				"if that is a footer such as (1 row), run psql with -At")
 		}
 		return Row{}, io.EOF
 	}

@@ -32,8 +32,12 @@ type tableReader struct {
 	// warnedMultiline is set after the first warning that a quoted field may have merged several
 	// rows. checkMultiline warns only once per file.
 	warnedMultiline bool
-	// mayBeEnclosed is true for a MySQL dump without --quotes, until suspectEnclosedFields has warned.
-	mayBeEnclosed bool
+	// null is the text of an unquoted field that represents a null, or nil.
+	null *string
+	// suspicions look for signs that the options do not match the file. Each is removed once it has warned.
+	suspicions []suspicion
+	// expectsTerminator is true if the options show that a database wrote the file, and thus ended every row.
+	expectsTerminator bool
 	// warnedMixedEnds is set after suspectMixedLineEnds has warned.
 	warnedMixedEnds bool
 	// escapes starts as the value of --escapes. decideEscapes and suspectEscapes replace an open choice.
@@ -46,8 +50,12 @@ type tableReader struct {
 
 // openTable reads the header of a CSV or TSV file.
 func openTable(w *lookaheadBuffer, o Options) (*Reader, error) {
+	if o.QuoteChar != "" {
+		o.Quotes = QuotesCSV
+	}
 	if o.Escapes == EscapesPostgres && o.Quotes == QuotesCSV {
-		return nil, errors.New("PostgreSQL's text format has no quotes: omit --quotes, or use --escapes none for its CSV format")
+		return nil, errors.New("PostgreSQL's text format has no quotes: omit --quotes and --quote-char, " +
+			"or use " + postgresCSVFlags + " for its CSV format")
 	}
 	reader := &Reader{Format: o.Format, next: func() (Row, error) { return Row{}, io.EOF }}
 	delimiter, warning, err := findHeader(w, o)
@@ -66,7 +74,8 @@ func openTable(w *lookaheadBuffer, o Options) (*Reader, error) {
 	detect := reader.Format == TSV && o.Quotes == QuotesAuto && !fromCassandra && !o.Escapes.isDump()
 	t := &tableReader{
 		input: w, dialect: o.dialect(delimiter), escapes: o.Escapes, headerless: len(o.Columns) > 0,
-		detectQuoting: detect, quotingUndecided: detect, mayBeEnclosed: o.Escapes == EscapesMySQL && o.Quotes == QuotesAuto,
+		detectQuoting: detect, quotingUndecided: detect, null: o.nullText(),
+		suspicions: suspicionsFor(o, delimiter), expectsTerminator: o.Escapes.decodes() || o.Null != nil,
 	}
 	t.warn(warning)
 	if t.headerless {
@@ -80,13 +89,6 @@ func openTable(w *lookaheadBuffer, o Options) (*Reader, error) {
 	t.decideMySQLTerminator()
 	reader.next = t.nextRow
 	return reader, nil
-}
-
-func (o Options) dialect(delimiter string) dialect {
-	if o.Escapes.isDump() {
-		return dumpDialect(delimiter, o.Quotes)
-	}
-	return dialect{delimiter: delimiter, quoted: o.Quotes != QuotesNone, escaped: o.Escapes.decodes()}
 }
 
 // warn adds a warning, unless it is empty, to the next row.
@@ -122,6 +124,9 @@ func (t *tableReader) readRow() (Row, error) {
 	if t.escapes == EscapesPostgres && string(text) == endMarker {
 		return Row{}, t.finishAtEndMarker(next)
 	}
+	if row, isFooter := t.readFooter(text, next); isFooter {
+		return row, nil
+	}
 	t.rowNumber++
 	row := Row{Number: t.rowNumber, Line: t.input.consumedLines + 1}
 	if t.quotingUndecided && bytes.IndexByte(text, '"') >= 0 {
@@ -134,6 +139,7 @@ func (t *tableReader) readRow() (Row, error) {
 	if err != nil {
 		return Row{}, err
 	}
+	t.suspectTruncation(r, row.Line)
 	if r.numLines > 1 {
 		if err := t.checkMultiline(r, row.Line); err != nil {
 			return Row{}, err
@@ -144,7 +150,7 @@ func (t *tableReader) readRow() (Row, error) {
 			return Row{}, err
 		}
 	}
-	t.suspectEnclosedFields(r, row.Line)
+	t.checkSuspicions(r, row.Line)
 	t.suspectMixedLineEnds(r, row.Line)
 	t.input.consume(r.end, r.numLines)
 	row.Value, row.Err = t.toJSONObject(r)
@@ -170,7 +176,7 @@ func (t *tableReader) checkMultiline(r record, first int) error {
 	last := first + r.numLines - 1
 	if r.malformed {
 		return fmt.Errorf("line %d: a quoted field is not properly closed (read up to line %d): %w",
-			first, last, errMalformedQuotes)
+			first, last, t.malformedQuotesError())
 	}
 	if !t.detectQuoting || t.warnedMultiline || countCompleteLines(t.input, 0, r.end, len(t.columns)) < 2 {
 		return nil
@@ -189,16 +195,13 @@ func (t *tableReader) checkMultiline(r record, first int) error {
 func (t *tableReader) toJSONObject(r record) ([]byte, error) {
 	switch {
 	case r.malformed:
-		return nil, errMalformedQuotes
+		return nil, t.malformedQuotesError()
 	case r.tooWide:
 		return nil, errTooWide
 	case allBlank(r.fields) && (!t.escapes.isDump() || len(r.fields) != len(t.columns)):
 		return nil, nil
 	}
-	var encoded []string
-	if t.dialect.escaped && slices.Contains(r.fields, nullMarker) {
-		encoded = slices.Clone(r.fields)
-	}
+	nulls := t.extractNulls(r)
 	if err := t.decodeFields(r); err != nil {
 		return nil, err
 	}
@@ -215,15 +218,45 @@ func (t *tableReader) toJSONObject(r record) ([]byte, error) {
 			value = append(value, ',')
 		}
 		quoted, err := encodeJSONString(field)
+		if err != nil && t.escapes == EscapesMySQL {
+			err = fmt.Errorf("%w; export a binary column with HEX(), and text with --default-character-set=utf8mb4", err)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("column %s: %w", c.jsonName, err)
 		}
-		if encoded != nil && encoded[i] == nullMarker {
+		if nulls != nil && nulls[i] {
 			quoted = []byte("null")
 		}
 		value = append(append(append(value, c.jsonName...), ':'), quoted...)
 	}
 	return append(value, '}'), nil
+}
+
+// extractNulls empties the fields of r that represent a null, and marks them in its result. It returns nil
+// if there are none.
+func (t *tableReader) extractNulls(r record) (nulls []bool) {
+	for i, field := range r.fields {
+		isMarker := t.dialect.escaped && t.escapes != EscapesDouble && field == nullMarker
+		if isMarker || t.null != nil && field == *t.null && !r.isQuoted[i] {
+			if nulls == nil {
+				nulls = make([]bool, len(r.fields))
+			}
+			nulls[i], r.fields[i] = true, ""
+		}
+	}
+	return nulls
+}
+
+// malformedQuotesError explains a malformed row. Only a file without a header can come from INTO OUTFILE.
+func (t *tableReader) malformedQuotesError() error {
+	err := errMalformedQuotes
+	if t.null != nil && *t.null == "" {
+		err = fmt.Errorf("%w; for PostgreSQL's COPY, omit ESCAPE", err)
+	}
+	if t.headerless && t.escapes != EscapesCassandra {
+		err = fmt.Errorf("%w; for MySQL's INTO OUTFILE, omit ESCAPED BY and use --escapes mysql", err)
+	}
+	return err
 }
 
 // checkFields returns an error if a record is not a data row of this table.
@@ -249,6 +282,8 @@ func (t *tableReader) checkFields(r record) error {
 		}
 		return fmt.Errorf("%w: the row has a trailing %s; remove that delimiter, "+
 			"or add one to the end of the header line", err, name)
+	case got == 1 && t.rowNumber == 1 && t.headerless:
+		return fmt.Errorf("%w: use --delimiter if the delimiter is not %q", err, t.dialect.delimiter)
 	case r.hasBareQuote && !t.dialect.quoted && t.escapes != EscapesPostgres:
 		return fmt.Errorf("%w: use --quotes csv if the fields are enclosed in quotation marks", err)
 	}

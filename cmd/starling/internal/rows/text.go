@@ -21,6 +21,8 @@ var unsupportedFormats = []struct{ magic, name string }{
 	{"\x04\x22\x4d\x18", "compressed with lz4: decompress it first"},
 	{"7z\xbc\xaf\x27\x1c", "a 7z archive: extract it first"},
 	{"\xd0\xcf\x11\xe0", "an Excel workbook: save it as CSV"},
+	{"PGCOPY\n\xff", "in the binary format of PostgreSQL's COPY: " + postgresExportHint},
+	{"PGDMP\x01", "an archive of pg_dump: convert it with pg_restore --data-only --table TABLE --file FILE"},
 	{"\xff\xfe\x00\x00", "in UTF-32: convert it to UTF-8 with iconv"},
 	{"\x00\x00\xfe\xff", "in UTF-32: convert it to UTF-8 with iconv"},
 }
@@ -92,11 +94,11 @@ func decodeText(in *bufio.Reader, layers int, maxWindow uint64) (text *bufio.Rea
 // endsLinesWithCR reports whether the first line ends with a carriage return and no line feed.
 // Spreadsheets use that terminator when they export for classic Mac OS. Line breaks inside quoted
 // fields are ignored, because they may use either style.
-func endsLinesWithCR(head []byte) bool {
+func endsLinesWithCR(head []byte, quote byte) bool {
 	head = bytes.TrimLeft(head, "\r\n")
 	end, quoted := bytes.IndexAny(head, "\r\n"), false
 	for i, c := range head {
-		if c == '"' {
+		if c == quote {
 			quoted = !quoted
 		} else if !quoted && (c == '\r' || c == '\n') {
 			end = i

@@ -37,6 +37,9 @@ type importFlags struct {
 	format       rows.Format
 	quoteMode    rows.QuoteMode
 	escapeMode   rows.EscapeMode
+	delimiter    string
+	quoteChar    string
+	null         *string // nil unless --null was given
 	columns      []string
 	skipRows     int
 	statePath    string
@@ -53,7 +56,7 @@ type importFlags struct {
 
 func importCommand(env *cmdenv.Env) *cobra.Command {
 	var f importFlags
-	var format, quotes, escapes string
+	var format, quotes, escapes, null string
 	cmd := &cobra.Command{
 		Use:   "import BUCKET FILE... [--partition-key FIELD] [--sort-key FIELD]",
 		Short: "Import items from JSON, CSV, TSV or an export",
@@ -67,6 +70,7 @@ For incremental exports, name the directory that holds them all, or each export 
 The format (JSON Lines, JSON array, CSV or TSV), compression (gzip or zstd) and TSV quoting are
 detected automatically. JSON Lines rows are stored byte for byte; CSV and TSV fields become strings.
 The first line is the header, unless you set --columns. For a database's text dump, add --escapes.
+For PostgreSQL's CSV, which has no escapes, add --null ''.
 
 Each row replaces the item's current value, so importing a file twice is safe. If rows share a key,
 the last one wins. The import may also overwrite concurrent writes by other clients. With
@@ -77,16 +81,21 @@ Rows that cannot be stored are reported, and the exit code is 1. The import stop
 is still failing after --retry-timeout.`,
 		Example: `  starling import people people.csv --partition-key email
   starling import users users.csv --columns id,name,bio --escapes cassandra --partition-key id
+  starling import orders orders.csv --null '' --escapes none --partition-key id
   starling import unicode unicode.jsonl --partition-key block --sort-key code
   starling import Orders exports/AWSDynamoDB
   starling export carts -o json | starling import copy -`,
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("null") {
+				f.null = &null
+			}
 			if err := cmp.Or(
 				cmdflag.ParseIfSet(&f.format, "--format", format, parseImportFormat),
 				cmdflag.ParseIfSet(&f.quoteMode, "--quotes", quotes, rows.ParseQuoteMode),
 				cmdflag.ParseIfSet(&f.escapeMode, "--escapes", escapes, rows.ParseEscapeMode),
 				f.checkColumns(cmd.Flags().Changed("columns")),
+				f.checkDialect(cmd.Flags().Changed),
 				f.validate(args[1:]),
 			); err != nil {
 				return err
@@ -105,11 +114,16 @@ is still failing after --retry-timeout.`,
 	flags.StringVar(&quotes, "quotes", "",
 		"quoting style: csv (as in spreadsheets) or none (quotation marks are literal text) "+
 			"(default: csv for CSV files; for TSV files, the quoting style is detected from the data)")
+	flags.StringVar(&f.quoteChar, "quote-char", "", `character that encloses fields; implies --quotes csv (default ")`)
+	flags.StringVar(&f.delimiter, "delimiter", "",
+		`character that separates fields, or \t for a tab (default: a comma, semicolon, tab or | is detected)`)
+	flags.StringVar(&null, "null", "",
+		"text of an unquoted field to store as null: '' for PostgreSQL's CSV, or NULL for mysql --batch")
 	flags.StringSliceVar(&f.columns, "columns", nil,
 		"comma-separated column names, for a CSV or TSV file that has no header")
 	flags.StringVar(&escapes, "escapes", "",
-		"backslash escapes in CSV and TSV: cassandra, postgres or mysql (as that database writes them), "+
-			"backslash (escaped once), double (escaped twice) or none "+
+		"backslash escapes: postgres (COPY without CSV), mysql (INTO OUTFILE or --batch), cassandra, "+
+			"backslash (escaped once), double (escaped twice) or none; JSON accepts postgres, mysql and none "+
 			"(default: none, with a warning if the file seems to have escapes)")
 	flags.IntVar(&f.skipRows, "skip-rows", 0, "number of lines to skip at the start of the file, such as a title")
 	flags.StringVar(&f.statePath, "state", "",
@@ -154,6 +168,20 @@ func (f *importFlags) checkColumns(given bool) error {
 	}
 	if err := rows.CheckColumns(f.columns, f.rowOptions().KeyFields); err != nil {
 		return cmdenv.Usagef("import: --columns: %v", err)
+	}
+	return nil
+}
+
+// checkDialect validates the flags that describe the syntax of a table. given reports whether a flag was set.
+func (f *importFlags) checkDialect(given func(flag string) bool) error {
+	if f.delimiter == `\t` || f.delimiter == "tab" {
+		f.delimiter = "\t"
+	}
+	if given("delimiter") && f.delimiter == "" || given("quote-char") && f.quoteChar == "" {
+		return cmdenv.Usagef("import: --delimiter and --quote-char must not be empty; for no quoting, use --quotes none")
+	}
+	if err := f.rowOptions().Validate(); err != nil {
+		return cmdenv.Usagef("import: %v", err)
 	}
 	return nil
 }
@@ -388,6 +416,7 @@ func openInput(
 func (f *importFlags) rowOptions() rows.Options {
 	opts := rows.Options{
 		Format: f.format, Quotes: f.quoteMode, Escapes: f.escapeMode, Columns: f.columns, SkipLines: f.skipRows,
+		Delimiter: f.delimiter, QuoteChar: f.quoteChar, Null: f.null,
 	}
 	if f.tableSchema != nil {
 		opts.DynamoDBTable = f.bucket

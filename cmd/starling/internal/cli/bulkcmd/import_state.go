@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"time"
 
@@ -31,6 +32,11 @@ type importState struct {
 	// Columns and Escapes are the values of --columns and --escapes. They affect the stored values.
 	Columns string `json:"columns,omitempty"`
 	Escapes string `json:"escapes,omitempty"`
+	// Delimiter, QuoteChar and Null are the values of --delimiter, --quote-char and --null. Null is quoted,
+	// because an empty value differs from none.
+	Delimiter string `json:"delimiter,omitempty"`
+	QuoteChar string `json:"quote_char,omitempty"`
+	Null      string `json:"null,omitempty"`
 	// InputBytes, InputModTime and InputFingerprint identify the input file: its length, its
 	// modification time, and a hash of its first hashedPrefixBytes bytes. If the input is a
 	// directory, only InputFingerprint is set, to a hash of the file listing (see pathsAndFingerprint).
@@ -78,6 +84,10 @@ func (f *importFlags) newState() importState {
 		Cluster: f.clusterID, Bucket: f.bucket, KeyFields: f.keyFields, Format: string(f.format),
 		QuoteMode: string(f.quoteMode), SkipRows: f.skipRows,
 		Columns: strings.Join(f.columns, ","), Escapes: string(f.escapeMode),
+		Delimiter: f.delimiter, QuoteChar: f.quoteChar,
+	}
+	if f.null != nil {
+		state.Null = strconv.Quote(*f.null)
 	}
 	if f.targetBucket != nil {
 		state.BucketID = f.targetBucket.ID

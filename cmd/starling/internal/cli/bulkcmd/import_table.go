@@ -44,6 +44,12 @@ func (f *importFlags) detectDynamoDBTable() error {
 		flag = "--quotes"
 	case f.escapeMode != rows.EscapesUnset:
 		flag = "--escapes"
+	case f.delimiter != "":
+		flag = "--delimiter"
+	case f.quoteChar != "":
+		flag = "--quote-char"
+	case f.null != nil:
+		flag = "--null"
 	case len(f.columns) > 0:
 		flag = "--columns"
 	case f.format == rows.CSV || f.format == rows.TSV:
