@@ -43,7 +43,7 @@ func openDirectory(root string, o Options) (*Store, error) {
 }
 
 func (d *dirBackend) store() *Store {
-	return &Store{Backend: d, Location: "file://" + filepath.ToSlash(d.root)}
+	return &Store{Backend: d, Location: "file://" + filepath.ToSlash(d.root), ListsWholeFolders: true}
 }
 
 func (d *dirBackend) Create(ctx context.Context, name string, object io.Reader, size int64) error {

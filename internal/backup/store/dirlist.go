@@ -40,17 +40,15 @@ type dirWalker struct {
 // walk yields the objects below dir, which is empty or ends in a slash. It reports whether the
 // consumer wants more.
 func (l *dirWalker) walk(dir string, yield func(Entry, error) bool) (more bool, err error) {
-	entries, err := l.readDirectory(dir)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) && l.canSkipUnreadable(dir) {
-		return true, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	for _, e := range entries {
-		if strings.HasSuffix(e.Name, "/") {
+	for e, err := range l.readDirectory(dir) {
+		switch {
+		case errors.Is(err, fs.ErrNotExist), errors.Is(err, fs.ErrPermission) && l.canSkipUnreadable(dir):
+			return true, nil
+		case err != nil:
+			return false, err
+		case strings.HasSuffix(e.Name, "/"):
 			more, err = l.walk(e.Name, yield)
-		} else {
+		default:
 			more = yield(e, nil)
 		}
 		if !more {
@@ -77,9 +75,41 @@ func (l *dirWalker) wantsDirectory(dir string) bool {
 		(dir > l.after || strings.HasPrefix(l.after, dir))
 }
 
-// readDirectory returns the entries of dir that match the listing's prefix and start position,
-// sorted by name. Names of directories end in a slash.
-func (l *dirWalker) readDirectory(dir string) ([]Entry, error) {
+// readDirectory yields the entries of dir that match the listing's prefix and start position,
+// sorted by name. Names of directories end in a slash. It examines the files one batch at a time, because
+// many listings end after a few names.
+func (l *dirWalker) readDirectory(dir string) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		opened, names, err := l.openDirectory(dir)
+		var entries []Entry
+		for err == nil && len(names) > 0 {
+			batch := names[:min(len(names), statBatchSize)]
+			names = names[len(batch):]
+			if err = l.session.do(func() (err error) {
+				entries, err = l.stat(entries, opened, dir, batch)
+				return err
+			}); err != nil {
+				break
+			}
+			slices.SortFunc(entries, func(a, b Entry) int { return strings.Compare(a.Name, b.Name) })
+			// The slash can move a directory behind names of the next batch.
+			for ; len(entries) > 0 && (len(names) == 0 || entries[0].Name < dir+names[0]); entries = entries[1:] {
+				if !yield(entries[0], nil) {
+					return // the session closes the directory
+				}
+			}
+		}
+		if err == nil {
+			err = l.session.do(opened.Close)
+		}
+		if err != nil {
+			yield(Entry{}, wrapListError(dir, err))
+		}
+	}
+}
+
+// openDirectory opens dir, and returns the sorted names in it that may match the listing.
+func (l *dirWalker) openDirectory(dir string) (*os.Root, []string, error) {
 	var opened *os.Root
 	var names []string
 	err := l.session.do(func() (err error) {
@@ -95,25 +125,13 @@ func (l *dirWalker) readDirectory(dir string) ([]Entry, error) {
 		return errors.Join(err, f.Close())
 	})
 	if err != nil {
-		return nil, wrapListError(dir, err)
+		return nil, nil, err
 	}
 	names = slices.DeleteFunc(names, func(name string) bool {
 		return isNonObjectName(name) || !l.wantsFile(dir+name) && !l.wantsDirectory(dir+name+"/")
 	})
-	var entries []Entry
-	for batch := range slices.Chunk(names, statBatchSize) {
-		if err := l.session.do(func() (err error) {
-			entries, err = l.stat(entries, opened, dir, batch)
-			return err
-		}); err != nil {
-			return nil, wrapListError(dir, err)
-		}
-	}
-	if err := l.session.do(opened.Close); err != nil {
-		return nil, err
-	}
-	slices.SortFunc(entries, func(a, b Entry) int { return strings.Compare(a.Name, b.Name) })
-	return entries, nil
+	slices.Sort(names)
+	return opened, names, nil
 }
 
 // wrapListError adds dir to err, because the path in err is only relative to dir.

@@ -49,6 +49,9 @@ type Store struct {
 	Location string
 	// Versions is nil if the store never keeps older versions.
 	Versions Versions
+	// ListsWholeFolders is set if each listing reads all names of a folder, wherever it starts. Dividing a
+	// listing into parallel ones then only adds work.
+	ListsWholeFolders bool
 
 	transport *http.Transport // nil if the store has no connections of its own
 }

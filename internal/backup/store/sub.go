@@ -12,6 +12,7 @@ import (
 func (s *Store) Sub(folder string) *Store {
 	sub := &Store{
 		Backend: subBackend{s.Backend, folder + "/"}, Location: strings.TrimSuffix(s.Location, "/") + "/" + folder,
+		ListsWholeFolders: s.ListsWholeFolders,
 	}
 	if s.Versions != nil {
 		sub.Versions = subVersions{s.Versions, folder + "/"}
