@@ -183,12 +183,19 @@ func (p *itemPlan) planAbsence(ctx context.Context, s itemSpan, versions []*meta
 	for _, n := range names {
 		startAt(n.At + 1) // earlier times consult other metadata
 	}
-	for _, g := range p.history.Gaps() {
+	if err != nil {
+		return s, err
+	}
+	view, err := p.history.Covering(ctx, s.first, s.last)
+	if err != nil {
+		return s, err
+	}
+	for _, g := range view.Gaps() {
 		if g.IsMetadata && g.Span.From < s.last && s.first <= g.Span.End {
 			s.unreadable, s.hasGaps = &history.IncompleteError{At: s.last, Gaps: []history.Gap{g}}, true
 		}
 	}
-	return s, err
+	return s, nil
 }
 
 // open plans the cut at the end of a span. Spans do not keep their cuts, which take a megabyte each.

@@ -85,7 +85,7 @@ func planWithHistory[T any](
 	}
 	var tooEarly error
 	out, err = history.RetryWithHiddenObjects(ctx, r.store.Sub(folder), func(s *store.Store) (out T, err error) {
-		h, err := readRestorableHistory(ctx, s, r.key)
+		h, err := r.readRestorableHistory(ctx, s)
 		if err != nil {
 			return out, err
 		}
@@ -99,14 +99,17 @@ func planWithHistory[T any](
 	return out, cmp.Or(err, tooEarly)
 }
 
-// readRestorableHistory is like history.Read, but fails if the cluster's archive has no restorable
+// readRestorableHistory is like history.ReadLatest, but fails if the cluster's archive has no restorable
 // time.
-func readRestorableHistory(ctx context.Context, s *store.Store, key archive.Key) (*history.History, error) {
-	h, err := history.Read(ctx, s, key)
+func (r *Reader) readRestorableHistory(ctx context.Context, s *store.Store) (*history.History, error) {
+	h, err := history.ReadLatest(ctx, s, r.key, r.now())
 	if err != nil {
 		return nil, err
 	}
 	if h.Frontier == 0 {
+		if h, err = h.Covering(ctx, 0, causal.MaxHLC); err != nil {
+			return nil, err
+		}
 		text := "the archive has no data from this cluster yet; try again a few seconds after enabling backups"
 		if gaps := slices.DeleteFunc(h.Gaps(), func(g history.Gap) bool { return g.LogResumes }); len(gaps) > 0 {
 			text = "no time can be restored: " + gaps[0].String()
@@ -206,7 +209,11 @@ func (r *Reader) planAt(
 	}
 	p := &Plan{At: at, Cluster: versions[0].Cluster, MissingParts: skipped}
 	if p.Bucket, p.Restore, err = sourceBucketAt(versions, req.GetBucket(), at); err != nil {
-		gaps := slices.DeleteFunc(h.Gaps(), func(g history.Gap) bool { return !g.IsMetadata || !g.Affects(0, at) })
+		view, listErr := h.Covering(ctx, at, at)
+		if listErr != nil {
+			return nil, listErr
+		}
+		gaps := slices.DeleteFunc(view.Gaps(), func(g history.Gap) bool { return !g.IsMetadata || !g.Affects(0, at) })
 		if len(gaps) > 0 {
 			err = &history.IncompleteError{At: at, Gaps: gaps}
 		}
@@ -227,7 +234,7 @@ func (r *Reader) planAt(
 	p.Losses, p.Warnings = crossed.Losses, crossed.Warnings
 	p.addDamage(cut, history.DescribeGaps(cut.MissingParts()))
 	if p.Bucket.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
-		for _, gap := range history.DescribeGaps(h.LookaheadGaps(at)) {
+		for _, gap := range history.DescribeGaps(cut.History().LookaheadGaps(at)) {
 			p.Warnings = append(p.Warnings,
 				"the restore may include writes that were rejected shortly after its time: "+gap)
 		}

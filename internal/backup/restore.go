@@ -260,7 +260,7 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	}
 	source := st.Sub(ClusterFolder([16]byte(b.Restore.GetClusterId())))
 	cut, err := history.RetryWithHiddenObjects(ctx, source, func(s *store.Store) (*history.ConsistentCut, error) {
-		h, err := history.Read(ctx, s, key)
+		h, err := history.ReadLatest(ctx, s, key, rs.opts.Clock.WallTime())
 		if err != nil {
 			return nil, err
 		}

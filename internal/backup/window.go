@@ -114,6 +114,9 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 	if err := checkNotRestoredSince(ctx, h, b, w.From); err != nil {
 		return err
 	}
+	if h, err = h.Covering(ctx, w.From, h.Frontier); err != nil { // one listing serves all the cuts
+		return err
+	}
 	bucket := history.Bucket{
 		ID: b.ID, Created: b.CreatedAt, RestoreStartedAt: b.RestoreStartedAt(), Linearizable: b.Policy == causal.Linear,
 		ItemKey: w.itemKey,
@@ -195,7 +198,8 @@ func (pl *Planner) awaitArchived(ctx context.Context, at causal.HLC) (*history.H
 	if err := pl.waitForUpload(ctx, at, undoArchiveWaitTimeout); err != nil {
 		return nil, err
 	}
-	return history.Read(ctx, st.Sub(ClusterFolder(pl.opts.Metadata.Snapshot().ClusterID)), key)
+	folder := st.Sub(ClusterFolder(pl.opts.Metadata.Snapshot().ClusterID))
+	return history.ReadLatest(ctx, folder, key, pl.opts.Clock.WallTime())
 }
 
 // waitForUpload waits until all writes up to the given time are archived. A timeout is not an error.

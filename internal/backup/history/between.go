@@ -13,9 +13,13 @@ import (
 // versions that were written or touched (see causal.Version.Touched) in the time range (from, to].
 // Unlike the difference of two snapshots, it includes deletes whose tombstones have been purged.
 // The error matches ErrNotRestorable if the log of that period is incomplete.
-func (h *History) PlanChangesFromLog(_ context.Context, b Bucket, from, to causal.HLC) (*ConsistentCut, error) {
+func (h *History) PlanChangesFromLog(ctx context.Context, b Bucket, from, to causal.HLC) (*ConsistentCut, error) {
 	if to > h.Frontier {
 		return nil, fmt.Errorf("%s has not been archived yet: %w", archive.FormatBoundary(to), ErrNotRestorable)
+	}
+	h, err := h.Covering(ctx, from, to)
+	if err != nil {
+		return nil, err
 	}
 	none := &backupSet{watermarkByLeaf: slices.Repeat([]causal.HLC{from}, archive.NumLeaves)}
 	c := &ConsistentCut{

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -74,23 +73,20 @@ func (h *History) PlanPartialCut(ctx context.Context, b Bucket, at, logStart cau
 // that the log after them is complete. If partial is true, gaps in the archive are not an error.
 func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC, partial bool) (*ConsistentCut, error) {
 	if at > h.Frontier && (!partial || at > h.End()) {
-		text := fmt.Sprintf("%s has not been archived yet; the latest restorable time is %s",
-			archive.FormatBoundary(at), archive.FormatBoundary(h.Frontier))
-		if gaps := slices.DeleteFunc(h.Gaps(), func(g Gap) bool { return !g.Affects(h.Frontier, at) }); len(gaps) > 0 {
-			text = fmt.Sprintf("%s cannot be restored: %s", archive.FormatBoundary(at),
-				strings.Join(DescribeGaps(gaps), "; "))
-		}
-		return nil, fmt.Errorf("%s: %w", text, ErrNotRestorable)
+		return nil, h.notArchivedError(ctx, at)
 	}
-	if !h.evidence.hasMetadata() {
-		b.successorCheckEnd = at
-	}
-	c := &ConsistentCut{history: h, bucket: b, at: at, logStart: logStart, allowGaps: partial}
+	c := &ConsistentCut{bucket: b, at: at, logStart: logStart, allowGaps: partial}
 	var err error
 	if c.backups, err = h.chooseFullBackups(ctx, b, at); err != nil {
 		return nil, err
 	}
 	c.minBackupWatermark = slices.Min(c.backups.watermarkByLeaf)
+	if c.history, err = h.Covering(ctx, c.minBackupWatermark, at); err != nil {
+		return nil, err
+	}
+	if !h.evidence.hasMetadata() {
+		c.bucket.successorCheckEnd = at
+	}
 	c.logRequiredFrom = c.backups.requiredFrom()
 	c.lacksFullBackup = c.logRequiredFrom < logStart || b.RestoreStartedAt > 0 &&
 		slices.Contains(c.backups.rangeByLeaf[:], 0)
@@ -101,6 +97,20 @@ func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 		return c, err
 	}
 	return c.ReadWithFallback(ctx, func(c *ConsistentCut) error { return c.probeColdLog(ctx) })
+}
+
+// notArchivedError explains why a time after the frontier cannot be restored.
+func (h *History) notArchivedError(ctx context.Context, at causal.HLC) error {
+	h, err := h.Covering(ctx, h.Frontier, at)
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf("%s has not been archived yet; the latest restorable time is %s",
+		archive.FormatBoundary(at), archive.FormatBoundary(h.Frontier))
+	if gaps := slices.DeleteFunc(h.Gaps(), func(g Gap) bool { return !g.Affects(h.Frontier, at) }); len(gaps) > 0 {
+		text = fmt.Sprintf("%s cannot be restored: %s", archive.FormatBoundary(at), strings.Join(DescribeGaps(gaps), "; "))
+	}
+	return fmt.Errorf("%s: %w", text, ErrNotRestorable)
 }
 
 // End returns the end time of the newest log object of any node. Other nodes may not have archived
@@ -220,13 +230,17 @@ func (c *ConsistentCut) ReadWithFallback(ctx context.Context, read func(*Consist
 		if !isDamaged(err) {
 			return c, err
 		}
-		h := *c.history
-		h.sampledHeaders, h.damageByObject = maps.Clone(h.sampledHeaders), maps.Clone(h.damageByObject)
+		h := c.history.clone()
 		if h.markDamaged(c.damagedObjects.errs); len(h.damageByObject) == len(c.history.damageByObject) {
 			return c, err
 		}
 		if err := h.sampleHeaders(ctx); err != nil {
 			return c, err
+		}
+		if h.hasDoubts() {
+			if h, err = h.viewOf(ctx, archive.AllTime[0]); err != nil {
+				return c, err
+			}
 		}
 		var next *ConsistentCut
 		if c.logOnly {
@@ -252,11 +266,10 @@ func (h *History) withoutPack(err error) *History {
 	if n.NumEarlierMerged == 0 || h.damageByObject[n] != nil {
 		return nil
 	}
-	fallback := *h
-	fallback.damageByObject = maps.Clone(h.damageByObject)
+	fallback := h.clone()
 	fallback.damageByObject[n] = damaged
 	fallback.selectLogs()
-	return &fallback
+	return fallback
 }
 
 // markDamaged records that objects are damaged.

@@ -24,6 +24,9 @@ const (
 // changed both before and after it. The time is exact if no such segment has a later change, or if other
 // segments hold what it hides. If inexact is true, the first result is the next time that may be exact.
 func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
+	if h, err = h.Covering(ctx, at, at); err != nil {
+		return 0, false, err
+	}
 	return h.isInexactAt(ctx, at, newExactnessMemo())
 }
 

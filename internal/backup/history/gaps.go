@@ -150,7 +150,8 @@ func (l *nodeLog) start() causal.HLC { return l.names[l.processes[0].first].From
 func (l *nodeLog) end() causal.HLC   { return l.names[len(l.names)-1].End }
 
 // Gaps returns the missing and damaged parts of the archive, including those that were pruned. It
-// takes all log headers into account that the history has read so far. Gaps performs no I/O.
+// takes all log headers into account that the history has read so far. Gaps performs no I/O, so
+// it knows only the gaps in the period that the view covers (see Covering).
 func (h *History) Gaps() []Gap {
 	h.evidence.mu.Lock()
 	defer h.evidence.mu.Unlock()
@@ -180,7 +181,9 @@ func (h *History) Gaps() []Gap {
 		gaps[i].PrecedesSwitch = h.PrecedesSwitch(g.Span.End, g.Span)
 	}
 	gaps = slices.Concat(gaps, logGaps, h.switchGaps(), h.metadataGaps())
-	gaps = slices.DeleteFunc(gaps, func(g Gap) bool { return g.Span.From >= g.Span.End })
+	gaps = slices.DeleteFunc(gaps, func(g Gap) bool {
+		return g.Span.From >= g.Span.End || h.SkipsLog() && g.Span.End <= shifted(h.period.From, -earlyMargin)
+	})
 	slices.SortFunc(gaps, func(a, b Gap) int {
 		return cmp.Or(cmp.Compare(a.Span.From, b.Span.From), cmp.Compare(a.Description, b.Description))
 	})

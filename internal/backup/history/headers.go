@@ -48,7 +48,7 @@ func (h *History) openLog(ctx context.Context, n archive.Name) (l archive.LogHea
 }
 
 func (h *History) fetchLogHeader(ctx context.Context, n archive.Name) (*archive.Object, error) {
-	o, err := openPrefetching(ctx, h.cache.view(h.store), h.key, n.String(), logPrefetchBytes(n, h.logSizes[n]))
+	o, err := openPrefetching(ctx, h.cache.view(h.store), h.key, n.String(), logPrefetchBytes(n, h.logSize(n)))
 	h.cache.forgetIfDamaged(err)
 	return o, err
 }

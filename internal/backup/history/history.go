@@ -15,7 +15,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
@@ -52,35 +54,77 @@ type History struct {
 	// is damaged (see archive.CoveragePrefix), no part of the log can be trusted. coverageGaps then
 	// holds one gap that spans all time.
 	coverageGaps []Gap
-	logSizes     map[archive.Name]int64 // nil until loadLogSizes is called
+
+	// listing has the sizes of the log objects, and the ranges that were skipped. It is empty after FromListing.
+	listing logListing
+	// If the listing skips objects, the view answers only for period, and samples only the headers of objects
+	// that end from sampledFrom on. widest is the last result of Covering.
+	period      archive.Span
+	sampledFrom causal.HLC
+	widest      *atomic.Pointer[History]
 
 	// Frontier is the last segment boundary up to which the nodes had archived all acknowledged
 	// writes. Objects from before that time may have been lost since; see Gaps.
 	Frontier causal.HLC
 }
 
-// Read lists a cluster's folder and reads a sample of its log headers.
+// Read lists all of a cluster's folder and reads a sample of its log headers. Its cost grows with the age of the
+// archive, unlike that of ReadLatest.
 func Read(ctx context.Context, s *store.Store, k archive.Key) (*History, error) {
 	h := &History{store: s, key: k}
+	return h, h.read(ctx, func() (l logListing, err error) {
+		err = scanLogs(ctx, s, string(archive.KindLog)+"/", "", func(e logEntry) bool {
+			l.entries = append(l.entries, e)
+			return true
+		})
+		return l, err
+	})
+}
+
+// read fills an empty History.
+func (h *History) read(ctx context.Context, listLog func() (logListing, error)) error {
 	// Objects can be copied or deleted during the listing, so read the time ranges with a complete
 	// log both before and after it, and use the intersection.
 	before, err := h.readCoverage(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	logs, err := h.list(ctx, archive.KindLog)
+	listing, err := listLog()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	fullBackups, err := h.list(ctx, archive.KindFullBackup)
-	if err != nil {
-		return nil, err
+	if h.fullBackups, err = h.listFullBackups(ctx); err != nil {
+		return err
 	}
 	after, err := h.readCoverage(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return h, h.load(ctx, append(logs, fullBackups...), before.Intersect(after), nil)
+	h.setListing(listing)
+	return h.load(ctx, before.Intersect(after), nil)
+}
+
+// setListing replaces the listed log objects.
+func (h *History) setListing(l logListing) {
+	l.entries = slices.Clone(l.entries) // other views share them
+	slices.SortFunc(l.entries, func(a, b logEntry) int { return CompareLogs(a.Name, b.Name) })
+	h.listing, h.listedLogs = l, make([]archive.Name, 0, len(l.entries)+len(h.logsAfterListing))
+	for _, e := range l.entries {
+		h.listedLogs = append(h.listedLogs, e.Name)
+	}
+	h.listedLogs = slices.AppendSeq(h.listedLogs, maps.Keys(h.logsAfterListing))
+	slices.SortFunc(h.listedLogs, CompareLogs)
+}
+
+// logSize returns the size of a log object, or 0 if it is unknown.
+func (h *History) logSize(n archive.Name) int64 {
+	i, found := slices.BinarySearchFunc(h.listing.entries, n, func(e logEntry, n archive.Name) int {
+		return CompareLogs(e.Name, n)
+	})
+	if !found {
+		return 0
+	}
+	return h.listing.entries[i].size
 }
 
 // readCoverage returns the time ranges whose log is complete. If an object that records these
@@ -101,14 +145,21 @@ func FromListing(
 	ctx context.Context, s *store.Store, k archive.Key, names []archive.Name, retained archive.Spans,
 	damaged ...*archive.DamagedError,
 ) (*History, error) {
-	h := &History{store: s, key: k}
-	return h, h.load(ctx, names, retained, damaged)
+	h := &History{store: s, key: k, listedLogs: make([]archive.Name, 0, len(names))}
+	for _, n := range names {
+		if n.Kind == archive.KindFullBackup {
+			h.fullBackups = append(h.fullBackups, n)
+		} else {
+			h.listedLogs = append(h.listedLogs, n)
+		}
+	}
+	slices.SortFunc(h.listedLogs, CompareLogs)
+	return h, h.load(ctx, retained, damaged)
 }
 
 // load indexes the listed objects, lists the cluster metadata and samples the log headers.
-func (h *History) load(
-	ctx context.Context, names []archive.Name, retained archive.Spans, damaged []*archive.DamagedError,
-) error {
+func (h *History) load(ctx context.Context, retained archive.Spans, damaged []*archive.DamagedError) error {
+	h.widest = new(atomic.Pointer[History])
 	h.completeLogSpans, h.damageByObject = retained, make(map[archive.Name]error)
 	h.sampledHeaders = make(map[archive.Name]*archive.LogHeader)
 	h.cache = newReadCache()
@@ -118,15 +169,6 @@ func (h *History) load(
 		firstListedAt:     make(map[[16]byte]causal.HLC),
 		metadataFirstSeen: make(map[uint64]causal.HLC),
 	}
-	h.listedLogs = make([]archive.Name, 0, len(names))
-	for _, n := range names {
-		if n.Kind == archive.KindFullBackup {
-			h.fullBackups = append(h.fullBackups, n)
-		} else {
-			h.listedLogs = append(h.listedLogs, n)
-		}
-	}
-	slices.SortFunc(h.listedLogs, CompareLogs)
 	slices.SortFunc(h.fullBackups, CompareFullBackups)
 	h.markDamaged(damaged)
 	switches, err := listSwitches(ctx, h.store, h.key)
@@ -160,8 +202,8 @@ func CompareFullBackups(a, b archive.Name) int {
 		cmp.Compare(a.ProcessID, b.ProcessID), cmp.Compare(a.SeqNum, b.SeqNum), cmp.Compare(a.From, b.From))
 }
 
-func (h *History) list(ctx context.Context, kind archive.Kind) (names []archive.Name, err error) {
-	for entry, err := range h.store.List(ctx, string(kind)+"/", "") {
+func (h *History) listFullBackups(ctx context.Context) (names []archive.Name, err error) {
+	for entry, err := range h.store.List(ctx, string(archive.KindFullBackup)+"/", "") {
 		if err != nil {
 			return nil, err
 		}

@@ -14,6 +14,9 @@ const maxChecksPerPeriod = 64
 // InexactTimes returns the segment boundaries from first through last for which IsInexactAt is true, and
 // those that it has left undecided.
 func (h *History) InexactTimes(ctx context.Context, first, last causal.HLC) (inexact, undecided archive.Spans, err error) {
+	if h, err = h.Covering(ctx, first, last); err != nil {
+		return nil, nil, err
+	}
 	candidates, err := h.insideSegments(ctx, first, last)
 	if err != nil {
 		return nil, nil, err

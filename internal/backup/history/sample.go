@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -135,7 +135,11 @@ func (h *History) selectLogs() {
 	h.logs = append(h.logs, packsMissingOriginals(damagedPacks, h.logs)...)
 	slices.SortFunc(h.logs, CompareLogs)
 	h.nodeLogs, h.processEndTimes = groupLogsByNode(h.logs), nil
-	for _, l := range h.nodeLogs {
+	for i := range h.nodeLogs {
+		l := &h.nodeLogs[i]
+		l.holes = slices.DeleteFunc(l.holes, func(x logHole) bool {
+			return h.listing.skips(l.names[x.nextIndex], x.firstMissing, x.lastMissing)
+		})
 		for _, r := range l.processes {
 			h.processEndTimes = append(h.processEndTimes, l.names[r.last].End)
 		}
@@ -199,7 +203,7 @@ func (h *History) headersToSample() []archive.Name {
 			}
 		}
 	}
-	out = slices.Concat(out, h.nextBisectionProbes(), h.updateDowntimes())
+	out = h.limitSample(slices.Concat(out, h.nextBisectionProbes(), h.updateDowntimes()))
 	slices.SortFunc(out, CompareLogs)
 	return slices.Compact(out)
 }
@@ -290,19 +294,7 @@ func (h *History) relistLaggingLogs(ctx context.Context) error {
 	}
 	h.logsAfterListing = make(map[archive.Name]bool)
 	for node := range h.evidence.archivedTimes {
-		l, folder := h.findNodeLog(node), fmt.Sprintf("%s/%x/", archive.KindLog, node)
-		if l == nil {
-			l = new(nodeLog)
-		} else if reported := h.maxReportedTimeBeyond(l); reported == 0 {
-			continue
-		} else if end, err := h.listNewLogs(ctx, l, folder, l.names[len(l.names)-1].String()); err != nil {
-			return err
-		} else if end >= reported {
-			continue
-		}
-		// List the node's whole folder. The node may have restarted, and the new process's
-		// subfolder can sort before the last known object.
-		if _, err := h.listNewLogs(ctx, l, folder, ""); err != nil {
+		if err := h.relistLog(ctx, node); err != nil {
 			return err
 		}
 	}
@@ -314,18 +306,31 @@ func (h *History) relistLaggingLogs(ctx context.Context) error {
 	return nil
 }
 
-// listNewLogs lists a node's folder again to find log objects that were written after the first
-// listing. It adds the objects that follow the end of l to h.logsAfterListing, and returns the end time
-// of the newest one.
-func (h *History) listNewLogs(ctx context.Context, l *nodeLog, folder, after string) (end causal.HLC, err error) {
-	for entry, err := range h.store.List(ctx, folder, after) {
-		if err != nil {
-			return 0, err
+// relistLog adds to h.logsAfterListing the objects that follow the known end of a node's log, if its peers
+// report that there are some.
+func (h *History) relistLog(ctx context.Context, node [16]byte) error {
+	var last archive.Name
+	var end causal.HLC
+	add := func(e logEntry) bool {
+		if h.damageByObject[e.Name] == nil && CompareLogs(e.Name, last) > 0 {
+			h.logsAfterListing[e.Name], end = true, max(end, e.End)
 		}
-		n, ok := archive.ParseName(entry.Name)
-		if ok && h.damageByObject[n] == nil && (len(l.names) == 0 || CompareLogs(n, l.names[len(l.names)-1]) > 0) {
-			h.logsAfterListing[n], end = true, max(end, n.End)
+		return true
+	}
+	if l := h.findNodeLog(node); l != nil {
+		reported := h.maxReportedTimeBeyond(l)
+		if reported == 0 {
+			return nil
+		}
+		last = l.names[len(l.names)-1]
+		if err := scanLogs(ctx, h.store, processFolder(node, last.ProcessID), last.String(), add); err != nil || end >= reported {
+			return err
 		}
 	}
-	return end, nil
+	// The node may have restarted, so search all its processes.
+	latest, err := listLatest(ctx, h.store, [][16]byte{node}, shifted(last.End, -time.Second))
+	for _, e := range latest.entries {
+		add(e)
+	}
+	return err
 }

@@ -53,7 +53,6 @@ type cutBlock struct {
 // EstimateBytes estimates the uncompressed size of the keys and states that ForEachItem would visit,
 // counting only the keys that include accepts. An item counts once for each time that it occurs.
 // include is called concurrently.
-// Calls on cuts of the same History must not be concurrent.
 func (c *ConsistentCut) EstimateBytes(ctx context.Context, include func(key []byte) bool) (uint64, error) {
 	backupBlocks, err := c.sampleBackupRanges()
 	if err != nil {
@@ -116,13 +115,10 @@ func (c *ConsistentCut) sampleBackupRanges() (blocks []weighted[cutBlock], err e
 
 // sampleLogObjects returns the bucket's blocks in a sample of the cut's log objects.
 func (c *ConsistentCut) sampleLogObjects(ctx context.Context) (blocks []weighted[cutBlock], err error) {
-	if err := c.history.loadLogSizes(ctx); err != nil {
-		return nil, err
-	}
 	var logs []weighted[archive.Name]
 	for _, n := range c.history.logs {
 		if c.replays(n) {
-			logs = append(logs, weighted[archive.Name]{n, float64(c.history.logSizes[n]), 1})
+			logs = append(logs, weighted[archive.Name]{n, float64(c.history.logSize(n)), 1})
 		}
 	}
 	var names []archive.Name
@@ -145,23 +141,4 @@ func (c *ConsistentCut) sampleLogObjects(ctx context.Context) (blocks []weighted
 		}
 	}
 	return blocks, nil
-}
-
-// loadLogSizes fills h.logSizes on first use. Read does not keep the sizes, because only estimates
-// need them.
-func (h *History) loadLogSizes(ctx context.Context) error {
-	if h.logSizes != nil {
-		return nil
-	}
-	sizes := make(map[archive.Name]int64)
-	for entry, err := range h.store.List(ctx, string(archive.KindLog)+"/", "") {
-		if err != nil {
-			return err
-		}
-		if n, ok := archive.ParseName(entry.Name); ok {
-			sizes[n] = entry.Size
-		}
-	}
-	h.logSizes = sizes
-	return nil
 }
