@@ -2,9 +2,12 @@ package sim
 
 import (
 	"context"
+	"log/slog"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/check/past"
 )
 
@@ -32,5 +35,22 @@ func (r *run) comparePastReads(b restoredBucket) error {
 	}
 	numItems, err := restore.Compare(ctx)
 	r.coverage.Judge(pastChecker, numItems)
+	if err != nil {
+		return err
+	}
+	return r.countPartialListing(ctx, b)
+}
+
+// countPartialListing records whether the restore of b is planned without listing the whole log.
+func (r *run) countPartialListing(ctx context.Context, b restoredBucket) error {
+	req := &pb.RestoreBucketRequest{Bucket: b.source}
+	if !b.at.IsZero() {
+		req.AtMs = b.at.UnixMilli()
+	}
+	reader := backup.NewReader(r.c.archive.Store(), archive.Key{7}, slog.New(slog.DiscardHandler))
+	_, snapshot, err := reader.OpenSnapshot(ctx, req)
+	if err == nil && snapshot.Cut.History().SkipsLog() {
+		r.coverage.Reach(pathPartialListing, 1)
+	}
 	return err
 }

@@ -52,6 +52,7 @@ const (
 	pathLeafMatch       = "read confirmed by a leaf hash"
 	pathLeafMismatch    = "read with differing leaf hashes"
 	pathManyWrites      = "item with over 128 writes during an owner's outage"
+	pathPartialListing  = "cut planned from a partial listing"
 	pathPurge           = "item purged"
 	pathQueryMatch      = "query confirmed by a leaf hash"
 	pathQueryMismatch   = "query with differing leaf hashes"
