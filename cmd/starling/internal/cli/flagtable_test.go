@@ -170,7 +170,7 @@ var flagCases = map[string]flagCase{
 		"--format json": "invalid character",
 	}, testedIn("import_export_test.go", "--state", "--workers", "--batch", "--patience",
 		"--keep-siblings", "--no-create"),
-		testedIn("import_csv_test.go", "--columns", "--escapes"),
+		testedIn("import_csv_test.go", "--columns", "--escapes", "--delimiter", "--quote-char", "--null"),
 		testedIn("import_test.go", "--quotes", "--skip-rows"), testedIn("alias_test.go", "--retry-timeout"),
 		positionalBucketProbes)},
 	"export": {args: "counts", flags: mergeProbes(positionalBucketProbes, readProbes,
