@@ -165,6 +165,21 @@ func TestEveryPolicy(t *testing.T) {
 	})
 }
 
+func TestReadOfExpiredLinearizableValueKeepsItsHistory(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		f := start(t, 1)
+		f.create("b", client.ConflictLinear)
+		from := f.set("b", "a")
+		for _, value := range []string{"b", "c"} {
+			f.set("b", value, client.TTL(3*time.Second))
+			time.Sleep(5 * time.Second)
+			must(f.db.Get(t.Context(), "b", item))
+			tick()
+		}
+		f.wantHistory("b", from, "state=a written=b expired written=c expired")
+	})
+}
+
 func TestDroppedRecreatedAndRestoredBucket(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		f, ctx := start(t, 1), t.Context()

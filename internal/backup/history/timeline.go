@@ -61,9 +61,11 @@ func (t *Timeline) ForEachState(
 ) error {
 	var merger Merger
 	var state causal.State
+	var expired expiredValue
 	since, key := t.first, []byte(t.cut.bucket.ItemKey)
 	add := t.rejections.filter(false, func(_ []byte, part causal.State) error {
 		merger.Add(p, part)
+		expired.observe(part)
 		return nil
 	})
 	err := t.sorter.ForEachSorted(ctx, func(encoded []byte) error {
@@ -78,13 +80,49 @@ func (t *Timeline) ForEachState(
 			err = visit(since, at.Boundary(), state)
 		}
 		merged := merger // Take resets its receiver
-		since, state = at, merged.Take()
+		since, state = at, expired.restore(merged.Take())
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	return visit(since, t.cut.at, state)
+}
+
+// expiredValue undoes the tombstone that replaces an expired value of a linearizable item when a client
+// accesses it (see causal.RecordRejection). That tombstone keeps the value's dot, so a timeline dates it at
+// the write, where it would hide the value for its whole life. The value still expires on time.
+type expiredValue struct {
+	lastExpiring  causal.Version
+	lastTombstone causal.Dot
+	replaced      causal.Version // the latest value that has such a tombstone
+}
+
+// observe must receive the item's versions in the order of their dots.
+func (e *expiredValue) observe(part causal.State) {
+	if part.Ballot().IsZero() {
+		return
+	}
+	switch v := part.Versions[0]; {
+	case v.Tombstone:
+		e.lastTombstone = v.Dot
+	case v.ExpiresAt != 0 && !v.ValueDiscarded:
+		e.lastExpiring = v
+	}
+	if e.lastExpiring.Dot == e.lastTombstone {
+		e.replaced = e.lastExpiring
+	}
+}
+
+// restore returns s with the value that its tombstone has replaced, if any.
+func (e *expiredValue) restore(s causal.State) causal.State {
+	if e.replaced.ExpiresAt == 0 || len(s.Versions) != 1 || !s.Versions[0].Tombstone || s.Versions[0].Dot != e.replaced.Dot {
+		return s
+	}
+	v := s.Versions[0]
+	v.Tombstone, v.Value, v.ExpiresAt = false, e.replaced.Value, e.replaced.ExpiresAt
+	s.Versions = []causal.Version{v}
+	return s
 }
 
 // LastChange returns the time of the latest write, touch or lock change in s.
