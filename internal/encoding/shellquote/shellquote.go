@@ -13,7 +13,8 @@ import (
 // other printable text. If s contains unprintable characters, it uses $'...' and hex escapes for
 // them, so the result is always safe to print on a terminal. No quoting can pass a NUL byte to a command.
 func Word(s string) string {
-	safe, printable := s != "", utf8.ValidString(s)
+	// zsh replaces a word that starts with "=" by the path of a command.
+	safe, printable := s != "" && s[0] != '=', utf8.ValidString(s)
 	for _, r := range s {
 		safe = safe && isShellSafe(r)
 		printable = printable && unicode.IsPrint(r)
@@ -61,6 +62,9 @@ func Command(command string, args []string, flags ...string) string {
 		quotedFlags.WriteString(" " + Word(flag))
 	}
 	positional := Positional(args...)
+	if len(args) == 0 {
+		return command + quotedFlags.String()
+	}
 	if strings.HasPrefix(positional, "-- ") {
 		return command + quotedFlags.String() + " " + positional
 	}

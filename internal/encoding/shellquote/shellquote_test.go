@@ -21,6 +21,12 @@ func TestWordRoundTripsThroughBash(t *testing.T) {
 	}
 }
 
+func TestWordQuotesZshCommandExpansion(t *testing.T) {
+	if got := Word("=ls"); got != "'=ls'" {
+		t.Errorf("Word(=ls) = %s, which zsh expands", got)
+	}
+}
+
 func TestPositional(t *testing.T) {
 	for want, args := range map[string][]string{
 		"carts 3": {"carts", "3"}, "'my carts' 3": {"my carts", "3"}, "-- '--force;' 3": {"--force;", "3"},
