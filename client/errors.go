@@ -251,6 +251,7 @@ var opDisplayNames = map[string]string{
 	"abort move":    "abort rebalance",
 	"change keys":   "rotate keys",
 	"disturb":       "inject fault",
+	getAtOp:         "read past item",
 	"grant rights":  "grant permissions",
 	"revoke rights": "revoke permissions",
 }

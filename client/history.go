@@ -50,7 +50,8 @@ const (
 type HistoryEntry struct {
 	// Change is what happened.
 	Change ItemChange
-	// Time is when it happened. An undo from Time reverts the change.
+	// Time is when it happened. An undo from Time reverts the change. To read this state, use At: Time is
+	// rounded down to the second before the change.
 	Time time.Time
 	// At is the first whole second for which [Client.GetAt] returns this state.
 	At time.Time
@@ -71,7 +72,8 @@ func (e *HistoryEntry) Value() ([]byte, error) { return singleValue(e.Versions) 
 // HistoryNotice describes times at which an item's state is not known exactly.
 type HistoryNotice struct {
 	// Kind is "inexact" if changes of several seconds are merged, "gap" if changes can be missing, "denied"
-	// if the caller may not read the bucket of that time, or "warning".
+	// if the caller may not read the bucket of that time, "rounded" if [Client.GetAt] has rounded its time
+	// down, or "warning".
 	Kind string
 	// From and To are the first and last affected second.
 	From, To time.Time
@@ -107,8 +109,9 @@ func ArchiveProgress(report func(bytes int64)) CallOption {
 // decimal, instead of their stored encoding. It also works for a table that has been deleted.
 func DecimalKeys() CallOption { return func(o *callOptions) { o.decimalKeys = true } }
 
-// GetAt returns an item as a restore to the given time, rounded down to a second, would. The bucket is the
-// one that had the name at that time. A missing item is not an error; see [HistoryEntry.Found].
+// GetAt returns an item as a restore to the given time would. It rounds the time down to a second, and
+// reports that in [PastResult.Notices]. The bucket is the one that had the name at that time. A missing item
+// is not an error; see [HistoryEntry.Found].
 //
 // GetAt fails with [ErrArchive] if the archive lacks data that it needs. Its permissions, cost and options
 // are those of [Client.History].

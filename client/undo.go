@@ -1,12 +1,15 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"time"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
+
+const partitionUndoFeature = "the undo of a partition key"
 
 // UndoRequest specifies the changes that [Client.StartUndo] reverts.
 type UndoRequest struct {
@@ -20,6 +23,9 @@ type UndoRequest struct {
 	Prefix []byte
 	// Key, if not nil, restricts the undo to one item. Prefix must then be nil.
 	Key *Key `json:",omitempty"`
+	// Partition restricts the undo to the items with exactly this partition key, such as a whole set or
+	// map. It must be nil or nonempty. Prefix and Key must be nil if it is set.
+	Partition []byte `json:",omitempty"`
 	// Fence is the fencing token to send when reverting items that were written with [WithFence].
 	// If Fence is 0, the undo sends the token that each item had at time From, and therefore skips
 	// items that have since been written with a higher token.
@@ -87,17 +93,20 @@ type UndoItem struct {
 // and its write of the item is lost, and [UndoOverwrote] reports most such cases. A write is lost
 // without a report if it is not archived yet and only unreachable nodes have it.
 //
-// Possible errors include [ErrArchive], [ErrUnknownBucket] and [ErrInvalidArgument].
+// Possible errors include [ErrArchive], [ErrUnknownBucket], [ErrInvalidArgument] and [ErrUnsupported].
 //
 // Supported options: [Timeout]. The node checks the archive before it responds, and waits up to 30
 // seconds for [UndoRequest.To] to be archived, so allow enough time.
 func (c *Client) StartUndo(ctx context.Context, r UndoRequest, opts ...CallOption) (*Task, error) {
-	if invalid := validateFilter("prefix", r.Prefix); invalid != nil {
+	if invalid := cmp.Or(validateFilter("prefix", r.Prefix), validateFilter("partition key", r.Partition)); invalid != nil {
 		return nil, invalid.withOp("start undo")
 	}
 	req := &pb.StartUndoRequest{
 		Bucket: r.Bucket, FromMs: r.From.UnixMilli(), ToMs: r.To.UnixMilli(), Prefix: r.Prefix, Fence: r.Fence,
 		Apply: r.Apply,
+	}
+	if r.Key != nil && r.Partition != nil { // release 0.6 would ignore the partition key
+		return nil, invalidOptionError(reasonInvalidArgument, "Key and Partition cannot both be set").withOp("start undo")
 	}
 	// Mark the call as non-idempotent so that a slow attempt is not retried. Checking a large
 	// archive takes long, and another node would have to start over.
@@ -105,12 +114,15 @@ func (c *Client) StartUndo(ctx context.Context, r UndoRequest, opts ...CallOptio
 	op.dryRun = !r.Apply
 	var reply *pb.StartUndoResponse
 	var err error
-	if r.Key == nil {
+	if r.Key == nil && r.Partition == nil {
 		reply, err = invokeCluster(ctx, c, op, pb.ClusterClient.StartUndo, req)
 	} else {
-		op.feature = "the undo of one item"
-		reply, err = invokeCluster(ctx, c, op, pb.ClusterClient.StartItemUndo,
-			&pb.StartItemUndoRequest{Undo: req, Key: r.Key.proto()})
+		op.feature = partitionUndoFeature
+		scoped := &pb.StartItemUndoRequest{Undo: req, PartitionKey: r.Partition}
+		if r.Key != nil {
+			op.feature, scoped.Key = "the undo of one item", r.Key.proto()
+		}
+		reply, err = invokeCluster(ctx, c, op, pb.ClusterClient.StartItemUndo, scoped)
 	}
 	if err != nil {
 		return nil, err

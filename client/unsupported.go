@@ -58,6 +58,8 @@ const (
 	unknownStreamCallText = "this node's version does not know this kind of call"
 	// unknownStreamBodyText is the same error from release 0.1.
 	unknownStreamBodyText = "a call without a body that this node knows"
+	// keylessUndoText is the error of a 0.6 node for the undo of a partition key.
+	keylessUndoText = "the undo of one item needs a partition key, and cannot have a prefix"
 	// sessionGateText is the error of a 0.3 node if another member lacks session guarantees.
 	sessionGateText = "some nodes run a release without session guarantees: upgrade all nodes"
 )
@@ -142,6 +144,9 @@ func (e *Error) translateOldResponse(callFeature string, overwrites bool) (featu
 	case invalid && keepTTLText.MatchString(e.Message):
 		e.retryOnNewerNode()
 		return "preserving a TTL"
+	case callFeature == partitionUndoFeature && e.Message == keylessUndoText:
+		e.retryOnNewerNode()
+		return callFeature
 	case unimplemented && featuresByOp[e.Op] != "":
 		e.Reason = reasonInvalidArgument
 		e.retryOnNewerNode()

@@ -324,8 +324,8 @@ func sourceBucketAt(
 	}
 	switch bucket = bucketsAt(versions, at)[name]; {
 	case !archiving.Enabled || archiving.LogStart >= at:
-		return nil, nil, fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at),
-			history.ErrNotRestorable)
+		return nil, nil, fmt.Errorf("archiving was not active at %s; starling backup status shows the restorable times: %w",
+			archive.FormatBoundary(at), history.ErrNotRestorable)
 	case bucket == nil:
 		return nil, nil, fmt.Errorf("bucket %q did not exist at %s: %w",
 			name, archive.FormatBoundary(at), metadata.ErrUnknownBucket)
@@ -374,7 +374,7 @@ func planItemCut(
 	for _, t := range versions {
 		b.SuccessorID = max(b.SuccessorID, t.RecreatedBucketID(b.ID))
 	}
-	return h.PlanCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
+	return h.PlanCutOrAdvise(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 }
 
 // readMetadata returns up to two versions of the cluster metadata, newest first: the first version

@@ -13,6 +13,8 @@ import (
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 )
 
 const (
@@ -45,8 +47,14 @@ type UndoWindow struct {
 	// Crossed holds the accepted losses that affect the undo.
 	Crossed CrossedLosses
 
-	itemKey string             // see history.Bucket.ItemKey
-	cancel  context.CancelFunc // aborts the archive reads of all the cuts above
+	scope  UndoScope
+	cancel context.CancelFunc // aborts the archive reads of all the cuts above
+}
+
+// UndoScope limits an UndoWindow to one item or to one partition key. At most one field may be set.
+type UndoScope struct {
+	Item      *pb.ItemKey
+	Partition []byte
 }
 
 // Close aborts all reads of the window's archived views. It may be called more than once.
@@ -60,31 +68,27 @@ func (w *UndoWindow) Warnings() []string {
 // OpenUndoWindow prepares an undo of the period (from, to]. It first waits briefly until the end of
 // the period is archived. For a last-write-wins or add-wins bucket, it waits until the current time
 // is archived. It then checks that the archive has an exact and complete record of the bucket since
-// the start of the period. The window remains usable after ctx is done. If item is not nil, the window
-// holds only that item.
+// the start of the period. The window remains usable after ctx is done.
 func (pl *Planner) OpenUndoWindow(
-	ctx context.Context, b *metadata.Bucket, item *pb.ItemKey, from, to causal.HLC,
+	ctx context.Context, b *metadata.Bucket, scope UndoScope, from, to causal.HLC,
 ) (*UndoWindow, error) {
 	archiving := pl.opts.Metadata.Snapshot().Archiving
 	switch {
 	case !archiving.Enabled:
 		return nil, errors.New("backups are not enabled, so the archive has no record of the changes")
 	case archiving.LogStart >= from:
-		return nil, fmt.Errorf("the window must start after %s, when backups were enabled: %w",
-			archive.FormatBoundary(archiving.LogStart.Boundary()), history.ErrNotRestorable)
+		return nil, fmt.Errorf("the window must start at %s or later, when backups were enabled: %w",
+			archive.FormatBoundary(history.BoundaryAtOrAfter(archiving.LogStart.Next())), history.ErrNotRestorable)
 	case b.CreatedAt > from:
 		return nil, fmt.Errorf(
-			"bucket %q was created after the start of the window; "+
-				"to recover a dropped bucket, use starling restore: %w",
-			b.Name, history.ErrNotRestorable)
+			"bucket %q was created after the start of the window; start at %s or later, or "+
+				"use starling restore to recover a dropped bucket: %w",
+			b.Name, archive.FormatBoundary(history.BoundaryAtOrAfter(b.CreatedAt)), history.ErrNotRestorable)
 	}
 	// A history.ConsistentCut keeps using the context that opened it, so that context must outlive ctx.
 	readCtx, cancel := context.WithCancel(context.Background())
 	stop := context.AfterFunc(ctx, cancel)
-	w := &UndoWindow{From: from, To: to, cancel: cancel}
-	if item != nil {
-		w.itemKey = archivedKey(b.ID, item)
-	}
+	w := &UndoWindow{From: from, To: to, scope: scope, cancel: cancel}
 	err := pl.planWindowCuts(readCtx, w, b, archiving.LogStart)
 	if !stop() {
 		err = ctx.Err()
@@ -119,7 +123,14 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 	}
 	bucket := history.Bucket{
 		ID: b.ID, Created: b.CreatedAt, RestoreStartedAt: b.RestoreStartedAt(), Linearizable: b.Policy == causal.Linear,
-		ItemKey: w.itemKey,
+	}
+	if w.scope.Item != nil {
+		bucket.ItemKey = archivedKey(b.ID, w.scope.Item)
+	}
+	if len(w.scope.Partition) > 0 {
+		token := uint64(ring.TokenOf(b.ID, w.scope.Partition))
+		prefix, _ := storage.QueryBounds(token, w.scope.Partition, nil, nil)
+		bucket.KeyPrefix = string(prefix)
 	}
 	if w.StateAtStart, err = planExactCut(ctx, h, bucket, w.From, archiveStart); err != nil {
 		return err
@@ -155,7 +166,7 @@ func planExactCut(
 		return nil, fmt.Errorf("the archive has no exact state for %s; choose an earlier time, or %s or later: %w",
 			archive.FormatBoundary(at), archive.FormatBoundary(until), history.ErrNotRestorable)
 	}
-	return h.PlanCut(ctx, b, at, archiveStart)
+	return h.PlanCutOrAdvise(ctx, b, at, archiveStart)
 }
 
 // checkNotRestoredSince returns an error unless the latest restore into b, if any, had ended by the

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/undo"
 	"github.com/starling-db/starling/internal/base/task"
@@ -25,21 +26,23 @@ const undoPollInterval = 500 * time.Millisecond
 // run, only lists them. If the same undo is already running on any node, it returns that task
 // instead.
 func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (*pb.StartUndoResponse, error) {
-	return s.startUndo(ctx, req, nil)
+	return s.startUndo(ctx, req, backup.UndoScope{})
 }
 
-// StartItemUndo is like StartUndo for one item.
+// StartItemUndo is like StartUndo for one item or one partition key.
 func (s *taskHandler) StartItemUndo(ctx context.Context, req *pb.StartItemUndoRequest) (*pb.StartUndoResponse, error) {
-	if len(req.GetKey().GetPartitionKey()) == 0 || len(req.GetUndo().GetPrefix()) > 0 {
+	scope := backup.UndoScope{Item: req.GetKey(), Partition: req.GetPartitionKey()}
+	isItem := len(scope.Item.GetPartitionKey()) > 0 && len(scope.Partition) == 0
+	isPartition := scope.Item == nil && len(scope.Partition) > 0
+	if !isItem && !isPartition || len(req.GetUndo().GetPrefix()) > 0 {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"the undo of one item needs a partition key, and cannot have a prefix")
+			"the undo needs either an item's key or a partition key, and cannot also have a prefix")
 	}
-	return s.startUndo(ctx, req.GetUndo(), req.GetKey())
+	return s.startUndo(ctx, req.GetUndo(), scope)
 }
 
-// startUndo starts an undo, which is limited to item unless that is nil.
 func (s *taskHandler) startUndo(
-	ctx context.Context, req *pb.StartUndoRequest, item *pb.ItemKey,
+	ctx context.Context, req *pb.StartUndoRequest, scope backup.UndoScope,
 ) (*pb.StartUndoResponse, error) {
 	b, err := s.buckets.Bucket(ctx, req.GetBucket())
 	if err != nil {
@@ -49,17 +52,13 @@ func (s *taskHandler) startUndo(
 	if err := s.validateUndo(b, req, from, to); err != nil {
 		return nil, err
 	}
-	window, err := s.backup.Planner.OpenUndoWindow(ctx, b, item, archive.BoundaryBefore(from),
+	window, err := s.backup.Planner.OpenUndoWindow(ctx, b, scope, archive.BoundaryBefore(from),
 		causal.NewHLC(to.UnixMilli(), 0)-1)
 	if err != nil {
 		return nil, archiveRPCError(err)
 	}
 	resp := &pb.StartUndoResponse{Losses: window.Crossed.Losses, Warnings: window.Warnings()}
-	arguments := undoArguments(b, req, from, to)
-	if item != nil {
-		hash := sha256.Sum256(fmt.Appendf(nil, "%x %x", item.GetPartitionKey(), item.GetSortKey()))
-		arguments = append(arguments, task.Argument{Name: "key_hash", Value: fmt.Sprintf("%.8x", hash)})
-	}
+	arguments := append(undoArguments(b, req, from, to), undoScopeArguments(scope)...)
 	all, err := s.ListTasks(ctx, &pb.ListTasksRequest{})
 	if err != nil {
 		window.Close()
@@ -139,6 +138,18 @@ func undoArguments(b *metadata.Bucket, req *pb.StartUndoRequest, from, to time.T
 		out = append(out, undoApplyArgument)
 	}
 	return out
+}
+
+// undoScopeArguments returns the task arguments that distinguish undos with different scopes.
+func undoScopeArguments(scope backup.UndoScope) []task.Argument {
+	switch {
+	case scope.Item != nil:
+		hash := sha256.Sum256(fmt.Appendf(nil, "%x %x", scope.Item.GetPartitionKey(), scope.Item.GetSortKey()))
+		return []task.Argument{{Name: "key_hash", Value: fmt.Sprintf("%.8x", hash)}}
+	case len(scope.Partition) > 0:
+		return []task.Argument{{Name: "partition_key_hash", Value: fmt.Sprintf("%.8x", sha256.Sum256(scope.Partition))}}
+	}
+	return nil
 }
 
 // findRunningUndo returns the running undo with the given arguments among tasks, or nil. It returns

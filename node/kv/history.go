@@ -160,6 +160,13 @@ func (h *historyStream) Notice(n *pb.HistoryNotice) error {
 }
 
 func (h *historyStream) Change(c backup.ItemChange) error {
+	// The time of a change, passed as at_ms, selects the state before that change. That must not be silent.
+	if at := c.At.Next().Millis(); h.req.GetAtMs()%1000 != 0 {
+		const text = "the time was rounded down to a second, so the state lacks the changes of that second"
+		if err := h.Notice(&pb.HistoryNotice{Kind: "rounded", FromMs: at, ToMs: at, Message: text}); err != nil {
+			return err
+		}
+	}
 	return h.send(&pb.HistoryResponse{Entry: &pb.HistoryEntry{
 		Change: c.Kind, TimeMs: c.Time.Millis(), AtMs: c.At.Next().Millis(),
 		Versions: visibleVersionsAt(c.State, c.At.Next()), BucketId: c.BucketID, Uncertain: c.Uncertain,

@@ -24,12 +24,15 @@ const noFullBackupDescription = "the time is before the first full backup, or a 
 type IncompleteError struct {
 	At   causal.HLC // requested restore time
 	Gaps []Gap
+
+	advice string // see PlanCutOrAdvise
 }
 
 // Error names the missing parts.
 func (e *IncompleteError) Error() string {
-	if len(e.Gaps) == 1 && e.Gaps[0].Description == noFullBackupDescription {
-		return fmt.Sprintf("cannot restore the bucket to %s: %s", archive.FormatBoundary(e.At), noFullBackupDescription)
+	if e.lacksOnlyFullBackup() {
+		return fmt.Sprintf("the archive has no state of the bucket at %s: %s%s",
+			archive.FormatBoundary(e.At), noFullBackupDescription, e.advice)
 	}
 	return fmt.Sprintf("the archive is incomplete for a restore to %s: %s", archive.FormatBoundary(e.At),
 		strings.Join(DescribeGaps(e.Gaps), "; "))
@@ -126,7 +129,7 @@ func (h *History) End() causal.HLC {
 // always returns nil for a best-effort restore (see PlanPartialCut).
 func (c *ConsistentCut) checkComplete() error {
 	if gaps := c.MissingParts(); !c.allowGaps && len(gaps) > 0 {
-		return &IncompleteError{c.at, gaps}
+		return &IncompleteError{At: c.at, Gaps: gaps}
 	}
 	return nil
 }
@@ -137,7 +140,7 @@ func (c *ConsistentCut) checkComplete() error {
 func (c *ConsistentCut) ReportGap(description string) ([]Gap, error) {
 	gaps := []Gap{{Description: description, Span: archive.AllTime[0]}}
 	if !c.allowGaps {
-		return nil, &IncompleteError{c.at, gaps}
+		return nil, &IncompleteError{At: c.at, Gaps: gaps}
 	}
 	return gaps, nil
 }

@@ -36,6 +36,8 @@ type Bucket struct {
 	// ItemKey, if not empty, limits the cut to the item with this archive.Item.Key. The cut then needs only
 	// one range of one full backup, and the log that follows it.
 	ItemKey string
+	// KeyPrefix is like ItemKey for all items of one partition key, whose keys start with it.
+	KeyPrefix string
 }
 
 // ConsistentCut is a consistent snapshot of one bucket at a segment boundary. It is a plan of the full
@@ -355,8 +357,8 @@ func (h *History) usableRanges(
 		}
 		first += r.NumBlocks
 	}
-	if b.ItemKey != "" {
-		out = rangesOfItem(out, b.ItemKey)
+	if key := cmp.Or(b.ItemKey, b.KeyPrefix); key != "" {
+		out = rangesOfItem(out, key)
 	}
 	return out, nil
 }

@@ -150,7 +150,8 @@ func (b Bucket) decodeBlock(e fetchedExtent[*objectRead], block int, decoder *ar
 		case len(item.Key) < 8:
 			return &archive.DamagedError{Name: e.ObjectName(),
 				Err: fmt.Errorf("an item key is too short (%d bytes)", len(item.Key))}
-		case b.ItemKey != "" && b.ItemKey != string(item.Key):
+		case b.ItemKey != "" && b.ItemKey != string(item.Key),
+			string(item.Key[:min(len(item.Key), len(b.KeyPrefix))]) != b.KeyPrefix:
 			continue
 		}
 		state, err := causal.DecodeState(slices.Clone(item.State))

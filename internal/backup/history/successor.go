@@ -27,7 +27,7 @@ func (b Bucket) checkSuccessor(item archive.Item) error {
 	}
 	if s, err := causal.DecodeState(item.State); err == nil && s.MaxHLC() <= b.successorCheckEnd {
 		description := archive.MetadataPrefix + ": the cluster metadata that records a new bucket with this name is missing"
-		return &IncompleteError{b.successorCheckEnd, []Gap{{Description: description, Span: archive.AllTime[0], IsMetadata: true}}}
+		return &IncompleteError{At: b.successorCheckEnd, Gaps: []Gap{{Description: description, Span: archive.AllTime[0], IsMetadata: true}}}
 	}
 	return nil
 }
