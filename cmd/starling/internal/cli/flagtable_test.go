@@ -134,10 +134,12 @@ var flagCases = map[string]flagCase{
 		})},
 	"get": {args: "twins", flags: mergeProbes(sessionProbes, itemProbes, readProbes, explainProbes, flagProbes{
 		"--siblings latest --file $DIR/missing/value": "/missing", "--file $NEW -o raw": "cannot be combined with -o",
-		"--at 5m": `"atMs":`, "--max-staleness 7s": `"maxStalenessMs":"7000"`,
+		"--base64 key": "partition key is invalid", "--at 5m": `"atMs":`, "--max-staleness 7s": `"maxStalenessMs":"7000"`,
 		"--written-at all --max-staleness 7s": `"writtenAt":{"level":"LEVEL_ALL"}`,
 	})},
-	"history":          {args: "k", flags: mergeProbes(itemProbes, flagProbes{"--from 5m": `"fromMs":`, "--to 5m": `"toMs":`})},
+	"history": {args: "k", flags: mergeProbes(itemProbes, flagProbes{
+		"--from 5m": `"fromMs":`, "--to 5m": `"toMs":`, "--base64 sort --sort AA==": `"sortKey":"AA=="`,
+	})},
 	"number add":       {args: "n 1 -b counts", flags: numberProbes},
 	"number subtract":  {args: "n 1 -b counts", flags: numberProbes},
 	"counter add":      {args: "n 1", flags: mergeProbes(sessionProbes, itemProbes, writeProbes, explainProbes)},
@@ -329,6 +331,7 @@ var flagCases = map[string]flagCase{
 		flags: mergeProbes(positionalBucketProbes, flagProbes{
 			"--from soon": "soon", "--to soon": "soon", "--prefix p": `"prefix":"cA=="`,
 			"--key p": `"partitionKey":"cA=="`, "--sort p --key k": `"sortKey":"cA=="`,
+			"--all --key p": `"partitionKey":"cA=="`, "--base64 key --key AA==": `"partitionKey":"AA=="`,
 			"--fence 0000000000000007": `"fence":"7"`, "--apply": `"apply":true`,
 		})},
 	"drill list": {rejectedFlags: "raw", flags: flagProbes{"--limit 7": `"limit":7`, "--cluster 00ff": "00ff"}},

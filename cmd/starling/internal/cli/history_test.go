@@ -27,6 +27,7 @@ func TestHistoryLeadsToUndo(t *testing.T) {
 			r := g.cli.run(t, strings.Fields(line)...)
 			t.Logf("%s\n%+v", line, r)
 			_, command, _ := strings.Cut(r.stderr, "\n  starling ")
+			command, _, _ = strings.Cut(command, "\n")
 			return command
 		}
 		step("backup enable", "bucket create hits -n 1 --conflict counter")

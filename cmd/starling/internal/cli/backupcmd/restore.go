@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
@@ -63,8 +64,8 @@ gets the remaining data: items can be missing or outdated, and deleted items can
 				return cmdenv.Usagef("--at is required: specify a time or %s", restoreAtLatest)
 			case restoreAtLatest:
 			default:
-				if r.At, err = cmdflag.ParseTime(at, time.Now()); err != nil {
-					return cmdenv.Usagef("--at: %w", err)
+				if r.At, err = cmdflag.ParseAt(env, at); err != nil {
+					return err
 				}
 			}
 			if all {
@@ -76,8 +77,8 @@ gets the remaining data: items can be missing or outdated, and deleted items can
 				})
 			}
 			if r.Bucket, r.Prefix = args[0], []byte(prefix); r.To == "" {
-				return cmdenv.Usagef("--to is required: specify a name for the new bucket, such as %s-restored",
-					r.Bucket)
+				return cmdenv.Usagef("--to is required: specify a name for the new bucket, such as %s",
+					shellquote.Word(r.Bucket+"-restored"))
 			}
 			if cmd.Flags().Changed("prefix") && prefix == "" { // no refusal, because a restore overwrites nothing
 				env.Notef("Warning: --prefix is empty, so the restore covers the whole bucket.")
@@ -137,9 +138,30 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 		warnIfInexact(env, plan)
 		printSettingChanges(env, plan)
 		printSpaceNeeded(env, *plan)
-		env.FlushNotef("This was a dry run. To restore the bucket, add --apply.")
+		env.FlushNotef("This was a dry run. To restore the bucket, run:%s", suggestRestore(env, r, plan.At))
 	}
 	return nil
+}
+
+// suggestRestore returns the command that applies a previewed restore. It has the planned time, because
+// "latest" and "5m" would select another one.
+func suggestRestore(env *cmdenv.Env, r client.RestoreRequest, at time.Time) string {
+	flags := append(restoreSourceFlags(at, r.Cluster, r.AllowPartial), "--to", r.To)
+	if len(r.Prefix) > 0 {
+		flags = append(flags, "--prefix", string(r.Prefix))
+	}
+	return env.Suggest("restore", r.Bucket, append(flags, "--apply")...)
+}
+
+func restoreSourceFlags(at time.Time, cluster string, allowPartial bool) []string {
+	flags := []string{"--at", render.FormatTimeSeconds(at)}
+	if cluster != "" {
+		flags = append(flags, "--cluster", cluster)
+	}
+	if allowPartial {
+		flags = append(flags, "--allow-partial")
+	}
+	return flags
 }
 
 // warnIfInexact prints a warning if the archive cannot reproduce the bucket's exact state at the

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -64,7 +65,7 @@ func restoreAll(
 	if !r.Apply {
 		warnAboutClusterPlan(env, plan, r.AllowPartial)
 		printSpaceNeeded(env, plan.Buckets...)
-		env.FlushNotef("This was a dry run. To restore the cluster, add --apply.")
+		env.FlushNotef("This was a dry run. To restore the cluster, run:%s", suggestRestoreAll(env, r, plan.At, enableBackups))
 		return nil
 	}
 	if slices.ContainsFunc(plan.Buckets, func(b client.Restoration) bool { return len(b.Missing) > 0 }) {
@@ -76,6 +77,18 @@ func restoreAll(
 		env.Notef("Tokens are not restored. Users must log in again, and programs that use a token need a new one.")
 	}
 	return enableBackupsOrWarn(ctx, env, c, enableBackups)
+}
+
+// suggestRestoreAll is like suggestRestore for a whole cluster.
+func suggestRestoreAll(env *cmdenv.Env, r client.ClusterRestoreRequest, at time.Time, enableBackups bool) string {
+	flags := append([]string{"--all"}, restoreSourceFlags(at, r.Cluster, r.AllowPartial)...)
+	if r.SkipUsers {
+		flags = append(flags, "--no-users")
+	}
+	if enableBackups {
+		flags = append(flags, "--enable-backups")
+	}
+	return env.Suggest("restore", "", append(flags, "--apply")...)
 }
 
 // warnAboutClusterPlan prints warnings about the ways in which the restored cluster differs from

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -47,7 +46,7 @@ func (f *SnapshotFlags) Register(cmd *cobra.Command) {
 }
 
 // Validate parses --at, and checks the flags that depend on it.
-func (f *SnapshotFlags) Validate(cmd *cobra.Command) (err error) {
+func (f *SnapshotFlags) Validate(env *cmdenv.Env, cmd *cobra.Command) (err error) {
 	if !cmd.Flags().Changed("at") {
 		f.dependent.VisitAll(func(flag *pflag.Flag) {
 			if flag.Changed {
@@ -57,8 +56,8 @@ func (f *SnapshotFlags) Validate(cmd *cobra.Command) (err error) {
 		return err
 	}
 	if f.At != restoreAtLatest {
-		if f.Request.At, err = cmdflag.ParseTime(f.At, time.Now()); err != nil {
-			return cmdenv.Usagef("--at: %w", err)
+		if f.Request.At, err = cmdflag.ParseAt(env, f.At); err != nil {
+			return err
 		}
 	}
 	if f.location == "" {

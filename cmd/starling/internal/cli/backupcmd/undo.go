@@ -3,6 +3,7 @@ package backupcmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -20,6 +21,7 @@ import (
 func undoCommand(env *cmdenv.Env) *cobra.Command {
 	var from, to, fence string
 	var prefix cmdflag.Filter
+	var key undoKeyFlags
 	var r client.UndoRequest
 	cmd := &cobra.Command{
 		Use:   "undo BUCKET",
@@ -35,11 +37,16 @@ If a value's original expiration time has passed, an item that still has the val
 A concurrent write wins in a linearizable bucket, and becomes a sibling in a bucket with siblings.
 In a last-write-wins bucket, a concurrent write, or one on unreachable replicas, can be lost.
 
+--key selects one item. With --all, it selects all items with exactly that partition key, such as a
+whole set or map.
+
 The undo runs as a task. To resume it, run the command again with the same absolute times. The table
-shows 50 items per outcome; -o json and -o raw list all. The exit code is 0 even if items are
-skipped, 1 if items failed, and 5 if the archive lacks an exact record of the window.`,
+shows 50 items per outcome, with keys that you can paste into a shell; -o json and -o raw list all.
+The exit code is 0 even if items are skipped, 1 if items failed, and 5 if the archive lacks an exact
+record of the window.`,
 		Example: `  starling undo carts --from 2026-05-04T12:03:00Z --to 2026-05-04T12:10:00Z
-  starling undo carts --from 15m --to 5m --prefix user:42 --apply`,
+  starling undo carts --from 15m --to 5m --prefix user: --apply
+  starling undo tags --from 15m --to 5m --key user:42 --all --apply`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if r.Bucket = args[0]; r.Bucket == "" {
@@ -48,7 +55,7 @@ skipped, 1 if items failed, and 5 if the archive lacks an exact record of the wi
 			if r.Prefix, err = prefix.Bytes("--prefix", "to undo the whole bucket, omit it"); err != nil {
 				return err
 			}
-			if r.Key, err = undoKey(env, cmd); err != nil {
+			if err = key.parse(env, cmd, &r); err != nil {
 				return err
 			}
 			if r.From, r.To, err = parseWindow(from, to, time.Now()); err != nil {
@@ -71,28 +78,78 @@ skipped, 1 if items failed, and 5 if the archive lacks an exact record of the wi
 		"start of the window, rounded down to a second: 2026-05-04T12:03:00Z, or 15m for 15 minutes ago")
 	flags.StringVar(&to, "to", "", "end of the window, in the same form; a timestamp may have milliseconds")
 	flags.Var(&prefix, "prefix", "consider only items whose partition key has this prefix")
-	flags.String("key", "", "consider only the item with this partition key and --sort; see starling history")
-	flags.String("sort", "", "sort key of the item")
+	flags.StringVar(&key.partition, "key", "", "consider only the item with this partition key and --sort; see starling history")
+	flags.StringVar(&key.sort, "sort", "", "sort key of the item")
+	flags.BoolVar(&key.all, "all", false, "with --key, consider all items with that partition key, such as a whole set or map")
+	key.base64.Register(cmd)
 	flags.StringVar(&fence, "fence", "", "fencing token with which to revert fenced items, from a lease that you hold")
 	flags.BoolVar(&r.Apply, "apply", false, "revert the items instead of only listing them")
 	return cmd
 }
 
-// undoKey returns the item that --key and --sort select, or nil if they are not set.
-func undoKey(env *cmdenv.Env, cmd *cobra.Command) (*client.Key, error) {
-	switch hasKey := cmdflag.Changed(cmd, "key"); {
-	case !hasKey && cmdflag.Changed(cmd, "sort"):
-		return nil, cmdenv.Usagef("--sort requires --key")
-	case !hasKey:
-		return nil, nil
+// undoKeyFlags holds the flags that select one item or one partition key.
+type undoKeyFlags struct {
+	partition, sort string
+	all             bool
+	base64          cmdflag.Base64
+}
+
+// parse sets r.Key or r.Partition if the flags select one.
+func (f *undoKeyFlags) parse(env *cmdenv.Env, cmd *cobra.Command, r *client.UndoRequest) error {
+	if !cmdflag.Changed(cmd, "key") {
+		for _, name := range []string{"sort", "all", "base64"} {
+			if cmdflag.Changed(cmd, name) {
+				return cmdenv.Usagef("--%s requires --key", name)
+			}
+		}
+		return nil
+	}
+	switch {
 	case cmdflag.Changed(cmd, "prefix"):
-		return nil, cmdenv.Usagef("--key cannot be combined with --prefix")
+		return cmdenv.Usagef("--key cannot be combined with --prefix")
+	case f.all && cmdflag.Changed(cmd, "sort"):
+		return cmdenv.Usagef("--all selects every sort key of --key, so it cannot be combined with --sort")
 	}
-	partition, err := env.ReadArgument(cmd.Flag("key").Value.String(), "--key")
-	if err == nil && len(partition) == 0 {
-		err = cmdenv.Usagef("--key is empty; to undo the whole bucket, omit it")
+	partition, err := env.ReadArgument(f.partition, "--key")
+	if err != nil {
+		return err
 	}
-	return &client.Key{Partition: partition, Sort: []byte(cmd.Flag("sort").Value.String())}, err
+	key, err := f.base64.Decode(client.Key{Partition: partition, Sort: []byte(f.sort)})
+	switch {
+	case err != nil:
+		return err
+	case len(key.Partition) == 0:
+		return cmdenv.Usagef("--key is empty; to undo the whole bucket, omit it")
+	case f.all:
+		r.Partition = key.Partition
+	default:
+		r.Key = &key
+	}
+	return nil
+}
+
+// suggestUndo returns the command that makes the request r, whose keys must be as the user typed them. The
+// command has absolute times, so it selects the same window whenever it runs.
+func suggestUndo(env *cmdenv.Env, r client.UndoRequest) string {
+	var flags []string
+	if r.Key != nil || r.Partition != nil {
+		partition, keyFlags := cmdflag.KeyArguments(*cmp.Or(r.Key, &client.Key{Partition: r.Partition}))
+		flags = append([]string{"--key", partition}, keyFlags...)
+	}
+	if r.Partition != nil {
+		flags = append(flags, "--all")
+	}
+	if r.Prefix != nil {
+		flags = append(flags, "--prefix", string(r.Prefix))
+	}
+	flags = append(flags, "--from", render.FormatTimeSeconds(r.From), "--to", formatTimeMillis(r.To))
+	if r.Fence != 0 {
+		flags = append(flags, "--fence", humanize.Hex(r.Fence))
+	}
+	if r.Apply {
+		flags = append(flags, "--apply")
+	}
+	return env.Suggest("undo", r.Bucket, flags...)
 }
 
 // parseWindow parses --from and --to, the time window whose writes the undo command reverts. It
@@ -117,15 +174,27 @@ func parseWindow(fromText, toText string, now time.Time) (from, to time.Time, er
 // formatTimeMillis formats t as an RFC 3339 time in UTC, with milliseconds if they are nonzero.
 func formatTimeMillis(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.999Z") }
 
-func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.UndoRequest) error {
-	if r.Key != nil {
-		stored, err := tablekey.ToStored(ctx, c, r.Bucket, []client.Key{*r.Key})
-		if err != nil {
-			return err
-		}
+// startUndo starts the undo r, whose keys are as the user typed them.
+func startUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.UndoRequest) (*client.Task, error) {
+	stored, err := tablekey.ToStored(ctx, c, r.Bucket, []client.Key{*cmp.Or(r.Key, &client.Key{Partition: r.Partition})})
+	switch {
+	case err != nil:
+		return nil, err
+	case r.Key != nil:
 		r.Key = &stored[0]
+	case r.Partition != nil:
+		r.Partition = stored[0].Partition
 	}
 	started, err := c.StartUndo(ctx, r, client.Timeout(cmp.Or(env.Timeout, restorePlanTimeout)))
+	if errors.Is(err, client.ErrUnknownBucket) {
+		err = fmt.Errorf("%w\nIf the bucket was dropped, restore it instead:%s", err,
+			env.Suggest("restore", r.Bucket, "--at", render.FormatTimeSeconds(r.From), "--to", r.Bucket))
+	}
+	return started, err
+}
+
+func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.UndoRequest) error {
+	started, err := startUndo(ctx, env, c, r)
 	if err != nil {
 		return err
 	}
@@ -141,14 +210,12 @@ func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.Un
 	}
 	if err == nil {
 		if err = env.CheckTaskResult(t); t.ArchiveIncomplete {
-			env.Notef("No items were changed. Repair the archive, then run the command again with --from %s --to %s.",
-				render.FormatTimeSeconds(r.From), formatTimeMillis(r.To))
+			env.Notef("No items were changed. Repair the archive, then run:%s", suggestUndo(env, r))
 			return &cmdenv.SilentError{Code: cmdenv.ExitNotFound}
 		}
 	}
 	if err != nil && r.Apply {
-		env.Notef("To finish the undo, run the command again with --from %s --to %s.",
-			render.FormatTimeSeconds(r.From), formatTimeMillis(r.To))
+		env.Notef("To finish the undo, run:%s", suggestUndo(env, r))
 	}
 	return err
 }

@@ -12,7 +12,9 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/tablekey"
 	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
@@ -28,13 +30,14 @@ func showUndo(
 ) (err error) {
 	switch items := c.UndoItems(ctx, t.ID, client.Timeout(env.Timeout)); env.Output {
 	case cmdenv.JSON:
+		defer suggestWholePartition(env, r, t)
 		defer warnAboutTransactions(env, t)
 		defer warnAboutExpiredValues(env, t)
 		return writeUndoJSON(env, r, t, items)
 	case cmdenv.Raw:
 		err = writeUndoLines(env, items)
 	default:
-		err = writeUndoTable(env, t, items)
+		err = writeUndoTable(env, t, withTypedKeys(ctx, c, r.Bucket, items))
 	}
 	if err != nil {
 		return err
@@ -47,10 +50,35 @@ func showUndo(
 	}
 	warnAboutExpiredValues(env, t)
 	warnAboutTransactions(env, t)
-	if !r.Apply && t.State == client.TaskDone {
-		env.Notef("This was a dry run. To revert the items, add --apply.")
+	if !suggestWholePartition(env, r, t) && !r.Apply && t.State == client.TaskDone {
+		r.Apply = true
+		env.Notef("This was a dry run. To revert the items, run:%s", suggestUndo(env, r))
 	}
 	return nil
+}
+
+// suggestWholePartition helps a user whose --key found nothing, perhaps because it names a set or a map. It
+// reports whether it has printed a note.
+func suggestWholePartition(env *cmdenv.Env, r client.UndoRequest, t *client.Task) bool {
+	if r.Key == nil || len(r.Key.Sort) > 0 || t.State != client.TaskDone || t.Counter("changed").Done > 0 {
+		return false
+	}
+	r.Key, r.Partition, r.Apply = nil, r.Key.Partition, false
+	env.FlushNotef("--key selects only the item without a sort key. "+
+		"To preview the undo of all items with this partition key, such as a whole set or map, run:%s", suggestUndo(env, r))
+	return true
+}
+
+// withTypedKeys converts the keys of items to the form that commands accept.
+func withTypedKeys(ctx context.Context, c *client.Client, bucket string, items undoItemSeq) undoItemSeq {
+	return func(yield func(client.UndoItem, error) bool) {
+		decode, _ := tablekey.Decoder(ctx, c, bucket) // after an error, keys keep their stored form, which also works
+		for item, err := range items {
+			if item.Key = decode(item.Key); !yield(item, err) {
+				return
+			}
+		}
+	}
 }
 
 // warnAboutExpiredValues warns about the updated items that the undo task t deletes, because the table
@@ -97,8 +125,8 @@ func writeUndoTable(env *cmdenv.Env, t *client.Task, items undoItemSeq) error {
 		if item.Transactional {
 			item.Change += " (transaction)"
 		}
-		table.Add(humanize.Printable(item.Key.Partition), printableOrEmpty(item.Key.Sort), item.Change,
-			item.Outcome, printableOrEmpty([]byte(item.Reason)))
+		partition, sort := cmdflag.KeyCells(item.Key)
+		table.Add(partition, sort, item.Change, item.Outcome, printableOrEmpty([]byte(item.Reason)))
 	}
 	table.Write(env.Stdout, nil)
 	if more := t.Counter("changed").Done - int64(len(rows)); more > 0 {

@@ -63,7 +63,7 @@ the backup archive (--archive and --key), so no cluster is needed.`,
 			if err := f.validate(); err != nil {
 				return err
 			}
-			if err := f.snapshot.Validate(cmd); err != nil {
+			if err := f.snapshot.Validate(env, cmd); err != nil {
 				return err
 			}
 			if f.snapshot.At != "" {

@@ -3,8 +3,10 @@ package cmdflag
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"time"
 
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/timestamp"
 	"github.com/starling-db/starling/internal/encoding/timespan"
 )
@@ -26,4 +28,21 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 		return t, fmt.Errorf("invalid time %q: this is the value of an unset timestamp", text)
 	}
 	return t, nil
+}
+
+// secondsFraction matches a time of day with a fraction of a second, even one that is zero.
+var secondsFraction = regexp.MustCompile(`:\d\d[.,]\d`)
+
+// ParseAt parses the --at of a command that reads the archive, which has states only for whole seconds. It
+// prints a note if the time has a fraction, because the time of a change selects the state before it.
+func ParseAt(env *cmdenv.Env, text string) (time.Time, error) {
+	at, err := ParseTime(text, time.Now())
+	if err != nil {
+		return at, cmdenv.Usagef("--at: %w", err)
+	}
+	if second := at.Truncate(time.Second).UTC(); !second.Equal(at) || secondsFraction.MatchString(text) {
+		env.Notef("Note: --at is rounded down to %s, before the changes of that second. To include them, use --at %s.",
+			second.Format(time.RFC3339), second.Add(time.Second).Format(time.RFC3339))
+	}
+	return at, nil
 }

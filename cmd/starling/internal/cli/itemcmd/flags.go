@@ -18,6 +18,7 @@ type requestFlags struct {
 	env     *cmdenv.Env
 	bucket  string
 	sortKey string
+	base64  cmdflag.Base64
 	// causalContext is the value of --context: an encoded causal context from an earlier read.
 	causalContext string
 	cmdflag.Consistency
@@ -91,7 +92,7 @@ func (f *requestFlags) key(arg string) (client.Key, error) {
 	if err != nil {
 		return client.Key{}, err
 	}
-	return client.Key{Partition: partition, Sort: []byte(f.sortKey)}, nil
+	return f.base64.Decode(client.Key{Partition: partition, Sort: []byte(f.sortKey)})
 }
 
 // keys returns the item keys specified by KEY arguments and --sort.

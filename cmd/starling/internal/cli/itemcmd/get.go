@@ -40,8 +40,7 @@ Concurrent writes can leave an item with several values, called siblings. On a t
 all siblings and a command that resolves them. When writing to a pipe or file, get writes no value
 and exits with code 10, unless --siblings is latest or all.
 
---at reads one item from the backup archive, as a restore to that time would give it. It needs the
-same permissions as starling history.
+--at reads one item from the backup archive; starling history lists its times (AT) and permissions.
 
 The exit code is 5 if an item does not exist, was deleted or has expired, or if the archive does not
 cover --at.`,
@@ -100,6 +99,7 @@ cover --at.`,
 	cmd.Flags().StringVar(&f.writtenAt, "written-at", "",
 		"limit --max-staleness to writes at this level, to tolerate a dead owner")
 	f.addItemFlags(cmd)
+	f.base64.Register(cmd)
 	f.AddReadFlags(cmd)
 	f.addExplainFlag(cmd)
 	f.addSessionFlag(cmd)

@@ -2,7 +2,6 @@ package itemcmd
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -21,9 +20,9 @@ func (f *getFlags) getAt(cmd *cobra.Command, keys []client.Key) error {
 	if f.Consistency != (cmdflag.Consistency{}) || f.explain || cmdflag.Changed(cmd, "session") {
 		return cmdenv.Usagef("--at reads the archive, so it cannot be combined with --explain, --session or consistency flags")
 	}
-	at, err := cmdflag.ParseTime(f.at, time.Now())
+	at, err := cmdflag.ParseAt(f.env, f.at)
 	if err != nil {
-		return cmdenv.Usagef("--at: %w", err)
+		return err
 	}
 	return f.env.WithClient(cmd.Context(), func(c *client.Client) error {
 		progress, opts := archiveReadOptions(f.env)
@@ -33,7 +32,9 @@ func (f *getFlags) getAt(cmd *cobra.Command, keys []client.Key) error {
 			return err
 		}
 		for _, n := range result.Notices {
-			f.env.Notef("%s", describeNotice(n))
+			if n.Kind != "rounded" { // ParseAt has reported it
+				f.env.Notef("%s", describeNotice(n))
+			}
 		}
 		return f.showPast(keys[0], result)
 	})

@@ -3,7 +3,6 @@ package itemcmd
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,6 +26,9 @@ func historyCommand(env *cmdenv.Env) *cobra.Command {
 print the undo command that reverts the last change. The bucket may have been dropped. For an element
 of a set or a field of a map, pass its name as --sort. You need the read and manage permissions.
 
+AT is the first whole second at which the item had a row's state. Pass it to get --at, restore --at,
+export --at or undo --from to get that state back. TIME is when the change happened.
+
 Changes within one second are merged, and writes of an unchanged value are omitted. Warnings name the
 times for which the archive is inexact or has gaps, and "?" marks the rows of those times.
 
@@ -35,16 +37,13 @@ A node reads the bucket's log since the last full backup before --from. There is
   starling history cart:42 -b carts --from 2d --to 1d -o json`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			p := historyPrinter{env: env, bucket: f.bucket, table: render.NewTable("TIME", "CHANGE", "EXPIRES", "VALUE")}
+			p := historyPrinter{env: env, bucket: f.bucket, table: render.NewTable("AT", "CHANGE", "TIME", "EXPIRES", "VALUE")}
 			var period client.HistoryOptions
 			if err := cmp.Or(parseTimeFlag(cmd, "from", &period.From), parseTimeFlag(cmd, "to", &period.To)); err != nil {
 				return err
 			}
 			if p.key, err = f.key(args[0]); err != nil {
 				return err
-			}
-			if p.keyArg = string(p.key.Partition); strings.Contains(p.keyArg, "\x00") {
-				p.keyArg = "-" // only stdin can carry it
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error { return p.show(cmd.Context(), c, period) })
 		},
@@ -53,6 +52,7 @@ A node reads the bucket's log since the last full backup before --from. There is
 		"start of the period: 2026-05-04T12:03:00Z, or 15m for 15 minutes ago (default: an hour before --to)")
 	cmd.Flags().String("to", "", "end of the period, in the same form (default: now)")
 	f.addItemFlags(cmd)
+	f.base64.Register(cmd)
 	return cmd
 }
 
@@ -70,15 +70,13 @@ type historyPrinter struct {
 	env          *cmdenv.Env
 	bucket       string
 	key          client.Key
-	keyArg       string // the partition key in suggested commands
 	table        *render.Table
 	pendingBytes int
 	progress     *cmdenv.Progress
 
-	lastChange *client.HistoryEntry
-	notices    []client.HistoryNotice
-	sawValue   bool
-	until      time.Time
+	changes     changeSummary
+	notices     []client.HistoryNotice
+	from, until time.Time // the period that was read
 }
 
 func (p *historyPrinter) show(ctx context.Context, c *client.Client, period client.HistoryOptions) (err error) {
@@ -95,6 +93,7 @@ func (p *historyPrinter) show(ctx context.Context, c *client.Client, period clie
 		p.env.FlushNotef("%s", describeNotice(n))
 	}
 	if err == nil {
+		p.from = cmp.Or(period.From.Truncate(time.Second), p.until.Add(-time.Hour))
 		p.env.FlushNotef("Changes within one second can be merged. %s", p.advice(ctx, c))
 	}
 	return err
@@ -104,10 +103,7 @@ func (p *historyPrinter) print(event client.HistoryEvent) error {
 	var line any
 	switch e := event.Entry; {
 	case e != nil:
-		p.sawValue = p.sawValue || e.Found()
-		if e.Change != client.ItemState {
-			p.lastChange = e
-		}
+		p.changes.add(e, time.Now())
 		if p.env.Output != cmdenv.JSON {
 			return p.printEntry(e)
 		}
@@ -132,17 +128,18 @@ func (p *historyPrinter) printEntry(e *client.HistoryEntry) error {
 		_, err := p.env.Stdout.Write(render.ValueLines(e.Versions))
 		return err
 	}
-	when, change := humanize.Time(e.Time), humanize.Printable([]byte(e.Change))
+	at, when := render.FormatTimeSeconds(e.At), humanize.Time(e.Time)
+	change := humanize.Printable([]byte(e.Change))
 	if e.Uncertain {
 		change += "?"
 	}
 	if !e.Found() {
-		p.table.Add(when, change, "", "(no value)")
+		p.table.Add(at, change, when, "", "(no value)")
 	}
 	for _, v := range e.Versions {
 		if !v.Tombstone {
-			p.table.Add(when, change, cmp.Or(render.FormatExpiry(v.Expires), "never"), valueCell(v))
-			p.pendingBytes += len(when) + len(v.Value)
+			p.table.Add(at, change, when, cmp.Or(render.FormatExpiry(v.Expires), "never"), valueCell(v))
+			p.pendingBytes += len(at) + len(when) + len(v.Value)
 			change = "(sibling)"
 		}
 	}

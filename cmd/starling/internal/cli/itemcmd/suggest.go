@@ -41,12 +41,13 @@ func (f *requestFlags) suggestedCommandLine(verb string, key client.Key, value s
 	return strings.Join(words, " ")
 }
 
-// connectionFlags returns the flags that another command needs to reach the same cluster.
+// connectionFlags is env.ConnectionFlags, quoted for a shell.
 func connectionFlags(env *cmdenv.Env) []string {
-	if env.Addr == cmdenv.DefaultAddr || env.Addr == env.Getenv("STARLING_ADDR") {
-		return nil
+	flags := env.ConnectionFlags()
+	for i, flag := range flags {
+		flags[i] = shellquote.Word(flag)
 	}
-	return []string{"--addr", render.ShellQuote([]byte(env.Addr))}
+	return flags
 }
 
 // resolveSiblingsCommand returns the command line that replaces an item's siblings with one value.
