@@ -22,7 +22,7 @@ const maxHelpWidth = 120
 var shortHelpEntries = map[string][]string{
 	"starling bench":  {"bucket", "clients", "distribution", "duration", "help", "items", "rate", "workload"},
 	"starling export": {"archive", "at", "file", "force", "help", "key", "prefix", "resume", "siblings"},
-	"starling import": {"format", "help", "keep-siblings", "no-create", "partition-key", "sort-key", "state"},
+	"starling import": {"format", "help", "no-create", "partition-key", "sort-key", "state"},
 	"starling server": {
 		"bootstrap-expect", "client-addr", "cluster", "config", "dir", "gossip-addr", "help", "http-addr", "join",
 		"log-level", "name", "peer-addr",

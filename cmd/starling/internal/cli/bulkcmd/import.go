@@ -70,7 +70,6 @@ For incremental exports, name the directory that holds them all, or each export 
 The format (JSON Lines, JSON array, CSV or TSV), compression (gzip or zstd) and TSV quoting are
 detected automatically. JSON Lines rows are stored byte for byte; CSV and TSV fields become strings.
 The first line is the header, unless you set --columns. For a database's text dump, add --escapes.
-For PostgreSQL's CSV, which has no escapes, add --null ''.
 
 Each row replaces the item's current value, so importing a file twice is safe. If rows share a key,
 the last one wins. The import may also overwrite concurrent writes by other clients. With
@@ -80,7 +79,6 @@ To resume an interrupted import, run the same command again. Progress is saved i
 Rows that cannot be stored are reported, and the exit code is 1. The import stops if an entire batch
 is still failing after --retry-timeout.`,
 		Example: `  starling import people people.csv --partition-key email
-  starling import users users.csv --columns id,name,bio --escapes cassandra --partition-key id
   starling import orders orders.csv --null '' --escapes none --partition-key id
   starling import unicode unicode.jsonl --partition-key block --sort-key code
   starling import Orders exports/AWSDynamoDB
