@@ -35,6 +35,7 @@ func newTransport(o Options) (*http.Transport, error) {
 		return nil, err
 	}
 	t.ResponseHeaderTimeout = 0 // stallDetectingTransport enforces the deadlines
+	t.MaxIdleConnsPerHost = 64  // one read of the archive has this many requests in flight
 	if o.dial != nil {
 		t.DialContext = o.dial
 	}
