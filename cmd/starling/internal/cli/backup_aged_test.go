@@ -1,6 +1,6 @@
 package cli
 
-// These tests measure the commands that read the archive. The full report takes many minutes, so select a part:
+// These tests measure the commands that read the archive. The full report takes several minutes, so select a part:
 //
 //	go test ./cmd/starling/internal/cli -v -run TestRecoveryFromAgedArchive -args -aged-only 'HTTP.*tail'
 //
@@ -42,11 +42,12 @@ var (
 	agedHours = flag.Int("aged-hours", 36, "age of the archive in TestRecoveryFromAgedArchive")
 	agedOnly  = flag.String("aged-only", "",
 		"regular expression that selects rows of TestRecoveryFromAgedArchive by operation and time")
-	agedTimeout = flag.Duration("aged-timeout", time.Hour,
-		"request timeout of the HTTP and DynamoDB APIs in TestRecoveryFromAgedArchive")
+	agedTimeout = flag.Duration("aged-timeout", config.Default().RequestTimeout,
+		"request timeout in TestRecoveryFromAgedArchive; raise it to measure an operation that times out")
 )
 
-// TestRecoveryFromAgedArchive runs each operation on an archive of 36 hours, and reports its cost.
+// TestRecoveryFromAgedArchive runs each operation on an archive of 36 hours, and reports its cost. The
+// interactive ones must answer within the default request timeout.
 func TestRecoveryFromAgedArchive(t *testing.T) {
 	long.Test(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the archive alone takes most of a gigabyte
@@ -65,12 +66,45 @@ func TestRecoveryFromAgedArchive(t *testing.T) {
 			for _, point := range points {
 				name := op.name + ", " + point.name
 				if selected.MatchString(name) && (!op.endsNow || point == points[len(points)-1]) {
-					cold, warm := op.measure(t, c, point.at, min(time.Hour, age/4))
+					cold, warm := op.measure(t, c, point.at, min(time.Hour, age/4), firstArchiveCheckEnd)
 					long.Notef("%-48s started: %v | again: %v", name, cold, warm)
+					if took := max(cold.elapsed, warm.elapsed); op.isInteractive && took > config.Default().RequestTimeout {
+						t.Errorf("%s took %v, longer than the default request timeout", name, took)
+					}
 				}
 			}
 		}
 	})
+}
+
+// TestRecoveryRequestsDoNotGrowWithAge compares two archives that differ only before their last full backup.
+// Small pages make 100 minutes of log take as long to list as several days.
+func TestRecoveryRequestsDoNotGrowWithAge(t *testing.T) {
+	long.Test(t)
+	const (
+		fullBackupInterval = 10 * time.Minute
+		uptime             = 25 * time.Second // outlasts the background listing that follows a start
+	)
+	requestsAfter := func(logBeforeLastBackup time.Duration) map[string]agedarchive.Requests {
+		requests := map[string]agedarchive.Requests{}
+		synctest.Test(t, func(t *testing.T) {
+			c := agedarchive.Build(t, agedarchive.Options{
+				Age: logBeforeLastBackup + 90*time.Second, FullBackupInterval: fullBackupInterval, PageSize: 20,
+			})
+			for _, op := range recoveryOperations {
+				cold, warm := op.measure(t, c, c.Workload.End.Add(-10*time.Second), time.Minute, uptime)
+				requests[op.name+" after a start"], requests[op.name+" again"] = cold.Requests, warm.Requests
+			}
+		})
+		return requests
+	}
+	young, old := requestsAfter(fullBackupInterval), requestsAfter(10*fullBackupInterval)
+	for _, name := range slices.Sorted(maps.Keys(young)) {
+		t.Logf("%s: %+v in the young archive, %+v in the old one", name, young[name], old[name])
+		if got, limit := old[name].Total(), 2*young[name].Total(); got > limit {
+			t.Errorf("%s sent %d requests to the old archive, want at most %d", name, got, limit)
+		}
+	}
 }
 
 type recoveryPoint struct {
@@ -85,15 +119,15 @@ type recoveryOperation struct {
 	run func(recovery) (check func() error, err error)
 	// endsNow is set if the operation always reads up to the end of the archive.
 	endsNow bool
-	// hasRequestTimeout is set if the nodes' request timeout limits the operation.
-	hasRequestTimeout bool
+	// isInteractive is set if a caller waits for the answer in one request.
+	isInteractive bool
 }
 
 var recoveryOperations = []recoveryOperation{
-	{name: "get --at", run: recovery.getAt},
-	{name: "HTTP ?at=", run: recovery.getAtOverHTTP, hasRequestTimeout: true},
-	{name: "history", run: recovery.history},
-	{name: "RestoreTableToPointInTime", run: recovery.restoreTable, hasRequestTimeout: true},
+	{name: "get --at", run: recovery.getAt, isInteractive: true},
+	{name: "HTTP ?at=", run: recovery.getAtOverHTTP, isInteractive: true},
+	{name: "history", run: recovery.history, isInteractive: true},
+	{name: "RestoreTableToPointInTime", run: recovery.restoreTable, isInteractive: true},
 	{name: "restore preview", run: recovery.previewRestore},
 	{name: "restore --apply", run: recovery.restore},
 	{name: "undo", run: recovery.undo},
@@ -117,12 +151,13 @@ func (c recoveryCost) String() string {
 // its metrics. That check begins after a minute, and an operation that overlaps it is charged for its requests.
 const firstArchiveCheckEnd = 90 * time.Second
 
-// measure runs the operation on nodes that have just started, and then again for a slightly earlier time.
+// measure runs the operation on nodes that have just started. Once they have at least the given uptime, it
+// runs the operation again for a slightly earlier time.
 func (op recoveryOperation) measure(
-	t *testing.T, c *agedarchive.Cluster, at time.Time, period time.Duration,
+	t *testing.T, c *agedarchive.Cluster, at time.Time, period, uptime time.Duration,
 ) (cold, warm recoveryCost) {
 	timeout := config.Default().RequestTimeout
-	if op.hasRequestTimeout {
+	if op.isInteractive {
 		timeout = *agedTimeout
 	}
 	c.Reset(timeout)
@@ -131,7 +166,7 @@ func (op recoveryOperation) measure(
 	r.client = c.Client(client.DialWith(r.dialFirstNode))
 	defer r.client.Close()
 	cold = op.measureOnce(r)
-	time.Sleep(time.Until(started.Add(firstArchiveCheckEnd)))
+	time.Sleep(time.Until(started.Add(uptime)))
 	r.at, r.target = at.Add(-7*time.Second), "second"
 	return cold, op.measureOnce(r)
 }
