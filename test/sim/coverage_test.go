@@ -80,7 +80,7 @@ var swarmMinimums = minimums{
 		pathDiskFilled: 7, pathThinLinkMiB: 100, pathRestoreCutOff: 20, pathUndoCutOff: 8,
 		pathBatchPart: 45_000, pathDigestOnly: 1800, pathSloppyDelete: 3500,
 		pathQueryMatch: 1500, pathQueryMismatch: 40,
-		pathLeafLog: 400, pathLeafLogFallback: 40,
+		pathLeafLog: 400, pathLeafLogFallback: 40, pathPartialListing: 2,
 	}),
 }
 
