@@ -51,6 +51,11 @@ func (a *openAttempt[T]) watch() {
 	p.routeAround(a.endpoint)
 	for !a.sendLater(false) && !a.hasEnded.Load() && p.shouldRetry(a.ctx, *a.later.failed) {
 	}
+	// On the minority side of a partition, a would stay silent until the deadline. Only a write that may have been
+	// sent is worth that wait, because its outcome would be unknown.
+	if a.later.lacksReplicas() && (p.call.retrySafety == kindRead || a.endpoint.conn.GetState() != connectivity.Ready) {
+		a.cancel()
+	}
 }
 
 // sendLater sends the next attempt. If its result completes the call, sendLater cancels a and returns true.
@@ -96,8 +101,8 @@ func (a *openAttempt[T]) chooseResult(own attemptResult[T], laterMayBeApplied bo
 	case own.failed == nil || own.failed.isFinal():
 		// An item need not record that it has refused a first attempt, so a retry can still take effect.
 		useLater = laterMayBeApplied
-	default:
-		useLater = later.failed.isFinal() && a.wasSilent
+	default: // a node's answer explains more than silence
+		useLater = a.wasSilent && (later.failed.isFinal() || later.lacksReplicas() && own.failed.err.Reason == "")
 	}
 	chosen, other := own, later
 	if useLater {
@@ -107,6 +112,11 @@ func (a *openAttempt[T]) chooseResult(own attemptResult[T], laterMayBeApplied bo
 		a.discard(other.reply)
 	}
 	return chosen
+}
+
+// lacksReplicas reports whether a node has answered that it cannot reach or use enough replicas.
+func (r *attemptResult[T]) lacksReplicas() bool {
+	return r.failed != nil && r.failed.retryActionFor(kindRead) == retryOnceOnOtherNode
 }
 
 // discard disposes of a reply that the call does not return.

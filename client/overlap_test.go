@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/lease"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/memcluster"
 )
 
 // repeatableCalls creates buckets, and returns a call of each kind that is safe to repeat.
@@ -178,6 +179,31 @@ func TestFailedNodeIsTrustedAfterAProbe(t *testing.T) {
 			t.Error("no call went to the node after it had recovered")
 		}
 	})
+}
+
+func TestReadOnMinoritySideFailsBeforeItsDeadline(t *testing.T) {
+	for reachable := range 3 {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := startCluster(t, 3)
+			c, k := openClient(t, cluster), client.NewKey("k", "")
+			for i, node := range cluster.Owners(t, k.Partition) {
+				node.Intercept(func(ctx context.Context, _ string, request any) error {
+					if _, isGet := request.(*pb.GetRequest); !isGet {
+						return nil
+					}
+					if i != reachable {
+						<-ctx.Done()
+					}
+					return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "cut off")
+				})
+			}
+			start := time.Now()
+			_, err := c.Get(t.Context(), bucket, k, client.Strict(), client.Timeout(time.Minute))
+			if took := time.Since(start); !errors.Is(err, client.ErrQuorum) || took > 30*time.Second {
+				t.Errorf("owner %d is reachable: got %v after %v, want ErrQuorum long before the deadline", reachable, err, took)
+			}
+		})
+	}
 }
 
 // The node refuses the first attempt after the client has sent a retry, which then finds the condition true.
