@@ -140,15 +140,16 @@ type tableKeyEncoder interface {
 }
 
 func (h *historyStream) Charge(bytes int) error {
-	admission.RecordRead(h.ctx, bytes)
-	if total := h.bytesRead.Add(int64(bytes)); total%historyPageBytes >= int64(bytes) {
-		return h.ctx.Err()
-	}
+	// Objects are read in parallel, and all of them must stop while the user is in debt.
 	release, err := workers.Acquire(h.ctx, h.pacing)
+	admission.RecordRead(h.ctx, bytes)
 	if err != nil {
 		return err
 	}
 	defer release()
+	if total := h.bytesRead.Add(int64(bytes)); total%historyPageBytes >= int64(bytes) {
+		return h.ctx.Err()
+	}
 	if err := admission.PaceRead(h.ctx); err != nil {
 		return rpcerr.From(err)
 	}
