@@ -73,7 +73,8 @@ func TestReferencedMetricsExist(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, name := range metricNamePattern.FindAllString(string(text), -1) {
-			if name == "starling_invariants" { // a build tag
+			// These are a build tag and the fixtures for pytest.
+			if slices.Contains([]string{"starling_invariants", "starling_bucket", "starling_client", "starling_cluster"}, name) {
 				continue
 			}
 			if !strings.Contains(reference, "`"+name+"`") &&
