@@ -117,7 +117,7 @@ with tempfile.TemporaryDirectory() as directory:
         if os.path.exists(out):
             shutil.copyfile(out, name + ".txt")
             os.remove(out)
-with open("values.json", "w") as file:
-    print("[" + ",\n".join(map(json.dumps, ROWS)) + "]", file=file)
+with open("values.json", "w") as listing:
+    print("[" + ",\n".join(map(json.dumps, ROWS)) + "]", file=listing)
 with open("VERSIONS", "wb") as file:
     file.write(run("psql --version && mysql --version"))
