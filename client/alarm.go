@@ -15,7 +15,7 @@ type alarmClock struct {
 	timerAt time.Time // zero unless the timer is running
 }
 
-// alarm starts a watcher's goroutine at a certain time. Whoever sets an alarm must stop it, and then wait for it.
+// alarm starts a watcher's goroutine at a certain time. The caller of set must stop it, and then wait for it.
 type alarm struct {
 	at      time.Time
 	watcher interface{ watch() }

@@ -14,7 +14,7 @@ import (
 
 // A History from ReadLatest lists only the part of the log that a question needs. Such a partial view answers
 // only if it finds nothing wrong. At any sign of a gap or of damage, the whole log is listed instead, so that
-// refusals and warnings never depend on what was skipped.
+// refusals and warnings never depend on the skipped objects.
 
 const (
 	// earlyMargin is how long before a period the log must be free of gaps. It exceeds clockOffsetMargin (see

@@ -24,7 +24,7 @@ const (
 
 // readCache holds the results of a History's latest reads, because one command plans and reads several
 // cuts that overlap. It does not hold errors or listings. Cached bytes are authenticated like any others,
-// and whoever finds them damaged must call forget, so that a retry reads from the store.
+// and a reader that finds them damaged must call forget, so that a retry reads from the store.
 type readCache struct {
 	mu           sync.Mutex
 	small, large lruList
