@@ -194,6 +194,10 @@ func interruptedPages(h *handoverScenario) {
 	if h.checkHandedOver() == nil {
 		h.Fatal("the handover was not interrupted")
 	}
+	// Heal between two attempts. The last requests of a failed attempt would count as part of the next one.
+	for sent := int32(0); sent != writes.Load(); time.Sleep(time.Second) {
+		sent = writes.Load()
+	}
 	healed.Store(true)
 	writes.Store(0)
 	h.await("the former owner drops its replica", time.Minute, func() error { return h.checkAbsentOn(h.oldOwner) })
