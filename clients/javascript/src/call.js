@@ -92,7 +92,7 @@ class Call {
         if (!woken && !scope.aborted) await setImmediate();
       }
     } finally {
-      while (this.#open.length > 0) this.#abandon(0, scope.ended ? scope.error().reason : 'SUPERSEDED');
+      while (this.#open.length > 0) this.#abandon(0, scope.ended ? scope.error().reason : 'ABANDONED');
     }
   }
 
@@ -126,7 +126,7 @@ class Call {
     if (!receiving) return;
     this.#noteOvertaken(receiving);
     for (let i = this.#open.length - 1; i >= 0; i--) {
-      if (this.#open[i] !== receiving) this.#abandon(i, 'SUPERSEDED');
+      if (this.#open[i] !== receiving) this.#abandon(i, 'ABANDONED');
     }
     this.#retry = undefined;
   }
@@ -146,7 +146,7 @@ class Call {
     const [cluster, policy, previous] = [this.#cluster, this.#policy, this.#latest];
     const busy = this.#open.map(({ endpoint }) => endpoint);
     // The oldest attempt is the closest to an answer if the cluster is only slow.
-    if (this.#open.length === MAX_OPEN_ATTEMPTS) this.#abandon(1, 'SUPERSEDED');
+    if (this.#open.length === MAX_OPEN_ATTEMPTS) this.#abandon(1, 'ABANDONED');
     const once = policy.kind === 'once';
     const endpoint = cluster.pick(this.#route.avoid(cluster.endpoints, busy), { isRetry: Boolean(previous), once });
     // A stale connection would leave the outcome unknown, and a request of kind `once` cannot be repeated.

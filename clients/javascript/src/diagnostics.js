@@ -16,7 +16,7 @@ const { validateHeaderName, validateHeaderValue } = require('node:http');
 /**
  * @typedef {object} AttemptEnd
  * @property {number} [status] The HTTP status, if there was a response.
- * @property {string} [reason] Absent after a success, and `SUPERSEDED` if the call no longer needed the attempt.
+ * @property {string} [reason] Absent after a success, and `ABANDONED` if the call no longer needed the attempt.
  */
 /** @typedef {(end: AttemptEnd) => void} EndHook */
 /** @typedef {(attempt: Attempt) => EndHook | void} AttemptHook */

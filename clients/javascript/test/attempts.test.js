@@ -81,7 +81,7 @@ test('a fifth attempt closes the second', async (t) => {
   const { bucket, next, hedge, attempts } = await serveByHand(t);
   const call = bucket.get('k');
   const [first] = [await next(), await hedge(), await hedge(), await hedge(), await hedge(2010)];
-  assert.deepEqual(attempts.map(({ end }) => end?.reason), [undefined, 'SUPERSEDED', undefined, undefined, undefined]);
+  assert.deepEqual(attempts.map(({ end }) => end?.reason), [undefined, 'ABANDONED', undefined, undefined, undefined]);
   first.answer(value);
   assert.equal((await call).value, 1);
 });

@@ -43,7 +43,7 @@ test('the hook sees each attempt and its end', async (t) => {
   await next();
   (await hedge()).answer(ok());
   await call;
-  const ends = [{ status: 429, reason: 'OVERLOADED' }, { reason: 'SUPERSEDED' }, { status: 200 }];
+  const ends = [{ status: 429, reason: 'OVERLOADED' }, { reason: 'ABANDONED' }, { status: 200 }];
   const expected = ends.map((end, i) => ({ operation: 'set', bucket: 'b', address, attempt: i + 1, headers: {}, end }));
   assert.deepEqual(attempts, expected);
 });

@@ -22,7 +22,7 @@ export type AttemptEnd = {
      */
     status?: number | undefined;
     /**
-     * Absent after a success, and `SUPERSEDED` if the call no longer needed the attempt.
+     * Absent after a success, and `ABANDONED` if the call no longer needed the attempt.
      */
     reason?: string | undefined;
 };
