@@ -22,9 +22,11 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 )
 
 func TestStorageClassFollowsSizeAndRetention(t *testing.T) {
+	long.Test(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "dummy")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "dummy")
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
