@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// ErrDeleteAmbiguous means that a retried delete cannot tell whether a value precedes it.
+// ErrDeleteAmbiguous means that a retried or late delete cannot tell whether a value precedes it.
 var ErrDeleteAmbiguous = errors.New("the item was written at about the time of this delete, and nodes that do not " +
-	"answer may have completed an earlier attempt" + refusedRetryAdvice)
+	"answer may have completed another attempt" + refusedRetryAdvice)
 
 // LookUpEverywhere asks all nodes that can acknowledge a write about its request ID. A quorum of the owners does
 // not suffice for a sloppy or weak write. The result is one of these:

@@ -82,12 +82,24 @@ func expiresSoon(w *causal.Write, now time.Time) bool {
 	return w.UnseenUntilMillis != 0 && time.UnixMilli(w.UnseenUntilMillis).Sub(now) < idAge(w.RequestID, now)
 }
 
-// mayMissEarlierAttempt reports whether w is a retry whose reads may miss an acknowledged attempt.
-func (w *write) mayMissEarlierAttempt() bool {
-	if w.Write.Attempt != causal.DeclaredRetry || !w.bucket.Policy.UsesMarks() || w.W == ring.EachQuorum {
+// mayMissOtherAttempt reports whether another attempt of w may have been acknowledged, although a read that ended
+// at now did not find it. hadQuorum says whether a quorum of the owners answered that read.
+func (w *write) mayMissOtherAttempt(now time.Time, hadQuorum bool) bool {
+	if !w.bucket.Policy.UsesMarks() || w.idRetriesLeft > 0 { // no client has an ID that this node generated
 		return false
 	}
-	return !w.Strict || ring.IsLocal(w.W) || isWeakerLevel(w.W, ring.Majority, w.bucket.N)
+	acksOverlapQuorums := w.W == ring.EachQuorum ||
+		w.Strict && !ring.IsLocal(w.W) && !isWeakerLevel(w.W, ring.Majority, w.bucket.N)
+	// A client leaves a slow first attempt open beside its retry, so even that attempt can be the last to read.
+	switch age := idAge(w.Write.RequestID, now); {
+	case w.Write.Attempt == causal.DeclaredRetry:
+		return !acksOverlapQuorums
+	case hadQuorum:
+		// A shorter limit would add a lookup to the writes of a hot item just when the cluster is slow.
+		return !acksOverlapQuorums && age > maxFreshBatchAge
+	default:
+		return age > maxFreshIDAge
+	}
 }
 
 // asRetry returns a copy of a forwarded write that says that it is a retry. Its coordinator then cannot tell that

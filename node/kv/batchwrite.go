@@ -257,8 +257,8 @@ func (b *writeBatch) readQuorum() int {
 }
 
 // resolveWildcards obtains causal contexts for the writes that replace all existing versions, by
-// reading their items. If an item cannot be read, its write is removed from b.writes and later
-// executed individually.
+// reading their items. If an item cannot be read, or has versions that a late write may have to spare, its
+// write is removed from b.writes and later executed individually.
 func (b *writeBatch) resolveWildcards(ctx context.Context) {
 	if len(b.overwriteIndexes) == 0 {
 		return
@@ -274,11 +274,16 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 		req.R = levels[0]
 		reads = b.s.coordinator.GetBatch(ctx, req)
 	}
-	unread := make([]bool, len(b.writes))
+	ended, unread := b.s.clock.WallTime(), make([]bool, len(b.writes))
 	for i, at := range b.overwriteIndexes {
-		w := write{bucket: bucket}
+		w := *b.sharedSettings
 		w.Write = b.writes[at].Write
 		recordItemRead(ctx, reads[i].State)
+		if state := reads[i].State; w.mayMissOtherAttempt(ended, true) &&
+			len(state.RequestedBy(w.Write.RequestID).Versions) < len(state.Versions) {
+			unread[at] = true // see versionsToReplace
+			continue
+		}
 		w.setOverwriteContext(reads[i].State)
 		if bucket.Policy == causal.LastWriteWins && !bucket.Policy.MayHaveForgotten(reads[i].State, w.Write.RequestID) {
 			validity := maxFreshBatchAge

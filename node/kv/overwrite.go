@@ -51,7 +51,8 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 // all of it, unless another attempt was acknowledged before some of those writes began.
 func (s *Service) versionsToReplace(ctx context.Context, w *write, got coordinator.GetResult) (causal.State, error) {
 	id, state := w.Write.RequestID, got.State
-	if _, known := state.FindRequest(id); known || !w.mayMissEarlierAttempt() {
+	hadQuorum := got.Fallbacks == 0 && (ring.IsLocal(w.W) || got.Received > w.bucket.N/2)
+	if _, known := state.FindRequest(id); known || !w.mayMissOtherAttempt(s.clock.WallTime(), hadQuorum) {
 		return state, nil
 	}
 	// Request IDs come from the clocks of different clients, so their order means nothing within the clock offset.
@@ -59,7 +60,11 @@ func (s *Service) versionsToReplace(ctx context.Context, w *write, got coordinat
 		return state.RequestedBy(id.WithMillis(max(0, id.Millis()+d.Milliseconds())))
 	}
 	earlier, notLater := requestedBy(-s.clock.MaxOffset()), requestedBy(s.clock.MaxOffset())
-	if got.Fallbacks == 0 && (ring.IsLocal(w.W) || got.Received > w.bucket.N/2) {
+	if w.Write.Attempt != causal.DeclaredRetry {
+		// There is probably no other attempt, so the write must replace what its own client has just written. If
+		// that client's clock is slow, any of the other versions may precede the write too.
+		earlier, notLater = requestedBy(0), state
+	} else if hadQuorum {
 		earlier = requestedBy(0) // a quorum of the owners has seen no attempt either
 	}
 	if len(earlier.Versions) == len(state.Versions) {

@@ -74,11 +74,11 @@ func (s *Service) preparePut(
 	if wildcard {
 		req.Context = nil
 	}
-	if w, err = s.parsePut(ctx, req, session); err == nil && wildcard {
-		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
-	}
-	if err == nil && generatedID {
+	if w, err = s.parsePut(ctx, req, session); err == nil && generatedID {
 		w.idRetriesLeft, w.Write.TimeoutMillis = maxRetriesWithNewID, 0 // the client cannot retry with this ID
+	}
+	if err == nil && wildcard {
+		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	return w, err
 }
@@ -167,11 +167,11 @@ func (s *Service) prepareDelete(
 	if bytes.Equal(req.GetContext(), wildcardContext) {
 		req.Context = nil
 	}
-	if w, err = s.parseDelete(ctx, req, session); err == nil && len(req.GetContext()) == 0 {
-		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
-	}
-	if err == nil && generatedID {
+	if w, err = s.parseDelete(ctx, req, session); err == nil && generatedID {
 		w.idRetriesLeft, w.Write.TimeoutMillis = maxRetriesWithNewID, 0 // the client cannot retry with this ID
+	}
+	if err == nil && len(req.GetContext()) == 0 {
+		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	return w, err
 }

@@ -1,0 +1,188 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/internal/testcluster"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// Attempts overlap, so the first attempt of a write can still be running after its retry has been acknowledged.
+
+// newSplitCluster starts five nodes with the default settings, and partitions nodes 0 and 1 from the others.
+func newSplitCluster(t *testing.T) *cluster {
+	c := newCluster(t, testcluster.Options{Nodes: 5})
+	c.createBucket(&pb.Bucket{Name: "siblings"})
+	c.createBucket(&pb.Bucket{Name: "merge", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_MERGE})
+	c.createBucket(&pb.Bucket{Name: "counter", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_COUNTER})
+	c.Settle()
+	for _, a := range []int{0, 1} {
+		for _, b := range []int{2, 3, 4} {
+			c.CutLinkBothWays(a, b)
+		}
+	}
+	return c
+}
+
+// keyOnBothSides returns a key that has one owner among nodes 0 and 1, and two among the others.
+func (c *cluster) keyOnBothSides(bucket, prefix string) *pb.ItemKey {
+	for i := 0; ; i++ {
+		name := fmt.Sprintf("%s (%s, %d)", prefix, bucket, i)
+		if owners, _ := c.Owners(bucket, []byte(name)); slices.Contains(owners, 0) != slices.Contains(owners, 1) {
+			return key(name, "")
+		}
+	}
+}
+
+// forEachOverwrite runs test at once for each write that reads its item first.
+func (c *cluster) forEachOverwrite(test func(*overlapCase)) (cases []*overlapCase) {
+	var running sync.WaitGroup
+	for _, w := range overlappingWrites() {
+		if w.before != "absent" || !slices.Contains([]string{"set", "delete"}, strings.TrimPrefix(w.name, "batch ")) {
+			continue
+		}
+		for _, bucket := range []string{"siblings", "merge"} {
+			if bucket == "merge" && strings.HasSuffix(w.name, "set") {
+				continue // a read would return only the newest of the siblings
+			}
+			a := writeAttempt{bucket: bucket, key: c.keyOnBothSides(bucket, w.name), id: requestID()}
+			o := &overlapCase{overlappingWrite: w, writeAttempt: a, c: c}
+			cases = append(cases, o)
+			running.Go(func() { test(o) })
+		}
+	}
+	running.Wait()
+	return cases
+}
+
+// putLater adds the value "later" to the item, with a new request ID.
+func (o *overlapCase) putLater(node int) {
+	ctx, cancel := context.WithTimeout(o.c.t.Context(), time.Minute)
+	defer cancel()
+	put := &pb.PutRequest{Bucket: o.bucket, Key: o.key, Value: []byte("later")}
+	if _, err := o.c.KV(node).Put(ctx, put); err != nil {
+		o.c.t.Errorf("%s: %v", o.key.GetPartitionKey(), err)
+	}
+}
+
+func (o *overlapCase) hasLaterValue() bool {
+	return slices.Contains(o.contents(), "later expires=false")
+}
+
+// A retry is acknowledged on one side of a network partition. A put follows on the other side, and only then does
+// the first attempt read the item there.
+func TestLateFirstAttemptSparesLaterPut(t *testing.T) {
+	for _, tc := range []struct {
+		name                 string
+		first                pb.Attempt
+		firstNode, retryNode int
+		delay                time.Duration
+	}{
+		{"minority", pb.Attempt_ATTEMPT_FIRST, 0, 2, 60 * time.Millisecond},
+		{"majority", pb.Attempt_ATTEMPT_FIRST, 2, 0, 1100 * time.Millisecond},
+		{"minority, behind a proxy", pb.Attempt_ATTEMPT_UNSPECIFIED, 0, 2, 60 * time.Millisecond},
+		{"majority, behind a proxy", pb.Attempt_ATTEMPT_UNSPECIFIED, 2, 0, 1100 * time.Millisecond},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) {
+				c := newSplitCluster(t)
+				time.Sleep(20 * time.Second) // each side detects the failure of the other
+				cases := c.forEachOverwrite(func(o *overlapCase) {
+					if err := o.sendAt(tc.retryNode, pb.Attempt_ATTEMPT_RETRY); err != nil {
+						t.Errorf("%s: %v", o.key.GetPartitionKey(), err)
+					}
+					time.Sleep(tc.delay)
+					o.putLater(tc.firstNode)
+					_ = o.sendAt(tc.firstNode, tc.first) // no client waits for the answer
+				})
+				c.Heal()
+				c.Settle()
+				for _, o := range cases {
+					if !o.hasLaterValue() {
+						t.Errorf("%s: the later put is lost: %q", o.key.GetPartitionKey(), o.contents())
+					}
+				}
+			})
+		})
+	}
+}
+
+// A first attempt waits for a quorum on a node that has just been cut off, and then reads the node's own
+// replica. By that time, the retry has succeeded, and the application has written again.
+func TestSlowDeleteSparesLaterPut(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3})
+		c.createBucket(&pb.Bucket{Name: "b"})
+		c.Settle()
+		c.Isolate(0)
+		one := &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: 1}}
+		options, k, id := &pb.WriteOptions{R: one, W: one}, key("k", ""), requestID()
+		send := func(node int, attempt pb.Attempt) error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			_, err := c.KV(node).Delete(ctx, &pb.DeleteRequest{Bucket: "b", Key: k, RequestId: id, Attempt: attempt, Options: options})
+			return err
+		}
+		var first sync.WaitGroup
+		first.Go(func() { _ = send(0, pb.Attempt_ATTEMPT_FIRST) })
+		time.Sleep(100 * time.Millisecond)
+		must(t, send(1, pb.Attempt_ATTEMPT_RETRY))
+		_, err := c.KV(0).Put(t.Context(), &pb.PutRequest{Bucket: "b", Key: k, Value: []byte("later"), Options: options})
+		must(t, err)
+		first.Wait()
+		c.Heal()
+		c.Settle()
+		if o := (&overlapCase{writeAttempt: writeAttempt{bucket: "b", key: k}, c: c}); !o.hasLaterValue() {
+			t.Errorf("the later put is lost: %q", o.contents())
+		}
+	})
+}
+
+// A late attempt that has no retry still replaces all earlier values in a partition, however recent they are. In a
+// healthy cluster, it also replaces values that were requested after it.
+func TestLateFirstAttemptReplacesEarlierValues(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newSplitCluster(t)
+		time.Sleep(20 * time.Second)
+		for _, isSplit := range []bool{true, false} {
+			c.forEachOverwrite(func(o *overlapCase) {
+				time.Sleep(10 * time.Millisecond)
+				if o.putLater(0); isSplit {
+					o.id = requestID()
+				}
+				time.Sleep(2 * time.Second)
+				if err := o.sendAt(0, pb.Attempt_ATTEMPT_FIRST); err != nil || o.hasLaterValue() {
+					t.Errorf("%s, split %t: %v, and the item has %q", o.key.GetPartitionKey(), isSplit, err, o.contents())
+				}
+			})
+			c.Heal()
+			c.Settle()
+		}
+	})
+}
+
+// TestLateResetCancelsLaterIncrement reproduces an exception in docs/reference/edge-cases.md. Increments have no
+// request IDs that could order them after a reset that the other side of a partition has acknowledged.
+func TestLateResetCancelsLaterIncrement(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newSplitCluster(t)
+		time.Sleep(20 * time.Second)
+		o := &overlapCase{c: c}
+		o.bucket, o.key, o.id = "counter", c.keyOnBothSides("counter", "k"), requestID()
+		o.send = sendDelete(func(writeAttempt) []byte { return nil })
+		must(t, o.sendAt(2, pb.Attempt_ATTEMPT_RETRY))
+		time.Sleep(time.Second)
+		must(t, sendIncrement(t.Context(), c, writeAttempt{bucket: o.bucket, key: o.key, id: requestID()}))
+		o.wantContents([]string{"1 expires=false"})
+		must(t, o.sendAt(0, pb.Attempt_ATTEMPT_FIRST))
+		c.Heal()
+		c.Settle()
+		o.wantContents(nil)
+	})
+}
