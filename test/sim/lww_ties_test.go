@@ -16,14 +16,7 @@ import (
 func TestLWWTiesConverge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newScriptedCluster(t, 0, nil, func(*cluster) {})
-		made, err := r.c.admin(0).CreateBucket(context.Background(), &pb.CreateBucketRequest{
-			Bucket: &pb.Bucket{Name: "last", N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW},
-		})
-		r.must(err)
-		r.bucketID = made.GetBucket().GetId()
-		r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "last", Policy: history.LWW, N: 3}},
-			map[string]uint64{"last": r.bucketID})
-		r.must(err)
+		r.useLWWBucket()
 		k := r.key("tie")
 		r.keys = append(r.keys, k)
 		owners := r.owners(k)
@@ -36,4 +29,16 @@ func TestLWWTiesConverge(t *testing.T) {
 		}
 		r.await("the owners hold the same write", twoRoundsTimeout, r.checkConverged)
 	})
+}
+
+// useLWWBucket creates the last-write-wins bucket "last". Keys and owners then refer to that bucket.
+func (r *scriptedCluster) useLWWBucket() {
+	made, err := r.c.admin(0).CreateBucket(context.Background(), &pb.CreateBucketRequest{
+		Bucket: &pb.Bucket{Name: "last", N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW},
+	})
+	r.must(err)
+	r.bucketID = made.GetBucket().GetId()
+	r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "last", Policy: history.LWW, N: 3}},
+		map[string]uint64{"last": r.bucketID})
+	r.must(err)
 }

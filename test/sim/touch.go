@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -60,12 +61,18 @@ func (r *run) checkTouches() {
 		copies[final.Key] = final.Copies
 	}
 	writes := r.writesByDot()
+	lwwOps := map[history.Key][]history.Op{}
+	for _, op := range r.log.Ops() {
+		if r.result.History.Buckets[op.Key.Bucket].Policy == history.LWW {
+			lwwOps[op.Key] = append(lwwOps[op.Key], op)
+		}
+	}
 	for _, t := range r.touches {
 		for _, c := range copies[t.key] {
 			if !c.Owner {
 				continue
 			}
-			expiresAtMs, excuse := t.expiryAt(c, writes[t.dot])
+			expiresAtMs, excuse := t.expiryAt(c, writes[t.dot], lwwOps[t.key])
 			if r.in.disksLost > 0 {
 				excuse = history.LostDisk
 			} else if r.inMemoryBucket(t.key) && r.in.crashes > 0 {
@@ -90,11 +97,20 @@ func (r *run) writesByDot() map[causal.Dot]history.WriteID {
 	return writes
 }
 
-// expiryAt returns the time at which the touched write, whose ID may be unknown, expires on a replica.
-func (t touch) expiryAt(c history.ReplicaState, write history.WriteID) (ms int64, _ history.Excuse) {
+// replacedBetweenAttempts excuses a duplicate under last-write-wins if the touched attempt was gone when it arrived.
+const replacedBetweenAttempts history.Excuse = "replaced between two attempts"
+
+// expiryAt returns the time at which the touched write, whose ID may be unknown, expires on a replica. lwwOps holds
+// the item's operations if it is in a last-write-wins bucket.
+func (t touch) expiryAt(c history.ReplicaState, write history.WriteID, lwwOps []history.Op) (ms int64, _ history.Excuse) {
 	state, _ := causal.DecodeState(c.State) // fails only for a replica without versions
 	for _, v := range state.Versions {
 		if v.Dot == t.dot || history.IDOf(v.RequestID) == write {
+			if slices.ContainsFunc(lwwOps, func(op history.Op) bool {
+				return op.Write != write && op.Dot.Compare(t.dot) > 0 && op.Dot.Compare(v.Dot) < 0
+			}) {
+				return v.ExpiresAt.Millis(), replacedBetweenAttempts
+			}
 			return v.ExpiresAt.Millis(), history.NoExcuse
 		}
 	}
