@@ -136,12 +136,13 @@ func From(err error) *Fault {
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT
 		f.Message = TrimPackagePrefix(err) + "; use a causal context that was returned for this item"
 	case errors.Is(err, storage.ErrRequestIDEvicted), errors.Is(err, coordinator.ErrRetryUnverifiable),
-		errors.Is(err, coordinator.ErrTooManyRetries), errors.Is(err, coordinator.ErrAttemptTimedOut):
+		errors.Is(err, coordinator.ErrTooManyRetries), errors.Is(err, coordinator.ErrAttemptTimedOut),
+		errors.Is(err, coordinator.ErrDeleteAmbiguous):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 		f.Metadata = map[string]string{requestIDEvictedKey: "true"}
 	case errors.Is(err, storage.ErrRequestIDTooOld):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
-	case errors.Is(err, coordinator.ErrRequestIDExpired), errors.Is(err, coordinator.ErrDeleteAmbiguous):
+	case errors.Is(err, coordinator.ErrRequestIDExpired):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 	case errors.Is(err, coordinator.ErrReplicasFull):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_DISK_FULL

@@ -82,23 +82,22 @@ func expiresSoon(w *causal.Write, now time.Time) bool {
 	return w.UnseenUntilMillis != 0 && time.UnixMilli(w.UnseenUntilMillis).Sub(now) < idAge(w.RequestID, now)
 }
 
-// mayMissOtherAttempt reports whether another attempt of w may have been acknowledged, although a read that ended
-// at now did not find it. hadQuorum says whether a quorum of the owners answered that read.
-func (w *write) mayMissOtherAttempt(now time.Time, hadQuorum bool) bool {
+// mayMissOtherAttempt reports whether another attempt of w may have been acknowledged, although a read that has just
+// ended did not find it.
+func (s *Service) mayMissOtherAttempt(w *write, read preRead) bool {
 	if !w.bucket.Policy.UsesMarks() || w.idRetriesLeft > 0 { // no client has an ID that this node generated
 		return false
 	}
-	acksOverlapQuorums := w.W == ring.EachQuorum ||
-		w.Strict && !ring.IsLocal(w.W) && !isWeakerLevel(w.W, ring.Majority, w.bucket.N)
 	// A client leaves a slow first attempt open beside its retry, so even that attempt can be the last to read.
-	switch age := idAge(w.Write.RequestID, now); {
+	switch age := idAge(w.Write.RequestID, s.clock.WallTime()); {
 	case w.Write.Attempt == causal.DeclaredRetry:
-		return !acksOverlapQuorums
-	case hadQuorum:
+		return w.W != ring.EachQuorum && (!w.Strict || ring.IsLocal(w.W) || isWeakerLevel(w.W, ring.Majority, w.bucket.N))
+	case read.hadQuorum:
 		// A shorter limit would add a lookup to the writes of a hot item just when the cluster is slow.
-		return !acksOverlapQuorums && age > maxFreshBatchAge
+		return age > maxFreshBatchAge
 	default:
-		return age > maxFreshIDAge
+		// Within the clock offset, the ID's age may only show that the client's clock is slow.
+		return read.took > maxFreshIDAge || age > s.clock.MaxOffset()
 	}
 }
 

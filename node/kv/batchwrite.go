@@ -274,13 +274,13 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 		req.R = levels[0]
 		reads = b.s.coordinator.GetBatch(ctx, req)
 	}
-	ended, unread := b.s.clock.WallTime(), make([]bool, len(b.writes))
+	unread := make([]bool, len(b.writes))
 	for i, at := range b.overwriteIndexes {
 		w := *b.sharedSettings
 		w.Write = b.writes[at].Write
 		recordItemRead(ctx, reads[i].State)
-		if state := reads[i].State; w.mayMissOtherAttempt(ended, true) &&
-			len(state.RequestedBy(w.Write.RequestID).Versions) < len(state.Versions) {
+		if state := reads[i].State; len(state.RequestedBy(w.Write.RequestID).Versions) < len(state.Versions) &&
+			b.s.mayMissOtherAttempt(&w, preRead{hadQuorum: true}) {
 			unread[at] = true // see versionsToReplace
 			continue
 		}

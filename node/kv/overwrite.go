@@ -11,23 +11,33 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
+// preRead is the result of readBeforeWrite.
+type preRead struct {
+	coordinator.GetResult
+	took      time.Duration
+	hadQuorum bool // a majority of the owners answered, or a local quorum for a write at a local level
+}
+
 // readBeforeWrite reads an item's current versions, for a write that must replace them but has no
 // causal context. It reads at quorum, so that it finds the versions even if the bucket's read
 // consistency level (R) is lower. If no quorum answers, it reads at the R of the request or the
 // bucket, so that the write is as available as a get followed by a put.
-func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOptions) (coordinator.GetResult, error) {
-	read := func(ctx context.Context, r int) (coordinator.GetResult, error) {
+func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOptions) (preRead, error) {
+	began := time.Now()
+	read := func(ctx context.Context, r int) (preRead, error) {
 		got, err := s.coordinator.PreReadWithToken(ctx, coordinator.GetRequest{
 			Item: w.Item, Group: w.bucket.ReplicationGroup, R: r, Policy: w.bucket.Policy,
 			Strict: w.Strict, Sync: w.Sync,
 		}, w.SessionToken)
 		s.explainer.recordTrace(ctx, got.Trace, false)
 		recordItemRead(ctx, got.State)
-		return got, err
+		isLocalQuorum := ring.IsLocal(w.W) && !isWeakerLevel(r, ring.LocalQuorum, w.bucket.N)
+		hadQuorum := got.Fallbacks == 0 && (isLocalQuorum || got.Received > w.bucket.N/2)
+		return preRead{got, time.Since(began), hadQuorum}, err
 	}
 	levels, err := s.preReadLevels(w, o)
 	if err != nil {
-		return coordinator.GetResult{}, err
+		return preRead{}, err
 	}
 	if len(levels) == 1 {
 		return read(ctx, levels[0])
@@ -49,10 +59,9 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 
 // versionsToReplace returns the part of a read's result that w, a write without a context, may replace. That is
 // all of it, unless another attempt was acknowledged before some of those writes began.
-func (s *Service) versionsToReplace(ctx context.Context, w *write, got coordinator.GetResult) (causal.State, error) {
+func (s *Service) versionsToReplace(ctx context.Context, w *write, got preRead) (causal.State, error) {
 	id, state := w.Write.RequestID, got.State
-	hadQuorum := got.Fallbacks == 0 && (ring.IsLocal(w.W) || got.Received > w.bucket.N/2)
-	if _, known := state.FindRequest(id); known || !w.mayMissOtherAttempt(s.clock.WallTime(), hadQuorum) {
+	if _, known := state.FindRequest(id); known || !s.mayMissOtherAttempt(w, got) {
 		return state, nil
 	}
 	// Request IDs come from the clocks of different clients, so their order means nothing within the clock offset.
@@ -64,7 +73,7 @@ func (s *Service) versionsToReplace(ctx context.Context, w *write, got coordinat
 		// There is probably no other attempt, so the write must replace what its own client has just written. If
 		// that client's clock is slow, any of the other versions may precede the write too.
 		earlier, notLater = requestedBy(0), state
-	} else if hadQuorum {
+	} else if got.hadQuorum {
 		earlier = requestedBy(0) // a quorum of the owners has seen no attempt either
 	}
 	if len(earlier.Versions) == len(state.Versions) {

@@ -84,9 +84,9 @@ func TestLateFirstAttemptSparesLaterPut(t *testing.T) {
 		firstNode, retryNode int
 		delay                time.Duration
 	}{
-		{"minority", pb.Attempt_ATTEMPT_FIRST, 0, 2, 60 * time.Millisecond},
+		{"minority", pb.Attempt_ATTEMPT_FIRST, 0, 2, 600 * time.Millisecond},
 		{"majority", pb.Attempt_ATTEMPT_FIRST, 2, 0, 1100 * time.Millisecond},
-		{"minority, behind a proxy", pb.Attempt_ATTEMPT_UNSPECIFIED, 0, 2, 60 * time.Millisecond},
+		{"minority, behind a proxy", pb.Attempt_ATTEMPT_UNSPECIFIED, 0, 2, 600 * time.Millisecond},
 		{"majority, behind a proxy", pb.Attempt_ATTEMPT_UNSPECIFIED, 2, 0, 1100 * time.Millisecond},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -116,32 +116,40 @@ func TestLateFirstAttemptSparesLaterPut(t *testing.T) {
 // A first attempt waits for a quorum on a node that has just been cut off, and then reads the node's own
 // replica. By that time, the retry has succeeded, and the application has written again.
 func TestSlowDeleteSparesLaterPut(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		c := newCluster(t, testcluster.Options{Nodes: 3})
-		c.createBucket(&pb.Bucket{Name: "b"})
-		c.Settle()
-		c.Isolate(0)
-		one := &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: 1}}
-		options, k, id := &pb.WriteOptions{R: one, W: one}, key("k", ""), requestID()
-		send := func(node int, attempt pb.Attempt) error {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-			_, err := c.KV(node).Delete(ctx, &pb.DeleteRequest{Bucket: "b", Key: k, RequestId: id, Attempt: attempt, Options: options})
-			return err
-		}
-		var first sync.WaitGroup
-		first.Go(func() { _ = send(0, pb.Attempt_ATTEMPT_FIRST) })
-		time.Sleep(100 * time.Millisecond)
-		must(t, send(1, pb.Attempt_ATTEMPT_RETRY))
-		_, err := c.KV(0).Put(t.Context(), &pb.PutRequest{Bucket: "b", Key: k, Value: []byte("later"), Options: options})
-		must(t, err)
-		first.Wait()
-		c.Heal()
-		c.Settle()
-		if o := (&overlapCase{writeAttempt: writeAttempt{bucket: "b", key: k}, c: c}); !o.hasLaterValue() {
-			t.Errorf("the later put is lost: %q", o.contents())
-		}
-	})
+	for _, name := range []pb.Level{pb.Level_LEVEL_ONE, pb.Level_LEVEL_LOCAL_ONE} {
+		t.Run(name.String(), func(t *testing.T) {
+			level := &pb.Consistency{Kind: &pb.Consistency_Level{Level: name}}
+			testcluster.Test(t, func(t *testing.T) {
+				c := newCluster(t, testcluster.Options{Nodes: 3})
+				c.createBucket(&pb.Bucket{Name: "b"})
+				c.Settle()
+				c.Isolate(0)
+				options, k, id := &pb.WriteOptions{R: level, W: level}, key("k", ""), requestID()
+				send := func(node int, attempt pb.Attempt) error {
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					_, err := c.KV(node).Delete(ctx, &pb.DeleteRequest{Bucket: "b", Key: k, RequestId: id, Attempt: attempt, Options: options})
+					return err
+				}
+				var first sync.WaitGroup
+				first.Go(func() {
+					if err := send(0, pb.Attempt_ATTEMPT_FIRST); errorInfoOf(err).GetMetadata()["evicted"] == "" {
+						t.Errorf("the first attempt returned %v, want a refusal after which a client may use a new ID", err)
+					}
+				})
+				time.Sleep(100 * time.Millisecond)
+				must(t, send(1, pb.Attempt_ATTEMPT_RETRY))
+				_, err := c.KV(0).Put(t.Context(), &pb.PutRequest{Bucket: "b", Key: k, Value: []byte("later"), Options: options})
+				must(t, err)
+				first.Wait()
+				c.Heal()
+				c.Settle()
+				if o := (&overlapCase{writeAttempt: writeAttempt{bucket: "b", key: k}, c: c}); !o.hasLaterValue() {
+					t.Errorf("the later put is lost: %q", o.contents())
+				}
+			})
+		})
+	}
 }
 
 // A late attempt that has no retry still replaces all earlier values in a partition, however recent they are. In a
