@@ -293,6 +293,13 @@ func CounterValue(s State) (*big.Int, error) {
 	return added.Sub(added, c.canceledIncrements.sum()), nil
 }
 
+// HasTally reports whether s is a counter that includes t, or a later tally of the same writer. It does not find a
+// tally that has been folded.
+func (s State) HasTally(t Tally) bool {
+	c, err := joinCounter(s)
+	return err == nil && c.increments.sequenceOf(t.Writer) >= t.Sequence
+}
+
 // WriteCounter applies w.Counter to the counter s. It returns a version, with writer ID a and
 // timestamp h, that replaces all versions of s. If s already includes the write, repeated is true
 // and the value is unchanged. The new version is still needed, because the earlier attempt may not

@@ -85,7 +85,8 @@ func expiresSoon(w *causal.Write, now time.Time) bool {
 // mayMissOtherAttempt reports whether another attempt of w may have been acknowledged, although a read that has just
 // ended did not find it.
 func (s *Service) mayMissOtherAttempt(w *write, read preRead) bool {
-	if !w.bucket.Policy.UsesMarks() || w.idRetriesLeft > 0 { // no client has an ID that this node generated
+	// No client has an ID that this node generated.
+	if !w.bucket.Policy.UsesMarks() && w.bucket.Policy != causal.Counter || w.idRetriesLeft > 0 {
 		return false
 	}
 	// A client leaves a slow first attempt open beside its retry, so even that attempt can be the last to read.

@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -118,7 +119,27 @@ type preReader struct {
 
 func (r preReader) ReadBeforeWrite(ctx context.Context) (causal.State, error) {
 	got, err := r.s.readBeforeWrite(ctx, r.w, r.w.options)
-	return got.State, err
+	if err != nil || r.w.Write.Counter == nil {
+		return got.State, err
+	}
+	return r.s.stateToReset(ctx, r.w, got)
+}
+
+// stateToReset returns the state to which w, a counter reset, applies. Increments have no timestamps, so a reset cannot
+// spare those that followed another attempt. It must find that attempt or rule it out, and is refused otherwise.
+func (s *Service) stateToReset(ctx context.Context, w *write, got preRead) (causal.State, error) {
+	isRecent := func(v causal.Version) bool {
+		return v.Dot.HLC.Millis() >= w.Write.RequestID.Millis()-s.clock.MaxOffset().Milliseconds()
+	}
+	if !s.mayMissOtherAttempt(w, got) || !got.State.LiveAt(got.AsOf) ||
+		!slices.ContainsFunc(got.State.Versions, isRecent) || got.State.HasTally(w.Write.Counter.Tally) {
+		return got.State, nil
+	}
+	found, isRuledOut := s.coordinator.FindResetEverywhere(ctx, &w.PutRequest)
+	if found.IsEmpty() && !isRuledOut {
+		return causal.State{}, coordinator.ErrDeleteAmbiguous
+	}
+	return causal.Merge(causal.Counter, got.State, found), nil
 }
 
 // isWeakerLevel reports whether consistency level r requires fewer replies than the level in the

@@ -174,23 +174,3 @@ func TestLateFirstAttemptReplacesEarlierValues(t *testing.T) {
 		}
 	})
 }
-
-// TestLateResetCancelsLaterIncrement reproduces an exception in docs/reference/edge-cases.md. Increments have no
-// request IDs that could order them after a reset that the other side of a partition has acknowledged.
-func TestLateResetCancelsLaterIncrement(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		c := newSplitCluster(t)
-		time.Sleep(20 * time.Second)
-		o := &overlapCase{c: c}
-		o.bucket, o.key, o.id = "counter", c.keyOnBothSides("counter", "k"), requestID()
-		o.send = sendDelete(func(writeAttempt) []byte { return nil })
-		must(t, o.sendAt(2, pb.Attempt_ATTEMPT_RETRY))
-		time.Sleep(time.Second)
-		must(t, sendIncrement(t.Context(), c, writeAttempt{bucket: o.bucket, key: o.key, id: requestID()}))
-		o.wantContents([]string{"1 expires=false"})
-		must(t, o.sendAt(0, pb.Attempt_ATTEMPT_FIRST))
-		c.Heal()
-		c.Settle()
-		o.wantContents(nil)
-	})
-}
