@@ -9,9 +9,14 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// ErrDeleteAmbiguous means that a retried or late delete or counter reset cannot tell whether a write precedes it.
-var ErrDeleteAmbiguous = errors.New("the item was written at about the time of this request, and nodes that do not " +
+// ErrDeleteAmbiguous means that a retried or late delete cannot tell whether a value precedes it.
+var ErrDeleteAmbiguous = errors.New("the item was written at about the time of this delete, and nodes that do not " +
 	"answer may have completed another attempt" + refusedRetryAdvice)
+
+// ErrResetUnverifiable means that a retried or late counter reset can neither find another attempt nor rule it out.
+// Its client must keep the request ID, because a set with a new ID could add its value a second time.
+var ErrResetUnverifiable = errors.New("the counter has changed recently, and nodes that do not answer may have " +
+	"completed another attempt of this write; retry it with the same request ID")
 
 // LookUpEverywhere asks all nodes that can acknowledge a write about its request ID. A quorum of the owners does
 // not suffice for a sloppy or weak write. The result is one of these:
@@ -32,7 +37,7 @@ func (c *Coordinator) FindResetEverywhere(ctx context.Context, req *PutRequest) 
 	answer := c.askEverywhere(ctx, req, ReadRequest{}, func(reply ReadReply) causal.Lookup {
 		switch {
 		case reply.State.HasTally(req.Write.Counter.Tally):
-			found = reply.State
+			found = reply.State.WithoutWatermarks() // those of a fallback are not valid
 			return causal.LookupApplied
 		case reply.StillStreaming:
 			return causal.LookupInconclusive

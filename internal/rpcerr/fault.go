@@ -146,7 +146,7 @@ func From(err error) *Fault {
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 	case errors.Is(err, coordinator.ErrReplicasFull):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_DISK_FULL
-	case errors.Is(err, coordinator.ErrStalenessUnproven):
+	case errors.Is(err, coordinator.ErrStalenessUnproven), errors.Is(err, coordinator.ErrResetUnverifiable):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE
 	case errors.Is(err, coordinator.ErrSessionBehind):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_SESSION_BEHIND

@@ -137,7 +137,7 @@ func (s *Service) stateToReset(ctx context.Context, w *write, got preRead) (caus
 	}
 	found, isRuledOut := s.coordinator.FindResetEverywhere(ctx, &w.PutRequest)
 	if found.IsEmpty() && !isRuledOut {
-		return causal.State{}, coordinator.ErrDeleteAmbiguous
+		return causal.State{}, coordinator.ErrResetUnverifiable
 	}
 	return causal.Merge(causal.Counter, got.State, found), nil
 }

@@ -3,6 +3,7 @@ package integration
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -58,8 +59,9 @@ func TestLateResetSparesLaterIncrement(t *testing.T) {
 						o.wantSuccess(o.sendAt(nodes[0], pb.Attempt_ATTEMPT_RETRY))
 						time.Sleep(1100 * time.Millisecond)
 						o.increment(nodes[1])
-						if o.sendAt(nodes[1], late) == nil {
-							t.Errorf("%s: the late attempt succeeded", o.key.GetPartitionKey())
+						// After REQUEST_TOO_OLD, a node or an import would repeat a set with a new ID, and add its value twice.
+						if err := o.sendAt(nodes[1], late); !strings.Contains(fmt.Sprint(reasonOf(err), err), "QUORUM_UNAVAILABLE") {
+							t.Errorf("%s: the late attempt returned %v, want QUORUM_UNAVAILABLE", o.key.GetPartitionKey(), err)
 						}
 					})
 				}

@@ -57,7 +57,8 @@ const (
 	Reason_REASON_OUTCOME_UNKNOWN Reason = 10
 	// The request ID is older than the 60-second retry window, so the server cannot determine whether
 	// an earlier attempt was applied. If the metadata key "evicted" is set, the item has instead had too many
-	// writes or retries. Read the item, and use a new ID if the write is still needed. Code: FAILED_PRECONDITION.
+	// writes or retries, or too few nodes answer to rule out another attempt. Read the item, and use a new ID if
+	// the write is still needed. Code: FAILED_PRECONDITION.
 	Reason_REASON_REQUEST_TOO_OLD Reason = 11
 	// The item has reached the limit on the number or total size of its siblings. Read the item, and
 	// write a merged value with the returned context. Code: FAILED_PRECONDITION.
