@@ -297,40 +297,44 @@ func TestExcusedStrandedRetry(t *testing.T) {
 // fallback. The duplicate wins, as docs/reference/edge-cases.md says. It inherits the touch, unless another write
 // has replaced the touched attempt in the meantime.
 func TestExcusedDuplicateWithoutTouch(t *testing.T) {
-	for _, want := range []history.Excuse{history.NoExcuse, replacedBetweenAttempts} {
-		bubble.Test(t, func(t *testing.T) {
-			s := newExcuseScenario(t, 0)
-			s.useLWWBucket()
-			var nodes []int
-			s.item, nodes = s.keyAndPreferenceList("item")
-			s.item.Bucket, s.ownerA, s.fallback = "last", nodes[0], nodes[3]
-			time.Sleep(time.Second) // all nodes learn of the bucket
-			writer, other := s.client(s.ownerA, false), s.client(s.ownerA, true)
-			writer.Bucket, writer.W, other.Bucket = "last", 1, "last"
-			writer.put(s.item, causalContext{})
-			first := s.lastOp(history.Done)
-			other.touch(s.item)
-			if want == replacedBetweenAttempts {
-				other.put(s.item, causalContext{})
-			}
-			s.setSplit(true, s.fallback)
-			time.Sleep(detectionTime)
-			writer.pinToNode(s.fallback).resendOldWrite()
-			duplicate := s.lastOp(history.Done)
-			s.heal(s.fallback)
-
-			replica, touch := s.replica(s.ownerA), other.touches[0]
-			if duplicate.Dot == first.Dot || replica.Versions[0].Dot != duplicate.Dot {
-				t.Fatalf("an owner stores %v, want a duplicate of %s", replica.Versions, formatOp(&first))
-			}
-			expiresAtMs, excuse := touch.expiryAt(replica, first.Write, s.log.Ops())
-			if excuse != want {
-				t.Errorf("the excuse is %q, want %q", excuse, want)
-			}
-			if hasTouch := expiresAtMs >= touch.expiresAtMs; hasTouch != (want == history.NoExcuse) {
-				t.Errorf("with the excuse %q, the duplicate has the touch: %t", want, hasTouch)
-			}
+	for name, want := range map[string]history.Excuse{"required": history.NoExcuse, "replaced": replacedBetweenAttempts} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) { testDuplicateWithoutTouch(t, want) })
 		})
+	}
+}
+
+func testDuplicateWithoutTouch(t *testing.T, want history.Excuse) {
+	s := newExcuseScenario(t, 0)
+	s.useLWWBucket()
+	var nodes []int
+	s.item, nodes = s.keyAndPreferenceList("item")
+	s.item.Bucket, s.ownerA, s.fallback = "last", nodes[0], nodes[3]
+	time.Sleep(time.Second) // all nodes learn of the bucket
+	writer, other := s.client(s.ownerA, false), s.client(s.ownerA, true)
+	writer.Bucket, writer.W, other.Bucket = "last", 1, "last"
+	writer.put(s.item, causalContext{})
+	first := s.lastOp(history.Done)
+	other.touch(s.item)
+	if want == replacedBetweenAttempts {
+		other.put(s.item, causalContext{})
+	}
+	s.setSplit(true, s.fallback)
+	time.Sleep(detectionTime)
+	writer.pinToNode(s.fallback).resendOldWrite()
+	duplicate := s.lastOp(history.Done)
+	s.heal(s.fallback)
+
+	replica, touch := s.replica(s.ownerA), other.touches[0]
+	if duplicate.Dot == first.Dot || replica.Versions[0].Dot != duplicate.Dot {
+		t.Fatalf("an owner stores %v, want a duplicate of %s", replica.Versions, formatOp(&first))
+	}
+	expiresAtMs, excuse := touch.expiryAt(replica, first.Write, s.log.Ops())
+	if excuse != want {
+		t.Errorf("the excuse is %q, want %q", excuse, want)
+	}
+	if hasTouch := expiresAtMs >= touch.expiresAtMs; hasTouch != (want == history.NoExcuse) {
+		t.Errorf("with the excuse %q, the duplicate has the touch: %t", want, hasTouch)
 	}
 }
 
