@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
@@ -36,6 +38,10 @@ func TestTransactionRules(t *testing.T) {
 				s.c, err = client.Open(t.Context(), cluster.Addrs(), client.DialWith(cluster.Dial))
 				s.must(nil, err)
 				defer s.c.Close()
+				s.conn, err = grpc.NewClient("passthrough:///"+cluster.Addrs()[0], grpc.WithContextDialer(cluster.Dial),
+					grpc.WithTransportCredentials(insecure.NewCredentials()))
+				s.must(nil, err)
+				defer s.conn.Close()
 				b, _, err := s.c.CreateBucket(t.Context(), client.Bucket{Name: payer.Bucket, Conflict: client.ConflictLinear})
 				s.must(nil, err)
 				s.bucketID, s.tx = b.ID, s.c.Transactions()
@@ -93,7 +99,16 @@ var transactionScripts = map[string]func(s *txnScript){
 			defer close(committed)
 			return send()
 		})
-		s.mustPay()
+		id, err := s.c.NewRequestID()
+		s.must(nil, err)
+		ctx, cancel := context.WithTimeout(s.Context(), 30*time.Second)
+		defer cancel()
+		s.must(pb.NewTransactionsClient(s.conn).Transact(ctx, &pb.TransactRequest{RequestId: id[:], Actions: []*pb.TransactAction{
+			{Bucket: payer.Bucket, Key: &pb.ItemKey{PartitionKey: payer.Key.Partition}, Write: &pb.TransactAction_Add{Add: -10}},
+			{Bucket: payee.Bucket, Key: &pb.ItemKey{PartitionKey: payee.Key.Partition}, Write: &pb.TransactAction_Add{Add: 10}},
+		}}))
+		s.wantValue(payer, "90")
+		s.wantValue(payee, "10")
 	},
 	"lost-commit-reply": func(s *txnScript) {
 		s.interceptOnce("commit", func(send func() error) error { return errors.Join(send(), errInjected) })
@@ -135,7 +150,13 @@ var transactionScripts = map[string]func(s *txnScript){
 	"record-expires-during-read": func(s *txnScript) {
 		s.payWithoutUnlock("apply payee")
 		s.beforeStep("read record", func() { time.Sleep(12 * time.Minute) })
-		s.wantValue(payee, "10")
+		ctx, cancel := context.WithTimeout(s.Context(), 30*time.Minute)
+		defer cancel()
+		got, err := pb.NewKVClient(s.conn).Get(ctx, &pb.GetRequest{Bucket: payee.Bucket, Key: &pb.ItemKey{PartitionKey: payee.Key.Partition}})
+		s.must(nil, err)
+		if v := got.GetVersions(); len(v) != 1 || string(v[0].GetValue()) != "10" {
+			s.Errorf("payee has %v, want 10", v)
+		}
 	},
 	"expiry-while-locked": func(s *txnScript) {
 		s.must(nil, s.setPayer("100", client.TTL(time.Second)))
@@ -232,6 +253,8 @@ type txnScript struct {
 	tx       client.Transactions
 	bucketID uint64
 	hooks    sync.Map // maps the results of txnStepName to stepHooks
+	// conn is for requests that a script holds up. c would retry them, and the retry could hide a wrong result.
+	conn *grpc.ClientConn
 }
 
 // stepHook intercepts a transaction step. Calling send performs the step; the hook may do so at any
