@@ -130,7 +130,7 @@ var singleItemBugs = []Bug{
 		Description: "a node's counter writer sends only its last increment",
 	},
 	{
-		Name: "count-rejected-increment", DetectingTest: dataTypesTest,
+		Name: "count-rejected-increment", DetectingTest: dataTypesTest, TestSchedule: 3,
 		Description: "a node's counter writer keeps a rejected increment in its total",
 	},
 	{
@@ -138,7 +138,7 @@ var singleItemBugs = []Bug{
 		Description: "a newer tombstone hides a concurrent add",
 	},
 	{
-		Name: "remove-unobserved", SwarmSeed: 7, DetectingTest: dataTypesTest,
+		Name: "remove-unobserved", SwarmSeed: 7, DetectingTest: dataTypesTest, SeedSchedule: 2,
 		Description: "a remove covers adds that it has not read",
 	},
 	{
@@ -146,7 +146,7 @@ var singleItemBugs = []Bug{
 		Description: "index entries are written in a separate batch",
 	},
 	{
-		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest, SeedSchedule: 2,
+		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest, SeedSchedule: 4,
 		Description: "repair does not update index entries",
 	},
 	{
@@ -202,11 +202,11 @@ var singleItemBugs = []Bug{
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
-		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 2,
+		Name: "keep-actor-over-restart", DetectingSeed: 56,
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
-		Name: "keep-actor-after-drop", DetectingSeed: 23,
+		Name: "keep-actor-after-drop", DetectingSeed: 23, SeedSchedule: 2,
 		Description: "an item reuses its actor after hinted handoff deleted its record",
 	},
 	{
@@ -262,11 +262,11 @@ var singleItemBugs = []Bug{
 		Description: "a batch read returns the local state although another replica's digest differs",
 	},
 	{
-		Name: "token-omits-writes", SwarmSeed: 23, DetectingTest: guaranteesTest,
+		Name: "token-omits-writes", SwarmSeed: 23, DetectingTest: guaranteesTest, SeedSchedule: 3,
 		Description: "a session token does not record writes, which breaks read-your-writes",
 	},
 	{
-		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 4,
+		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 2,
 		Description: "a session token does not record reads, which breaks monotonic reads",
 	},
 	{
@@ -274,7 +274,7 @@ var singleItemBugs = []Bug{
 		Description: "a coordinator does not fetch the session's versions, which breaks monotonic writes",
 	},
 	{
-		Name: "clock-ignores-token", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 11,
+		Name: "clock-ignores-token", SwarmSeed: 2, DetectingTest: guaranteesTest,
 		Description: "a write's timestamp may precede the session's reads, which breaks writes-follow-reads",
 	},
 	{
@@ -438,7 +438,7 @@ var singleItemBugs = []Bug{
 		Description: "an undo writes back only one of an item's siblings",
 	},
 	{
-		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Down", SeedSchedule: 2,
+		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Down",
 		SwarmSeed: 2, Checker: "exactness",
 		Description: "the first log segment of a new or restarted node makes all times that it spans inexact",
 	},

@@ -71,7 +71,7 @@ var dynamoDBBugs = []Bug{
 		Description: "a publisher takes another's batch for its own",
 	},
 	{
-		Name: "stream-late-head", DetectingTest: "TestCompetingPublishers", TestSchedule: 4,
+		Name: "stream-late-head", DetectingTest: "TestCompetingPublishers", TestSchedule: 5,
 		Description: "a publisher reads the head after the items",
 	},
 	{
@@ -83,7 +83,7 @@ var dynamoDBBugs = []Bug{
 		Description: "a batch has the records of a partition key item by item",
 	},
 	{
-		Name: "stream-one-query", DetectingTest: "TestOrderOfWritesDuringPass/new_item", TestSchedule: 2,
+		Name: "stream-one-query", DetectingTest: "TestOrderOfWritesDuringPass/new_item",
 		Description: "a record is published before a second query has looked for earlier ones",
 	},
 	{
