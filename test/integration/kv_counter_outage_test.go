@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/tools/doctor"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/replica"
@@ -142,7 +143,9 @@ func TestLargestCounterIsRestored(t *testing.T) {
 // minutes, and a new client does so every five seconds.
 func TestCounterThroughSixHourOutage(t *testing.T) {
 	long.Test(t)
-	testcluster.Test(t, func(t *testing.T) {
+	t.Parallel()
+	const outage = 6 * time.Hour
+	bubble.TestLasting(t, outage, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
 			cfg.Partitions = config.Default().Partitions
 		}})
@@ -165,7 +168,7 @@ func TestCounterThroughSixHourOutage(t *testing.T) {
 			bytes += out.BytesSent() + back.BytesSent() - before
 			total++
 		}
-		for minute := range 6 * 60 {
+		for minute := range int(outage / time.Minute) {
 			before := total
 			bytes = 0
 			for second := minute * 60; second < (minute+1)*60; second++ {

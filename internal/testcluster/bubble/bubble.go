@@ -21,7 +21,14 @@ const tick = time.Second
 // goroutines blocked, or else for ten minutes.
 func Test(t *testing.T, f func(*testing.T)) {
 	t.Helper()
-	w := watchdog{interval: 20 * time.Second, maxFakeTime: time.Hour, patience: 30, patienceIfBlocked: 6}
+	TestLasting(t, 0, f)
+}
+
+// TestLasting is Test for a test that is busy for d of fake time, which on a slow machine can take more
+// than ten minutes of real time. The watchdog's hour begins after d.
+func TestLasting(t *testing.T, d time.Duration, f func(*testing.T)) {
+	t.Helper()
+	w := watchdog{interval: 20 * time.Second, maxFakeTime: d + time.Hour, patience: 30, patienceIfBlocked: 6}
 	w.onHang = func(h hang) {
 		// The hung test cannot be made to return, so t could not report it.
 		fmt.Fprintf(os.Stderr, "%s--- FAIL: %s (hung)\n%s", h.stacks(), t.Name(), h.summary())
