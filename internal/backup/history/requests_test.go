@@ -210,15 +210,17 @@ func TestUnusedFullBackupsCannotFailAPlan(t *testing.T) {
 			w.writeRangeBackup(archive.Range{FirstLeaf: first, LastLeaf: first + parts - 1,
 				LowWatermark: boundaryAt(i), End: boundaryAt(i + 1)}, testWrite{first, "x", withinSecond(0)})
 		}
+		// The unused headers fail at once. After a delay, the plan could cancel those reads before they are counted.
 		var unused atomic.Int64
-		w.backend.SetFailureHook(func(operation, name string) error {
-			if n, _ := archive.ParseName(name); operation == "read" && strings.HasPrefix(name, "base/") && n.End <= boundaryAt(needed) {
-				return []error{store.ErrCold, store.ErrNotFound, io.ErrUnexpectedEOF}[unused.Add(1)%3]
+		var failing memarchive.Overrides
+		slow := slowReads(w.backend.Store(), new(peakMeter))
+		failing.Read = func(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
+			if n, _ := archive.ParseName(name); strings.HasPrefix(name, "base/") && n.End <= boundaryAt(needed) {
+				return nil, []error{store.ErrCold, store.ErrNotFound, io.ErrUnexpectedEOF}[unused.Add(1)%3]
 			}
-			return nil
-		})
-		var inFlight peakMeter
-		cut := planWholeLog(t, slowReads(w.backend.Store(), &inFlight), 7)
+			return slow.Read(ctx, name, from, size)
+		}
+		cut := planWholeLog(t, failing.Apply(slow), 7)
 		if n, err := countItems(t.Context(), cut); err != nil || n != needed || len(cut.DamageErrors()) > 0 {
 			t.Errorf("got %d items, %v and the damage %v", n, err, cut.DamageErrors())
 		}
