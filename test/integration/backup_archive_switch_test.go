@@ -118,7 +118,11 @@ func TestArchiveSwitchNodeByNodeAndBack(t *testing.T) {
 		if err == nil {
 			t.Error("a time that only the other archive has was accepted")
 		}
-		must(t, os.Remove(early))
+		packs, err := filepath.Glob(filepath.Join(filepath.Dir(early), "*+*")) // a pack may hold a copy
+		must(t, err)
+		for _, path := range append(packs, early) {
+			must(t, os.Remove(path))
+		}
 		if problems := verifyArchive(t, c.first).Problems; len(problems) != 1 {
 			t.Errorf("want one problem for a loss before the switch, got %v", problems)
 		}
