@@ -180,7 +180,7 @@ func (c *exactnessCheck) isHarmless(ctx context.Context, s locatedSegment) (bool
 // predatesNode reports whether s is the first segment of a node that was created after c.at. Up to release
 // 0.5, a node that starts before it is added dates that segment from when backups were enabled.
 func (c *exactnessCheck) predatesNode(ctx context.Context, s locatedSegment) bool {
-	if s.End.Time().Sub(c.at.Time()) < maxRestartOverlap {
+	if s.End.Time().Sub(c.at.Time()) < MaxRestartOverlap {
 		return false // the node may already have coordinated writes
 	}
 	for n, header := range c.history.sampledHeaders {

@@ -155,8 +155,7 @@ func (l *nodeLog) end() causal.HLC   { return l.names[len(l.names)-1].End }
 func (h *History) Gaps() []Gap {
 	h.evidence.mu.Lock()
 	defer h.evidence.mu.Unlock()
-	gaps := slices.Concat(h.coverageGaps, h.rollbackGaps())
-	var logGaps []Gap
+	gaps, logGaps := slices.Clone(h.coverageGaps), h.rollbackGaps()
 	start := causal.MaxHLC
 	for i := range h.nodeLogs {
 		l := &h.nodeLogs[i]

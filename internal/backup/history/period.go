@@ -18,7 +18,7 @@ import (
 
 const (
 	// earlyMargin is how long before a period the log must be free of gaps. It exceeds clockOffsetMargin (see
-	// lookbackStart) and maxRestartOverlap.
+	// lookbackStart) and MaxRestartOverlap.
 	earlyMargin = 6 * time.Second
 	// lateMargin is how much log after a period is listed. It includes the pack that holds the period's end,
 	// and maxProofHeadersPerNode objects of an idle node.

@@ -33,11 +33,11 @@ import (
 // find the first segment that the process wrote itself.
 const maxInitialLogObjects = 8
 
-// maxRestartOverlap is a safety margin for quick restarts. The old process's last writes can have
+// MaxRestartOverlap is a safety margin for quick restarts. The old process's last writes can have
 // timestamps up to this long after the end of the new process's first segment. The end of that
 // segment is rounded down to a whole second, the new process's HLC can lag, and the nodes' clocks
 // differ.
-const maxRestartOverlap = 3 * time.Second
+const MaxRestartOverlap = 3 * time.Second
 
 // downtime is a period in which a node seems to have uploaded nothing, judging by its log objects
 // that are still in the archive.
@@ -236,9 +236,11 @@ func (h *History) rollbackGaps() (out []Gap) {
 			// The old process's last writes can have timestamps slightly after d.End, so extend the
 			// gap. Do not extend it if the objects are missing only because they were pruned.
 			if h.completeLogSpans.Overlaps(d.Span) {
-				span.End = archive.BoundaryBefore(d.End.Next().Time().Add(maxRestartOverlap))
+				span.End = archive.BoundaryBefore(d.End.Next().Time().Add(MaxRestartOverlap))
 			}
-			out = append(out, Gap{Description: description, Span: span})
+			// The missing objects were written before the restart, however far the gap extends.
+			switched := precedesAny(h.nodeSwitches(d.log.node), d.End, d.Span)
+			out = append(out, Gap{Description: description, Span: span, PrecedesSwitch: switched})
 			break
 		}
 	}

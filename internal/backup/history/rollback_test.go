@@ -2,6 +2,7 @@ package history
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -144,6 +145,47 @@ func TestIntactRestartsHaveNoGaps(t *testing.T) {
 			}
 			if _, err := h.PlanChangesFromLog(t.Context(), Bucket{ID: 7}, boundaryAt(0), boundaryAt(39)); err != nil {
 				t.Error(err)
+			}
+		})
+	}
+}
+
+// A node that restarts in order to switch archives leaves its previous process's last objects in the
+// other archive. That resembles a loss behind a rollback.
+func TestSwitchExplainsTheGapBeforeARestart(t *testing.T) {
+	note := func(node byte, from, end int) archive.Switch {
+		return archive.Switch{Node: [16]byte{node}, Span: archive.Span{From: boundaryAt(from), End: boundaryAt(end)}}
+	}
+	emptied := note(2, 10, 30)
+	emptied.WasEmptied = true
+	for name, c := range map[string]struct {
+		notes []archive.Switch
+		want  bool
+	}{
+		"the node switches last":        {[]archive.Switch{note(1, -9, 29), note(2, 10, 30)}, true},
+		"the node returns much later":   {[]archive.Switch{note(1, -900, -600), note(2, -900, 35)}, true},
+		"the node wrote no note":        {[]archive.Switch{note(1, -9, 30)}, true},
+		"the restart follows the note":  {[]archive.Switch{note(1, -9, 35), note(2, -9, 29)}, false},
+		"the restart precedes the note": {[]archive.Switch{note(2, 31, 38)}, false},
+		"the archive was emptied":       {[]archive.Switch{emptied}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			place := restartScenario{diskArchivedUntil: 5}.writeArchive(t)
+			for _, text := range place.Names() {
+				if n, _ := archive.ParseName(text); n.ProcessID == 21 && n.End > boundaryAt(10) {
+					place.MutateObject(text, func([]byte) []byte { return nil })
+				}
+			}
+			for _, sw := range c.notes {
+				place.MutateObject(testKey.SwitchName(sw), func([]byte) []byte { return []byte("unread") })
+			}
+			gaps := mustReadHistory(t, place).Gaps()
+			i := slices.IndexFunc(gaps, func(g Gap) bool { return strings.Contains(g.Description, "segments after") })
+			if i < 0 || gaps[i].Span.End != boundaryAt(33) {
+				t.Fatalf("the gaps are %v, want one that ends 3 seconds after the restart", gaps)
+			}
+			if gaps[i].PrecedesSwitch != c.want {
+				t.Errorf("PrecedesSwitch is %t for %v", !c.want, gaps[i])
 			}
 		})
 	}

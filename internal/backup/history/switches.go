@@ -49,13 +49,19 @@ func precedesAny(switches []archive.Switch, writtenAt causal.HLC, affected archi
 	})
 }
 
-// markSwitched sets PrecedesSwitch in the gaps of a node's log, and returns them. The node's own notes
+// nodeSwitches returns the notes that can explain the missing objects of one node. The node's own notes
 // take priority, because the note of a peer that was down for long spans all of that time.
-func (h *History) markSwitched(node [16]byte, gaps []Gap) []Gap {
+func (h *History) nodeSwitches(node [16]byte) []archive.Switch {
 	switches := slices.DeleteFunc(slices.Clone(h.switches), func(sw archive.Switch) bool { return sw.Node != node })
 	if len(switches) == 0 {
-		switches = h.clusterSwitches() // the node may have failed before it wrote a note
+		return h.clusterSwitches() // the node may have failed before it wrote a note
 	}
+	return switches
+}
+
+// markSwitched sets PrecedesSwitch in the gaps of a node's log, and returns them.
+func (h *History) markSwitched(node [16]byte, gaps []Gap) []Gap {
+	switches := h.nodeSwitches(node)
 	for i, g := range gaps {
 		gaps[i].PrecedesSwitch = precedesAny(switches, g.Span.End, g.Span)
 	}
