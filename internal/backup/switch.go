@@ -221,9 +221,14 @@ func (s *archiveSwitcher) advance(ctx context.Context, logStart, logEnd causal.H
 		s.archiver.discardPack.Store(true)
 		_, s.state.end = s.archiver.uploadedLogBounds()
 	}
+	// If the node restarted in order to switch, its gap can end later than its first log object.
+	gapsEnd := archive.BoundaryBefore(s.state.end.Next().Time().Add(history.MaxRestartOverlap))
+	if s.opts.Clock.Peek() <= gapsEnd {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	if fullBackupRequiredAt(s.opts.Metadata.Snapshot().Archiving) < s.state.end {
+	if fullBackupRequiredAt(s.opts.Metadata.Snapshot().Archiving) < gapsEnd {
 		if _, err := s.opts.Metadata.RequestFullBackup(ctx); err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	archivehistory "github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
@@ -81,7 +82,26 @@ func (c *switchingCluster) wantUsable(cfg config.Config) {
 	if problems := verifyArchive(c.t, cfg).Problems; len(problems) > 0 {
 		c.t.Fatalf("the archive has problems: %v", problems)
 	}
+	c.wantFullBackupAfterGaps(cfg)
 	c.wantRestorable()
+}
+
+// wantFullBackupAfterGaps checks that no gap of a switch can reach the last request for a full backup.
+// Whether a restart leaves such a gap depends on timing, so the check uses the switch notes.
+func (c *switchingCluster) wantFullBackupAfterGaps(cfg config.Config) {
+	c.t.Helper()
+	s, secret, folder := openArchiveFolder(c.t, cfg)
+	var last time.Time
+	for entry, err := range s.Sub(folder).List(c.t.Context(), archive.SwitchPrefix, "") {
+		must(c.t, err)
+		if sw, ok := secret.ParseSwitchName(entry.Name); ok && sw.Span.End.Time().After(last) {
+			last = sw.Span.End.Time()
+		}
+	}
+	requested := time.UnixMilli(c.describeArchive(0).GetFullBackup().GetRequestedMs())
+	if last.IsZero() || requested.Sub(last) < archivehistory.MaxRestartOverlap {
+		c.t.Errorf("the switch ended at %v, and the full backup was requested at %v", last, requested)
+	}
 }
 
 func (c *switchingCluster) wantRestorable() {
