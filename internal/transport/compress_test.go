@@ -68,7 +68,8 @@ func echoValues(t *testing.T, from, to string, bulk bool, values [][]byte) echoT
 		call = p.CallBulk
 	}
 	payload := 0
-	for _, v := range values {
+	// A frame is counted after it is sent, and its reply can arrive first. The last value is therefore empty.
+	for _, v := range slices.Concat(values, [][]byte{nil}) {
 		reply, err := call(timeoutContext(t, time.Minute), peerTwo, readRequest(string(v)))
 		if err != nil || !bytes.Equal(reply.GetRead().GetState(), v) {
 			t.Fatalf("a value of %d bytes returned as %d: %v", len(v), len(reply.GetRead().GetState()), err)
