@@ -2,6 +2,7 @@ package inflight
 
 import (
 	"errors"
+	"hash/maphash"
 	"strconv"
 	"testing"
 	"time"
@@ -13,6 +14,10 @@ func limitTen() int { return 10 }
 // rejected, the first user is temporarily limited to half.
 func TestUserLimiter(t *testing.T) {
 	s, now := NewUserLimiter(), time.Unix(1000, 0)
+	// Users whose names collide share a limit.
+	for maphash.String(s.seed, "greedy")%numStripes == maphash.String(s.seed, "modest")%numStripes {
+		s = NewUserLimiter()
+	}
 	take := func(user string, kind RequestKind) (UserSlot, bool) {
 		t.Helper()
 		slot, err := s.Acquire(user, kind, limitTen, now)
