@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 
-	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/identity"
@@ -171,19 +170,6 @@ func newGate(perUser bool) *Gate {
 	})
 }
 
-// shareLimit reports whether the names of two users collide in a gate's randomly seeded hash.
-func shareLimit(t *testing.T, g *Gate, users ...string) bool {
-	oneSlotEach := func() int { return 2 }
-	for _, user := range users {
-		slot, err := g.userLimits.Acquire(CallerName(userContext(t, user)), inflight.Streaming, oneSlotEach, time.Now())
-		if err != nil {
-			return true
-		}
-		defer slot.Release()
-	}
-	return false
-}
-
 // TestPerUserLimit checks that a user who competes with others gets at most half of the node's
 // request slots. The limit applies only if permissions are enforced.
 func TestPerUserLimit(t *testing.T) {
@@ -203,7 +189,7 @@ func TestPerUserLimit(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := newGate(c.perUser)
-			for shareLimit(t, g, "greedy", "modest") {
+			for usersCollide(g, "greedy", "modest") {
 				g = newGate(c.perUser)
 			}
 			var running []func(error) error

@@ -168,8 +168,10 @@ func TestWaitingRequestsFillOnlyTheirMemory(t *testing.T) {
 // usersCollide reports whether the gate's random hash gives two users the same limit.
 func usersCollide(g *Gate, a, b string) bool {
 	one := func() int { return 1 }
-	_, _ = g.userLimits.Acquire(a, inflight.Streaming, one, time.Now())
-	_, err := g.userLimits.Acquire(b, inflight.Streaming, one, time.Now())
+	first, _ := g.userLimits.Acquire(a, inflight.Streaming, one, time.Now())
+	defer first.Release()
+	second, err := g.userLimits.Acquire(b, inflight.Streaming, one, time.Now())
+	second.Release()
 	return err != nil
 }
 
