@@ -115,6 +115,47 @@ func TestRetryAfterALostReply(t *testing.T) {
 	})
 }
 
+// A call that backs off must not return to a node that lacks replicas, because a second refusal ends the call.
+func TestBackoffAvoidsIsolatedNode(t *testing.T) {
+	key := client.NewKey("k", "")
+	for method, put := range map[string]func(context.Context, *client.Client) error{
+		"Put": func(ctx context.Context, c *client.Client) error {
+			_, err := c.Put(ctx, bucket, key, nil)
+			return err
+		},
+		"BatchPut": func(ctx context.Context, c *client.Client) error {
+			return c.BatchPut(ctx, bucket, []client.PutItem{{Key: key}})[0].Err
+		},
+	} {
+		t.Run(method, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := startCluster(t, 3)
+				c, owners := openClient(t, cluster), cluster.Owners(t, key.Partition)
+				isolated, busy := owners[0], owners[1]
+				isolated.Intercept(func(_ context.Context, called string, _ any) error {
+					if called != method {
+						return nil
+					}
+					return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
+				})
+				var hasRefused atomic.Bool
+				busy.Intercept(func(_ context.Context, called string, _ any) error {
+					if called != method || hasRefused.Swap(true) {
+						return nil
+					}
+					return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_OVERLOADED, "overloaded")
+				})
+				if err := put(t.Context(), c); err != nil {
+					t.Fatal(err)
+				}
+				if i, b := isolated.Calls(method), busy.Calls(method); i != 1 || b != 2 {
+					t.Errorf("the isolated node got %d attempts and the busy one %d, want 1 and 2", i, b)
+				}
+			})
+		})
+	}
+}
+
 // If an attempt may have been applied, the outcome stays unknown even if a later one is rejected.
 func TestRejectionAfterUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
