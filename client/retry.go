@@ -63,6 +63,15 @@ func (a failedAttempt) exemptFromBudget() bool {
 	return !a.maybeSent && a.err.Reason == "" || a.err.fromOtherCluster()
 }
 
+// isLocalRefusal reports whether a node has refused the call for a reason that may not apply to other nodes.
+func (a failedAttempt) isLocalRefusal() bool {
+	switch a.err.Reason {
+	case reasonNotReady, reasonQuorumUnavailable, reasonDiskFull:
+		return true
+	}
+	return a.err.tryNextNode
+}
+
 // retryActionFor decides how to proceed after a failed attempt.
 func (a failedAttempt) retryActionFor(k retrySafety) retryAction {
 	if k == kindNonIdempotent && !a.hadNoEffect() || a.err.Is(ErrClosed) {

@@ -115,6 +115,66 @@ func TestRetryAfterALostReply(t *testing.T) {
 	})
 }
 
+// One node's refusals must not drain the retry budget, or every call that reaches it first would fail.
+func TestRefusingNodeFailsNoCall(t *testing.T) {
+	refusal := func(reason pb.Reason) error { return memcluster.ServerError(codes.Unavailable, reason, "no luck") }
+	for name, refusal := range map[string]error{
+		"isolated":  refusal(pb.Reason_REASON_QUORUM_UNAVAILABLE),
+		"full":      refusal(pb.Reason_REASON_DISK_FULL),
+		"not ready": refusal(pb.Reason_REASON_NOT_READY),
+		"old":       memcluster.ServerError(codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT, "corrupt"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := startCluster(t, 3)
+				c, refusing := openClient(t, cluster), cluster.Owners(t, []byte("k"))[0]
+				refusing.Intercept(func(_ context.Context, method string, _ any) error {
+					if method != "Put" {
+						return nil
+					}
+					return refusal
+				})
+				const numCalls = 150 // more than the retry budget allows
+				for i := range numCalls {
+					if _, err := c.Set(t.Context(), bucket, client.NewKey("k", strconv.Itoa(i)), nil); err != nil {
+						t.Fatalf("call %d: %v", i, err)
+					}
+					if name == "not ready" {
+						time.Sleep(1500 * time.Millisecond) // until a probe has cleared the node's failure
+					}
+				}
+				if n := refusing.Calls("Put"); n != numCalls {
+					t.Errorf("the node refused %d calls, want %d", n, numCalls)
+				}
+			})
+		})
+	}
+}
+
+// When all nodes refuse, the budget pays for every further round.
+func TestRefusingClusterDrainsRetryBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
+		cluster.Intercept(func(_ context.Context, method string, _ any) error {
+			if method != "Put" {
+				return nil
+			}
+			return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "starting")
+		})
+		for i := range 101 {
+			want := 6
+			if i == 100 {
+				want = 3
+			}
+			_, err := c.Put(t.Context(), bucket, client.NewKey("k", ""), nil)
+			if e, ok := errors.AsType[*client.Error](err); !ok || e.Tries != want {
+				t.Fatalf("call %d: got %#v, want an error after %d attempts", i, err, want)
+			}
+		}
+	})
+}
+
 // A call that backs off must not return to a node that lacks replicas, because a second refusal ends the call.
 func TestBackoffAvoidsIsolatedNode(t *testing.T) {
 	key := client.NewKey("k", "")
@@ -154,6 +214,40 @@ func TestBackoffAvoidsIsolatedNode(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The same holds if the Client is avoiding the other nodes, because they have just failed or are slow.
+func TestBackoffPrefersAvoidedNodesToIsolatedNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 3)
+		c, key := openClient(t, cluster), client.NewKey("k", "")
+		const isolated, notReady = pb.Reason_REASON_QUORUM_UNAVAILABLE, pb.Reason_REASON_NOT_READY
+		// The first round marks all nodes as failed.
+		answers := [][]pb.Reason{{notReady, isolated, isolated}, {notReady, pb.Reason_REASON_OVERLOADED}, {notReady}}
+		owners := cluster.Owners(t, key.Partition)
+		for i, reasons := range answers {
+			var numCalls atomic.Int32
+			owners[i].Intercept(func(_ context.Context, method string, _ any) error {
+				if method == "Ring" && numCalls.Load() > 0 { // an answer would clear the mark
+					return memcluster.ServerError(codes.Unavailable, notReady, "no luck")
+				}
+				if method != "Put" {
+					return nil
+				}
+				if n := int(numCalls.Add(1)); n <= len(reasons) {
+					time.Sleep(time.Millisecond) // let earlier Ring calls end
+					return memcluster.ServerError(codes.Unavailable, reasons[n-1], "no luck")
+				}
+				return nil
+			})
+		}
+		if _, err := c.Put(t.Context(), bucket, key, nil); err != nil {
+			t.Fatal(err)
+		}
+		if n := owners[0].Calls("Put"); n != 2 {
+			t.Errorf("the isolated node got %d attempts, want 2", n)
+		}
+	})
 }
 
 // If an attempt may have been applied, the outcome stays unknown even if a later one is rejected.
