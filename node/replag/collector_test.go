@@ -21,18 +21,19 @@ type twoRegions struct {
 	ids []ring.NodeID
 
 	mu      sync.Mutex
-	rng     *rand.Rand
-	hung    ring.NodeID // answers no request
-	stuck   ring.NodeID // has delivered no write since stuckAt
+	rngs    map[ring.NodeID]*rand.Rand // one per peer, so that its draws do not depend on the order of the requests
+	hung    ring.NodeID                // answers no request
+	stuck   ring.NodeID                // has delivered no write since stuckAt
 	stuckAt time.Time
 }
 
 func newTwoRegions() *twoRegions {
-	r := &twoRegions{rng: rand.New(rand.NewPCG(1, 2))}
+	r := &twoRegions{rngs: make(map[ring.NodeID]*rand.Rand)}
 	for i := 1; i < 300; i++ {
 		var id ring.NodeID
 		binary.BigEndian.PutUint16(id[:], uint16(i))
 		r.ids = append(r.ids, id)
+		r.rngs[id] = rand.New(rand.NewPCG(1, uint64(i)))
 	}
 	return r
 }
@@ -45,7 +46,7 @@ func (r *twoRegions) Name(id ring.NodeID) string {
 
 func (r *twoRegions) ask(ctx context.Context, id ring.NodeID) (*pb.DeliveryReport, error) {
 	r.mu.Lock()
-	luck, delay := r.rng.IntN(100), time.Millisecond
+	luck, delay := r.rngs[id].IntN(100), time.Millisecond
 	report := &pb.DeliveryReport{WallMs: time.Now().UnixMilli(), PendingMs: 10}
 	if id == r.stuck {
 		report.PendingMs = time.Since(r.stuckAt).Milliseconds() + 1
