@@ -118,3 +118,13 @@ func (p *retryState) awaitRateQuota(ctx context.Context, rejection *Error) bool 
 	p.attemptTimeout = min(p.attemptTimeout, p.call.attemptTimeout) // every attempt doubles it
 	return true
 }
+
+// rateLimitMemory is how long a Client expects further RATE_QUOTA errors after one.
+const rateLimitMemory = 10 * time.Second
+
+// wantsPromptRejection reports whether an attempt should carry a short deadline because the user is at a rate
+// quota. A node may hold back a request with a distant deadline, and a few of those fill the concurrency limit.
+func (p *retryState) wantsPromptRejection(e *endpoint, now time.Time) bool {
+	at := p.client.rateLimitedAt.Load()
+	return at != nil && now.Sub(*at) < rateLimitMemory && p.call.attemptTimeout > 0 && !p.movesLargeValue(e)
+}

@@ -34,7 +34,8 @@ func (a *openAttempt[T]) planOverlap() context.Context {
 	}
 	// Under last-write-wins, a node assumes that no retry overtakes a first attempt before its deadline. If
 	// one did, a node that resumes from a pause would let the first attempt overwrite newer writes.
-	if !a.history.maybeApplied && a.silenceLimit < maxFirstAttemptAge && p.mayWriteLastWriteWins() {
+	if !a.history.maybeApplied && a.silenceLimit < maxFirstAttemptAge &&
+		(p.mayWriteLastWriteWins() || p.wantsPromptRejection(a.endpoint, a.start)) {
 		a.sendCtx = earlyDeadline{a.ctx, a.start.Add(a.silenceLimit)}
 		return &a.sendCtx
 	}

@@ -40,7 +40,7 @@ func inBackground(goroutines int, work func(goroutine int)) (stop func()) {
 }
 
 func TestConcurrentDeletesLeaveClientUsable(t *testing.T) {
-	for _, nodes := range []int{1, 3} { // a client with one node has no attempt timeouts
+	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) { testConcurrentDeletes(t, nodes) })
 	}
 }
@@ -49,7 +49,13 @@ func testConcurrentDeletes(t *testing.T, nodes int) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, ctx := startSecureClusterWith(t, testcluster.Options{Nodes: nodes}, func(*config.Config) {}), t.Context()
 		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 20})
-		app := c.Client(client.WithTLS(c.tlsFor("app")))
+		var numHeld atomic.Int64 // attempts that the client's concurrency limit takes for a sign of overload
+		countHeld := func(_ context.Context, a client.TracedAttempt) {
+			if a.Took > 100*time.Millisecond {
+				numHeld.Add(1)
+			}
+		}
+		app := c.Client(client.WithTLS(c.tlsFor("app")), client.Trace(client.Tracer{Attempt: countHeld}))
 		defer inBackground(1, func(int) {
 			wantOK(t, "a put", errOf(app.Put(ctx, "default", key(time.Now()), nil, client.Timeout(time.Second))))
 			time.Sleep(time.Second)
@@ -59,6 +65,10 @@ func testConcurrentDeletes(t *testing.T, nodes int) {
 			wantOK(t, "a delete", errOf(app.Delete(ctx, "default", key(serial.Add(1)))))
 			return 1
 		}), 20)
+		// Until the client sees its first rejection, each node may hold one delete.
+		if got := numHeld.Load(); got > int64(nodes) {
+			t.Errorf("the nodes held %d attempts, want at most %d", got, nodes)
+		}
 	})
 }
 
