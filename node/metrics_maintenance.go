@@ -51,7 +51,7 @@ func (m metricSource) RebalanceStats() telemetry.Rebalance {
 func (m metricSource) MissingRequiredRanges() int { return m.n.rangeStreamer.MissingRanges().Required }
 
 // MissedRestores returns the number of restored buckets whose items this node is still fetching.
-func (m metricSource) MissedRestores() int { return m.n.backup.MissedRestores() }
+func (m metricSource) MissedRestores() int { return m.n.backup.Restorer.MissedRestores() }
 
 // RebuildingPartitions returns the number of local replicas that are being rebuilt.
 func (m metricSource) RebuildingPartitions() (count int) {

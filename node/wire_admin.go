@@ -1,7 +1,7 @@
 package node
 
 import (
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/undo"
 	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/node/activity"
@@ -14,7 +14,7 @@ func (n *Node) openAdmin() {
 	n.tasks = task.New(n.cfg.Name, n.opts.Now)
 	n.undoItemStore.ItemStore = n.kv
 	undoRunner := undo.New(undo.Options{
-		FS: n.store.Disk().ScratchFS(), Dir: n.opts.FS.PathJoin(n.cfg.Dir, backup.UndoDir),
+		FS: n.store.Disk().ScratchFS(), Dir: n.opts.FS.PathJoin(n.cfg.Dir, restore.UndoDir),
 		Items: &n.undoItemStore, Tasks: n.tasks,
 		Metadata: n.metadataManager, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
 	})

@@ -96,7 +96,7 @@ func (n *Node) openRangeStreamer() {
 		Watermarks: n.watermarks, Budget: n.backgroundBudget, RequestTimeout: n.cfg.RequestTimeout, Rand: n.jitterRand,
 		Logger: n.log,
 		AwaitsRestoredItems: func(group int, token ring.Token) bool { // n.backup is created later
-			return n.backup.AwaitsRestoredItems(group, token)
+			return n.backup.Restorer.AwaitsRestoredItems(group, token)
 		},
 	})
 	n.store.Disk().DeferRepairsOf(n.rangeStreamer)

@@ -1,7 +1,7 @@
 package node
 
 import (
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/replica"
@@ -24,7 +24,7 @@ func (n *Node) openPeers(l *listeners, undo *cleanupStack) {
 
 // openReplicas creates the local replica and the client for the replicas on other nodes.
 func (n *Node) openReplicas() {
-	n.restoredBuckets = backup.LoadRestoredBuckets(n.store, n.log)
+	n.restoredBuckets = restore.LoadRestoredBuckets(n.store, n.log)
 	n.replicas = replica.New(replica.Options{
 		Cluster: n.view, Store: n.store, Clock: n.clock, ClockGuard: n.clockGuard, Gate: n.admission, Peers: n.peers,
 		Workers: n.workers, Metrics: n.metrics, StreamingTracker: n.rangeStreamer, ChangeWaiters: &n.changeWaiters,

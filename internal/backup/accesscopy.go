@@ -7,11 +7,10 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/security/auth"
 )
 
 const (
@@ -145,24 +144,25 @@ func (ac *authArchiver) uploadSnapshot(ctx context.Context) error {
 	}
 	// If the listing lacks the copy that was recorded before it, that copy is lost or in another archive.
 	expected, _ := ac.opts.Metadata.UsersBackup()
-	copies, err := listAccessCopies(ctx, st.Sub(ClusterFolder(ac.opts.Metadata.Snapshot().ClusterID)), key)
+	folder := st.Sub(store.ClusterFolder(ac.opts.Metadata.Snapshot().ClusterID))
+	copies, err := restore.ListAccessCopies(ctx, folder, key)
 	if err != nil {
 		return err
 	}
-	if last := len(copies.names) - 1; last >= 0 {
-		newest, err := copies.read(ctx, last)
-		if err != nil && !isMissingOrDamaged(err) {
+	if last := len(copies.Names) - 1; last >= 0 {
+		newest, err := copies.Read(ctx, last)
+		if err != nil && !restore.IsMissingOrDamaged(err) {
 			return err
 		}
 		if local, err = local.Merge(newest); err != nil {
 			return err
 		}
 		recorded, outdated := ac.opts.Metadata.UsersBackup()
-		listed := copies.names[last].String()
+		listed := copies.Names[last].String()
 		if local.Fingerprint() == newest.Fingerprint() && listed >= expected && (!outdated || listed > recorded) {
-			return ac.recordSnapshotInMetadata(ctx, copies.names[last])
+			return ac.recordSnapshotInMetadata(ctx, copies.Names[last])
 		}
-		if name.At <= copies.names[last].At {
+		if name.At <= copies.Names[last].At {
 			return errAccessCopyTooSoon
 		}
 	}
@@ -175,7 +175,7 @@ func (ac *authArchiver) uploadSnapshot(ctx context.Context) error {
 		return err
 	}
 	// If the name exists, another member has written the same contents.
-	if err := copies.store.Create(ctx, name.String(), object, size); err != nil && !errors.Is(err, store.ErrExists) {
+	if err := folder.Create(ctx, name.String(), object, size); err != nil && !errors.Is(err, store.ErrExists) {
 		return err
 	}
 	return ac.recordSnapshotInMetadata(ctx, name)
@@ -191,51 +191,4 @@ func (ac *authArchiver) recordSnapshotInMetadata(ctx context.Context, name archi
 		return nil // the metadata reaches both archives, and a restore from the other would need this copy
 	}
 	return ac.opts.Metadata.RecordUsersBackup(ctx, name.String())
-}
-
-// accessCopies reads a cluster's access copies, the archived snapshots of its users and
-// permissions.
-type accessCopies struct {
-	store *store.Store         // the cluster's folder in the archive
-	key   archive.Key          // the archive's encryption key
-	names archive.AccessCopies // object names of the copies, oldest first
-}
-
-// listAccessCopies lists the archived copies of the users and permissions in a cluster's folder.
-// The parameter recorded holds the names of the copies that the cluster metadata refers to. The
-// result includes those names even if the objects are missing, so that a reader notices the loss.
-func listAccessCopies(
-	ctx context.Context, st *store.Store, key archive.Key, recorded ...string,
-) (*accessCopies, error) {
-	names := recorded
-	for entry, err := range st.List(ctx, archive.AccessPrefix, "") {
-		if err != nil {
-			return nil, err
-		}
-		names = append(names, entry.Name)
-	}
-	return &accessCopies{st, key, archive.ParseAccessCopies(names)}, nil
-}
-
-// read fetches and decodes the copy at index i of names.
-func (c *accessCopies) read(ctx context.Context, i int) (auth.ArchiveCopy, error) {
-	name := c.names[i].String()
-	o, err := history.Open(ctx, c.store, c.key, name)
-	if err != nil {
-		return auth.ArchiveCopy{}, err
-	}
-	contents, err := o.ReadAccess()
-	if err != nil {
-		return auth.ArchiveCopy{}, err
-	}
-	decoded, err := auth.DecodeArchiveCopy(contents)
-	if err != nil {
-		return auth.ArchiveCopy{}, &archive.DamagedError{Name: name, Err: err}
-	}
-	return decoded, nil
-}
-
-// isMissingOrDamaged reports whether an object is missing or damaged, as opposed to unreachable.
-func isMissingOrDamaged(err error) bool {
-	return errors.Is(err, store.ErrNotFound) || errors.As(err, new(*archive.DamagedError))
 }

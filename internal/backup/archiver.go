@@ -13,6 +13,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/spool"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
@@ -28,8 +29,8 @@ type Archiver struct {
 	opts     *Options
 	conn     *archiveConn
 	uploader *Uploader
-	peers    *peerReports  // modified only under mu, together with the ledger
-	restores *restoreTable // this node's restore progress, which Report sends to peers
+	peers    *peerReports     // modified only under mu, together with the ledger
+	restores *restore.Tracker // this node's restore progress, which Report sends to peers
 
 	// spooledUntil is the time up to which all nonempty log segments have been written to the
 	// on-disk spool. Only Start, Shutdown and the holder of tickSem modify it, under mu.
@@ -97,7 +98,7 @@ type Archiver struct {
 	metadataUpload metadataUpload // accessed only by uploadLoop
 }
 
-func newArchiver(o *Options, conn *archiveConn, u *Uploader, peers *peerReports, restores *restoreTable) *Archiver {
+func newArchiver(o *Options, conn *archiveConn, u *Uploader, peers *peerReports, restores *restore.Tracker) *Archiver {
 	return &Archiver{
 		opts: o, conn: conn, uploader: u, peers: peers, restores: restores,
 		ledger: newProgressLedger(o.Self, o.Store.ProcessID()), takeoverRequests: make(map[uint64]causal.HLC),
@@ -452,7 +453,7 @@ func (a *Archiver) Report() *pb.ArchiveReport {
 		r.Absences = a.ledger.savedAbsences.append(nil)
 		r.WaitingBytes, r.FullBackup = uint64(a.spool.PendingBytes()), a.fullBackupReport.Load()
 	}
-	r.Problem, r.Restores = a.firstProblem(), a.restores.reports()
+	r.Problem, r.Restores = a.firstProblem(), a.restores.Reports()
 	r.ArchiveId = []byte(a.conn.currentIdentity().idFor(a.opts.Config.ArchiveLocation))
 	return r
 }

@@ -188,7 +188,7 @@ func (mon *Monitor) inspectArchive(ctx context.Context, requests *atomic.Int64) 
 	if err != nil {
 		return nil, err
 	}
-	return opened.QuickVerify(ctx, ClusterFolder(mon.opts.Metadata.Snapshot().ClusterID))
+	return opened.QuickVerify(ctx, store.ClusterFolder(mon.opts.Metadata.Snapshot().ClusterID))
 }
 
 // archiveCheckFromReport converts a survey of the archive's objects into the result of a check. The

@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -101,7 +100,7 @@ func (c *archiveConn) checkUnchanged(ctx context.Context, opened *openedArchive)
 // readHiddenID returns the ID in an older version of the deleted marker. It returns cause if the cluster
 // metadata is gone too, because the location may then be about to get a new key.
 func (c *archiveConn) readHiddenID(ctx context.Context, opened *openedArchive, cause error) (string, error) {
-	folder := opened.Sub(ClusterFolder(c.opts.Metadata.Snapshot().ClusterID))
+	folder := opened.Sub(store.ClusterFolder(c.opts.Metadata.Snapshot().ClusterID))
 	for _, err := range folder.List(ctx, archive.MetadataPrefix, "") {
 		if err != nil {
 			return "", err
@@ -190,9 +189,6 @@ func (c *archiveConn) adoptSavedIdentity(saved archiveIdentity) {
 		c.identity = saved
 	}
 }
-
-// ClusterFolder returns the name of the archive folder that holds a cluster's objects.
-func ClusterFolder(cluster [16]byte) string { return hex.EncodeToString(cluster[:]) }
 
 // uploadGuard is a store.Backend that uploads only to the archive that was opened, and counts successful
 // and failed uploads. It checks every time, because an object with the wrong key is permanent damage.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/store"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -21,9 +22,10 @@ const MaxDrillBytes = 64 << 10
 // Drills stores the reports of drills (rehearsed restores and failovers) in the archive, and uses
 // them to assess the buckets' recovery objectives. It is safe for concurrent use.
 type Drills struct {
-	opts  *Options
-	conn  *archiveConn
-	cache drillCache
+	opts    *Options
+	conn    *archiveConn
+	planner *restore.Planner
+	cache   drillCache
 }
 
 // Record saves the report of a drill in the archive. It is idempotent.
@@ -37,7 +39,7 @@ func (ds *Drills) Record(ctx context.Context, d *pb.Drill) error {
 		return err
 	}
 	name := archive.DrillName(time.UnixMilli(d.GetBegunMs()))
-	st = st.Sub(ClusterFolder(ds.opts.Metadata.Snapshot().ClusterID))
+	st = st.Sub(store.ClusterFolder(ds.opts.Metadata.Snapshot().ClusterID))
 	if err := history.WriteNote(ctx, st, key, ds.opts.Rand, name, report); err != nil {
 		return fmt.Errorf("failed to save the drill report: %w", err)
 	}
@@ -72,14 +74,15 @@ const maxDrillsRead = 1000
 func (ds *Drills) read(
 	ctx context.Context, cluster string, known []namedDrill, enough func([]namedDrill) bool,
 ) ([]namedDrill, error) {
-	st, key, err := ds.conn.open(ctx)
+	reader, err := ds.planner.Reader(ctx)
 	if err != nil {
 		return nil, err
 	}
-	folder, err := ds.conn.reader(st, key).findFolder(ctx, cluster)
+	folder, err := reader.FindFolder(ctx, cluster)
 	if err != nil {
 		return nil, err
 	}
+	st, key := reader.Archive()
 	st = st.Sub(folder)
 	var drills []namedDrill
 	for entry, err := range st.List(ctx, archive.DrillPrefix, "") {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/ring"
@@ -74,7 +75,7 @@ func (a *Archiver) uploadOnMetadataChangeLoop(ctx context.Context) {
 	var pending causal.HLC // end of the second of the last change; 0 once that time is restorable
 	for workers.Sleep(ctx, time.Second) {
 		if fingerprint := a.opts.Metadata.Fingerprint(); fingerprint != seen {
-			seen, pending = fingerprint, segmentBoundaryAfter(a.opts.Clock.Peek().Millis())
+			seen, pending = fingerprint, archive.BoundaryAfter(a.opts.Clock.Peek().Millis())
 		}
 		if pending != 0 && (!a.opts.Metadata.Snapshot().Archiving.Enabled || a.isArchivedOrTriggerUpload(pending)) {
 			pending = 0

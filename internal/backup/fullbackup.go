@@ -19,6 +19,7 @@ import (
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -46,7 +47,7 @@ type fullBackupRunner struct {
 	opts            *Options
 	archiver        *Archiver
 	uploader        *Uploader
-	restoreThrottle *restoreThrottle
+	restoreThrottle *restore.Throttle
 
 	// numPostRestoreBackups counts the full backup objects of restored buckets, to give each a unique
 	// name.
@@ -328,7 +329,7 @@ func (f *fullBackupRunner) backUpRestoredBucket(
 		}
 	}
 	writers, ctx := errgroup.WithContext(ctx)
-	for part := range slices.Chunk(partitions, max(1, (len(partitions)+numRestoreWriters-1)/numRestoreWriters)) {
+	for part := range slices.Chunk(partitions, max(1, (len(partitions)+restore.NumWriters-1)/restore.NumWriters)) {
 		writers.Go(func() error { return f.backUpRestoredPartitions(ctx, snap, b, part) })
 	}
 	return writers.Wait()

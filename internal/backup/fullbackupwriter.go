@@ -7,6 +7,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -37,7 +38,7 @@ type fullBackupWriter struct {
 	// restoreThrottle is set only when backing up a newly restored bucket. Clients cannot use the
 	// bucket until that backup ends, so the backup uses the restore's rate limit instead of the
 	// limit for background scans.
-	restoreThrottle *restoreThrottle
+	restoreThrottle *restore.Throttle
 	// provisionalFrom is provisionalBackup.From, or 0 for an ordinary backup.
 	provisionalFrom causal.HLC
 
@@ -68,7 +69,7 @@ func (w *fullBackupWriter) throttle(ctx context.Context) func(read int) error {
 	if w.restoreThrottle == nil {
 		return budget.NewScanPacer(ctx)
 	}
-	return func(read int) error { return w.restoreThrottle.wait(ctx, read) }
+	return func(read int) error { return w.restoreThrottle.Wait(ctx, read) }
 }
 
 // isFull reports whether the object takes no more ranges.
@@ -132,7 +133,7 @@ func (w *fullBackupWriter) copyRange(ctx context.Context, r storage.LeafRange, l
 			w.blockWriter.BlockContents = w.blockWriter.BlockContents[:before]
 			return err
 		}
-		out.End = max(out.End, segmentBoundaryAfter(until.Millis()))
+		out.End = max(out.End, archive.BoundaryAfter(until.Millis()))
 	}
 	err := w.blockWriter.End()
 	out.NumBlocks = len(w.blockWriter.BlockSizes) - before

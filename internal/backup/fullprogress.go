@@ -7,6 +7,7 @@ import (
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -75,7 +76,7 @@ func (f *fullBackupRunner) requiredLowWatermark(requested causal.HLC) causal.HLC
 	if requested == 0 {
 		return 0
 	}
-	if !f.archiver.isArchivedOrTriggerUpload(segmentBoundaryAfter(requested.Millis())) {
+	if !f.archiver.isArchivedOrTriggerUpload(archive.BoundaryAfter(requested.Millis())) {
 		return causal.MaxHLC
 	}
 	defer f.opts.Rounds.ExpediteRounds()

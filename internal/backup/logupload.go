@@ -17,9 +17,6 @@ import (
 )
 
 const (
-	// idleUploadInterval is how often a node in an idle cluster uploads an empty log object, which
-	// records that nothing was written and so advances the latest restorable time.
-	idleUploadInterval = time.Minute
 	// maxObjectBytes is the approximate maximum size of an archive object.
 	maxObjectBytes = 256 << 20
 	// maxObjectFiles limits how many files from the spool (the on-disk upload queue) go into one
@@ -126,7 +123,7 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	advancesFrontier := a.ledger.lastClusterWrite() > a.ledger.archivedUntil &&
 		b.archivedUntil > a.ledger.archivedUntil ||
 		a.uploadedHeadersAreStale(frontier)
-	idle := idleUploadInterval
+	idle := archive.IdleUploadInterval
 	if a.problems[problemNoDirectUpload] != nil { // detect soon when direct uploads work again
 		idle = directRetryInterval
 	}

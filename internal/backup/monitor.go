@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -18,7 +19,7 @@ type Monitor struct {
 	opts        *Options
 	conn        *archiveConn
 	peers       *peerReports
-	restores    *restoreTable
+	restores    *restore.Tracker
 	archiver    *Archiver
 	fullBackups *fullBackupRunner
 	drills      *Drills
@@ -112,10 +113,10 @@ func (mon *Monitor) describeRestores(snap *metadata.Snapshot) (out []*pb.Restore
 		for _, m := range snap.Members() {
 			reports := mon.peers.report(m.ID).GetRestores()
 			if m.ID == mon.opts.Self {
-				reports = mon.restores.reports()
+				reports = mon.restores.Reports()
 			}
 			for _, r := range reports {
-				if reportRestoreID(r) != bucketRestoreID(b) {
+				if !restore.IsReportOn(r, b) {
 					continue
 				}
 				p.Items += r.GetItems()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -21,7 +22,7 @@ func TestDescribeUsesOneRestorableTime(t *testing.T) {
 	if err := errors.Join(state.SetSelf(ctx, self), state.Bootstrap(ctx), state.SetArchiving(ctx, true)); err != nil {
 		t.Fatal(err)
 	}
-	before, end := segmentBoundaryAfter(now.UnixMilli()-1000), segmentBoundaryAfter(now.UnixMilli())
+	before, end := archive.BoundaryAfter(now.UnixMilli()-1000), archive.BoundaryAfter(now.UnixMilli())
 	uploadLog := func(h causal.HLC) { a.ledger.lastHeader.ArchivedUntil, a.ledger.lastHeader.Frontier = h, h }
 	uploadLog(before)
 	a.advanceLastWrite(end)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -75,7 +76,7 @@ func (ds *Drills) refresh(ctx context.Context, maxAge time.Duration) {
 		return
 	}
 	enough := func(read []namedDrill) bool { return len(filterRestoreDrills(read)) >= maxCachedDrills }
-	if read, err := ds.read(ctx, ClusterFolder(ds.opts.Metadata.Snapshot().ClusterID), known, enough); err == nil {
+	if read, err := ds.read(ctx, store.ClusterFolder(ds.opts.Metadata.Snapshot().ClusterID), known, enough); err == nil {
 		ds.cache.mu.Lock()
 		ds.cache.allDrills, ds.cache.restoreDrills = read, filterRestoreDrills(read)
 		ds.cache.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
@@ -43,12 +44,12 @@ type Options struct {
 	Members  Members
 	Status   Status // this node's startup state and clock health
 	Peers    Peers
-	Prober   Prober   // sends this node's archiving progress to its peers
-	Rounds   Rounds   // watermark rounds
-	Sessions Sessions // anti-entropy sessions
-	Purger   Purger   // tombstone garbage collection
+	Prober   Prober           // sends this node's archiving progress to its peers
+	Rounds   Rounds           // watermark rounds
+	Sessions restore.Sessions // anti-entropy sessions
+	Purger   Purger           // tombstone garbage collection
 
-	Restored *RestoredBuckets // the restores whose items this node has
+	Restored *restore.RestoredBuckets // the restores whose items this node has
 }
 
 // Members is this node's view of the other members.
@@ -109,12 +110,6 @@ type Rounds interface {
 	RunPartialRound(
 		ctx context.Context, parts antientropy.RoundAssignment, silent []ring.NodeID, after causal.HLC,
 	) antientropy.PartialRound
-}
-
-// Sessions runs anti-entropy sessions.
-type Sessions interface {
-	// RepairBucket runs an anti-entropy session for a bucket with another owner.
-	RepairBucket(ctx context.Context, id ring.NodeID, bucket uint64) error
 }
 
 // Purger collects tombstones.

@@ -258,7 +258,7 @@ func (s *archiveSwitcher) hasUploadedSinceAgreement(logEnd causal.HLC) bool {
 		return false
 	}
 	if s.agreedAt == 0 {
-		s.agreedAt = segmentBoundaryAfter(s.opts.Clock.Peek().Millis())
+		s.agreedAt = archive.BoundaryAfter(s.opts.Clock.Peek().Millis())
 		s.archiver.advanceLastWrite(s.agreedAt)
 	}
 	return logEnd >= s.agreedAt
@@ -269,7 +269,7 @@ func (s *archiveSwitcher) openFolder(ctx context.Context) (*store.Store, archive
 	if err != nil {
 		return nil, key, err
 	}
-	return st.Sub(ClusterFolder(s.opts.Metadata.Snapshot().ClusterID)), key, nil
+	return st.Sub(store.ClusterFolder(s.opts.Metadata.Snapshot().ClusterID)), key, nil
 }
 
 // uploadedLogBounds returns the start of this node's log, and the end of this process's last log object.

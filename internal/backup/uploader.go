@@ -262,7 +262,7 @@ func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 	if err != nil {
 		return err
 	}
-	st = st.Sub(ClusterFolder(u.opts.Metadata.Snapshot().ClusterID))
+	st = st.Sub(store.ClusterFolder(u.opts.Metadata.Snapshot().ClusterID))
 	if document, ok := archive.ParseMetadataName(o.name); ok {
 		if found, err := hasMetadata(ctx, st, key, document.Fingerprint); found || err != nil {
 			return err

@@ -267,7 +267,7 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource,
 	if err != nil {
 		return w.wrapArchiveError(id, err)
 	}
-	st = st.Sub(ClusterFolder(snap.ClusterID))
+	st = st.Sub(store.ClusterFolder(snap.ClusterID))
 	if err := w.checkNotPruned(ctx, st, key, id, archive.Span{From: since, End: s.emittedUntil}); err != nil {
 		return err
 	}

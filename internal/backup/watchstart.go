@@ -49,7 +49,7 @@ func (f *ChangeFeed) ResolveWatchStart(
 func resolveWatchStart(
 	archiving metadata.ArchivingState, from time.Time, now causal.HLC, offset, lookback time.Duration,
 ) (causal.HLC, error) {
-	first := segmentBoundaryAfter(archiving.LogStart.Millis()) // the log is complete after this boundary
+	first := archive.BoundaryAfter(archiving.LogStart.Millis()) // the log is complete after this boundary
 	last := now.Boundary()
 	switch {
 	case !archiving.Enabled:

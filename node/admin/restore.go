@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -70,16 +70,16 @@ func (s *backupHandler) RestoreBucket(
 }
 
 // previewRestore describes a planned restore into the bucket with the given name. target is that
-// bucket, or nil if it does not exist. The error is a *backup.DestinationOccupiedError.
+// bucket, or nil if it does not exist. The error is a *restore.DestinationOccupiedError.
 func (s *backupHandler) previewRestore(
-	ctx context.Context, p *backup.Plan, name string, target *metadata.Bucket,
+	ctx context.Context, p *restore.Plan, name string, target *metadata.Bucket,
 ) (*pb.RestoreBucketResponse, error) {
 	var existing *pb.Bucket
 	if target != nil {
 		existing = target.Proto()
 	}
 	snap := s.metadataManager.Snapshot()
-	settings, adjustments, err := backup.AdaptSettings(
+	settings, adjustments, err := restore.AdaptSettings(
 		p.Bucket, existing, len(snap.Epoch.Base.Members()), snap.CanPlace(p.Bucket))
 	if err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func (s *backupHandler) previewRestore(
 
 // largestPartitionShare returns the fraction of a planned restore's data that is in one partition,
 // judging by the source bucket as it is now. It returns 0 if that bucket is gone, or the plan has no size.
-func (s *backupHandler) largestPartitionShare(ctx context.Context, p *backup.Plan) float64 {
+func (s *backupHandler) largestPartitionShare(ctx context.Context, p *restore.Plan) float64 {
 	id := p.Restore.GetBucketId()
 	if _, exists := s.metadataManager.Snapshot().BucketByID(id); !exists || !p.HasSize() {
 		return 0
@@ -107,14 +107,14 @@ func (s *backupHandler) largestPartitionShare(ctx context.Context, p *backup.Pla
 	return float64(size.largestPartitionBytes) / float64(max(size.bytes, 1))
 }
 
-// checkTableDestination returns a *backup.DestinationOccupiedError if a restore into target would bypass
+// checkTableDestination returns a *restore.DestinationOccupiedError if a restore into target would bypass
 // its stream, or turn a table into an ordinary bucket.
 func checkTableDestination(target *metadata.Bucket, archived *pb.Bucket) error {
 	switch {
 	case target.HasStream:
-		return &backup.DestinationOccupiedError{Bucket: target.Name, Reason: "is a DynamoDB table with a stream"}
+		return &restore.DestinationOccupiedError{Bucket: target.Name, Reason: "is a DynamoDB table with a stream"}
 	case target.IsTable && !metadata.IsTableSchema(string(archived.GetSchema())):
-		return &backup.DestinationOccupiedError{Bucket: target.Name, Reason: "is a DynamoDB table, unlike the archived bucket"}
+		return &restore.DestinationOccupiedError{Bucket: target.Name, Reason: "is a DynamoDB table, unlike the archived bucket"}
 	}
 	return nil
 }
@@ -126,13 +126,13 @@ func checkTableDestination(target *metadata.Bucket, archived *pb.Bucket) error {
 // If a restore of the same data is already running and p allows a partial restore, startRestore
 // instead lets that restore continue with an incomplete archive.
 func (s *backupHandler) startRestore(
-	ctx context.Context, p *backup.Plan, settings *pb.Bucket, target *metadata.Bucket,
+	ctx context.Context, p *restore.Plan, settings *pb.Bucket, target *metadata.Bucket,
 ) (*pb.Bucket, error) {
 	var b *metadata.Bucket
 	var err error
 	switch {
 	case target != nil && target.Restore != nil && p.Restore.GetAllowPartial() &&
-		backup.RestoreSatisfies(target.Restore, p.Restore):
+		restore.RestoreSatisfies(target.Restore, p.Restore):
 		b, err = s.metadataManager.Catalog().AllowPartialRestore(ctx, target)
 	case target == nil || target.Restore != nil:
 		if err := s.topologyHandler.ensureSharedGroup(ctx, settings); err != nil {
@@ -166,7 +166,7 @@ func (s *backupHandler) startRestore(
 	return b.Proto(), nil
 }
 
-// bucketOccupiedRPCError converts a *backup.DestinationOccupiedError to an RPC error.
+// bucketOccupiedRPCError converts a *restore.DestinationOccupiedError to an RPC error.
 func bucketOccupiedRPCError(err error) error {
 	return errBucketExists(err.Error() + "; restore to a different name")
 }

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
@@ -80,7 +80,7 @@ func errRestorePartiallyStarted(err error) error {
 // the plan; an entry is nil if the restore will create that bucket. The error names every existing
 // bucket that prevents the restore.
 func (s *backupHandler) previewBucketRestores(
-	ctx context.Context, p *backup.ClusterPlan, out *pb.RestoreClusterResponse,
+	ctx context.Context, p *restore.ClusterPlan, out *pb.RestoreClusterResponse,
 ) ([]*metadata.Bucket, error) {
 	var targets []*metadata.Bucket
 	var obstacles []string
@@ -93,7 +93,7 @@ func (s *backupHandler) previewBucketRestores(
 		case b.AlreadyStarted:
 			preview.Bucket, out.Resumed = target.Proto(), append(out.Resumed, name)
 		case target.Restore != nil:
-			err = &backup.DestinationOccupiedError{Bucket: name, Reason: "is being restored from another backup"}
+			err = &restore.DestinationOccupiedError{Bucket: name, Reason: "is being restored from another backup"}
 		default:
 			err = s.bucketHandler.checkEmpty(ctx, target)
 			if err == nil {
@@ -119,7 +119,7 @@ const maxBucketListBytes = 1500
 // previewUserImport checks that the caller may import the archived users in the restore plan p. It
 // records in out how many grants and passwords would be imported, with any warnings.
 func (s *backupHandler) previewUserImport(
-	ctx context.Context, req *pb.RestoreClusterRequest, p *backup.ClusterPlan, out *pb.RestoreClusterResponse,
+	ctx context.Context, req *pb.RestoreClusterRequest, p *restore.ClusterPlan, out *pb.RestoreClusterResponse,
 ) error {
 	if out.Users = p.Users.PrincipalNames(); len(out.GetUsers()) == 0 {
 		return nil

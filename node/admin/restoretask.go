@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -85,7 +85,7 @@ func restoreToTaskProto(r *metadata.RestoreRecord, progress []*pb.RestoreProgres
 		},
 	}
 	if id := r.Restore.GetClusterId(); r.Restore.GetWholeCluster() && len(id) == 16 {
-		t.Arguments = append(t.Arguments, &pb.TaskArgument{Name: "cluster", Value: backup.ClusterFolder([16]byte(id))})
+		t.Arguments = append(t.Arguments, &pb.TaskArgument{Name: "cluster", Value: store.ClusterFolder([16]byte(id))})
 	}
 	if r.EndedAt != 0 {
 		t.State, t.EndedMs, t.Version = pb.TaskState_TASK_STATE_DONE, r.EndedAt.Millis(), math.MaxInt64

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/undo"
 	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/base/workers"
@@ -26,12 +26,12 @@ const undoPollInterval = 500 * time.Millisecond
 // run, only lists them. If the same undo is already running on any node, it returns that task
 // instead.
 func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (*pb.StartUndoResponse, error) {
-	return s.startUndo(ctx, req, backup.UndoScope{})
+	return s.startUndo(ctx, req, restore.UndoScope{})
 }
 
 // StartItemUndo is like StartUndo for one item or one partition key.
 func (s *taskHandler) StartItemUndo(ctx context.Context, req *pb.StartItemUndoRequest) (*pb.StartUndoResponse, error) {
-	scope := backup.UndoScope{Item: req.GetKey(), Partition: req.GetPartitionKey()}
+	scope := restore.UndoScope{Item: req.GetKey(), Partition: req.GetPartitionKey()}
 	isItem := len(scope.Item.GetPartitionKey()) > 0 && len(scope.Partition) == 0
 	isPartition := scope.Item == nil && len(scope.Partition) > 0
 	if !isItem && !isPartition || len(req.GetUndo().GetPrefix()) > 0 {
@@ -42,7 +42,7 @@ func (s *taskHandler) StartItemUndo(ctx context.Context, req *pb.StartItemUndoRe
 }
 
 func (s *taskHandler) startUndo(
-	ctx context.Context, req *pb.StartUndoRequest, scope backup.UndoScope,
+	ctx context.Context, req *pb.StartUndoRequest, scope restore.UndoScope,
 ) (*pb.StartUndoResponse, error) {
 	b, err := s.buckets.Bucket(ctx, req.GetBucket())
 	if err != nil {
@@ -141,7 +141,7 @@ func undoArguments(b *metadata.Bucket, req *pb.StartUndoRequest, from, to time.T
 }
 
 // undoScopeArguments returns the task arguments that distinguish undos with different scopes.
-func undoScopeArguments(scope backup.UndoScope) []task.Argument {
+func undoScopeArguments(scope restore.UndoScope) []task.Argument {
 	switch {
 	case scope.Item != nil:
 		hash := sha256.Sum256(fmt.Appendf(nil, "%x %x", scope.Item.GetPartitionKey(), scope.Item.GetSortKey()))

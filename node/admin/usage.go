@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node/quota"
@@ -108,12 +108,12 @@ func (s *bucketHandler) collectUsage(ctx context.Context, bucketID uint64, parti
 	return reports
 }
 
-// checkEmpty returns a *backup.DestinationOccupiedError unless a bucket is known to have no items.
+// checkEmpty returns a *restore.DestinationOccupiedError unless a bucket is known to have no items.
 // At least half of each partition's owners must respond, so that no quorum write is overlooked.
 func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) error {
 	reports := s.collectUsage(ctx, b.ID, 0)[b.ID]
 	if reports.sum().items > 0 {
-		return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "is not empty"}
+		return &restore.DestinationOccupiedError{Bucket: b.Name, Reason: "is not empty"}
 	}
 	epoch := s.metadataManager.Snapshot().Epoch
 	for p := range epoch.Partitions() {
@@ -124,7 +124,7 @@ func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) erro
 			}
 		}
 		if 2*numAnswered < len(owners) {
-			return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "may have items on unreachable nodes"}
+			return &restore.DestinationOccupiedError{Bucket: b.Name, Reason: "may have items on unreachable nodes"}
 		}
 	}
 	return nil

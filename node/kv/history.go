@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -61,7 +62,7 @@ func (s *Service) History(req *pb.HistoryRequest, stream grpc.ServerStreamingSer
 	}
 }
 
-func (h *historyStream) read(q backup.ItemQuery) error {
+func (h *historyStream) read(q restore.ItemQuery) error {
 	if err := admission.PaceRead(h.ctx); err != nil {
 		return err
 	}
@@ -78,7 +79,7 @@ func (h *historyStream) read(q backup.ItemQuery) error {
 	return backup.RPCError(err)
 }
 
-func parseHistoryRequest(req *pb.HistoryRequest, now time.Time, maxOffset time.Duration) (q backup.ItemQuery, err error) {
+func parseHistoryRequest(req *pb.HistoryRequest, now time.Time, maxOffset time.Duration) (q restore.ItemQuery, err error) {
 	if _, err := ParseItemKey(new(metadata.Bucket), req.GetKey()); err != nil {
 		return q, err
 	}
@@ -104,7 +105,7 @@ func parseHistoryRequest(req *pb.HistoryRequest, now time.Time, maxOffset time.D
 	return q, nil
 }
 
-// historyStream implements backup.ItemConsumer for one History call.
+// historyStream implements restore.ItemConsumer for one History call.
 type historyStream struct {
 	s         *Service
 	ctx       context.Context
@@ -160,7 +161,7 @@ func (h *historyStream) Notice(n *pb.HistoryNotice) error {
 	return h.send(&pb.HistoryResponse{Notice: n})
 }
 
-func (h *historyStream) Change(c backup.ItemChange) error {
+func (h *historyStream) Change(c restore.ItemChange) error {
 	// The time of a change, passed as at_ms, selects the state before that change. That must not be silent.
 	if at := c.At.Next().Millis(); h.req.GetAtMs()%1000 != 0 {
 		const text = "the time was rounded down to a second, so the state lacks the changes of that second"

@@ -19,6 +19,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node/admission"
@@ -49,7 +50,7 @@ type Service struct {
 	tables          tableGuard
 	changeFeed      *backup.ChangeFeed
 	ringChanges     RingChanges
-	pastItems       *backup.ItemReader
+	pastItems       *restore.ItemReader
 	workers         *workers.Pool
 	changeWaiters   *WaitRegistry   // pending WaitChange calls
 	ready           <-chan struct{} // closed when the node first accepts requests
@@ -80,9 +81,9 @@ type Options struct {
 	Peers          Peers
 	ChangeFeed     *backup.ChangeFeed // source of change feeds
 	RingChanges    RingChanges
-	PastItems      *backup.ItemReader // reads items from the archive
-	Workers        *workers.Pool      // runs calls from Session streams, batch items and other blocking work
-	ChangeWaiters  *WaitRegistry      // pending WaitChange calls; the local replica notifies them of writes
+	PastItems      *restore.ItemReader // reads items from the archive
+	Workers        *workers.Pool       // runs calls from Session streams, batch items and other blocking work
+	ChangeWaiters  *WaitRegistry       // pending WaitChange calls; the local replica notifies them of writes
 	// Ready is closed when the node first accepts requests. Stopping is canceled when shutdown
 	// begins.
 	Ready    <-chan struct{}

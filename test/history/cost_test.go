@@ -18,8 +18,8 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/spool"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/testcluster"
@@ -143,7 +143,7 @@ func (w *syntheticArchive) writeLog(items, seconds, rate int, skipped []int) {
 type result struct {
 	bytes      atomic.Int64
 	numChanges int
-	last       backup.ItemChange
+	last       restore.ItemChange
 	notices    []string
 }
 
@@ -164,7 +164,7 @@ func (r *result) Notice(n *pb.HistoryNotice) error {
 	return nil
 }
 
-func (r *result) Change(c backup.ItemChange) error {
+func (r *result) Change(c restore.ItemChange) error {
 	r.numChanges, r.last = r.numChanges+1, c
 	return nil
 }
@@ -172,7 +172,7 @@ func (r *result) Change(c backup.ItemChange) error {
 // read runs history or, if the seconds are equal, get --at.
 func (w *syntheticArchive) read(first, last int) *result {
 	r := new(result)
-	must(0, backup.NewReader(w.archive, archiveKey, slog.Default()).ReadItem(w.t.Context(), backup.ItemQuery{
+	must(0, restore.NewReader(w.archive, archiveKey, slog.Default()).ReadItem(w.t.Context(), restore.ItemQuery{
 		Bucket: "b", First: w.boundary(first), Last: w.boundary(last), Strict: first == last,
 		FS: vfs.Default, Dir: w.t.TempDir(), Consumer: r,
 	}))

@@ -15,9 +15,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/export"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/testcluster"
 )
@@ -31,7 +31,7 @@ func wantText(t *testing.T, what string, got any, want string) {
 
 // exported returns the values of an export, or its error.
 func exported(ctx context.Context, st *store.Store, req client.RestoreRequest) (text string) {
-	source, err := export.Open(ctx, backup.NewReader(st, archiveKey, slog.Default()), req)
+	source, err := export.Open(ctx, restore.NewReader(st, archiveKey, slog.Default()), req)
 	if err != nil {
 		return err.Error()
 	}
@@ -101,7 +101,7 @@ func TestOldObjectsAreColdOrDamaged(t *testing.T) {
 			st := f.archive.WithBackend(obstructedBackend{f.archive.Backend, names, reason == "cold"})
 			read := func(bucket string, first, last time.Time) string {
 				r := new(result)
-				err := backup.NewReader(st, archiveKey, slog.Default()).ReadItem(ctx, backup.ItemQuery{
+				err := restore.NewReader(st, archiveKey, slog.Default()).ReadItem(ctx, restore.ItemQuery{
 					Bucket: bucket, First: archive.BoundaryBefore(first), Last: archive.BoundaryBefore(last),
 					Strict: first.Equal(last), FS: vfs.NewMem(), Dir: "sort", Consumer: r,
 				})

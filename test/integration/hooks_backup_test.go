@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/security/auth"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -16,7 +16,7 @@ func (n nodeHooks) ChangeLocalGrant(g *pb.Grant, revoke bool) error {
 }
 
 // PlanClusterRestore plans a restore of all buckets and users to a time, or to the latest time if it is 0.
-func (n nodeHooks) PlanClusterRestore(ctx context.Context, atMs int64) (*backup.ClusterPlan, error) {
+func (n nodeHooks) PlanClusterRestore(ctx context.Context, atMs int64) (*restore.ClusterPlan, error) {
 	return n.backup.Planner.PlanCluster(ctx, &pb.RestoreClusterRequest{AtMs: atMs})
 }
 

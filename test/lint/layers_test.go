@@ -86,7 +86,7 @@ var restrictedDeps = []struct {
 	// Package node imports vfs only to pass the file system to lower layers.
 	{"github.com/cockroachdb/pebble/v2/vfs", []string{
 		"storage", "storage/extsort", "internal/backup/spool", "node", "internal/backup", "internal/backup/undo",
-		"internal/backup/export",
+		"internal/backup/export", "internal/backup/restore",
 	}},
 	{"github.com/cockroachdb/pebble", []string{"storage", "storage/extsort"}},
 	// Package node imports memberlist only to pass the gossip transport to internal/membership.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/export"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/node/replica"
@@ -77,7 +77,7 @@ func TestUndoFailsAtUnrecoverableSecond(t *testing.T) {
 				b.Errorf("undo from %v to %v: got %s, want a failure", r.From, r.To, got)
 			}
 		}
-		source, err := export.Open(b.Context(), backup.NewReader(b.archive.Store(), b.key, slog.Default()),
+		source, err := export.Open(b.Context(), restore.NewReader(b.archive.Store(), b.key, slog.Default()),
 			client.RestoreRequest{Bucket: "a", At: ambiguous})
 		b.must(nil, err)
 		for _, err := range source.Scan(b.Context(), export.ScanOptions{TempDir: b.TempDir()}) {

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/check/past"
 )
@@ -47,7 +47,7 @@ func (r *run) countPartialListing(ctx context.Context, b restoredBucket) error {
 	if !b.at.IsZero() {
 		req.AtMs = b.at.UnixMilli()
 	}
-	reader := backup.NewReader(r.c.archive.Store(), archive.Key{7}, slog.New(slog.DiscardHandler))
+	reader := restore.NewReader(r.c.archive.Store(), archive.Key{7}, slog.New(slog.DiscardHandler))
 	_, snapshot, err := reader.OpenSnapshot(ctx, req)
 	if err == nil && snapshot.Cut.History().SkipsLog() {
 		r.coverage.Reach(pathPartialListing, 1)

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/check/transactions"
 )
@@ -141,7 +141,7 @@ func (r *run) checkProvisionalBalances(at time.Time) error {
 		if err != nil {
 			return err
 		}
-		if slices.Contains(restored.GetRestoreMissing(), backup.PartialTransactionNotice) {
+		if slices.Contains(restored.GetRestoreMissing(), restore.PartialTransactionNotice) {
 			r.coverage.Excuse(restoreChecker, "partial transaction reported", 1)
 			return nil
 		}

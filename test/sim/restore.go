@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -312,7 +312,7 @@ func mapRestoredVersionsToWrites(key history.Key, restored restoredBucket) (out 
 	for _, v := range restored.items[key] {
 		found := history.Version{Write: "unknown", Value: string(v.GetValue()), Tombstone: v.GetTombstone()}
 		for dot, write := range restored.writeByDot {
-			_, id := backup.RestoredVersionID(dot, rangeKey, k.Bucket, causal.HLC(restored.GetCreatedHlc()))
+			_, id := restore.RestoredVersionID(dot, rangeKey, k.Bucket, causal.HLC(restored.GetCreatedHlc()))
 			if bytes.Equal(id[:], v.GetRequestId()) {
 				found.Write, found.Dot = write, dot
 				break

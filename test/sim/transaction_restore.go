@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/test/check/transactions"
 )
 
@@ -31,7 +31,7 @@ func (r *run) restoreTransactions() {
 			r.addViolation("restore bucket %s at %v: %v", name, at, err)
 			return
 		}
-		hasLaterState = hasLaterState || slices.Contains(restored.GetRestoreMissing(), backup.PartialTransactionNotice)
+		hasLaterState = hasLaterState || slices.Contains(restored.GetRestoreMissing(), restore.PartialTransactionNotice)
 	}
 	stats := &r.result.Stats.Transactions
 	switch accounts, total, err := r.transactions.RestoredBalances(context.Background(), "restored-"); {

@@ -137,6 +137,14 @@ func (p *nameParser) parseSegmentBoundary(text string) causal.HLC {
 	return BoundaryBefore(t)
 }
 
+// IdleUploadInterval is how often a node in an idle cluster uploads an empty log object, which
+// records that nothing was written and so advances the latest restorable time.
+const IdleUploadInterval = time.Minute
+
+// BoundaryAfter returns the last HLC timestamp of the second that contains ms, a time in Unix
+// milliseconds.
+func BoundaryAfter(ms int64) causal.HLC { return causal.NewHLC(ms+1000, 0).Boundary() }
+
 // BoundaryBefore returns the last segment boundary (the final HLC timestamp of a second) before t.
 // A restore to BoundaryBefore(12:03:06) includes every write from before the start of that second.
 func BoundaryBefore(t time.Time) causal.HLC { return causal.NewHLC(t.UnixMilli(), 0).Boundary() }

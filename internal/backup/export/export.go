@@ -1,5 +1,5 @@
 // Package export presents an archived bucket as a client's scan, without a cluster. It reads the
-// archive through backup.Snapshot, so it yields the items that a restore would write.
+// archive through restore.Snapshot, so it yields the items that a restore would write.
 package export
 
 import (
@@ -20,8 +20,8 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/restore"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
@@ -42,13 +42,13 @@ var ErrInexact = errors.New("the archive has no exact state")
 type Source struct {
 	// Plan describes the equivalent restore. Before its first page, Scan appends the warnings and missing
 	// parts that only reading can reveal.
-	Plan     *backup.Plan
-	snapshot backup.Snapshot
+	Plan     *restore.Plan
+	snapshot restore.Snapshot
 }
 
 // Open finds the data that req would restore. It ignores the request's To and Apply. The result can be
 // scanned until ctx is done.
-func Open(ctx context.Context, r *backup.Reader, req client.RestoreRequest) (*Source, error) {
+func Open(ctx context.Context, r *restore.Reader, req client.RestoreRequest) (*Source, error) {
 	restore := &pb.RestoreBucketRequest{
 		Bucket: req.Bucket, Cluster: req.Cluster, Prefix: req.Prefix, AllowPartial: req.AllowPartial,
 	}
@@ -137,7 +137,7 @@ func (s *Source) scan(ctx context.Context, opts ScanOptions, emit func(client.Pa
 }
 
 // sortItems reads the archive, and adds the problems that it finds to s.Plan.
-func (s *Source) sortItems(ctx context.Context, opts ScanOptions, dir string) (*backup.SortedItems, error) {
+func (s *Source) sortItems(ctx context.Context, opts ScanOptions, dir string) (*restore.SortedItems, error) {
 	firstLeaf := 0
 	if opts.Resume != nil {
 		if _, err := storage.DecodeRangeKey(0, opts.Resume); err != nil {
@@ -146,7 +146,7 @@ func (s *Source) sortItems(ctx context.Context, opts ScanOptions, dir string) (*
 		firstLeaf = leafOf(opts.Resume)
 	}
 	var numStates atomic.Int64
-	items, err := s.snapshot.SortItems(ctx, backup.SortOptions{
+	items, err := s.snapshot.SortItems(ctx, restore.SortOptions{
 		FS: opts.FS, Dir: dir, BufferBytes: sortBufferBytes,
 		Leaves: func(leaf int) bool { return leaf >= firstLeaf },
 		Select: func(*storage.Key) (bool, error) {
@@ -159,7 +159,7 @@ func (s *Source) sortItems(ctx context.Context, opts ScanOptions, dir string) (*
 	if err != nil {
 		return nil, err
 	}
-	if slices.Contains(items.Notices, backup.PartialTransactionNotice) && !s.Plan.Restore.GetAllowPartial() {
+	if slices.Contains(items.Notices, restore.PartialTransactionNotice) && !s.Plan.Restore.GetAllowPartial() {
 		return nil, errors.Join(items.Close(), fmt.Errorf("%w of an item at %s, so a transaction may be exported in part; "+
 			"choose another second, or add --allow-partial", ErrInexact, archive.FormatBoundary(s.Plan.At)))
 	}
@@ -170,7 +170,7 @@ func (s *Source) sortItems(ctx context.Context, opts ScanOptions, dir string) (*
 func leafOf(key []byte) int { return int(binary.BigEndian.Uint16(key)) }
 
 // forEachPage emits the items whose keys follow after. A page's resume token is its last key.
-func forEachPage(ctx context.Context, items *backup.SortedItems, after []byte, emit func(client.Page) error) error {
+func forEachPage(ctx context.Context, items *restore.SortedItems, after []byte, emit func(client.Page) error) error {
 	page := client.Page{Resume: after}
 	pageBytes := 0
 	err := items.ForEach(ctx, func(key []byte, state causal.State) error {
@@ -200,7 +200,7 @@ func forEachPage(ctx context.Context, items *backup.SortedItems, after []byte, e
 }
 
 // clientItem returns an item as a read at the snapshot's time would have.
-func clientItem(snapshot backup.Snapshot, key []byte, state causal.State) (client.Item, error) {
+func clientItem(snapshot restore.Snapshot, key []byte, state causal.State) (client.Item, error) {
 	k, err := storage.DecodeRangeKey(snapshot.Cut.Bucket().ID, key)
 	if err != nil {
 		return client.Item{}, err

@@ -10,6 +10,9 @@ import (
 // markerName is the name of the object that identifies an archive (archive.MarkerName).
 const markerName = "archive"
 
+// ClusterFolder returns the name of the archive folder that holds a cluster's objects.
+func ClusterFolder(cluster [16]byte) string { return hex.EncodeToString(cluster[:]) }
+
 // IsClusterFolder reports whether name has the form of a cluster's folder: 16 bytes in lowercase
 // hexadecimal.
 func IsClusterFolder(name string) bool {

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/storage/extsort"
 )
@@ -19,7 +19,7 @@ import (
 // the recordSource, and 4 for the number of the read attempt (see readAttempts).
 const recordHeaderBytes = 1 + 4
 
-// recordSource identifies the archived view (a field of backup.UndoWindow) from which a value in
+// recordSource identifies the archived view (a field of restore.UndoWindow) from which a value in
 // collector.sorter was read.
 type recordSource byte
 
@@ -115,8 +115,8 @@ func (j *job) forEachWrittenItem(ctx context.Context, dir string, visit func(*it
 		if it.key, err = storage.ParseItemKey(j.Bucket.ID, bytes.Clone(key)); err != nil {
 			return err
 		}
-		it.stateAtStart = backup.WithoutPendingRecords(j.Bucket, it.stateAtStart.WithoutLock())
-		it.stateAtEnd = backup.WithoutPendingRecords(j.Bucket, it.stateAtEnd.WithoutLock())
+		it.stateAtStart = restore.WithoutPendingRecords(j.Bucket, it.stateAtStart.WithoutLock())
+		it.stateAtEnd = restore.WithoutPendingRecords(j.Bucket, it.stateAtEnd.WithoutLock())
 		return visit(it)
 	})
 }
@@ -197,7 +197,7 @@ func (c *historyCollector) readArchive(ctx context.Context) error {
 			if err := c.markIfWrittenAfterUndoRange(key, item, s); err != nil {
 				return err
 			}
-			if !c.rules.hasWriteInWindow(s) && !backup.HasPendingWrite(s) {
+			if !c.rules.hasWriteInWindow(s) && !restore.HasPendingWrite(s) {
 				return nil
 			}
 			c.writtenKeys.add(key)
@@ -224,7 +224,7 @@ func (c *historyCollector) readArchive(ctx context.Context) error {
 // addState adds an archived state of an item to c.sorter. The source must be sourceAtStart or
 // sourceAtEnd, for the start or end of the undo's time window.
 func (c *historyCollector) addState(from recordSource, key []byte, s causal.State) error {
-	if backup.HasPendingWrite(s) {
+	if restore.HasPendingWrite(s) {
 		c.sawWriteLock.Store(true)
 	}
 	return history.SortVersions(c.sorter, key, c.recordHeader(from), s)

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/rpcerr"
 )
@@ -59,7 +59,7 @@ func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err erro
 		if err != nil {
 			return err
 		}
-		d = j.rules.decide(it, backup.WithoutPendingRecords(j.Bucket, live), now)
+		d = j.rules.decide(it, restore.WithoutPendingRecords(j.Bucket, live), now)
 		if d.outcome == outcomeAlreadyReverted && wrote {
 			// An earlier attempt returned an error, but its write took effect.
 			d.outcome, d.reason = outcomeReverted, reason

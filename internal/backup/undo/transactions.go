@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -32,7 +32,7 @@ func (c *historyCollector) readCommittedTxns(ctx context.Context) error {
 	c.committedAttempts = newKeyFilter()
 	_, err := c.Window.TxnRecords.ReadWithFallback(ctx, func(cut *history.ConsistentCut) error {
 		return cut.ForEachItem(ctx, func(_ []byte, s causal.State) error {
-			attempt, items, err := backup.CommittedAttempt(s)
+			attempt, items, err := restore.CommittedAttempt(s)
 			if !attempt.IsZero() {
 				c.committedAttempts.add(attempt[:])
 			}
@@ -79,8 +79,8 @@ func (c *historyCollector) mayIncludeTransaction(s causal.State) bool {
 // window. If the locking transaction had committed by then, its pending write is added to c.sorter
 // as the item's state at that time. dir is the directory for temporary files.
 func (c *historyCollector) applyCommittedLocks(ctx context.Context, dir string) (err error) {
-	start := backup.NewLockResolver(c.FS, c.FS.PathJoin(dir, "start"))
-	end := backup.NewLockResolver(c.FS, c.FS.PathJoin(dir, "end"))
+	start := restore.NewLockResolver(c.FS, c.FS.PathJoin(dir, "start"))
+	end := restore.NewLockResolver(c.FS, c.FS.PathJoin(dir, "end"))
 	defer func() { err = errors.Join(err, start.Close(), end.Close()) }()
 	err = c.forEachHistory(ctx, func(key []byte, it *itemHistory) error {
 		return errors.Join(start.Add(key, it.stateAtStart), end.Add(key, it.stateAtEnd))

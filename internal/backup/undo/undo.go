@@ -17,7 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -62,7 +62,7 @@ type Options struct {
 // Request describes an undo.
 type Request struct {
 	Bucket *metadata.Bucket
-	Window *backup.UndoWindow // time range to undo, with the archived views of the bucket around it
+	Window *restore.UndoWindow // time range to undo, with the archived views of the bucket around it
 	// Prefix limits the undo to the items whose partition keys start with it.
 	Prefix []byte
 	// FencingToken is the fencing token to send when reverting an item that is protected by such a

@@ -14,9 +14,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/export"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
@@ -47,7 +47,7 @@ func (r Restore) Compare(ctx context.Context) (numItems int, err error) {
 }
 
 func (r Restore) compare(ctx context.Context) (numItems int, err error) {
-	source, err := export.Open(ctx, backup.NewReader(r.Archive, r.Key, slog.New(slog.DiscardHandler)), r.Request)
+	source, err := export.Open(ctx, restore.NewReader(r.Archive, r.Key, slog.New(slog.DiscardHandler)), r.Request)
 	if err != nil {
 		return 0, fmt.Errorf("export: %w", err)
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/diskgrowth"
 	"github.com/starling-db/starling/storage"
@@ -95,7 +95,7 @@ func checkStore(t *testing.T, r release.Release, dir string, i int) (discarded i
 	if record, err := s.Meta("node/restored"); err != nil || record == nil {
 		t.Errorf("%s has no record of a finished restore: %v", nodeName(i), err)
 	}
-	backup.LoadRestoredBuckets(s, log)
+	restore.LoadRestoredBuckets(s, log)
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	growth := diskgrowth.New(diskgrowth.Options{Store: s, Logger: log})

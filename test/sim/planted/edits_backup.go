@@ -4,11 +4,11 @@ package planted
 var backupEdits = []edit{
 	insertAfter("internal/backup/undo/decide.go", "want := r.wantedVersions(it.stateAtStart, live, now)",
 		`if planted.Is("undo-drops-siblings") { want = want[:min(len(want), 1)] }`),
-	extendExpr("internal/backup/sorteditems.go", "if err == nil && sawLock.Load()",
+	extendExpr("internal/backup/restore/read_sorted_items.go", "if err == nil && sawLock.Load()",
 		`&& !planted.Is("restore-ignores-records")`),
 	insertAfter("internal/backup/export/export.go", "page.Progress = 1",
 		`if planted.Is("export-drops-an-item") { page.Items = page.Items[min(len(page.Items), 1):] }`),
-	extendExpr("internal/backup/restoresend.go", "if !reply.GetAccepted()",
+	extendExpr("internal/backup/restore/restorer_send.go", "if !reply.GetAccepted()",
 		`&& !planted.Is("restore-ignores-lost-batch")`),
 	extendExpr("internal/backup/history/exact.go", "if s.spans(at) && !s.IsOverflow()",
 		`&& !planted.Is("recovery-spoils-exact-times")`),

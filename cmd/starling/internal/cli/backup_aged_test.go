@@ -31,8 +31,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/export"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/test/agedarchive"
 	"github.com/starling-db/starling/test/long"
@@ -343,7 +343,7 @@ func (r recovery) undo() (func() error, error) {
 
 // export does what the command does, which could only open a directory or a real socket.
 func (r recovery) export() (func() error, error) {
-	reader := backup.NewReader(r.Store.Open(), r.Key, slog.New(slog.DiscardHandler))
+	reader := restore.NewReader(r.Store.Open(), r.Key, slog.New(slog.DiscardHandler))
 	source, err := export.Open(r.t.Context(), reader, client.RestoreRequest{Bucket: agedarchive.Accounts, At: r.at})
 	if err != nil {
 		return nil, err

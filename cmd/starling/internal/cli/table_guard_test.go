@@ -19,7 +19,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/protocol/tableitem"
 	"github.com/starling-db/starling/node"
@@ -53,7 +53,7 @@ type undoHookFS struct {
 }
 
 func (fs undoHookFS) MkdirAll(dir string, perm os.FileMode) error {
-	if strings.Contains(dir, backup.UndoDir) {
+	if strings.Contains(dir, restore.UndoDir) {
 		if hook := fs.hook.Swap(nil); hook != nil {
 			(*hook)()
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
@@ -58,9 +58,9 @@ func reportNewArchiveProblems(env *cmdenv.Env, plan *client.Restoration, found [
 	name := humanize.Printable([]byte(plan.Bucket.Name))
 	// PartialTransactionNotice warns that a transaction may be restored only in part. Nodes list it
 	// among the missing parts although the archive is intact, so move it to the warnings.
-	if i := slices.Index(found, backup.PartialTransactionNotice); i >= 0 {
-		env.FlushNotef("Bucket %s: %s.", name, backup.PartialTransactionNotice)
-		plan.Warnings, found = append(plan.Warnings, backup.PartialTransactionNotice), slices.Delete(found, i, i+1)
+	if i := slices.Index(found, restore.PartialTransactionNotice); i >= 0 {
+		env.FlushNotef("Bucket %s: %s.", name, restore.PartialTransactionNotice)
+		plan.Warnings, found = append(plan.Warnings, restore.PartialTransactionNotice), slices.Delete(found, i, i+1)
 	}
 	found = slices.DeleteFunc(found, func(text string) bool { return slices.Contains(plan.Missing, text) })
 	warnAboutMissingParts(env, name, found)

@@ -12,9 +12,9 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/export"
 	"github.com/starling-db/starling/internal/backup/maintenance"
+	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/tools/humanize"
 )
@@ -80,7 +80,7 @@ func (f *SnapshotFlags) WithSource(
 	if _, err := maintenance.Open(ctx, maintenance.Options{Store: st, Key: key}); err != nil { // checks the key
 		return err
 	}
-	source, err := export.Open(ctx, backup.NewReader(st, key, slog.New(slog.NewTextHandler(env.Err, nil))), req)
+	source, err := export.Open(ctx, restore.NewReader(st, key, slog.New(slog.NewTextHandler(env.Err, nil))), req)
 	if err != nil {
 		return withSnapshotExitCode(err)
 	}

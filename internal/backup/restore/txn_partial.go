@@ -1,0 +1,82 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/metadata"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage/extsort"
+)
+
+// PartialTransactionNotice warns that a restore may include part of a later transaction. It is listed with
+// the restore's missing archive parts, although the archive is not damaged. The CLI recognizes it
+// by its text, which must therefore not change.
+const PartialTransactionNotice = "a transaction may be restored in part, because the archive has only a later state " +
+	"of an item; restore to another second"
+
+// applyCommittedLocks completes the transactions that had committed, but still held locks, at the
+// restore time. The items sorter holds the bucket's archived item states, and the function adds the
+// transactions' writes to that sorter. If the restore tolerates an incomplete archive, the result
+// describes the gaps in the archived transaction records.
+func applyCommittedLocks(
+	ctx context.Context, cut *history.ConsistentCut, items *extsort.Sorter, opts SortOptions,
+) (missing []string, err error) {
+	locks := NewLockResolver(opts.FS, opts.FS.PathJoin(opts.Dir, "locks"))
+	defer func() { err = errors.Join(err, locks.Close()) }()
+	var merger history.Merger
+	err = items.ForEachSorted(ctx,
+		func(part []byte) error { return merger.AddEncoded(causal.Linear, part) },
+		func(key []byte) error { return locks.Add(key, merger.Take()) })
+	if err != nil {
+		return nil, err
+	}
+	gaps, err := locks.Resolve(ctx, cut, func(key []byte, s causal.State) error {
+		return history.SortVersions(items, key, nil, s)
+	})
+	for _, gap := range history.DescribeGaps(gaps) {
+		missing = append(missing, "transactions may be restored in part, because their records are incomplete: "+gap)
+	}
+	return missing, err
+}
+
+// partialTransactionNotices returns PartialTransactionNotice if the restored items may include part of a
+// transaction from after the restore time. It must be called after cut.ForEachItem.
+func partialTransactionNotices(ctx context.Context, cut *history.ConsistentCut) ([]string, error) {
+	if !cut.MayHaveLaterTransaction() {
+		return nil, nil
+	}
+	if _, found, err := findTxnRecordBucket(ctx, cut); !found {
+		return nil, err
+	}
+	return []string{PartialTransactionNotice}, nil
+}
+
+// warnAboutTransactions adds the reasons why the restore may include only a part of a transaction.
+func (p *Plan) warnAboutTransactions(versions []*metadata.ArchivedDocument) {
+	p.mayHaveTransactions = p.Bucket.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR &&
+		slices.ContainsFunc(versions, func(t *metadata.ArchivedDocument) bool {
+			b, found := transactionRecordBucket(t)
+			return found && b.Created <= p.At
+		})
+	if len(p.Restore.GetPrefix()) > 0 {
+		p.warnOfPartialTransactions("if they also wrote items outside the prefix")
+	}
+	if p.NextExactTime != 0 {
+		p.warnOfPartialTransactions("because the archive has no exact state for this time")
+	}
+	if p.Restore.GetAllowPartial() {
+		p.warnOfPartialTransactions("if the archive is incomplete")
+	}
+}
+
+// warnOfPartialTransactions warns that the restore may include only some writes of a transaction,
+// unless the bucket cannot contain transactional writes.
+func (p *Plan) warnOfPartialTransactions(reason string) {
+	if p.mayHaveTransactions {
+		p.Warnings = append(p.Warnings, "transactions may be restored in part "+reason)
+	}
+}
