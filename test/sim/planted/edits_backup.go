@@ -12,7 +12,7 @@ var backupEdits = []edit{
 		`&& !planted.Is("restore-ignores-lost-batch")`),
 	extendExpr("internal/backup/history/exact.go", "if s.spans(at) && !s.IsOverflow()",
 		`&& !planted.Is("recovery-spoils-exact-times")`),
-	extendExpr("internal/backup/archiver.go", "if e.GetProcess() == a.ledger.processID",
+	extendExpr("internal/backup/log_archiver.go", "if e.GetProcess() == a.ledger.processID",
 		`&& !planted.Is("node-takes-itself-over")`),
 	insertBefore("antientropy/partial_round.go", "live.Partitions = append(live.Partitions, p)",
 		`if planted.Is("provisional-backup-skips-sync") { p.Owners = p.Owners[:1] }`),

@@ -60,7 +60,7 @@ type Archiver struct {
 	lastObjectEnd causal.HLC // end time of the last log object
 	// spoolOverflowEnd is the end of the last period in which segments were discarded because the spool
 	// was full. The archived log has a gap there, so each partition needs a full backup whose low
-	// watermark has reached that time. See overflow.go.
+	// watermark has reached that time. See log_overflow.go.
 	spoolOverflowEnd causal.HLC
 	// A server process can end before it has archived its writes. This node then takes the process
 	// over: it archives the writes that it received from that process.

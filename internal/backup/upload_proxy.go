@@ -21,7 +21,7 @@ import (
 // The sender passes the object's header to the proxy in an UploadObject request. While that request
 // is pending, the proxy reads the blocks from the sender and streams them to the archive. The proxy
 // encrypts the object, so the sender needs neither the archive's address nor its key. It needs only
-// the archive's ID; see identity.go.
+// the archive's ID; see archive_identity.go.
 
 const (
 	// maxProxyChunkBytes bounds the data in a ReadObject reply.
