@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -27,14 +28,8 @@ func asFullCounter(next interceptor) interceptor {
 
 func increment(k key, delta int) fields { return fields{"key": k, "delta": fmt.Sprint(delta)} }
 
-func (s scenario) requireCounterFallback() {
-	if s.driver.sources != root {
-		s.Skip("the released libraries cannot increment a full counter")
-	}
-}
-
 func testFullCounter(s scenario) {
-	s.requireCounterFallback()
+	s.skipUpTo(release.Sixth)
 	u := s.withoutFailover()
 	s.intercept(afterLostReply(asFullCounter(attempt.forward)))
 	s.equal("outcome of a rejected retry", u.fail("counter_add", increment(ann, 1)).Outcome, "unknown")
@@ -52,7 +47,7 @@ func testFullCounter(s scenario) {
 
 // The first total is rejected while the second, which includes its increment, is in flight.
 func testFullCounterConcurrently(s scenario) {
-	s.requireCounterFallback()
+	s.skipUpTo(release.Sixth)
 	u := s.withoutFailover()
 	for name, test := range map[string]struct {
 		second      interceptor

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/starling-db/starling/test/compat/release"
 )
 
 var ann, bob = newKey("users", "ann"), newKey("users", "bob")
@@ -26,7 +28,7 @@ func testBuckets(s scenario) {
 }
 
 func testExistingBucket(s scenario) {
-	s.skipReleased()
+	s.skipUpTo(release.Sixth)
 	u := s.withoutFailover().in(s.bucket + "-tuned")
 	u.do("create_bucket", fields{"options": fields{"conflict": "lww", "r": "one", "ttl_ms": 3_600_000}})
 	create := func(options fields) fields {
@@ -63,7 +65,7 @@ func testLevels(s scenario) {
 }
 
 func testStrictBucket(s scenario) {
-	s.skipReleased()
+	s.skipUpTo(release.Sixth)
 	strict := fields{"options": fields{"strict": true, "exist_ok": true}}
 	s.withoutFailover().rejected("BUCKET_EXISTS", "create_bucket", strict)
 	other := s.in(s.bucket + "-strict")
@@ -77,7 +79,7 @@ func testStrictBucket(s scenario) {
 }
 
 func testBoundedReads(s scenario) {
-	s.skipReleased()
+	s.skipUpTo(release.Sixth)
 	get := fields{"key": ann, "options": fields{"max_staleness_ms": 5000, "written_at": "quorum"}}
 	sent := s.during(func() { s.do("get", get) })
 	s.equal("written_at", sent[0].URL.Query().Get("written_at"), "quorum")
@@ -109,7 +111,7 @@ func testSiblings(s scenario) {
 }
 
 func testEqualSiblings(s scenario) {
-	s.skipReleased()
+	s.skipUpTo(release.Sixth)
 	s.do("put", write(ann, "a", nil))
 	s.do("put", write(ann, "a", nil))
 	s.wantValues(ann, "a", "a")

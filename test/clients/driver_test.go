@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/tools/spawn"
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -88,6 +89,8 @@ func (m message) outcome() (history.Outcome, bool) {
 type driver struct {
 	library string
 	sources string // the tree that has the library and the driver
+	// release is the release of that tree, or zero for the current one.
+	release release.Release
 	process *spawn.Process
 	input   io.Writer // a file, whose writes do not interleave
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/tools/spawn"
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -96,10 +97,10 @@ type scenario struct {
 	cluster *cluster
 }
 
-// skipReleased skips a scenario for a feature or a fix that the released libraries lack.
-func (s scenario) skipReleased() {
-	if s.driver.sources != root {
-		s.Skip("the released libraries predate this behavior")
+// skipUpTo skips a scenario for a feature or a fix that the libraries of last and of earlier releases lack.
+func (s scenario) skipUpTo(last release.Release) {
+	if slices.Contains(release.All[:slices.Index(release.All, last)+1], s.driver.release) {
+		s.Skip("the libraries of this release predate this behavior")
 	}
 }
 

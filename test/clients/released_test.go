@@ -20,7 +20,11 @@ func TestReleasedLibraries(t *testing.T) {
 				r.RequireCommit(t, root)
 				sources := filepath.Join(t.TempDir(), "sources")
 				must(t, r.Export(root, sources, "clients"))
-				eachLibraryIn(t, sources, startCluster(t).runScenarios)
+				c := startCluster(t)
+				eachLibraryIn(t, sources, func(t *testing.T, d *driver) {
+					d.release = r
+					c.runScenarios(t, d)
+				})
 			})
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/proctest"
 )
 
@@ -63,7 +64,7 @@ func testLease(s scenario) {
 
 // testCanceledAcquire cancels a call after the cluster has granted its lease, but before the reply arrives.
 func testCanceledAcquire(s scenario) {
-	s.skipReleased()
+	s.skipUpTo(release.Sixth)
 	if s.driver.library == "python" {
 		s.Skip("a blocking call cannot be canceled")
 	}
@@ -95,7 +96,7 @@ func testCanceledAcquire(s scenario) {
 }
 
 func testHistory(s scenario) {
-	s.skipReleased()
+	s.skipUpTo(release.Sixth)
 	type change struct {
 		Time string
 		item

@@ -34,7 +34,7 @@ var apiLinePattern = regexp.MustCompile(`^(\S+) (\S+)((?: [A-Z][\w-]+:\S+)*) ?(.
 // endsScript reports whether line is a heading from which r skips the rest of a script.
 func endsScript(r release.Release, line string) bool {
 	return line == "# From release 0.4." && !r.HasPlacements || line == "# From release 0.5." && !r.HasQuotas ||
-		line == "# From release 0.6." && !r.HasRetryMarks
+		line == "# From release 0.6." && !r.HasRetryMarks || line == "# From release 0.7." && !r.HasStrictBuckets
 }
 
 // targetPrefixes maps the methods of a script to the prefixes of their X-Amz-Target headers.

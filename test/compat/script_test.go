@@ -46,6 +46,23 @@ var scripts = []script{
 	{name: "ranges", releases: release.All[3:], nodes: 1, phases: rangePhases},
 	{name: "quotas", releases: release.All[4:], nodes: 1, phases: quotaPhases},
 	{name: "history", releases: release.All[5:], nodes: 1, needsArchive: true, phases: historyPhases},
+	{name: "strict", releases: release.All[6:], nodes: 1, phases: strictPhases},
+}
+
+// strictPhases runs the flags that the seventh release added.
+var strictPhases = []scriptPhase{
+	{"one node", func(*scriptCluster) {}, []string{
+		"bucket create stock --strict",
+		"set apple red -b stock --sloppy --explain",
+		"bucket create prices --conflict linear",
+		"set apple 3 -b prices",
+		"get apple -b prices --max-staleness 5s --written-at quorum --explain",
+		"bucket show stock",
+		"export stock",
+		"bucket alter stock --sloppy",
+		"cluster self-healing on --disks ephemeral",
+		"cluster self-healing",
+	}},
 }
 
 // historyPhases runs the commands and flags that the sixth release added.

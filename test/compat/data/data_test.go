@@ -96,6 +96,11 @@ func TestRegeneratedData(t *testing.T) {
 			generateWideGolden(t, r, golden)
 			resumeWideCluster(t, golden)
 		}
+		if r.HasStrictBuckets {
+			generateOutageGolden(t, r, golden)
+			resumeOutage(t, golden)
+			restoreProvisionalBackup(t, golden)
+		}
 	})
 }
 
@@ -119,7 +124,7 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 	case release.Fifth:
 		checkFormat(t, dir, 6)
 		checkQueues(t, dir)
-	case release.Sixth:
+	case release.Sixth, release.Seventh:
 		checkFormat(t, dir, 7)
 		checkQueues(t, dir)
 	}

@@ -37,6 +37,9 @@ type Release struct {
 	HasRetryMarks bool
 	// HasLibraries reports whether the release includes the Python and JavaScript libraries.
 	HasLibraries bool
+	// HasStrictBuckets reports whether the release supports strict buckets, provisional full backups, the kind
+	// of disks for self-healing, and the leaf log.
+	HasStrictBuckets bool
 }
 
 var (
@@ -67,8 +70,14 @@ var (
 		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true, HasRetryMarks: true,
 		HasLibraries: true,
 	}
+	// Seventh adds provisional full backups to the archive, and the leaf log to the data directory.
+	Seventh = Release{
+		Name: "6bdf28473", Commit: "6bdf284731a2c23cb69126f6c25bb9664abb9665", HasLinearizable: true, HasBackups: true,
+		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true, HasRetryMarks: true,
+		HasLibraries: true, HasStrictBuckets: true,
+	}
 	// All lists the releases, oldest first.
-	All = []Release{First, Second, Third, Fourth, Fifth, Sixth}
+	All = []Release{First, Second, Third, Fourth, Fifth, Sixth, Seventh}
 )
 
 // Each runs test as a subtest for each release.
