@@ -2627,9 +2627,12 @@ type StatusRequest struct {
 	// their hints and repair lag.
 	Local bool `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
 	// If true, the response also lists the partitions that the responding node owns.
-	Partitions    bool `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Partitions bool `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	// If true, the response includes `healing_forecast`. The node queries other nodes for it, even if
+	// `local` is true.
+	ForecastHealing bool `protobuf:"varint,3,opt,name=forecast_healing,json=forecastHealing,proto3" json:"forecast_healing,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatusRequest) Reset() {
@@ -2676,6 +2679,13 @@ func (x *StatusRequest) GetPartitions() bool {
 	return false
 }
 
+func (x *StatusRequest) GetForecastHealing() bool {
+	if x != nil {
+		return x.ForecastHealing
+	}
+	return false
+}
+
 // The response message for `Cluster.Status`.
 type StatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2716,8 +2726,11 @@ type StatusResponse struct {
 	// do not advance meanwhile, and hold even if these datacenters are lost too. Releases up to 0.5 do
 	// not set this field.
 	SilentDatacenters []string `protobuf:"bytes,15,rep,name=silent_datacenters,json=silentDatacenters,proto3" json:"silent_datacenters,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// What self-healing could do about a failure, if requested. Unset if the responding node is not in a
+	// cluster, or runs release 0.7 or earlier.
+	HealingForecast *HealingForecast `protobuf:"bytes,20,opt,name=healing_forecast,json=healingForecast,proto3" json:"healing_forecast,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -2851,6 +2864,13 @@ func (x *StatusResponse) GetBlockedRebalance() *BlockedRebalance {
 func (x *StatusResponse) GetSilentDatacenters() []string {
 	if x != nil {
 		return x.SilentDatacenters
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetHealingForecast() *HealingForecast {
+	if x != nil {
+		return x.HealingForecast
 	}
 	return nil
 }
@@ -3464,8 +3484,12 @@ type NodeTroubles struct {
 	DataSetAside bool `protobuf:"varint,27,opt,name=data_set_aside,json=dataSetAside,proto3" json:"data_set_aside,omitempty"`
 	// If the node's block cache is too small for its Bloom filters, a sufficient `--cache-bytes`; otherwise 0.
 	WantedCacheBytes uint64 `protobuf:"varint,28,opt,name=wanted_cache_bytes,json=wantedCacheBytes,proto3" json:"wanted_cache_bytes,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// True if the node has corrupt items that it has yet to repair. Releases up to 0.7 do not set it.
+	CorruptItems bool `protobuf:"varint,50,opt,name=corrupt_items,json=corruptItems,proto3" json:"corrupt_items,omitempty"`
+	// True if the node's `--repair-interval` is 0. Releases up to 0.7 do not set it.
+	RepairOff     bool `protobuf:"varint,51,opt,name=repair_off,json=repairOff,proto3" json:"repair_off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeTroubles) Reset() {
@@ -3664,6 +3688,20 @@ func (x *NodeTroubles) GetWantedCacheBytes() uint64 {
 		return x.WantedCacheBytes
 	}
 	return 0
+}
+
+func (x *NodeTroubles) GetCorruptItems() bool {
+	if x != nil {
+		return x.CorruptItems
+	}
+	return false
+}
+
+func (x *NodeTroubles) GetRepairOff() bool {
+	if x != nil {
+		return x.RepairOff
+	}
+	return false
 }
 
 // LimitUsage is a node's usage of a resource that can run out during an outage.
@@ -6696,12 +6734,13 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06unlike\x18\t \x01(\x04R\x06unlike\x12,\n" +
 	"\x04keys\x18\n" +
 	" \x03(\v2\x18.starling.v1.ItemAddressR\x04keys\x12\x1a\n" +
-	"\bdoubtful\x18\x14 \x03(\rR\bdoubtful\"E\n" +
+	"\bdoubtful\x18\x14 \x03(\rR\bdoubtful\"p\n" +
 	"\rStatusRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\bR\n" +
-	"partitions\"\x95\x05\n" +
+	"partitions\x12)\n" +
+	"\x10forecast_healing\x18\x03 \x01(\bR\x0fforecastHealing\"\xde\x05\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -6721,7 +6760,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x10partition_health\x18\f \x01(\v2\x1c.starling.v1.PartitionHealthR\x0fpartitionHealth\x12A\n" +
 	"\fself_healing\x18\r \x01(\v2\x1e.starling.v1.SelfHealingStatusR\vselfHealing\x12J\n" +
 	"\x11blocked_rebalance\x18\x0e \x01(\v2\x1d.starling.v1.BlockedRebalanceR\x10blockedRebalance\x12-\n" +
-	"\x12silent_datacenters\x18\x0f \x03(\tR\x11silentDatacenters\"\x8f\x01\n" +
+	"\x12silent_datacenters\x18\x0f \x03(\tR\x11silentDatacenters\x12G\n" +
+	"\x10healing_forecast\x18\x14 \x01(\v2\x1c.starling.v1.HealingForecastR\x0fhealingForecast\"\x8f\x01\n" +
 	"\x0fPartitionHealth\x12)\n" +
 	"\x10under_replicated\x18\x01 \x01(\rR\x0funderReplicated\x12 \n" +
 	"\vunavailable\x18\x02 \x01(\rR\vunavailable\x12/\n" +
@@ -6780,7 +6820,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\x95\b\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xd9\b\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12/\n" +
 	"\x06limits\x18- \x03(\v2\x17.starling.v1.LimitUsageR\x06limits\x12\x12\n" +
@@ -6808,7 +6848,10 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x15foreign_gossip_ago_ms\x18\x19 \x01(\x03R\x12foreignGossipAgoMs\x121\n" +
 	"\x15rejected_nodes_ago_ms\x18\x1a \x01(\x03R\x12rejectedNodesAgoMs\x12$\n" +
 	"\x0edata_set_aside\x18\x1b \x01(\bR\fdataSetAside\x12,\n" +
-	"\x12wanted_cache_bytes\x18\x1c \x01(\x04R\x10wantedCacheBytes\"d\n" +
+	"\x12wanted_cache_bytes\x18\x1c \x01(\x04R\x10wantedCacheBytes\x12#\n" +
+	"\rcorrupt_items\x182 \x01(\bR\fcorruptItems\x12\x1d\n" +
+	"\n" +
+	"repair_off\x183 \x01(\bR\trepairOff\"d\n" +
 	"\n" +
 	"LimitUsage\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
@@ -7240,63 +7283,64 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*ItemAddress)(nil),               // 83: starling.v1.ItemAddress
 	(*SelfHealingStatus)(nil),         // 84: starling.v1.SelfHealingStatus
 	(*BlockedRebalance)(nil),          // 85: starling.v1.BlockedRebalance
-	(*Consistency)(nil),               // 86: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 87: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 88: starling.v1.Durability
-	(*Index)(nil),                     // 89: starling.v1.Index
-	(*TimeToLive)(nil),                // 90: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 91: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 92: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 93: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 94: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 95: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 96: starling.v1.RecoverRequest
-	(*SetSelfHealingRequest)(nil),     // 97: starling.v1.SetSelfHealingRequest
-	(*StartUndoRequest)(nil),          // 98: starling.v1.StartUndoRequest
-	(*StartItemUndoRequest)(nil),      // 99: starling.v1.StartItemUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 100: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 101: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 102: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 103: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 104: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 105: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 106: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 107: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 108: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 109: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 110: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 111: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 112: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 113: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 114: starling.v1.GetActivityRequest
-	(*TopRequest)(nil),                // 115: starling.v1.TopRequest
-	(*SetUserQuotaRequest)(nil),       // 116: starling.v1.SetUserQuotaRequest
-	(*ListUserQuotasRequest)(nil),     // 117: starling.v1.ListUserQuotasRequest
-	(*StageChangesResponse)(nil),      // 118: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 119: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 120: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 121: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 122: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 123: starling.v1.RecoverResponse
-	(*SetSelfHealingResponse)(nil),    // 124: starling.v1.SetSelfHealingResponse
-	(*ListUndoItemsResponse)(nil),     // 125: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 126: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 127: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 128: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 129: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 130: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 131: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 132: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 133: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 134: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 135: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 136: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 137: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 138: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 139: starling.v1.GetActivityResponse
-	(*TopResponse)(nil),               // 140: starling.v1.TopResponse
-	(*SetUserQuotaResponse)(nil),      // 141: starling.v1.SetUserQuotaResponse
-	(*ListUserQuotasResponse)(nil),    // 142: starling.v1.ListUserQuotasResponse
+	(*HealingForecast)(nil),           // 86: starling.v1.HealingForecast
+	(*Consistency)(nil),               // 87: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 88: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 89: starling.v1.Durability
+	(*Index)(nil),                     // 90: starling.v1.Index
+	(*TimeToLive)(nil),                // 91: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 92: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 93: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 94: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 95: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 96: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 97: starling.v1.RecoverRequest
+	(*SetSelfHealingRequest)(nil),     // 98: starling.v1.SetSelfHealingRequest
+	(*StartUndoRequest)(nil),          // 99: starling.v1.StartUndoRequest
+	(*StartItemUndoRequest)(nil),      // 100: starling.v1.StartItemUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 101: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 102: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 103: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 104: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 105: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 106: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 107: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 108: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 109: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 110: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 111: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 112: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 113: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 114: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 115: starling.v1.GetActivityRequest
+	(*TopRequest)(nil),                // 116: starling.v1.TopRequest
+	(*SetUserQuotaRequest)(nil),       // 117: starling.v1.SetUserQuotaRequest
+	(*ListUserQuotasRequest)(nil),     // 118: starling.v1.ListUserQuotasRequest
+	(*StageChangesResponse)(nil),      // 119: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 120: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 121: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 122: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 123: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 124: starling.v1.RecoverResponse
+	(*SetSelfHealingResponse)(nil),    // 125: starling.v1.SetSelfHealingResponse
+	(*ListUndoItemsResponse)(nil),     // 126: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 127: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 128: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 129: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 130: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 131: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 132: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 133: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 134: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 135: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 136: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 137: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 138: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 139: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 140: starling.v1.GetActivityResponse
+	(*TopResponse)(nil),               // 141: starling.v1.TopResponse
+	(*SetUserQuotaResponse)(nil),      // 142: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasResponse)(nil),    // 143: starling.v1.ListUserQuotasResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
@@ -7328,152 +7372,153 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	37,  // 26: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
 	84,  // 27: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
 	85,  // 28: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
-	1,   // 29: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	48,  // 30: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
-	41,  // 31: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
-	40,  // 32: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	42,  // 33: starling.v1.NodeTroubles.limits:type_name -> starling.v1.LimitUsage
-	46,  // 34: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
-	43,  // 35: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
-	44,  // 36: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
-	45,  // 37: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
-	1,   // 38: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
-	47,  // 39: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
-	2,   // 40: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	51,  // 41: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	52,  // 42: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	49,  // 43: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	50,  // 44: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 45: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 46: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	55,  // 47: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	62,  // 48: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	67,  // 49: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	64,  // 50: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
-	1,   // 51: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	58,  // 52: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 53: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	61,  // 54: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	86,  // 55: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	86,  // 56: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	87,  // 57: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	88,  // 58: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	78,  // 59: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	79,  // 60: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	89,  // 61: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	63,  // 62: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
-	64,  // 63: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
-	80,  // 64: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	86,  // 65: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	86,  // 66: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	67,  // 67: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	62,  // 68: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	62,  // 69: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	86,  // 70: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	86,  // 71: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	88,  // 72: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	90,  // 73: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	62,  // 74: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	62,  // 75: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 76: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	53,  // 77: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	56,  // 78: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	59,  // 79: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	70,  // 80: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	72,  // 81: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	68,  // 82: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	65,  // 83: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
-	74,  // 84: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	76,  // 85: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 86: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 87: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 88: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 89: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 90: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	91,  // 91: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	92,  // 92: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	93,  // 93: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	94,  // 94: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	95,  // 95: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	96,  // 96: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	97,  // 97: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
-	4,   // 98: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 99: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 100: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 101: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 102: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	98,  // 103: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	99,  // 104: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
-	100, // 105: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	101, // 106: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	102, // 107: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	103, // 108: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	104, // 109: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	105, // 110: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	106, // 111: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	107, // 112: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	108, // 113: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	109, // 114: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	110, // 115: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	111, // 116: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	112, // 117: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	113, // 118: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	114, // 119: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	115, // 120: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
-	116, // 121: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
-	117, // 122: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
-	36,  // 123: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	54,  // 124: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	57,  // 125: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	60,  // 126: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	71,  // 127: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	73,  // 128: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	69,  // 129: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	66,  // 130: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
-	75,  // 131: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	77,  // 132: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 133: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 134: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 135: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 136: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 137: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	118, // 138: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	119, // 139: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	120, // 140: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	121, // 141: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	122, // 142: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	123, // 143: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	124, // 144: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
-	5,   // 145: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 146: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 147: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 148: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 149: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 150: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	22,  // 151: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
-	125, // 152: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	126, // 153: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	127, // 154: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	128, // 155: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	129, // 156: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	130, // 157: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	131, // 158: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	132, // 159: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	133, // 160: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	134, // 161: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	135, // 162: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	136, // 163: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	137, // 164: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	138, // 165: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	139, // 166: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	140, // 167: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
-	141, // 168: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
-	142, // 169: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
-	123, // [123:170] is the sub-list for method output_type
-	76,  // [76:123] is the sub-list for method input_type
-	76,  // [76:76] is the sub-list for extension type_name
-	76,  // [76:76] is the sub-list for extension extendee
-	0,   // [0:76] is the sub-list for field type_name
+	86,  // 29: starling.v1.StatusResponse.healing_forecast:type_name -> starling.v1.HealingForecast
+	1,   // 30: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
+	48,  // 31: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	41,  // 32: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
+	40,  // 33: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
+	42,  // 34: starling.v1.NodeTroubles.limits:type_name -> starling.v1.LimitUsage
+	46,  // 35: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
+	43,  // 36: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
+	44,  // 37: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
+	45,  // 38: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
+	1,   // 39: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
+	47,  // 40: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
+	2,   // 41: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	51,  // 42: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	52,  // 43: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	49,  // 44: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	50,  // 45: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 46: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 47: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	55,  // 48: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	62,  // 49: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	67,  // 50: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	64,  // 51: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
+	1,   // 52: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	58,  // 53: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 54: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	61,  // 55: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	87,  // 56: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	87,  // 57: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	88,  // 58: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	89,  // 59: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	78,  // 60: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	79,  // 61: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	90,  // 62: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	63,  // 63: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
+	64,  // 64: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
+	80,  // 65: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	87,  // 66: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	87,  // 67: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	67,  // 68: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	62,  // 69: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	62,  // 70: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	87,  // 71: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	87,  // 72: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	89,  // 73: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	91,  // 74: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	62,  // 75: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	62,  // 76: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 77: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	53,  // 78: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	56,  // 79: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	59,  // 80: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	70,  // 81: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	72,  // 82: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	68,  // 83: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	65,  // 84: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
+	74,  // 85: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	76,  // 86: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 87: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 88: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 89: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 90: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 91: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	92,  // 92: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	93,  // 93: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	94,  // 94: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	95,  // 95: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	96,  // 96: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	97,  // 97: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	98,  // 98: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
+	4,   // 99: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 100: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 101: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 102: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 103: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	99,  // 104: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	100, // 105: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
+	101, // 106: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	102, // 107: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	103, // 108: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	104, // 109: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	105, // 110: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	106, // 111: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	107, // 112: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	108, // 113: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	109, // 114: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	110, // 115: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	111, // 116: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	112, // 117: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	113, // 118: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	114, // 119: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	115, // 120: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	116, // 121: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	117, // 122: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	118, // 123: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	36,  // 124: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	54,  // 125: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	57,  // 126: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	60,  // 127: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	71,  // 128: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	73,  // 129: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	69,  // 130: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	66,  // 131: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
+	75,  // 132: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	77,  // 133: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 134: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 135: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 136: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 137: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 138: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	119, // 139: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	120, // 140: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	121, // 141: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	122, // 142: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	123, // 143: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	124, // 144: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	125, // 145: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
+	5,   // 146: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 147: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 148: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 149: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 150: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 151: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	22,  // 152: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
+	126, // 153: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	127, // 154: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	128, // 155: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	129, // 156: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	130, // 157: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	131, // 158: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	132, // 159: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	133, // 160: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	134, // 161: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	135, // 162: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	136, // 163: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	137, // 164: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	138, // 165: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	139, // 166: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	140, // 167: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	141, // 168: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	142, // 169: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	143, // 170: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	124, // [124:171] is the sub-list for method output_type
+	77,  // [77:124] is the sub-list for method input_type
+	77,  // [77:77] is the sub-list for extension type_name
+	77,  // [77:77] is the sub-list for extension extendee
+	0,   // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }

@@ -440,6 +440,155 @@ func (x *SelfHealingStatus) GetDisks() DiskKind {
 	return DiskKind_DISK_KIND_UNSPECIFIED
 }
 
+// HealingForecast says what self-healing could do after its delay, if it is on and not suspended.
+type HealingForecast struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If members are dead, one entry for them. Otherwise, one entry for the failure of each member, up to
+	// 16 members from as many zones as possible.
+	Outcomes []*HealingOutcome `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	// The number of members whose failure was not examined.
+	Unexamined uint32 `protobuf:"varint,2,opt,name=unexamined,proto3" json:"unexamined,omitempty"`
+	// The names of the running nodes that are not members and that self-healing could add, sorted.
+	Spares []string `protobuf:"bytes,3,rep,name=spares,proto3" json:"spares,omitempty"`
+	// The names of the nodes that would be spares, but do not answer the responding node or have failed
+	// to become ready, sorted.
+	UnusableSpares []string `protobuf:"bytes,4,rep,name=unusable_spares,json=unusableSpares,proto3" json:"unusable_spares,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *HealingForecast) Reset() {
+	*x = HealingForecast{}
+	mi := &file_starling_v1_healing_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HealingForecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HealingForecast) ProtoMessage() {}
+
+func (x *HealingForecast) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_healing_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HealingForecast.ProtoReflect.Descriptor instead.
+func (*HealingForecast) Descriptor() ([]byte, []int) {
+	return file_starling_v1_healing_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *HealingForecast) GetOutcomes() []*HealingOutcome {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
+func (x *HealingForecast) GetUnexamined() uint32 {
+	if x != nil {
+		return x.Unexamined
+	}
+	return 0
+}
+
+func (x *HealingForecast) GetSpares() []string {
+	if x != nil {
+		return x.Spares
+	}
+	return nil
+}
+
+func (x *HealingForecast) GetUnusableSpares() []string {
+	if x != nil {
+		return x.UnusableSpares
+	}
+	return nil
+}
+
+// HealingOutcome is what self-healing would do about one failure.
+type HealingOutcome struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The names of the members that fail, sorted.
+	Members []string `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+	// STATE_HEALING if self-healing would act, STATE_BLOCKED if it could not, and STATE_WAITING if the
+	// outcome depends on work in progress.
+	State SelfHealingStatus_State `protobuf:"varint,2,opt,name=state,proto3,enum=starling.v1.SelfHealingStatus_State" json:"state,omitempty"`
+	// The change that self-healing would make, or why it would not act. The text is for humans.
+	Detail string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	// In STATE_BLOCKED, the kind of obstacle; see `BlockedRebalance.reason`.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HealingOutcome) Reset() {
+	*x = HealingOutcome{}
+	mi := &file_starling_v1_healing_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HealingOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HealingOutcome) ProtoMessage() {}
+
+func (x *HealingOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_healing_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HealingOutcome.ProtoReflect.Descriptor instead.
+func (*HealingOutcome) Descriptor() ([]byte, []int) {
+	return file_starling_v1_healing_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *HealingOutcome) GetMembers() []string {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *HealingOutcome) GetState() SelfHealingStatus_State {
+	if x != nil {
+		return x.State
+	}
+	return SelfHealingStatus_STATE_UNSPECIFIED
+}
+
+func (x *HealingOutcome) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *HealingOutcome) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // BlockedRebalance describes a rebalance that has made no progress for longer than the delay of
 // self-healing. The streaming and the handoffs that follow the commit count as part of the rebalance.
 type BlockedRebalance struct {
@@ -456,7 +605,7 @@ type BlockedRebalance struct {
 
 func (x *BlockedRebalance) Reset() {
 	*x = BlockedRebalance{}
-	mi := &file_starling_v1_healing_proto_msgTypes[3]
+	mi := &file_starling_v1_healing_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -468,7 +617,7 @@ func (x *BlockedRebalance) String() string {
 func (*BlockedRebalance) ProtoMessage() {}
 
 func (x *BlockedRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_healing_proto_msgTypes[3]
+	mi := &file_starling_v1_healing_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -481,7 +630,7 @@ func (x *BlockedRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockedRebalance.ProtoReflect.Descriptor instead.
 func (*BlockedRebalance) Descriptor() ([]byte, []int) {
-	return file_starling_v1_healing_proto_rawDescGZIP(), []int{3}
+	return file_starling_v1_healing_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *BlockedRebalance) GetReason() string {
@@ -546,7 +695,19 @@ const file_starling_v1_healing_proto_rawDesc = "" +
 	"STATE_IDLE\x10\x02\x12\x11\n" +
 	"\rSTATE_WAITING\x10\x03\x12\x11\n" +
 	"\rSTATE_BLOCKED\x10\x04\x12\x11\n" +
-	"\rSTATE_HEALING\x10\x05\"Z\n" +
+	"\rSTATE_HEALING\x10\x05\"\xab\x01\n" +
+	"\x0fHealingForecast\x127\n" +
+	"\boutcomes\x18\x01 \x03(\v2\x1b.starling.v1.HealingOutcomeR\boutcomes\x12\x1e\n" +
+	"\n" +
+	"unexamined\x18\x02 \x01(\rR\n" +
+	"unexamined\x12\x16\n" +
+	"\x06spares\x18\x03 \x03(\tR\x06spares\x12'\n" +
+	"\x0funusable_spares\x18\x04 \x03(\tR\x0eunusableSpares\"\x96\x01\n" +
+	"\x0eHealingOutcome\x12\x18\n" +
+	"\amembers\x18\x01 \x03(\tR\amembers\x12:\n" +
+	"\x05state\x18\x02 \x01(\x0e2$.starling.v1.SelfHealingStatus.StateR\x05state\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"Z\n" +
 	"\x10BlockedRebalance\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x16\n" +
@@ -570,25 +731,29 @@ func file_starling_v1_healing_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_healing_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_starling_v1_healing_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_starling_v1_healing_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_starling_v1_healing_proto_goTypes = []any{
 	(DiskKind)(0),                  // 0: starling.v1.DiskKind
 	(SelfHealingStatus_State)(0),   // 1: starling.v1.SelfHealingStatus.State
 	(*SetSelfHealingRequest)(nil),  // 2: starling.v1.SetSelfHealingRequest
 	(*SetSelfHealingResponse)(nil), // 3: starling.v1.SetSelfHealingResponse
 	(*SelfHealingStatus)(nil),      // 4: starling.v1.SelfHealingStatus
-	(*BlockedRebalance)(nil),       // 5: starling.v1.BlockedRebalance
+	(*HealingForecast)(nil),        // 5: starling.v1.HealingForecast
+	(*HealingOutcome)(nil),         // 6: starling.v1.HealingOutcome
+	(*BlockedRebalance)(nil),       // 7: starling.v1.BlockedRebalance
 }
 var file_starling_v1_healing_proto_depIdxs = []int32{
 	0, // 0: starling.v1.SetSelfHealingRequest.disks:type_name -> starling.v1.DiskKind
 	4, // 1: starling.v1.SetSelfHealingResponse.status:type_name -> starling.v1.SelfHealingStatus
 	1, // 2: starling.v1.SelfHealingStatus.state:type_name -> starling.v1.SelfHealingStatus.State
 	0, // 3: starling.v1.SelfHealingStatus.disks:type_name -> starling.v1.DiskKind
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	6, // 4: starling.v1.HealingForecast.outcomes:type_name -> starling.v1.HealingOutcome
+	1, // 5: starling.v1.HealingOutcome.state:type_name -> starling.v1.SelfHealingStatus.State
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_healing_proto_init() }
@@ -603,7 +768,7 @@ func file_starling_v1_healing_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_healing_proto_rawDesc), len(file_starling_v1_healing_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
