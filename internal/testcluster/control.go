@@ -81,6 +81,10 @@ func (c *Cluster) hosts(nodes []int) (hosts []string) {
 	return hosts
 }
 
+// BlockPeerPort keeps one running node from connecting to another's peer port, until the former restarts.
+// Unlike CutLink, it affects neither gossip nor the connections in the other direction.
+func (c *Cluster) BlockPeerPort(from, to int) { c.members[from].dialer.block(c.PeerAddr(to)) }
+
 // Heal restores all links that CutLink blocked and removes all delays.
 func (c *Cluster) Heal() { c.network.Heal() }
 

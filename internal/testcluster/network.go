@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 
 	"github.com/starling-db/starling/internal/testcluster/memnet"
@@ -66,6 +67,7 @@ type dialer struct {
 	mu      sync.Mutex
 	crashed bool // set by a simulated crash; later dials fail
 	conns   map[*dialedConn]struct{}
+	blocked []string // the addresses that a firewall rejects
 }
 
 func newDialer(s sockets, from int) *dialer {
@@ -79,11 +81,11 @@ func (d *dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.crashed {
+	if d.crashed || slices.Contains(d.blocked, addr) {
 		_ = conn.Close()
 		return nil, net.ErrClosed
 	}
-	c := &dialedConn{Conn: conn, dialer: d}
+	c := &dialedConn{Conn: conn, dialer: d, addr: addr}
 	d.conns[c] = struct{}{}
 	return c, nil
 }
@@ -98,10 +100,23 @@ func (d *dialer) simulateCrash() {
 	}
 }
 
+// block closes the connections to addr, and makes later dials of it fail.
+func (d *dialer) block(addr string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.blocked = append(d.blocked, addr)
+	for c := range d.conns {
+		if c.addr == addr {
+			_ = c.Conn.Close()
+		}
+	}
+}
+
 // dialedConn is a connection that a dialer tracks.
 type dialedConn struct {
 	net.Conn
 	dialer *dialer
+	addr   string
 }
 
 func (c *dialedConn) Close() error {

@@ -148,7 +148,7 @@ func (s *activityHandler) maxRepairLag() (ageMs *int64, unrepaired uint32) {
 // ActivityState implements activity.Source.
 func (s *activityHandler) ActivityState() activity.State {
 	state := activity.State{
-		DiskBytes: s.store.Metrics().DiskBytes, UnavailableReason: s.statusHandler.unavailableReason(),
+		DiskBytes: s.store.Metrics().DiskBytes, UnavailableReason: s.statusHandler.UnavailableReason(),
 	}
 	if s.certs != nil {
 		state.CertificateExpires = s.certs.Expires()

@@ -149,9 +149,9 @@ func (s *statusHandler) LagWarnings() (out []string) {
 
 // LocalNodeReport returns this node's hint statistics and, on request, its lag and bucket usage.
 func (s *statusHandler) LocalNodeReport(m *pb.ListHints) *pb.ListHintsReply {
-	out := &pb.ListHintsReply{Hints: s.LocalHints()}
+	out := &pb.ListHintsReply{Hints: s.LocalHints(), ReachesMajority: s.view.ReachesMajority()}
 	if m.GetLag() {
-		out.Reason, out.Troubles = s.unavailableReason(), s.healthCounters()
+		out.Reason, out.Troubles = s.UnavailableReason(), s.healthCounters()
 		out.MissingRanges, out.Security = uint32(s.rangeStreamer.MissingRanges().Total), s.securityStatus()
 		out.Sick = s.topologyHandler.topology.SickPeers()
 	}

@@ -165,8 +165,8 @@ func httpAddr(a metadata.NodeAttributes, stored string) string {
 	return nodehttp.DialAddr(a.HTTPAddr, a.ClientAddr, a.PeerAddr)
 }
 
-// unavailableReason returns why this node rejects some or all requests, or "" if it accepts them.
-func (s *statusHandler) unavailableReason() string {
+// UnavailableReason returns why this node rejects some or all requests, or "" if it accepts them.
+func (s *statusHandler) UnavailableReason() string {
 	if reason := cmp.Or(s.readiness.NotReadyReason(), s.readiness.DiskProblem()); reason != "" {
 		return reason
 	}

@@ -53,10 +53,7 @@ const (
 	checkCacheTTL = time.Second
 )
 
-var (
-	errHintsPending = errors.New("other nodes still hold hints for this node")
-	errIsolated     = errors.New("this node cannot reach most members of the cluster")
-)
+var errHintsPending = errors.New("other nodes still hold hints for this node")
 
 // NewHintDrainCheck returns the check for a node that starts now.
 func NewHintDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *HintDrainCheck {
@@ -79,26 +76,6 @@ func (s *HintDrainCheck) Check(ctx context.Context) error {
 	return err
 }
 
-// CheckConnected implements /readyz?connected. It returns an error if most members do not answer
-// this node. Check cannot detect this case, because it skips the members that this node considers
-// dead.
-func (s *HintDrainCheck) CheckConnected(ctx context.Context) error {
-	resp, _, err := s.fetchHintReports(ctx)
-	if err != nil || 2*s.countSilentMembers(resp) > len(s.view.Snapshot().Members()) {
-		return errIsolated
-	}
-	return nil
-}
-
-func (s *HintDrainCheck) countSilentMembers(resp *pb.HintsResponse) (n int) {
-	for _, m := range s.view.Snapshot().Members() {
-		if slices.Contains(resp.GetMissing(), s.view.Name(m.ID)) {
-			n++
-		}
-	}
-	return n
-}
-
 // fetchHintReports returns the members' recent hint reports, and this node's uptime when it asked for them.
 func (s *HintDrainCheck) fetchHintReports(ctx context.Context) (_ *pb.HintsResponse, uptime time.Duration, _ error) {
 	s.mu.Lock()
@@ -115,9 +92,8 @@ func (s *HintDrainCheck) fetchHintReports(ctx context.Context) (_ *pb.HintsRespo
 // checkNoPendingHints returns an error if a peer holds hints for writes that this node missed
 // before it started, or if a live member has not reported yet. It updates cleared and drained.
 func (s *HintDrainCheck) checkNoPendingHints(resp *pb.HintsResponse, uptime time.Duration) error {
-	self := s.view.Self()
 	for _, h := range resp.GetHints() {
-		if string(h.GetTargetId()) == string(self[:]) && time.Duration(h.GetOldestMs())*time.Millisecond > uptime {
+		if predatesStart(h, s.view.Self(), uptime) {
 			return fmt.Errorf("node %s still holds %d hints for this node", h.GetHolder(), h.GetItems())
 		}
 	}
@@ -140,4 +116,9 @@ func (s *HintDrainCheck) checkNoPendingHints(resp *pb.HintsResponse, uptime time
 		s.drained.Store(true)
 	}
 	return err
+}
+
+// predatesStart reports whether h includes hints for writes that a node missed before it started.
+func predatesStart(h *pb.HintStatus, node ring.NodeID, uptime time.Duration) bool {
+	return string(h.GetTargetId()) == string(node[:]) && time.Duration(h.GetOldestMs())*time.Millisecond > uptime
 }

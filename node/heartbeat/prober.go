@@ -87,6 +87,8 @@ type Prober struct {
 	log      *slog.Logger
 	now      func() time.Time
 	links    linkTable
+	// lastPingFrom maps a ring.NodeID to the monotonic time at which its latest ping arrived.
+	lastPingFrom sync.Map
 
 	diskMu         sync.Mutex
 	numDiskReports uint64
@@ -118,6 +120,9 @@ func (p *Prober) SetPiggybackSources(
 
 // HandlePing records the state in a peer's ping and returns the state of this node.
 func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
+	if p.view.Snapshot().IsMember(from) {
+		p.lastPingFrom.Store(from, p.view.MonotonicNow())
+	}
 	if ping.GetProcess() != 0 { // a ping without a process ID only tests the connection
 		p.access.RecordFingerprint(from, ping.GetAccess())
 		p.view.RecordProcess(from, ping.GetProcess(), ping.GetAfterCleanShutdown())
@@ -137,6 +142,16 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 		ClockSuspect: p.skew.Suspect(),
 		Demand:       p.demand.Demand(),
 	}
+}
+
+// PingedBy reports whether a member's pings arrive. Every release pings the members that it considers
+// alive, over the connection that also carries its requests.
+func (p *Prober) PingedBy(id ring.NodeID) bool {
+	// Releases up to 0.4 ping one member after another, so their cycle grows with the cluster.
+	const timePerMember = 200 * time.Millisecond
+	maxAge := minFailures*(pingInterval+probeTimeout) + time.Duration(len(p.view.Snapshot().Members()))*timePerMember
+	last, found := p.lastPingFrom.Load(id)
+	return found && p.view.MonotonicNow()-last.(time.Duration) <= maxAge
 }
 
 // diskReport returns the next report on the local disk.

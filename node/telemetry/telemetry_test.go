@@ -80,8 +80,8 @@ func (n *fakeNode) CheckCaughtUp(context.Context) error { return nil }
 
 func (n *fakeNode) CheckComplete(context.Context) error { return nil }
 
-func (n *fakeNode) CheckConnected(context.Context) error { return nil }
-func (n *fakeNode) Diagnostics() any                     { return nil }
+func (n *fakeNode) CheckConnected(context.Context) ([]string, error) { return nil, nil }
+func (n *fakeNode) Diagnostics() any                                 { return nil }
 
 type fixedSampleSource Sample
 

@@ -43,14 +43,14 @@ func TestReadyzSettled(t *testing.T) {
 	})
 }
 
-// TestReadyzConnected checks that /readyz?connected fails only if most members do not answer.
+// TestReadyzConnected checks that /readyz?connected tolerates stopped members unless they are the majority.
 func TestReadyzConnected(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3})
 		c.Stop(2)
 		c.Eventually("two of three members suffice", func() bool {
-			code, _ := c.httpGet(0, "/readyz?connected")
-			return code == http.StatusOK
+			code, body := c.httpGet(0, "/readyz?connected")
+			return code == http.StatusOK && strings.Contains(body, "warning: without n3")
 		})
 		c.Stop(1)
 		c.Eventually("the isolated node is settled but not connected", func() bool {
@@ -59,6 +59,48 @@ func TestReadyzConnected(t *testing.T) {
 			return settled == http.StatusOK && connected == http.StatusServiceUnavailable &&
 				strings.Contains(body, "cannot reach most members")
 		})
+	})
+}
+
+// wantProbes checks /readyz?connected on each node, and that the probes which direct traffic pass on all.
+func (c *cluster) wantProbes(connected ...bool) {
+	c.t.Helper()
+	time.Sleep(15 * time.Second) // earlier pings no longer count
+	for i, want := range connected {
+		if code, body := c.httpGet(i, "/readyz?connected"); (code == http.StatusOK) != want {
+			c.t.Errorf("%s: /readyz?connected returned %d: %s", c.Name(i), code, body)
+		}
+		if code, body := c.httpGet(i, "/readyz?settled&complete"); code != http.StatusOK {
+			c.t.Errorf("%s: /readyz?settled&complete returned %d: %s", c.Name(i), code, body)
+		}
+	}
+}
+
+func TestReadyzConnectedNeedsIncomingConnections(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3})
+		c.Stop(0)
+		c.BlockPeerPort(1, 0)
+		c.BlockPeerPort(2, 0)
+		c.Start(0)
+		<-c.Node(0).Ready()
+		if code, body := c.httpGet(0, "/readyz?connected"); code != http.StatusServiceUnavailable ||
+			!strings.Contains(body, "no ping from n2, n3") || !strings.Contains(body, c.PeerAddr(0)) {
+			t.Errorf("right after the start: %d, %s", code, body)
+		}
+		c.wantProbes(false, true, true)
+	})
+}
+
+func TestReadyzConnectedBlamesOneNode(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 0 }})
+		time.Sleep(10 * time.Minute) // the wait for hints has expired
+		c.wantProbes(true, true, true)
+		c.BlockPeerPort(2, 0) // n3's requests would fail while n2 restarts
+		c.wantProbes(false, true, true)
+		c.BlockPeerPort(2, 1) // n3 has the fault, and a rollout must be able to replace it
+		c.wantProbes(true, true, false)
 	})
 }
 
