@@ -114,6 +114,8 @@ func startNode(t *testing.T, c config.Config) (node.Addrs, func()) {
 func TestHealthOfOtherServices(t *testing.T) {
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
+	catchAll := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("Welcome")) }))
+	defer catchAll.Close()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -128,6 +130,7 @@ func TestHealthOfOtherServices(t *testing.T) {
 			[]string{"--http-addr", other.Listener.Addr().String()}, cmdenv.ExitFailed,
 			"is not the HTTP address of a Starling node",
 		},
+		{[]string{"--http-addr", catchAll.Listener.Addr().String()}, cmdenv.ExitFailed, "is not the HTTP address of a Starling node"},
 		{[]string{"--http-addr", silent.Addr().String(), "--timeout", "50ms"}, cmdenv.ExitConnect, "no response from"},
 		{[]string{"--http-addr", "7403"}, cmdenv.ExitUsage, "must be host:port"},
 		{[]string{"--timeout", "-1s"}, cmdenv.ExitUsage, "negative"},
@@ -136,6 +139,19 @@ func TestHealthOfOtherServices(t *testing.T) {
 		if r := (cli{}).run(t, append([]string{"health"}, c.args...)...); r.code != c.code ||
 			!strings.Contains(r.stderr, c.want) {
 			t.Errorf("%v: exit %d: %s", c.args, r.code, r.stderr)
+		}
+	}
+}
+
+func TestHealthShowsWarnings(t *testing.T) {
+	ready := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte("ready\nwarning: without n3\n"))
+	}))
+	defer ready.Close()
+	for _, format := range []string{"table", "json"} {
+		got := cli{}.mustRun(t, "health", "--settled", "--http-addr", ready.Listener.Addr().String(), "-o", format)
+		if !strings.Contains(got, "warning: without n3") {
+			t.Errorf("%s: %q", format, got)
 		}
 	}
 }

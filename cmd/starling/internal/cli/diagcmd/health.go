@@ -63,8 +63,9 @@ port. An HTTP address without a host refers to this machine. The command does no
 configuration file, so pass --http-addr if the address is set there.
 
 During a rolling restart, use --settled to find out when it is safe to restart the next node. A node
-is considered settled once it has joined, reaches most members, has streamed or rebuilt its replicas,
-and has caught up on the writes that it missed. It waits for those writes for at most ten minutes.
+is considered settled once it has joined, reaches most members and is reached by them, has streamed or
+rebuilt its replicas, and has caught up on the writes that it missed. It waits for those writes for at
+most ten minutes. The check passes while another member is down, but prints a warning.
 
 For a node that uses TLS, pass --cert-dir, or set STARLING_CERTS to the value that the node uses.`,
 		Example: `  starling health
@@ -91,6 +92,9 @@ For a node that uses TLS, pass --cert-dir, or set STARLING_CERTS to the value th
 				}
 			}
 			if env.Output == cmdenv.JSON {
+				if lines := strings.Split(response, "\n"); len(lines) > 1 {
+					result["warnings"] = lines[1:]
+				}
 				return env.WriteJSON(result)
 			}
 			_, err = fmt.Fprintln(env.Stdout, response)
@@ -266,6 +270,10 @@ func probeHTTP(ctx context.Context, addr, path, failure string, tlsConfig *tls.C
 	response = strings.TrimSpace(string(body))
 	switch reply.StatusCode {
 	case http.StatusOK:
+		// Many web servers answer every path with 200.
+		if first, _, _ := strings.Cut(response, "\n"); first != "ready" {
+			return "", fmt.Errorf("%s is not the HTTP address of a Starling node: its response does not begin with \"ready\"", addr)
+		}
 		return response, nil
 	case http.StatusServiceUnavailable:
 		return "", fmt.Errorf("the node at %s %s: %s", addr, failure, response)
