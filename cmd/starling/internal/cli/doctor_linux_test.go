@@ -197,6 +197,15 @@ func TestDoctorDoesNotModifyNode(t *testing.T) {
 	}
 }
 
+// Not even root can create a directory in /proc.
+func TestDoctorNodeFindsUncreatableDirectory(t *testing.T) {
+	c := testConfig(t, "a")
+	c.Dir = "/proc/starling/data"
+	if got := runDoctorNode(t, c); !strings.Contains(got, "cannot create the data directory's files in /proc") {
+		t.Errorf("got %s", got)
+	}
+}
+
 func provokeUnknownSetting(t *testing.T) string {
 	return runDoctorNode(t, testConfig(t, "a"), "STARLING_NAEM=a")
 }
