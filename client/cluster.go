@@ -211,6 +211,9 @@ type NodeTroubles struct {
 	// WantedCacheBytes is 0 unless the node's block cache is too small for its Bloom filters. It is then a
 	// sufficient value for --cache-bytes.
 	WantedCacheBytes uint64 `json:",omitempty"`
+	// CorruptItems is true if the node has corrupt items that it has yet to repair, and RepairOff if its
+	// --repair-interval is 0. Releases up to 0.7 report neither.
+	CorruptItems, RepairOff bool `json:",omitempty"`
 }
 
 // Ring is one node's view of the consistent hashing ring.
@@ -364,7 +367,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		return nil
 	}
 	return &NodeTroubles{
-		DataSetAside: t.DataSetAside, WantedCacheBytes: t.WantedCacheBytes,
+		DataSetAside: t.DataSetAside, WantedCacheBytes: t.WantedCacheBytes, CorruptItems: t.CorruptItems, RepairOff: t.RepairOff,
 		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords, UDPBlocked: t.UdpBlocked,
 		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,

@@ -187,12 +187,16 @@ func (c *Client) DescribeSelfHealing(ctx context.Context, opts ...CallOption) (*
 		return nil, err
 	}
 	if reply.GetSelfHealing() == nil {
-		return nil, &Error{
-			Op: op.opName, Code: codes.Unavailable, Tries: 1, sentinels: []error{ErrUnavailable},
-			Message: "the node is not in a cluster yet; ask a member",
-		}
+		return nil, notInClusterError(op)
 	}
 	return selfHealingFromProto(reply.GetSelfHealing()), nil
+}
+
+func notInClusterError(op callSpec) error {
+	return &Error{
+		Op: op.opName, Code: codes.Unavailable, Tries: 1, sentinels: []error{ErrUnavailable},
+		Message: "the node is not in a cluster yet; ask a member",
+	}
 }
 
 const selfHealingFeature = "self-healing"

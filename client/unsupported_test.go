@@ -144,3 +144,19 @@ func TestDescribeSelfHealingOnOldNode(t *testing.T) {
 		}
 	})
 }
+
+func TestForecastSelfHealingOnOldNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
+			if s, ok := reply.(*pb.StatusResponse); ok {
+				s.HealingForecast = nil
+			}
+			return nil
+		})
+		if _, err := c.ForecastSelfHealing(t.Context()); !errors.Is(err, client.ErrUnsupported) {
+			t.Errorf("got %v", err)
+		}
+	})
+}

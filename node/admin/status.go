@@ -90,10 +90,13 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 		resp.ClusterId, resp.Epoch, resp.Partitions = snap.ClusterID[:], snap.Epoch.Number,
 			uint32(snap.Epoch.Partitions())
 	}
-	var healing sync.WaitGroup // both queries may wait for the same silent node
+	var healing sync.WaitGroup // these queries may wait for the same silent node
 	healing.Go(func() {
 		resp.SelfHealing, resp.BlockedRebalance = s.topologyHandler.topology.HealingStatus(ctx, req.GetLocal())
 	})
+	if req.GetForecastHealing() {
+		healing.Go(func() { resp.HealingForecast = s.topologyHandler.topology.ForecastHealing(ctx) })
+	}
 	reports := s.collectReports(ctx, true, req.GetLocal())
 	healing.Wait()
 	reports.fillFailureReasons()
@@ -317,6 +320,8 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 		StuckLocks:    uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
 		DiskForecast:       s.diskForecast(),
 		DataSetAside:       s.store.HasSetAside(),
+		CorruptItems:       s.topologyHandler.topology.HasCorruptItems(),
+		RepairOff:          s.cfg.RepairInterval == 0,
 		WantedCacheBytes:   s.store.Disk().WantedCacheBytes(),
 		ForeignGossipAgoMs: gossip.ForeignClusterTrafficAgo.Milliseconds(),
 		RejectedNodesAgoMs: gossip.RefusedNodesAgo.Milliseconds(),

@@ -30,6 +30,7 @@ type Cluster interface {
 	ListBuckets(context.Context, ...client.CallOption) ([]client.Bucket, error)
 	Tasks(context.Context, ...client.CallOption) (*client.Tasks, error)
 	Task(ctx context.Context, id string, opts ...client.CallOption) (*client.Task, error)
+	ForecastSelfHealing(context.Context, ...client.CallOption) (*client.HealingForecast, error)
 	CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error)
 	ListDrills(ctx context.Context, cluster string, limit int, opts ...client.CallOption) ([]client.Drill, error)
 	ListRights(context.Context, ...client.CallOption) ([]client.Grant, error)

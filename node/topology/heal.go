@@ -102,22 +102,7 @@ func (m *Manager) planHealing(
 	ctx context.Context, snap *metadata.Snapshot, in *healing.Input, options []healing.Option,
 ) *healingPlan {
 	plan := &healingPlan{snap: snap, at: m.opts.View.MonotonicNow()}
-	for i, option := range options {
-		var refusal *healing.Decision
-		joint, err := in.Plan(option)
-		if err != nil {
-			refusal = in.RefusePlan(option, err)
-		} else {
-			refusal = in.RefuseSpace(option, m.PlanSpace(ctx, joint))
-		}
-		if refusal == nil {
-			plan.joint, plan.refusal = joint, nil
-			break
-		}
-		if i == 0 {
-			plan.refusal = refusal
-		}
-	}
+	plan.joint, plan.refusal = in.Choose(options, func(joint *ring.Epoch) planner.Space { return m.PlanSpace(ctx, joint) })
 	if ctx.Err() == nil {
 		m.lastPlan.Store(plan)
 	}

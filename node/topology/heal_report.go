@@ -140,14 +140,20 @@ func (m *Manager) impairment() string {
 			}
 		}
 	}
-	var buckets []uint64
-	for _, b := range snap.Buckets() {
-		buckets = append(buckets, b.ID)
-	}
-	if damaged, err := m.opts.Store.MerkleTrees().HasQuarantinedItems(buckets, 0, storage.LeafCount-1); damaged || err != nil {
+	if m.HasCorruptItems() {
 		return "has corrupt items that are not repaired yet"
 	}
 	return ""
+}
+
+// HasCorruptItems reports whether this node has quarantined items of existing buckets, or cannot find out.
+func (m *Manager) HasCorruptItems() bool {
+	var buckets []uint64
+	for _, b := range m.opts.Metadata.Snapshot().Buckets() {
+		buckets = append(buckets, b.ID)
+	}
+	found, err := m.opts.Store.MerkleTrees().HasQuarantinedItems(buckets, 0, storage.LeafCount-1)
+	return found || err != nil
 }
 
 // needsHealing reports whether this node knows of a member that is down or sick, or of a node that may return.

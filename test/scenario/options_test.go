@@ -134,7 +134,7 @@ var adminMethodOptions = map[string]string{
 	"SetBucketDefaults": "", "DisturbDatacenter": "", "SetUserQuota": "", "ListUserQuotas": "",
 	"CheckArchive": "", "StartFullBackup": "", "SetSelfHealing": "", "DescribeSelfHealing": "", "SetExpendable": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
-	"StartUndo": "", "UndoItems": "", "Activity": "", "Top": "", "SetBucketLimit": "",
+	"StartUndo": "", "UndoItems": "", "Activity": "", "Top": "", "SetBucketLimit": "", "ForecastSelfHealing": "",
 }
 
 // optionSample is an option with the JSON that it must add to a request.

@@ -1,9 +1,9 @@
 // Package healing decides when and how a cluster replaces or removes dead members by itself, and adds
 // them again when they return.
 //
-// [Decide] returns the changes to consider, or the reason to wait. [Input.Plan] and [Option.CheckSpace]
-// then accept or refuse each one. [CheckRebalance] finds out whether any rebalance is blocked. The package
-// does no I/O. See docs/internals/self-healing.md.
+// [Decide] returns the changes to consider, or the reason to wait. [Input.Choose] then accepts or refuses
+// each one. [Input.After] lets both answer for a failure that has not happened. [CheckRebalance] finds out
+// whether any rebalance is blocked. The package does no I/O. See docs/internals/self-healing.md.
 package healing
 
 import (

@@ -42,6 +42,11 @@ func (in *Input) replacements(id ring.NodeID) (out []Outsider) {
 	if in.deadFor(id) < in.Settings.Delay {
 		return out
 	}
+	return append(out, in.spares(id)...)
+}
+
+// spares returns the nodes with other names that may replace a member after the delay.
+func (in *Input) spares(id ring.NodeID) (out []Outsider) {
 	m, _ := in.View.Epoch.Base.Member(id)
 	for _, o := range in.Outsiders {
 		if o.Zone == m.Zone && o.isSpare() && !in.View.IsMemberName(o.Name) {

@@ -154,6 +154,21 @@ func mayHoldOnlyCopies(e *ring.Epoch, b planner.Bucket, nodes []ring.NodeID) boo
 	return false
 }
 
+// Choose returns the epoch that begins the first option that is safe and fits on the disks. If there is none,
+// it returns the refusal of the best option.
+func (in *Input) Choose(options []Option, spaceFor func(*ring.Epoch) planner.Space) (_ *ring.Epoch, first *Decision) {
+	for _, option := range options {
+		var refusal *Decision
+		if joint, err := in.Plan(option); err != nil {
+			refusal = in.RefusePlan(option, err)
+		} else if refusal = in.RefuseSpace(option, spaceFor(joint)); refusal == nil {
+			return joint, nil
+		}
+		first = cmp.Or(first, refusal)
+	}
+	return nil, first
+}
+
 // Plan returns the epoch that begins an option's rebalance, or the reason why the option is unsafe.
 func (in *Input) Plan(o Option) (*ring.Epoch, error) {
 	view := *in.View

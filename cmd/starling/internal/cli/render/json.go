@@ -54,6 +54,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"foreign_gossip_ago_ms? rejected_nodes_ago_ms? " +
 		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? udp_blocked? " +
 		"duplicate_node? duplicate_addr? duplicate_original_addr? duplicate_ago_ms? disk_forecast? data_set_aside? " +
+		"corrupt_items? repair_off? " +
 		"wanted_cache_bytes?",
 	reflect.TypeFor[client.DiskForecast](): "full_in_ms bytes_per_hour buckets",
 	reflect.TypeFor[client.BucketGrowth](): "bucket bytes_per_hour",
