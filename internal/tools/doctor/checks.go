@@ -54,6 +54,8 @@ func checkNodes(s *clusterState) (findings []Finding) {
 		switch {
 		case !n.Member && n.Liveness == client.Alive:
 			findings = append(findings, nonmemberFindings(s, n)...)
+		case !n.Member && n.Liveness == client.Suspect && s.healing != nil:
+			findings = append(findings, unusableSpareFinding(n.Name))
 		case !n.Member:
 		case n.Flapping || n.StorageFailed && n.Liveness != client.Alive:
 			findings = append(findings, sickNodeFinding(s, n))
@@ -181,49 +183,6 @@ func checkVersions(s *clusterState) (findings []Finding) {
 	})
 }
 
-func checkReplicas(s *clusterState) (findings []Finding) {
-	zones, members := map[string]bool{}, 0
-	for _, n := range s.status.Nodes {
-		if n.Member {
-			members++
-			zones[n.Zone] = true
-		}
-	}
-	var underReplicated, sharedZone []string
-	for _, b := range s.buckets {
-		switch {
-		case b.N > members:
-			underReplicated = append(underReplicated, b.Name)
-		case b.N > 1 && len(zones) > 1 && b.N > len(zones):
-			sharedZone = append(sharedZone, b.Name)
-		case b.N == 1:
-			findings = append(findings, Finding{
-				State:   StateWarn,
-				Message: "bucket " + b.Name + " has a replication factor of 1, so a single disk failure loses data",
-				Help: "run starling cluster replicas " + quoteArgs(b.Name, "3") +
-					", then run starling cluster plan",
-			})
-		}
-	}
-	if len(underReplicated) > 0 {
-		findings = append(findings, Finding{
-			State: StateFail, Message: fmt.Sprintf("the replication factor of %s exceeds the number of nodes (%d)",
-				joinBucketNames(underReplicated), members),
-			Help: "start more nodes, and add them with starling cluster join NAME",
-		})
-	}
-	if len(sharedZone) > 0 {
-		findings = append(findings, Finding{
-			State: StateWarn,
-			Message: fmt.Sprintf("the cluster has only %d zones, "+
-				"so a single zone failure can affect two replicas of the same item in %s",
-				len(zones), joinBucketNames(sharedZone)),
-			Help: "add nodes in another zone",
-		})
-	}
-	return append(findings, txnRecordReplicationFindings(s.buckets)...)
-}
-
 // streamingSpaceFindings reports the nodes that lack the disk space to finish streaming.
 func streamingSpaceFindings(r *client.RingDescription) (findings []Finding) {
 	help := "free up space on the node, enlarge its disk or add nodes; streaming resumes automatically"
@@ -308,13 +267,43 @@ func missingDataFindings(s *client.Status) (findings []Finding) {
 	return findings
 }
 
-// checkReplicaSync reports unfinished range streaming and index builds, stuck transactions, old
-// hints and repair lag.
+// repairFindings reports corrupt items, and the nodes that run no periodic repair and thus report no lag.
+func repairFindings(s *client.Status) (findings []Finding) {
+	var corrupt, off []string
+	for _, n := range s.Nodes {
+		t := cmp.Or(n.Troubles, &client.NodeTroubles{})
+		if t.CorruptItems {
+			corrupt = append(corrupt, n.Name)
+		}
+		if t.RepairOff {
+			off = append(off, n.Name)
+		}
+	}
+	if len(corrupt) > 0 {
+		findings = append(findings, Finding{
+			State: StateWarn, Message: "corrupt items on " + joinNames(corrupt) + " are not repaired yet", Nodes: corrupt,
+			Help: "start any node that is down, because the repair needs all other owners; the node's log names the items; " +
+				"see docs/operate/repair.md#scrub-and-quarantine",
+		})
+	}
+	if len(off) > 0 {
+		findings = append(findings, Finding{
+			State: StateOK, Nodes: off,
+			Message: "periodic repair is off on " + joinNames(off) + " (--repair-interval), so this check cannot tell " +
+				"whether the replicas agree; to compare them, run starling verify",
+		})
+	}
+	return findings
+}
+
+// checkReplicaSync reports unfinished range streaming and index builds, stuck transactions, corrupt
+// items, old hints and repair lag.
 func checkReplicaSync(s *clusterState) (findings []Finding) {
 	findings = append(missingDataFindings(s.status), stuckTransactionFindings(s.status)...)
 	findings = append(findings, streamLagFindings(s.status)...)
 	findings = append(findings, replicationLagFindings(s.status)...)
 	findings = append(findings, indexBuildFindings(s.status)...)
+	findings = append(findings, repairFindings(s.status)...)
 	for _, n := range humanize.LeastHealthyFirst(s.status.Nodes) {
 		if n.Liveness == client.Alive && n.OldestHint > maxHintAge {
 			findings = append(findings, Finding{

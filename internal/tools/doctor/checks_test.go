@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/ring"
 )
 
 // healthyState returns a cluster state in which all checks pass.
@@ -31,6 +32,21 @@ func healthyState() clusterState {
 			},
 		},
 	}
+}
+
+// place gives the nodes IDs, and a ring with their present zones.
+func (s *clusterState) place() {
+	in := ring.PlanInput{Partitions: 16, Version: 1, Replicas: 3}
+	for i := range s.status.Nodes {
+		n := &s.status.Nodes[i]
+		n.ID = ring.NodeID{byte(i + 1)}
+		in.Members = append(in.Members, ring.Member{ID: n.ID, Zone: n.Zone, Weight: 1})
+	}
+	layout, err := ring.Plan(in)
+	if err != nil {
+		panic(err)
+	}
+	s.layout, s.epoch = layout, ring.Genesis(layout)
 }
 
 func TestDiagnose(t *testing.T) {
@@ -82,6 +98,7 @@ func TestDiagnose(t *testing.T) {
 		{func(s *clusterState) {
 			s.buckets[0].Conflict = client.ConflictLinear
 			s.buckets = append(s.buckets, client.Bucket{Name: "_transactions", N: 2, Internal: true})
+			s.place()
 		}, "replicas", StateWarn, "fewer carts cluster replicas _transactions 3"},
 		{func(s *clusterState) { s.status.Nodes[0].Ready = false }, "nodes", StateFail, "a is alive, not ready log"},
 		{
@@ -120,14 +137,14 @@ func TestDiagnose(t *testing.T) {
 			"1.4: a, b; 1.5: c one at a time",
 		},
 		{
-			func(s *clusterState) { s.buckets[0].N = 5 }, "replicas", StateFail,
+			func(s *clusterState) { s.buckets[0].N = 5; s.place() }, "replicas", StateFail,
 			"replication factor of carts exceeds (3) cluster join",
 		},
 		{
-			func(s *clusterState) { s.buckets[0].N = 1 }, "replicas", StateWarn,
+			func(s *clusterState) { s.buckets[0].N = 1; s.place() }, "replicas", StateWarn,
 			"carts has a replication factor of 1 cluster replicas carts 3",
 		},
-		{func(s *clusterState) { s.status.Nodes[2].Zone = "x" }, "replicas", StateWarn, "2 zones carts another zone"},
+		{func(s *clusterState) { s.status.Nodes[2].Zone = "x"; s.place() }, "replicas", StateWarn, "2 zones carts another zone"},
 		{
 			func(s *clusterState) { s.ring.Moving, s.ring.Waiting = true, []string{"c fetches 3 ranges"} },
 			"ring", StateWarn, "c fetches 3 ranges cluster status",

@@ -87,7 +87,7 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		})
 	}
 	want := []string{
-		"backup --help", "backup now", "backup status", "backup verify", "bucket alter --max-bytes SIZE X",
+		"backup --help", "backup now", "backup status", "backup verify", "bucket alter --help", "bucket alter --max-bytes SIZE X",
 		"bucket alter -r quorum -w quorum X", "bucket limit --max-bytes SIZE X", "bucket limit --total-bytes SIZE X",
 		"bucket list",
 		"cert init", "cert node X", "cert show", "cluster --help",
@@ -95,11 +95,11 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		"cluster join NAME", "cluster join X", "cluster plan",
 		"cluster replace NAME", "cluster replace X", "cluster replicas --help", "cluster replicas X",
 		"cluster self-healing --help", "cluster self-healing expendable X",
-		"cluster self-healing on --disks ephemeral", "cluster self-healing on --disks persistent",
-		"cluster self-healing suspend DURATION", "cluster skip X", "cluster status",
+		"cluster self-healing on --disks ephemeral", "cluster self-healing on --disks persistent", "cluster self-healing on --help",
+		"cluster self-healing suspend DURATION", "cluster skip X", "cluster status", "cluster unstage", "cluster zone X",
 		"doctor", "doctor node", "drill list", "drill restore", "health", "health --http-addr HOST:7403", "hints", "ring KEY",
 		"status --partitions", "status --partitions --addr X", "status -o json", "task list",
-		"user key", "user quota X", "user token",
+		"user key", "user quota X", "user token", "verify",
 	}
 	if got := slices.Sorted(maps.Keys(found)); !slices.Equal(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)
@@ -115,6 +115,7 @@ func TestAdviceKeepsNamesWhole(t *testing.T) {
 		}
 		s.buckets = []client.Bucket{{Name: name, N: 1}}
 		s.ring.Members = []client.RingMember{{Name: name, Departing: true}}
+		s.place()
 		var all string
 		joining := healthyState()
 		joining.status.Nodes[1].Name, joining.status.Nodes[1].Member = name, false

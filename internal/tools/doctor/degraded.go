@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"strings"
@@ -11,16 +10,19 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// missingReplicas returns the members that serve no requests, and those that lack some of their data.
+// missingReplicas returns the members that cannot count toward a write quorum, and those that lack some of
+// their data.
 func missingReplicas(s *clusterState) (down, incomplete map[ring.NodeID]bool) {
 	down, incomplete = map[ring.NodeID]bool{}, map[ring.NodeID]bool{}
-	reachedByOthers := newLinkReports(s.status).cutOff
+	links := newLinkReports(s.status)
 	for _, n := range s.status.Nodes {
 		// During a rebalance, nodes stream ranges that they do not own yet.
 		streaming := n.MissingRanges > 0 && !s.epoch.Joint()
 		switch {
-		case reachedByOthers[n.Name]:
-		case n.Liveness != client.Alive || !n.Ready:
+		case links.cutOff[n.Name]: // another member reaches it
+		case n.Liveness != client.Alive || !n.Ready, links.reachedByNone(n.Name):
+			down[n.ID] = true
+		case n.Reason != "": // a node with a full or stalled disk can be ready
 			down[n.ID] = true
 		case streaming || n.Lag != nil && n.Lag.Rebuilding > 0:
 			incomplete[n.ID] = true
@@ -35,8 +37,7 @@ func (g *placedBuckets) degradedFinding(s *clusterState, down, incomplete map[ri
 	if len(down)+len(incomplete) == 0 {
 		return Finding{}, false
 	}
-	b := g.buckets[0]
-	group := s.epoch.Column(b.ID, cmp.Or(b.SharedGroup, b.N))
+	group := s.replicationGroup(g.buckets[0])
 	missing := maps.Clone(down)
 	maps.Copy(missing, incomplete)
 	tolerance, affected := survival.Remaining(s.epoch, group, missing)

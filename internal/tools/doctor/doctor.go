@@ -37,6 +37,7 @@ type clusterState struct {
 	layout  *ring.Layout
 	epoch   *ring.Epoch
 	archive *client.Archive
+	healing *client.HealingForecast // see fetchHealingForecast
 
 	withSchemas []client.Bucket // the buckets with their schemas, if a member is silent
 }
@@ -47,6 +48,7 @@ type Cluster interface {
 	Ring(context.Context, ...client.CallOption) (*client.Ring, error)
 	ListBuckets(context.Context, ...client.CallOption) ([]client.Bucket, error)
 	DescribeRing(context.Context, ...client.CallOption) (*client.RingDescription, error)
+	ForecastSelfHealing(context.Context, ...client.CallOption) (*client.HealingForecast, error)
 	CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error)
 }
 
@@ -93,6 +95,9 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 	if s.ring, err = c.DescribeRing(ctx); err != nil {
 		return s, err
 	}
+	if s.healing, err = fetchHealingForecast(ctx, c, s.status.SelfHealing); err != nil {
+		return s, err
+	}
 	s.archive, err = c.CheckArchive(ctx)
 	return s, err
 }
@@ -103,12 +108,12 @@ var checks = []struct {
 	run       func(*clusterState) []Finding
 	okMessage string
 }{
-	{"access", checkAccess, "remote access is disabled, or it is protected by certificates or tokens"},
+	{"access", checkAccess, "remote access is disabled (unless a local proxy forwards it), or it is protected by certificates or tokens"},
 	{"certs", checkCertificates, "no certificate or CA of a live node is about to expire"},
 	{"nodes", checkNodes, "all nodes are alive and ready"},
 	{"outage", checkOutage, ""},
 	{"limits", checkLimits, ""},
-	{"network", checkNetwork, "no responding node reports a broken, lossy or slow link, or blocked UDP"},
+	{"network", checkNetwork, "no responding node reports a broken, lossy or slow link, or blocked UDP; routes from clients were not tested"},
 	{"load", checkLoad, "no responding node is shedding load"},
 	{"disks", checkDiskGrowth, "no responding node predicts that its disk will fill up"},
 	{"caches", checkCaches, ""},

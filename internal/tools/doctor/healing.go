@@ -9,11 +9,13 @@ import (
 	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
-// checkSelfHealing reports nothing while self-healing is off. The findings about dead members offer it.
 func checkSelfHealing(s *clusterState) (findings []Finding) {
 	h := s.status.SelfHealing
-	if h == nil || !h.On {
+	if h == nil {
 		return nil
+	}
+	if !h.On {
+		return []Finding{{State: StateOK, Message: "self-healing is off, so an operator must replace or remove a dead member"}}
 	}
 	if h.State == client.SelfHealingBlocked {
 		findings = append(findings, Finding{
@@ -32,6 +34,7 @@ func checkSelfHealing(s *clusterState) (findings []Finding) {
 				quoteArgs(h.BlockingBuckets[0]),
 		})
 	}
+	findings = append(findings, forecastWarnings(h, s.healing)...)
 	if h.Disks == client.DisksUnspecified {
 		findings = append(findings, Finding{
 			State:   StateWarn,
@@ -41,18 +44,17 @@ func checkSelfHealing(s *clusterState) (findings []Finding) {
 		})
 	}
 	if len(findings) == 0 {
-		findings = append(findings, Finding{State: StateOK, Message: describeSelfHealing(h)})
-	}
-	var spares []string
-	for _, n := range s.status.Nodes {
-		if s.isSpare(n) {
-			spares = append(spares, n.Name)
+		f := Finding{State: StateOK, Message: describeSelfHealing(h)}
+		if gap := forecastGap(s.healing); gap != "" && h.State != client.SelfHealingActive {
+			f.Message += "; " + gap
 		}
+		findings = append(findings, f)
 	}
-	if len(spares) > 0 {
+	if s.healing != nil && len(s.healing.Spares) > 0 {
 		findings = append(findings, Finding{
-			State: StateOK, Message: "self-healing can add these nodes, which are not members: " + joinNames(spares),
-			Nodes: spares,
+			State: StateOK, Nodes: s.healing.Spares,
+			Message: "self-healing can add these nodes, which are not members: " + joinNames(s.healing.Spares) +
+				"; their disk space is not checked until then",
 		})
 	}
 	return findings
@@ -68,36 +70,39 @@ func describeSelfHealing(h *client.SelfHealing) string {
 	return fmt.Sprintf("self-healing replaces or removes a member that has been dead for %v", h.Delay)
 }
 
-// isSpare reports whether n is a running node that self-healing may add when its zone needs it.
-func (s *clusterState) isSpare(n client.NodeStatus) bool {
-	if h := s.status.SelfHealing; h == nil || !h.On || n.Member || n.Liveness != client.Alive || s.hasMemberNamed(n.Name) {
-		return false
-	}
-	if removal, found := s.ring.LastRemoval(n.Name); found {
-		return removal.Automatic
-	}
-	return slices.ContainsFunc(s.status.Nodes, func(m client.NodeStatus) bool { return m.Member && m.Zone == n.Zone })
-}
-
 func (s *clusterState) hasMemberNamed(name string) bool {
 	return slices.ContainsFunc(s.status.Nodes, func(m client.NodeStatus) bool { return m.Member && m.Name == name })
 }
 
 // nonmemberFindings reports a running node that is not a member, unless it is a spare.
 func nonmemberFindings(s *clusterState, n client.NodeStatus) []Finding {
-	if s.isSpare(n) {
-		return nil
-	}
 	f := Finding{
 		State: StateWarn, Message: n.Name + " is running but is not a member of the cluster", Nodes: []string{n.Name},
 		Help: "to add the node, run starling cluster join " + quoteArgs(n.Name) + ", then run starling cluster plan",
 	}
-	if s.hasMemberNamed(n.Name) {
+	switch h := s.status.SelfHealing; {
+	case s.hasMemberNamed(n.Name):
 		f.Message = "a second node named " + n.Name + " is running, with another data directory than the member"
 		f.Help = "if the member's volume failed to mount, mount it and restart the node; if the member's data is lost, " +
 			"the second node can replace the member"
+	case h == nil || !h.On:
+	case s.healing == nil:
+		f.State, f.Help = StateOK, ""
+		f.Message += "; the responding node's release cannot tell whether self-healing could use it as a spare"
+	case slices.Contains(s.healing.Spares, n.Name):
+		return nil
+	case slices.Contains(s.healing.UnusableSpares, n.Name):
+		f = unusableSpareFinding(n.Name)
 	}
 	return []Finding{f}
+}
+
+func unusableSpareFinding(name string) Finding {
+	return Finding{
+		State: StateWarn, Nodes: []string{name},
+		Message: "self-healing could not use " + name + " as a spare, because it does not answer or has failed to become ready",
+		Help:    "check the node's log, and that the members can reach its peer port",
+	}
 }
 
 // downNodeFinding reports a member that is down, and what self-healing does about it.

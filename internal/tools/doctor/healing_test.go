@@ -7,29 +7,29 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-func TestSpares(t *testing.T) {
-	removal := func(automatic bool) []client.RingEvent {
-		return []client.RingEvent{{Kind: client.MoveBegun, Removed: []string{"d"}, Automatic: automatic}, {Kind: client.MoveCommitted}}
-	}
-	for what, test := range map[string]struct {
-		name, zone string
-		history    []client.RingEvent
-		isSpare    bool
-	}{
-		"a new node":               {"d", "x", nil, true},
-		"a zone without members":   {"d", "w", nil, false},
-		"a member's name":          {"a", "x", nil, false},
-		"removed by an operator":   {"d", "x", removal(false), false},
-		"removed by self-healing":  {"d", "w", removal(true), true},
-		"an aborted removal of it": {"d", "x", []client.RingEvent{removal(false)[0], {Kind: client.MoveAborted}}, true},
+func TestSelfHealingSaysWhatItCannotKnow(t *testing.T) {
+	for want, forecast := range map[string]*client.HealingForecast{
+		"release cannot tell whether it could act": nil,
+		"not checked for 4 members":                {Unexamined: 4},
+		"not known yet, because b is streaming": {
+			Outcomes: []client.HealingOutcome{{State: client.SelfHealingWaiting, Detail: "b is streaming"}},
+		},
 	} {
 		s := healthyState()
 		s.status.SelfHealing = &client.SelfHealing{On: true, State: client.SelfHealingIdle, Disks: client.DisksPersistent}
-		s.ring.History = test.history
-		s.status.Nodes = append(s.status.Nodes, client.NodeStatus{Name: test.name, Zone: test.zone, Liveness: client.Alive})
-		if worst := diagnose(s)[0]; (worst.State == StateOK) != test.isSpare {
-			t.Errorf("%s: the most severe finding is %+v", what, worst)
+		s.healing = forecast
+		if got := checkSelfHealing(&s); len(got) != 1 || got[0].State != StateOK || !strings.Contains(got[0].Message, want) {
+			t.Errorf("got %+v, want %q at the level ok", got, want)
 		}
+	}
+}
+
+func TestPossibleSpareOfOldReleaseIsNoWarning(t *testing.T) {
+	s := healthyState()
+	s.status.SelfHealing = &client.SelfHealing{On: true, State: client.SelfHealingIdle, Disks: client.DisksPersistent}
+	s.status.Nodes = append(s.status.Nodes, client.NodeStatus{Name: "d", Zone: "x", Liveness: client.Alive})
+	if got := checkNodes(&s); len(got) != 1 || got[0].State != StateOK || !strings.Contains(got[0].Message, "cannot tell") {
+		t.Errorf("got %+v", got)
 	}
 }
 

@@ -73,6 +73,13 @@ func (r linkReports) filter(keep func(client.LinkTrouble) bool) []client.LinkTro
 	return slices.DeleteFunc(slices.Clone(r.links), func(l client.LinkTrouble) bool { return !keep(l) })
 }
 
+// reachedByNone reports whether the links of all other responding members to a node are broken. Such a
+// node looks healthy to itself.
+func (r linkReports) reachedByNone(name string) bool {
+	broken := r.filter(func(l client.LinkTrouble) bool { return l.To == name && isBroken(l) })
+	return len(broken) > 0 && len(broken) >= r.observers-1
+}
+
 // cutOffFindings reports the nodes that the other checks could not examine.
 func (r linkReports) cutOffFindings() []Finding {
 	if len(r.cutOff) == 0 {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/ring"
 )
 
 func messages(findings []Finding) (out []string) {
@@ -88,17 +87,10 @@ func TestReplicationLagFindings(t *testing.T) {
 
 func TestToleranceWhileStreaming(t *testing.T) {
 	s := healthyState()
-	in := ring.PlanInput{Partitions: 16, Version: 1, Replicas: 3}
+	s.place()
 	for i := range s.status.Nodes {
-		n := &s.status.Nodes[i]
-		n.ID, n.MissingRanges = ring.NodeID{byte(i + 1)}, i
-		in.Members = append(in.Members, ring.Member{ID: n.ID, Zone: n.Zone, Weight: 1})
+		s.status.Nodes[i].MissingRanges = i
 	}
-	layout, err := ring.Plan(in)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.layout, s.epoch = layout, ring.Genesis(layout)
 	const want = "N=3 (bucket carts): with b, c still receiving data, at worst quorum survives no node failure"
 	if got := checkPlacements(&s); len(got) != 1 || got[0].Message != want || got[0].State != StateWarn {
 		t.Errorf("got %+v, want a warning: %s", got, want)

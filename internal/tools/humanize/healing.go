@@ -1,6 +1,11 @@
 package humanize
 
-import "github.com/starling-db/starling/client"
+import (
+	"slices"
+	"strings"
+
+	"github.com/starling-db/starling/client"
+)
 
 // SelfHealingActivity describes what self-healing is waiting for or doing. It returns "" if h is nil, or
 // if self-healing is off, idle or in an unknown state.
@@ -66,4 +71,39 @@ func PrintableNames(names []string) []string {
 		out[i] = Printable([]byte(name))
 	}
 	return out
+}
+
+// HealingObstacle is one reason why self-healing could not act on the failure of some members.
+type HealingObstacle struct {
+	Reason, Text string
+	Members      []string
+}
+
+// HealingObstacles groups the blocked outcomes of a forecast, which may be nil, by their reason. It omits what h
+// already reports: its blocking buckets, and everything while it is blocked or acting.
+func HealingObstacles(h *client.SelfHealing, f *client.HealingForecast) (obstacles []HealingObstacle) {
+	if f == nil || h.State == client.SelfHealingBlocked || h.State == client.SelfHealingActive {
+		return nil
+	}
+	for _, o := range f.Outcomes {
+		if o.State != client.SelfHealingBlocked || o.Reason == "data_loss" && len(h.BlockingBuckets) > 0 {
+			continue
+		}
+		if i := slices.IndexFunc(obstacles, func(other HealingObstacle) bool { return other.Reason == o.Reason }); i >= 0 {
+			obstacles[i].Members = append(obstacles[i].Members, o.Members...)
+		} else {
+			obstacles = append(obstacles, HealingObstacle{o.Reason, Printable([]byte(o.Detail)), slices.Clone(o.Members)})
+		}
+	}
+	for i, o := range obstacles {
+		names := strings.Join(PrintableNames(o.Members), ", ")
+		condition := "if " + names + " failed"
+		if len(h.Dead) > 0 {
+			condition = "on the failure of " + names
+		} else if len(o.Members) > 1 {
+			condition = "if one of " + names + " failed"
+		}
+		obstacles[i].Text = "self-healing could not act " + condition + ": " + o.Text
+	}
+	return obstacles
 }

@@ -89,7 +89,7 @@ func TestSelfHealingSettings(t *testing.T) {
 		c := startHealingCluster(t, testcluster.Options{SpareNodes: 1})
 		const command = "cluster self-healing "
 		c.want(command+"-o json", 0, `{"on":false,"state":"off","delay_ms":1800000,"max_per_day":3,"actions_last_day":0}`)
-		c.want("doctor", 0, "!healing")
+		c.want("doctor", 0, "ok    healing   self-healing is off")
 		c.want(command+"suspend 1h", cmdenv.ExitPrecondition, "off")
 		for _, invalid := range []string{
 			"on --delay 0s", "on --delay 9s", "on --delay 31d", "on --max-per-day 0", "on --max-per-day 25",
@@ -113,7 +113,19 @@ func TestSelfHealingSettings(t *testing.T) {
 		c.want(command+"on", 0, "suspended until")
 		c.want(command+"resume", 0, "on, idle", "!suspended")
 		c.want(command+"off -o raw", 0, "off\n")
-		c.want("doctor", 0, "!healing", "cluster join n5")
+		c.want("doctor", 0, "ok    healing   self-healing is off", "cluster join n5")
+	})
+}
+
+func TestSelfHealingWarnsIfItCouldNotAct(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := startHealingCluster(t, testcluster.Options{})
+		c.want("bucket create wide -n 4", 0)
+		const warning = `self-healing could not act if one of n1, n2, n3, n4 failed: without n1, bucket "wide"`
+		c.want("cluster self-healing", 0, "!Warning")
+		c.want("cluster self-healing on", 0, "Warning: "+warning)
+		c.want("cluster self-healing", 0, "Warning: "+warning)
+		c.want("doctor", 0, "warn  healing   "+warning, "!replaces or removes a member")
 	})
 }
 

@@ -34,7 +34,14 @@ itself), blocked (until a node returns or you intervene) or healing. -o raw prin
   starling cluster self-healing on --delay 1h
   starling cluster self-healing suspend 4h`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).DescribeSelfHealing, showSelfHealing),
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
+			h, err := c.DescribeSelfHealing(ctx)
+			if err != nil {
+				return err
+			}
+			defer warnAboutForecast(ctx, env, c, h)
+			return showSelfHealing(env, h)
+		}),
 	}
 	cmd.AddCommand(selfHealingOnCommand(env), selfHealingOffCommand(env), selfHealingSuspendCommand(env),
 		selfHealingResumeCommand(env), selfHealingExpendableCommand(env), selfHealingProtectCommand(env))
@@ -140,9 +147,27 @@ func changeSelfHealing(
 		if h, err = c.SetSelfHealing(ctx, change); err != nil {
 			return err
 		}
+		if change.On {
+			defer warnAboutForecast(ctx, env, c, h)
+		}
 		return showSelfHealing(env, h)
 	})
 	return h, err
+}
+
+// warnAboutForecast warns if self-healing is on but could not act. The command has done its work, so a
+// failure is only noted.
+func warnAboutForecast(ctx context.Context, env *cmdenv.Env, c *client.Client, h *client.SelfHealing) {
+	if !h.On {
+		return
+	}
+	forecast, err := c.ForecastSelfHealing(ctx)
+	if err != nil {
+		env.FlushNotef("Note: it is not known whether self-healing could act: %v", err)
+	}
+	for _, o := range humanize.HealingObstacles(h, forecast) {
+		env.FlushNotef("Warning: %s. For advice, run starling doctor.", o.Text)
+	}
 }
 
 func showSelfHealing(env *cmdenv.Env, h *client.SelfHealing) error {
