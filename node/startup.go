@@ -6,7 +6,6 @@ import (
 
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/membership"
-	"github.com/starling-db/starling/ring"
 )
 
 // startupPollInterval is how often a starting node rechecks a condition that it waits for.
@@ -79,35 +78,33 @@ func (n *Node) becomeReady(ctx context.Context) {
 	n.log.Info("ready", "cluster", n.cfg.Cluster, "node", n.id, "client_addr", n.addrs.Client)
 }
 
-// catchUpMetadata exchanges metadata with one member, if any is reachable in time. It also waits
+// catchUpMetadata exchanges metadata with the members that are reachable in time. It also waits
 // briefly for the others to appear alive, because a node without live peers would fail requests.
 func (n *Node) catchUpMetadata(ctx context.Context) {
 	start := n.opts.Now()
-	exchanged := false
+	// Nodes that return together are equally outdated, and may not know of a new epoch or that backups were
+	// enabled. The node therefore asks one member for each version of the metadata that gossip announces.
+	merged := make(map[uint64]bool) // by fingerprint
 	for {
 		missing := 0
 		for _, m := range n.metadataManager.Snapshot().Members() {
-			switch {
+			switch peer, _ := n.view.Node(m.ID); {
 			case m.ID == n.id:
 			case n.failureDetector.State(m.ID) != membership.Alive:
 				missing++
-			case !exchanged || n.gossipsNewerEpoch(m.ID):
-				_, err := n.metadataManager.SyncWith(ctx, m.ID)
-				exchanged = exchanged || err == nil
+			case !merged[peer.Meta.GetDocument()]:
+				if _, err := n.metadataManager.SyncWith(ctx, m.ID); err == nil {
+					merged[peer.Meta.GetDocument()] = true
+				} else {
+					missing++
+				}
 			}
 		}
 		took := n.opts.Now().Sub(start)
 		alone := len(n.metadataManager.Snapshot().Members()) == 1
-		if alone || exchanged && (missing == 0 || took >= peerWaitTimeout) || took >= metadataCatchUpTimeout ||
+		if alone || len(merged) > 0 && (missing == 0 || took >= peerWaitTimeout) || took >= metadataCatchUpTimeout ||
 			!workers.Sleep(ctx, startupPollInterval) {
 			return
 		}
 	}
-}
-
-// gossipsNewerEpoch reports whether a peer announces an epoch that this node lacks. When a whole
-// datacenter returns, the first member that a node asks may be as outdated as the node itself.
-func (n *Node) gossipsNewerEpoch(id ring.NodeID) bool {
-	peer, _ := n.view.Node(id)
-	return peer.Meta.GetEpoch() > n.metadataManager.Epoch().Number
 }

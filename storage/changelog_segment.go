@@ -133,8 +133,8 @@ func (sl *BackupChangeLog) Start(ctx context.Context, from causal.HLC) error {
 	return sl.start(ctx, from, true)
 }
 
-// StartNew is like Start for a store in which no earlier process has stored items. The first segment can
-// then end at the next boundary.
+// StartNew is like Start for a store in which no earlier process has left a timestamp that is ahead of the
+// clock. The first segment can then end at the next boundary.
 func (sl *BackupChangeLog) StartNew(ctx context.Context, from causal.HLC) error {
 	return sl.start(ctx, from, false)
 }

@@ -38,6 +38,8 @@ type Archiver struct {
 	tickSem      chan struct{} // serializes tick and SpoolDowntime
 	// isStopping is set by Shutdown, when tickLoop and uploadLoop have ended.
 	isStopping bool
+	// clockAtStart is the HLC time at which this process resumed. Only Start modifies it.
+	clockAtStart causal.HLC
 
 	mu      sync.Mutex
 	started bool         // backups are enabled, and this node is recording its changes
@@ -114,6 +116,7 @@ const archiverStateKey = "node/archive"
 // Start begins recording changes if backups are enabled. The node must call it at startup, before
 // any write that has to be archived.
 func (a *Archiver) Start(ctx context.Context) error {
+	a.clockAtStart = a.opts.Clock.Latest()
 	if snap := a.opts.Metadata.Snapshot(); !snap.Archiving.Enabled {
 		a.isNew = !snap.Bootstrapped()
 		return nil
@@ -142,6 +145,10 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	if _, wasMember := snap.Departed[a.opts.Self]; a.isNew && !wasMember && !snap.IsMember(a.opts.Self) {
 		// It has stored nothing, and the times before it joins must stay exact.
 		from, startLog = max(from, beforeSnap.Boundary()), a.opts.Store.BackupChangeLog().StartNew
+	} else if !a.opts.Status.HasStartedServing() && beforeSnap.Time().Sub(a.clockAtStart.Time()) > a.opts.Clock.MaxOffset() {
+		// The clock has passed every timestamp that an earlier process can have stored. The node, which serves
+		// only after its first segment has ended, need not wait out the maximum clock offset for them.
+		startLog = a.opts.Store.BackupChangeLog().StartNew
 	}
 	l.logStart, l.archivedUntil = from, from
 	if state != nil {
@@ -337,16 +344,8 @@ func (a *Archiver) tick(ctx context.Context) error {
 	}
 	defer release()
 	snap := a.opts.Metadata.Snapshot()
-	switch {
-	case snap.Archiving.Enabled && !a.started:
-		if err := a.startArchiving(ctx); err != nil {
-			return err
-		}
-		a.opts.Rounds.ExpediteRounds()
-	case !snap.Archiving.Enabled && a.started:
-		return a.stopArchiving(ctx)
-	case !a.started:
-		return nil
+	if err := a.followSetting(ctx, snap); err != nil || !a.started {
+		return err
 	}
 	a.handleBackupRequest(snap.Archiving)
 	a.yieldDiskSpace()
@@ -370,6 +369,20 @@ func (a *Archiver) tick(ctx context.Context) error {
 	workers.Notify(a.spooledCh)
 	a.opts.Store.BackupChangeLog().SetArchivedUpTo(frontier, a.takenOverProcesses())
 	return errors.Join(a.releaseSegments(frontier), a.saveStateIfDirty())
+}
+
+// followSetting starts or stops archiving if backups have been enabled or disabled. The caller holds tickSem.
+func (a *Archiver) followSetting(ctx context.Context, snap *metadata.Snapshot) error {
+	switch {
+	case snap.Archiving.Enabled && !a.started:
+		if err := a.startArchiving(ctx); err != nil {
+			return err
+		}
+		a.opts.Rounds.ExpediteRounds()
+	case !snap.Archiving.Enabled && a.started:
+		return a.stopArchiving(ctx)
+	}
+	return nil
 }
 
 // updateLedger updates the members' health and archiving progress in a.ledger, and returns the

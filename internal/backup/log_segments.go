@@ -19,8 +19,12 @@ const (
 	// this node uses the segment to find and archive the peer's writes. Without the segment, it
 	// must scan the database for writes from that period.
 	maxRetainedSegments = 20
-	// spoolDowntimeTimeout limits how long a scan for the first segment delays the node's start.
+	// firstSegmentTimeout limits how long the wait for the first segment's end delays the node's start, and
+	// spoolDowntimeTimeout how long the scan for its changes does.
+	firstSegmentTimeout  = 3 * time.Second
 	spoolDowntimeTimeout = 3 * time.Second
+	// firstSegmentPollInterval is how often a starting node tries to end its first segment.
+	firstSegmentPollInterval = 20 * time.Millisecond
 )
 
 // processTakeover tracks archiving on behalf of another server process. That process ended, or is
@@ -46,24 +50,28 @@ func (a *Archiver) spoolPendingSegments(ctx context.Context) error {
 	return a.handleOverflow(a.takeOverEndedProcesses(ctx))
 }
 
-// SpoolDowntime spools the first segment, which spans the node's downtime. A node calls it before it
-// serves, if peers have confirmed its clock. Otherwise, a second crash would leave a segment that mixes the
-// last changes before the downtime with later ones, which makes the whole downtime inexact. After an error,
-// the next tick spools the segment.
+// SpoolDowntime ends and spools the first segment, which spans the node's downtime. A node calls it before
+// it serves, if peers have confirmed its clock. It does not use the archive. After an error, the next tick
+// does the work.
+//
+// A segment makes all the times inside it inexact if it holds a later change. The first segment must
+// therefore end before the node stores anything new. It must also be spooled by then, or the first segment
+// after a second crash would span the same downtime and hold the new changes.
 func (a *Archiver) SpoolDowntime(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, spoolDowntimeTimeout)
-	defer cancel()
 	release, err := workers.Acquire(ctx, a.tickSem)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if !a.started {
-		return nil
-	}
-	if err := a.opts.Store.BackupChangeLog().MaybeRotate(); err != nil {
+	// Backups may have been enabled during the downtime, which the node has only just learned.
+	if err := a.followSetting(ctx, a.opts.Metadata.Snapshot()); err != nil || !a.started {
 		return err
 	}
+	if err := a.finishFirstSegment(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, spoolDowntimeTimeout)
+	defer cancel()
 	// Only a tick may begin an overflow, because it first frees what space it can. Only a tick may end one,
 	// because the timeout would abandon a segment between its parts. Such a segment is inexact anyway.
 	for _, segment := range a.unspooledSegments() {
@@ -75,6 +83,25 @@ func (a *Archiver) SpoolDowntime(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// finishFirstSegment waits until the clock allows the first segment to end, and ends it. The segment cannot
+// end before the timestamps that the store may already hold (see BackupChangeLog.Start).
+func (a *Archiver) finishFirstSegment(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, firstSegmentTimeout)
+	defer cancel()
+	for {
+		if err := a.opts.Store.BackupChangeLog().MaybeRotate(); err != nil {
+			return err
+		}
+		// A segment that began in this second spans no time that a restore could have used.
+		if len(a.unspooledSegments()) > 0 || a.spooledUntil >= a.opts.Clock.Peek().Boundary() {
+			return nil
+		}
+		if !workers.Sleep(ctx, firstSegmentPollInterval) {
+			return ctx.Err()
+		}
+	}
 }
 
 // handleOverflow returns err unchanged unless err means that the spool (the on-disk upload queue)

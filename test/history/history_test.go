@@ -42,16 +42,22 @@ type fixture struct {
 }
 
 func start(t testing.TB, nodes int) *fixture {
+	f := startWithoutBackups(t, nodes, func(*config.Config) {})
+	must(0, f.db.SetArchiving(t.Context(), true))
+	time.Sleep(5 * time.Second)
+	return f
+}
+
+func startWithoutBackups(t testing.TB, nodes int, configure func(*config.Config)) *fixture {
 	dir, keyFile := t.TempDir(), filepath.Join(t.TempDir(), "key")
 	f := &fixture{t: t, archive: must(store.Open(dir, store.Options{}))}
 	must(0, os.WriteFile(keyFile, []byte(archiveKey.Text()), 0o600))
 	must(backup.Init(t.Context(), f.archive, archiveKey, rand.Reader))
 	f.Cluster = testcluster.New(t, testcluster.Options{Nodes: nodes, API: httpapi.New, Configure: func(_ int, c *config.Config) {
 		c.Archive, c.ArchiveKey, c.Partitions = dir, keyFile, 16
+		configure(c)
 	}})
 	f.db = f.Client()
-	must(0, f.db.SetArchiving(t.Context(), true))
-	time.Sleep(5 * time.Second)
 	return f
 }
 

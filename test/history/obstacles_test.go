@@ -22,7 +22,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 )
 
-func wantText(t *testing.T, what string, got any, want string) {
+func wantText(t testing.TB, what string, got any, want string) {
 	t.Helper()
 	if !strings.Contains(fmt.Sprint(got), want) {
 		t.Errorf("%s: got %v, want %q", what, got, want)

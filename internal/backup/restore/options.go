@@ -65,6 +65,8 @@ type Members interface {
 
 // Status reports the state of this node.
 type Status interface {
+	// HasStartedServing is false until the node serves its peers.
+	HasStartedServing() bool
 	// ClockConfirmed reports whether background jobs may rely on the wall time.
 	ClockConfirmed() bool
 }

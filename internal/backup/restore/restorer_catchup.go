@@ -21,6 +21,10 @@ var errTooFewOwners = errors.New("too few of the other owners are reachable")
 // RunCatchUp fetches the items of the restores that ended without this node.
 func (rs *Restorer) RunCatchUp(ctx context.Context) {
 	for pause := restorePollInterval; workers.Sleep(ctx, pause); {
+		// The node's first log segment must end before the items arrive (see backup.Archiver.SpoolDowntime).
+		if !rs.opts.Status.HasStartedServing() {
+			continue
+		}
 		failed := false
 		for _, b := range rs.opts.Metadata.Snapshot().Buckets() {
 			err := rs.catchUp(ctx, b.ID)
