@@ -387,6 +387,7 @@ type hintSender struct {
 	onDelivery func(target *scenarioNode, state causal.State, err error)
 }
 
+func (h hintSender) Responsive(id ring.NodeID) bool   { return h.FullyHealthy(id) }
 func (h hintSender) FullyHealthy(id ring.NodeID) bool { return !h.p.node.s.node(id).isDown() }
 func (h hintSender) Name(id ring.NodeID) string       { return id.String() }
 func (h hintSender) RingChangedSince(uint64) bool     { return false }

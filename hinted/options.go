@@ -45,6 +45,8 @@ type Handoff struct {
 type Members interface {
 	// FullyHealthy reports whether a target can be reached.
 	FullyHealthy(ring.NodeID) bool
+	// Responsive reports whether a target answers, even if it is too slow to be fully healthy.
+	Responsive(ring.NodeID) bool
 	// Name returns a node's display name, for logging.
 	Name(ring.NodeID) string
 }

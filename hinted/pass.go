@@ -33,6 +33,11 @@ type passResult struct {
 	err             error // nil if the pass reached the end without failures
 }
 
+// deliveredAll reports whether a pass for a target that is up delivered all hints that existed at its start.
+func (p *passResult) deliveredAll() bool {
+	return p.scannedAllHints && p.err == nil && p.numCorrupt == 0 && p.numWithheld == 0
+}
+
 // replayCursor is the state that one [replayPass] over a target's hints leaves for the next. It
 // lets the next pass skip a batch that keeps failing.
 type replayCursor struct {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/ring"
 )
@@ -41,6 +42,7 @@ type targetState struct {
 	// scannedRingGen is the value of the ring change counter (Replayer.ringGen) when all of the
 	// target's hints were last checked for changed owners.
 	scannedRingGen uint64
+	backlog        backlog
 }
 
 // New returns a Replayer, which is idle until Run is called.
@@ -109,6 +111,7 @@ func (r *Replayer) startDuePasses(
 			targets[id] = t
 		}
 		up := r.opts.Members.FullyHealthy(id)
+		t.backlog.observe(r.opts.Members.Responsive(id), s.OldestCreatedAt, now)
 		isFull := up && r.opts.IsDiskFull != nil && r.opts.IsDiskFull(id)
 		if t.awaitsSpace && !isFull {
 			t.awaitsSpace, t.retryAt = false, time.Time{}
@@ -156,6 +159,9 @@ func (r *Replayer) finishPass(t *targetState, done *replayPass) {
 	if done.numDelivered > 0 {
 		t.numFailedPasses = 0
 	}
+	if n := t.backlog.finishPass(done, r.opts.Now()); n > 0 {
+		r.opts.Logger.Info("delivered a backlog of hints", "target", r.opts.Members.Name(done.target), "hints", n)
+	}
 	// Record that all hints have been checked against this ring, so that a target that is down gets
 	// no more passes until the ring changes again. Do not record it if a hint must be sent again,
 	// because its delivery failed or its item changed during delivery.
@@ -180,7 +186,7 @@ func (r *Replayer) finishPass(t *targetState, done *replayPass) {
 	t.numFailedPasses++
 	t.retryAt = r.opts.Now().Add(delay)
 	if !errors.Is(done.err, context.Canceled) {
-		r.opts.Logger.Warn("hinted handoff failed; will retry", "target", r.opts.Members.Name(done.target), "settled",
+		retrylog.Warn(r.opts.Logger, "hinted handoff failed; will retry", "target", r.opts.Members.Name(done.target), "settled",
 			done.numDelivered, "failed", done.numFailed,
 			"error", done.err, "next_try_in", delay)
 	}
@@ -206,7 +212,7 @@ func (p *replayPass) runAndReport(ctx context.Context) {
 	}
 	deliveredAll := p.opts.BeginPass(p.target)
 	p.run(ctx)
-	if p.scannedAllHints && p.err == nil && p.numCorrupt == 0 && p.numWithheld == 0 {
+	if p.deliveredAll() {
 		deliveredAll()
 	}
 }

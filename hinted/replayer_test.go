@@ -40,7 +40,7 @@ type replayFixture struct {
 	replayer *Replayer
 
 	mu           sync.Mutex
-	down         map[ring.NodeID]bool
+	down, slow   map[ring.NodeID]bool
 	acceptedKeys map[ring.NodeID][]string // accepted sort keys, in order
 	sendTimes    []time.Time
 	// deliveryErr returns the delivery error for an item. If it is nil, all items are accepted.
@@ -57,6 +57,12 @@ type replayFixture struct {
 func fixtureOf(o *Options) *replayFixture { return o.Sender.(*replayFixture) }
 
 func (g *replayFixture) FullyHealthy(id ring.NodeID) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !g.down[id] && !g.slow[id]
+}
+
+func (g *replayFixture) Responsive(id ring.NodeID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return !g.down[id]

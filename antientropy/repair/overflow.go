@@ -3,10 +3,12 @@ package repair
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/ring"
@@ -41,8 +43,11 @@ func (s *Sessions) repairOverflows(ctx context.Context) (started bool) {
 		}
 		started = true
 		err := hints.DeliverOverflow(ctx, h, func() error { return s.syncFully(ctx, snap.Epoch.Number, peers) })
-		if err != nil && ctx.Err() == nil {
-			s.opts.Logger.Warn("failed to deliver the writes that exceeded the hint quota; will retry",
+		isPending := func(o storage.OverflowHint) bool { return o.Target == h.Target }
+		if err == nil && !slices.ContainsFunc(hints.Overflows(), isPending) {
+			s.opts.Logger.Info("delivered the writes that exceeded the hint quota", "target", s.opts.Members.Name(ring.NodeID(h.Target)))
+		} else if err != nil && ctx.Err() == nil {
+			retrylog.Warn(s.opts.Logger, "failed to deliver the writes that exceeded the hint quota; will retry",
 				"target", s.opts.Members.Name(ring.NodeID(h.Target)), "error", err)
 		}
 	}
