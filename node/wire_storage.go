@@ -25,12 +25,13 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 		MaxLatchesPerPart: n.opts.MaxLatchesPerPart,
 		MaxSiblings:       n.cfg.MaxSiblings, MaxStateBytes: itemSizeLimit(n.cfg),
 		DiskReserve: int64(n.cfg.DiskReserve), LargeReadMemoryBytes: int64(n.memory.RecordLoads),
-		MaxOpenFiles: databaseFileLimit(n.opts.FileLimit, n.memory.Limit),
+		MaxOpenFiles: databaseFileLimit(n.opts.FileLimit, n.memory.Limit), KeepAfterCrash: n.dryRun,
 	})
 	if err != nil {
 		return err
 	}
 	undo.add(store.Close)
+	n.logCrash(store) // a start that fails later closes the store cleanly, so the next one would not know
 	if err := (fence{n}).checkStart(); err != nil {
 		return err
 	}
@@ -44,6 +45,19 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 	n.clock = causal.NewClock(n.opts.Now, n.cfg.MaxClockOffset, bound)
 	n.clockGuard = clockguard.New(n.clock, store, n.metrics, n.opts.Elapsed, n.cfg.RequestTimeout)
 	return nil
+}
+
+// logCrash says so if the previous process did not close the store.
+func (n *Node) logCrash(store *storage.Store) {
+	switch {
+	case n.dryRun || !store.AfterCrash():
+	case storage.HasFailureMarker(n.opts.FS, n.cfg.Dir): // consumeFailureMarker gives the real reason
+	case store.MerkleTrees().NeedsRecount():
+		// While a recount is pending, an orderly stop leaves no record either.
+		n.log.Info("cannot tell how the previous process of this node ended, because a recount of its items was pending")
+	default:
+		n.log.Warn("starting after a crash, a kill or a power loss; the previous process of this node did not shut down")
+	}
 }
 
 const (

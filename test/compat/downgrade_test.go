@@ -84,4 +84,25 @@ func downgradeAndUpgrade(t *testing.T, r release.Release) {
 			}
 		}
 	}
+	checkCrashIsLogged(t, c)
+}
+
+// checkCrashIsLogged checks that none of the orderly stops so far was logged as a crash, and that a crash is.
+// A dry run of the start must not erase the evidence.
+func checkCrashIsLogged(t *testing.T, c *proctest.Cluster) {
+	t.Helper()
+	const line = "starting after a crash"
+	node, current := c.Node(0), c.Node(0).Process.Binary
+	if strings.Contains(node.ReadLog(), line) {
+		t.Error("an orderly stop was logged as a crash")
+	}
+	c.Kill9(0)
+	if got := runCommand(t, current, "", append([]string{"doctor", "node"}, node.Process.Args[1:]...)...); got.code != 0 {
+		t.Fatalf("doctor node: %+v", got)
+	}
+	c.Restart(0)
+	c.WaitReady()
+	if got := strings.Count(node.ReadLog(), line); got != 1 {
+		t.Errorf("the crash was logged %d times", got)
+	}
 }
