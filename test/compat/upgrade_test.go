@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/lines"
@@ -66,9 +67,8 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 	checkSetCommand(t, c, current, r != release.First)
 	for i := range c.Size() {
 		c.Terminate(proctest.WaitTimeout, i)
-		c.Node(i).Process.Binary = current
 		c.Node(i).Process.Args = append(c.Node(i).Process.Args, upgradeArgs...)
-		c.Restart(i)
+		startUpgraded(t, c, i, current)
 		c.WaitReady()
 		// Run the old CLI against the upgraded node, and the current CLI against a node that is
 		// still old, if one remains.
@@ -114,6 +114,44 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 			return runCommand(t, binary, c.Node(0).Client, "verify").code == 0
 		})
 	}
+}
+
+// startUpgraded starts a stopped node with the current binary, and waits for it as the manual tells operators to.
+func startUpgraded(t *testing.T, c *proctest.Cluster, i int, current string) {
+	t.Helper()
+	c.Node(i).Process.Binary = current
+	c.Restart(i)
+	// The limit is far below the ten minutes after which a node stops waiting for the writes that it missed.
+	start := time.Now()
+	got := runCommand(t, current, "", "health", "--http-addr", c.Node(i).HTTP, "--settled", "--wait", "2m")
+	if got.code != 0 {
+		t.Fatalf("health --settled on %s: exit %d: %s%s", c.Node(i).Name, got.code, got.stdout, got.stderr)
+	}
+	t.Logf("%s settled after %v", c.Node(i).Name, time.Since(start).Round(time.Second))
+}
+
+// TestRollingUpgradeBesideDeadNode upgrades four of five nodes under load. The fifth is dead, and is upgraded
+// last. Only `health --settled` decides when the next node stops.
+func TestRollingUpgradeBesideDeadNode(t *testing.T) {
+	long.Test(t)
+	t.Parallel()
+	release.Latest(t, func(t *testing.T, r release.Release) {
+		earlier := earlierRelease(t, r)
+		current, err := proctest.Binary()
+		must(t, err)
+		c := proctest.New(t, proctest.Options{Name: "degraded", Nodes: 5, Binary: earlier.starling})
+		l := startLoads(t, c, earlier)
+		l.awaitProgress(t)
+		const dead = 4
+		c.Kill9(dead)
+		for i := range dead {
+			c.Terminate(proctest.WaitTimeout, i)
+			startUpgraded(t, c, i, current)
+		}
+		l.awaitProgress(t)
+		startUpgraded(t, c, dead, current)
+		l.stopAndCheck(t)
+	})
 }
 
 // TestNewClientsOnOldNodes runs this tree's client library and commands against a cluster of the
