@@ -13,6 +13,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -242,7 +243,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 	start := r.opts.Now()
 	round, err := r.synchronize(ctx, r.opts.Peer, assignment)
 	if err != nil {
-		r.opts.Logger.Warn("failed to start an anti-entropy watermark round", "error", err)
+		retrylog.Warn(r.opts.Logger, "failed to start an anti-entropy watermark round", "error", err)
 		return
 	}
 	updates := round.WatermarkUpdates()
@@ -250,7 +251,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 		if err := r.opts.Peer.AdvanceWatermarks(ctx, assignment.Epoch, round.LowWatermark, update); err != nil &&
 			ctx.Err() == nil {
 			// The round remains valid for the other owners. This owner keeps its older watermarks.
-			r.opts.Logger.Warn("failed to advance the anti-entropy low watermarks on a partition owner",
+			retrylog.Warn(r.opts.Logger, "failed to advance the anti-entropy low watermarks on a partition owner",
 				"node", r.opts.Cluster.NodeName(update.Node), "error", err)
 		}
 	}
@@ -343,8 +344,8 @@ func (r *RoundLeader) reschedule(assignment RoundAssignment, start time.Time, ro
 		r.nextDue[s.GroupPartition] = now.Add(retry.Delay(count - 1))
 	}
 	if len(failed) > 0 {
-		r.opts.Logger.Info("anti-entropy watermark round failed for some partitions",
-			"partitions", len(failed), "of", len(assignment.Partitions), "why", firstFailureReason(failed))
+		retrylog.Info(r.opts.Logger, "anti-entropy watermark round failed for some partitions",
+			"partitions", len(failed), "of", len(assignment.Partitions), "why", errors.New(firstFailureReason(failed)))
 	}
 }
 

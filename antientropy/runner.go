@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -100,7 +101,7 @@ func (r *Runner) Run(ctx context.Context) {
 			}
 			if err := r.runScheduled(ctx, id); err != nil && !errors.Is(err, errRepairWindowClosed) &&
 				ctx.Err() == nil {
-				r.opts.Logger.Warn("anti-entropy exchange with a peer failed",
+				retrylog.Warn(r.opts.Logger, "anti-entropy exchange with a peer failed",
 					"peer", r.opts.Members.Name(id), "error", err)
 			}
 		}

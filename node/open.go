@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/heap"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/fault"
@@ -53,6 +54,7 @@ func newNode(o Options, undo *cleanupStack) (*Node, error) {
 	}
 	undo.add(audit.Close)
 	log, lines := telemetry.WithLogBuffer(o.Logger, o.Config)
+	log = retrylog.New(log)
 	o.Logger = log
 	for _, warning := range o.Config.Warnings() {
 		log.Warn("a setting is probably wrong", "problem", warning)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/storage"
@@ -75,7 +76,7 @@ func (r *BucketReaper) RunDataDeletion(ctx context.Context, state *metadata.Mana
 			b := previous[id]
 			if b.completedPasses < numDropPasses && !now.Before(b.nextPassTime) {
 				if err := r.opts.Store.DropBucket(ctx, id); err != nil {
-					r.opts.Logger.Warn("failed to delete the data of a dropped bucket; will retry",
+					retrylog.Warn(r.opts.Logger, "failed to delete the data of a dropped bucket; will retry",
 						"bucket", id, "error", err)
 					b.nextPassTime = now.Add(dropPollInterval)
 				} else {
@@ -100,7 +101,7 @@ func (r *BucketReaper) RunMetadataPurge(ctx context.Context, state *metadata.Man
 		// upTo.
 		upTo := causal.NewHLC(r.opts.Clock.WallTime().Add(-2*r.opts.RequestTimeout-metadataPurgeInterval).UnixMilli(), 0)
 		if err := state.PruneOrphanBuckets(ctx); err != nil && ctx.Err() == nil {
-			r.opts.Logger.Warn("failed to record that the local data of dropped buckets has been deleted", "error", err)
+			retrylog.Warn(r.opts.Logger, "failed to record that the local data of dropped buckets has been deleted", "error", err)
 		}
 		snap := state.Snapshot()
 		if !snap.ShouldPurgeDropped(upTo) || !leader.IsFirstLiveMember() {

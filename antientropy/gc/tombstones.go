@@ -12,6 +12,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
@@ -90,7 +91,7 @@ func (p *Purger) Run(ctx context.Context) {
 			err := p.discardExpired(ctx)
 			err = errors.Join(err, p.countExpiredKeys(ctx))
 			if err != nil && !wasFailing && ctx.Err() == nil {
-				p.opts.Logger.Warn("failed to discard expired values; will retry", "error", err)
+				retrylog.Warn(p.opts.Logger, "failed to discard expired values; will retry", "error", err)
 			}
 			wasFailing = err != nil
 		}
@@ -157,7 +158,7 @@ func (p *Purger) migrate(ctx context.Context) {
 			return
 		}
 		if ctx.Err() == nil {
-			p.opts.Logger.Warn("failed to build the purge queue; will retry", "error", err)
+			retrylog.Warn(p.opts.Logger, "failed to build the purge queue; will retry", "error", err)
 			workers.Sleep(ctx, migrationBackoff.Delay(attempt))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/antientropy/watermark"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -111,7 +112,7 @@ func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
 					break
 				}
 				if err := b.rebuildFromOwner(ctx, id, group, batch, r); err != nil && ctx.Err() == nil {
-					b.opts.Logger.Warn("failed to rebuild replicas from another owner",
+					retrylog.Warn(b.opts.Logger, "failed to rebuild replicas from another owner",
 						"with", b.opts.Members.Name(id), "partitions", len(batch), "error", err)
 					break
 				}

@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/antientropy/watermark"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -161,7 +162,7 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 		return false
 	}
 	if err := d.opts.Clock.Observe(reported); err != nil {
-		d.opts.Logger.Warn("ignoring an implausible timestamp that a peer claims to have received from this node",
+		retrylog.Warn(d.opts.Logger, "ignoring an implausible timestamp that a peer claims to have received from this node",
 			"remembered", reported, "error", err)
 		return false
 	}

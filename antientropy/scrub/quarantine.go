@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/ring"
@@ -93,7 +95,7 @@ func (s *Scrubber) quarantineCorrupt(ctx context.Context) (numQuarantined int) {
 		s.opts.Logger.Error("quarantined a corrupt record", "key", storage.LoggedKey(key))
 	}
 	if err != nil && ctx.Err() == nil {
-		s.opts.Logger.Error("failed to quarantine a corrupt record; will retry", "error", err)
+		retrylog.Log(s.opts.Logger, slog.LevelError, "failed to quarantine a corrupt record; will retry", "error", err)
 	}
 	return len(quarantined)
 }

@@ -14,7 +14,9 @@ import (
 	"github.com/hashicorp/memberlist"
 	"go.uber.org/goleak"
 
+	"github.com/starling-db/starling/internal/base/retrylog"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -182,7 +184,7 @@ func TestResolvePrefersIPv4(t *testing.T) {
 
 func TestLogAdapterLowersLevels(t *testing.T) {
 	var out strings.Builder
-	l := newLogAdapter(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	l := newLogAdapter(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})), nil)
 	l.Printf("[ERR] memberlist: Push/Pull with x failed")
 	l.Printf("[WARN] memberlist: refuting")
 	l.Printf("[DEBUG] memberlist: stream")
@@ -192,5 +194,19 @@ func TestLogAdapterLowersLevels(t *testing.T) {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q lacks %s", out.String(), want)
 		}
+	}
+}
+
+func TestLogAdapterNamesNodesAndLimitsRepeats(t *testing.T) {
+	var out strings.Builder
+	n2 := Node{ID: ring.NodeID{2}, Addr: "10.0.0.2:7402", Meta: &pb.GossipMeta{Attributes: &pb.NodeAttributes{Name: "n2"}}}
+	other := Node{ID: ring.NodeID{3}, Addr: "10.0.0.3:7402"}
+	l := newLogAdapter(retrylog.New(slog.New(slog.NewTextHandler(&out, nil))), func() []Node { return []Node{n2, other} })
+	for i := range 3 {
+		l.Printf("[ERR] memberlist: Failed fallback TCP ping: read tcp 10.0.0.1:4596%d->%s: i/o timeout", i, n2.Addr)
+	}
+	l.Printf("[WARN] memberlist: Refuting a suspect message (from: %v)", n2.ID)
+	if got := out.String(); strings.Count(got, "\n") != 2 || strings.Count(got, " node=n2\n") != 2 {
+		t.Errorf("got\n%swant two lines that name n2", got)
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/starling-db/starling/internal/base/retrylog"
 )
 
 // Listen opens the UDP and TCP gossip sockets on bind (host:port) and returns the transport and its
@@ -42,7 +44,7 @@ func Listen(ctx context.Context, bind string, logger *slog.Logger) (memberlist.T
 		t, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{
 			BindAddrs: []string{ip.String()},
 			BindPort:  port,
-			Logger:    newLogAdapter(logger),
+			Logger:    newLogAdapter(logger, nil),
 		})
 		if err == nil {
 			bound := net.JoinHostPort(ip.String(), strconv.Itoa(t.GetAutoBindPort()))
@@ -130,16 +132,20 @@ func resolveOne(
 
 // newLogAdapter forwards memberlist's log to logger at reduced severity: errors become warnings,
 // warnings become info, and info becomes debug. The reason is that memberlist logs an error for
-// every unresponsive peer, which is routine for a failure detector.
-func newLogAdapter(logger *slog.Logger) *log.Logger {
+// every unresponsive peer, which is routine for a failure detector. memberlist knows only IDs and
+// addresses, so the adapter adds the names from nodes, which may be nil.
+func newLogAdapter(logger *slog.Logger, nodes func() []Node) *log.Logger {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
-	return log.New(logAdapter{logger}, "", 0)
+	return log.New(logAdapter{logger, nodes}, "", 0)
 }
 
 // logAdapter is an io.Writer that forwards memberlist's log lines to a slog.Logger.
-type logAdapter struct{ logger *slog.Logger }
+type logAdapter struct {
+	logger *slog.Logger
+	nodes  func() []Node
+}
 
 func (w logAdapter) Write(line []byte) (int, error) {
 	msg := strings.TrimSpace(string(line))
@@ -156,7 +162,29 @@ func (w logAdapter) Write(line []byte) (int, error) {
 			break
 		}
 	}
-	msg = strings.TrimPrefix(strings.TrimSpace(msg), "memberlist: ")
-	w.logger.Log(context.Background(), level, "gossip: "+msg)
+	msg = "gossip: " + strings.TrimPrefix(strings.TrimSpace(msg), "memberlist: ")
+	switch {
+	case level == slog.LevelWarn:
+		retrylog.Warn(w.logger, msg, w.namesIn(msg)...) // memberlist repeats every probe and packet
+	case w.logger.Enabled(context.Background(), level):
+		w.logger.Log(context.Background(), level, msg, w.namesIn(msg)...)
+	}
 	return len(line), nil
+}
+
+// namesIn returns an attribute with the names of the nodes whose ID or address is in msg, if there are any.
+func (w logAdapter) namesIn(msg string) []any {
+	if w.nodes == nil {
+		return nil
+	}
+	var names []string
+	for _, n := range w.nodes() {
+		if strings.Contains(msg, n.ID.String()) || n.Addr != "" && strings.Contains(msg, n.Addr) {
+			names = append(names, n.Meta.GetAttributes().GetName())
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []any{"node", strings.Join(names, ",")}
 }

@@ -156,7 +156,7 @@ func (m *Membership) memberlistConfig(ip string, port int) *memberlist.Config {
 	}
 	d := (*delegate)(m)
 	c.Delegate, c.Events, c.Alive, c.Merge, c.Conflict = d, d, d, d, d
-	c.Logger = newLogAdapter(m.opts.Logger)
+	c.Logger = newLogAdapter(m.opts.Logger, m.Nodes)
 	m.monitorUDP(c)
 	return c
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 )
 
@@ -151,7 +152,7 @@ func (m *Membership) missingPeerAddrs(ctx context.Context) []string {
 func (m *Membership) resolve(ctx context.Context, addr string) []string {
 	host, port, err := parseHostPort(addr)
 	if err != nil {
-		m.opts.Logger.Warn("gossip: failed to resolve a peer address", "addr", addr, "error", err)
+		retrylog.Warn(m.opts.Logger, "gossip: failed to resolve a peer address", "addr", addr, "error", err)
 		return nil
 	}
 	if net.ParseIP(host) != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/ring"
@@ -69,7 +70,7 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 			}
 			droppedItems += items
 			if err != nil && ctx.Err() == nil && !errors.Is(err, storage.ErrDropCanceled) {
-				mv.opts.Logger.Warn("failed to delete the data of a token range that this node no longer owns",
+				retrylog.Warn(mv.opts.Logger, "failed to delete the data of a token range that this node no longer owns",
 					"partition", r.Partition, "n", r.Group, "error", err)
 			}
 			_ = throttle(0) // fails only if ctx is done, which also ends the outer loop

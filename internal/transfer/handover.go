@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -74,7 +75,7 @@ func (mv *Mover) handOverRanges(
 		handedOver = append(handedOver, r)
 	}
 	if lastErr != nil && ctx.Err() == nil {
-		mv.opts.Logger.Warn("failed to hand over token ranges to their current owners; will retry",
+		retrylog.Warn(mv.opts.Logger, "failed to hand over token ranges to their current owners; will retry",
 			"ranges", len(leftovers)-len(handedOver), "error", lastErr)
 	}
 	return handedOver

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
@@ -111,7 +112,7 @@ func (mv *Mover) StreamRanges(ctx context.Context, e *ring.Epoch, quorums []ring
 		mv.streamingEpoch.Store(e.Number)
 		mv.plannedEpoch.Store(e.Number)
 		if streamErr := mv.streamer.Stream(ctx, e.Number, tasks); streamErr != nil && ctx.Err() == nil {
-			mv.opts.Logger.Warn("range streaming failed; will retry", "error", streamErr)
+			retrylog.Warn(mv.opts.Logger, "range streaming failed; will retry", "error", streamErr)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package transport
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -147,8 +148,16 @@ func (e *PeerError) Error() string {
 	return fmt.Sprintf("node %s: %s (%s)", e.Peer, e.Err.GetMessage(), e.Err.GetReason())
 }
 
-// String returns the peer's ID in hex, followed by its address.
-func (p Peer) String() string { return fmt.Sprintf("%x (%s)", p.ID, p.Addr) }
+// String returns the peer's name, or else its ID, and its address.
+func (p Peer) String() string {
+	if p.Name == "" {
+		return fmt.Sprintf("%x (%s)", p.ID, p.Addr)
+	}
+	return fmt.Sprintf("%s (%s)", p.Name, p.Addr)
+}
+
+// LogValue makes every log format show the result of String.
+func (p Peer) LogValue() slog.Value { return slog.StringValue(p.String()) }
 
 // reasonName returns the name of r as used in errors, without the REASON_ prefix.
 func reasonName(r pb.Reason) string { return strings.TrimPrefix(r.String(), "REASON_") }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/retrylog"
 )
 
 // minBackoff and maxBackoff bound the exponential backoff after a failed connection attempt.
@@ -71,8 +72,14 @@ func (l *link) onStreamEnd(s *stream, err error, gotReply bool) {
 		if status.Convert(err).Message() == stoppingMessage {
 			level = slog.LevelInfo // a graceful shutdown is expected
 		}
-		l.pool.opts.Logger.Log(context.Background(), level, "peer connection failed",
-			"peer", s.peer, "class", l.class, "error", err)
+		const message = "peer connection failed"
+		args := []any{"peer", s.peer, "class", l.class, "error", err}
+		if gotReply {
+			l.pool.opts.Logger.Log(context.Background(), level, message, args...)
+		} else {
+			// Every probe resets the backoff, so each of its attempts counts as the first failure.
+			retrylog.Log(l.pool.opts.Logger, level, message, args...)
+		}
 	}
 }
 

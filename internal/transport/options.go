@@ -17,6 +17,8 @@ type NodeID = [16]byte
 // Peer identifies the remote node of a call.
 type Peer struct {
 	ID NodeID
+	// Name appears in logs and errors instead of the ID. It may be empty.
+	Name string
 	// Addr is the host:port to dial or, for an incoming request, the connection's remote address.
 	Addr string
 	// ProcessID identifies the calling node's current process, and changes when that node restarts.

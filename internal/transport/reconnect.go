@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 )
 
@@ -43,7 +44,7 @@ func (l *link) reconnect(ctx context.Context) {
 		l.pool.mu.Unlock()
 		return // the next call opens a new stream anyway
 	}
-	next := newStream(l, Peer{ID: old.peer.ID, Addr: l.addr}, self)
+	next := newStream(l, Peer{ID: old.peer.ID, Name: old.peer.Name, Addr: l.addr}, self)
 	l.pool.wg.Go(next.run)
 	l.pool.mu.Unlock()
 
@@ -60,7 +61,7 @@ func (l *link) reconnect(ctx context.Context) {
 			return
 		}
 		if err != nil && ctx.Err() == nil {
-			l.pool.opts.Logger.Warn("failed to reconnect to a peer; keeping the existing connection",
+			retrylog.Warn(l.pool.opts.Logger, "failed to reconnect to a peer; keeping the existing connection",
 				"peer", next.peer, "class", l.class, "error", err)
 		}
 	}

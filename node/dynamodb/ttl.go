@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/lease"
@@ -145,7 +146,7 @@ func (a *api) tablesWithTTL() []*tableInfo {
 
 func (a *api) logSweepError(ctx context.Context, bucket string, err error) {
 	if ctx.Err() == nil && !errors.Is(err, client.ErrUnknownBucket) {
-		a.node.Log.Warn("failed to delete expired DynamoDB items; will retry", "bucket", bucket, "error", err)
+		retrylog.Warn(a.node.Log, "failed to delete expired DynamoDB items; will retry", "bucket", bucket, "error", err)
 	}
 }
 

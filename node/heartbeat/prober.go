@@ -181,7 +181,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	}
 	start, sentAt := p.now(), p.view.MonotonicNow()
 	p.pool.ResetBackoff(transport.NodeID(id))
-	peer := transport.Peer{ID: transport.NodeID(id), Addr: addr}
+	peer := transport.Peer{ID: transport.NodeID(id), Name: p.view.Name(id), Addr: addr}
 	disk := p.diskReport()
 	reply, err := p.pool.Call(ctx, peer, &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), Archive: p.backupProgress.Report(),

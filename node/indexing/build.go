@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
@@ -44,7 +45,7 @@ func (m *Manager) Run(ctx context.Context) {
 		b.reapTasks()
 		var retry <-chan time.Time
 		if err := b.reconcile(ctx); err != nil && ctx.Err() == nil {
-			b.Log.Warn("failed to update the local indexes; will retry", "error", err)
+			retrylog.Warn(b.Log, "failed to update the local indexes; will retry", "error", err)
 			retry = time.After(retryDelay)
 		} else if b.hasUnfinishedIndex() {
 			retry = time.After(pollInterval)
@@ -145,7 +146,7 @@ func (b *builder) build(ctx context.Context, id storage.IndexID, p *task.Progres
 		case errors.Is(err, storage.ErrIndexNotBuilt):
 			return errDropped
 		case err != nil:
-			b.Log.Warn("failed to build an index; will retry", "bucket", id.Bucket, "error", err)
+			retrylog.Warn(b.Log, "failed to build an index; will retry", "bucket", id.Bucket, "error", err)
 			workers.Sleep(ctx, backoff.Policy{Min: time.Second, Max: 30 * time.Second}.Delay(failures))
 			failures++
 		default:

@@ -121,9 +121,9 @@ func markBackground(ctx context.Context, req *pb.PeerRequest) *pb.PeerRequest {
 }
 
 func (p *Peers) resolvePeer(id ring.NodeID) (transport.Peer, error) {
-	addr, ok := p.view.PeerAddr(id)
-	to := transport.Peer{ID: transport.NodeID(id), Addr: addr}
-	if !ok {
+	node := p.view.Attributes(id)
+	to := transport.Peer{ID: transport.NodeID(id), Name: node.Name, Addr: node.PeerAddr}
+	if to.Addr == "" {
 		return to, &transport.UnreachableError{Peer: to, Err: ErrNoAddress}
 	}
 	return to, nil

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -78,7 +79,7 @@ type keyDistribution struct {
 func (k *Keys) Run(ctx context.Context, gossip Gossip) {
 	for {
 		if err := k.ActivateSharedKeys(ctx, gossip); err != nil {
-			k.opts.Log.Warn("failed to apply the cluster's shared keys", "error", err)
+			retrylog.Warn(k.opts.Log, "failed to apply the cluster's shared keys", "error", err)
 		}
 		if !workers.Sleep(ctx, keyRefreshInterval) {
 			return

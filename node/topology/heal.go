@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node/topology/consensus"
 	"github.com/starling-db/starling/node/topology/healing"
@@ -67,7 +68,7 @@ func (m *Manager) heal(ctx context.Context, e *ring.Epoch) {
 		return
 	}
 	if err := m.announceHealing(ctx, snap, plan.joint); err != nil {
-		m.opts.Logger.Info("self-healing postponed a change", "error", err)
+		retrylog.Info(m.opts.Logger, "self-healing postponed a change", "error", err)
 		return
 	}
 	change := m.describeRebalance(plan.joint)
@@ -93,7 +94,7 @@ func (m *Manager) invite(ctx context.Context, e *ring.Epoch, nodes []ring.NodeID
 		}
 	}
 	if err != nil {
-		m.opts.Logger.Info("self-healing failed to invite a node", "error", err)
+		retrylog.Info(m.opts.Logger, "self-healing failed to invite a node", "error", err)
 	}
 }
 

@@ -3,9 +3,11 @@ package topology
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
@@ -80,7 +82,7 @@ func (m *Manager) tryCommitRebalance(ctx context.Context, e *ring.Epoch, tracker
 	}
 	committed, err := e.Commit()
 	if err != nil {
-		m.opts.Logger.Error("failed to complete the rebalance", "epoch", e.Number, "error", err)
+		retrylog.Log(m.opts.Logger, slog.LevelError, "failed to complete the rebalance", "epoch", e.Number, "error", err)
 		return
 	}
 	m.proposeEpoch(ctx, "rebalance completion", committed)
@@ -91,7 +93,7 @@ func (m *Manager) tryCommitRebalance(ctx context.Context, e *ring.Epoch, tracker
 func (m *Manager) proposeEpoch(ctx context.Context, description string, e *ring.Epoch) {
 	_, err := m.opts.EpochConsensus.Propose(ctx, e)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, consensus.ErrProposalLost) {
-		m.opts.Logger.Warn("failed to commit a new ring epoch", "what", description, "epoch", e.Number, "error", err)
+		retrylog.Warn(m.opts.Logger, "failed to commit a new ring epoch", "what", description, "epoch", e.Number, "error", err)
 	}
 }
 
@@ -126,13 +128,13 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 	}
 	joint, err := view.PlanRebalance()
 	if err != nil {
-		m.opts.Logger.Warn("failed to plan the automatic join of new nodes", "error", err)
+		retrylog.Warn(m.opts.Logger, "failed to plan the automatic join of new nodes", "error", err)
 		return
 	}
 	space := m.PlanSpace(ctx, joint)
 	if err := space.Check(); err != nil {
 		m.refusedJoin.Store(&refusedJoin{joint, healing.RefuseAutoJoin(view, joint, space)})
-		m.opts.Logger.Warn("new nodes cannot join automatically; will retry", "error", err)
+		retrylog.Warn(m.opts.Logger, "new nodes cannot join automatically; will retry", "error", err)
 		workers.Sleep(ctx, refusedJoinDelay)
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/transfer"
 	"github.com/starling-db/starling/ring"
@@ -84,7 +85,7 @@ func (m *Manager) DescribePendingHandoff(e *ring.Epoch, quorums []ring.Quorums) 
 // the whole cluster.
 func (m *Manager) announceDeparture(ctx context.Context) bool {
 	if err := m.opts.Metadata.MarkHandoffComplete(ctx); err != nil {
-		m.opts.Logger.Warn("failed to record that the node has left the cluster", "error", err)
+		retrylog.Warn(m.opts.Logger, "failed to record that the node has left the cluster", "error", err)
 		return false
 	}
 	announced := false

@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/node/admission"
@@ -89,7 +90,7 @@ func (m *Manager) sweepEvery(
 		s.group.SetLimit(maxConcurrentRecoveries)
 		findErr := find(ctx, s)
 		if err := cmp.Or(s.group.Wait(), findErr); err != nil && ctx.Err() == nil {
-			m.opts.Log.Warn("failed to recover transactions; will retry", "failed", s.numFailed.Load(), "error", err)
+			retrylog.Warn(m.opts.Log, "failed to recover transactions; will retry", "failed", s.numFailed.Load(), "error", err)
 		}
 		stuck.Store(s.numFailed.Load())
 	}

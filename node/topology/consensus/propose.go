@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/backoff"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/protocol/paxos"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -158,7 +159,7 @@ func (d *EpochPaxos) runBallots(ctx context.Context, prop *proposal) error {
 			return err
 		}
 		if err != nil {
-			d.opts.Logger.Info("the next ring epoch has not been committed yet",
+			retrylog.Info(d.opts.Logger, "the next ring epoch has not been committed yet",
 				"epoch", prop.epoch.Number, "error", err)
 		}
 		// Jitter keeps dueling proposers from preempting each other indefinitely.
@@ -326,7 +327,7 @@ func (d *EpochPaxos) callAcceptor(
 // finishBucketCreations tries to complete the bucket creations that are pending on an acceptor.
 func (d *EpochPaxos) finishBucketCreations(ctx context.Context, node ring.NodeID, reservations []byte) {
 	if err := d.opts.Metadata.Catalog().ResolveReservations(ctx, reservations); err != nil {
-		d.opts.Logger.Info("failed to finish creating pending buckets before the topology change",
+		retrylog.Info(d.opts.Logger, "failed to finish creating pending buckets before the topology change",
 			"node", d.nodeName(node), "error", err)
 	}
 }
