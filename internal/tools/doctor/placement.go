@@ -81,6 +81,9 @@ func (g *placedBuckets) bucketNames() (names []string) {
 func (g *placedBuckets) finding() Finding {
 	names := g.bucketNames()
 	f := Finding{State: StateOK, Message: fmt.Sprintf("%v (%s): %v", g.placement, joinBucketNames(names), g.tolerance)}
+	if strict := bucketNames(g.buckets, needsEveryOwner); len(strict) > 0 && g.tolerance.Nodes > 0 {
+		f.Message += "; however, the default R or W of " + joinBucketNames(strict) + " needs every replica"
+	}
 	if len(g.tolerance.Datacenters) > 1 && g.isFragile() {
 		f.State = StateWarn
 		f.Help = "choose the number of replicas in each datacenter; see starling cluster replicas --help"

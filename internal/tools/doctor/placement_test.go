@@ -18,6 +18,9 @@ func TestPlacementFindings(t *testing.T) {
 		{"eu eu eu", []client.Bucket{{Name: "a", N: 3}, {Name: "b", N: 3}}, []string{
 			"ok N=3 (buckets a, b): quorum survives 1 node failure",
 		}},
+		{"eu eu eu", []client.Bucket{{Name: "a", N: 3}, {Name: "b", N: 3, W: client.All}}, []string{
+			"ok N=3 (buckets a, b): quorum survives 1 node failure; however, the default R or W of bucket b needs every replica",
+		}},
 		{"eu eu eu us us us", []client.Bucket{{Name: "a", N: 3}, {Name: "b", N: 6, W: client.LocalQuorum}}, []string{
 			`look N=3 (bucket a): quorum survives 1 node failure, fails without "eu" or "us"; local_quorum in "eu" survives no node`,
 			`ok N=6 (bucket b): quorum survives 2 node failures, fails without "eu" or "us"; local_quorum in "eu" survives 1 node`,

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -22,8 +23,31 @@ func checkAccess(s *clusterState) (findings []Finding) {
 			State: StateFail, Message: openTo + " can read and modify all data without a certificate",
 			Help: "enable mTLS: run starling cert init, and start every node with --certs",
 		})
+	} else {
+		findings = openPeerPortFindings(s.status)
 	}
 	return slices.Concat(findings, securitySettingFindings(s.status), expiringTokenFindings(s.status))
+}
+
+// openPeerPortFindings reports the peer ports that other machines can use without a certificate. They serve
+// all data, however well the ports for clients are protected.
+func openPeerPortFindings(s *client.Status) []Finding {
+	var open []string
+	for _, n := range s.Nodes {
+		host, _, err := net.SplitHostPort(n.PeerAddr)
+		isRemote := err == nil && host != "localhost" && !net.ParseIP(host).IsLoopback()
+		if isRemote && n.Security != nil && n.Security.TLS != "require" {
+			open = append(open, n.Name)
+		}
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	return []Finding{{
+		State: StateWarn, Nodes: open,
+		Message: "the peer port of " + joinNames(open) + " gives other machines access to the data without a certificate",
+		Help:    "require TLS between the nodes, as described in docs/operate/security.md#enable-tls-on-a-running-cluster",
+	}}
 }
 
 const settingMismatchHelp = "restart the nodes with the same setting, one at a time; " +

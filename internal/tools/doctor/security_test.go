@@ -129,3 +129,19 @@ func TestIncompleteNodeStatusIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestOpenPeerPort(t *testing.T) {
+	for settings, isOpen := range map[[2]string]bool{
+		{"accept", "10.0.0.1:7401"}: true, {"off", "db1.example:7401"}: true, {"require", "10.0.0.1:7401"}: false,
+		{"off", "127.0.0.2:7401"}: false, {"off", "[::1]:7401"}: false, {"off", "localhost:7401"}: false,
+	} {
+		s := securedState()
+		for i := range s.status.Nodes {
+			s.status.Nodes[i].Security.TLS, s.status.Nodes[i].PeerAddr = settings[0], settings[1]
+		}
+		got := checkAccess(&s)
+		if reported := len(got) == 1 && strings.Contains(got[0].Message, "peer port of a, b, c"); reported != isOpen {
+			t.Errorf("%v: got %+v", settings, got)
+		}
+	}
+}
