@@ -29,6 +29,12 @@ func (m *Manager) ForecastHealing(ctx context.Context) *pb.HealingForecast {
 
 	failures, unexamined := in.Failures()
 	usable, unusable := in.Spares(silent)
+	for _, n := range in.View.Nodes {
+		// Once a request to it has failed, a node that gossip lists is not among the outsiders.
+		if !n.Alive && !m.opts.View.GossipDead(n.ID) && !snap.IsMember(n.ID) && !in.View.Departed[n.ID] {
+			unusable = append(unusable, n.ID)
+		}
+	}
 	out := &pb.HealingForecast{Unexamined: uint32(unexamined), Spares: in.Names(usable), UnusableSpares: in.Names(unusable)}
 	for _, dead := range failures {
 		if ctx.Err() != nil {

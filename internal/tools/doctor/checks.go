@@ -52,10 +52,10 @@ func checkNodes(s *clusterState) (findings []Finding) {
 			findings = append(findings, setAsideFinding(n))
 		}
 		switch {
+		case !n.Member && s.healing != nil && slices.Contains(s.healing.UnusableSpares, n.Name):
+			findings = append(findings, unusableSpareFinding(n.Name))
 		case !n.Member && n.Liveness == client.Alive:
 			findings = append(findings, nonmemberFindings(s, n)...)
-		case !n.Member && n.Liveness == client.Suspect && s.healing != nil:
-			findings = append(findings, unusableSpareFinding(n.Name))
 		case !n.Member:
 		case n.Flapping || n.StorageFailed && n.Liveness != client.Alive:
 			findings = append(findings, sickNodeFinding(s, n))

@@ -91,8 +91,6 @@ func nonmemberFindings(s *clusterState, n client.NodeStatus) []Finding {
 		f.Message += "; the responding node's release cannot tell whether self-healing could use it as a spare"
 	case slices.Contains(s.healing.Spares, n.Name):
 		return nil
-	case slices.Contains(s.healing.UnusableSpares, n.Name):
-		f = unusableSpareFinding(n.Name)
 	}
 	return []Finding{f}
 }
