@@ -30,8 +30,10 @@ type GetActivityRequest struct {
 	RangeMs int64 `protobuf:"varint,1,opt,name=range_ms,json=rangeMs,proto3" json:"range_ms,omitempty"`
 	// The name of the node to report on. If empty, the response covers all members.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	// If set, the response also reports last-write-wins conflicts.
-	Conflicts     *ConflictQuery `protobuf:"bytes,3,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	// If set, the response also reports last-write-wins conflicts and reads of siblings.
+	Conflicts *ConflictQuery `protobuf:"bytes,3,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	// If true, the response also lists the changes of buckets and indexes.
+	BucketEvents  bool `protobuf:"varint,4,opt,name=bucket_events,json=bucketEvents,proto3" json:"bucket_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -87,6 +89,13 @@ func (x *GetActivityRequest) GetConflicts() *ConflictQuery {
 	return nil
 }
 
+func (x *GetActivityRequest) GetBucketEvents() bool {
+	if x != nil {
+		return x.BucketEvents
+	}
+	return false
+}
+
 // The response message for `Cluster.GetActivity`.
 type GetActivityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -102,7 +111,9 @@ type GetActivityResponse struct {
 	// The names of the nodes that did not respond, or whose release does not report activity.
 	Missing []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
 	// Unset if the request did not ask for conflicts, or if the node's release does not report them.
-	Conflicts     *ConflictReport `protobuf:"bytes,6,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	Conflicts *ConflictReport `protobuf:"bytes,6,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	// Unset if the request did not ask for these events, and in releases up to 0.7.
+	BucketEvents  *BucketEvents `protobuf:"bytes,7,opt,name=bucket_events,json=bucketEvents,proto3" json:"bucket_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -179,11 +190,19 @@ func (x *GetActivityResponse) GetConflicts() *ConflictReport {
 	return nil
 }
 
+func (x *GetActivityResponse) GetBucketEvents() *BucketEvents {
+	if x != nil {
+		return x.BucketEvents
+	}
+	return nil
+}
+
 // ConflictQuery selects the contents of a ConflictReport.
 type ConflictQuery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of the `lww` bucket whose sampled keys to return, which requires the `read` permission
-	// on the whole bucket. If empty, the report contains no keys.
+	// The name of the `lww` or `siblings` bucket whose sampled keys to return, which requires the
+	// `read` permission on the whole bucket. If empty, the report contains no keys. Releases up to 0.7
+	// accept only an `lww` bucket.
 	SampleBucket  string `protobuf:"bytes,1,opt,name=sample_bucket,json=sampleBucket,proto3" json:"sample_bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -227,7 +246,8 @@ func (x *ConflictQuery) GetSampleBucket() string {
 }
 
 // ConflictReport describes the versions that last-write-wins discarded although the winning write
-// had not seen them. Nodes hold this data in memory, so a restart clears it.
+// had not seen them, and the reads that returned siblings. Nodes hold this data in memory, so a
+// restart clears it.
 type ConflictReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One entry for each `lww` bucket, sorted by name.
@@ -235,7 +255,9 @@ type ConflictReport struct {
 	// Up to 20 recent conflicts in the requested bucket, newest first and at most one per item.
 	Samples []*ConflictSample `protobuf:"bytes,2,rep,name=samples,proto3" json:"samples,omitempty"`
 	// The names of the nodes that did not respond, or whose release does not report conflicts.
-	Missing       []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
+	// The reads that returned siblings. Unset in releases up to 0.7.
+	Siblings      *SiblingReport `protobuf:"bytes,4,opt,name=siblings,proto3" json:"siblings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -291,6 +313,214 @@ func (x *ConflictReport) GetMissing() []string {
 	return nil
 }
 
+func (x *ConflictReport) GetSiblings() *SiblingReport {
+	if x != nil {
+		return x.Siblings
+	}
+	return nil
+}
+
+// SiblingReport describes the reads that returned more than one value for an item.
+type SiblingReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One entry for each bucket that has had such a read, sorted by name.
+	Buckets []*BucketSiblings `protobuf:"bytes,1,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	// Up to 20 recent reads in the requested bucket, newest first and at most one per item.
+	Samples []*SiblingSample `protobuf:"bytes,2,rep,name=samples,proto3" json:"samples,omitempty"`
+	// The names of the nodes that did not respond, or whose release does not count these reads.
+	Missing       []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SiblingReport) Reset() {
+	*x = SiblingReport{}
+	mi := &file_starling_v1_activity_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SiblingReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SiblingReport) ProtoMessage() {}
+
+func (x *SiblingReport) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_activity_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SiblingReport.ProtoReflect.Descriptor instead.
+func (*SiblingReport) Descriptor() ([]byte, []int) {
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SiblingReport) GetBuckets() []*BucketSiblings {
+	if x != nil {
+		return x.Buckets
+	}
+	return nil
+}
+
+func (x *SiblingReport) GetSamples() []*SiblingSample {
+	if x != nil {
+		return x.Samples
+	}
+	return nil
+}
+
+func (x *SiblingReport) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+// BucketSiblings counts the reads that returned siblings in one bucket.
+type BucketSiblings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the bucket.
+	Bucket string `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	// The number of reads. Each item of a batch, query or scan counts as one read.
+	Reads uint64 `protobuf:"varint,2,opt,name=reads,proto3" json:"reads,omitempty"`
+	// The time of the latest such read, in Unix milliseconds.
+	LastReadMs    int64 `protobuf:"varint,3,opt,name=last_read_ms,json=lastReadMs,proto3" json:"last_read_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketSiblings) Reset() {
+	*x = BucketSiblings{}
+	mi := &file_starling_v1_activity_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketSiblings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketSiblings) ProtoMessage() {}
+
+func (x *BucketSiblings) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_activity_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketSiblings.ProtoReflect.Descriptor instead.
+func (*BucketSiblings) Descriptor() ([]byte, []int) {
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *BucketSiblings) GetBucket() string {
+	if x != nil {
+		return x.Bucket
+	}
+	return ""
+}
+
+func (x *BucketSiblings) GetReads() uint64 {
+	if x != nil {
+		return x.Reads
+	}
+	return 0
+}
+
+func (x *BucketSiblings) GetLastReadMs() int64 {
+	if x != nil {
+		return x.LastReadMs
+	}
+	return 0
+}
+
+// SiblingSample describes one read that returned siblings.
+type SiblingSample struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The item's key. The partition key and the sort key are each limited to their first 256 bytes.
+	Key *ItemKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// True if `key` is incomplete.
+	Truncated bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	// The time of the read, in Unix milliseconds.
+	ReadMs int64 `protobuf:"varint,3,opt,name=read_ms,json=readMs,proto3" json:"read_ms,omitempty"`
+	// The number of values that the read returned.
+	Values        uint32 `protobuf:"varint,4,opt,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SiblingSample) Reset() {
+	*x = SiblingSample{}
+	mi := &file_starling_v1_activity_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SiblingSample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SiblingSample) ProtoMessage() {}
+
+func (x *SiblingSample) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_activity_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SiblingSample.ProtoReflect.Descriptor instead.
+func (*SiblingSample) Descriptor() ([]byte, []int) {
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *SiblingSample) GetKey() *ItemKey {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *SiblingSample) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+func (x *SiblingSample) GetReadMs() int64 {
+	if x != nil {
+		return x.ReadMs
+	}
+	return 0
+}
+
+func (x *SiblingSample) GetValues() uint32 {
+	if x != nil {
+		return x.Values
+	}
+	return 0
+}
+
 // BucketConflicts counts the conflicts in one bucket.
 type BucketConflicts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -304,7 +534,7 @@ type BucketConflicts struct {
 
 func (x *BucketConflicts) Reset() {
 	*x = BucketConflicts{}
-	mi := &file_starling_v1_activity_proto_msgTypes[4]
+	mi := &file_starling_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -316,7 +546,7 @@ func (x *BucketConflicts) String() string {
 func (*BucketConflicts) ProtoMessage() {}
 
 func (x *BucketConflicts) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[4]
+	mi := &file_starling_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -329,7 +559,7 @@ func (x *BucketConflicts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketConflicts.ProtoReflect.Descriptor instead.
 func (*BucketConflicts) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{4}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *BucketConflicts) GetBucket() string {
@@ -365,7 +595,7 @@ type ConflictSample struct {
 
 func (x *ConflictSample) Reset() {
 	*x = ConflictSample{}
-	mi := &file_starling_v1_activity_proto_msgTypes[5]
+	mi := &file_starling_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -377,7 +607,7 @@ func (x *ConflictSample) String() string {
 func (*ConflictSample) ProtoMessage() {}
 
 func (x *ConflictSample) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[5]
+	mi := &file_starling_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -390,7 +620,7 @@ func (x *ConflictSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConflictSample.ProtoReflect.Descriptor instead.
 func (*ConflictSample) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ConflictSample) GetKey() *ItemKey {
@@ -459,7 +689,7 @@ type ActivityInterval struct {
 
 func (x *ActivityInterval) Reset() {
 	*x = ActivityInterval{}
-	mi := &file_starling_v1_activity_proto_msgTypes[6]
+	mi := &file_starling_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +701,7 @@ func (x *ActivityInterval) String() string {
 func (*ActivityInterval) ProtoMessage() {}
 
 func (x *ActivityInterval) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[6]
+	mi := &file_starling_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +714,7 @@ func (x *ActivityInterval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityInterval.ProtoReflect.Descriptor instead.
 func (*ActivityInterval) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ActivityInterval) GetEndMs() int64 {
@@ -589,7 +819,7 @@ type NodeResources struct {
 
 func (x *NodeResources) Reset() {
 	*x = NodeResources{}
-	mi := &file_starling_v1_activity_proto_msgTypes[7]
+	mi := &file_starling_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -601,7 +831,7 @@ func (x *NodeResources) String() string {
 func (*NodeResources) ProtoMessage() {}
 
 func (x *NodeResources) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[7]
+	mi := &file_starling_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -614,7 +844,7 @@ func (x *NodeResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeResources.ProtoReflect.Descriptor instead.
 func (*NodeResources) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NodeResources) GetId() []byte {
@@ -704,7 +934,7 @@ type NodeEvent struct {
 
 func (x *NodeEvent) Reset() {
 	*x = NodeEvent{}
-	mi := &file_starling_v1_activity_proto_msgTypes[8]
+	mi := &file_starling_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -716,7 +946,7 @@ func (x *NodeEvent) String() string {
 func (*NodeEvent) ProtoMessage() {}
 
 func (x *NodeEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[8]
+	mi := &file_starling_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -729,7 +959,7 @@ func (x *NodeEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEvent.ProtoReflect.Descriptor instead.
 func (*NodeEvent) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NodeEvent) GetTimeMs() int64 {
@@ -760,6 +990,152 @@ func (x *NodeEvent) GetWarning() bool {
 	return false
 }
 
+// BucketEvents lists the changes of buckets and indexes that nodes have handled since they started.
+type BucketEvents struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 100 events, newest first. Each node retains its last 100 in memory.
+	Events []*BucketEvent `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
+	// The names of the nodes that did not respond, or whose release does not record these events.
+	Missing       []string `protobuf:"bytes,2,rep,name=missing,proto3" json:"missing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketEvents) Reset() {
+	*x = BucketEvents{}
+	mi := &file_starling_v1_activity_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketEvents) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketEvents) ProtoMessage() {}
+
+func (x *BucketEvents) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_activity_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketEvents.ProtoReflect.Descriptor instead.
+func (*BucketEvents) Descriptor() ([]byte, []int) {
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *BucketEvents) GetEvents() []*BucketEvent {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+func (x *BucketEvents) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+// BucketEvent is a change of a bucket or of one of its indexes.
+type BucketEvent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the request ended, in Unix milliseconds.
+	TimeMs int64 `protobuf:"varint,1,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	// The name of the node that handled the request.
+	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	// The user that made the request. Empty for an anonymous caller.
+	User string `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
+	// The name of the bucket. Empty if the request named none, as in the restore of a cluster.
+	Bucket string `protobuf:"bytes,4,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	// A human-readable description of the request, such as "drop bucket".
+	Change string `protobuf:"bytes,5,opt,name=change,proto3" json:"change,omitempty"`
+	// True if the request was interrupted, so that the change may or may not have taken effect.
+	Uncertain     bool `protobuf:"varint,6,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketEvent) Reset() {
+	*x = BucketEvent{}
+	mi := &file_starling_v1_activity_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketEvent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketEvent) ProtoMessage() {}
+
+func (x *BucketEvent) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_activity_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketEvent.ProtoReflect.Descriptor instead.
+func (*BucketEvent) Descriptor() ([]byte, []int) {
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *BucketEvent) GetTimeMs() int64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
+}
+
+func (x *BucketEvent) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *BucketEvent) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *BucketEvent) GetBucket() string {
+	if x != nil {
+		return x.Bucket
+	}
+	return ""
+}
+
+func (x *BucketEvent) GetChange() string {
+	if x != nil {
+		return x.Change
+	}
+	return ""
+}
+
+func (x *BucketEvent) GetUncertain() bool {
+	if x != nil {
+		return x.Uncertain
+	}
+	return false
+}
+
 // ReadActivity requests a node's history, resource usage and events.
 type ReadActivity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -769,15 +1145,17 @@ type ReadActivity struct {
 	EndMs int64 `protobuf:"varint,2,opt,name=end_ms,json=endMs,proto3" json:"end_ms,omitempty"`
 	// The length of each interval, in milliseconds. A request may cover at most 90 intervals.
 	StepMs int64 `protobuf:"varint,3,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
-	// If set, the reply includes the node's last-write-wins conflicts.
-	Conflicts     *ConflictQuery `protobuf:"bytes,4,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	// If set, the reply includes the node's last-write-wins conflicts and reads of siblings.
+	Conflicts *ConflictQuery `protobuf:"bytes,4,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	// If true, the reply includes the changes of buckets and indexes that the node has handled.
+	BucketEvents  bool `protobuf:"varint,5,opt,name=bucket_events,json=bucketEvents,proto3" json:"bucket_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadActivity) Reset() {
 	*x = ReadActivity{}
-	mi := &file_starling_v1_activity_proto_msgTypes[9]
+	mi := &file_starling_v1_activity_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -789,7 +1167,7 @@ func (x *ReadActivity) String() string {
 func (*ReadActivity) ProtoMessage() {}
 
 func (x *ReadActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[9]
+	mi := &file_starling_v1_activity_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -802,7 +1180,7 @@ func (x *ReadActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadActivity.ProtoReflect.Descriptor instead.
 func (*ReadActivity) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadActivity) GetStartMs() int64 {
@@ -833,6 +1211,13 @@ func (x *ReadActivity) GetConflicts() *ConflictQuery {
 	return nil
 }
 
+func (x *ReadActivity) GetBucketEvents() bool {
+	if x != nil {
+		return x.BucketEvents
+	}
+	return false
+}
+
 // ReadActivityReply is the reply to ReadActivity.
 type ReadActivityReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -843,14 +1228,16 @@ type ReadActivityReply struct {
 	// The events that concern the node itself.
 	Events []*NodeEvent `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
 	// Unset if the request did not ask for conflicts, or if the node's release does not report them.
-	Conflicts     *ConflictReport `protobuf:"bytes,4,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	Conflicts *ConflictReport `protobuf:"bytes,4,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	// Unset if the request did not ask for these events, and in releases up to 0.7.
+	BucketEvents  *BucketEvents `protobuf:"bytes,5,opt,name=bucket_events,json=bucketEvents,proto3" json:"bucket_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadActivityReply) Reset() {
 	*x = ReadActivityReply{}
-	mi := &file_starling_v1_activity_proto_msgTypes[10]
+	mi := &file_starling_v1_activity_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -862,7 +1249,7 @@ func (x *ReadActivityReply) String() string {
 func (*ReadActivityReply) ProtoMessage() {}
 
 func (x *ReadActivityReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[10]
+	mi := &file_starling_v1_activity_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -875,7 +1262,7 @@ func (x *ReadActivityReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadActivityReply.ProtoReflect.Descriptor instead.
 func (*ReadActivityReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadActivityReply) GetIntervals() []*ActivityTotals {
@@ -902,6 +1289,13 @@ func (x *ReadActivityReply) GetEvents() []*NodeEvent {
 func (x *ReadActivityReply) GetConflicts() *ConflictReport {
 	if x != nil {
 		return x.Conflicts
+	}
+	return nil
+}
+
+func (x *ReadActivityReply) GetBucketEvents() *BucketEvents {
+	if x != nil {
+		return x.BucketEvents
 	}
 	return nil
 }
@@ -933,7 +1327,7 @@ type ActivityTotals struct {
 
 func (x *ActivityTotals) Reset() {
 	*x = ActivityTotals{}
-	mi := &file_starling_v1_activity_proto_msgTypes[11]
+	mi := &file_starling_v1_activity_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1339,7 @@ func (x *ActivityTotals) String() string {
 func (*ActivityTotals) ProtoMessage() {}
 
 func (x *ActivityTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[11]
+	mi := &file_starling_v1_activity_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1352,7 @@ func (x *ActivityTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityTotals.ProtoReflect.Descriptor instead.
 func (*ActivityTotals) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ActivityTotals) GetIndex() uint32 {
@@ -1021,24 +1415,41 @@ var File_starling_v1_activity_proto protoreflect.FileDescriptor
 
 const file_starling_v1_activity_proto_rawDesc = "" +
 	"\n" +
-	"\x1astarling/v1/activity.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"}\n" +
+	"\x1astarling/v1/activity.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"\xa2\x01\n" +
 	"\x12GetActivityRequest\x12\x19\n" +
 	"\brange_ms\x18\x01 \x01(\x03R\arangeMs\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x128\n" +
-	"\tconflicts\x18\x03 \x01(\v2\x1a.starling.v1.ConflictQueryR\tconflicts\"\xa2\x02\n" +
+	"\tconflicts\x18\x03 \x01(\v2\x1a.starling.v1.ConflictQueryR\tconflicts\x12#\n" +
+	"\rbucket_events\x18\x04 \x01(\bR\fbucketEvents\"\xe2\x02\n" +
 	"\x13GetActivityResponse\x12\x17\n" +
 	"\astep_ms\x18\x01 \x01(\x03R\x06stepMs\x12;\n" +
 	"\tintervals\x18\x02 \x03(\v2\x1d.starling.v1.ActivityIntervalR\tintervals\x120\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x1a.starling.v1.NodeResourcesR\x05nodes\x12.\n" +
 	"\x06events\x18\x04 \x03(\v2\x16.starling.v1.NodeEventR\x06events\x12\x18\n" +
 	"\amissing\x18\x05 \x03(\tR\amissing\x129\n" +
-	"\tconflicts\x18\x06 \x01(\v2\x1b.starling.v1.ConflictReportR\tconflicts\"4\n" +
+	"\tconflicts\x18\x06 \x01(\v2\x1b.starling.v1.ConflictReportR\tconflicts\x12>\n" +
+	"\rbucket_events\x18\a \x01(\v2\x19.starling.v1.BucketEventsR\fbucketEvents\"4\n" +
 	"\rConflictQuery\x12#\n" +
-	"\rsample_bucket\x18\x01 \x01(\tR\fsampleBucket\"\x99\x01\n" +
+	"\rsample_bucket\x18\x01 \x01(\tR\fsampleBucket\"\xd1\x01\n" +
 	"\x0eConflictReport\x126\n" +
 	"\abuckets\x18\x01 \x03(\v2\x1c.starling.v1.BucketConflictsR\abuckets\x125\n" +
 	"\asamples\x18\x02 \x03(\v2\x1b.starling.v1.ConflictSampleR\asamples\x12\x18\n" +
-	"\amissing\x18\x03 \x03(\tR\amissing\"?\n" +
+	"\amissing\x18\x03 \x03(\tR\amissing\x126\n" +
+	"\bsiblings\x18\x04 \x01(\v2\x1a.starling.v1.SiblingReportR\bsiblings\"\x96\x01\n" +
+	"\rSiblingReport\x125\n" +
+	"\abuckets\x18\x01 \x03(\v2\x1b.starling.v1.BucketSiblingsR\abuckets\x124\n" +
+	"\asamples\x18\x02 \x03(\v2\x1a.starling.v1.SiblingSampleR\asamples\x12\x18\n" +
+	"\amissing\x18\x03 \x03(\tR\amissing\"`\n" +
+	"\x0eBucketSiblings\x12\x16\n" +
+	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x14\n" +
+	"\x05reads\x18\x02 \x01(\x04R\x05reads\x12 \n" +
+	"\flast_read_ms\x18\x03 \x01(\x03R\n" +
+	"lastReadMs\"\x86\x01\n" +
+	"\rSiblingSample\x12&\n" +
+	"\x03key\x18\x01 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x17\n" +
+	"\aread_ms\x18\x03 \x01(\x03R\x06readMs\x12\x16\n" +
+	"\x06values\x18\x04 \x01(\rR\x06values\"?\n" +
 	"\x0fBucketConflicts\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\"\xb7\x01\n" +
@@ -1087,17 +1498,29 @@ const file_starling_v1_activity_proto_rawDesc = "" +
 	"\atime_ms\x18\x01 \x01(\x03R\x06timeMs\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
-	"\awarning\x18\x04 \x01(\bR\awarning\"\x93\x01\n" +
+	"\awarning\x18\x04 \x01(\bR\awarning\"Z\n" +
+	"\fBucketEvents\x120\n" +
+	"\x06events\x18\x01 \x03(\v2\x18.starling.v1.BucketEventR\x06events\x12\x18\n" +
+	"\amissing\x18\x02 \x03(\tR\amissing\"\x9c\x01\n" +
+	"\vBucketEvent\x12\x17\n" +
+	"\atime_ms\x18\x01 \x01(\x03R\x06timeMs\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
+	"\x04user\x18\x03 \x01(\tR\x04user\x12\x16\n" +
+	"\x06bucket\x18\x04 \x01(\tR\x06bucket\x12\x16\n" +
+	"\x06change\x18\x05 \x01(\tR\x06change\x12\x1c\n" +
+	"\tuncertain\x18\x06 \x01(\bR\tuncertain\"\xb8\x01\n" +
 	"\fReadActivity\x12\x19\n" +
 	"\bstart_ms\x18\x01 \x01(\x03R\astartMs\x12\x15\n" +
 	"\x06end_ms\x18\x02 \x01(\x03R\x05endMs\x12\x17\n" +
 	"\astep_ms\x18\x03 \x01(\x03R\x06stepMs\x128\n" +
-	"\tconflicts\x18\x04 \x01(\v2\x1a.starling.v1.ConflictQueryR\tconflicts\"\xf3\x01\n" +
+	"\tconflicts\x18\x04 \x01(\v2\x1a.starling.v1.ConflictQueryR\tconflicts\x12#\n" +
+	"\rbucket_events\x18\x05 \x01(\bR\fbucketEvents\"\xb3\x02\n" +
 	"\x11ReadActivityReply\x129\n" +
 	"\tintervals\x18\x01 \x03(\v2\x1b.starling.v1.ActivityTotalsR\tintervals\x128\n" +
 	"\tresources\x18\x02 \x01(\v2\x1a.starling.v1.NodeResourcesR\tresources\x12.\n" +
 	"\x06events\x18\x03 \x03(\v2\x16.starling.v1.NodeEventR\x06events\x129\n" +
-	"\tconflicts\x18\x04 \x01(\v2\x1b.starling.v1.ConflictReportR\tconflicts\"\xb4\x02\n" +
+	"\tconflicts\x18\x04 \x01(\v2\x1b.starling.v1.ConflictReportR\tconflicts\x12>\n" +
+	"\rbucket_events\x18\x05 \x01(\v2\x19.starling.v1.BucketEventsR\fbucketEvents\"\xb4\x02\n" +
 	"\x0eActivityTotals\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x1f\n" +
 	"\vobserved_ms\x18\x02 \x01(\x03R\n" +
@@ -1125,41 +1548,53 @@ func file_starling_v1_activity_proto_rawDescGZIP() []byte {
 	return file_starling_v1_activity_proto_rawDescData
 }
 
-var file_starling_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_starling_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_starling_v1_activity_proto_goTypes = []any{
 	(*GetActivityRequest)(nil),  // 0: starling.v1.GetActivityRequest
 	(*GetActivityResponse)(nil), // 1: starling.v1.GetActivityResponse
 	(*ConflictQuery)(nil),       // 2: starling.v1.ConflictQuery
 	(*ConflictReport)(nil),      // 3: starling.v1.ConflictReport
-	(*BucketConflicts)(nil),     // 4: starling.v1.BucketConflicts
-	(*ConflictSample)(nil),      // 5: starling.v1.ConflictSample
-	(*ActivityInterval)(nil),    // 6: starling.v1.ActivityInterval
-	(*NodeResources)(nil),       // 7: starling.v1.NodeResources
-	(*NodeEvent)(nil),           // 8: starling.v1.NodeEvent
-	(*ReadActivity)(nil),        // 9: starling.v1.ReadActivity
-	(*ReadActivityReply)(nil),   // 10: starling.v1.ReadActivityReply
-	(*ActivityTotals)(nil),      // 11: starling.v1.ActivityTotals
-	(*ItemKey)(nil),             // 12: starling.v1.ItemKey
+	(*SiblingReport)(nil),       // 4: starling.v1.SiblingReport
+	(*BucketSiblings)(nil),      // 5: starling.v1.BucketSiblings
+	(*SiblingSample)(nil),       // 6: starling.v1.SiblingSample
+	(*BucketConflicts)(nil),     // 7: starling.v1.BucketConflicts
+	(*ConflictSample)(nil),      // 8: starling.v1.ConflictSample
+	(*ActivityInterval)(nil),    // 9: starling.v1.ActivityInterval
+	(*NodeResources)(nil),       // 10: starling.v1.NodeResources
+	(*NodeEvent)(nil),           // 11: starling.v1.NodeEvent
+	(*BucketEvents)(nil),        // 12: starling.v1.BucketEvents
+	(*BucketEvent)(nil),         // 13: starling.v1.BucketEvent
+	(*ReadActivity)(nil),        // 14: starling.v1.ReadActivity
+	(*ReadActivityReply)(nil),   // 15: starling.v1.ReadActivityReply
+	(*ActivityTotals)(nil),      // 16: starling.v1.ActivityTotals
+	(*ItemKey)(nil),             // 17: starling.v1.ItemKey
 }
 var file_starling_v1_activity_proto_depIdxs = []int32{
 	2,  // 0: starling.v1.GetActivityRequest.conflicts:type_name -> starling.v1.ConflictQuery
-	6,  // 1: starling.v1.GetActivityResponse.intervals:type_name -> starling.v1.ActivityInterval
-	7,  // 2: starling.v1.GetActivityResponse.nodes:type_name -> starling.v1.NodeResources
-	8,  // 3: starling.v1.GetActivityResponse.events:type_name -> starling.v1.NodeEvent
+	9,  // 1: starling.v1.GetActivityResponse.intervals:type_name -> starling.v1.ActivityInterval
+	10, // 2: starling.v1.GetActivityResponse.nodes:type_name -> starling.v1.NodeResources
+	11, // 3: starling.v1.GetActivityResponse.events:type_name -> starling.v1.NodeEvent
 	3,  // 4: starling.v1.GetActivityResponse.conflicts:type_name -> starling.v1.ConflictReport
-	4,  // 5: starling.v1.ConflictReport.buckets:type_name -> starling.v1.BucketConflicts
-	5,  // 6: starling.v1.ConflictReport.samples:type_name -> starling.v1.ConflictSample
-	12, // 7: starling.v1.ConflictSample.key:type_name -> starling.v1.ItemKey
-	2,  // 8: starling.v1.ReadActivity.conflicts:type_name -> starling.v1.ConflictQuery
-	11, // 9: starling.v1.ReadActivityReply.intervals:type_name -> starling.v1.ActivityTotals
-	7,  // 10: starling.v1.ReadActivityReply.resources:type_name -> starling.v1.NodeResources
-	8,  // 11: starling.v1.ReadActivityReply.events:type_name -> starling.v1.NodeEvent
-	3,  // 12: starling.v1.ReadActivityReply.conflicts:type_name -> starling.v1.ConflictReport
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	12, // 5: starling.v1.GetActivityResponse.bucket_events:type_name -> starling.v1.BucketEvents
+	7,  // 6: starling.v1.ConflictReport.buckets:type_name -> starling.v1.BucketConflicts
+	8,  // 7: starling.v1.ConflictReport.samples:type_name -> starling.v1.ConflictSample
+	4,  // 8: starling.v1.ConflictReport.siblings:type_name -> starling.v1.SiblingReport
+	5,  // 9: starling.v1.SiblingReport.buckets:type_name -> starling.v1.BucketSiblings
+	6,  // 10: starling.v1.SiblingReport.samples:type_name -> starling.v1.SiblingSample
+	17, // 11: starling.v1.SiblingSample.key:type_name -> starling.v1.ItemKey
+	17, // 12: starling.v1.ConflictSample.key:type_name -> starling.v1.ItemKey
+	13, // 13: starling.v1.BucketEvents.events:type_name -> starling.v1.BucketEvent
+	2,  // 14: starling.v1.ReadActivity.conflicts:type_name -> starling.v1.ConflictQuery
+	16, // 15: starling.v1.ReadActivityReply.intervals:type_name -> starling.v1.ActivityTotals
+	10, // 16: starling.v1.ReadActivityReply.resources:type_name -> starling.v1.NodeResources
+	11, // 17: starling.v1.ReadActivityReply.events:type_name -> starling.v1.NodeEvent
+	3,  // 18: starling.v1.ReadActivityReply.conflicts:type_name -> starling.v1.ConflictReport
+	12, // 19: starling.v1.ReadActivityReply.bucket_events:type_name -> starling.v1.BucketEvents
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_activity_proto_init() }
@@ -1168,16 +1603,16 @@ func file_starling_v1_activity_proto_init() {
 		return
 	}
 	file_starling_v1_kv_proto_init()
-	file_starling_v1_activity_proto_msgTypes[6].OneofWrappers = []any{}
-	file_starling_v1_activity_proto_msgTypes[7].OneofWrappers = []any{}
-	file_starling_v1_activity_proto_msgTypes[11].OneofWrappers = []any{}
+	file_starling_v1_activity_proto_msgTypes[9].OneofWrappers = []any{}
+	file_starling_v1_activity_proto_msgTypes[10].OneofWrappers = []any{}
+	file_starling_v1_activity_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_activity_proto_rawDesc), len(file_starling_v1_activity_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
