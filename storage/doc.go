@@ -16,7 +16,7 @@
 //	Acceptor         Paxos registers of linearizable items (paxos_vote.go)
 //	ActorAllocator   actors (writer IDs) of new versions (write_actor.go)
 //	BackupChangeLog  log segments and snapshots for backups (changelog_segment.go, changelog_archive.go)
-//	ConflictLog      [Store.Conflicts] counts and samples of conflicts (write_conflicts.go)
+//	ConflictLog      [Store.Conflicts], [Store.SiblingReads] counts and samples (write_conflicts.go)
 //	Disk             spare disk space for background work (disk_space_background.go)
 //	FaultInjector    deliberate damage for tests and drills (quarantine_fault_injection.go)
 //	HintStore        hints that await handoff (hint_store.go)

@@ -22,7 +22,7 @@ const (
 )
 
 // Conflict describes a lost update: last-write-wins discarded a version in favor of a write that
-// had not seen that version.
+// had not seen that version. In [Store.SiblingReads], it describes a read that returned siblings.
 type Conflict struct {
 	// Key is the item's key. If KeyTruncated is set, it holds only the first bytes of a long
 	// partition key or sort key.
@@ -31,6 +31,7 @@ type Conflict struct {
 	DetectedAt   time.Time
 
 	Discarded, Winner causal.Dot // IDs of the lost version and of the version that replaced it
+	Values            int        // the number of values that a read returned; 0 for a lost update
 }
 
 // ConflictLog counts and samples the conflicts since the store was opened. It is safe for concurrent
@@ -48,6 +49,10 @@ type bucketConflicts struct {
 // Conflicts returns the store's log of last-write-wins conflicts.
 func (s *Store) Conflicts() *ConflictLog { return &s.conflicts }
 
+// SiblingReads returns the log of the client reads that returned siblings. The node fills it, because
+// one replica cannot tell what a read returned. The store only clears the entries of dropped buckets.
+func (s *Store) SiblingReads() *ConflictLog { return &s.siblingReads }
+
 // Count returns the number of conflicts in a bucket.
 func (l *ConflictLog) Count(bucket uint64) uint64 {
 	l.mu.Lock()
@@ -63,8 +68,8 @@ func (l *ConflictLog) Samples(bucket uint64) []Conflict {
 	return slices.Clone(l.byBucket[bucket].samples)
 }
 
-// add records c with a copy of its key, unless the discarded version is already in the sample.
-func (l *ConflictLog) add(c Conflict) {
+// Add records c with a copy of its key. It ignores a lost update that is already in the sample.
+func (l *ConflictLog) Add(c Conflict) {
 	c.KeyTruncated = max(len(c.Key.Partition), len(c.Key.Sort)) > maxSampledKeyBytes
 	c.Key.Partition = bytes.Clone(c.Key.Partition[:min(len(c.Key.Partition), maxSampledKeyBytes)])
 	c.Key.Sort = bytes.Clone(c.Key.Sort[:min(len(c.Key.Sort), maxSampledKeyBytes)])
@@ -72,7 +77,7 @@ func (l *ConflictLog) add(c Conflict) {
 	defer l.mu.Unlock()
 	b := l.byBucket[c.Key.Bucket]
 	switch i := slices.IndexFunc(b.samples, func(o Conflict) bool { return o.Key.compare(&c.Key) == 0 }); {
-	case i >= 0 && b.samples[i].Discarded == c.Discarded:
+	case i >= 0 && c.Values == 0 && b.samples[i].Discarded == c.Discarded:
 		return
 	case i >= 0:
 		b.samples = slices.Delete(b.samples, i, i+1)
@@ -107,7 +112,7 @@ func (s *Store) recordConflict(old *record, m *MergeRequest) {
 	}
 	gcThreshold := max(s.watermarks.For(m.Group, m.Key.Token).GCThreshold, m.State.PurgeLevel)
 	if c, found := detectConflict(old, m, gcThreshold, clock.WallTime()); found {
-		s.conflicts.add(c)
+		s.conflicts.Add(c)
 	}
 }
 

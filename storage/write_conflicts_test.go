@@ -157,8 +157,8 @@ func TestConflictLogIsBounded(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	log, hot := s.Conflicts(), testKey("hot", strings.Repeat("s", 1000))
 	for i := range 50 {
-		log.add(Conflict{Key: testKey(fmt.Sprint(i), "")})
-		log.add(Conflict{Key: hot, Discarded: causal.Dot{HLC: causal.HLC(i)}})
+		log.Add(Conflict{Key: testKey(fmt.Sprint(i), "")})
+		log.Add(Conflict{Key: hot, Discarded: causal.Dot{HLC: causal.HLC(i)}})
 	}
 	clear(hot.Partition) // callers reuse their buffers
 	got := log.Samples(hot.Bucket)
@@ -172,6 +172,20 @@ func TestConflictLogIsBounded(t *testing.T) {
 	must(t, s.DropBucket(t.Context(), hot.Bucket))
 	if got := log.Samples(hot.Bucket); len(got) > 0 {
 		t.Errorf("a dropped bucket still has the samples %v", got)
+	}
+}
+
+func TestSiblingReadsCountUntilTheBucketIsDropped(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	log, read := s.SiblingReads(), Conflict{Key: testKey("k", ""), Values: 2}
+	log.Add(read)
+	log.Add(read)
+	if n, samples := log.Count(read.Key.Bucket), log.Samples(read.Key.Bucket); n != 2 || len(samples) != 1 {
+		t.Errorf("got %d reads and the samples %v, want 2 reads of one item", n, samples)
+	}
+	must(t, s.DropBucket(t.Context(), read.Key.Bucket))
+	if len(log.byBucket) > 0 {
+		t.Errorf("a dropped bucket left %v", log.byBucket)
 	}
 }
 

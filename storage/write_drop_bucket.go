@@ -36,6 +36,7 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 		err = errors.Join(err, before.Close())
 	}
 	s.conflicts.dropBucket(bucket)
+	s.siblingReads.dropBucket(bucket)
 	s.engine.overwrites.take(bucket)
 	if err != nil {
 		return err
