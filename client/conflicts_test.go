@@ -59,6 +59,9 @@ func TestHealthyClusterReportsNoConflicts(t *testing.T) {
 			t.Errorf("got %+v, want no conflicts on any node", r)
 		}
 
+		if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "locks", Conflict: client.ConflictLinearizable}); err != nil {
+			t.Fatal(err)
+		}
 		cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
 			if r, ok := reply.(*pb.GetActivityResponse); ok {
 				r.Conflicts = nil // as in an older release
@@ -66,7 +69,7 @@ func TestHealthyClusterReportsNoConflicts(t *testing.T) {
 			return nil
 		})
 		for bucket, want := range map[string]error{
-			"default": client.ErrInvalidArgument, "absent": client.ErrUnknownBucket, "lww": client.ErrUnsupported,
+			"locks": client.ErrInvalidArgument, "absent": client.ErrUnknownBucket, "lww": client.ErrUnsupported,
 		} {
 			if _, err := report(bucket); !errors.Is(err, want) {
 				t.Errorf("bucket %s: got %v, want %v", bucket, err, want)

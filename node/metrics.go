@@ -51,6 +51,9 @@ func (m metricSource) Sample() telemetry.Sample {
 	for _, b := range n.admin.LocalConflictCounts() {
 		s.Conflicts = append(s.Conflicts, telemetry.Conflicts{Bucket: b.GetBucket(), Count: b.GetCount()})
 	}
+	for _, b := range n.admin.LocalSiblingCounts() {
+		s.SiblingReads = append(s.SiblingReads, telemetry.SiblingReads{Bucket: b.GetBucket(), Count: b.GetReads()})
+	}
 	for _, size := range n.diskGrowth.LargestBuckets() {
 		if b, exists := n.metadataManager.Snapshot().BucketByID(size.ID); exists {
 			s.BucketSizes = append(s.BucketSizes, telemetry.BucketSize{Bucket: b.Name, Bytes: size.Bytes})

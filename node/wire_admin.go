@@ -4,7 +4,6 @@ import (
 	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/backup/undo"
 	"github.com/starling-db/starling/internal/base/task"
-	"github.com/starling-db/starling/node/activity"
 	"github.com/starling-db/starling/node/admin"
 	"github.com/starling-db/starling/node/diskgrowth"
 )
@@ -18,7 +17,6 @@ func (n *Node) openAdmin() {
 		Items: &n.undoItemStore, Tasks: n.tasks,
 		Metadata: n.metadataManager, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
 	})
-	n.activity = activity.NewRecorder(n.cfg.Name, Version, n.opts.Now)
 	n.diskGrowth = diskgrowth.New(diskgrowth.Options{
 		Store: n.store, Metadata: n.metadataManager, Now: n.opts.Now, Logger: n.log,
 	})

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/node/activity"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/top"
@@ -10,6 +11,7 @@ import (
 // openAdmission creates the gate that admits client and peer requests.
 func (n *Node) openAdmission() {
 	n.load = top.NewRecorder(func() top.Buckets { return n.view.Snapshot() })
+	n.activity = activity.NewRecorder(n.cfg.Name, Version, n.opts.Now)
 	n.admission = admission.New(admission.Options{
 		NodeName: n.cfg.Name, RequestTimeout: n.cfg.RequestTimeout, MaxInFlight: n.cfg.MaxInFlight,
 		MaxInFlightBytes: int64(n.cfg.MaxInFlightBytes), MaxMessageBytes: clientMessageLimit(n.cfg), Memory: n.memory,
@@ -18,6 +20,8 @@ func (n *Node) openAdmission() {
 		Cluster: n.view, Status: n.status, Access: n.accessControl, ExposurePolicy: n.exposurePolicy,
 		Distances:          n.view,
 		Load:               n.load,
+		Siblings:           activity.NewSiblingRecorder(n.store.SiblingReads(), n.view.Snapshot, n.opts.Now),
+		BucketEvents:       n.activity,
 		Rates:              n.userRates,
 		Traffic:            n.backgroundBudget,
 		RequireAuth:        n.cfg.PortTLS() == config.TLSRequire,

@@ -51,6 +51,7 @@ var panels = []panel{
 	{"", "Busiest buckets by bytes", "Bps", busiest("bucket", "starling_bucket_request_bytes_total")},
 	{"", "Busiest users by requests", "reqps", busiest("user", "starling_user_requests_total")},
 	{"", "Busiest users by bytes", "Bps", busiest("user", "starling_user_request_bytes_total")},
+	{"", "Reads that return siblings", "reqps", busiest("bucket", "starling_sibling_reads_total")},
 
 	{"Replicas", "Pending hints", "short", singleQuery(sum(forSelectedNodes("starling_hints"))+" or vector(0)", "all")},
 	{"", "Age of oldest hint", "s",

@@ -38,19 +38,27 @@ func (t *conflictTotals) add(reply *pb.ReadActivityReply) {
 // Conflicts returns the merged conflict reports. unresponsive names the nodes that did not reply.
 func (m *Merger) Conflicts(unresponsive []string) *pb.ConflictReport {
 	t := &m.conflicts
-	out := &pb.ConflictReport{Missing: slices.Concat(unresponsive, t.missingNodes)}
-	slices.Sort(out.Missing)
+	out := &pb.ConflictReport{
+		Samples: newestPerItem(t.samples, (*pb.ConflictSample).GetDetectedMs),
+		Missing: sortedNames(unresponsive, t.missingNodes), Siblings: m.siblings.report(unresponsive),
+	}
 	for _, name := range slices.Sorted(maps.Keys(t.countByBucket)) {
 		out.Buckets = append(out.Buckets, &pb.BucketConflicts{Bucket: name, Count: t.countByBucket[name]})
 	}
-	slices.SortStableFunc(t.samples, func(a, b *pb.ConflictSample) int {
-		return cmp.Compare(b.GetDetectedMs(), a.GetDetectedMs())
-	})
-	for _, s := range t.samples {
-		sameItem := func(o *pb.ConflictSample) bool { return proto.Equal(o.GetKey(), s.GetKey()) }
-		if len(out.Samples) < maxConflictSamples && !slices.ContainsFunc(out.Samples, sameItem) {
-			out.Samples = append(out.Samples, s)
+	return out
+}
+
+// newestPerItem returns up to maxConflictSamples of the samples, newest first and at most one per item. It
+// sorts samples in place.
+func newestPerItem[S interface{ GetKey() *pb.ItemKey }](samples []S, timeMs func(S) int64) (out []S) {
+	slices.SortStableFunc(samples, func(a, b S) int { return cmp.Compare(timeMs(b), timeMs(a)) })
+	for _, s := range samples {
+		sameItem := func(o S) bool { return proto.Equal(o.GetKey(), s.GetKey()) }
+		if len(out) < maxConflictSamples && !slices.ContainsFunc(out, sameItem) {
+			out = append(out, s)
 		}
 	}
 	return out
 }
+
+func sortedNames(a, b []string) []string { return slices.Sorted(slices.Values(slices.Concat(a, b))) }

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -28,5 +30,24 @@ func TestMergeConflicts(t *testing.T) {
 		if want := int64(24 - i); s.DetectedMs != want {
 			t.Errorf("sample %d is %v, want key %d", i, s, want)
 		}
+	}
+}
+
+func TestMergeSiblings(t *testing.T) {
+	var m Merger
+	for _, ms := range []int64{9, 5} {
+		m.Add(&pb.ReadActivityReply{Conflicts: &pb.ConflictReport{Siblings: &pb.SiblingReport{
+			Buckets: []*pb.BucketSiblings{{Bucket: "b", Reads: 2, LastReadMs: ms}},
+			Samples: []*pb.SiblingSample{{Key: &pb.ItemKey{}, ReadMs: ms}},
+		}}})
+	}
+	m.Add(&pb.ReadActivityReply{Resources: &pb.NodeResources{Name: "release-0.7"}, Conflicts: &pb.ConflictReport{}})
+	got := m.Conflicts([]string{"dead"})
+	want := &pb.ConflictReport{Missing: []string{"dead"}, Siblings: &pb.SiblingReport{
+		Buckets: []*pb.BucketSiblings{{Bucket: "b", Reads: 4, LastReadMs: 9}},
+		Samples: []*pb.SiblingSample{{Key: &pb.ItemKey{}, ReadMs: 9}}, Missing: []string{"dead", "release-0.7"},
+	}}
+	if !proto.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -62,19 +62,28 @@ func (r *Recorder) recordStateChange(before, after State) {
 }
 
 func (r *Recorder) recordEvent(node, message string, warning bool) {
-	if len(message) > maxMessageBytes {
-		message = message[:maxMessageBytes] + "..."
-	}
-	message = strings.ToValidUTF8(message, "") // protobuf rejects invalid strings
-	e := &pb.NodeEvent{TimeMs: r.now().UnixMilli(), Node: node, Message: message, Warning: warning}
+	e := &pb.NodeEvent{TimeMs: r.now().UnixMilli(), Node: node, Message: boundedText(message), Warning: warning}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	buffer := &r.events
 	if node != r.node {
 		buffer = &r.peerEvents
 	}
-	if len(*buffer) == maxEvents {
-		*buffer = slices.Delete(*buffer, 0, 1)
+	*buffer = appendBounded(*buffer, e)
+}
+
+// appendBounded appends e to a buffer, and evicts the oldest event if the buffer has maxEvents.
+func appendBounded[E any](buffer []E, e E) []E {
+	if len(buffer) == maxEvents {
+		buffer = slices.Delete(buffer, 0, 1)
 	}
-	*buffer = append(*buffer, e)
+	return append(buffer, e)
+}
+
+// boundedText truncates text to about maxMessageBytes.
+func boundedText(text string) string {
+	if len(text) > maxMessageBytes {
+		text = text[:maxMessageBytes] + "..."
+	}
+	return strings.ToValidUTF8(text, "") // protobuf rejects invalid strings
 }

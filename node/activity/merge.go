@@ -17,12 +17,14 @@ const maxSampleGapMs = 1000
 // Merger combines the replies of several nodes. It sums their latency histograms before it computes
 // percentiles, because percentiles cannot be averaged. It is not safe for concurrent use.
 type Merger struct {
-	intervals []*pb.ActivityInterval
-	latencies []telemetry.LatencyHistogram // latencies[i] is the histogram of intervals[i]
-	window    Window
-	nodes     []*pb.NodeResources
-	events    []*pb.NodeEvent
-	conflicts conflictTotals
+	intervals    []*pb.ActivityInterval
+	latencies    []telemetry.LatencyHistogram // latencies[i] is the histogram of intervals[i]
+	window       Window
+	nodes        []*pb.NodeResources
+	events       []*pb.NodeEvent
+	conflicts    conflictTotals
+	siblings     siblingTotals
+	bucketEvents bucketEventTotals
 }
 
 // NewMerger returns a Merger for replies that cover w.
@@ -41,6 +43,8 @@ func (m *Merger) Add(reply *pb.ReadActivityReply) {
 	}
 	m.AddEvents(reply.GetEvents())
 	m.conflicts.add(reply)
+	m.siblings.add(reply)
+	m.bucketEvents.add(reply)
 	for _, t := range reply.GetIntervals() {
 		if t.GetIndex() >= uint32(len(m.intervals)) || t.GetObservedMs() <= 0 ||
 			len(t.GetLatencyCounts()) != len(telemetry.LatencyHistogram{}) {

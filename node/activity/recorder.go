@@ -72,6 +72,8 @@ type Recorder struct {
 	latestIndex int      // the index of the latest sample
 	// The events of peers have their own buffer, so that they cannot evict those of this node.
 	events, peerEvents []*pb.NodeEvent
+	// Any user who manages a bucket can cause bucketEvents, which must not evict the failures of nodes.
+	bucketEvents []*pb.BucketEvent
 }
 
 // NewRecorder returns a recorder whose only event is the start of the named node.

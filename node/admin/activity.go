@@ -49,16 +49,17 @@ func (s *activityHandler) GetActivity(
 	}
 	merger, name := activity.NewMerger(w), req.GetNode()
 	merger.AddEvents(s.recorder.Events(name))
-	request := &pb.PeerRequest{Body: &pb.PeerRequest_ReadActivity{ReadActivity: w.Proto()}}
-	request.GetReadActivity().Conflicts = req.GetConflicts()
+	read := w.Proto()
+	read.Conflicts, read.BucketEvents = req.GetConflicts(), req.GetBucketEvents()
+	request := &pb.PeerRequest{Body: &pb.PeerRequest_ReadActivity{ReadActivity: read}}
 	var missing []string
 	switch name {
 	case "":
-		merger.Add(s.localLoad(w, req.GetConflicts()))
+		merger.Add(s.localLoad(w, read))
 		missing = s.peers.Broadcast(ctx, s.view, request,
 			func(_ ring.NodeID, reply *pb.PeerReply) { merger.Add(reply.GetReadActivity()) })
 	case s.view.Name(s.view.Self()):
-		merger.Add(s.localLoad(w, req.GetConflicts()))
+		merger.Add(s.localLoad(w, read))
 	default:
 		id, err := s.nodeIDByName(name)
 		if err != nil {
@@ -74,6 +75,9 @@ func (s *activityHandler) GetActivity(
 	out.Missing = missing
 	if req.GetConflicts() != nil {
 		out.Conflicts = merger.Conflicts(missing)
+	}
+	if req.GetBucketEvents() {
+		out.BucketEvents = merger.BucketEvents(missing)
 	}
 	return out, nil
 }
@@ -111,13 +115,14 @@ func (s *activityHandler) LocalActivity(req *pb.ReadActivity) (*pb.ReadActivityR
 	if err != nil {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
 	}
-	reply := s.localLoad(w, req.GetConflicts())
+	reply := s.localLoad(w, req)
 	reply.Events = s.recorder.Events(reply.GetResources().GetName())
 	return reply, nil
 }
 
-// localLoad returns this node's history, resource usage and conflicts, without events.
-func (s *activityHandler) localLoad(w activity.Window, q *pb.ConflictQuery) *pb.ReadActivityReply {
+// localLoad returns this node's history and resource usage, and the reports that req asks for. It omits
+// the events of nodes.
+func (s *activityHandler) localLoad(w activity.Window, req *pb.ReadActivity) *pb.ReadActivityReply {
 	self, space, r := s.view.Self(), s.store.SpaceStats(), s.recorder.ProcessResources()
 	r.Id, r.Name, r.DiskFull = self[:], s.view.Name(self), space.Full
 	r.LastFullRepairAgeMs, r.UnrepairedPartitions = s.maxRepairLag()
@@ -127,7 +132,13 @@ func (s *activityHandler) localLoad(w activity.Window, q *pb.ConflictQuery) *pb.
 	if s.certs != nil {
 		r.CertificateExpiresMs = s.certs.Expires().UnixMilli()
 	}
-	return &pb.ReadActivityReply{Intervals: s.recorder.Totals(w), Resources: r, Conflicts: s.localConflicts(q)}
+	reply := &pb.ReadActivityReply{
+		Intervals: s.recorder.Totals(w), Resources: r, Conflicts: s.localConflicts(req.GetConflicts()),
+	}
+	if req.GetBucketEvents() {
+		reply.BucketEvents = s.recorder.BucketEvents()
+	}
+	return reply
 }
 
 // maxRepairLag returns the highest repair lag among this node's partitions, or nil if none has

@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -40,6 +41,9 @@ func (s *bucketHandler) CreateBucket(
 	b, created, err := s.metadataManager.Catalog().Create(ctx, settings, req.GetStoppedNodes()...)
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
+	}
+	if !created {
+		admission.MarkUnchanged(ctx)
 	}
 	return &pb.CreateBucketResponse{Bucket: b.Proto(), Created: created}, nil
 }

@@ -18,6 +18,7 @@ func (g *Gate) RecordLoad(ctx context.Context, req, reply any, err error) {
 }
 
 func (g *Gate) recordItems(ctx context.Context, req, reply any) {
+	g.recordSiblings(ctx, req, reply)
 	items := numRequestItems(req)
 	if items == 0 || g.opts.Load == nil {
 		return

@@ -185,8 +185,10 @@ func (g *Gate) audit(ctx context.Context, method string, req any, err error) {
 	case isReadOnly(req):
 	case err != nil:
 		g.writeAuditEntry(ctx, slog.LevelInfo, method, req, "outcome", rpcerr.ReasonName(rpcerr.From(err).Reason))
+		g.recordBucketEvent(ctx, req, err)
 	default:
 		g.writeAuditEntry(ctx, slog.LevelInfo, method, req, "outcome", "done")
+		g.recordBucketEvent(ctx, req, nil)
 	}
 }
 
@@ -201,8 +203,8 @@ func (g *Gate) writeAuditEntry(ctx context.Context, level slog.Level, method str
 	}
 	user, addr := callerInfo(ctx)
 	attrs := append([]any{"event", event, "target", target, "user", user, "addr", addr}, result...)
-	if id, ok := ctx.Value(auditTokenIDKey{}).(*string); ok && *id != "" {
-		attrs = append(attrs, "token_id", *id)
+	if id := auditDetailsOf(ctx).tokenID; id != "" {
+		attrs = append(attrs, "token_id", id)
 	}
 	g.opts.AuditLog.Log(ctx, level, "audit", g.appendCallerTokenID(ctx, attrs)...)
 }
@@ -217,17 +219,30 @@ func (g *Gate) appendCallerTokenID(ctx context.Context, attrs []any) []any {
 	return attrs
 }
 
-// auditTokenIDKey is the context key for a *string in which a handler stores the ID of the token
-// that it issued or revoked. The ID then appears in the call's audit entry.
-type auditTokenIDKey struct{}
+// auditDetails holds the facts about a call that only its handler knows.
+type auditDetails struct {
+	tokenID   string // the ID of the token that the call issued or revoked
+	unchanged bool   // the call succeeded without changing anything
+}
+
+// auditDetailsKey is the context key for a call's *auditDetails.
+type auditDetailsKey struct{}
+
+// auditDetailsOf returns the details of the call of ctx, or unused ones if the call has not been admitted.
+func auditDetailsOf(ctx context.Context) *auditDetails {
+	if details, ok := ctx.Value(auditDetailsKey{}).(*auditDetails); ok {
+		return details
+	}
+	return new(auditDetails)
+}
 
 // SetAuditTokenID adds the ID of the token that a call issues or revokes to the call's audit entry.
 // The handler must call it before it returns.
-func SetAuditTokenID(ctx context.Context, id string) {
-	if slot, ok := ctx.Value(auditTokenIDKey{}).(*string); ok {
-		*slot = id
-	}
-}
+func SetAuditTokenID(ctx context.Context, id string) { auditDetailsOf(ctx).tokenID = id }
+
+// MarkUnchanged keeps a successful call out of the bucket events, because the bucket or index that it
+// would create already existed. The handler must call it before it returns.
+func MarkUnchanged(ctx context.Context) { auditDetailsOf(ctx).unchanged = true }
 
 // callerInfo returns the caller's user name and remote address. Each is empty if unknown.
 func callerInfo(ctx context.Context) (user, addr string) {

@@ -87,13 +87,15 @@ type Options struct {
 	Log            *slog.Logger
 	AuditLog       *slog.Logger // audit log; defaults to Log
 	Cluster        Cluster
-	Distances      Distances       // if nil, all requests are local
-	Status         Status          // reports whether the node is ready to serve
-	Access         Access          // verifies credentials and permissions
-	ExposurePolicy ExposurePolicy  // decides whether callers at public IP addresses must authenticate
-	Traffic        TrafficObserver // paces background work
-	Load           *top.Recorder   // counts requests by bucket, user and key; may be nil
-	Rates          *quota.Rates    // enforces the users' rate quotas; may be nil
+	Distances      Distances           // if nil, all requests are local
+	Status         Status              // reports whether the node is ready to serve
+	Access         Access              // verifies credentials and permissions
+	ExposurePolicy ExposurePolicy      // decides whether callers at public IP addresses must authenticate
+	Traffic        TrafficObserver     // paces background work
+	Load           *top.Recorder       // counts requests by bucket, user and key; may be nil
+	Siblings       SiblingRecorder     // may be nil
+	BucketEvents   BucketEventRecorder // may be nil
+	Rates          *quota.Rates        // enforces the users' rate quotas; may be nil
 	// RequireAuth requires all callers to connect with TLS and authenticate.
 	RequireAuth bool
 	// EnforcePermissions denies calls that the user has no permission for. DryRunPermissions only
@@ -211,7 +213,7 @@ func (g *Gate) Enter(ctx context.Context, method string, req any) (_ context.Con
 			return nil, nil, err
 		}
 	}
-	ctx, cancel := g.WithRequestDeadline(context.WithValue(ctx, auditTokenIDKey{}, new(string)))
+	ctx, cancel := g.WithRequestDeadline(context.WithValue(ctx, auditDetailsKey{}, new(auditDetails)))
 	return ctx, func(err error) error {
 		cancel()
 		g.audit(ctx, method, req, err)

@@ -107,5 +107,6 @@ func (s *gatedStream) SendMsg(m any) error {
 		return err
 	}
 	s.meter.settle(responseBytes(message))
+	s.gate.recordSiblings(ctx, s.req, message)
 	return s.ServerStream.SendMsg(m)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/telemetry"
@@ -58,6 +59,9 @@ func (m *Manager) CreateIndex(ctx context.Context, req *pb.CreateIndexRequest) (
 	created, err := m.opts.Metadata.Catalog().CreateIndex(ctx, b.Name, req.GetIndex(), req.GetFields())
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
+	}
+	if !created {
+		admission.MarkUnchanged(ctx)
 	}
 	return &pb.CreateIndexResponse{Created: created}, nil
 }

@@ -22,8 +22,9 @@ type Sample struct {
 	HintedHandoff       HintedHandoff
 	Replication         []Replication
 	BucketReplication   []BucketReplication
-	Conflicts           []Conflicts // one entry per last-write-wins bucket
-	Repairs             Repairs     // anti-entropy
+	Conflicts           []Conflicts    // one entry per last-write-wins bucket
+	SiblingReads        []SiblingReads // one entry per bucket that has had such a read
+	Repairs             Repairs        // anti-entropy
 	Watermarks          []WatermarkAge
 	Lag                 RepairLag // repair lag and tombstone garbage collection
 	Archive             Archive   // backups
@@ -118,6 +119,12 @@ type HintedHandoff struct {
 type Conflicts struct {
 	Bucket string `label:"bucket"`
 	Count  uint64 `metric:"lww_conflicts_total" help:"Approximate number of versions that last-write-wins discarded although the winning write had not seen them. The coordinators of both writes may count the same conflict."`
+}
+
+// SiblingReads counts the reads that returned siblings in one bucket.
+type SiblingReads struct {
+	Bucket string `label:"bucket"`
+	Count  uint64 `metric:"sibling_reads_total" help:"Reads for which this node returned more than one value of an item. Each item of a batch, query or scan counts as one read. A bucket appears after its first such read."`
 }
 
 // Repairs holds the anti-entropy metrics.
