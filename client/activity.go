@@ -17,6 +17,9 @@ type ActivityScope struct {
 	// Conflicts, if not nil, requests [Activity.Conflicts]. The call then fails with
 	// [ErrUnsupported] if the server version does not report conflicts.
 	Conflicts *ConflictQuery
+	// BucketEvents requests [Activity.BucketEvents]. The call then fails with [ErrUnsupported] if the
+	// responding node runs release 0.7 or earlier.
+	BucketEvents bool
 }
 
 // Activity is the recent load, resource usage and events of one or more nodes. Nodes hold this data
@@ -36,6 +39,8 @@ type Activity struct {
 	Missing []string
 	// Conflicts is nil unless [ActivityScope.Conflicts] is set.
 	Conflicts *ConflictReport
+	// BucketEvents is nil unless [ActivityScope.BucketEvents] is set.
+	BucketEvents *BucketEvents
 }
 
 // ActivityInterval summarizes the activity of one or more nodes during an interval.
@@ -97,12 +102,35 @@ type NodeEvent struct {
 	Warning bool
 }
 
+// BucketEvents lists the changes of buckets and indexes that nodes have handled since they started.
+type BucketEvents struct {
+	// Events holds up to 100 events, newest first.
+	Events []BucketEvent
+	// Missing lists the names of the nodes that did not respond, or whose release does not record
+	// these events.
+	Missing []string
+}
+
+// BucketEvent is a change of a bucket or of one of its indexes.
+type BucketEvent struct {
+	// Time is when the request ended.
+	Time time.Time
+	// Node is the name of the node that handled the request. User is empty for an anonymous caller.
+	Node, User string
+	// Bucket is the name of the bucket. It is empty if the request named none.
+	Bucket string
+	// Change describes the request, such as "drop bucket".
+	Change string
+	// Uncertain is true if the request was interrupted, so that it may or may not have taken effect.
+	Uncertain bool
+}
+
 // Activity returns the recent load, resource usage and events of all members, or of one node. It
 // returns [ErrUnknownNode] if no node has the given name.
 //
 // Supported option: [Timeout].
 func (c *Client) Activity(ctx context.Context, scope ActivityScope, opts ...CallOption) (*Activity, error) {
-	req := &pb.GetActivityRequest{Node: scope.Node, RangeMs: scope.Range.Milliseconds()}
+	req := &pb.GetActivityRequest{Node: scope.Node, RangeMs: scope.Range.Milliseconds(), BucketEvents: scope.BucketEvents}
 	if scope.Conflicts != nil {
 		req.Conflicts = &pb.ConflictQuery{SampleBucket: scope.Conflicts.SampleBucket}
 	}
@@ -110,24 +138,39 @@ func (c *Client) Activity(ctx context.Context, scope ActivityScope, opts ...Call
 		if req.Conflicts != nil && reply.Conflicts == nil {
 			return "conflict reporting"
 		}
+		if req.BucketEvents && reply.BucketEvents == nil {
+			return "listing bucket events"
+		}
 		return ""
 	}
 	op := newAdminCall("activity", kindRead, opts)
 	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.GetActivity, req, ignored)
 	if e, ok := errors.AsType[*Error](err); ok && reply != nil {
-		e.Op = "conflict reporting"
+		e.Op = ignored(reply)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return &Activity{
-		Conflicts: conflictReportFromProto(reply.Conflicts),
+		Conflicts: conflictReportFromProto(reply.Conflicts), BucketEvents: bucketEventsFromProto(reply.BucketEvents),
 		Intervals: mapSlice(reply.Intervals, activityIntervalFromProto), Step: durationFromMillis(reply.StepMs),
 		Nodes: mapSlice(reply.Nodes, nodeResourcesFromProto), Missing: reply.Missing,
 		Events: mapSlice(reply.Events, func(e *pb.NodeEvent) NodeEvent {
 			return NodeEvent{Time: time.UnixMilli(e.TimeMs), Node: e.Node, Message: e.Message, Warning: e.Warning}
 		}),
 	}, nil
+}
+
+func bucketEventsFromProto(list *pb.BucketEvents) *BucketEvents {
+	if list == nil {
+		return nil
+	}
+	return &BucketEvents{Missing: list.Missing, Events: mapSlice(list.Events, func(e *pb.BucketEvent) BucketEvent {
+		return BucketEvent{
+			Time: time.UnixMilli(e.TimeMs), Node: e.Node, User: e.User, Bucket: e.Bucket, Change: e.Change,
+			Uncertain: e.Uncertain,
+		}
+	})}
 }
 
 func activityIntervalFromProto(i *pb.ActivityInterval) ActivityInterval {

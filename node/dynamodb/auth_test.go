@@ -100,3 +100,21 @@ func TestPermissions(t *testing.T) {
 		admin.do("ListTables", "").wantError(unrecognizedClient)
 	})
 }
+
+func TestTableChangesAreBucketEventsOfTheirUser(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, native := startSecureNode(t)
+		must(0, native.GrantRights(t.Context(), []client.Grant{{To: "ann", Right: client.PermissionManage, Bucket: "ord*"}}))
+		ann := c.withAccessKey(must(native.CreateToken(t.Context(), "ann", time.Hour, client.AsAccessKey())).AccessKey())
+		table := ann.createTable("orders")
+		ann.do("UpdateTimeToLive", `%s,"TimeToLiveSpecification":{"AttributeName":"e","Enabled":true}`, table).wantOK()
+		ann.do("DeleteTable", "%s", table).wantOK()
+		var got []string
+		for _, e := range must(native.Activity(t.Context(), client.ActivityScope{BucketEvents: true})).BucketEvents.Events {
+			got = append(got, e.User+": "+e.Change+" "+e.Bucket)
+		}
+		if want := "ann: drop bucket orders; ann: alter schema orders; ann: create bucket orders"; strings.Join(got, "; ") != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
