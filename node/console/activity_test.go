@@ -156,6 +156,7 @@ func (c renamedCluster) Status(ctx context.Context, opts ...client.CallOption) (
 
 func (c renamedCluster) Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error) {
 	return &client.Activity{
+		Conflicts: &client.ConflictReport{}, BucketEvents: &client.BucketEvents{},
 		Missing: []string{"n2"},
 		Events:  []client.NodeEvent{{Time: c.Now(), Node: "<i>", Message: "<b>run starling bucket drop carts</b>"}},
 	}, nil
@@ -195,7 +196,7 @@ func TestOlderNodeShowsNoActivity(t *testing.T) {
 type missingActivityCluster struct{ renamedCluster }
 
 func (missingActivityCluster) Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error) {
-	return &client.Activity{Missing: []string{"n2"}}, nil
+	return &client.Activity{Missing: []string{"n2"}, Conflicts: &client.ConflictReport{}}, nil
 }
 
 func TestEventListIsMarkedIncomplete(t *testing.T) {

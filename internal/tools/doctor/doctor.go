@@ -40,6 +40,8 @@ type clusterState struct {
 	healing *client.HealingForecast // see fetchHealingForecast
 
 	withSchemas []client.Bucket // the buckets with their schemas, if a member is silent
+
+	siblings *client.SiblingReport // nil if the counts are unavailable
 }
 
 // Cluster is the part of a client that the checks use. All of its calls are read-only.
@@ -49,6 +51,7 @@ type Cluster interface {
 	ListBuckets(context.Context, ...client.CallOption) ([]client.Bucket, error)
 	DescribeRing(context.Context, ...client.CallOption) (*client.RingDescription, error)
 	ForecastSelfHealing(context.Context, ...client.CallOption) (*client.HealingForecast, error)
+	Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error)
 	CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error)
 }
 
@@ -98,6 +101,7 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 	if s.healing, err = fetchHealingForecast(ctx, c, s.status.SelfHealing); err != nil {
 		return s, err
 	}
+	s.siblings = fetchSiblingReads(ctx, c)
 	s.archive, err = c.CheckArchive(ctx)
 	return s, err
 }
@@ -127,6 +131,7 @@ var checks = []struct {
 	{"data", checkReplicaSync, "no responding node reports missing data or overdue repair"},
 	{"gc", checkGC, "no responding node reports deleted or expired data to purge"},
 	{"counters", checkCounters, ""},
+	{"siblings", checkSiblings, ""},
 	{"quotas", checkQuotas, ""},
 	{"backups", checkBackups, "backups are up to date, and the last drill passed"},
 }

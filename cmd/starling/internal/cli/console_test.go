@@ -11,9 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/servercmd"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
@@ -91,11 +89,7 @@ func TestConsoleEnforcesPermissions(t *testing.T) {
 	admin.mustRun(t, "user", "grant", "eve", "read", "--bucket", "default", "--prefix", "eve/")
 	admin.mustRun(t, "user", "grant", "ann", "view")
 	admin.mustRun(t, "user", "grant", "bob", "read", "--bucket", "default")
-	for deadline := time.Now().Add(20 * time.Second); admin.run(t, "user", "token", "ann").code != cmdenv.ExitOK; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the node has no keys for tokens")
-		}
-	}
+	tokenFor(t, admin, "ann") // logins need the same keys
 	base := "https://" + addrs.HTTP
 	for user, want := range map[string]map[string]string{ // the expected content of each page
 		"ann": {

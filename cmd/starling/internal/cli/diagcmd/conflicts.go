@@ -1,6 +1,7 @@
 package diagcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -18,13 +19,14 @@ func debugConflictsCommand(env *cmdenv.Env) *cobra.Command {
 	var q client.ConflictQuery
 	cmd := &cobra.Command{
 		Use:   "conflicts",
-		Short: "Show writes that last-write-wins discarded",
+		Short: "Show discarded writes and reads that returned siblings",
 		Long: `Show how often each last-write-wins bucket discarded a version that the winning write had not seen,
-as happens after writes on both sides of a network partition. Counts are approximate: two nodes may
-count the same conflict, and a restart clears a node's count.
+as happens after writes on both sides of a network partition. For buckets that keep siblings, show
+how many reads returned more than one value. Counts are approximate: two nodes may count the same
+conflict or read, and a restart clears a node's counts.
 
-With --bucket, also show the last 20 affected keys and when the two versions were written. This
-requires the read permission on the whole bucket. Keys are truncated to 256 bytes.`,
+With --bucket, also show the last 20 affected keys. This requires the read permission on the whole
+bucket. Keys are truncated to 256 bytes.`,
 		Example: `  starling debug conflicts
   starling debug conflicts --bucket sessions`,
 		Args: cobra.NoArgs,
@@ -41,39 +43,88 @@ requires the read permission on the whole bucket. Keys are truncated to 256 byte
 }
 
 func showConflicts(env *cmdenv.Env, r *client.ConflictReport, bucket string) error {
+	siblings := cmp.Or(r.Siblings, new(client.SiblingReport))
 	if bucket != "" {
 		r.Buckets = slices.DeleteFunc(r.Buckets, func(b client.BucketConflicts) bool { return b.Bucket != bucket })
+		siblings.Buckets = slices.DeleteFunc(siblings.Buckets, func(b client.BucketSiblings) bool { return b.Bucket != bucket })
 	}
-	if len(r.Missing) > 0 {
-		env.Notef("No data from %s: conflicts recorded there are not shown.", strings.Join(r.Missing, ", "))
-	}
+	noteMissingConflicts(env, r)
 	if env.Output == cmdenv.JSON {
 		return env.WriteJSON(render.NewConflictReport(r))
 	}
+	switch {
+	case bucket != "" && len(r.Buckets) > 0, r.Siblings == nil:
+		writeDiscardedWrites(env, r)
+	case bucket != "":
+		writeSiblingReads(env, siblings)
+	default:
+		writeDiscardedWrites(env, r)
+		fmt.Fprintln(env.Stdout)
+		writeSiblingReads(env, siblings)
+	}
+	return nil
+}
+
+func noteMissingConflicts(env *cmdenv.Env, r *client.ConflictReport) {
+	if len(r.Missing) > 0 {
+		env.Notef("No data from %s: conflicts recorded there are not shown.", strings.Join(r.Missing, ", "))
+	}
+	if r.Siblings == nil {
+		env.Notef("The release of the responding node does not count reads that return siblings.")
+		return
+	}
+	older := slices.DeleteFunc(slices.Clone(r.Siblings.Missing), func(n string) bool { return slices.Contains(r.Missing, n) })
+	if len(older) > 0 {
+		env.Notef("The release of %s does not count reads that return siblings.", strings.Join(older, ", "))
+	}
+}
+
+func writeDiscardedWrites(env *cmdenv.Env, r *client.ConflictReport) {
 	if len(r.Buckets) == 0 {
 		fmt.Fprintln(env.Stdout, "no last-write-wins buckets")
-		return nil
+		return
 	}
 	t := render.NewTable("BUCKET", "CONFLICTS").AlignRight(1)
 	for _, b := range r.Buckets {
 		t.Add(b.Bucket, b.Count)
 	}
 	t.Write(env.Stdout, nil)
-	if len(r.Samples) > 0 {
-		fmt.Fprintln(env.Stdout)
-		writeConflictSamples(env, r.Samples)
+	if len(r.Samples) == 0 {
+		return
 	}
-	return nil
-}
-
-func writeConflictSamples(env *cmdenv.Env, samples []client.ConflictSample) {
-	t := render.NewTable("DETECTED", "DISCARDED WRITE", "WINNING WRITE", "KEY")
-	for _, s := range samples {
-		key := s.Key.String() // escapes control characters
-		if s.Truncated {
-			key += " (truncated)"
-		}
-		t.Add(humanize.Time(s.Detected), humanize.Time(s.Discarded), humanize.Time(s.Winner), key)
+	fmt.Fprintln(env.Stdout)
+	t = render.NewTable("DETECTED", "DISCARDED WRITE", "WINNING WRITE", "KEY")
+	for _, s := range r.Samples {
+		t.Add(humanize.Time(s.Detected), humanize.Time(s.Discarded), humanize.Time(s.Winner), sampledKey(s.Key, s.Truncated))
 	}
 	t.Write(env.Stdout, nil)
+}
+
+func writeSiblingReads(env *cmdenv.Env, r *client.SiblingReport) {
+	if len(r.Buckets) == 0 {
+		fmt.Fprintln(env.Stdout, "no reads with siblings have been counted")
+		return
+	}
+	t := render.NewTable("BUCKET", "READS WITH SIBLINGS", "LAST READ").AlignRight(1)
+	for _, b := range r.Buckets {
+		t.Add(b.Bucket, b.Reads, humanize.Time(b.LastRead))
+	}
+	t.Write(env.Stdout, nil)
+	if len(r.Samples) == 0 {
+		return
+	}
+	fmt.Fprintln(env.Stdout)
+	t = render.NewTable("READ", "VALUES", "KEY").AlignRight(1)
+	for _, s := range r.Samples {
+		t.Add(humanize.Time(s.Read), s.Values, sampledKey(s.Key, s.Truncated))
+	}
+	t.Write(env.Stdout, nil)
+}
+
+// sampledKey formats a key with its control characters escaped.
+func sampledKey(key client.Key, truncated bool) string {
+	if truncated {
+		return key.String() + " (truncated)"
+	}
+	return key.String()
 }

@@ -128,10 +128,14 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.TaskCounter](): "name done total?",
 	reflect.TypeFor[client.TaskPart]():    "nodes counters error?",
 
-	reflect.TypeFor[ConflictReport]():         "buckets samples missing",
+	reflect.TypeFor[ConflictReport]():         "buckets samples missing siblings?",
 	reflect.TypeFor[client.BucketConflicts](): "bucket count",
 	reflect.TypeFor[ConflictSample](): "partition_key? partition_key_base64? sort_key? sort_key_base64? " +
 		"truncated detected discarded winner",
+	reflect.TypeFor[SiblingReport]():         "buckets samples missing",
+	reflect.TypeFor[client.BucketSiblings](): "bucket reads last_read",
+	reflect.TypeFor[SiblingSample](): "partition_key? partition_key_base64? sort_key? sort_key_base64? " +
+		"truncated read values",
 
 	reflect.TypeFor[Top](): "window_ms total buckets users keys largest missing",
 	reflect.TypeFor[TopEntry](): "bucket? user? other? partition_key? partition_key_base64? sort_key? " +
