@@ -27,6 +27,8 @@ type Inside struct {
 	User func(context.Context) string
 	// Rights is true if the node enforces user permissions.
 	Rights bool
+	// BackupsEnabled reports whether continuous backup is on.
+	BackupsEnabled func() bool
 	// Hosts lists the known host names of this machine.
 	Hosts []string
 	// History returns the node's activity during the last hour, oldest first.
@@ -56,8 +58,9 @@ func (n *Node) newConsole() http.Handler {
 			}
 			return caller.Name
 		},
-		History: n.activity.LastHourLoad,
-		Rights:  n.cfg.Rights(), Hosts: localHostnames(n.cfg), Cluster: n.cfg.Cluster, Node: n.cfg.Name,
+		BackupsEnabled: func() bool { return n.view.Snapshot().Archiving.Enabled },
+		History:        n.activity.LastHourLoad,
+		Rights:         n.cfg.Rights(), Hosts: localHostnames(n.cfg), Cluster: n.cfg.Cluster, Node: n.cfg.Name,
 	})
 	if console == nil {
 		return nil

@@ -135,6 +135,7 @@ func (b browser) list(path string) (l listing) {
 		for _, row := range strings.Split(page, "\n<tr><th>")[1:] {
 			link, rest, _ := strings.Cut(row, `<td class="value">`)
 			value, _, _ := strings.Cut(rest, "<td")
+			value, _, _ = strings.Cut(strings.TrimPrefix(value, "<details><summary>"), "</summary>")
 			l.links = append(l.links, link)
 			l.values = append(l.values, html.UnescapeString(value))
 		}
@@ -312,6 +313,11 @@ func TestItemShowsVersionsOfEachReplica(t *testing.T) {
 		list := b.open("/items", nil)
 		if !strings.Contains(list, "5 siblings") {
 			t.Errorf("the list does not mark the siblings:\n%s", list)
+		}
+		b.put("default", "json", "", `{"a":1}`)
+		if page := b.open("/items", nil); strings.Count(page, "<details>") != 1 ||
+			!strings.Contains(page, html.EscapeString("{\n  \"a\": 1\n}")) {
+			t.Errorf("the list does not unfold exactly the JSON value:\n%s", page)
 		}
 		item := b.follow(findLink(list, "cart"))
 		all := b.follow(findLink(item, "Read from all replicas"))

@@ -23,6 +23,7 @@ type Cluster interface {
 	Status(context.Context, ...client.CallOption) (*client.Status, error)
 	Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error)
 	Top(context.Context, client.TopScope, ...client.CallOption) (*client.Top, error)
+	SlowRequests(context.Context, ...client.CallOption) (*client.SlowRequests, error)
 	Ring(context.Context, ...client.CallOption) (*client.Ring, error)
 	DescribeRing(context.Context, ...client.CallOption) (*client.RingDescription, error)
 	PlanChanges(context.Context, ...client.CallOption) (*client.RingPlan, error)
@@ -38,6 +39,8 @@ type Cluster interface {
 	Query(ctx context.Context, bucket string, partition []byte, r client.Range,
 		opts ...client.CallOption) iter.Seq2[client.Page, error]
 	Scan(ctx context.Context, bucket string, s client.ScanOptions, opts ...client.CallOption) iter.Seq2[client.Page, error]
+	History(ctx context.Context, bucket string, key client.Key, period client.HistoryOptions,
+		opts ...client.CallOption) iter.Seq2[client.HistoryEvent, error]
 	StageChanges(context.Context, client.Staging, ...client.CallOption) ([]client.RingChange, error)
 	ApplyChanges(ctx context.Context, plan string, opts ...client.CallOption) (epoch uint64, task string, err error)
 	AbortMove(context.Context, ...client.CallOption) (epoch uint64, err error)
@@ -65,6 +68,8 @@ type Options struct {
 	DescribeSchema func(client.Bucket) []SchemaFact
 	// KeyCodecs, if set, returns the codecs for the keys of a bucket, which its schema may define.
 	KeyCodecs func(client.Bucket) (partition, sort KeyCodec)
+	// BackupsEnabled, if set, reports whether continuous backup is on, so that items have a history.
+	BackupsEnabled func() bool
 	// IsEncrypted reports whether the connection of a request is encrypted.
 	IsEncrypted func(context.Context) bool
 	// User returns the authenticated user of a request, or "" if there is none.
@@ -119,7 +124,7 @@ func New(o Options) http.Handler {
 		"GET /ring": c.loadRingPage, "GET /events": c.loadEventsPage, "GET /conflicts": c.loadConflictsPage,
 		"GET /buckets": c.loadBucketsPage, "GET /bucket": c.loadBucketPage,
 		"GET /changes": c.loadChangesPage, "GET /tasks": c.loadTasksPage, "GET /tasks/{id}": c.loadTaskPage,
-		"GET /backups": c.loadBackupsPage, "GET /top": c.loadTopPage,
+		"GET /backups": c.loadBackupsPage, "GET /top": c.loadTopPage, "GET /slow": c.loadSlowPage,
 		"GET /access": c.loadAccessPage, "GET /": c.notFound,
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { c.servePage(w, r, p) })
@@ -145,6 +150,7 @@ func (c *console) addDataRoutes(mux *http.ServeMux) {
 	for _, method := range []string{"GET ", "POST "} {
 		for path, p := range map[string]pageLoader{
 			"/items": c.loadItemsPage, "/partition": c.loadPartitionPage, "/index": c.loadIndexPage, "/key": c.loadKeyPage,
+			"/history": c.loadHistoryPage,
 		} {
 			mux.HandleFunc(method+path, func(w http.ResponseWriter, r *http.Request) { c.servePage(w, r, c.dataPage(p)) })
 		}

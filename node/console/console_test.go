@@ -38,7 +38,7 @@ var pagePaths = []string{
 	"/ring?node=starling-eu-central-001&partition=77", "/buckets", "/key",
 	"/key?bucket=team-001-shopping-carts&key=cart:42", "/changes", "/tasks", "/tasks/n1-1", "/backups",
 	"/top", "/access", "/login", "/events", "/?range=24h", "/nodes/starling-eu-central-002?range=6h",
-	"/conflicts", "/conflicts?bucket=sessions",
+	"/conflicts", "/conflicts?bucket=sessions", "/slow", "/slow?page=10", "/history?key=a&" + fakeBucket,
 	"/bucket?" + fakeBucket, "/items?" + fakeBucket, "/partition?" + fakeBucket, "/partition?key=a&" + fakeBucket,
 	"/index?index=by-price&" + fakeBucket,
 }

@@ -30,15 +30,29 @@ type eventList struct {
 	Problem string
 }
 
+// eventsPage is the data of the Events page. The changes of buckets have a list of their own, so that they
+// cannot push the failures of nodes off the page.
+type eventsPage struct {
+	Cluster        eventList
+	Buckets        []client.BucketEvent
+	BucketsProblem string // explains why Buckets may be incomplete
+}
+
 func (c *console) loadEventsPage(r *http.Request) (pageLayout, string, error) {
 	s, err := c.clusterStatus(r.Context())
 	if err != nil {
 		return pageLayout{}, "", err
 	}
 	a := c.clusterActivity(r.Context(), s, chartRanges[0])
-	body := c.clusterEvents(r.Context(), s, a, rowsPerPage)
-	if body.Problem == "" && len(a.Missing) > 0 {
-		body.Problem = "no data from " + describeMissingNodes(a.Missing, s)
+	body := eventsPage{Cluster: c.clusterEvents(r.Context(), s, a, rowsPerPage)}
+	if body.Cluster.Problem == "" && len(a.Missing) > 0 {
+		body.Cluster.Problem = "no data from " + describeMissingNodes(a.Missing, s)
+	}
+	// This list is not cached, so that it shows a change that the user has just made.
+	if changes, err := c.Cluster.Activity(r.Context(), client.ActivityScope{BucketEvents: true}); err != nil {
+		body.BucketsProblem = errorMessage(err)
+	} else if body.Buckets = changes.BucketEvents.Events; len(changes.BucketEvents.Missing) > 0 {
+		body.BucketsProblem = "no data from " + describeMissingNodes(changes.BucketEvents.Missing, s)
 	}
 	return pageLayout{Title: "Events", MenuPath: "/events", Body: body, Status: s}, "events", nil
 }

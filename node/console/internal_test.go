@@ -29,20 +29,6 @@ func TestFormatValue(t *testing.T) {
 	}
 }
 
-func TestDeepJSONIsNotIndented(t *testing.T) {
-	nested := func(depth int) string { return strings.Repeat("[", depth) + strings.Repeat("]", depth) }
-	for value, want := range map[string]string{
-		nested(maxIndentedDepth):                                   "JSON",
-		nested(maxIndentedDepth + 1):                               "text",
-		`["\"` + nested(100) + `"]`:                                "JSON",
-		`["` + strings.Repeat("]", 100) + `",` + nested(100) + "]": "text",
-	} {
-		if got := formatValue([]byte(value), maxShownBytes).Form; got != want {
-			t.Errorf("%s is shown as %s, want %s", value, got, want)
-		}
-	}
-}
-
 func TestKeyPreview(t *testing.T) {
 	for key, want := range map[string]string{
 		"": "(empty)", "a b": "a b", " ": "0x20", "a\n": "0x610a", "\u202e": "0xe280ae",

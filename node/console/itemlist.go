@@ -6,6 +6,7 @@ import (
 	"iter"
 	"maps"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -19,6 +20,8 @@ const (
 	maxListValueBytes = 8 << 20
 	// maxListLinkBytes limits the links of a list, which contain whole keys, unless it has one row.
 	maxListLinkBytes = itemsPerPage * maxLinkBytes
+	// maxUnfoldedBytes is the size budget for the indented form of one row's value.
+	maxUnfoldedBytes = 1 << 10
 	// maxListTime is the time after which a list ends as soon as its resume token has advanced. A
 	// prefix scan advances only at a match or at the end of a ring partition, so it may continue
 	// until requestTimeout.
@@ -53,6 +56,8 @@ type itemRow struct {
 	Link              *link
 	Sort, Value, Size string
 	Versions          int
+	// Indented is the start of a JSON value, which the user can unfold. It is nil for other values.
+	Indented *formattedValue
 }
 
 // listItems reads one list from source. If the read fails, the list has the rows so far.
@@ -171,11 +176,16 @@ func (s itemSource) newRow(item client.Item) itemRow {
 	} else if len(key.Sort) > 0 {
 		row.Sort = s.codecs.Sort.preview(key.Sort)
 	}
-	for _, v := range item.Versions {
-		if !v.Tombstone {
-			row.Value = valuePreview(v.Value)
-			row.Size = humanize.Bytes(uint64(len(v.Value)))
+	for _, v := range slices.Backward(item.Versions) {
+		if v.Tombstone {
+			continue
 		}
+		row.Value = valuePreview(v.Value)
+		row.Size = humanize.Bytes(uint64(len(v.Value)))
+		if shown := formatValue(v.Value, maxUnfoldedBytes); shown.Form == "JSON" {
+			row.Indented = &shown
+		}
+		break
 	}
 	return row
 }

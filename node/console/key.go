@@ -38,6 +38,7 @@ type keyPage struct {
 	LongKey url.Values
 	Items   itemList // the items with the same partition key
 	Query   *link    // leads to the page of the partition key
+	History *link    // leads to the item's history; nil if backups are off
 }
 
 // versionView is one version of an item, formatted for display. Download is the URL of its value,
@@ -47,6 +48,18 @@ type versionView struct {
 	Deleted                  bool
 	formattedValue
 	ID, Download string
+}
+
+// newVersionView formats a version, using at most budget bytes of HTML for its value.
+func newVersionView(v client.Version, budget int) versionView {
+	view := versionView{
+		Time: humanize.Time(v.Time()), Dot: humanize.Dots([]client.Dot{v.Dot}), Deleted: v.Tombstone,
+		Size: humanize.Bytes(uint64(len(v.Value))), ID: formatDot(v.Dot), formattedValue: formatValue(v.Value, budget),
+	}
+	if !v.Expires.IsZero() {
+		view.Expires = humanize.Time(v.Expires)
+	}
+	return view
 }
 
 func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
@@ -113,6 +126,9 @@ func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error
 		return err
 	}
 	body.fillVersions(key, result)
+	if c.BackupsEnabled != nil && c.BackupsEnabled() {
+		body.History = newLink("Show the history of this item", "/history", body.Codecs.params(body.Bucket, key))
+	}
 	if result.Explain != nil {
 		body.Trace = newTraceView(result.Explain)
 	}
@@ -132,14 +148,7 @@ func (p *keyPage) fillVersions(key client.Key, result *client.Result) {
 	download := newLink("", "/value", keyCodecs{}.params(p.Bucket, key)) // see serveValue
 	p.LongKey = download.Fields
 	for _, v := range shown {
-		view := versionView{
-			Time: humanize.Time(v.Time()), Dot: humanize.Dots([]client.Dot{v.Dot}), Deleted: v.Tombstone,
-			Size: humanize.Bytes(uint64(len(v.Value))), ID: formatDot(v.Dot),
-			formattedValue: formatValue(v.Value, maxValueBytesPerPage/len(shown)),
-		}
-		if !v.Expires.IsZero() {
-			view.Expires = humanize.Time(v.Expires)
-		}
+		view := newVersionView(v, maxValueBytesPerPage/len(shown))
 		if p.LongKey == nil {
 			view.Download = download.URL + "&version=" + view.ID
 		}

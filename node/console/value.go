@@ -3,7 +3,6 @@ package console
 import (
 	"bytes"
 	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
@@ -30,9 +29,6 @@ const (
 	maxPreviewBytes    = 140
 	maxKeyPreviewBytes = 100
 	maxHexPreviewBytes = 32
-	// maxIndentedDepth is the deepest nesting of JSON that is indented. Indentation multiplies the
-	// size of a value by its depth.
-	maxIndentedDepth = 32
 	// maxTracedVersions is the number of versions that a trace names for each replica.
 	maxTracedVersions = 3
 )
@@ -50,10 +46,9 @@ func formatValue(value []byte, budget int) formattedValue {
 		part = trimPartialRune(part)
 	}
 	shown := formattedValue{Form: "text", Text: string(part)}
-	var out bytes.Buffer
 	switch {
-	case len(part) == len(value) && isIndentable(part) && json.Indent(&out, part, "", "  ") == nil:
-		shown = formattedValue{Form: "JSON", Text: out.String()}
+	case isJSONDocument(value):
+		shown = formattedValue{Form: "JSON", Text: indentJSON(part, budget)}
 	case !plaintext.IsText(part):
 		part = value[:min(len(value), maxHexDumpBytes, budget/6)] // a hex dump uses five characters per byte
 		shown = formattedValue{Form: "bytes", Text: hex.Dump(part)}
@@ -63,29 +58,6 @@ func formatValue(value []byte, budget int) formattedValue {
 	shown.Text = truncateEscaped(shown.Text, budget)
 	shown.Cut = len(part) < len(value) || len(shown.Text) < whole
 	return shown
-}
-
-// isIndentable reports whether text starts like a JSON object or array and respects maxIndentedDepth.
-func isIndentable(text []byte) bool {
-	depth := 0
-	inString := false
-	for i := 0; i < len(text); i++ {
-		switch c := text[i]; {
-		case c == '\\':
-			i++
-		case c == '"':
-			inString = !inString
-		case inString:
-		case c == '{', c == '[':
-			depth++
-		case c == '}', c == ']':
-			depth--
-		}
-		if depth > maxIndentedDepth {
-			return false
-		}
-	}
-	return bytes.IndexAny(text, "{[") == 0
 }
 
 // trimPartialRune removes an incomplete UTF-8 sequence from the end of b.

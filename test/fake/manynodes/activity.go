@@ -2,6 +2,7 @@ package manynodes
 
 import (
 	"context"
+	"iter"
 	"math"
 	"strings"
 	"time"
@@ -17,6 +18,9 @@ func (c *Cluster) Activity(
 ) (*client.Activity, error) {
 	const intervals = 90
 	a := &client.Activity{Step: scope.Range / intervals, Conflicts: c.conflicts(scope.Conflicts)}
+	if scope.BucketEvents {
+		a.BucketEvents = c.bucketEvents()
+	}
 	for i, n := range c.nodes {
 		if scope.Node != "" && scope.Node != n.Name {
 			continue
@@ -61,6 +65,7 @@ func (c *Cluster) conflicts(q *client.ConflictQuery) *client.ConflictReport {
 		return nil
 	}
 	r := &client.ConflictReport{Buckets: []client.BucketConflicts{{Bucket: "sessions", Count: 1204}}}
+	r.Siblings = &client.SiblingReport{Buckets: []client.BucketSiblings{{Bucket: "carts", Reads: 52117, LastRead: c.now}}}
 	if q.SampleBucket != "" {
 		r.Samples = []client.ConflictSample{{
 			Key: client.NewKey(strings.Repeat("k", 256), "sort"), Truncated: true,
@@ -68,4 +73,53 @@ func (c *Cluster) conflicts(q *client.ConflictQuery) *client.ConflictReport {
 		}}
 	}
 	return r
+}
+
+// bucketEvents returns as many fictional changes as a node reports.
+func (c *Cluster) bucketEvents() *client.BucketEvents {
+	list := new(client.BucketEvents)
+	for i := range 100 {
+		list.Events = append(list.Events, client.BucketEvent{
+			Time: c.now.Add(-time.Duration(i) * time.Hour), Node: c.nodes[i%len(c.nodes)].Name, User: "deployment-pipeline",
+			Bucket: "team-001-shopping-carts", Change: "alter r=local_quorum, ttl=720h0m0s", Uncertain: i == 2,
+		})
+	}
+	return list
+}
+
+// SlowRequests returns as many fictional requests as a node reports.
+func (c *Cluster) SlowRequests(context.Context, ...client.CallOption) (*client.SlowRequests, error) {
+	slow := &client.SlowRequests{Missing: c.NodeNames()[3:4]}
+	for i := range 1000 {
+		node := c.nodes[i%len(c.nodes)].Name
+		r := client.SlowRequest{
+			Time: c.now.Add(-time.Duration(i) * time.Second), Node: node, Op: "put", Bucket: "team-001-shopping-carts",
+			User: "checkout", Token: uint64(i) * 0x9e3779b97f4a7c15, Took: time.Duration(600+i*70) * time.Millisecond,
+			Outcome: "ok", WaitedFor: node + " (write, 598ms), " + c.nodes[1].Name + " (write, 12ms)",
+		}
+		if i%5 == 2 {
+			r.Outcome = "QUORUM_NOT_REACHED"
+		}
+		slow.Requests = append(slow.Requests, r)
+	}
+	return slow, nil
+}
+
+// History returns a fictional warning, and more states with more and larger siblings than a page shows.
+func (c *Cluster) History(
+	context.Context, string, client.Key, client.HistoryOptions, ...client.CallOption,
+) iter.Seq2[client.HistoryEvent, error] {
+	return func(yield func(client.HistoryEvent, error) bool) {
+		start := c.now.Add(-time.Hour)
+		notice := &client.HistoryNotice{Kind: "inexact", From: start, To: c.now, Message: "a node was cut off"}
+		more := yield(client.HistoryEvent{Notice: notice}, nil)
+		for i := 0; more && i < 40; i++ {
+			at := start.Add(time.Duration(i) * time.Minute)
+			e := &client.HistoryEntry{Change: client.ItemWritten, Time: at, At: at.Add(time.Second), Uncertain: true}
+			for range 6 {
+				e.Versions = append(e.Versions, client.Version{Value: []byte(strings.Repeat("<cart> ", 1000))})
+			}
+			more = yield(client.HistoryEvent{Entry: e}, nil)
+		}
+	}
 }

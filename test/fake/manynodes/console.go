@@ -12,8 +12,9 @@ import (
 func (c *Cluster) ConsoleOptions() console.Options {
 	return console.Options{
 		Cluster: c, ClusterName: "webshop", Node: c.nodes[0].Name, Now: c.Now, Hosts: []string{"db1.example"},
-		Indexes:     func(string) console.Indexes { return indexes{c} },
-		IsEncrypted: func(context.Context) bool { return false }, User: func(context.Context) string { return "" },
+		BackupsEnabled: func() bool { return true },
+		Indexes:        func(string) console.Indexes { return indexes{c} },
+		IsEncrypted:    func(context.Context) bool { return false }, User: func(context.Context) string { return "" },
 	}
 }
 

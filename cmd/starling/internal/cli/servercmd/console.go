@@ -22,7 +22,7 @@ func NewConsole(inside node.Inside) http.Handler {
 		Cluster: c, Indexes: func(bucket string) console.Indexes { return c.Indexes(bucket) },
 		DescribeSchema: describeTable, KeyCodecs: tableKeyCodecs, IsEncrypted: inside.Private, User: inside.User,
 		EnforcePermissions: inside.Rights, Hosts: inside.Hosts, ClusterName: inside.Cluster, Node: inside.Node,
-		Build: node.Version + " (" + cmdenv.Revision() + ")",
+		Build: node.Version + " (" + cmdenv.Revision() + ")", BackupsEnabled: inside.BackupsEnabled,
 	})
 }
 
