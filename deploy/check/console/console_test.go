@@ -26,7 +26,7 @@ import (
 var pages = map[string]string{
 	"overview": "/", "nodes": "/nodes", "node": "/nodes/NODE", "ring": "/ring?node=NODE&partition=7", "buckets": "/buckets", "key": "/key",
 	"item": "/key?key=cart:42", "changes": "/changes", "tasks": "/tasks", "backups": "/backups", "access": "/access?name=team", "nowhere": "/nodes?name=nobody",
-	"top": "/top", "events": "/events", "conflicts": "/conflicts?bucket=sessions",
+	"top": "/top", "events": "/events", "conflicts": "/conflicts?bucket=sessions", "slow": "/slow",
 }
 
 // checkPages checks every page in both color schemes, at desktop and phone widths.
@@ -84,17 +84,30 @@ func TestLargeClusterPages(t *testing.T) {
 	server := httptest.NewServer(console.New(c.ConsoleOptions()))
 	t.Cleanup(server.Close)
 	checkPages(t, server.URL, c.NodeNames()[3],
-		map[string]string{"login": "/login", "task": "/tasks/n1-1", "own": "/nodes/" + c.NodeNames()[0]})
+		map[string]string{
+			"login": "/login", "task": "/tasks/n1-1", "own": "/nodes/" + c.NodeNames()[0], "history": "/history?key=cart:42",
+		})
 }
 
 // startRealCluster starts five server processes and writes an item with siblings.
 func startRealCluster(t *testing.T) (*spawn.Cluster, *client.Client) {
 	t.Helper()
+	return startRealClusterWith(t, buildServer(t))
+}
+
+func buildServer(t *testing.T) string {
+	t.Helper()
 	binary := filepath.Join(t.TempDir(), "starling")
 	if err := proctest.Build("../../..", "cmd/starling", binary); err != nil {
 		t.Fatal(err)
 	}
-	cluster, err := spawn.NewCluster(spawn.Options{Nodes: 5, Name: "webshop", Binary: binary, Dir: t.TempDir()})
+	return binary
+}
+
+// startRealClusterWith is like startRealCluster, and passes args to each server.
+func startRealClusterWith(t *testing.T, binary string, args ...string) (*spawn.Cluster, *client.Client) {
+	t.Helper()
+	cluster, err := spawn.NewCluster(spawn.Options{Nodes: 5, Name: "webshop", Binary: binary, Dir: t.TempDir(), Args: args})
 	if err != nil {
 		t.Fatal(err)
 	}
