@@ -187,3 +187,8 @@ func (c *Cluster) Hints(context.Context, ...client.CallOption) (*client.Hints, e
 	}
 	return h, nil
 }
+
+// ForecastSelfHealing fails as it does on a release without forecasts.
+func (c *Cluster) ForecastSelfHealing(context.Context, ...client.CallOption) (*client.HealingForecast, error) {
+	return nil, client.ErrUnsupported
+}
