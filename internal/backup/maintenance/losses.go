@@ -115,21 +115,23 @@ func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *
 	// noBackup collects the times at which a bucket that was filled by a restore has no full backup
 	// yet. Such a bucket cannot be restored from the log alone.
 	var noBackup, coldBackup, provisional []archive.Span
-	anyBucket := archive.Union(archive.Span{End: v.latestRestorable})
+	var existing, serving []archive.Span // the times at which some user bucket existed, and served clients
+	archived := archive.Union(archive.Span{End: v.latestRestorable}).Intersect(v.coverage)
+	anyBucket := archived
 	for _, x := range v.logLosses {
 		anyBucket = anyBucket.Subtract(x.unrestorableTimes)
 	}
 	restorable := make(restorableTimesByBucket)
 	for len(lifetimes) > 0 {
 		b := lifetimes[0].Bucket
-		var openSpans []archive.Span
+		var lifetime []archive.Span
 		for ; len(lifetimes) > 0 && lifetimes[0].Bucket == b; lifetimes = lifetimes[1:] {
-			openSpans = append(openSpans, archive.Span{
-				From: max(lifetimes[0].times.From, tl.restoringUntil(b)),
-				End:  lifetimes[0].times.End,
-			})
+			lifetime = append(lifetime, lifetimes[0].times)
 		}
-		times := archive.Union(openSpans...)
+		times := archive.Union(lifetime...).Subtract(archive.Union(archive.Span{End: tl.restoringUntil(b)}))
+		if tl.isUserBucket(b) {
+			existing, serving = append(existing, lifetime...), append(serving, times...)
+		}
 		if len(times) == 0 {
 			continue
 		}
@@ -149,7 +151,7 @@ func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *
 		restorable.add(b, bucketSpans)
 	}
 	v.report.Buckets = restorable.reports(tl.buckets)
-	expected := archive.Union(archive.Span{End: v.latestRestorable}).Subtract(archive.Union(noBackup...))
+	expected := archived.Subtract(archive.Union(noBackup...))
 	for _, x := range v.logLosses {
 		if x.problemIndex < 0 {
 			expected = expected.Subtract(x.unrestorableTimes)
@@ -162,10 +164,15 @@ func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *
 			v.report.RestorableTimes = v.report.RestorableTimes.Subtract(x.unrestorableTimes)
 		}
 	}
+	// The losses above are found bucket by bucket, so they exclude no time at which no bucket is known to have
+	// served clients. Nothing can be restored to such a time.
+	v.report.RestoringTimes = v.report.RestorableTimes.Intersect(archive.Union(existing...)).Subtract(archive.Union(serving...))
+	v.report.RestorableTimes = v.report.RestorableTimes.Intersect(archive.Union(serving...))
 	v.report.ProvisionalTimes = v.report.RestorableTimes.Intersect(archive.Union(provisional...))
 	if affectsLatest := v.reportColdTimes(coldBackup); !affectsLatest {
 		v.checkFullBackups(expected, tl.archivingPeriods)
 	}
+	v.checkLogExists()
 	v.checkRestorePoints()
 }
 
@@ -221,6 +228,18 @@ func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPe
 			v.report.Problems = append(v.report.Problems,
 				Problem{Description: description, UnrestorableTimes: archive.Spans{lost}, NoFullBackup: true})
 		}
+	}
+}
+
+// checkLogExists reports a problem if the whole log is missing. Gaps are inferred from the remaining log objects,
+// so no gap shows this.
+func (v *verifier) checkLogExists() {
+	due := boundaryMinus(archive.BoundaryBefore(v.archive.opts.Now()), firstBackupGracePeriod)
+	needsLog := func(o Object) bool {
+		return o.End < due && v.coverage.Overlaps(archive.Span{From: o.End, End: causal.MaxHLC})
+	}
+	if len(v.logs) == 0 && slices.ContainsFunc(slices.Concat(v.metadata, v.fullBackups), needsLog) {
+		v.report.Problems = append(v.report.Problems, Problem{Description: "the entire log is missing"})
 	}
 }
 

@@ -151,12 +151,17 @@ func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal
 	if logStart == causal.MaxHLC {
 		return fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at), history.ErrNotRestorable)
 	}
+	hasBucket := false
 	for _, l := range tl.lifetimes {
 		if max(l.times.From, tl.restoringUntil(l.Bucket)) < at && at <= l.times.End {
 			if _, err := h.PlanCut(ctx, l.Bucket, at, logStart); err != nil {
 				return err
 			}
+			hasBucket = hasBucket || tl.isUserBucket(l.Bucket)
 		}
+	}
+	if !hasBucket {
+		return fmt.Errorf("the archive has no state of any bucket at %s: %w", archive.FormatBoundary(at), history.ErrNotRestorable)
 	}
 	return nil
 }

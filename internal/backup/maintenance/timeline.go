@@ -50,23 +50,39 @@ type timeline struct {
 	accessCopyNames  []string             // object names of the snapshots of users and permissions
 	damagedTimes     archive.Spans        // target times whose metadata is damaged
 	coldTimes        archive.Spans        // target times whose metadata is in cold storage
-	// restoreEnds has an entry for each bucket that was filled by a restore. The value is the time
-	// of the first metadata object that shows the restore as finished.
+	// restoreEnds has an entry for each bucket that was filled by a restore. See restoringUntil.
 	restoreEnds map[history.Bucket]causal.HLC
 }
 
 // restoringUntil returns when the restore that filled bucket b ended. It returns 0 if there was no
 // such restore, and causal.MaxHLC if the restore has not ended. Before that time, the archive has
-// no usable contents for b. The result includes a two-second margin, because the restore's final
-// full backups can be dated slightly after the metadata that records its end.
+// no usable contents for b.
 func (t *timeline) restoringUntil(b history.Bucket) causal.HLC {
 	if b.RestoreStartedAt == 0 {
 		return 0
 	}
 	if at, ok := t.restoreEnds[b]; ok {
-		return boundaryMinus(at, -2*time.Second)
+		return at
 	}
 	return causal.MaxHLC
+}
+
+// restoreEnd returns the end of the restore into b, given the first metadata that shows it as finished, and the
+// time of that metadata.
+func restoreEnd(b Bucket, d *Metadata, at causal.HLC) causal.HLC {
+	// The restore's final full backups can be dated slightly after the metadata that records its end.
+	end := boundaryMinus(at, -2*time.Second)
+	if b.RestoreStartedAt < d.LogStart {
+		// Backups were enabled later, as after a disaster recovery. The restore may have ended long before, so
+		// the bucket needs a full backup like any other.
+		return min(end, d.LogStart.Boundary())
+	}
+	return end
+}
+
+// isUserBucket reports whether b holds the data of clients.
+func (t *timeline) isUserBucket(b history.Bucket) bool {
+	return !t.buckets[bucketKey{b.ID, b.Created}].Internal
 }
 
 // buildTimeline reads the archived cluster metadata to learn when each bucket existed and when
@@ -153,7 +169,7 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 			t.lifetimes = append(t.lifetimes, bucketLifetime{bucket, archive.Span{From: restored, End: lifetime.End}})
 		}
 		if _, known := t.restoreEnds[bucket]; b.RestoreStartedAt > 0 && !b.Restoring && !known {
-			t.restoreEnds[bucket] = metadata[i].End
+			t.restoreEnds[bucket] = restoreEnd(b, d, metadata[i].End)
 		}
 	}
 	if i+1 < len(metadata) {

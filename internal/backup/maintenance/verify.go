@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 )
@@ -22,12 +23,16 @@ type Report struct {
 	NumObjects  int   // number of log, full backup, cluster metadata and access list objects
 	Bytes       int64 // total size of those objects
 	// RestorableTimes holds the times to which every bucket that existed at the time can be
-	// restored.
+	// restored. A bucket does not count while a restore fills it, but one bucket must count.
 	RestorableTimes archive.Spans
 	// ProvisionalTimes holds those of them at which a bucket depends on a provisional full backup.
 	ProvisionalTimes archive.Spans
-	Buckets          []BucketReport
-	Problems         []Problem
+	// RestoringTimes holds the times that are not restorable only because restores were filling all buckets.
+	RestoringTimes archive.Spans
+	// LogEnds holds the end of each node's newest log object.
+	LogEnds  map[[16]byte]causal.HLC
+	Buckets  []BucketReport
+	Problems []Problem
 	// ColdObjects holds the objects that were found in cold storage, and so were not checked.
 	// ColdTimes holds the times that cannot be restored without retrieving some of them.
 	ColdObjects []Object
@@ -85,6 +90,10 @@ func (a *Archive) buildReport(ctx context.Context, cluster string, sampled func(
 			r.NumObjects++
 			r.Bytes += o.Size
 		}
+	}
+	r.LogEnds = make(map[[16]byte]causal.HLC)
+	for _, o := range s.logs {
+		r.LogEnds[o.Node] = max(r.LogEnds[o.Node], o.End)
 	}
 	check := func(o *archive.Object) error {
 		if sampled == nil || !sampled(o.Name) {

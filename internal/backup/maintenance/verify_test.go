@@ -1,15 +1,18 @@
 package maintenance
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/test/long"
 )
 
@@ -47,6 +50,78 @@ func TestVerifyReportsRestorableTimes(t *testing.T) {
 						seed, pruned, i, got, r.RestorableTimes)
 				}
 			}
+		}
+	}
+}
+
+// newRecoveredSim returns a simulation in which a restore began to fill all buckets at the given time.
+func newRecoveredSim(t *testing.T, seed uint64, started causal.HLC) *clusterSim {
+	w := newClusterSim(t, seed, 0)
+	w.buckets = w.buckets[:1]
+	w.buckets[0].RestoreStartedAt = started
+	return w
+}
+
+// After a disaster recovery, all buckets stem from restores. The first, middle and last second of each listed
+// range must be restorable, and a restore point must be refused before them.
+func TestVerifyAfterRecoveryListsOnlyRestorableTimes(t *testing.T) {
+	for seed := range uint64(long.Rounds(10)) {
+		w := newRecoveredSim(t, seed, tickEnd(0)-1)
+		for range 70 {
+			w.advanceTick()
+		}
+		for _, pruned := range []bool{false, true} {
+			a := w.openArchive(w.backend)
+			if pruned {
+				_, err := prune(t.Context(), a, day)
+				must(t, err)
+			}
+			r := mustVerify(t, w, w.backend)
+			if len(r.Problems) > 0 || len(r.RestorableTimes) == 0 {
+				t.Fatalf("seed %d, pruned %t: %+v", seed, pruned, r)
+			}
+			for _, span := range r.RestorableTimes {
+				first, last := TimeRange(span)
+				for _, at := range []time.Time{first, first.Add(last.Sub(first) / 2), last} {
+					if _, err := restoreAt(t.Context(), w.backend, archive.BoundaryBefore(at)); err != nil {
+						t.Errorf("seed %d, pruned %t: %v is listed, but: %v", seed, pruned, at, err)
+					}
+				}
+			}
+			early := archive.RetentionRule{Kind: archive.RetainPoint, At: boundaryMinus(tickEnd(0), -time.Second)}
+			if err := a.SetRule(t.Context(), clusterFolder, NamedRule{"early", early}); !errors.Is(err, history.ErrNotRestorable) {
+				t.Errorf("seed %d, pruned %t: a restore point before the first full backup: %v", seed, pruned, err)
+			}
+		}
+	}
+}
+
+func TestVerifyListsNoTimeWhileAllBucketsAreBeingRestored(t *testing.T) {
+	w := newRecoveredSim(t, 1, tickEnd(0)+1)
+	w.buckets[0].Restoring = true
+	for range 3 {
+		w.advanceTick()
+	}
+	if r := mustVerify(t, w, w.backend); len(w.buckets) > 1 || len(r.RestorableTimes) > 0 || len(r.RestoringTimes) == 0 ||
+		len(r.Problems) > 0 {
+		t.Errorf("%d buckets: %+v", len(w.buckets), r)
+	}
+	point := NamedRule{"during", archive.RetentionRule{Kind: archive.RetainPoint, At: tickEnd(1)}}
+	if err := w.openArchive(w.backend).SetRule(t.Context(), clusterFolder, point); !errors.Is(err, history.ErrNotRestorable) {
+		t.Errorf("a restore point during the restore: %v", err)
+	}
+}
+
+func TestVerifyFindsLossOfEntireLog(t *testing.T) {
+	w := newClusterSim(t, 1, 10)
+	for _, kind := range []string{"/log/", "/base/"} {
+		for _, name := range w.backend.Names() {
+			if strings.Contains(name, kind) {
+				w.backend.remove(name)
+			}
+		}
+		if r := mustVerify(t, w, w.backend); len(r.RestorableTimes) > 0 || len(r.Problems) != 1 {
+			t.Errorf("without %s: %+v", kind, r)
 		}
 	}
 }

@@ -443,7 +443,7 @@ func restoreAt(ctx context.Context, m *faultyStore, h causal.HLC) (map[string]st
 	if err != nil {
 		return nil, err
 	}
-	created, known := make(map[uint64]causal.HLC), make(map[uint64]bool)
+	existing, known := make(map[uint64]history.Bucket), make(map[uint64]bool)
 	for _, n := range names[:min(2, len(names))] {
 		b, err := hist.ReadMetadata(ctx, n)
 		if err != nil {
@@ -455,7 +455,7 @@ func restoreAt(ctx context.Context, m *faultyStore, h causal.HLC) (map[string]st
 		}
 		for _, b := range meta.Buckets {
 			if b.CreatedAt <= h && b.DroppedAt > h && !known[b.ID] {
-				created[b.ID] = b.CreatedAt
+				existing[b.ID] = history.Bucket{ID: b.ID, Created: b.CreatedAt, RestoreStartedAt: b.RestoreStartedAt}
 			}
 			known[b.ID] = true
 		}
@@ -467,12 +467,12 @@ func restoreAt(ctx context.Context, m *faultyStore, h causal.HLC) (map[string]st
 	if err != nil {
 		return nil, err
 	}
-	out := map[string]string{"buckets": fmt.Sprint(slices.Sorted(maps.Keys(created)))}
+	out := map[string]string{"buckets": fmt.Sprint(slices.Sorted(maps.Keys(existing)))}
 	if inexact {
 		out["vague"] = until.String()
 	}
-	for id, from := range created {
-		if err := restoreBucketAt(ctx, hist, history.Bucket{ID: id, Created: from}, h, out); err != nil {
+	for _, b := range existing {
+		if err := restoreBucketAt(ctx, hist, b, h, out); err != nil {
 			return nil, err
 		}
 	}
