@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/maintenance"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/encoding/timespan"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 // locationHelp is the help text for the LOCATION argument, the address of a backup archive.
@@ -107,6 +108,15 @@ func forEachCluster(ctx context.Context, archive *maintenance.Archive, fn func(c
 		}
 	}
 	return nil
+}
+
+// clusterLabel identifies a cluster in a message. The name alone does not, because a cluster that was recovered
+// from an archive usually has the name of the lost one. The name is empty if it is unknown.
+func clusterLabel(name, id string) string {
+	if name == "" {
+		return id
+	}
+	return fmt.Sprintf("%s (%s)", humanize.Printable([]byte(name)), id)
 }
 
 // daysDuration is a duration flag that accepts days (7d) as well as Go durations (36h).

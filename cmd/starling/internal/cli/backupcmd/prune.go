@@ -92,7 +92,7 @@ type jsonArchiveObject struct {
 
 func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool) error {
 	out := []jsonPrunePlan{}
-	t := render.NewTable("CLUSTER", "EXPIRED", "OBJECTS", "SIZE", "FROM", "TO").AlignRight(2, 3)
+	t := render.NewTable("CLUSTER", "CLUSTER ID", "EXPIRED", "OBJECTS", "SIZE", "FROM", "TO").AlignRight(3, 4)
 	for _, p := range plans {
 		j := jsonPrunePlan{
 			Cluster: p.ClusterName, ClusterID: p.Cluster, BlockedReason: p.BlockedReason, NumRetained: p.NumRetained,
@@ -109,9 +109,9 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool)
 			j.ObjectsToDelete = append(j.ObjectsToDelete, jsonArchiveObject{p.Cluster + "/" + o.Path(), o.Size})
 		}
 		out = append(out, j)
-		addExpiredRow(t, p.ClusterName, "full backups", p.UnneededFullBackups)
-		addExpiredRow(t, p.ClusterName, "log segments", p.UnneededLogs)
-		addExpiredRow(t, p.ClusterName, "cluster metadata", p.UnneededMetadata)
+		addExpiredRow(t, p, "full backups", p.UnneededFullBackups)
+		addExpiredRow(t, p, "log segments", p.UnneededLogs)
+		addExpiredRow(t, p, "cluster metadata", p.UnneededMetadata)
 	}
 	switch env.Output {
 	case cmdenv.JSON:
@@ -133,7 +133,7 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool)
 
 // addExpiredRow adds a table row with the count, size and time range of expired archive objects of
 // one kind, such as "log segments". It adds nothing if objects is empty.
-func addExpiredRow(t *render.Table, cluster, kind string, objects []maintenance.Object) {
+func addExpiredRow(t *render.Table, p *maintenance.PrunePlan, kind string, objects []maintenance.Object) {
 	if len(objects) == 0 {
 		return
 	}
@@ -141,47 +141,49 @@ func addExpiredRow(t *render.Table, cluster, kind string, objects []maintenance.
 	for _, o := range objects {
 		size, from, to = size+o.Size, min(from, o.From), max(to, o.End)
 	}
-	t.Add(cluster, kind, len(objects), humanize.Bytes(uint64(size)), render.FormatTimeSeconds(from.Next().Time()),
-		render.FormatTimeSeconds(to.Next().Time()))
+	t.Add(p.ClusterName, p.Cluster, kind, len(objects), humanize.Bytes(uint64(size)),
+		render.FormatTimeSeconds(from.Next().Time()), render.FormatTimeSeconds(to.Next().Time()))
 }
 
 func printPruneSummary(env *cmdenv.Env, p jsonPrunePlan, apply bool) {
-	noteColdTimes(env, p.ClusterID, p.ColdTimes,
+	cluster := clusterLabel(p.Cluster, p.ClusterID)
+	noteColdTimes(env, cluster, p.ColdTimes,
 		"All older objects that they could need are kept. For details, run starling backup verify.")
 	if len(p.Problems) > 0 {
 		env.FlushNotef("Cluster %s: some retained times cannot be restored: %s. For details, "+
-			"run starling backup verify.", p.ClusterID, p.Problems[0].Problem)
+			"run starling backup verify.", cluster, p.Problems[0].Problem)
 	}
 	switch {
 	case p.BlockedReason != "":
-		env.FlushNotef("Cluster %s: nothing can be deleted: %s.", p.ClusterID, p.BlockedReason)
+		env.FlushNotef("Cluster %s: nothing can be deleted: %s.", cluster, p.BlockedReason)
 	case len(p.ObjectsToDelete) == 0:
 		env.FlushNotef("Cluster %s: nothing to prune (the archive still needs %s).",
-			p.Cluster, humanize.Plural(p.NumRetained, "object", "objects"))
+			cluster, humanize.Plural(p.NumRetained, "object", "objects"))
 	case !apply && len(p.Problems) > 0:
 		env.FlushNotef("Cluster %s: nothing was deleted. With --apply, "+
 			"the command would delete %s and retain the other %d.",
-			p.Cluster, humanize.Plural(len(p.ObjectsToDelete), "object", "objects"), p.NumRetained)
+			cluster, humanize.Plural(len(p.ObjectsToDelete), "object", "objects"), p.NumRetained)
 	case !apply:
 		env.FlushNotef("Cluster %s: nothing was deleted. With --apply, the command would delete %s and retain the "+
-			"other %d. Afterward, you could still restore to any second since %s.",
-			p.Cluster, humanize.Plural(len(p.ObjectsToDelete), "object", "objects"), p.NumRetained, p.RetainedFrom)
+			"other %d. Afterward, all restorable times since %s would remain.",
+			cluster, humanize.Plural(len(p.ObjectsToDelete), "object", "objects"), p.NumRetained, p.RetainedFrom)
 	}
 }
 
 // applyPrunePlans applies the plans and reports how many objects were deleted.
 func applyPrunePlans(ctx context.Context, env *cmdenv.Env, plans []*maintenance.PrunePlan) error {
 	for _, p := range plans {
+		cluster := clusterLabel(p.ClusterName, p.Cluster)
 		skipped, err := p.Apply(ctx)
 		if err != nil {
-			return fmt.Errorf("cluster %s: %w", p.Cluster, err)
+			return fmt.Errorf("cluster %s: %w", cluster, err)
 		}
 		if deleted := len(p.UnneededFullBackups) + len(p.UnneededLogs) + len(p.UnneededMetadata) - skipped; deleted > 0 {
-			env.FlushNotef("Cluster %s: deleted %s.", p.ClusterName, humanize.Plural(deleted, "object", "objects"))
+			env.FlushNotef("Cluster %s: deleted %s.", cluster, humanize.Plural(deleted, "object", "objects"))
 		}
 		if skipped += len(p.Damaged); skipped > 0 {
 			env.FlushNotef("Cluster %s: skipped %s. For details, run starling backup verify.",
-				p.ClusterName, humanize.Plural(skipped, "damaged object", "damaged objects"))
+				cluster, humanize.Plural(skipped, "damaged object", "damaged objects"))
 		}
 	}
 	return nil

@@ -187,7 +187,7 @@ func printSettingChanges(env *cmdenv.Env, plan *client.Restoration) {
 func describeRestoreSource(r client.RestoreRequest, plan *client.Restoration) string {
 	text := humanize.Printable([]byte(r.Bucket))
 	if r.Cluster != "" {
-		text += " of cluster " + plan.Cluster
+		text += " of cluster " + clusterLabel(plan.Cluster, r.Cluster)
 	}
 	if len(r.Prefix) > 0 {
 		text += " (partition keys with prefix " + humanize.Printable(r.Prefix) + ")"

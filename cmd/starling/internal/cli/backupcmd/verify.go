@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -62,7 +63,11 @@ Objects in cold storage are a problem only if the latest time needs them. -o jso
 			if err != nil {
 				return err
 			}
-			return showVerifyReports(env, reports)
+			err = showVerifyReports(env, reports)
+			if env.Output != cmdenv.JSON {
+				noteVerifyLimits(env, reports, data, time.Now())
+			}
+			return err
 		},
 	}
 	f.register(cmd)
@@ -134,13 +139,38 @@ func showVerifyReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 	return nil
 }
 
+// maxArchiveIdleTime is the age of the latest restorable time at which verify mentions it. Even an idle cluster
+// advances that time every minute.
+const maxArchiveIdleTime = 10 * time.Minute
+
+// noteVerifyLimits prints what the command could not find out.
+func noteVerifyLimits(env *cmdenv.Env, reports []*maintenance.Report, data percentage, now time.Time) {
+	if data < 100 {
+		env.FlushNotef("The contents of about %s of the objects were checked. To check all, add --data 100%%.", &data)
+	}
+	var latest time.Time
+	for _, r := range reports {
+		if end := r.RestorableTimes.End(); end > 0 && end.Time().After(latest) {
+			latest = end.Time()
+		}
+	}
+	if age := now.Sub(latest); !latest.IsZero() && age > maxArchiveIdleTime {
+		env.FlushNotef("The latest restorable time was %s ago. The archive cannot show whether there were later writes. "+
+			"If the cluster is running, run starling backup status.", humanize.Duration(age))
+	}
+}
+
 func writeVerifyTables(env *cmdenv.Env, reports []jsonVerifyReport) {
 	t := render.NewTable("CLUSTER", "CLUSTER ID", "RESTORABLE FROM", "TO", "OBJECTS", "SIZE").AlignRight(4, 5)
-	problems := render.NewTable("CLUSTER", "PROBLEM", "NOT RESTORABLE FROM", "TO")
+	problems := render.NewTable("CLUSTER", "CLUSTER ID", "PROBLEM", "NOT RESTORABLE FROM", "TO")
 	for _, r := range reports {
 		name, id, objects, size := r.Cluster, r.ClusterID, strconv.Itoa(r.Objects), humanize.Bytes(uint64(r.Bytes))
 		if len(r.Restorable) == 0 {
-			t.Add(name, id, "not yet", "", objects, size)
+			from := "not yet"
+			if len(r.Problems) > 0 {
+				from = "no time"
+			}
+			t.Add(name, id, from, "", objects, size)
 		}
 		for _, times := range r.Restorable {
 			t.Add(name, id, times.From, times.To, objects, size)
@@ -148,10 +178,10 @@ func writeVerifyTables(env *cmdenv.Env, reports []jsonVerifyReport) {
 		}
 		for _, p := range r.Problems {
 			if len(p.Unrestorable) == 0 {
-				problems.Add(r.Cluster, p.Problem, "", "")
+				problems.Add(r.Cluster, r.ClusterID, p.Problem, "", "")
 			}
 			for _, times := range p.Unrestorable {
-				problems.Add(r.Cluster, p.Problem, times.From, times.To)
+				problems.Add(r.Cluster, r.ClusterID, p.Problem, times.From, times.To)
 				p.Problem = ""
 			}
 		}
@@ -159,7 +189,8 @@ func writeVerifyTables(env *cmdenv.Env, reports []jsonVerifyReport) {
 	t.Write(env.Stdout, nil)
 	for _, r := range reports {
 		for _, times := range r.Provisional {
-			env.FlushNotef("Restores of %s from %s to %s %s.", r.Cluster, times.From, times.To, doctor.ProvisionalCaveat)
+			env.FlushNotef("Restores of %s from %s to %s %s.",
+				clusterLabel(r.Cluster, r.ClusterID), times.From, times.To, doctor.ProvisionalCaveat)
 		}
 	}
 	if problems.NumPendingRows() > 0 {
