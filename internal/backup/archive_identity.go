@@ -1,5 +1,7 @@
 package backup
 
+import "github.com/starling-db/starling/ring"
+
 // A node can upload through a peer (a proxy), but only if both use the same archive. Comparing
 // addresses is not enough: one archive can have different URLs or mount paths on different nodes,
 // and one path can lead to different disks. Nodes therefore compare archive IDs. The ID is the
@@ -51,12 +53,16 @@ func majorityID(ids []string) string {
 
 // memberWithOtherArchive returns the name of a live member that uses a different archive, or "".
 func (u *Uploader) memberWithOtherArchive() string {
-	own := u.expectedArchiveID()
 	for _, m := range u.opts.Metadata.Snapshot().Members() {
-		id := string(u.peers.report(m.ID).GetArchiveId())
-		if own != "" && id != "" && id != own && u.opts.Members.Responsive(m.ID) {
+		if u.usesOtherArchive(m.ID) {
 			return u.opts.Members.Name(m.ID)
 		}
 	}
 	return ""
+}
+
+// usesOtherArchive reports whether a peer is live and reports another archive ID than this node expects.
+func (u *Uploader) usesOtherArchive(peer ring.NodeID) bool {
+	own, id := u.expectedArchiveID(), string(u.peers.report(peer).GetArchiveId())
+	return own != "" && id != "" && id != own && u.opts.Members.Responsive(peer)
 }

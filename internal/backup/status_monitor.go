@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -28,8 +29,8 @@ type Monitor struct {
 	checkCh    chan struct{} // wakes checkLoop
 }
 
-// CheckAllReady checks that every live member can use the archive. It waits up to membersReadyTimeout for
-// all of them to report success, and otherwise returns an error that names the failing members.
+// CheckAllReady checks that all live members can write to the same archive. It waits up to membersReadyTimeout
+// for all of them to report that they have opened theirs. The error names a failing member.
 func (mon *Monitor) CheckAllReady(ctx context.Context) error {
 	if err := mon.conn.checkCanOpen(ctx); err != nil {
 		return err
@@ -54,7 +55,7 @@ func (mon *Monitor) CheckAllReady(ctx context.Context) error {
 	if len(missing) > 0 {
 		return fmt.Errorf("all nodes must be able to reach the archive: %s", strings.Join(missing, "; "))
 	}
-	return ctx.Err()
+	return cmp.Or(mon.archiver.uploader.checkArchiveShared(ctx), ctx.Err())
 }
 
 // isArchiveNotContacted reports whether the error text in a node's archive report means only that the node
@@ -97,6 +98,9 @@ func (mon *Monitor) Describe() *pb.DescribeArchiveResponse {
 		}
 		if isArchiveNotContacted(node.Problem) {
 			node.Problem = ""
+		}
+		if node.Problem == "" && mon.archiver.uploader.usesOtherArchive(m.ID) {
+			node.Problem = fmt.Sprintf("it uses a different archive than node %s; %s", mon.opts.Config.NodeName, sameArchiveAdvice)
 		}
 		if report.GetArchived() > 0 {
 			node.UntilMs = boundaryMillis(causal.HLC(report.GetArchived()))

@@ -114,8 +114,11 @@ func (u *Uploader) ReadObject(from ring.NodeID, req *pb.ReadObject) (*pb.ReadObj
 
 // UploadObject uploads an object for another node. It never passes the object on to a third node.
 // It refuses at once if this node's own uploads are failing or stalled, or if the two nodes use
-// different archives.
+// different archives. A probe is exempt, because its purpose is to find that out (see checkArchiveShared).
 func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.UploadObject) error {
+	if isProbeName(req.GetName()) {
+		return u.writeProbe(ctx, req.GetName())
+	}
 	o, err := proxiedObject(from, req)
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,17 +25,27 @@ func TestArchiveProxyWithOtherArchive(t *testing.T) {
 		w, other := newProxyFixture(t), memarchive.New()
 		_, err := backup.Init(t.Context(), other.Store(), w.key, rand.Reader)
 		must(t, err)
+		var hasMoved atomic.Bool // backups can be enabled only while the nodes share an archive
 		w.startWithArchiving(2, func(node string) *store.Store {
-			if node == "n2" {
+			if node == "n2" && hasMoved.Load() {
 				return other.Store()
 			}
 			return w.storeForNode(node)
 		})
+		hasMoved.Store(true)
+		w.cluster.Restart(t, 1)
+		time.Sleep(10 * time.Second)
 		w.createBuckets()
 		w.setFault(linkDenied, "n1")
 		w.write("plain", "k", "v")
 		time.Sleep(15 * time.Second)
-		w.wantProblems("failed to upload", "n1")
+		a, err := w.client.DescribeArchive(t.Context())
+		must(t, err)
+		for _, n := range a.Nodes {
+			if strings.Contains(n.Problem, "failed to upload") != (n.Name == "n1") {
+				t.Errorf("node %s reports %q, but only the uploads of n1 should fail", n.Name, n.Problem)
+			}
+		}
 		if n := countUploaders(other); n != 1 {
 			t.Errorf("the other archive has objects of %d nodes, want only those of n2", n)
 		}
@@ -78,8 +89,12 @@ func TestArchiveProxyAfterRestart(t *testing.T) {
 		s.write()
 	}
 	t.Run("remembers its archive", func(t *testing.T) {
-		archives := []func(int, *config.Config){newArchiveConfigurer(t), newArchiveConfigurer(t)}
-		s := newSingleReplicaWorkload(t, 2, func(i int, cfg *config.Config) { archives[i](i, cfg) })
+		useOther := newArchiveConfigurer(t)
+		s := newSingleReplicaWorkload(t, 2, newArchiveConfigurer(t))
+		s.Configure(1, func(cfg *config.Config) { useOther(1, cfg) })
+		s.Stop(1)
+		s.Start(1)
+		s.WaitReady()
 		s.write()
 		s.waitArchived(0)
 		restart(s, "")

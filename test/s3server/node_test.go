@@ -105,6 +105,9 @@ func checkLockExtension(t *testing.T, s *server, at string) {
 	for i, command := range [][]string{{"keep", at, "--name", "release", "--lock", "2d"}, {"prune", "--apply", "--lock", "3d"}} {
 		must(t, errOf(s.runBackupCommand(command[0], command[1:]...)))
 		for _, name := range withoutPackedLogs(list(t, s.openStore(maintenanceUser, 0), "", "")) {
+			if strings.HasPrefix(name, "probe-") {
+				continue // the node may not delete it, but nothing needs it
+			}
 			if left, want := s.remainingLockTime(name), time.Duration(2+i)*24*time.Hour; left.Round(time.Hour) != want {
 				t.Errorf("after %s, %s is locked for %v, want %v", command[0], name, left, want)
 			}

@@ -44,8 +44,8 @@ func backupEnableCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "enable",
 		Short: "Enable continuous backup to the archive",
 		Long: `Enable continuous backup to the archive. Every node must be running with the --archive and
---archive-key settings (see starling backup init). The exit code is 7 if the node that handles the
-request cannot use its archive.
+--archive-key settings (see starling backup init). The exit code is 7 if a live node cannot write
+to the archive, or if the live nodes do not share one archive.
 
 Buckets created afterward can be restored to any second. Existing buckets can be restored to any
 second after their first full backup, which the nodes write within a minute. The
