@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 )
 
 // An archive can lose objects after they were uploaded. To find out which points in time can be
@@ -47,9 +48,16 @@ const (
 	maxMissingPartsInCheck = 10
 )
 
+// CheckFindings holds what an archive check has found.
+type CheckFindings struct {
+	*pb.ArchiveCheck
+	// NodeProblems holds, by node name, problems that the nodes cannot notice themselves.
+	NodeProblems map[string]string
+}
+
 // checkResult is the immutable outcome of an archive check.
 type checkResult struct {
-	*pb.ArchiveCheck
+	CheckFindings
 	backupState checkedBackupState
 	finishedAt  time.Time
 	numRequests int64 // object store requests that the check made
@@ -91,13 +99,13 @@ func (mon *Monitor) currentBackupState() checkedBackupState {
 // there is one, and otherwise starts a new check and waits for it. If ctx ends first, the check
 // continues in the background, and Check returns the previous result or an empty one. The caller
 // must not modify the result.
-func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
+func (mon *Monitor) Check(ctx context.Context) CheckFindings {
 	subject, c := mon.currentBackupState(), &mon.checkCache
 	for range 2 { // a check that was already running may predate the current backup state
 		c.mu.Lock()
 		if c.lastResult.isReusable(onDemandReusePolicy, subject, mon.opts.Now()) {
 			defer c.mu.Unlock()
-			return c.lastResult.ArchiveCheck
+			return c.lastResult.CheckFindings
 		}
 		if c.doneCh == nil {
 			c.doneCh = make(chan struct{})
@@ -111,9 +119,9 @@ func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
 		}
 	}
 	if last := mon.lastCheck(); last != nil && last.backupState.archiving.LogStart == subject.archiving.LogStart {
-		return last.ArchiveCheck
+		return last.CheckFindings
 	}
-	return new(pb.ArchiveCheck)
+	return CheckFindings{ArchiveCheck: new(pb.ArchiveCheck)}
 }
 
 // lastCheck returns the result of this node's latest archive check, or nil if none has finished.
@@ -160,6 +168,9 @@ func (mon *Monitor) runCheck(ctx context.Context, subject checkedBackupState) *c
 	starting := !subject.fullBackupDone && subject.archiving.FullBackupRequestedAt == 0 &&
 		enabledFor < mon.opts.Config.FullBackupInterval
 
+	reports := mon.peers.all() // these precede the listing, which must therefore have the uploads that they mention
+	reports[mon.opts.Self] = mon.archiver.Report()
+
 	var requests atomic.Int64
 	result := &checkResult{backupState: subject}
 	if report, err := mon.inspectArchive(ctx, &requests); err != nil {
@@ -169,9 +180,30 @@ func (mon *Monitor) runCheck(ctx context.Context, subject checkedBackupState) *c
 			report.Problems = nil // backups were just enabled, so the first uploads are still in flight
 		}
 		result.ArchiveCheck = archiveCheckFromReport(report, uploaded, starting)
+		if result.Problem != "" {
+			result.NodeProblems = mon.findStrayUploads(reports, report)
+		}
 	}
 	result.CheckedMs, result.finishedAt, result.numRequests = started.UnixMilli(), mon.opts.Now(), requests.Load()
 	return result
+}
+
+// findStrayUploads describes the live members whose latest upload has succeeded, but is not in this node's archive.
+// They may use a copy that has the archive's ID, and a full backup would then be divided too.
+func (mon *Monitor) findStrayUploads(reports map[ring.NodeID]*pb.ArchiveReport, found *maintenance.Report) map[string]string {
+	isMissing := func(id ring.NodeID) bool { return causal.HLC(reports[id].GetUploaded()) > found.LogEnds[id] }
+	if isMissing(mon.opts.Self) {
+		return nil // the archive has lost objects
+	}
+	problems := make(map[string]string)
+	for _, m := range mon.opts.Metadata.Snapshot().Members() {
+		if isMissing(m.ID) && mon.opts.Members.Responsive(m.ID) {
+			problems[mon.opts.Members.Name(m.ID)] = fmt.Sprintf(
+				"its latest upload is not in the archive of node %s; unless the object was just deleted, %s",
+				mon.opts.Config.NodeName, sameArchiveAdvice)
+		}
+	}
+	return problems
 }
 
 // inspectArchive inspects this cluster's archive to find the restorable times and any missing parts. It
@@ -197,7 +229,8 @@ func (mon *Monitor) inspectArchive(ctx context.Context, requests *atomic.Int64) 
 // flag means that the first full backup is not expected to be complete yet.
 func archiveCheckFromReport(report *maintenance.Report, uploaded causal.HLC, starting bool) *pb.ArchiveCheck {
 	out := &pb.ArchiveCheck{Restorable: timeRanges(report.RestorableTimes), Provisional: timeRanges(report.ProvisionalTimes)}
-	latest, cause := report.RestorableTimes.End(), ""
+	// A restore that fills all buckets interrupts the restorable times, but the archive lacks nothing.
+	latest, cause := max(report.RestorableTimes.End(), report.RestoringTimes.End()), ""
 	for _, p := range report.Problems {
 		if starting && p.NoFullBackup {
 			continue

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -57,7 +58,7 @@ func (s *backupHandler) SetArchiving(
 func (s *backupHandler) DescribeArchive(
 	ctx context.Context, req *pb.DescribeArchiveRequest,
 ) (*pb.DescribeArchiveResponse, error) {
-	var check *pb.ArchiveCheck
+	var check backup.CheckFindings
 	if req.GetCheck() && s.metadataManager.Snapshot().Archiving.Enabled {
 		check = s.recentArchiveCheck(ctx)
 	}
@@ -72,7 +73,7 @@ func archiveRPCError(err error) error { return backup.RPCError(err) }
 // recentArchiveCheck returns the result of a recent archive check, which determines the time ranges
 // that can be restored. It waits for at most half of the time that the request has left, so that
 // the client receives a reply even if the archive hangs.
-func (s *backupHandler) recentArchiveCheck(ctx context.Context) *pb.ArchiveCheck {
+func (s *backupHandler) recentArchiveCheck(ctx context.Context) backup.CheckFindings {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
@@ -84,18 +85,22 @@ func (s *backupHandler) recentArchiveCheck(ctx context.Context) *pb.ArchiveCheck
 // addArchiveCheck adds the result of a check of the backup archive's contents to out. On entry, the
 // restorable time range in out (FromMs to UntilMs) reflects only what the nodes report having
 // uploaded. addArchiveCheck corrects it with the latest range that the check found restorable.
-func addArchiveCheck(out *pb.DescribeArchiveResponse, check *pb.ArchiveCheck) {
-	out.Check = check
+func addArchiveCheck(out *pb.DescribeArchiveResponse, check backup.CheckFindings) {
+	out.Check = check.ArchiveCheck
+	for _, n := range out.GetNodes() {
+		n.Problem = cmp.Or(n.GetProblem(), check.NodeProblems[n.GetName()])
+	}
 	if check.GetCheckedMs() == 0 || check.GetError() != "" {
 		return
 	}
 	ranges := check.GetRestorable()
-	if len(ranges) == 0 {
+	// A range from before backups were last enabled must not pass for the current one.
+	if len(ranges) == 0 || check.GetProblem() == "" && ranges[len(ranges)-1].GetUntilMs() < out.GetFromMs() {
 		out.UntilMs = 0
 		return
 	}
 	last := ranges[len(ranges)-1]
-	if check.GetProblem() != "" || last.GetUntilMs() < out.GetFromMs() {
+	if check.GetProblem() != "" {
 		out.UntilMs = last.GetUntilMs()
 	}
 	out.FromMs = last.GetFromMs()

@@ -60,7 +60,7 @@ func (c *console) loadBackupsPage(r *http.Request) (pageLayout, string, error) {
 		Archive: a, Restore: "-", Since: "-", Lost: cmp.Or(formatDuration(a.Loss), "none"),
 		State: badge{classOK, "archiving is healthy"},
 	}
-	body.applyArchiveCheck(a.Check)
+	body.applyArchiveCheck(a)
 	for _, n := range sortedByName(a.Nodes, func(n client.ArchivingNode) string { return n.Name }) {
 		if n.Problem == "" && (n.Name != a.HeldBackBy || a.Loss <= doctor.MaxBackupLag) {
 			continue
@@ -100,9 +100,9 @@ func (c *console) loadBackupsPage(r *http.Request) (pageLayout, string, error) {
 	return f, "backups", nil
 }
 
-// applyArchiveCheck sets the restorable times and the page's state from an archive check, which may
-// be nil.
-func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
+// applyArchiveCheck sets the restorable times and the page's state from a.Check, which may be nil.
+func (p *backupsPage) applyArchiveCheck(a *client.Archive) {
+	check := a.Check
 	if check == nil || check.Time.IsZero() || check.Error != "" {
 		p.State = badge{classWarning, "the restorable times are unknown"}
 		if check != nil && check.Error != "" {
@@ -113,7 +113,8 @@ func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
 	if n := len(check.Restorable); n > 0 {
 		p.Restore, p.Since =
 			formatTimeToSecond(check.Restorable[n-1].Until), formatTimeToSecond(check.Restorable[n-1].From)
-	} else {
+	}
+	if doctor.AwaitsFirstFullBackup(a) {
 		p.State = badge{classWarning, "the first full backup is not complete"}
 	}
 	if doctor.IsLatestProvisional(check) {
@@ -123,7 +124,8 @@ func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
 	if check.Problem != "" {
 		p.State = badge{classCritical, "the latest writes cannot be restored"}
 		p.Warning = "The archive is incomplete, and " + check.Problem + "."
-		p.Advice = "To make new writes restorable, run starling backup now."
+		remedy := doctor.UnrestorableRemedy(a)
+		p.Advice = strings.ToUpper(remedy[:1]) + remedy[1:] + "."
 	}
 }
 

@@ -1,6 +1,8 @@
 package doctor
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -38,27 +40,72 @@ func IsLatestProvisional(check *client.ArchiveCheck) bool {
 		check.Provisional[len(check.Provisional)-1].Until.Equal(check.Restorable[len(check.Restorable)-1].Until)
 }
 
+// AwaitsFirstFullBackup reports whether the latest writes cannot be restored only because the first full backup
+// since backups were enabled is not complete. The archive may have restorable times from before that.
+func AwaitsFirstFullBackup(a *client.Archive) bool {
+	if ArchiveUncheckedReason(a.Check) != "" || a.Check.Problem != "" {
+		return false
+	}
+	ranges := a.Check.Restorable
+	return len(ranges) == 0 || ranges[len(ranges)-1].Until.Before(a.From)
+}
+
+// FullBackupObstacle returns the reason why a requested full backup is waiting, or "" if none is known.
+func FullBackupObstacle(a *client.Archive) string {
+	if a.FullBackup == nil || a.FullBackup.Done {
+		return ""
+	}
+	return a.FullBackup.Problem
+}
+
+// UnrestorableRemedy says what to do if the latest writes cannot be restored. It suggests a full backup only if
+// nothing is known to keep one from succeeding.
+func UnrestorableRemedy(a *client.Archive) string {
+	if obstacle := FullBackupObstacle(a); obstacle != "" {
+		return "new writes need a full backup, which is waiting: " + obstacle + "; for its progress, run starling backup status"
+	}
+	if i := slices.IndexFunc(a.Nodes, func(n client.ArchivingNode) bool { return n.Problem != "" }); i >= 0 {
+		return "resolve the backup problem of node " + a.Nodes[i].Name + ", then run starling backup status"
+	}
+	return "to make new writes restorable, run starling backup now"
+}
+
+// maxArchiveCheckAge is the age at which a check of the archive no longer counts as current. A node returns its
+// previous result if a new check takes too long.
+const maxArchiveCheckAge = 15 * time.Minute
+
+// BackupUnknowns describes what the status of enabled backups cannot show at present.
+func BackupUnknowns(s *client.Status, a *client.Archive) (unknowns []string) {
+	if silent := silentMembers(s); len(silent) > 0 {
+		unknowns = append(unknowns, "it is unknown whether silent nodes ("+strings.Join(silent, ", ")+
+			") hold writes that are not archived")
+	}
+	if ArchiveUncheckedReason(a.Check) == "" && s.Time.Sub(a.Check.Time) > maxArchiveCheckAge {
+		unknowns = append(unknowns, "it is unknown whether the archive has lost objects since its last complete check, "+
+			humanize.Duration(s.Time.Sub(a.Check.Time))+" ago")
+	}
+	return unknowns
+}
+
 // checkRestorable returns a finding if the archive check is unavailable, or shows that the backups
 // are incomplete or cannot be restored.
-func checkRestorable(check *client.ArchiveCheck) []Finding {
+func checkRestorable(a *client.Archive) []Finding {
+	check := a.Check
 	switch reason := ArchiveUncheckedReason(check); {
 	case reason != "":
-		return []Finding{
-			{
-				State: StateWarn, Message: "the restorable times are unknown: " + reason,
-				Help: "run starling backup verify",
-			},
+		help := "run starling backup verify"
+		if check != nil && check.Error != "" { // verify could succeed on a machine that does reach the archive
+			help = "restore that node's access to the archive, then run starling backup status"
 		}
+		return []Finding{{State: StateWarn, Message: "the restorable times are unknown: " + reason, Help: help}}
 	case check.Problem != "":
-		return []Finding{
-			{State: StateFail, Message: check.Problem, Help: "to make new writes restorable, run starling backup now"},
+		return []Finding{{State: StateFail, Message: check.Problem, Help: UnrestorableRemedy(a)}}
+	case AwaitsFirstFullBackup(a):
+		message := "not all buckets can be restored yet, because the first full backup is not complete"
+		if obstacle := FullBackupObstacle(a); obstacle != "" {
+			message += ": " + obstacle
 		}
-	case len(check.Restorable) == 0:
-		return []Finding{{
-			State:   StateWarn,
-			Message: "not all buckets can be restored yet, because the first full backup is not complete",
-			Help:    "for its progress, run starling backup status",
-		}}
+		return []Finding{{State: StateWarn, Message: message, Help: "for its progress, run starling backup status"}}
 	case IsLatestProvisional(check):
 		return []Finding{{State: StateWarn, Message: "restores " + ProvisionalCaveat, Help: ProvisionalRemedy}}
 	case len(check.Missing) > 0:
@@ -82,7 +129,7 @@ func checkBackups(s *clusterState) (findings []Finding) {
 			Help:    "to set up backups, see starling backup --help",
 		})
 	}
-	findings = checkRestorable(s.archive.Check)
+	findings = checkRestorable(s.archive)
 	var problems []Finding
 	for _, n := range s.archive.Nodes {
 		if n.Problem != "" {
@@ -123,6 +170,14 @@ func checkBackups(s *clusterState) (findings []Finding) {
 			State: StateWarn, Message: "the last drill was " + humanize.Duration(s.status.Time.Sub(d.Began)) + " ago",
 			Help: "run starling drill restore",
 		})
+	}
+	if len(findings) == 0 {
+		findings = append(findings, Finding{
+			State: StateOK, Message: "the archive has the objects that the latest writes need, and the last restore drill passed",
+		})
+	}
+	for _, unknown := range BackupUnknowns(s.status, s.archive) {
+		findings = append(findings, Finding{State: StateOK, Message: unknown})
 	}
 	return findings
 }

@@ -133,7 +133,7 @@ var checks = []struct {
 	{"counters", checkCounters, ""},
 	{"siblings", checkSiblings, ""},
 	{"quotas", checkQuotas, ""},
-	{"backups", checkBackups, "backups are up to date, and the last drill passed"},
+	{"backups", checkBackups, ""},
 }
 
 // diagnose runs all checks and returns the findings, most severe first.

@@ -32,7 +32,8 @@ longer if the archive is large. The "checked" line shows when the check ran.
 
 The exit code is 9 if the check fails or finds that the latest writes cannot be restored, if a node
 reports a backup problem, if "loss" exceeds 30 seconds, or if a bucket misses its recovery point or
-recovery time objective (see --rpo and --rto of starling bucket create).`,
+recovery time objective (see --rpo and --rto of starling bucket create). The first full backup counts
+as a problem only if it is still waiting for something a minute after backups were enabled.`,
 		Example: `  starling backup status
   starling backup status -o json`,
 		Args: cobra.NoArgs,
@@ -52,6 +53,7 @@ func runBackupStatus(ctx context.Context, env *cmdenv.Env, c *client.Client) err
 		err = env.WriteJSON(archive)
 	} else {
 		showArchiveStatus(env, archive)
+		noteBackupUnknowns(ctx, env, c, archive)
 	}
 	if err == nil && !isBackupHealthy(archive) {
 		err = &cmdenv.SilentError{Code: cmdenv.ExitCheckFailed}
@@ -59,11 +61,33 @@ func runBackupStatus(ctx context.Context, env *cmdenv.Env, c *client.Client) err
 	return err
 }
 
+// noteBackupUnknowns prints what the status cannot show at present.
+func noteBackupUnknowns(ctx context.Context, env *cmdenv.Env, c *client.Client, archive *client.Archive) {
+	if !archive.On {
+		return
+	}
+	status, err := c.Status(ctx)
+	if err != nil {
+		env.FlushNotef("Note: it is unknown whether all nodes respond: %v", err)
+		return
+	}
+	for _, unknown := range doctor.BackupUnknowns(status, archive) {
+		env.FlushNotef("Note: %s.", humanize.Printable([]byte(unknown)))
+	}
+}
+
+// maxFirstBackupWait is how long the first full backup may be held up before that counts as a problem.
+const maxFirstBackupWait = time.Minute
+
 // isBackupHealthy reports whether backups are healthy: neither the archive check nor any node
-// reports a problem, the data loss window (archive.Loss) is at most doctor.MaxBackupLag, and all
-// recovery objectives are met.
+// reports a problem, nothing holds up the first full backup, the data loss window (archive.Loss) is
+// at most doctor.MaxBackupLag, and all recovery objectives are met.
 func isBackupHealthy(archive *client.Archive) bool {
 	if check := archive.Check; check != nil && (check.Problem != "" || check.Error != "" || check.Time.IsZero()) {
+		return false
+	}
+	if doctor.AwaitsFirstFullBackup(archive) && doctor.FullBackupObstacle(archive) != "" &&
+		archive.Check.Time.Sub(archive.FullBackup.Requested) > maxFirstBackupWait {
 		return false
 	}
 	for _, n := range archive.Nodes {
@@ -156,8 +180,8 @@ func describeArchiveCheck(archive *client.Archive) (lines [][2]string) {
 	switch {
 	case check.Problem != "":
 		add("problem", "%s", check.Problem)
-		add("", "to make new writes restorable, run starling backup now")
-	case len(check.Restorable) == 0:
+		add("", "%s", doctor.UnrestorableRemedy(archive))
+	case doctor.AwaitsFirstFullBackup(archive):
 		add("restore", "not possible for all buckets yet: the first full backup is not complete")
 	}
 	for _, part := range check.Missing {
