@@ -63,9 +63,11 @@ func (a *Archiver) SpoolDowntime(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	// Backups may have been enabled during the downtime, which the node has only just learned.
-	if err := a.followSetting(ctx, a.opts.Metadata.Snapshot()); err != nil || !a.started {
-		return err
+	if !a.started {
+		// Backups may have been enabled during the downtime, which the node has only just learned.
+		if err := a.followSetting(ctx, a.opts.Metadata.Snapshot()); err != nil || !a.started {
+			return err
+		}
 	}
 	if err := a.finishFirstSegment(ctx); err != nil {
 		return err
