@@ -26,7 +26,7 @@ type failureKey struct{}
 
 // Warn logs a failed attempt as a warning. Two failures are the same if their messages, strings and errors
 // are. Other attributes, and the numbers in messages and errors, are ignored, because counts, delays and ports
-// vary between attempts.
+// vary between attempts. So are the paths in errors.
 func Warn(log *slog.Logger, msg string, args ...any) { Log(log, slog.LevelWarn, msg, args...) }
 
 // Info is like Warn for a failure that is expected.
@@ -74,6 +74,9 @@ func (h handler) Handle(ctx context.Context, r slog.Record) error {
 // varyingNumber matches a count, a duration or a port, but not the digits in a name such as n2 or db-2.
 var varyingNumber = regexp.MustCompile(`([ :(=])[0-9][0-9.]*([nµm]?s\b)?`)
 
+// path matches the name of a file or of an archive object, which can be new in each attempt.
+var path = regexp.MustCompile(`\S+/\S+`)
+
 // describe returns the text that identifies the failure in r.
 func describe(r slog.Record) string {
 	parts := []string{varyingNumber.ReplaceAllString(r.Message, "$1")}
@@ -81,7 +84,7 @@ func describe(r slog.Record) string {
 		if v := a.Value.Resolve(); v.Kind() == slog.KindString {
 			parts = append(parts, v.String())
 		} else if err, ok := v.Any().(error); ok {
-			parts = append(parts, varyingNumber.ReplaceAllString(err.Error(), "$1"))
+			parts = append(parts, varyingNumber.ReplaceAllString(path.ReplaceAllString(err.Error(), ""), "$1"))
 		}
 		return true
 	})

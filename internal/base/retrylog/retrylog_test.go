@@ -26,6 +26,9 @@ func TestOnlyChangedFailuresAreLogged(t *testing.T) {
 		{"failed", "n3", "db-2 took 12s for 3 hints at 10.0.0.2:50002", true},
 		{"failed", "n2", "db-3 took 12s for 3 hints at 10.0.0.2:50002", true},
 		{"failed", "n2", "refused", true},
+		{"failed", "n2", "write spool/base-1.new: no space", true},
+		{"failed", "n2", "write spool/base-2.new: no space", false},
+		{"failed", "n2", "write spool/base-3.new: denied", true},
 		{"failed too", "n2", "refused", true},
 		{"failed", "n2", "db-2 took 500ms for 1 hints at 10.0.0.2:50003", false},
 	} {
