@@ -20,6 +20,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/restore"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -55,6 +56,10 @@ type fullBackupRunner struct {
 	// unfinished holds the partitions of which only a part has been uploaded. Only run uses it.
 	unfinished  map[antientropy.GroupPartition]partitionBackup
 	provisional provisionalBackups
+	// hasWritten is set once this process has finished the backup of a partition, and logged describes the
+	// last full backup whose end it logged. Only run uses them.
+	hasWritten bool
+	logged     finishedBackup
 }
 
 // partitionBackup is the progress of one partition's full backup, which can span several objects.
@@ -132,10 +137,11 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 		}
 		if err != nil && ctx.Err() == nil {
 			failure = err
-			f.opts.Log.Warn("full backup failed; will retry", "error", err)
+			retrylog.Warn(f.opts.Log, "full backup failed; will retry", "error", err)
 		}
-		if f.publishProgress(records, failure).GetPending() == 0 {
+		if report := f.publishProgress(records, failure); report.GetPending() == 0 {
 			failure = nil
+			f.logIfFinished(records, report)
 		} else if err == nil && boundaryAge(f.opts.Clock, requested) < time.Minute {
 			pause = time.Second // poll faster, because an operator is waiting
 		}
@@ -251,6 +257,7 @@ func (f *fullBackupRunner) backUpPartitions(
 			f.unfinished[due[i]] = backup
 			continue
 		}
+		f.hasWritten = true
 		delete(f.unfinished, due[i])
 		delete(f.provisional.synchronized, due[i])
 		if backup.provisional == nil {

@@ -116,6 +116,36 @@ func (f *fullBackupRunner) publishProgress(records backupRecords, failure error)
 	return r
 }
 
+// finishedBackup describes the latest full backups of all the partitions that this node backs up.
+type finishedBackup struct {
+	required       uint64     // see fullBackupRequiredAt
+	oldest, newest causal.HLC // the range of their end times
+	isProvisional  bool       // at least one is provisional
+}
+
+// follows reports whether b is another backup than previous. A periodic backup proceeds partition by
+// partition, as each becomes due, so it has finished only when it has replaced every one.
+func (b finishedBackup) follows(previous finishedBackup) bool {
+	return b.required != previous.required || b.oldest > previous.newest || previous.isProvisional && !b.isProvisional
+}
+
+// logIfFinished logs the end of this node's part of a full backup, once. r must list no pending partition.
+func (f *fullBackupRunner) logIfFinished(records backupRecords, r *pb.FullBackupReport) {
+	b := finishedBackup{
+		required: r.GetRequiredHlc(), oldest: causal.MaxHLC, newest: causal.HLC(r.GetEndHlc()),
+		isProvisional: r.GetProvisional() > 0,
+	}
+	for _, p := range f.opts.Rounds.LedPartitions() {
+		b.oldest = min(b.oldest, f.lastBackup(records, p).end)
+	}
+	if !f.hasWritten || r.GetWritten() == 0 || !b.follows(f.logged) {
+		return
+	}
+	f.logged = b
+	f.opts.Log.Info("finished this node's part of a full backup",
+		"partitions", r.GetWritten(), "provisional", r.GetProvisional())
+}
+
 // setFullBackupReport adds r to the backup report that this node sends to its peers. If an operator
 // has requested the full backup, peers learn of any progress at once.
 func (a *Archiver) setFullBackupReport(r *pb.FullBackupReport, requested bool) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/storage"
 )
@@ -88,6 +89,6 @@ func (a *Archiver) requestBackupAfter(ctx context.Context, overflowEnd causal.HL
 		// The request must outlive this node. If this attempt fails, later pings spread the metadata.
 		_ = a.opts.Metadata.SyncWithMajority(attempt)
 	case ctx.Err() == nil && !errors.As(err, new(*metadata.UnsupportedFeatureError)):
-		a.opts.Log.Warn("failed to request a full backup after a spool overflow; will retry", "error", err)
+		retrylog.Warn(a.opts.Log, "failed to request a full backup after a spool overflow; will retry", "error", err)
 	}
 }

@@ -3,6 +3,7 @@ package backup
 import (
 	"math"
 
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -90,6 +91,6 @@ func (a *Archiver) yieldDiskSpace() {
 		return
 	}
 	if err := a.spool.FreeSpace(shortfall, a.opts.Now()); err != nil {
-		a.opts.Log.Warn("failed to delete uploaded files from the backup spool", "error", err)
+		retrylog.Warn(a.opts.Log, "failed to delete uploaded files from the backup spool", "error", err)
 	}
 }

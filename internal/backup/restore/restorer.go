@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -101,7 +102,7 @@ func (rs *Restorer) attemptIfDue(ctx context.Context, snap *metadata.Snapshot, b
 		return
 	}
 	if err != nil && ctx.Err() == nil {
-		rs.opts.Log.Warn("bucket restore failed; will retry", "bucket", b.Name, "error", err)
+		retrylog.Warn(rs.opts.Log, "bucket restore failed; will retry", "bucket", b.Name, "error", err)
 	}
 	var awaited uint64
 	if errors.Is(err, storage.ErrDiskFull) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/ring"
@@ -30,7 +31,7 @@ func (rs *Restorer) RunCatchUp(ctx context.Context) {
 			err := rs.catchUp(ctx, b.ID)
 			// An isolated node checks again soon, which costs nothing.
 			if err != nil && ctx.Err() == nil && !errors.Is(err, errTooFewOwners) {
-				rs.opts.Log.Warn("failed to fetch the items of a restored bucket; will retry", "bucket", b.Name, "error", err)
+				retrylog.Warn(rs.opts.Log, "failed to fetch the items of a restored bucket; will retry", "bucket", b.Name, "error", err)
 				failed = true
 			}
 		}

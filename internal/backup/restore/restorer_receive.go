@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -40,7 +41,7 @@ func (rs *Restorer) receive(ctx context.Context, reader ring.NodeID, m *pb.Resto
 	if err := rs.storeBatch(ctx, snap, b, m); err != nil {
 		// This node will read the share itself, and then report the problem if it persists.
 		if ctx.Err() == nil && !errors.Is(err, errRestoreAborted) {
-			rs.opts.Log.Warn("failed to store restored items; will retry", "bucket", b.Name, "error", err)
+			retrylog.Warn(rs.opts.Log, "failed to store restored items; will retry", "bucket", b.Name, "error", err)
 		}
 		return false, nil
 	}
