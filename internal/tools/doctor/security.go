@@ -30,24 +30,27 @@ func checkAccess(s *clusterState) (findings []Finding) {
 }
 
 // openPeerPortFindings reports the peer ports that other machines can use without a certificate. They serve
-// all data, however well the ports for clients are protected.
+// all data, however well the ports for clients are protected. In a cluster without TLS, that is a choice to
+// rely on the network, which this check cannot examine.
 func openPeerPortFindings(s *client.Status) []Finding {
-	var open []string
+	f := Finding{State: StateOK}
 	for _, n := range s.Nodes {
 		host, _, err := net.SplitHostPort(n.PeerAddr)
 		isRemote := err == nil && host != "localhost" && !net.ParseIP(host).IsLoopback()
-		if isRemote && n.Security != nil && n.Security.TLS != "require" {
-			open = append(open, n.Name)
+		if !isRemote || n.Security == nil || n.Security.TLS == "require" {
+			continue
+		}
+		f.Nodes = append(f.Nodes, n.Name)
+		if n.Security.ClientTLS == "require" {
+			f.State = StateWarn
+			f.Help = "require TLS between the nodes, as described in docs/operate/security.md#enable-tls-on-a-running-cluster"
 		}
 	}
-	if len(open) == 0 {
+	if len(f.Nodes) == 0 {
 		return nil
 	}
-	return []Finding{{
-		State: StateWarn, Nodes: open,
-		Message: "the peer port of " + joinNames(open) + " gives other machines access to the data without a certificate",
-		Help:    "require TLS between the nodes, as described in docs/operate/security.md#enable-tls-on-a-running-cluster",
-	}}
+	f.Message = "the ports for clients are protected or local, but only your network protects the peer port of " + joinNames(f.Nodes)
+	return []Finding{f}
 }
 
 const settingMismatchHelp = "restart the nodes with the same setting, one at a time; " +

@@ -131,17 +131,28 @@ func TestIncompleteNodeStatusIsReported(t *testing.T) {
 }
 
 func TestOpenPeerPort(t *testing.T) {
-	for settings, isOpen := range map[[2]string]bool{
-		{"accept", "10.0.0.1:7401"}: true, {"off", "db1.example:7401"}: true, {"require", "10.0.0.1:7401"}: false,
-		{"off", "127.0.0.2:7401"}: false, {"off", "[::1]:7401"}: false, {"off", "localhost:7401"}: false,
+	for _, test := range []struct{ tls, clientTLS, addr, want string }{
+		{"accept", "require", "10.0.0.1:7401", StateWarn},
+		{"off", "require", "db1.example:7401", StateWarn},
+		{"off", "off", "10.0.0.1:7401", StateOK},
+		{"require", "require", "10.0.0.1:7401", ""},
+		{"off", "require", "127.0.0.2:7401", ""},
+		{"off", "require", "[::1]:7401", ""},
+		{"off", "require", "localhost:7401", ""},
 	} {
 		s := securedState()
 		for i := range s.status.Nodes {
-			s.status.Nodes[i].Security.TLS, s.status.Nodes[i].PeerAddr = settings[0], settings[1]
+			n := &s.status.Nodes[i]
+			n.Security.TLS, n.Security.ClientTLS, n.PeerAddr = test.tls, test.clientTLS, test.addr
 		}
-		got := checkAccess(&s)
-		if reported := len(got) == 1 && strings.Contains(got[0].Message, "peer port of a, b, c"); reported != isOpen {
-			t.Errorf("%v: got %+v", settings, got)
+		got := ""
+		for _, f := range checkAccess(&s) {
+			if strings.Contains(f.Message, "peer port of a, b, c") {
+				got = f.State
+			}
+		}
+		if got != test.want {
+			t.Errorf("%+v: got the state %q", test, got)
 		}
 	}
 }
