@@ -227,3 +227,18 @@ func testCrashUnderLoad(t *testing.T, setUp, check func(*testStore, testing.TB))
 		mustClose(t, recovered)
 	}
 }
+
+// An inspection of the directory does not make a crash look like a clean shutdown, nor the reverse.
+func TestKeepAfterCrash(t *testing.T) {
+	mem := vfs.NewCrashableMem()
+	s := openTestStore(t, mem)
+	must(t, s.trees.setNeedsRecount(t.Context(), false)) // a pending recount prevents the record of a clean shutdown
+	crashed := mem.CrashClone(vfs.CrashCloneCfg{})
+	must(t, s.Close())
+	for fs, want := range map[vfs.FS]bool{mem: false, crashed: true} {
+		must(t, openTestStore(t, fs, func(o *Options) { o.KeepAfterCrash = true }).Close())
+		if got := openTestStore(t, fs).AfterCrash(); got != want {
+			t.Errorf("AfterCrash is %t, want %t", got, want)
+		}
+	}
+}
