@@ -46,3 +46,22 @@ func TestCounterGCWaitsForWatermarks(t *testing.T) {
 		}
 	}
 }
+
+// The tally of an old request may have been folded, so sharing a newer request's write could count it twice.
+func TestSharedIncrementMustBeWithinTheRetryWindow(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	increment := func() causal.Write {
+		w := s.newWrite("")
+		writer := w.RequestID.WithMillis(w.RequestID.Millis() + causal.CounterWriterLifetime.Milliseconds())
+		w.Counter = &causal.CounterWrite{Tally: causal.Tally{Writer: writer, Sequence: 1, Total: 1}}
+		return w
+	}
+	old := increment()
+	s.time.advance(causal.RetryWindow + time.Second)
+	w := increment()
+	w.Counter.Others = []causal.Write{old}
+	_, _, err := s.Put(t.Context(), PutRequest{Key: testKey("hot", ""), Policy: causal.Counter, Group: 3, Write: w})
+	if !errors.Is(err, ErrRequestIDTooOld) {
+		t.Errorf("got %v, want ErrRequestIDTooOld", err)
+	}
+}

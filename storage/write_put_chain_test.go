@@ -78,3 +78,24 @@ func TestChainedDeleteAdmitsNoValueToFullDisk(t *testing.T) {
 		t.Errorf("wrote %d of 2 deletes", n)
 	}
 }
+
+// The second put replaces the first, but an older sibling keeps the number of versions up.
+func TestChainKeepsEachVersionBesideASibling(t *testing.T) {
+	s, k := openTestStore(t, vfs.NewMem()), testKey("hot", "")
+	s.put(t, k, s.newWrite("sibling"))
+	chain := s.newChain(k, "a", "replaces a")
+	chain[1].Write.Context = causal.NewPast(nil, []causal.RequestID{chain[0].Write.RequestID})
+	if s.putBatchAndCheckRecords(t, chain)[1].Written {
+		t.Error("a put has replaced a version of its own chain")
+	}
+}
+
+// Under Siblings, only single writes form a chain.
+func TestClientBatchFormsNoChain(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	puts := s.newChain(testKey("hot", ""), "a", "b")
+	puts[0].FromClientBatch, puts[1].FromClientBatch = true, true
+	if got := s.putBatchAndCheckRecords(t, puts); !got[0].Written || got[1].Written {
+		t.Errorf("the puts were written: %t and %t, want only the first", got[0].Written, got[1].Written)
+	}
+}

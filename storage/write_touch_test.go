@@ -110,3 +110,14 @@ func TestStaleTouchDoesNotOverrideLaterOnes(t *testing.T) {
 		t.Errorf("the value expires at %v, want never", at)
 	}
 }
+
+// A touch changes only live values, so a later tombstone beside them has no TTL that it could undo.
+func TestTouchIsNotOvertakenByATombstone(t *testing.T) {
+	touch := &causal.Write{RequestID: causal.RequestID{}.WithMillis(testStartMillis), TTL: time.Hour}
+	for _, isTombstone := range []bool{false, true} {
+		later := causal.Version{Dot: causal.Dot{HLC: causal.NewHLC(testStartMillis+2000, 0)}, Tombstone: isTombstone}
+		if got := isOvertakenTouch(causal.State{Versions: []causal.Version{later}}, touch, time.Second); got == isTombstone {
+			t.Errorf("after a version with tombstone = %t, the touch is overtaken: %t", isTombstone, got)
+		}
+	}
+}
