@@ -56,6 +56,53 @@ func TestClassifyAttempt(t *testing.T) {
 			if patience != tc.wantPatience {
 				t.Errorf("%s: the write needs a lookup in %v, want %v", name, patience, tc.wantPatience)
 			}
+			if hasTimeout := w.TimeoutMillis != 0; hasTimeout != (tc.policy == lww && tc.says == first) ||
+				hasTimeout && w.Attempt == causal.FirstAttempt && w.TimeoutMillis != w.UnseenUntilMillis {
+				t.Errorf("%s: the attempt times out at %d, and needs a lookup at %d", name, w.TimeoutMillis, w.UnseenUntilMillis)
+			}
 		})
+	}
+}
+
+// The next coordinator takes a write that is forwarded again for a retry, so it no longer sees that a first attempt has
+// timed out. Only a strict quorum then keeps fallbacks out of the lookup.
+func TestReforwardedWriteIsStrictAfterItsTimeout(t *testing.T) {
+	for timeout, want := range map[time.Duration]pb.QuorumMode{
+		time.Minute: pb.QuorumMode_QUORUM_MODE_UNSPECIFIED, -time.Minute: pb.QuorumMode_QUORUM_MODE_STRICT,
+	} {
+		for _, request := range []*pb.Forward{
+			{Request: &pb.Forward_Put{Put: &pb.PutRequest{Attempt: pb.Attempt_ATTEMPT_FIRST}}},
+			{Request: &pb.Forward_Delete{Delete: &pb.DeleteRequest{Attempt: pb.Attempt_ATTEMPT_FIRST}}},
+		} {
+			testLateWrite(t, func(t *testing.T, c *lateWriteCluster) {
+				w := &causal.Write{TimeoutMillis: time.Now().Add(timeout).UnixMilli()}
+				f := &putForwarder{forwarder: forwarder{c.s}, request: request, write: w}
+				_ = f.Forward(t.Context(), ring.NodeID{2}, time.Second, true) // the reply is of another kind
+				var got interface {
+					GetAttempt() pb.Attempt
+					GetOptions() *pb.WriteOptions
+				} = c.forwarded.GetPut()
+				if request.GetDelete() != nil {
+					got = c.forwarded.GetDelete()
+				}
+				if got.GetAttempt() != pb.Attempt_ATTEMPT_RETRY || got.GetOptions().GetMode() != want {
+					t.Errorf("with a timeout in %v, %v was forwarded; want a retry with %v", timeout, c.forwarded, want)
+				}
+			})
+		}
+	}
+}
+
+// A node's writer sums the increments of one queue, and sends the sum with the settings of one of them.
+func TestIncrementsWithOtherSettingsHaveTheirOwnQueue(t *testing.T) {
+	for name, vary := range map[string]func(*write){
+		"W":      func(w *write) { w.W = ring.All },
+		"strict": func(w *write) { w.Strict = true },
+		"sync":   func(w *write) { w.Sync = true },
+	} {
+		plain, varied := newLateWrite(causal.Counter, causal.FirstAttempt, 0), newLateWrite(causal.Counter, causal.FirstAttempt, 0)
+		if vary(varied); incrementQueueKeyOf(varied) == incrementQueueKeyOf(plain) {
+			t.Errorf("%s: the increments share a queue", name)
+		}
 	}
 }

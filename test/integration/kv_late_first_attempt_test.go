@@ -174,3 +174,32 @@ func TestLateFirstAttemptReplacesEarlierValues(t *testing.T) {
 		}
 	})
 }
+
+// All nodes are healthy, so a late batch stays a batch. Its quorum misses the retry, which only a slow owner has.
+func TestLateBatchSparesLaterPut(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 3})
+		c.createBucket(&pb.Bucket{Name: "b", W: levelOne})
+		c.Settle()
+		var cases []*overlapCase
+		for i := range 8 { // some reads ask the slow owner
+			o := &overlapCase{c: c, writeAttempt: writeAttempt{bucket: "b", key: key(numberedName("k", i), ""), id: requestID()}}
+			o.send = sendBatchSet
+			cases = append(cases, o)
+		}
+		time.Sleep(2 * time.Second)
+		c.SetLinkDelay(0, 1, 200*time.Millisecond)
+		c.SetLinkDelay(0, 2, 200*time.Millisecond)
+		for _, o := range cases {
+			must(t, o.sendAt(0, pb.Attempt_ATTEMPT_RETRY))
+			o.putLater(1)
+			must(t, o.sendAt(1, pb.Attempt_ATTEMPT_FIRST))
+		}
+		c.Settle()
+		for _, o := range cases {
+			if !o.hasLaterValue() {
+				t.Errorf("%s: the later put is lost: %q", o.key.GetPartitionKey(), o.contents())
+			}
+		}
+	})
+}
