@@ -285,6 +285,7 @@ func TestPeriodicBackupWaitsForDeadNode(t *testing.T) {
 // The other nodes still take the crashed one for alive when they learn the new W.
 func TestProvisionalBackupRemembersRecentW(t *testing.T) {
 	testBackupOutage(t, testcluster.Options{Nodes: 3}, func(t *testing.T, c *backupOutage) {
+		c.createBucket(&pb.Bucket{Name: "covered"})
 		c.alterBucket(&pb.AlterBucketRequest{Name: "default", W: levelOne})
 		time.Sleep(5 * time.Second)
 		c.Isolate(2)
@@ -295,6 +296,12 @@ func TestProvisionalBackupRemembersRecentW(t *testing.T) {
 		time.Sleep(90 * time.Second)
 		if p := c.describeArchive(0).GetFullBackup(); !strings.Contains(p.GetProblem(), "the only copies") {
 			t.Errorf("the backup does not wait for the write at the former default W: %v", p)
+		}
+		for bucket, want := range map[string]bool{"default": false, "covered": true} {
+			_, err := c.Admin(0).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: bucket, To: "copy"})
+			if (err == nil) != want {
+				t.Errorf("the restore of %s returned %v; want restorable = %t", bucket, err, want)
+			}
 		}
 	})
 }
