@@ -49,3 +49,15 @@ func TestStrictBucketsNeedAllNodes(t *testing.T) {
 		t.Errorf("together with a schema: %v", err)
 	}
 }
+
+// Of two concurrent creations that differ in the quorum mode, only one may be told that it has succeeded.
+func TestReservationHasAQuorumMode(t *testing.T) {
+	entry := func(strict bool) *pb.BucketEntry {
+		return &pb.BucketEntry{Generation: 1, Bucket: &pb.Bucket{Name: "b", N: 3, Strict: strict}}
+	}
+	for _, requested := range []bool{false, true} {
+		if got := matchesReservation(entry(false), entry(requested)); got == requested {
+			t.Errorf("the reservation of a sloppy bucket matches a request with strict = %t: %t", requested, got)
+		}
+	}
+}

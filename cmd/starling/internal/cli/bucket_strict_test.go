@@ -39,6 +39,8 @@ func TestStrictBucket(t *testing.T) {
 		l.must(nil, os.WriteFile(file, []byte(l.command("export", "b", "-o", "json")), 0o600))
 		l.command("import", "imported", file)
 		l.wantMode("imported", "strict")
+		l.command("bucket", "create", "sloppy")
+		l.want("import warns of a sloppy bucket", strings.Contains(l.cli.run(l, "import", "sloppy", file).stderr, "is not strict"), true)
 
 		at := l.restorePoint()
 		l.command("bucket", "create", "empty")
