@@ -113,7 +113,9 @@ func (c connections) evaluate() (warnings []string, err error) {
 	// A member that reaches no majority has the fault itself. If it failed the probes of all other nodes, a
 	// rollout could not replace it. Such a member therefore only counts like one that is down.
 	wellConnected := c.matching(func(p peerConnection) bool { return isOneWay(p) && p.ready && p.reachesMajority })
-	if len(wellConnected) > 0 || 2*(len(silent)+len(oneWay)) > c.members {
+	// The only other member of a cluster is no majority, and has none once it cannot reach this node.
+	isReachedByNone := len(oneWay) > 0 && len(oneWay) == len(c.peers)
+	if len(wellConnected) > 0 || isReachedByNone || 2*(len(silent)+len(oneWay)) > c.members {
 		return nil, errors.New(c.describeOneWay(oneWay))
 	}
 	if len(oneWay) > 0 {

@@ -26,6 +26,7 @@ func TestEvaluateConnections(t *testing.T) {
 		"up isolated":            "ok warning: no ping from n3",
 		"up starting":            "ok warning: no ping from n3",
 		"isolated isolated":      "failed no ping from n2, n3",
+		"isolated":               "failed no ping from n2",
 		"isolated dead":          "failed no ping from n2",
 		"up hints":               "ok warning: writes that this node missed have yet to arrive from n3",
 		"spare: blocked blocked": "ok note: this node is not a member",
