@@ -37,7 +37,9 @@ type clusterState struct {
 	layout  *ring.Layout
 	epoch   *ring.Epoch
 	archive *client.Archive
-	healing *client.HealingForecast // see fetchHealingForecast
+
+	healing    *client.HealingForecast // nil if self-healing is off, or if healingErr is set
+	healingErr error
 
 	withSchemas []client.Bucket // the buckets with their schemas, if a member is silent
 
@@ -98,8 +100,9 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 	if s.ring, err = c.DescribeRing(ctx); err != nil {
 		return s, err
 	}
-	if s.healing, err = fetchHealingForecast(ctx, c, s.status.SelfHealing); err != nil {
-		return s, err
+	if h := s.status.SelfHealing; h != nil && h.On {
+		// The forecast waits longer for a slow member than the other calls, whose findings must not depend on it.
+		s.healing, s.healingErr = c.ForecastSelfHealing(ctx)
 	}
 	s.siblings = fetchSiblingReads(ctx, c)
 	s.archive, err = c.CheckArchive(ctx)

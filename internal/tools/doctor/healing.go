@@ -45,7 +45,7 @@ func checkSelfHealing(s *clusterState) (findings []Finding) {
 	}
 	if len(findings) == 0 {
 		f := Finding{State: StateOK, Message: describeSelfHealing(h)}
-		if gap := forecastGap(s.healing); gap != "" && h.State != client.SelfHealingActive {
+		if gap := forecastGap(s.healing, s.healingErr); gap != "" && h.State != client.SelfHealingActive {
 			f.Message += "; " + gap
 		}
 		findings = append(findings, f)
@@ -88,7 +88,7 @@ func nonmemberFindings(s *clusterState, n client.NodeStatus) []Finding {
 	case h == nil || !h.On:
 	case s.healing == nil:
 		f.State, f.Help = StateOK, ""
-		f.Message += "; the responding node's release cannot tell whether self-healing could use it as a spare"
+		f.Message += "; this check cannot tell whether self-healing could use it as a spare"
 	case slices.Contains(s.healing.Spares, n.Name):
 		return nil
 	}

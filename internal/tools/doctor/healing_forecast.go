@@ -2,25 +2,12 @@ package doctor
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"slices"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/tools/humanize"
 )
-
-// fetchHealingForecast returns nil if self-healing is off, or if the responding node is too old for forecasts.
-func fetchHealingForecast(ctx context.Context, c Cluster, h *client.SelfHealing) (*client.HealingForecast, error) {
-	if h == nil || !h.On {
-		return nil, nil
-	}
-	f, err := c.ForecastSelfHealing(ctx)
-	if errors.Is(err, client.ErrUnsupported) {
-		return nil, nil
-	}
-	return f, err
-}
 
 const spareAdvice = "start a spare node on another machine, with the --zone of the member that it protects, " +
 	"--join and an empty data directory"
@@ -51,7 +38,10 @@ func forecastWarnings(h *client.SelfHealing, f *client.HealingForecast) (finding
 }
 
 // forecastGap says what the forecast leaves open, or returns "".
-func forecastGap(f *client.HealingForecast) string {
+func forecastGap(f *client.HealingForecast, err error) string {
+	if err != nil && !errors.Is(err, client.ErrUnsupported) {
+		return "whether it could act is not known, because the forecast failed: " + humanize.Printable([]byte(err.Error()))
+	}
 	if f == nil {
 		return "the responding node's release cannot tell whether it could act"
 	}

@@ -1,6 +1,7 @@
 package doctor_test
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -207,5 +208,27 @@ func TestCorruptItemThatCannotBeRepaired(t *testing.T) {
 			time.Sleep(time.Second)
 			return problems(t, cl, "data") == ""
 		})
+	})
+}
+
+// slowForecast gives the forecast, which queries every member twice, less time than it needs.
+type slowForecast struct{ *client.Client }
+
+func (c slowForecast) ForecastSelfHealing(ctx context.Context, _ ...client.CallOption) (*client.HealingForecast, error) {
+	return c.Client.ForecastSelfHealing(ctx, client.Timeout(time.Millisecond))
+}
+
+func TestOtherChecksRunWithoutForecast(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := testcluster.New(t, testcluster.Options{Nodes: 3})
+		cl := client.Through(c.Conn(0))
+		turnOnHealing(t, cl)
+		c.SetLinkDelay(0, 1, 10*time.Millisecond)
+		findings, err := doctor.RunChecks(t.Context(), slowForecast{cl})
+		if err != nil || !slices.ContainsFunc(findings, func(f doctor.Finding) bool {
+			return f.Check == "healing" && f.State == doctor.StateOK && strings.Contains(f.Message, "the forecast failed")
+		}) {
+			t.Errorf("got %+v, %v", findings, err)
+		}
 	})
 }
