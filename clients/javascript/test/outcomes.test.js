@@ -77,6 +77,23 @@ test('a failed condition of a retry settles an open attempt', async (t) => {
   assert.deepEqual([(await call).name, (await call).outcome], ['PreconditionError', 'rejected']);
 });
 
+test('a failed condition settles nothing if the node cannot tell that it belongs to a retry', () => {
+  const outcome = new Outcome('idempotent');
+  outcome.begin();
+  const error = errorFromProblem({ status: 412, reason: 'PRECONDITION_FAILED' });
+  outcome.fail(outcome.begin(), error, actionFor(error));
+  assert.equal(outcome.finalError(error).outcome, 'unknown');
+});
+
+test('an expired ID waits for the open attempt', () => {
+  const outcome = new Outcome('flagged');
+  outcome.begin();
+  const metadata = { too_old: 'true' };
+  const error = errorFromProblem({ status: 409, reason: 'OUTCOME_UNKNOWN', outcome: 'unknown', metadata });
+  assert.equal(outcome.fail(outcome.begin(), error, actionFor(error)), 'wait');
+  assert.equal(outcome.canSend, false);
+});
+
 test('a failed condition of the first attempt waits for the retry', async (t) => {
   const { call, first, second, ended } = await overlap(t, set);
   first.answer(conflict);

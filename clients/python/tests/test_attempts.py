@@ -145,6 +145,10 @@ class OverlapTest(ClientTest):
         self.overlap(self.after_end(2, results(TOO_OLD, None)), results(None, TOO_OLD))
         await self.call(self.bucket.set_many, {"a": 1, "b": 2})
 
+    async def test_batch_item_that_an_earlier_attempt_rejects_waits_for_the_retry(self):
+        self.overlap(self.after_arrival(2, results(error("FORBIDDEN"))), self.after_end(1, results(None)))
+        await self.call(self.bucket.set_many, {"a": 1})
+
     async def test_batch_item_that_is_rejected_beside_an_open_attempt_is_unknown(self):
         self.overlap(hang, results(None, error("FORBIDDEN")))
         with self.assertRaises(starling.BatchError) as caught:

@@ -37,6 +37,14 @@ class CredentialsTest(ClientTest):
         self.assertEqual(self.node.sent("Authorization"), ["Bearer old"] * 3 + ["Bearer new"])
         self.assertEqual(len(logs.output), 1)
 
+    async def test_drop_that_may_be_applied_is_not_repeated_with_new_credentials(self):
+        tokens = (f"token{i}" for i in range(100))
+        self.connect(self.node.url, ca_file=self.ca, token=lambda: next(tokens))
+        self.node.script = [problem("UNAUTHENTICATED", "unknown")]
+        with self.assertRaises(starling.OutcomeUnknownError):
+            await self.call(self.db.drop_bucket, "b")
+        self.assertEqual(len(self.node.requests), 1)
+
     async def test_refusal_reads_the_token_at_once_but_a_success_does_not(self):
         self.connect(self.node.url, ca_file=self.ca, token_file=self.token)
         await self.write()
