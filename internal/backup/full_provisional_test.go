@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -26,9 +27,10 @@ import (
 func hlcAt(second int64) causal.HLC { return causal.NewHLC(second*1000+500, 0).Boundary() }
 
 // outage is a cluster of twelve nodes with backups since second 100, as the leader of one partition sees it. It
-// implements Rounds, whose partial rounds succeed.
+// implements Status, and Rounds whose partial rounds succeed.
 type outage struct {
 	Rounds
+	Status
 	t    *testing.T
 	doc  *pb.ClusterDocument
 	full *fullBackupRunner
@@ -37,17 +39,22 @@ type outage struct {
 	owners, fallbacks, distant []ring.NodeID // the distant nodes take no part in the partition's rounds
 	silent                     []ring.NodeID
 	assignedEpoch              uint64
+	numRounds                  int
 }
 
 const ownersLowWatermark = 50 // the second that a partial round reports
 
 func newOutage(t *testing.T) *outage {
-	store, err := storage.Open(storage.Options{Dir: "data", FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	fs, clock := vfs.NewMem(), causal.NewClock(time.Now, time.Second, 0)
+	if err := fs.MkdirAll("spool", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	store, err := storage.Open(storage.Options{Dir: "data", FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = store.Close() })
-	store.UseClock(causal.NewClock(time.Now, time.Second, 0))
+	store.UseClock(clock)
 	o := &outage{t: t, part: antientropy.GroupPartition{Group: 3}, doc: &pb.ClusterDocument{
 		Name: "test", ClusterId: []byte("0123456789abcdef"), Nodes: map[string]*pb.NodeAttributes{},
 		Buckets:   map[string]*pb.BucketEntry{},
@@ -71,6 +78,7 @@ func newOutage(t *testing.T) *outage {
 	o.silent = o.owners[1:2]
 	o.full = New(Options{
 		Config: Config{FullBackupInterval: time.Hour}, Self: o.owners[0], Store: store, Rounds: o, Now: time.Now,
+		FS: fs, Clock: clock, Members: liveMembers{}, Status: o,
 		Log: slog.New(slog.DiscardHandler), FormerWs: func([]ring.NodeID) map[uint64][]int { return nil },
 	}).fullBackups
 	o.full.provisional.load()
@@ -153,6 +161,12 @@ func (o *outage) setWatermarks(low, gcThreshold causal.HLC) {
 	}
 }
 
+func (o *outage) ClockConfirmed() bool { return true }
+
+func (o *outage) LedPartitions() []antientropy.GroupPartition {
+	return []antientropy.GroupPartition{o.part}
+}
+
 func (o *outage) MayBeUp(id ring.NodeID) bool { return !slices.Contains(o.silent, id) }
 
 func (o *outage) Assignment() antientropy.RoundAssignment {
@@ -162,6 +176,7 @@ func (o *outage) Assignment() antientropy.RoundAssignment {
 }
 
 func (o *outage) RunPartialRound(context.Context, antientropy.RoundAssignment, []ring.NodeID, causal.HLC) antientropy.PartialRound {
+	o.numRounds++
 	return antientropy.PartialRound{
 		Closed: hlcAt(200), Synchronized: map[antientropy.GroupPartition]causal.HLC{o.part: hlcAt(ownersLowWatermark)},
 	}
@@ -364,4 +379,20 @@ func TestProvisionalBackupHasTheTombstonesAfterItsLowWatermark(t *testing.T) {
 			t.Errorf("%s: the backup has the low watermark %v, want the owners' highest, %v", name, got, want)
 		}
 	}
+}
+
+// A copy fails if the replica may have lost data, so the round before it proves nothing about the next copy.
+func TestFailedProvisionalBackupNeedsAnotherRound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOutage(t)
+		o.addPlainBucket("b", 2)
+		o.setWatermarks(hlcAt(10), hlcAt(ownersLowWatermark+1))
+		o.full.archiver.started, o.full.archiver.lastUploadTime = true, time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), fullBackupRetryDelay/2)
+		defer cancel()
+		o.full.run(ctx)
+		if o.numRounds != 2 {
+			t.Errorf("got %d partial rounds, want one before the failed copy and one after it", o.numRounds)
+		}
+	})
 }
