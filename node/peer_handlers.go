@@ -123,6 +123,10 @@ func (h peerHandlers) uploadBackupObject(ctx context.Context, from ring.NodeID, 
 	return &pb.PeerReply{Body: &pb.PeerReply_UploadObject{UploadObject: &pb.UploadObjectReply{}}}, err
 }
 
+func (h peerHandlers) storeRestoredItems(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	return h.n.backup.Restorer.ServeRestoreItems(ctx, from, m)
+}
+
 func (h peerHandlers) readBackupObject(_ context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.backup.Uploader.ReadObject(from, m.GetReadObject())
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadObject{ReadObject: reply}}, err

@@ -24,7 +24,7 @@ func peerRoutes(n *Node, replicas *replica.Service) []peerRoute {
 		unaryRoute[pb.PeerRequest_Forward](serveWhenReady, h.coordinateForwarded),
 		unaryRoute[pb.PeerRequest_Turn](serveWhenReady, n.transactions.ServeTurn),
 		unaryRoute[pb.PeerRequest_WakePublisher](serveWhenReady, n.serveWakePublisher),
-		unaryRoute[pb.PeerRequest_RestoreItems](serveWhenReady, n.backup.Restorer.ServeRestoreItems),
+		unaryRoute[pb.PeerRequest_RestoreItems](serveWhenReady, h.storeRestoredItems),
 
 		// Anti-entropy, watermark rounds and rebalancing.
 		unaryRoute[pb.PeerRequest_Compare](serveWhenReady, h.runAntiEntropy),
