@@ -78,6 +78,11 @@ func (s *consumer) wantKeys(c apiCaller, want []string) *consumer {
 	c.Helper()
 	time.Sleep(3 * time.Second)
 	ok := s.poll(c)
+	// Right after the loss of a node, publishing is sometimes late by more than stallTimeout.
+	for deadline := time.Now().Add(3 * stallTimeout); ok && len(s.events) < len(want) && time.Now().Before(deadline); {
+		time.Sleep(time.Second)
+		ok = s.poll(c)
+	}
 	var got []string
 	for _, e := range s.events {
 		got = append(got, stringIn(e.Change.Keys, "k"))
