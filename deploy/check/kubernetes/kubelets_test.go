@@ -35,7 +35,8 @@ func TestKubeletsLifecycle(t *testing.T) {
 		step("scale in", 3, func() { c.mustRun(helmUpgrade + " --set replicas=3") })
 		step("rollout", 3, func() { c.upgradeImage(documentedImage) })
 		step("drain", 3, c.drainTwoMachines)
-		c.mustRun(helmUpgrade + " --wait-for-jobs --set selfHealing.enabled=true,selfHealing.delay=20s")
+		// Two pods lose their volumes below. With persistent disks, the second would wait for an operator.
+		c.mustRun(helmUpgrade + " --wait-for-jobs --set selfHealing.enabled=true,selfHealing.delay=20s,selfHealing.disks=ephemeral")
 		step("deleted volume", 3, func() {
 			c.addVolume(c.nodePods()[0].Spec.NodeName)
 			c.mustRun("kubectl delete pvc/data-starling-0 pod/starling-0") // the node that bootstrapped the cluster
