@@ -106,7 +106,7 @@ var spanBugs = []Bug{
 
 var singleItemBugs = []Bug{
 	{
-		Name: "ack-before-fsync", SwarmSeed: 23, DetectingTest: fsyncTest, SeedSchedule: 2,
+		Name: "ack-before-fsync", SwarmSeed: 23, DetectingTest: fsyncTest, SeedSchedule: 1,
 		Description: "a write is acknowledged before it is durable",
 	},
 	{
@@ -130,7 +130,7 @@ var singleItemBugs = []Bug{
 		Description: "a node's counter writer sends only its last increment",
 	},
 	{
-		Name: "count-rejected-increment", DetectingTest: dataTypesTest, TestSchedule: 3,
+		Name: "count-rejected-increment", DetectingTest: dataTypesTest, TestSchedule: 7,
 		Description: "a node's counter writer keeps a rejected increment in its total",
 	},
 	{
@@ -138,7 +138,7 @@ var singleItemBugs = []Bug{
 		Description: "a newer tombstone hides a concurrent add",
 	},
 	{
-		Name: "remove-unobserved", SwarmSeed: 7, DetectingTest: dataTypesTest, SeedSchedule: 2,
+		Name: "remove-unobserved", SwarmSeed: 7, DetectingTest: dataTypesTest, SeedSchedule: 3,
 		Description: "a remove covers adds that it has not read",
 	},
 	{
@@ -146,7 +146,7 @@ var singleItemBugs = []Bug{
 		Description: "index entries are written in a separate batch",
 	},
 	{
-		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest, SeedSchedule: 4,
+		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest, SeedSchedule: 3,
 		Description: "repair does not update index entries",
 	},
 	{
@@ -198,7 +198,7 @@ var singleItemBugs = []Bug{
 		Description: "a whole batch of hints is deleted although some were not acknowledged",
 	},
 	{
-		Name: "hint-overwrites", DetectingSeed: 2, SeedSchedule: 2,
+		Name: "hint-overwrites", DetectingSeed: 2, SeedSchedule: 1,
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
@@ -262,11 +262,11 @@ var singleItemBugs = []Bug{
 		Description: "a batch read returns the local state although another replica's digest differs",
 	},
 	{
-		Name: "token-omits-writes", SwarmSeed: 23, DetectingTest: guaranteesTest, SeedSchedule: 3,
+		Name: "token-omits-writes", SwarmSeed: 23, DetectingTest: guaranteesTest, SeedSchedule: 4,
 		Description: "a session token does not record writes, which breaks read-your-writes",
 	},
 	{
-		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 2,
+		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 7,
 		Description: "a session token does not record reads, which breaks monotonic reads",
 	},
 	{
@@ -394,11 +394,11 @@ var singleItemBugs = []Bug{
 		Description: "a linearizable read returns although the nearest majority disagrees",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 9,
+		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 8,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
-		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 2,
+		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 3,
 		Description: "a rejection is not recorded although an earlier attempt may still take effect",
 	},
 	{
@@ -439,7 +439,7 @@ var singleItemBugs = []Bug{
 	},
 	{
 		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Down",
-		SwarmSeed: 2, Checker: "exactness",
+		SwarmSeed: 2, SeedSchedule: 2, Checker: "exactness",
 		Description: "the first log segment of a new or restarted node makes all times that it spans inexact",
 	},
 	{

@@ -12,7 +12,7 @@ var schemaBugs = []Bug{
 		Description: "a schema change overwrites a schema that it has not read",
 	},
 	{
-		Name: "schema-index-unconfirmed", DetectingTest: tableSchemaTest, TestSchedule: 2,
+		Name: "schema-index-unconfirmed", DetectingTest: tableSchemaTest, TestSchedule: 1,
 		Description: "a concurrent schema change removes a table's new index",
 	},
 }
