@@ -22,7 +22,7 @@ func fetchSiblingReads(ctx context.Context, c Cluster) *client.SiblingReport {
 
 // checkSiblings names the buckets in which reads have returned siblings, most affected first. That is normal
 // for an application that merges them, which the cluster cannot know. Without such reads the check has no
-// finding, because items that nobody has read since the nodes started may still have siblings.
+// finding, because items that no client has read since the nodes started may still have siblings.
 func checkSiblings(s *clusterState) []Finding {
 	if s.siblings == nil || len(s.siblings.Buckets) == 0 {
 		return nil
