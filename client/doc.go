@@ -148,4 +148,31 @@
 //
 // Package [github.com/starling-db/starling/client/clienttest] runs a real cluster inside a test,
 // and can stop nodes and inject network partitions.
+//
+// # Files
+//
+// The first word of a file's name is its subject. These subjects make up the API:
+//
+//	client       Open and Close
+//	option       options, consistency levels and their validation
+//	error        errors, and their translation from gRPC statuses
+//	item         reads and writes of one item, and session guarantees
+//	batch        reads and writes of many items
+//	query        queries and scans
+//	index        secondary indexes
+//	datatype     counters, sets and maps
+//	transaction  transactions
+//	feed         change feeds, and waits for one item
+//	bucket       buckets and their settings
+//	auth         TLS, tokens, permissions and users' quotas
+//	backup       archives, restores, history and undo
+//	admin        cluster status, topology changes, tasks and diagnostics
+//	observe      metrics and tracing
+//
+// These carry a request to a node, and export little more than options:
+//
+//	call         the attempts of one call: retries, hedges, request IDs (start at call.go)
+//	route        the cached ring, the health of nodes, and the order in which a call tries them
+//	direct       reads that the client coordinates itself
+//	mux          the stream that carries many small requests to one node
 package client

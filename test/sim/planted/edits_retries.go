@@ -78,7 +78,7 @@ var retryEdits = []edit{
 		if planted.Is("first-attempt-never-expires") { defer func() { w.UnseenUntilMillis = 0 }() }`),
 	insertAfter("node/kv/attempt.go", "func asRetry(m *pb.Forward, hasTimedOut bool) *pb.Forward {", `if planted.Is("forwarder-omits-flag") { return m }`),
 	extendExpr("node/kv/batchwrite.go", "if w.Write.Attempt == causal.DeclaredRetry", `&& !planted.Is("batch-lookup-lasts")`),
-	insertBefore("client/attempt.go", "if h.maybeApplied {", `if planted.Is("client-omits-flag") { return pb.Attempt_ATTEMPT_FIRST }`),
+	insertBefore("client/call_attempt.go", "if h.maybeApplied {", `if planted.Is("client-omits-flag") { return pb.Attempt_ATTEMPT_FIRST }`),
 	replace("causal/merge.go", "out.Versions = inheritHistories(out, a, b)",
 		`if planted.Is("marks-released-by-age") { out.Marks = marksAfter(out.Marks, NewHLC(max(0, retryWindowStart(out.MaxHLC())), 0)) }
 		if planted.Is("full-item-drops-marks") { out.Marks = out.Marks[max(0, len(out.Marks)-MaxMarks+1):] }

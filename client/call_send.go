@@ -23,7 +23,7 @@ type attemptStatus struct {
 }
 
 // openAttempt is one request to one node. If its alarm rings, a watcher sends later attempts beside it (see
-// overlap.go). The call's retryState belongs to that watcher from the setting of the alarm until the watcher exits.
+// call_overlap.go). The call's retryState belongs to that watcher from the setting of the alarm until the watcher exits.
 type openAttempt[T any] struct {
 	attemptStatus
 	retry   *retryState
