@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import _policy as policy
 from ._call import Call, Overlap
-from ._cluster import Node
+from ._cluster import Node, Slot
 from ._credentials import Identity
 from ._exchange import Exchange, NoResponse
 from ._http import Response, encode_request
@@ -144,7 +144,7 @@ class Attempts:
             target += f"timeout={max(int(policy.node_timeout(call, expires - time) * 1000), 1)}ms"
         request = encode_request(address, call.method, target, headers, call.body)
         connection = None if new_connection else dispatcher.pool.take(address, identity.tls)
-        exchange = Exchange(address, identity.tls, request, connection)
+        exchange = Exchange(address, identity.tls, request, connection, Slot(self._cluster, node))
         # The attempt is listed before it sends a byte, so that an interrupt cannot hide it.
         self._open.append(_Attempt(self._count, node, exchange, identity, part, is_retry, expires, on_end))
         exchange.advance()

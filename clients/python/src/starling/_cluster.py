@@ -3,7 +3,7 @@
 import itertools
 import os
 from dataclasses import dataclass
-from typing import Any, Callable, Collection
+from typing import Any, Callable, Collection, NamedTuple
 from urllib.parse import urlsplit
 
 from ._http import Address
@@ -41,6 +41,7 @@ class Node:
     failed: bool = False
     failed_at: float = 0.0
     probe_at: float = 0.0
+    targets: tuple[Any, ...] = ()  # in slot 0, the results of getaddrinfo for all slots of the name
 
 
 class Cluster(PerProcess):
@@ -57,7 +58,8 @@ class Cluster(PerProcess):
         self.refresh_at = 0.0
         self.wary = False  # whether the addresses that have never answered need a probe
         self.median = 0.0  # the duration of recent successful attempts on single items
-        self.nodes = self._seeds = [Node(address) for address in dict.fromkeys(seeds)]
+        self._seeds = [Node(address) for address in dict.fromkeys(seeds)]
+        self.nodes = self._seeds  # includes the further slots of names
         self._datacenter = datacenter
         self._datacenter_missing = False
         self._durations: list[float] = []
@@ -95,12 +97,35 @@ class Cluster(PerProcess):
             address = address._replace(tls_name=member.get("tls_name", ""))
             node = new[address] = old.get(address) or Node(address)
             node.datacenter, node.alive, node.advertised = member["datacenter"], member["alive"], True
-        self.nodes = list(new.values())
+        self._set_nodes(new.values())
         found = {node.datacenter for node in self.nodes if node.datacenter is not None}
         if self._datacenter not in found and not self._datacenter_missing:
             log.warning("no node is in datacenter %r, so calls use those in %s",
                         self._datacenter, sorted(found))
         self._datacenter_missing = self._datacenter not in found
+
+    def _set_nodes(self, hosts: Collection[Node]) -> None:
+        """Give each host a slot for each of its IP addresses. A slot fails and recovers like any address."""
+        old, nodes = {node.address: node for node in self.nodes}, list(hosts)
+        for host in hosts:
+            for slot in range(1, len(host.targets)):
+                address = host.address._replace(slot=slot)
+                nodes.append(node := old.get(address) or Node(address))
+                if host.advertised:
+                    node.datacenter, node.alive, node.advertised = host.datacenter, host.alive, True
+        self.nodes, self._rank_at = nodes, 0.0
+
+    def learn_targets(self, address: Address, found: list[Any]) -> list[Any]:
+        """Apply the lookup of a name, and return its IP addresses in the order for the address's slot."""
+        hosts = {node.address: node for node in self.nodes if not node.address.slot}
+        if not (host := hosts.get(address._replace(slot=0))):
+            return found  # the node has left the cluster
+        # Resolvers shuffle their answers, but a slot's health is that of one IP address.
+        targets = list(dict.fromkeys([target for target in host.targets if target in found] + found))
+        host.targets = tuple(targets)
+        self._set_nodes(hosts.values())
+        start = address.slot % len(targets)
+        return targets[start:] + targets[:start]
 
     def next_node(self, now: float) -> Node:
         """Spread first attempts over the healthy nodes of the local datacenter, if there are any."""
@@ -108,7 +133,7 @@ class Cluster(PerProcess):
             self._rank_at = now + 1
             direct = any(node.advertised and node.has_answered for node in self.nodes)
             ranks = {node: (node.failed, *self._distance(node), self.wary and not node.has_answered,
-                            direct and not node.advertised) for node in self.nodes}
+                            direct and not node.advertised, node.address.slot) for node in self.nodes}
             best = min(ranks.values())
             self._preferred = [node for node, rank in ranks.items() if rank == best]
         preferred = self._preferred
@@ -119,7 +144,8 @@ class Cluster(PerProcess):
         nodes = self.nodes
         start = next(self._rotation) % len(nodes) if self.known else 0
         nodes = [node for node in nodes[start:] + nodes[:start] if node not in excluded]
-        nodes.sort(key=lambda node: (cost(node), *self._distance(node), not node.has_answered))
+        # The slot only breaks ties. A name's further IP addresses often lead to the same node as its first.
+        nodes.sort(key=lambda n: (cost(n), *self._distance(n), not n.has_answered, n.address.slot))
         return nodes[0] if nodes else None
 
     def _distance(self, node: Node) -> tuple[bool, bool]:
@@ -136,7 +162,7 @@ class Cluster(PerProcess):
             node.has_answered, self._rank_at = True, 0.0
         if node.failed and asked > node.failed_at:
             node.failed, self._rank_at = False, 0.0
-            log.info("address %s answers again", node.address)
+            log.info("address %s answers again", self._describe(node.address))
 
     def mark_failed(self, node: Node, reason: str, now: float) -> None:
         node.failed_at = now
@@ -145,4 +171,24 @@ class Cluster(PerProcess):
             self.wary, self._rank_at = True, 0.0
             self.refresh_at = min(self.refresh_at, now + PROBE_SECONDS)
             log.warning("address %s failed (%s); calls prefer the others until it answers",
-                        node.address, reason)
+                        self._describe(node.address), reason)
+
+    def _describe(self, address: Address) -> str:
+        for host in self.nodes:
+            if host.address == address._replace(slot=0) and len(targets := host.targets) > 1:
+                return f"{address} at {targets[address.slot % len(targets)][4][0]}"
+        return str(address)
+
+
+class Slot(NamedTuple):
+    """Guides a new connection to a node whose host is a name. See _exchange.Guide."""
+
+    cluster: Cluster
+    node: Node
+
+    def order(self, targets: list[Any]) -> list[Any]:
+        return self.cluster.learn_targets(self.node.address, targets)
+
+    def skip_silent(self, now: float) -> None:
+        # The attempt may still succeed at another IP address, but each new connection would wait again.
+        self.cluster.mark_failed(self.node, "silence", now)

@@ -8,7 +8,7 @@ import os
 import socket
 import ssl
 import sys
-from typing import Any, Generator, NamedTuple
+from typing import Any, Generator, NamedTuple, Protocol
 
 from ._http import Address, Response, ResponseParser
 from ._pool import WOULD_BLOCK, Connection
@@ -33,6 +33,16 @@ class NoResponse(NamedTuple):
     tls_failed: bool = False
 
 
+class Guide(Protocol):
+    """Chooses among the IP addresses of a name."""
+
+    def order(self, targets: list[Any]) -> list[Any]:
+        """Return the results of getaddrinfo in the order in which to try them."""
+
+    def skip_silent(self, now: float) -> None:
+        """Note that an IP address has not accepted the connection in time."""
+
+
 class Exchange:
     """A state machine that never blocks.
 
@@ -50,7 +60,9 @@ class Exchange:
 
     def __init__(
         self, address: Address, tls: ssl.SSLContext | None, request: bytes, connection: Connection | None,
+        guide: Guide | None = None,
     ) -> None:
+        self._guide = guide
         self.started = self.progress_at = self.sent_at = now()
         self.parser = ResponseParser()
         self._unacknowledged = 0
@@ -98,7 +110,7 @@ class Exchange:
         self.result = Response(parser.status, parser.headers, parser.take_body())
 
     def _resolve(self, address: Address) -> Generator[None, None, list[Any]]:
-        host, port, _ = address
+        host, port = address.host, address.port
         with contextlib.suppress(socket.gaierror):
             return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
         found: list[list[Any] | OSError] = []
@@ -125,7 +137,7 @@ class Exchange:
         ours.close()
         if isinstance(found[0], OSError):
             raise found[0]
-        return found[0]
+        return self._guide.order(found[0]) if self._guide else found[0]
 
     def _connect(self, targets: list[Any]) -> Generator[None, None, None]:
         """Connect to one of a name's IP addresses. Silent ones take turns, for longer each time."""
@@ -137,6 +149,8 @@ class Exchange:
                 if (yield from self._connect_to(target[0], target[4])):
                     self.wake_at, self.progress_at = math.inf, now()
                     return
+                if self._guide:
+                    self._guide.skip_silent(now())
                 targets.append(target)
                 patience *= 2
             except OSError:

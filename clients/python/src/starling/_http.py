@@ -15,6 +15,7 @@ class Address(NamedTuple):
     host: str
     port: int
     tls_name: str = ""  # the name in the node's certificate, if it is not the host
+    slot: int = 0  # which of the host's IP addresses a connection tries first
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"

@@ -7,7 +7,7 @@ them while it waits for its own response, and returns the unfinished ones for th
 import contextlib
 from typing import NamedTuple
 
-from ._cluster import PROBE_SECONDS, Cluster, Node
+from ._cluster import PROBE_SECONDS, Cluster, Node, Slot
 from ._credentials import Credentials
 from ._exchange import Exchange
 from ._http import Response, encode_request
@@ -83,7 +83,7 @@ class Probes(PerProcess):
         if token:
             headers["Authorization"] = "Bearer " + token
         request = encode_request(node.address, "GET", "/v1/cluster", headers, None)
-        return Probe(node, Exchange(node.address, tls, request, None))
+        return Probe(node, Exchange(node.address, tls, request, None, Slot(self._cluster, node)))
 
     def advance(self, probes: list[Probe]) -> list[Probe]:
         """Advance probes without blocking, and return the unfinished ones."""
