@@ -5,12 +5,13 @@ const { performance } = require('node:perf_hooks');
 const { ClusterClock } = require('./clock.js');
 const { Credentials } = require('./credentials.js');
 const { publish } = require('./diagnostics.js');
-const { Endpoint } = require('./endpoint.js');
 const { expected, StarlingError, TimeoutError } = require('./errors.js');
 const { Exchange } = require('./exchange.js');
+const { Host } = require('./host.js');
 const { blamesAddress } = require('./retry.js');
 const { Scope } = require('./scope.js');
 
+/** @typedef {import('./endpoint.js').Endpoint} Endpoint */
 /** @typedef {{address: string, datacenter: string, alive: boolean, tls_name?: string}} Member */
 
 const REFRESH_INTERVAL_MS = 30_000;
@@ -27,10 +28,18 @@ function parseSeed(address) {
   throw new TypeError('an address must have the form http://HOST:PORT or https://HOST:PORT');
 }
 
+/** @param {Endpoint} endpoint */
+const describe = ({ origin, ip }) => (ip ? { address: origin, ip } : { address: origin });
+
 class Cluster {
   clock = new ClusterClock();
   /** @type {import('./scope.js').Lifetime} */
   lifetime = { closed: false, callbacks: new Set() };
+  /** @type {Endpoint[]} The slots of all hosts. */
+  endpoints = [];
+  /** @type {Host[]} */
+  #hosts = [];
+  /** The seeds always remain, because the advertised addresses may be unreachable from here. */
   #seeds;
   #protocol;
   #servername;
@@ -58,9 +67,26 @@ class Cluster {
     this.#id = clusterId;
     this.#datacenter = datacenter;
     this.#discover = discover;
-    this.#seeds = urls.map((url) => new Endpoint(url, this.#servername));
-    /** The seeds always remain, because the advertised addresses may be unreachable from here. */
-    this.endpoints = this.#seeds;
+    this.#seeds = urls.map((url) => this.#newHost(url, this.#servername));
+    this.#setHosts(this.#seeds);
+  }
+
+  /** @param {URL} url @param {string | undefined} servername @returns {Host} */
+  #newHost(url, servername) {
+    return new Host(url, servername, {
+      onResize: () => this.#setHosts(this.#hosts),
+      onSilence: (endpoint) => this.noteFailure(endpoint, 'SILENT'),
+    });
+  }
+
+  /** @param {Host[]} hosts */
+  #setHosts(hosts) {
+    const endpoints = hosts.flatMap((host) => host.endpoints);
+    for (const endpoint of this.endpoints) {
+      if (!endpoints.includes(endpoint)) endpoint.retireConnections();
+    }
+    this.#hosts = hosts;
+    this.endpoints = endpoints;
   }
 
   close() {
@@ -93,8 +119,9 @@ class Cluster {
   }
 
   /** @param {Endpoint} endpoint @param {boolean} cautious */
-  #rank({ down, hasAnswered, member }, cautious) {
-    const penalty = (down ? 8 : 0) + (cautious && !hasAnswered ? 4 : 0);
+  #rank({ down, hasAnswered, member, slot }, cautious) {
+    // The slot only breaks ties. A name's further IP addresses often lead to the same node as its first.
+    const penalty = (down ? 8 : 0) + (cautious && !hasAnswered ? 4 : 0) + slot / (slot + 1);
     if (!member) return penalty + 2;
     if (!member.alive) return penalty + 3;
     return penalty + (member.datacenter === this.#datacenter ? 0 : 1);
@@ -119,11 +146,11 @@ class Cluster {
    * @param {Endpoint} endpoint
    * @param {number} askedAt When an attempt began. One from before a failure does not show a recovery.
    */
-  noteAnswer(endpoint, askedAt = Infinity) {
+  noteAnswer(endpoint, askedAt) {
     endpoint.hasAnswered = true;
     if (endpoint.down && askedAt > endpoint.failedAt) {
       endpoint.down = false;
-      publish({ event: 'address-recovered', address: endpoint.origin });
+      publish({ event: 'address-recovered', ...describe(endpoint) });
     }
     if (this.#refreshAt === Infinity) return;
     const now = performance.now();
@@ -150,7 +177,7 @@ class Cluster {
     if (endpoint.down) return;
     endpoint.down = true;
     endpoint.probedAt = endpoint.failedAt;
-    publish({ event: 'address-failed', address: endpoint.origin, reason });
+    publish({ event: 'address-failed', ...describe(endpoint), reason });
     if (this.#refreshAt === Infinity) return;
     this.#refreshAt = Math.min(this.#refreshAt, endpoint.failedAt + PROBE_INTERVAL_MS);
     // If a firewall hides all advertised addresses, calls should not have to wait for each one.
@@ -162,10 +189,13 @@ class Cluster {
   /** @param {Endpoint} endpoint */
   async #probe(endpoint) {
     const askedAt = endpoint.probedAt = performance.now();
+    // An idle connection may lead to another of the name's IP addresses, and would prove nothing about this one.
+    if (endpoint.down && endpoint.ip) endpoint.closeIdleConnections();
     try {
       const scope = new Scope(this.lifetime, PROBE_INTERVAL_MS, undefined, true);
       this.learn(await this.#fetchView(endpoint, scope), askedAt);
-      this.noteAnswer(endpoint);
+      // A probe that had to skip its IP address has marked the slot as failed again.
+      this.noteAnswer(endpoint, endpoint.ip ? askedAt : Infinity);
     } catch (caught) {
       const reason = caught instanceof StarlingError ? caught.reason : 'UNEXPECTED_RESPONSE';
       if (!this.lifetime.closed) this.noteFailure(endpoint, reason);
@@ -216,23 +246,20 @@ class Cluster {
 
   /** @param {Member[]} members */
   #setMembers(members) {
-    const endpoints = new Set(this.#seeds);
+    const hosts = new Set(this.#seeds);
     for (const seed of this.#seeds) seed.member = undefined;
     for (const member of members) {
       const address = `${this.#protocol}//${member.address}`;
       if (!URL.canParse(address)) continue;
       const url = new URL(address);
       // An address can pass to a node with another name, as a pod's does.
-      const endpoint = this.#seeds.find((seed) => seed.origin === url.origin)
-        ?? this.endpoints.find((known) => known.origin === url.origin && known.member?.tls_name === member.tls_name)
-        ?? new Endpoint(url, member.tls_name ?? this.#servername);
-      endpoint.member = member;
-      endpoints.add(endpoint);
+      const host = this.#seeds.find((seed) => seed.origin === url.origin)
+        ?? this.#hosts.find((known) => known.origin === url.origin && known.member?.tls_name === member.tls_name)
+        ?? this.#newHost(url, member.tls_name ?? this.#servername);
+      host.member = member;
+      hosts.add(host);
     }
-    for (const endpoint of this.endpoints) {
-      if (!endpoints.has(endpoint)) endpoint.retireConnections();
-    }
-    this.endpoints = [...endpoints];
+    this.#setHosts([...hosts]);
   }
 }
 

@@ -23,7 +23,8 @@ const { validateHeaderName, validateHeaderValue } = require('node:http');
 /**
  * A message on the diagnostics channel `starling-db`.
  * @typedef {({event: 'retry' | 'failover', previousAddress: string, reason: string} & AttemptInfo) |
- *   {event: 'address-failed', address: string, reason: string} | {event: 'address-recovered', address: string} |
+ *   {event: 'address-failed', address: string, ip?: string, reason: string} |
+ *   {event: 'address-recovered', address: string, ip?: string} |
  *   {event: 'unknown-datacenter', datacenter: string, known: string[]} |
  *   {event: 'reload-failed', files: string[], reason: string} | {event: 'hook-failed', error: unknown}} Diagnostic
  */

@@ -9,7 +9,18 @@ const MAX_HEADER_BYTES = 1 << 20;
 // Firewalls and load balancers forget idle connections, often without telling either end.
 const IDLE_TIMEOUT_MS = 30_000;
 
+/**
+ * Chooses among the IP addresses of a name. `onSilence` reports that one has not accepted a connection in time.
+ * @typedef {object} Guide
+ * @property {(name: string, options: import('node:dns').LookupOptions, callback: Function) => void} lookup
+ * @property {() => void} onSilence
+ */
+
 class Endpoint {
+  /** Which of the host's IP addresses a connection tries first. */
+  slot = 0;
+  /** @type {string | undefined} That IP address, if the host has several. */
+  ip;
   /** The address failed, and has not answered a later request. */
   down = false;
   hasAnswered = false;
@@ -26,9 +37,14 @@ class Endpoint {
   #host;
   #port;
   #servername;
+  #guide;
 
-  /** @param {URL} url @param {string} [servername] The name to verify instead of the host. */
-  constructor(url, servername) {
+  /**
+   * @param {URL} url @param {string | undefined} servername The name to verify instead of the host.
+   * @param {Guide} guide
+   */
+  constructor(url, servername, guide) {
+    this.#guide = guide;
     this.origin = url.origin;
     this.secure = url.protocol === 'https:';
     this.#host = url.hostname.replace(/^\[|\]$/g, '');
@@ -56,14 +72,22 @@ class Endpoint {
     // Both an agent's connections and its cached TLS sessions carry the former certificate.
     if (secureContext !== this.#context) this.retireConnections();
     this.#context = secureContext;
-    this.#agent ??= this.secure
+    this.#agent ??= guided(this.#guide, this.secure
       ? new https.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS, secureContext, servername: this.#servername })
-      : new http.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS });
+      : new http.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS }));
     return (this.secure ? https : http).request({
       agent: this.#agent, host: this.#host, port: this.#port, maxHeaderSize: MAX_HEADER_BYTES,
       method, path: url, headers,
     });
   }
+}
+
+/** @param {Guide} guide @param {any} agent @returns {http.Agent} */
+function guided({ lookup, onSilence }, agent) {
+  const connect = agent.createConnection.bind(agent);
+  agent.createConnection = (/** @type {object} */ options) =>
+    connect({ ...options, lookup }).once('connectionAttemptTimeout', onSilence);
+  return agent;
 }
 
 module.exports = { Endpoint };

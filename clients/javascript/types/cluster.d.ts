@@ -1,3 +1,4 @@
+export type Endpoint = import('./endpoint.js').Endpoint;
 export type Member = {
     address: string;
     datacenter: string;
@@ -10,9 +11,9 @@ export class Cluster {
     clock: ClusterClock;
     /** @type {import('./scope.js').Lifetime} */
     lifetime: import('./scope.js').Lifetime;
-    credentials: Credentials;
-    /** The seeds always remain, because the advertised addresses may be unreachable from here. */
+    /** @type {Endpoint[]} The slots of all hosts. */
     endpoints: Endpoint[];
+    credentials: Credentials;
     close(): void;
     /**
      * Rotates among the best endpoints.
@@ -22,7 +23,7 @@ export class Cluster {
     pick(avoided: Endpoint[], { isRetry, once }: {
         isRetry: boolean;
         once: boolean;
-    }): Endpoint;
+    }): import("./endpoint.js").Endpoint;
     /**
      * Starts one exchange. It takes ownership of the message's headers.
      * @param {Endpoint} endpoint @param {import('./exchange.js').Message & {headers: Record<string, string>}} message
@@ -36,7 +37,7 @@ export class Cluster {
      * @param {Endpoint} endpoint
      * @param {number} askedAt When an attempt began. One from before a failure does not show a recovery.
      */
-    noteAnswer(endpoint: Endpoint, askedAt?: number): void;
+    noteAnswer(endpoint: Endpoint, askedAt: number): void;
     /** @param {Endpoint} endpoint @param {StarlingError} error @param {number} askedAt */
     noteError(endpoint: Endpoint, error: StarlingError, askedAt: number): void;
     /** @param {Endpoint} endpoint @param {string} reason */
@@ -50,6 +51,5 @@ export class Cluster {
 }
 import { ClusterClock } from "./clock.js";
 import { Credentials } from "./credentials.js";
-import { Endpoint } from "./endpoint.js";
 import { Exchange } from "./exchange.js";
 import { StarlingError } from "./errors.js";

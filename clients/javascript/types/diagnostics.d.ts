@@ -38,10 +38,12 @@ export type Diagnostic = ({
 } & AttemptInfo) | {
     event: 'address-failed';
     address: string;
+    ip?: string;
     reason: string;
 } | {
     event: 'address-recovered';
     address: string;
+    ip?: string;
 } | {
     event: 'unknown-datacenter';
     datacenter: string;

@@ -1,8 +1,28 @@
 /// <reference types="node" />
 /// <reference types="node" />
+/**
+ * Chooses among the IP addresses of a name. `onSilence` reports that one has not accepted a connection in time.
+ */
+export type Guide = {
+    lookup: (name: string, options: import('node:dns').LookupOptions, callback: Function) => void;
+    onSilence: () => void;
+};
+/**
+ * Chooses among the IP addresses of a name. `onSilence` reports that one has not accepted a connection in time.
+ * @typedef {object} Guide
+ * @property {(name: string, options: import('node:dns').LookupOptions, callback: Function) => void} lookup
+ * @property {() => void} onSilence
+ */
 export class Endpoint {
-    /** @param {URL} url @param {string} [servername] The name to verify instead of the host. */
-    constructor(url: URL, servername?: string | undefined);
+    /**
+     * @param {URL} url @param {string | undefined} servername The name to verify instead of the host.
+     * @param {Guide} guide
+     */
+    constructor(url: URL, servername: string | undefined, guide: Guide);
+    /** Which of the host's IP addresses a connection tries first. */
+    slot: number;
+    /** @type {string | undefined} That IP address, if the host has several. */
+    ip: string | undefined;
     /** The address failed, and has not answered a later request. */
     down: boolean;
     hasAnswered: boolean;
