@@ -257,7 +257,8 @@ components:
       schema: {type: string, enum: [first, retry]}
       description: >-
         Send retry if an earlier request with the same ID may have taken effect, and otherwise first. By
-        default, an ID counts as a retry once it is 50 ms old, or 1 s in a batch.
+        default, an ID counts as a retry once it is 50 ms old. In a batch, the limit is 1 s unless the
+        bucket's conflict policy is `lww`.
     session: &session
       name: Starling-Session
       in: header

@@ -16,8 +16,8 @@ const (
 	// maxFreshIDAge is the age up to which a request ID counts as a first attempt if the client does not say.
 	// It is below the shortest timeout of the Go client.
 	maxFreshIDAge = 50 * time.Millisecond
-	// maxFreshBatchAge is the equivalent for a batch, which takes longer to build and send. It also limits the
-	// time for which a declared first attempt is assumed to be the only one.
+	// maxFreshBatchAge is the equivalent for a batch, which takes longer to build and send, except under
+	// last-write-wins. It also limits the time for which a declared first attempt is assumed to be the only one.
 	maxFreshBatchAge = time.Second
 )
 
@@ -35,8 +35,10 @@ func checkAttempt(attempt pb.Attempt, requestID []byte) (pb.Attempt, error) {
 }
 
 // attemptInBatch returns the attempt field for an item of a batch that arrived at the given time.
-func attemptInBatch(attempt pb.Attempt, requestID []byte, arrival time.Time) pb.Attempt {
-	if attempt == pb.Attempt_ATTEMPT_UNSPECIFIED && len(requestID) > 0 {
+func attemptInBatch(policy causal.Policy, attempt pb.Attempt, requestID []byte, arrival time.Time) pb.Attempt {
+	// Under last-write-wins, a late first attempt is refused unless a majority of the owners answers, and its client
+	// must send a new request ID. Only a client that declares its attempts knows that this is safe.
+	if policy != causal.LastWriteWins && attempt == pb.Attempt_ATTEMPT_UNSPECIFIED && len(requestID) > 0 {
 		if id, err := causal.ParseRequestID(requestID); err == nil && idAge(id, arrival) <= maxFreshBatchAge {
 			return pb.Attempt_ATTEMPT_FIRST
 		}

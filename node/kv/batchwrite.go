@@ -110,6 +110,7 @@ func itemStatus(err error, nodeName func(ring.NodeID) string) *spb.Status {
 type writeBatch struct {
 	s       *Service
 	arrival time.Time
+	policy  causal.Policy // of the bucket, if it exists
 	// sharedSettings holds the settings that all items share. It is nil if the request's bucket or options
 	// rule out PutBatch.
 	sharedSettings *write
@@ -146,13 +147,15 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 		s: s, arrival: s.clock.WallTime(), outcomes: make([]writeOutcome, n),
 		writes: make([]coordinator.BatchWrite, 0, n), requestIndexes: make([]int, 0, n),
 	}
-	if n == 0 || o.GetExplain() {
+	if n == 0 {
 		return b, nil
 	}
-	found, err := s.buckets.Bucket(ctx, bucket)
-	if err == nil && found.Policy != causal.Linear && found.Policy != causal.Counter {
-		// On error, sharedSettings stays nil and each item reports the error.
-		b.sharedSettings, _ = s.newWriteFromOptions(found, o)
+	// After either error, sharedSettings stays nil and each item reports the error.
+	if found, err := s.buckets.Bucket(ctx, bucket); err == nil {
+		b.policy = found.Policy
+		if !o.GetExplain() && b.policy != causal.Linear && b.policy != causal.Counter {
+			b.sharedSettings, _ = s.newWriteFromOptions(found, o)
+		}
 	}
 	return b, nil
 }
@@ -165,7 +168,7 @@ type batchItem interface {
 }
 
 func (b *writeBatch) attemptOf(item batchItem) pb.Attempt {
-	return attemptInBatch(item.GetAttempt(), item.GetRequestId(), b.arrival)
+	return attemptInBatch(b.policy, item.GetAttempt(), item.GetRequestId(), b.arrival)
 }
 
 // addPut queues the put at index i of the request for PutBatch. It skips a put that is invalid or
@@ -202,15 +205,14 @@ func (b *writeBatch) add(ctx context.Context, i int, item batchItem, token []byt
 	if err != nil || b.s.parseContextAndRequestID(&w, token, requestID) != nil {
 		return
 	}
-	policy := b.sharedSettings.bucket.Policy
-	b.s.classifyAttempt(ctx, policy, &w.Write, attempt)
+	b.s.classifyAttempt(ctx, b.policy, &w.Write, attempt)
 	if len(item.GetRequestId()) == 0 {
 		w.Write.TimeoutMillis = 0 // the client cannot retry with this ID
 	}
 	// Last-write-wins needs no marks, so the read that resolves a wildcard can also serve as the lookup: the write
 	// stays in the batch if a quorum agrees on an older version. That read would replace a given context.
 	needsLookup := w.Write.Attempt != causal.FirstAttempt || expiresSoon(&w.Write, b.arrival)
-	if needsLookup && (len(token) > 0 || policy != causal.LastWriteWins) {
+	if needsLookup && (len(token) > 0 || b.policy != causal.LastWriteWins) {
 		return
 	}
 	if wildcard || needsLookup {

@@ -1,12 +1,16 @@
 package integration
 
 import (
+	"crypto/rand"
+	"fmt"
 	"strconv"
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // newClusterWithOneOwner creates the last-write-wins bucket b, and stops two owners of the partition k. The
@@ -50,6 +54,61 @@ func TestSloppyBatchOutlastsItsRequestIDs(t *testing.T) {
 		}
 		for _, outcome := range db.BatchPut(t.Context(), "b", items, client.Timeout(5*time.Minute)) {
 			must(t, outcome.Err)
+		}
+	})
+}
+
+// A client behind a proxy does not declare its attempts, and cannot answer a refusal with a new request ID, because
+// the proxy may have repeated the request. Its batch must therefore succeed wherever its single writes would.
+func TestUndeclaredSloppyBatchIsNotRefused(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, db, owner, fallbacks := newClusterWithOneOwner(t)
+		const ms = time.Millisecond
+		for _, age := range []time.Duration{0, 49 * ms, 600 * ms, 999 * ms, 1001 * ms} {
+			for _, node := range []int{owner, fallbacks[0]} {
+				for _, explain := range []bool{false, true} { // with explain, each item takes the path of a single write
+					newID := func() []byte {
+						id, err := causal.NewRequestID(time.Now().Add(-age).UnixMilli(), rand.Reader)
+						must(t, err)
+						return id[:]
+					}
+					partition := []byte("k")
+					name := fmt.Sprintf("age %v, node %d, explain %t", age, node, explain)
+					kept := &pb.ItemKey{PartitionKey: partition, SortKey: []byte(name)}
+					deleted := &pb.ItemKey{PartitionKey: partition, SortKey: []byte(name + ", deleted")}
+					options := &pb.WriteOptions{Explain: explain}
+
+					puts, err := c.KV(node).BatchPut(t.Context(), &pb.BatchPutRequest{
+						Bucket: "b", Options: options, Items: []*pb.BatchPutItem{
+							{Key: kept, Value: []byte("first"), RequestId: newID()},
+							{Key: deleted, Value: []byte("set"), RequestId: newID(), Context: []byte("*")},
+							{Key: kept, Value: []byte("last"), RequestId: newID()},
+						},
+					})
+					must(t, err)
+					for i, result := range puts.GetResults() {
+						if result.GetError() != nil {
+							t.Errorf("%s: put %d failed: %s", name, i, result.GetError().GetMessage())
+						}
+					}
+					time.Sleep(2 * time.Second)
+					deletes, err := c.KV(node).BatchDelete(t.Context(), &pb.BatchDeleteRequest{
+						Bucket: "b", Options: options, Items: []*pb.BatchDeleteItem{{Key: deleted, RequestId: newID()}},
+					})
+					must(t, err)
+					if failure := deletes.GetResults()[0].GetError(); failure != nil {
+						t.Errorf("%s: the delete failed: %s", name, failure.GetMessage())
+					}
+
+					for key, want := range map[*pb.ItemKey]string{kept: "last", deleted: ""} {
+						got, err := db.Get(t.Context(), "b", client.NewKey("k", string(key.SortKey)))
+						must(t, err)
+						if value, _ := got.Value(); string(value) != want {
+							t.Errorf("%q has the value %q, want %q", key.SortKey, value, want)
+						}
+					}
+				}
+			}
 		}
 	})
 }
