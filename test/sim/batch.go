@@ -137,6 +137,7 @@ func (s *session) batchPut(keys []history.Key, contexts map[history.Key]causalCo
 			Attempt: s.nextAttempt(&w.op),
 		})
 	}
+	s.delayBatch()
 	ctx, cancel := context.WithTimeout(context.Background(), s.Timeout)
 	defer cancel()
 	resp, batchErr := s.c.kv(pick(s.rng, s.c.activeNodes()...)).BatchPut(ctx, req)
@@ -162,6 +163,7 @@ func (s *session) batchDelete(keys []history.Key, contexts map[history.Key]causa
 			Attempt: s.nextAttempt(&w.op),
 		})
 	}
+	s.delayBatch()
 	ctx, cancel := context.WithTimeout(context.Background(), s.Timeout)
 	defer cancel()
 	resp, batchErr := s.c.kv(pick(s.rng, s.c.activeNodes()...)).BatchDelete(ctx, req)
@@ -170,6 +172,13 @@ func (s *session) batchDelete(keys []history.Key, contexts map[history.Key]causa
 		w.response, w.err = asPutResponse(result.GetOk()), err
 	}
 	s.finishBatched(writes)
+}
+
+// delayBatch ages the request IDs of a batch, as a proxy or a slow link would.
+func (s *session) delayBatch() {
+	if s.MaxBatchDelay > 0 && oneIn(s.rng, 2) {
+		time.Sleep(between(s.rng, 0, s.MaxBatchDelay))
+	}
 }
 
 // itemResult returns the result of item i of a batch, and the error of the item or the whole batch.

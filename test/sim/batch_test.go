@@ -1,12 +1,38 @@
 package sim
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 
 	"github.com/starling-db/starling/internal/testcluster/bubble"
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/long"
 )
+
+// TestUndeclaredBatchSeeds runs random faults against a last-write-wins bucket whose batches come through a proxy.
+// The bucket's other sessions are as in any plan, so most of them declare their attempts.
+func TestUndeclaredBatchSeeds(t *testing.T) {
+	long.Test(t)
+	const bucket = "last"
+	all := runSeeds(t, *numSeedsFlag, func(p *Plan) bool { return p.hasBucket(bucket) }, func(p *Plan) {
+		p.Buckets = slices.DeleteFunc(p.Buckets, func(b Bucket) bool { return b.Policy != history.LWW && b.Name != "default" })
+		p.Sessions = slices.DeleteFunc(p.Sessions, func(s Session) bool { return s.Bucket != bucket || s.UseBatches })
+		p.addBatchSessions(p.rng("undeclared batches"))
+		p.Sessions = slices.DeleteFunc(p.Sessions, func(s Session) bool { return s.Bucket != bucket })
+		for i := range p.Sessions {
+			if s := &p.Sessions[i]; s.UseBatches {
+				s.OmitsAttempt, s.MaxBatchDelay = true, 1200*time.Millisecond
+			}
+		}
+		p.chooseClientClocks(p.rng("client clocks"))
+	})
+	minimums{
+		seeds: numSampleSeeds, judged: map[string]int{"lww": 5000}, reached: map[string]int{pathBatchWrite: 700},
+	}.check(t, all)
+}
 
 // rejectWrites returns a tap that counts batches, and makes the given nodes reject replicated
 // writes. It also blocks anti-entropy and hinted handoff.

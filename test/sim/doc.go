@@ -161,7 +161,8 @@
 // many writes as it takes to evict its request ID, so each seed of TestRetrySeeds follows one of twelve
 // scenarios at strict majorities. They strand or delay a first attempt, a forwarded write, a retry or a
 // lookup. The seed chooses the conflict policy, N, the roles of the owners, the kind of outage, and single
-// writes or batches. Reads must then return only the latest write.
+// writes or batches. Reads must then return only the latest write. TestUndeclaredBatchSeeds runs random faults
+// against a last-write-wins bucket whose batches are delayed and never declare their attempts.
 //
 // TestStrictRetries runs random faults against hot items whose sessions leave the checkers no excuse.
 // TestItemsStayDeletedAfterOutages checks deletes with the Go client and its default, sloppy quorums.

@@ -126,6 +126,8 @@ type Session struct {
 	WritesHotKey bool
 	// UseBatches makes the session send BatchGet, BatchPut and BatchDelete requests to random nodes.
 	UseBatches bool
+	// MaxBatchDelay is how long a batch of writes may wait between the creation of its request IDs and being sent.
+	MaxBatchDelay time.Duration
 	// Frames, if set, makes the session send groups of single writes at the given times.
 	Frames []Frame
 	// UseSessionToken makes the session send a session token with every request.
