@@ -53,12 +53,18 @@ func (a *openAttempt[T]) watch() {
 	}
 	// On the minority side of a partition, a would stay silent until the deadline. Only a write that may have been
 	// sent is worth that wait, because its outcome would be unknown.
-	if a.later.lacksReplicas() && (p.call.retrySafety == kindRead || a.endpoint.conn.GetState() != connectivity.Ready) {
+	if a.later.lacksReplicas() && !a.mayBeWriting() {
 		a.cancel()
 	}
 }
 
-// sendLater sends the next attempt. If its result completes the call, sendLater cancels a and returns true.
+// mayBeWriting reports whether a is a write that may have reached its node.
+func (a *openAttempt[T]) mayBeWriting() bool {
+	return a.retry.call.retrySafety != kindRead && a.endpoint.conn.GetState() == connectivity.Ready
+}
+
+// sendLater sends the next attempt. It returns true if no further attempt may start beside a, and cancels a unless
+// the call's outcome depends on it.
 func (a *openAttempt[T]) sendLater(isHedge bool) bool {
 	later := sendWithHistory(a.ctx, a.retry, a.send, attemptHistory{
 		isRepeat: true, maybeApplied: true, isHedge: isHedge,
@@ -68,6 +74,14 @@ func (a *openAttempt[T]) sendLater(isHedge bool) bool {
 	// An administrative call has no request ID, so it can fail only because a is being executed.
 	if later.failed != nil && (isHedge || a.retry.call.target.seedsFirst || !later.failed.isFinal()) {
 		return false
+	}
+	// Canceling a would make the outcome of a refused write unknown, although a can still succeed or be rejected
+	// too. A full counter takes an increment without its writer only after the rejection of every attempt.
+	if a.mayBeWriting() && (later.failed != nil || hasOnlyFinalErrors(a.retry, later.reply)) {
+		if !a.hasEnded.Load() {
+			a.retry.recordTimeout(a.endpoint, time.Since(a.start), true) // other calls avoid the node meanwhile
+		}
+		return true
 	}
 	a.cancel()
 	return true
@@ -97,6 +111,9 @@ func (a *openAttempt[T]) chooseResult(own attemptResult[T], laterMayBeApplied bo
 	switch {
 	case own.failed == nil && (a.retry.call.retrySafety == kindRead || !isRefusal(own.reply)):
 	case later.failed == nil:
+		if batch, ok := any(later.reply).(batchOfAttempt[T]); ok && own.failed == nil {
+			return attemptResult[T]{reply: batch.mergeEarlier(a.retry, own.reply)}
+		}
 		useLater = true
 	case own.failed == nil || own.failed.isFinal():
 		// An item need not record that it has refused a first attempt, so a retry can still take effect.
@@ -124,7 +141,7 @@ func (a *openAttempt[T]) discard(reply T) {
 	if stream, ok := any(reply).(interface{ close() }); ok {
 		stream.close()
 	}
-	if _, isBatch := any(reply).(interface{ hasItemError() bool }); isBatch && a.retry.call.retrySafety != kindRead {
+	if _, isBatch := any(reply).(batchOfAttempt[T]); isBatch && a.retry.call.retrySafety != kindRead {
 		a.retry.numMaybeApplied++ // some of its items may have been written
 	}
 }

@@ -83,6 +83,7 @@ func TestFailedAttemptLeavesTheOtherOpen(t *testing.T) {
 		for name, answers := range map[string][]answer{
 			"first rejected":              {soon(errRejected), late(nil), soon(errRejected)},
 			"first rejected, retry lost":  {soon(errRejected), late(errUnknown), soon(nil)},
+			"retry rejected":              {late(nil), soon(errRejected)},
 			"retry's ID too old":          {late(nil), soon(errTooOld)},
 			"retry's node has a bad time": {late(nil), soon(rejection(pb.Reason_REASON_CLOCK_OFFSET))},
 			"retry's node lacks bucket":   {late(nil), soon(rejection(pb.Reason_REASON_UNKNOWN_BUCKET))},
@@ -154,24 +155,67 @@ func TestRefusedFirstAttemptDoesNotDecideTheCall(t *testing.T) {
 	})
 }
 
-// Each of two attempts writes one item of a batch and rejects the other, so neither item has been rejected for sure.
-func TestBatchItemThatAnotherAttemptWroteIsNotRejected(t *testing.T) {
+// An item of a batch is written if either attempt has written it, and rejected only if both have rejected it.
+func TestBatchCombinesTheAnswersOfItsAttempts(t *testing.T) {
+	errInternal := memcluster.ServerError(codes.Internal, pb.Reason_REASON_INTERNAL, "failed in the test")
+	itemErrors := [2][]error{{nil, errRejected, errRejected, errInternal}, {errRejected, nil, errRejected, errRejected}}
+	want := []error{nil, nil, client.ErrTooManySiblings, client.ErrOutcomeUnknown}
 	testOverlaps(t, func(t *testing.T, cluster *memcluster.Cluster, open func() *client.Client) {
-		c := open()
-		overlapAttempts[*pb.BatchPutRequest](cluster, soon(nil), late(nil))
-		var numReplies atomic.Int32
-		cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
-			if r, ok := reply.(*pb.BatchPutResponse); ok {
-				r.Results[numReplies.Add(1)%2].Result = &pb.BatchPutResult_Error{Error: status.Convert(errRejected).Proto()}
-			}
-			return nil
-		})
-		items := []client.PutItem{{Key: client.NewKey("k", "a")}, {Key: client.NewKey("k", "b")}}
-		for i, outcome := range c.BatchPut(t.Context(), bucket, items) {
-			if outcome.Err != nil && !errors.Is(outcome.Err, client.ErrOutcomeUnknown) {
-				t.Errorf("item %d was written, but the call reports %v", i, outcome.Err)
+		for name, answers := range map[string][]answer{"in order": {soon(nil), late(nil)}, "retry first": {late(nil), soon(nil)}} {
+			for firstReply := range itemErrors {
+				c := open()
+				overlapAttempts[*pb.BatchPutRequest](cluster, answers...)
+				var numReplies atomic.Int32
+				cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
+					if r, ok := reply.(*pb.BatchPutResponse); ok {
+						for i, err := range itemErrors[(firstReply+int(numReplies.Add(1))-1)%2] {
+							if err != nil {
+								r.Results[i].Result = &pb.BatchPutResult_Error{Error: status.Convert(err).Proto()}
+							}
+						}
+					}
+					return nil
+				})
+				var items []client.PutItem
+				for _, sort := range []string{"a", "b", "c", "d"} {
+					items = append(items, client.PutItem{Key: client.NewKey("k", sort)})
+				}
+				for i, outcome := range c.BatchPut(t.Context(), bucket, items) {
+					if !errors.Is(outcome.Err, want[i]) {
+						t.Errorf("%s, item %d: got %v, want %v", name, i, outcome.Err, want[i])
+					}
+				}
 			}
 		}
+	})
+}
+
+// An increment may leave its writer only if the full counter has rejected both attempts.
+func TestFullCounterWaitsForTheOpenAttempt(t *testing.T) {
+	testOverlaps(t, func(t *testing.T, cluster *memcluster.Cluster, open func() *client.Client) {
+		if _, _, err := open().CreateBucket(t.Context(), client.Bucket{Name: "counters", Conflict: client.ConflictCounter}); err != nil {
+			t.Fatal(err)
+		}
+		for name, tc := range map[string]struct {
+			first     answer
+			wantErr   error
+			wantValue int64
+		}{
+			"rejected":   {late(errRejected), nil, 5},
+			"applied":    {late(nil), nil, 5},
+			"reply lost": {late(errUnknown), client.ErrOutcomeUnknown, 0},
+			"frozen":     {answer{time.Minute, errUnknown}, client.ErrOutcomeUnknown, 0},
+		} {
+			counter := open().Counter("counters", client.NewKey(name, ""))
+			overlapAttempts[*pb.IncrementRequest](cluster, tc.first, soon(errRejected), soon(nil))
+			if _, err := counter.Add(t.Context(), 5); !errors.Is(err, tc.wantErr) {
+				t.Errorf("%s: got %v, want %v", name, err, tc.wantErr)
+			}
+			if got, err := counter.Value(t.Context()); got != tc.wantValue || err != nil {
+				t.Errorf("%s: the counter is %d, %v, want %d", name, got, err, tc.wantValue)
+			}
+		}
+		time.Sleep(time.Minute)
 	})
 }
 
