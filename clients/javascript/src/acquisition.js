@@ -24,12 +24,17 @@ class Acquisition {
   /** @type {Promise<Result> | undefined} The call that was still running when the caller gave up. */
   #orphan;
 
-  /** @param {Dispatcher} dispatcher @param {string} leaseUrl @param {string} url The former, with the options. */
-  constructor(dispatcher, leaseUrl, url) {
+  /**
+   * @param {Dispatcher} dispatcher @param {string} leaseUrl @param {string} url The former, with the options.
+   * @param {boolean} waits Another request follows a refusal, and finds what an open attempt has obtained.
+   */
+  constructor(dispatcher, leaseUrl, url, waits) {
     this.#dispatcher = dispatcher;
     this.#leaseUrl = leaseUrl;
     const headers = { 'idempotency-key': dispatcher.cluster.clock.newId() };
-    this.#request = { operation: 'lease.acquire', kind: 'idempotent', method: 'POST', url, headers };
+    this.#request = {
+      operation: 'lease.acquire', kind: 'idempotent', endsAtRefusal: waits, method: 'POST', url, headers,
+    };
   }
 
   /**
@@ -89,7 +94,7 @@ async function acquire(dispatcher, name, options) {
   const abortable = dispatcher.scope({ signal, timeout: Infinity });
   await dispatcher.discover(dispatcher.scope({ signal }))
     .catch((caught) => { throw Object.assign(expected(caught), { outcome: 'rejected' }); });
-  const acquisition = new Acquisition(dispatcher, base, url);
+  const acquisition = new Acquisition(dispatcher, base, url, wait > 0);
   const { outcome } = acquisition;
   let round = 0;
   do {

@@ -239,9 +239,12 @@ class Call {
 
   /** @param {Attempt} winner */
   #noteOvertaken(winner) {
-    for (const { endpoint, exchange } of this.#open) {
-      const wasSilent = exchange.progressAt <= winner.exchange.startedAt;
-      if (wasSilent && endpoint !== winner.endpoint) this.#cluster.noteFailure(endpoint, 'SILENT');
+    for (let i = this.#open.length - 1; i >= 0; i--) {
+      const { endpoint, exchange } = this.#open[i];
+      if (exchange.progressAt > winner.exchange.startedAt) continue;
+      if (endpoint !== winner.endpoint) this.#cluster.noteFailure(endpoint, 'SILENT');
+      // A refused write waits for its open attempts, but one that is still connecting has had no effect.
+      if (!exchange.sent) this.#abandon(i, 'ABANDONED');
     }
   }
 

@@ -21,18 +21,20 @@ class Outcome {
   #begun = 0;
   #open = 0;
   #newIds = 0;
-  #idRefused = false;
+  #refused = false;
   #settled = false;
   #kind;
+  #endsAtRefusal;
 
-  /** @param {import('./retry.js').Kind} kind */
-  constructor(kind) {
+  /** @param {import('./retry.js').Kind} kind @param {boolean} endsAtRefusal See Policy. */
+  constructor(kind, endsAtRefusal = false) {
     this.#kind = kind;
+    this.#endsAtRefusal = endsAtRefusal;
   }
 
-  /** After a refusal of the request ID, only the open attempts can still succeed. */
+  /** After a refusal of the latest attempt, only the open attempts can still succeed. */
   get canSend() {
-    return !this.#idRefused || this.#open === 0;
+    return !this.#refused || this.#open === 0;
   }
 
   get #uncertain() {
@@ -43,6 +45,7 @@ class Outcome {
   begin() {
     const isRetry = this.#uncertain;
     this.#open++;
+    this.#refused = false;
     return { number: ++this.#begun, isRetry };
   }
 
@@ -73,12 +76,12 @@ class Outcome {
     if (this.#uncertain) {
       // A later attempt may be the very reason for the error of an earlier one.
       if (ticket.number < this.#begun) return 'wait';
-      this.#idRefused = action === 'new-id' || Boolean(error.metadata.too_old);
+      // The open attempts decide whether the write succeeds, is rejected or has an unknown outcome.
+      this.#refused = action === 'new-id' || !this.#endsAtRefusal;
       return this.canSend ? 'fail' : 'wait';
     }
     if (action === 'fail' || !this.requestId || ++this.#newIds > MAX_NEW_IDS) return 'fail';
     this.requestId = undefined;
-    this.#idRefused = false;
     return 'new-id';
   }
 

@@ -12,6 +12,8 @@ const { caught, drop, ok, problem, serve, serveByHand } = require('./server.js')
 
 const conflict = problem(412, 'PRECONDITION_FAILED');
 const forbidden = problem(403, 'FORBIDDEN');
+const held = problem(409, 'LEASE_HELD');
+const full = problem(409, 'TOO_MANY_SIBLINGS');
 const evicted = { status: 409, reason: 'REQUEST_TOO_OLD', outcome: 'rejected', metadata: { evicted: 'true' } };
 const tooOld = problem(409, 'REQUEST_TOO_OLD', evicted);
 const written = { written: { version: 'v' } };
@@ -25,6 +27,7 @@ async function overlap(t, start, delay) {
   return { ...server, call, first, second, ended };
 }
 
+const increment = ({ bucket }) => bucket.counter('c').add(1);
 const set = ({ bucket }) => bucket.set('k', 1, { ifAbsent: true });
 
 test('no order of failures reports a rejection, or replaces the ID, while an attempt may be applied', () => {
@@ -52,6 +55,7 @@ test('no order of failures reports a rejection, or replaces the ID, while an att
       const action = outcome.fail(ticket, error, actionFor(error));
       if (atRisk()) assert.equal(outcome.requestId, 'id');
       if (action !== 'fail') continue;
+      assert.ok(open.length === 0 || (ticket.isRetry && error.status === 412), JSON.stringify(steps));
       const settled = !atRisk() || (ticket.isRetry && error.status === 412);
       assert.equal(outcome.finalError(error).outcome, settled ? 'rejected' : 'unknown', JSON.stringify(steps));
       endings.add(`${atRisk()} ${settled}`);
@@ -65,10 +69,40 @@ test('no order of failures reports a rejection, or replaces the ID, while an att
   assert.equal(endings.size, 3);
 });
 
-test('a final error of the latest attempt leaves the outcome unknown', async (t) => {
-  const { call, second } = await overlap(t, set);
+for (const [name, answer, outcome] of [['succeeds', ok(), undefined], ['is rejected', forbidden, 'rejected']]) {
+  test(`a final error of the latest attempt waits for an open attempt that ${name}`, async (t) => {
+    const { call, first, second, ended } = await overlap(t, set);
+    second.answer(forbidden);
+    await ended(2);
+    first.answer(answer);
+    assert.equal((await call).outcome, outcome);
+  });
+}
+
+test('a final error beside an attempt that stays silent leaves the outcome unknown', async (t) => {
+  const { call, second, ended, advance, attempts } = await overlap(t, set);
   second.answer(forbidden);
-  assert.equal((await call).name, 'OutcomeUnknownError');
+  await ended(2);
+  await advance(30_000);
+  await advance(30_000);
+  const error = await call;
+  assert.deepEqual([error.name, error.cause.reason, attempts.length], ['OutcomeUnknownError', 'FORBIDDEN', 2]);
+});
+
+test('an acquisition without a wait learns that the lease is held', async (t) => {
+  const { call, first, second, ended } = await overlap(t, ({ db }) => db.lease('l', () => {}, { wait: 0 }));
+  second.answer(held);
+  await ended(2);
+  first.answer(held);
+  assert.deepEqual([(await call).name, (await call).outcome], ['LeaseHeldError', 'rejected']);
+});
+
+test('an acquisition that waits asks again beside a silent attempt', async (t) => {
+  const { call, second, next } = await overlap(t, ({ db }) => db.lease('l', () => 'done'));
+  second.answer(held);
+  (await next()).answer(ok({ token: '1', valid_for_ms: 3_600_000 }));
+  (await next()).answer(ok());
+  assert.equal(await call, 'done');
 });
 
 test('a failed condition of a retry settles an open attempt', async (t) => {
@@ -78,7 +112,7 @@ test('a failed condition of a retry settles an open attempt', async (t) => {
 });
 
 test('a failed condition settles nothing if the node cannot tell that it belongs to a retry', () => {
-  const outcome = new Outcome('idempotent');
+  const outcome = new Outcome('idempotent', true);
   outcome.begin();
   const error = errorFromProblem({ status: 412, reason: 'PRECONDITION_FAILED' });
   outcome.fail(outcome.begin(), error, actionFor(error));
@@ -141,9 +175,12 @@ test('a bucket that an open attempt may have created does not count as existing'
 });
 
 test('an increment stays in the running total while an attempt may be applied', async (t) => {
-  const { call, first, second, bucket, next } = await overlap(t, (server) => server.bucket.counter('c').add(1));
+  const { call, first, second, ended, bucket, next } = await overlap(t, increment);
   assert.deepEqual([second.query.sequence, second.query.total], [first.query.sequence, '1']);
-  second.answer(problem(409, 'TOO_MANY_SIBLINGS'));
+  second.answer(full);
+  await ended(2);
+  first.answer(drop);
+  (await next()).answer(full);
   assert.equal((await call).outcome, 'unknown');
   const later = bucket.counter('c').add(10);
   const request = await next();
@@ -152,16 +189,31 @@ test('an increment stays in the running total while an attempt may be applied', 
   await later;
 });
 
+test('a full counter gets the delta after both attempts are rejected', async (t) => {
+  const { call, first, second, ended, next, attempts } = await overlap(t, increment);
+  second.answer(full);
+  await ended(2);
+  assert.equal(attempts.length, 2);
+  first.answer(full);
+  const plain = await Promise.race([next(), call]);
+  assert.deepEqual([plain.query.delta, plain.query.writer], ['1', undefined]);
+  plain.answer(ok());
+  assert.equal(await call, undefined);
+});
+
 test('a batch combines the results of overlapping attempts', async (t) => {
-  const start = ({ bucket }) => bucket.setMany([['a', 1], ['b', 2], ['c', 3]]);
-  const { call, first, second, ended } = await overlap(t, start, 30_010);
+  const start = ({ bucket }) => bucket.setMany([['a', 1], ['b', 2], ['c', 3], ['d', 4], ['e', 5]]);
+  const { call, first, second, ended, next } = await overlap(t, start, 30_010);
   assert.equal(second.body, first.body);
   const denied = { error: { status: 403, reason: 'FORBIDDEN', outcome: 'rejected' } };
-  second.answer(ok({ results: [written, { error: evicted }, denied] }));
+  second.answer(ok({ results: [written, { error: evicted }, denied, denied, denied] }));
   await ended(2);
-  first.answer(ok({ results: [denied, written, { error: { status: 504, reason: 'INTERNAL', outcome: 'unknown' } }] }));
+  const unknown = { error: { status: 504, reason: 'INTERNAL', outcome: 'unknown' } };
+  first.answer(ok({ results: [denied, written, unknown, written, denied] }));
+  (await next()).answer(ok({ results: [denied] }));
   const { results } = await call;
-  assert.deepEqual(results.map(({ value, reason }) => value?.version ?? reason.outcome), ['v', 'v', 'unknown']);
+  const outcomes = results.map(({ value, reason }) => value?.version ?? reason.outcome);
+  assert.deepEqual(outcomes, ['v', 'v', 'unknown', 'v', 'rejected']);
 });
 
 test('a batch sends a refused item with a new ID, and not as a retry', async (t) => {

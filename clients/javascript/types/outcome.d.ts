@@ -9,13 +9,13 @@ export type Ticket = {
 };
 /** What is known about one call, or about one item of a batch. */
 export class Outcome {
-    /** @param {import('./retry.js').Kind} kind */
-    constructor(kind: import('./retry.js').Kind);
+    /** @param {import('./retry.js').Kind} kind @param {boolean} endsAtRefusal See Policy. */
+    constructor(kind: import('./retry.js').Kind, endsAtRefusal?: boolean);
     /** @type {string | undefined} */
     requestId: string | undefined;
     /** An attempt has ended without a rejection. A rejected retry does not undo this. */
     maybeApplied: boolean;
-    /** After a refusal of the request ID, only the open attempts can still succeed. */
+    /** After a refusal of the latest attempt, only the open attempts can still succeed. */
     get canSend(): boolean;
     /** @returns {Ticket} */
     begin(): Ticket;

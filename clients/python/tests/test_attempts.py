@@ -103,10 +103,41 @@ class OverlapTest(ClientTest):
         await self.call(self.bucket.set, "k", 1)
         self.assertEqual(list(self.ended.items())[:2], [(2, "ABANDONED"), (1, None)])
 
-    async def test_rejection_beside_an_open_attempt_is_unknown(self):
-        self.overlap(hang, problem("FORBIDDEN"))
+    async def test_rejection_waits_for_the_success_of_an_open_attempt(self):
+        self.overlap(self.after_end(2, written), problem("FORBIDDEN"))
+        self.assertEqual((await self.call(self.bucket.set, "k", 1)).version, "v")
+
+    async def test_rejection_of_both_attempts_is_a_rejection(self):
+        self.overlap(self.after_end(2, problem("FORBIDDEN")), problem("FORBIDDEN"))
+        with self.assertRaises(starling.AuthError):
+            await self.call(self.bucket.set, "k", 1)
+
+    async def test_rejection_beside_a_lost_reply_is_unknown(self):
+        self.overlap(self.after_end(2, drop), problem("FORBIDDEN"))
         with self.assertRaises(starling.OutcomeUnknownError):
             await self.call(self.bucket.set, "k", 1)
+
+    async def test_full_counter_gets_the_delta_after_both_attempts_are_rejected(self):
+        full = problem("TOO_MANY_SIBLINGS")
+        self.overlap(self.after_end(2, lambda h: (full if "writer" in h.path else written)(h)), full)
+        await self.call(self.bucket.counter("k").add, 5)
+        self.assertEqual([r.params.get("delta") for r in self.node.requests], [None, None, "5"])
+
+    async def test_full_counter_gets_no_delta_if_the_open_attempt_counts(self):
+        self.overlap(self.after_end(2, written), problem("TOO_MANY_SIBLINGS"))
+        await self.call(self.bucket.counter("k").add, 5)
+        self.assertEqual(self.node.sent("total"), ["5", "5"])
+
+    async def test_acquire_without_a_wait_learns_that_the_lease_is_held(self):
+        self.overlap(self.after_end(2, problem("LEASE_HELD")), problem("LEASE_HELD"))
+        with self.assertRaises(starling.LeaseHeldError):
+            await self.db.lease("l", ttl=3600, wait=0)._acquire()
+
+    async def test_acquire_that_waits_asks_again_beside_a_silent_attempt(self):
+        granted = reply({"token": "ff", "valid_for_ms": 3_600_000})
+        self.overlap(lambda h: (granted if 2 in self.ended else hang)(h), problem("LEASE_HELD"))
+        await self.db.lease("l", ttl=3600)._acquire()
+        self.assertEqual(self.ended[1], "ABANDONED")
 
     async def test_failed_condition_of_an_earlier_attempt_settles_nothing(self):
         self.overlap(self.after_arrival(2, problem("PRECONDITION_FAILED")), self.after_end(1, written))
@@ -128,12 +159,12 @@ class OverlapTest(ClientTest):
         self.assertEqual(len(self.node.requests), 2)
 
     async def test_increment_of_an_open_attempt_stays_in_the_total(self):
-        self.overlap(hang, problem("FORBIDDEN"))
+        self.overlap(self.after_end(2, drop), problem("TOO_MANY_SIBLINGS"))
         with self.assertRaises(starling.OutcomeUnknownError):
             await self.call(self.bucket.counter("k").add, 1)
         self.node.script = [written]
         await self.call(self.bucket.counter("k").add, 10)
-        self.assertEqual(self.node.sent("total"), ["1", "1", "11"])
+        self.assertEqual(self.node.sent("total"), ["1", "1", "1", "11"])
 
     async def test_lease_is_dated_by_the_attempt_that_won(self):
         self.overlap(self.after_arrival(2, reply({"token": "ff", "valid_for_ms": 3_600_000})), hang)
@@ -149,8 +180,17 @@ class OverlapTest(ClientTest):
         self.overlap(self.after_arrival(2, results(error("FORBIDDEN"))), self.after_end(1, results(None)))
         await self.call(self.bucket.set_many, {"a": 1})
 
-    async def test_batch_item_that_is_rejected_beside_an_open_attempt_is_unknown(self):
-        self.overlap(hang, results(None, error("FORBIDDEN")))
+    async def test_batch_item_that_the_retry_rejects_waits_for_the_open_attempt(self):
+        denied = error("FORBIDDEN")
+        self.overlap(self.after_end(2, results(denied, None, denied)), results(None, denied, denied))
+        with self.assertRaises(starling.BatchError) as caught:
+            await self.call(self.bucket.set_many, {"a": 1, "b": 2, "c": 3})
+        self.assertEqual({key: e.outcome for key, e in caught.exception.errors.items()}, {"c": "rejected"})
+
+    async def test_batch_item_that_is_rejected_beside_a_lost_reply_is_unknown(self):
+        denied = error("FORBIDDEN")
+        first, again = results(None, denied), results(denied)
+        self.overlap(self.after_end(2, drop), lambda h: (again if 1 in self.ended else first)(h))
         with self.assertRaises(starling.BatchError) as caught:
             await self.call(self.bucket.set_many, {"a": 1, "b": 2})
         self.assertEqual({key: e.outcome for key, e in caught.exception.errors.items()}, {"b": "unknown"})
@@ -293,6 +333,17 @@ class BurstTest(ClientTest):
         _, late = await asyncio.gather(*(self.bucket.set("k", n) for n in (2, 3)), return_exceptions=True)
         self.assertIsInstance(late, starling.DeadlineError)
         self.assertEqual([r.body for r in self.node.requests], [b"1", b"2"])
+
+    async def test_waits_hold_up_neither_other_calls_nor_each_other(self):
+        self.limit(1)
+        self.node.script = [lambda h: (hang if "wait=" in h.path else written)(h)]
+        for bucket in self.db.bucket("b"), self.db.session().bucket("b"):
+            self.node.requests = []
+            waits = [asyncio.create_task(bucket.wait_for_change("k", None)) for _ in range(5)]
+            await self.until(lambda: len(self.node.requests) == len(waits))
+            await bucket.set("other", b"")
+            for wait in waits:
+                self.assertTrue(wait.cancel())
 
     async def test_renewal_skips_the_queue(self):
         self.limit(1)

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, Callable, Iterator
 
-from ._call import READ, WRITE, Call, Overlap
+from ._call import READ, WRITE, Call
 from ._http import Response
 from ._items import Items
 from ._retry import Action, Failure, outcome_unknown, problem_failure
@@ -41,9 +41,9 @@ class _BatchCall(Call):
         self.body = to_json({"items": [entry.fields for entry in self._pending]})
         return self._pending
 
-    def check(self, response: Response, part: list[Entry], overlap: Overlap) -> Failure | None:
+    def check(self, response: Response, part: list[Entry], alone: bool) -> Failure | None:
         if response.status != 200:
-            return super().check(response, part, overlap)
+            return super().check(response, part, alone)
         failures = {}
         for entry, result in list(zip(part, response.json()["results"], strict=True)):
             if "error" not in result:
@@ -53,17 +53,17 @@ class _BatchCall(Call):
                 failed = problem_failure(result["error"])
                 entry.error = failed.error
                 entry.maybe_applied |= self.kind.writes and failed.maybe_applied
-                if not self._is_final(failed, overlap):
+                if not self._is_final(failed, alone):
                     failures[entry] = failed
         self._pending = [entry for entry in self._pending if entry in failures]
         remaining = [failures[entry] for entry in self._pending]
         self._item_failure = min(remaining, key=_urgency) if remaining else None
         return self._item_failure
 
-    def _is_final(self, failed: Failure, overlap: Overlap) -> bool:
+    def _is_final(self, failed: Failure, alone: bool) -> bool:
         if failed.action is Action.FAIL:
-            return overlap.latest or overlap.alone or not self.kind.writes
-        return failed.action is Action.AWAIT_OPEN and overlap.alone
+            return alone or not self.kind.writes
+        return failed.action is Action.AWAIT_OPEN and alone
 
     def record(self, failed: Failure, part: list[Entry]) -> None:
         if failed is not self._item_failure:  # the whole request failed

@@ -78,7 +78,8 @@ class Bucket(Items[M, V]):
             if version is not None:
                 call.headers["If-None-Match"] = wire.header_value("version", f'"{version}"')
             deadline = self._dispatcher.deadline(timeout) + call.hold
-            if (await self._send_until(call, deadline)).status != unchanged:
+            # Only the final read belongs to a session, whose few places the waits would otherwise occupy.
+            if (await self._dispatcher.send(call, deadline)).status != unchanged:
                 break
         return await self._read(to_key(key), {}, self._dispatcher.deadline(timeout))
 

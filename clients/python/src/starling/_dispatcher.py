@@ -4,7 +4,7 @@ import contextlib
 from typing import Any
 
 from ._attempts import Attempts
-from ._call import READ, Call, Overlap
+from ._call import READ, Call
 from ._cluster import Cluster
 from ._credentials import Credentials
 from ._gate import Gate, Ticket
@@ -26,8 +26,8 @@ class _Discovery(Call):
     def __init__(self) -> None:
         super().__init__(READ, "GET", "/v1/cluster", operation="discover")
 
-    def check(self, response: Response, part: Any, overlap: Overlap) -> Failure | None:
-        failed = super().check(response, part, overlap)
+    def check(self, response: Response, part: Any, alone: bool) -> Failure | None:
+        failed = super().check(response, part, alone)
         if failed and failed.error.reason == "UNKNOWN_ROUTE":
             return failure("UNSUPPORTED", "the node runs release 0.5 or earlier; upgrade the cluster")
         return failed
@@ -86,7 +86,8 @@ class Dispatcher:
         """Return the response that completes the call, or raise a StarlingError."""
         ticket = Ticket(self.transport)
         try:
-            if not (call.kind.skips_queue or self._calls.enter(ticket)):
+            # Requests that the node holds would fill the queue without loading the node.
+            if not (call.kind.skips_queue or call.hold or self._calls.enter(ticket)):
                 admitted = await self._calls.wait(ticket, deadline)
                 # A call that is unlikely to finish would take the time of one that can.
                 if not admitted or deadline - now() < 2 * self.cluster.median:
