@@ -7,7 +7,7 @@ const https = require('node:https');
 // Contexts and session tokens can exceed Node's default limit of 16 KiB.
 const MAX_HEADER_BYTES = 1 << 20;
 // Firewalls and load balancers forget idle connections, often without telling either end.
-const IDLE_TIMEOUT_MS = 30_000;
+const POOL = { keepAlive: true, timeout: 30_000 };
 
 /**
  * Chooses among the IP addresses of a name. `onSilence` reports that one has not accepted a connection in time.
@@ -73,11 +73,12 @@ class Endpoint {
     if (secureContext !== this.#context) this.retireConnections();
     this.#context = secureContext;
     this.#agent ??= guided(this.#guide, this.secure
-      ? new https.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS, secureContext, servername: this.#servername })
-      : new http.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS }));
+      ? new https.Agent({ ...POOL, secureContext, servername: this.#servername, ALPNProtocols: ['http/1.1'] })
+      : new http.Agent(POOL));
     return (this.secure ? https : http).request({
       agent: this.#agent, host: this.#host, port: this.#port, maxHeaderSize: MAX_HEADER_BYTES,
-      method, path: url, headers,
+      // Without Accept-Encoding, a proxy may use any compression.
+      method, path: url, headers: { 'user-agent': 'starling-javascript', ...headers, 'accept-encoding': 'identity' },
     });
   }
 }

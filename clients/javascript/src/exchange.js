@@ -2,7 +2,8 @@
 'use strict';
 
 const { performance } = require('node:perf_hooks');
-const { errorFromProblem, StarlingError, UnavailableError } = require('./errors.js');
+const { StarlingError, UnavailableError } = require('./errors.js');
+const { interpret } = require('./response.js');
 
 /** @typedef {import('./endpoint.js').Endpoint} Endpoint */
 /**
@@ -35,6 +36,7 @@ class Exchange {
   result;
   /** The monotonic time at which a successful response began, if it has. */
   respondedAt = -Infinity;
+  #hasHead = false;
   #outgoing;
   #endpoint;
   #onChange;
@@ -56,7 +58,7 @@ class Exchange {
       }));
     }
     /** @param {Error} cause */
-    const onError = (cause) => this.fail(networkError(endpoint.origin, cause));
+    const onError = (cause) => this.fail((this.#hasHead ? networkError : headError)(endpoint.origin, cause));
     outgoing.on('error', onError).on('response', (incoming) => this.#receive(message, incoming.on('error', onError)));
     const { body } = message;
     if (body && body.length > PIECE_BYTES) {
@@ -105,7 +107,11 @@ class Exchange {
   #receive(message, incoming) {
     const [status, endpoint] = [incoming.statusCode ?? 0, this.#endpoint];
     this.progressAt = performance.now();
-    if (message.stream && status === 200) return this.#end({ status, incoming, body: Buffer.alloc(0), endpoint });
+    this.#hasHead = true;
+    if (message.stream && status === 200) {
+      const result = interpret(message, { status, incoming, body: Buffer.alloc(0), endpoint });
+      return result instanceof StarlingError ? this.fail(result) : this.#end(result);
+    }
     if (status <= 300) this.respondedAt = this.progressAt;
     /** @type {Buffer[]} */
     const chunks = [];
@@ -120,23 +126,6 @@ class Exchange {
   }
 }
 
-/** @param {Message} message @param {Reply} reply */
-function interpret(message, reply) {
-  const { status, body, incoming, endpoint: { origin } } = reply;
-  if (status === 200 || status === 304 ? message.raw : status < 300 && body.length === 0) return reply;
-  try {
-    reply.json = status === 200 && message.read ? message.read(body) : JSON.parse(body.toString());
-  } catch {
-    return proxyError(origin, status);
-  }
-  if (reply.json instanceof StarlingError) return reply.json;
-  if (status <= 300) return reply;
-  if (!incoming.headers['content-type']?.startsWith('application/problem+json') || !reply.json?.reason) {
-    return proxyError(origin, status);
-  }
-  return message.absentOk && reply.json.reason === 'NOT_FOUND' ? reply : errorFromProblem(reply.json);
-}
-
 /** @param {string} origin @param {NodeJS.ErrnoException} cause */
 function networkError(origin, cause) {
   const reason = /CERT|SSL|TLS|VERIFY|PURPOSE|EPROTO/.test(cause.code ?? '') ? 'TLS_FAILED' : 'UNREACHABLE';
@@ -144,16 +133,13 @@ function networkError(origin, cause) {
 }
 
 /**
- * Describes a response that no node has produced. Only a 4xx status proves that nothing was forwarded.
- * @param {string} origin @param {number} status
+ * Describes a failure before the headers of the response were complete.
+ * @param {string} origin @param {NodeJS.ErrnoException} cause
  */
-function proxyError(origin, status) {
-  let reason = 'UNEXPECTED_RESPONSE';
-  if (status === 429) reason = 'OVERLOADED';
-  if (status >= 500) reason = 'UNREACHABLE';
-  const outcome = status >= 400 && status < 500 ? 'rejected' : 'unknown';
-  const detail = `${origin} answered with status ${status}, but not in the format of Starling's HTTP API`;
-  return errorFromProblem({ reason, status, outcome, detail });
+function headError(origin, cause) {
+  if (!cause.code?.startsWith('HPE_')) return networkError(origin, cause);
+  const message = `the response from ${origin} is not valid HTTP/1.1; HTTP/2 and obsolete forms are not supported`;
+  return new StarlingError('UNEXPECTED_RESPONSE', message, { cause });
 }
 
 module.exports = { Exchange, networkError };

@@ -56,8 +56,8 @@ const ACTION_BY_REASON = {
   CLOCK_OFFSET: 'new-id',
 };
 
-/** @param {StarlingError} error */
-const isMisdirected = (error) => error.status === 421;
+/** @param {StarlingError} error Reports whether the address leads to no node of the cluster. */
+const isMisdirected = ({ reason, status = 0 }) => status === 421 || (reason === 'UNEXPECTED_RESPONSE' && status < 400);
 
 /** @param {StarlingError} error @returns {Action} */
 function actionFor(error) {

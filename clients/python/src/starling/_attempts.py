@@ -12,6 +12,7 @@ from ._exchange import Exchange, NoResponse
 from ._http import Response, encode_request
 from ._observe import Attempt, OnEnd, log, report_end, report_start
 from ._process import now
+from ._responses import unexpected
 from ._retry import Action, Failure, backoff, failure
 from ._transport import BodyStream
 from .errors import AuthError, DeadlineError, PreconditionError, StarlingError, WrongClusterError
@@ -142,7 +143,7 @@ class Attempts:
         target = call.target
         if not call.kind.streaming:
             target += f"timeout={max(int(policy.node_timeout(call, expires - time) * 1000), 1)}ms"
-        request = encode_request(address, call.method, target, headers, call.body)
+        request = encode_request(address, call.method, target, headers, call.body, identity.tls is not None)
         connection = None if new_connection else dispatcher.pool.take(address, identity.tls)
         exchange = Exchange(address, identity.tls, request, connection, Slot(self._cluster, node))
         # The attempt is listed before it sends a byte, so that an interrupt cannot hide it.
@@ -197,7 +198,10 @@ class Attempts:
     def _interpret(self, attempt: _Attempt, reply: Response | NoResponse) -> Response | Failure:
         node, cluster = attempt.node, self._cluster
         if isinstance(reply, NoResponse):
-            return failure(reply.reason, f"node {node.address}: {reply.detail}", attempt.exchange.sent)
+            detail, sent = f"node {node.address}: {reply.detail}", attempt.exchange.sent
+            if reply.reason == "UNEXPECTED_RESPONSE":
+                return unexpected(detail, sent)
+            return failure(reply.reason, detail, sent)
         try:
             if failed := self._call.check(reply, attempt.part, alone=len(self._open) == 1):
                 return failed
@@ -205,7 +209,7 @@ class Attempts:
                 return failure("WRONG_CLUSTER", f"node {node.address} is not in cluster {cluster.id}")
             return reply
         except (ValueError, LookupError, TypeError):
-            return failure("UNREACHABLE", f"{node.address} sent a malformed response", maybe_applied=True)
+            return unexpected(f"{node.address} answered, but not in the format of Starling's HTTP API")
 
     def _succeed(self, attempt: _Attempt, response: Response) -> None:
         call, exchange = self._call, attempt.exchange
@@ -309,6 +313,6 @@ class Attempts:
 
 def _relevance(error: StarlingError) -> int:
     """Rank the errors of a call's attempts. An answer from the right cluster explains the most."""
-    if isinstance(error, WrongClusterError):
+    if isinstance(error, WrongClusterError) or error.reason == "UNEXPECTED_RESPONSE":
         return 0
     return 1 if error.reason in ("UNREACHABLE", "TIMEOUT") else 2

@@ -42,8 +42,8 @@ class _BatchCall(Call):
         return self._pending
 
     def check(self, response: Response, part: list[Entry], alone: bool) -> Failure | None:
-        if response.status != 200:
-            return super().check(response, part, alone)
+        if failed := super().check(response, part, alone):
+            return failed
         failures = {}
         for entry, result in list(zip(part, response.json()["results"], strict=True)):
             if "error" not in result:

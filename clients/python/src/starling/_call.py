@@ -3,7 +3,8 @@
 from typing import Any, Callable, NamedTuple
 
 from ._http import Response
-from ._retry import Failure, outcome_unknown, response_failure
+from ._responses import error_failure, json_failure, stream_failure, value_failure
+from ._retry import Failure, outcome_unknown
 from ._wire import Fields, query_string
 from .errors import StarlingError
 
@@ -44,6 +45,7 @@ class Call:
     `operation` and `bucket` name the call in the log and the hook.
     """
 
+    raw = False  # a successful response holds an item's value instead of JSON
     maybe_applied = False  # by an attempt that did not succeed
     sent_at = 0.0  # the start of the attempt that succeeded
     hold = 0.0  # for how many seconds the node is asked to hold the request
@@ -70,11 +72,13 @@ class Call:
     def check(self, response: Response, part: Any, alone: bool) -> Failure | None:
         """Return None if the response completes the call. `alone` means that no other attempt is open."""
         status = response.status
-        if status < 300 or status == 300 and self.method == "GET" or status == 304 and self.hold:
-            if self.kind.writes and status in (200, 202):
-                response.json()  # a malformed reply is no acknowledgment
+        if status == 200 and self.raw:
+            return value_failure(response)
+        if status == 204 and self.method == "DELETE" or status == 304 and self.hold:
             return None
-        failed = response_failure(response)
+        if status < 300 or status == 300 and self.raw:
+            return stream_failure(response) if self.kind.streaming else json_failure(response)
+        failed = error_failure(response)
         return None if self.missing_ok and failed.error.reason == "NOT_FOUND" else failed
 
     def record(self, failed: Failure, part: Any) -> None:

@@ -112,6 +112,7 @@ def _read_token(path: Path | None) -> str:
 
 def _tls_context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=ca)
+    context.set_alpn_protocols(["http/1.1"])
     if cert:
         context.load_cert_chain(cert, key)
     return context

@@ -163,9 +163,11 @@ class _Collection(Handle[M], Generic[M, V]):
         self._path = f"{bucket._path}/{self._route}/{wire.key_segment(key)}"
 
     def _call(self, method: str, name: Name, params: wire.Fields, body: bytes | None = None) -> Call:
-        return Call(READ if method == "GET" else WRITE, method, f"{self._path}/{wire.key_segment(name)}",
+        call = Call(READ if method == "GET" else WRITE, method, f"{self._path}/{wire.key_segment(name)}",
                     params | {"encoding": "base64url"}, body, missing_ok=method != "PUT",
                     operation=f"{self._route[:-1]}_{method.lower()}", bucket=self._bucket.name)
+        call.raw = method == "GET"
+        return call
 
     @operation
     async def count(

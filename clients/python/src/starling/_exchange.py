@@ -10,7 +10,7 @@ import ssl
 import sys
 from typing import Any, Generator, NamedTuple, Protocol
 
-from ._http import Address, Response, ResponseParser
+from ._http import Address, Response, ResponseParser, UnsupportedResponse
 from ._pool import WOULD_BLOCK, Connection
 from ._process import now
 
@@ -41,6 +41,18 @@ class Guide(Protocol):
 
     def skip_silent(self, now: float) -> None:
         """Note that an IP address has not accepted the connection in time."""
+
+
+def _describe(error: OSError) -> NoResponse:
+    if isinstance(error, UnsupportedResponse):
+        return NoResponse("UNEXPECTED_RESPONSE", str(error))
+    if not isinstance(error, ssl.SSLError):
+        return NoResponse("UNREACHABLE", str(error))
+    # Python has no name for the second of these errors, so only OpenSSL's text identifies it.
+    if "wrong version number" in str(error) or "no application protocol" in str(error):
+        return NoResponse("UNEXPECTED_RESPONSE", f"the port does not speak HTTP/1.1 over TLS: {error}")
+    reason = "UNTRUSTED" if isinstance(error, ssl.SSLCertVerificationError) else "UNREACHABLE"
+    return NoResponse(reason, str(error), tls_failed=True)
 
 
 class Exchange:
@@ -74,8 +86,7 @@ class Exchange:
             try:
                 next(self._steps, None)
             except OSError as error:
-                reason = "UNTRUSTED" if isinstance(error, ssl.SSLCertVerificationError) else "UNREACHABLE"
-                self.result = NoResponse(reason, str(error), isinstance(error, ssl.SSLError))
+                self.result = _describe(error)
 
     def close(self) -> None:
         self._steps.close()

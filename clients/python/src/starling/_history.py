@@ -55,6 +55,7 @@ async def history(
     seen: set[tuple[str, ...]] = set()
     delays, deadline = backoff(), now() + timeout
     latest = ""  # the time of the last change; these whole seconds in UTC sort as text
+    farthest = 0  # the most bytes of the archive that a node has read
     while True:
         call = bucket._call(STREAM, "GET", "history", "history", key, params)
         call.slow, call.missing_ok = True, False
@@ -70,6 +71,9 @@ async def history(
                         return
                     if event == "problem":
                         failed = problem_failure(data)
+                    elif event == "progress" and data["bytes_read"] > farthest:
+                        # A stream that breaks at the same point each time must not start again forever.
+                        farthest, deadline = data["bytes_read"], now() + timeout
                     elif event in ("entry", "notice") and identity not in seen:
                         seen.add(identity)
                         if event == "notice":

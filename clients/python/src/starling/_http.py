@@ -5,10 +5,14 @@ several attempts at once, and must know when each of them last moved a byte.
 """
 
 import json
+import re
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
 _MAX_HEAD_BYTES = 1 << 20
+_VERSION = b"HTTP/1."
+_STATUS_LINE = re.compile(r"HTTP/1\.[01] [1-9][0-9][0-9]( |$)")
+_CHUNK_SIZE = re.compile(rb"([0-9A-Fa-f]{1,16})[ \t]*(;|$)")
 
 
 class Address(NamedTuple):
@@ -19,6 +23,13 @@ class Address(NamedTuple):
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class UnsupportedResponse(ConnectionError):
+    """The peer speaks another protocol, or an obsolete form of HTTP. Another attempt would fare no better."""
+
+    def __init__(self) -> None:
+        super().__init__("the response is not valid HTTP/1.1; HTTP/2 and obsolete forms are not supported")
 
 
 class Stream(Protocol):
@@ -35,21 +46,29 @@ class Response:
     headers: dict[str, str]  # with names in lower case
     body: bytes
     stream: Stream | None = None  # replaces the body if a streaming request succeeds
+    _parsed: Any = None
 
     def json(self) -> Any:
-        return json.loads(self.body)
+        if self._parsed is None:
+            self._parsed = json.loads(self.body)
+        return self._parsed
 
 
 def encode_request(
     address: Address, method: str, target: str, headers: dict[str, str], body: bytes | None,
+    secure: bool,
 ) -> bytes:
     """Encode a request, whose target and headers the caller has validated."""
-    head = f"{method} {target} HTTP/1.1\r\nHost: {address}\r\n"
+    # HAProxy compares the whole header with a host name, so the default port must be absent.
+    host = str(address).removesuffix(":443" if secure else ":80")
+    head, agent = f"{method} {target} HTTP/1.1\r\nHost: {host}\r\n", "User-Agent: starling-python\r\n"
     for name, value in headers.items():
         head += f"{name}: {value}\r\n"
+        if name.lower() == "user-agent":
+            agent = ""
     if method != "GET":
         head += f"Content-Length: {len(body or b'')}\r\n"
-    return f"{head}Accept-Encoding: identity\r\n\r\n".encode() + (body or b"")
+    return f"{head}{agent}Accept-Encoding: identity\r\n\r\n".encode() + (body or b"")
 
 
 class ResponseParser:
@@ -60,6 +79,7 @@ class ResponseParser:
     keep_alive = False
     _chunked = False
     _in_trailer = False
+    _after_chunk = False  # the line break that ends a chunk comes next
     _remaining: int | None = None  # of the body or the current chunk; None if the body ends at EOF
 
     def __init__(self) -> None:
@@ -79,10 +99,7 @@ class ResponseParser:
                 raise ConnectionError("the connection closed before the response was complete")
             self.done = True
             return
-        try:
-            self._buffer = self._parse(self._buffer + data)
-        except ValueError:
-            raise ConnectionError("the response is not valid HTTP") from None
+        self._buffer = self._parse(self._buffer + data)
         if len(self._buffer) > _MAX_HEAD_BYTES:
             raise ConnectionError("the response's headers are too large")
         if self.done and self._buffer:
@@ -93,6 +110,9 @@ class ResponseParser:
         while not self.status:
             head, complete, rest = data.partition(b"\r\n\r\n")
             if not complete:
+                # Another protocol, or lines that end without a carriage return, would never complete.
+                if not _VERSION.startswith(data[:len(_VERSION)]) or data.count(b"\n") > data.count(b"\r\n"):
+                    raise UnsupportedResponse
                 return data
             self._parse_head(head.decode("latin-1"))
             data = rest
@@ -108,21 +128,27 @@ class ResponseParser:
 
     def _parse_head(self, head: str) -> None:
         first, *lines = head.split("\r\n")
-        status = int(first[9:12])
-        if not first.startswith("HTTP/1.") or status < 100:
-            raise ValueError
-        if status < 200:
+        if not _STATUS_LINE.match(first) or head.count("\n") != len(lines):
+            raise UnsupportedResponse
+        if (status := int(first[9:12])) < 200:
             return  # an interim response precedes the real one
         headers = self.headers
         for line in lines:
-            name, _, value = line.partition(":")
-            headers[name.lower()] = value.strip()
+            name, colon, value = line.partition(":")
+            if not colon or name != name.strip():  # such as the continuation of a folded header
+                raise UnsupportedResponse
+            name = name.lower()
+            headers[name] = f"{headers[name]}, {value.strip()}" if name in headers else value.strip()
         if status in (204, 304):
             self._remaining = 0
-        elif "chunked" in headers.get("transfer-encoding", "").lower():
+        elif (coding := headers.get("transfer-encoding")) is not None:
+            if coding.lower() != "chunked" or "content-length" in headers:
+                raise UnsupportedResponse
             self._chunked, self._remaining = True, 0
-        elif "content-length" in headers:
-            self._remaining = _size(headers["content-length"], 10)
+        elif (length := headers.get("content-length")) is not None:
+            if not length.isdecimal() or len(length) > 18:
+                raise UnsupportedResponse
+            self._remaining = int(length)
         closes = first[7] == "0" or "close" in headers.get("connection", "").lower()
         self.status, self.keep_alive = status, self._remaining is not None and not closes
 
@@ -139,13 +165,11 @@ class ResponseParser:
             line, position = data[position:end], end + 2
             if self._in_trailer:
                 self.done = not line
-            elif line:  # an empty line ends the previous chunk
-                self._remaining = _size(line.partition(b";")[0], 16)
-                self._in_trailer = self._remaining == 0
+            elif self._after_chunk and not line:
+                self._after_chunk = False
+            elif not self._after_chunk and (size := _CHUNK_SIZE.match(line)):
+                self._remaining = int(size[1], 16)
+                self._after_chunk, self._in_trailer = True, self._remaining == 0
+            else:
+                raise ConnectionError("the response has a malformed chunk")
         return data[position:]
-
-
-def _size(text: str | bytes, base: int) -> int:
-    if (size := int(text, base)) < 0:
-        raise ValueError
-    return size

@@ -28,6 +28,7 @@ class Items(Handle[M], Generic[M, V]):
                     operation=operation, bucket=self.name, missing_ok=method in ("GET", "DELETE"))
         # Keys are always in base64url, which no proxy rewrites as it would "/" or "..".
         call.target += "encoding=base64url&" + (f"sort={wire.url_key(key.sort)}&" if key.sort else "")
+        call.raw = method == "GET" and route == "items" and "format" not in params
         if condition:
             params, call.headers = wire.split_condition(condition)
             call.target += wire.query_string(params)

@@ -82,7 +82,7 @@ class Probes(PerProcess):
         headers = {"Starling-Cluster": self._cluster.id or ""}
         if token:
             headers["Authorization"] = "Bearer " + token
-        request = encode_request(node.address, "GET", "/v1/cluster", headers, None)
+        request = encode_request(node.address, "GET", "/v1/cluster", headers, None, tls is not None)
         return Probe(node, Exchange(node.address, tls, request, None, Slot(self._cluster, node)))
 
     def advance(self, probes: list[Probe]) -> list[Probe]:

@@ -5,7 +5,6 @@ import random
 from typing import Iterator, NamedTuple
 
 from . import errors
-from ._http import Response
 from ._wire import Fields
 
 
@@ -47,7 +46,6 @@ _RULES: dict[str, tuple[type[errors.StarlingError], Action]] = {
          "VALUE_TOO_LARGE IDEMPOTENCY_MISMATCH", errors.InvalidArgumentError, Action.FAIL),
     ] for reason in reasons.split()
 }
-_PROXY_REASONS = {401: "UNAUTHENTICATED", 403: "FORBIDDEN", 413: "VALUE_TOO_LARGE", 429: "OVERLOADED"}
 _jitter = random.SystemRandom()
 
 
@@ -72,15 +70,6 @@ def problem_failure(problem: Fields) -> Failure:
     elif "too_old" in error.metadata:
         action = Action.AWAIT_OPEN
     return Failure(error, action, problem.get("outcome") == "unknown")
-
-
-def response_failure(response: Response) -> Failure:
-    if response.headers.get("content-type", "").startswith("application/problem+json"):
-        return problem_failure(response.json())
-    status = response.status
-    reason = "UNREACHABLE" if status >= 500 else _PROXY_REASONS.get(status, "UNEXPECTED_RESPONSE")
-    return failure(reason, f"got HTTP status {status} without a Starling error; check the URL and any proxy",
-                   maybe_applied=status // 100 != 4)
 
 
 def outcome_unknown(cause: errors.StarlingError) -> errors.OutcomeUnknownError:

@@ -45,7 +45,8 @@ def key_segment(name: Name) -> str:
 def name_segment(name: str) -> str:
     if not name:
         raise ValueError("the name of a bucket or index must not be empty")
-    return quote(name, safe="").replace(".", "%2E")
+    # A proxy's rules match the usual spelling of a dot, but it would resolve "." and ".." as directories.
+    return name.replace(".", "%2E") if name in (".", "..") else quote(name, safe="")
 
 
 def bucket_path(name: str) -> str:
