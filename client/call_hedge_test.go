@@ -29,6 +29,7 @@ type hedgeFixture struct {
 func newHedgeFixture(t *testing.T) *hedgeFixture {
 	t.Helper()
 	o := defaultOptions()
+	o.lookupHost = nil
 	o.dial = func(context.Context, string) (net.Conn, error) { return nil, errors.New("nobody is there") }
 	c := newClient(o, []string{"a", "b", "c"})
 	t.Cleanup(c.pool.close)

@@ -163,6 +163,7 @@ func (a *openAttempt[T]) recordFailure(ctx context.Context, err error, took time
 	case failed.retryActionFor(kindRead) == retryNextNode && ctx.Err() == nil:
 		// The node is unreachable or not ready. Avoid it, or every call would try it first.
 		e.markFailed(now)
+		p.client.pool.moveToNextIP(e)
 	}
 	return failed
 }

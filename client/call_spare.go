@@ -27,7 +27,7 @@ func (p *endpointPool) endpointExcept(addr string, silent []*endpoint) (*endpoin
 			return spare, nil
 		}
 	}
-	if len(p.spares[addr]) == maxSpares {
+	if len(p.spares[addr]) >= maxSpares {
 		return e, nil
 	}
 	if e, err = p.newEndpoint(addr); err == nil {

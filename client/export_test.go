@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"math"
 )
 
@@ -11,4 +12,9 @@ func (c *Client) DisableSessions() {
 			e.mux.useUnaryUntilNanos.Store(math.MaxInt64)
 		}
 	}
+}
+
+// LookUpWith replaces the resolver. It must follow [DialWith].
+func LookUpWith(lookup func(ctx context.Context, host string) ([]string, error)) Option {
+	return func(o *options) { o.lookupHost = lookup }
 }

@@ -35,8 +35,9 @@ type options struct {
 	// hedgeShare is the maximum fraction of gets that are hedged.
 	hedgeShare float64
 	dial       func(ctx context.Context, addr string) (net.Conn, error)
-	tls        *tls.Config // nil means plaintext
-	credential *credential // nil unless the client authenticates with a token
+	lookupHost func(ctx context.Context, host string) ([]string, error) // nil if dial resolves names
+	tls        *tls.Config                                              // nil means plaintext
+	credential *credential                                              // nil unless the client authenticates with a token
 	// rand supplies the random bits of request IDs.
 	rand io.Reader
 	// datacenter is the client's own datacenter.
@@ -61,6 +62,7 @@ func defaultOptions() options {
 		dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", addr)
 		},
+		lookupHost: net.DefaultResolver.LookupHost,
 	}
 }
 
@@ -69,11 +71,11 @@ func defaultOptions() options {
 func WithTLS(config *tls.Config) Option { return func(o *options) { o.tls = config } }
 
 // DialWith sets the function that opens network connections. Its addr argument has the form
-// "host:port". If dial is nil, the default TCP dialer is used.
+// "host:port", and dial resolves the host. If dial is nil, the default TCP dialer is used.
 func DialWith(dial func(ctx context.Context, addr string) (net.Conn, error)) Option {
 	return func(o *options) {
 		if dial != nil { // without a dialer, gRPC would use the proxy from the environment
-			o.dial = dial
+			o.dial, o.lookupHost = dial, nil
 		}
 	}
 }

@@ -129,7 +129,7 @@ func (d *discovery) refreshRing(ctx context.Context) error {
 		if ctx.Err() != nil {
 			break
 		}
-		t, err := d.fetchRing(ctx, addr)
+		t, err := d.fetchRingAtAnyIP(ctx, addr)
 		if err != nil {
 			if last == nil || isServerError(err) {
 				last = err
@@ -169,6 +169,8 @@ func (d *discovery) fetchRing(ctx context.Context, addr string) (*topology, erro
 	defer cancel()
 	previous := d.topology.Load()
 	sent := time.Now()
+	// Time spent on connecting is no part of the round trip. Half of it would put the clock estimate ahead.
+	ctx = context.WithValue(ctx, sentAtContextKey{}, &sent)
 	reply, err := e.clusterVerifier.fetchRingAndVerify(ctx, previous.knownEpoch())
 	if err != nil {
 		failure := newError("open", addr, status.Convert(err))
@@ -178,6 +180,10 @@ func (d *discovery) fetchRing(ctx context.Context, addr string) (*topology, erro
 		if !isServerError(failure) {
 			e.markFailed(time.Now())
 			failure.markConnectFailure()
+		}
+		// A request that the Client has canceled says nothing about the IP address.
+		if (e.hasFailed() || failure.Reason == reasonNotReady) && !errors.Is(ctx.Err(), context.Canceled) {
+			d.pool.moveToNextIP(e)
 		}
 		return nil, failure
 	}

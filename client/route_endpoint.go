@@ -32,6 +32,7 @@ const (
 // endpoint holds the connection to one node's client port and the node's health statistics.
 type endpoint struct {
 	addr              string
+	host              *hostName // nil if the Client runs inside a node
 	conn              *grpc.ClientConn
 	kv                pb.KVClient
 	cluster           pb.ClusterClient
@@ -123,11 +124,17 @@ func (p *endpointPool) getOrCreate(addr string) (*endpoint, error) {
 	return e, err
 }
 
-// newEndpoint returns an endpoint that connects on first use.
+// newEndpoint returns an endpoint that connects on first use. It takes the next slot of addr's name, so the
+// caller must hold mu until it has added the endpoint to the pool.
 func (p *endpointPool) newEndpoint(addr string) (*endpoint, error) {
 	check := &clusterVerifier{client: p.client, verifySem: make(chan struct{}, 1)}
-	e := &endpoint{addr: addr, clusterVerifier: check}
-	conn, err := connect(addr, &p.options, check, &e.mux.received, p.options.credential.dialOptions(p.client)...)
+	e, slot := &endpoint{addr: addr, host: &hostName{}, clusterVerifier: check}, 0
+	if current := p.endpoints[addr]; current != nil && current.host != nil {
+		e.host, slot = current.host, 1+len(p.spares[addr])
+	}
+	dialOpts := append(p.options.credential.dialOptions(p.client),
+		grpc.WithContextDialer(check.countDials(e.host.dialer(&p.options, slot))))
+	conn, err := connect(addr, &p.options, check, &e.mux.received, dialOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -261,7 +268,6 @@ func connect(
 	}
 	return grpc.NewClient("passthrough:///"+addr, append(dialOpts,
 		grpc.WithTransportCredentials(meteredCredentials{security, meter}),
-		grpc.WithContextDialer(verifier.countDials(o.dial)),
 		grpc.WithPerRPCCredentials(verifier),
 		grpc.WithDisableServiceConfig(),
 		// This package handles retries itself, so that it can count them, spread them across nodes

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -121,6 +122,10 @@ type clusterVerifier struct {
 // sequence number.
 type verifyCallContextKey struct{}
 
+// sentAtContextKey is a context key. Its value is a *time.Time, in which GetRequestMetadata stores when a Ring call
+// had its connection.
+type sentAtContextKey struct{}
+
 // countDials wraps a dial function so that every new connection starts unverified.
 func (k *clusterVerifier) countDials(dial func(context.Context, string) (net.Conn, error),
 ) func(context.Context, string) (net.Conn, error) {
@@ -137,6 +142,9 @@ func (*clusterVerifier) RequireTransportSecurity() bool { return false }
 func (k *clusterVerifier) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	if conn, probe := ctx.Value(verifyCallContextKey{}).(*uint64); probe {
 		*conn = k.numDials.Load()
+		if sentAt, ok := ctx.Value(sentAtContextKey{}).(*time.Time); ok {
+			*sentAt = time.Now()
+		}
 	} else if k.verifiedDialNumber.Load() != k.numDials.Load() {
 		if err := k.verify(ctx); err != nil {
 			return nil, err
