@@ -18,7 +18,9 @@ const { actionFor } = require('./retry.js');
 /** @typedef {{operation: string, url: string, kind: 'read' | 'flagged'}} Target */
 
 const MAX_ITEMS = 1000;
-const MAX_BYTES = 3 << 20; // leaves 1 MiB of a request for field names and request IDs
+const MAX_BODY_BYTES = 1_000_000; // nginx accepts 1 MiB by default, and other proxies read "1 MB" as decimal
+const EMPTY_BODY_BYTES = '{"items":[]}'.length;
+const REQUEST_ID_BYTES = ',"request_id":""'.length + 36;
 // If items fail differently, the most patient action applies to all of them.
 const STEERING = ['await-quota', 'back-off', 'new-credentials', 'next-node', 'each-node-once'];
 const MISSING_RESULT = {
@@ -28,17 +30,19 @@ const MISSING_RESULT = {
 /** @param {Fields} fields */
 const identity = (fields) => `${fields.partition_key_base64} ${fields.sort_key_base64}`;
 
-/** @param {Iterable<Entry>} entries */
+/**
+ * Splits a batch in order. An entry that exceeds the limit by itself is alone in its chunk.
+ * @param {Iterable<Entry>} entries
+ */
 function* chunks(entries) {
   let chunk = [];
-  let bytes = 0;
+  let bytes = EMPTY_BODY_BYTES;
   for (const entry of entries) {
-    const { value_base64: value = '', context = '' } = entry.fields;
-    const size = identity(entry.fields).length + value.length + context.length;
-    if (chunk.length === MAX_ITEMS || (chunk.length > 0 && bytes + size > MAX_BYTES)) {
+    const size = Buffer.byteLength(JSON.stringify(entry.fields)) + REQUEST_ID_BYTES + ','.length;
+    if (chunk.length === MAX_ITEMS || (chunk.length > 0 && bytes + size > MAX_BODY_BYTES)) {
       yield chunk;
       chunk = [];
-      bytes = 0;
+      bytes = EMPTY_BODY_BYTES;
     }
     chunk.push(entry);
     bytes += size;

@@ -15,13 +15,19 @@ const REASONS = {
   499: 'UNREACHABLE',
 };
 
+const RAISE_HEAD_LIMIT =
+  "raise the proxy's limit on URLs and headers (large_client_header_buffers in nginx, tune.bufsize in HAProxy)";
+
 /** @type {Record<number, string | undefined>} */
 const ADVICE = {
+  // nginx answers a long header in this way, and HAProxy also a long URL.
+  400: `this request wrote nothing; check the URL, and if a key or token is long, ${RAISE_HEAD_LIMIT}`,
   404: 'check that the proxy routes this host name to the nodes, without a path prefix',
   407: 'forward proxies are not supported',
-  413: "raise the proxy's limit on request bodies",
-  414: "raise the proxy's limit on URLs and headers",
-  431: "raise the proxy's limit on URLs and headers",
+  413: "this request wrote nothing; raise the proxy's limit on request bodies " +
+    '(client_max_body_size in nginx, max_size in Caddy)',
+  414: `this request wrote nothing; ${RAISE_HEAD_LIMIT}`,
+  431: `this request wrote nothing; ${RAISE_HEAD_LIMIT}`,
   ...Object.fromEntries(REDIRECTS.map((status) => [status, 'redirects are not supported, so use the final URL'])),
 };
 

@@ -12,7 +12,9 @@ from ._wire import Fields
 from .errors import BatchError, BatchOutcomeUnknownError, StarlingError
 
 _MAX_ITEMS = 1000
-_MAX_BYTES = 3 << 20  # leaves room for the field names and request IDs in a body of 4 MiB
+_MAX_BODY_BYTES = 1_000_000  # nginx accepts 1 MiB by default, and other proxies read "1 MB" as decimal
+_EMPTY_BODY_BYTES = len('{"items":[]}')
+_REQUEST_ID_BYTES = len(',"request_id":""') + 36
 
 
 @dataclass(eq=False)
@@ -92,13 +94,14 @@ def _urgency(failed: Failure) -> int:
 
 
 def _chunks(entries: list[Entry]) -> Iterator[list[Entry]]:
+    """Split a batch in order. An entry that exceeds the limit by itself is alone in its chunk."""
     chunk: list[Entry] = []
-    total = 0
+    total = _EMPTY_BODY_BYTES
     for entry in entries:
-        size = sum(map(len, entry.fields.values()))
-        if chunk and (len(chunk) == _MAX_ITEMS or total + size > _MAX_BYTES):
+        size = len(to_json(entry.fields)) + _REQUEST_ID_BYTES + len(",")
+        if chunk and (len(chunk) == _MAX_ITEMS or total + size > _MAX_BODY_BYTES):
             yield chunk
-            chunk, total = [], 0
+            chunk, total = [], _EMPTY_BODY_BYTES
         chunk.append(entry)
         total += size
     if chunk:

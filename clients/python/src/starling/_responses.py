@@ -7,11 +7,16 @@ _PROBLEM = "application/problem+json"
 _REASONS = {401: "UNAUTHENTICATED", 403: "FORBIDDEN", 408: "UNREACHABLE", 413: "VALUE_TOO_LARGE",
             429: "OVERLOADED", 499: "UNREACHABLE"}
 _REDIRECTS = 301, 302, 303, 307, 308
+_RAISE_HEAD_LIMIT = ("raise the proxy's limit on URLs and headers "
+                     "(large_client_header_buffers in nginx, tune.bufsize in HAProxy)")
 _ADVICE = {
+    # nginx answers a long header in this way, and HAProxy also a long URL.
+    400: "this request wrote nothing; check the URL, and if a key or token is long, " + _RAISE_HEAD_LIMIT,
     404: "check that the proxy routes this host name to the nodes, without a path prefix",
     407: "forward proxies are not supported",
-    413: "raise the proxy's limit on request bodies",
-    **dict.fromkeys((414, 431), "raise the proxy's limit on URLs and headers"),
+    413: "this request wrote nothing; raise the proxy's limit on request bodies "
+         "(client_max_body_size in nginx, max_size in Caddy)",
+    **dict.fromkeys((414, 431), "this request wrote nothing; " + _RAISE_HEAD_LIMIT),
     **dict.fromkeys(_REDIRECTS, "redirects are not supported, so use the final URL"),
 }
 
