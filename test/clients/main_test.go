@@ -128,6 +128,7 @@ var scenarios = []struct {
 	{"conditions", "linearizable", testConditions},
 	{"transactions", "linearizable", testTransactions},
 	{"sessions", "lww", testSessions},
+	{"long session", "lww", testLongSession},
 	{"lease", "linearizable", testLease},
 	{"canceled acquire", "linearizable", testCanceledAcquire},
 	{"history", "lww", testHistory},

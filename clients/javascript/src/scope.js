@@ -130,17 +130,27 @@ class Scope {
 
 /** Bounds the number of tasks that run at once. The others wait in order, and their deadlines bound the queue. */
 class Semaphore {
+  #size;
   #free;
   /** @type {Sleepers} */
   #sleepers = new Set();
 
   /** @param {number} size */
   constructor(size) {
-    this.#free = size;
+    this.#size = this.#free = size;
+  }
+
+  /**
+   * Admits fewer holders from now on. The current ones continue.
+   * @param {number} size
+   */
+  shrink(size) {
+    this.#free -= this.#size - size;
+    this.#size = size;
   }
 
   tryAcquire() {
-    if (this.#free === 0) return false;
+    if (this.#free <= 0) return false;
     this.#free--;
     return true;
   }
@@ -156,7 +166,7 @@ class Semaphore {
   /** Passes the slot straight to the first waiter, so that a newcomer cannot take it. */
   release() {
     const [wake] = this.#sleepers;
-    if (wake) wake(true);
+    if (wake && this.#free >= 0) wake(true);
     else this.#free++;
   }
 }

@@ -3,8 +3,11 @@
 const { wellFormed } = require('./encoding.js');
 const { Semaphore } = require('./scope.js');
 
-// Each concurrent call adds a token to the next request's header, whose size proxies limit.
+// Each concurrent call adds a token to the next request, and nginx accepts 8 KiB in a header. A token grows
+// to almost 4 KiB. The limit falls well before that, because the calls in flight still add their tokens.
 const MAX_CALLS_IN_FLIGHT = 4;
+const LONG_TOKEN_BYTES = 512;
+const MAX_CALLS_WITH_LONG_TOKENS = 2;
 const TOO_LARGE = 'too-large';
 
 class SessionState {
@@ -29,8 +32,14 @@ class SessionState {
       if (typeof received !== 'string' || received === 'new') return;
       // The new token covers those that were sent, but not those of concurrent calls.
       for (const token of sent) this.tokens.delete(token);
-      this.tokens.add(received);
+      this.add(received);
     };
+  }
+
+  /** @param {string} token */
+  add(token) {
+    this.tokens.add(token);
+    if (token.length > LONG_TOKEN_BYTES) this.slots.shrink(MAX_CALLS_WITH_LONG_TOKENS);
   }
 }
 
@@ -50,7 +59,7 @@ class Session {
   constructor(token = '') {
     const state = new SessionState();
     if (/[^!-~]/.test(wellFormed(token))) throw new TypeError('a session token must be ASCII without white space');
-    if (token) state.tokens.add(token);
+    if (token) state.add(token);
     states.set(this, state);
   }
 

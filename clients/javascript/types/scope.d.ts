@@ -43,6 +43,11 @@ export class Scope {
 export class Semaphore {
     /** @param {number} size */
     constructor(size: number);
+    /**
+     * Admits fewer holders from now on. The current ones continue.
+     * @param {number} size
+     */
+    shrink(size: number): void;
     tryAcquire(): boolean;
     /** @param {Scope} scope */
     acquire(scope: Scope): Promise<void>;

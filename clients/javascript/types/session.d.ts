@@ -20,6 +20,8 @@ export class SessionState {
      * @returns {(response: import('node:http').IncomingHttpHeaders) => void}
      */
     attach(headers: Record<string, string>): (response: import('node:http').IncomingHttpHeaders) => void;
+    /** @param {string} token */
+    add(token: string): void;
 }
 /** @param {Session} session */
 export function sessionState(session: Session): SessionState;

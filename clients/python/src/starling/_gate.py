@@ -1,5 +1,6 @@
 """A first-in, first-out semaphore for threads and tasks."""
 
+import contextlib
 import sys
 from collections import OrderedDict
 
@@ -20,8 +21,7 @@ class Gate(PerProcess):
     """Admits a limited number of calls. Each waiting entry is a caller, and leaves at its deadline.
 
     The gate has no lock, because a signal handler or a finalizer could interrupt the lock's holder. Each
-    step is one atomic operation on a container. Threads that leave at the same instant can admit one
-    call too many, which is harmless.
+    step is one atomic operation on a container.
     """
 
     def __init__(self, transport: Transport, limit: int) -> None:
@@ -36,10 +36,18 @@ class Gate(PerProcess):
     def enter(self, ticket: Ticket) -> bool:
         """Admit a call if it need not wait. Always call `leave` afterwards, whatever happens."""
         self._claim()
-        if not self._waiting and len(self._running) < self._limit or self._interrupts_a_call(ticket):
-            self._running.add(ticket)
+        if not self._waiting and self._take_place(ticket):
             return True
-        return False
+        if interrupts := self._interrupts_a_call(ticket):
+            self._running.add(ticket)
+        return interrupts
+
+    def _take_place(self, ticket: Ticket) -> bool:
+        """Add first and count afterwards, so that two threads cannot both take the last place."""
+        self._running.add(ticket)
+        if is_full := len(self._running) > self._limit:
+            self._running.discard(ticket)
+        return not is_full
 
     def _interrupts_a_call(self, ticket: Ticket) -> bool:
         """Detect a signal handler or finalizer, which must not wait for the call that it has suspended."""
@@ -60,6 +68,10 @@ class Gate(PerProcess):
             self._waiting.pop(ticket, None)
             self._admit()
 
+    def lower_limit(self, limit: int) -> None:
+        """Admit fewer calls from now on. Those that are running continue."""
+        self._limit = min(self._limit, limit)
+
     def open(self) -> None:
         """Admit all calls, now and later."""
         self._limit = sys.maxsize
@@ -72,6 +84,9 @@ class Gate(PerProcess):
                 ticket, waiter = self._waiting.popitem(last=False)
             except KeyError:
                 return
-            self._running.add(ticket)
-            if ticket.left or not waiter.wake():  # the call may have timed out since the pop
+            if not self._take_place(ticket):  # another thread was faster, so the call is first again
+                self._waiting[ticket] = waiter
+                with contextlib.suppress(KeyError):
+                    self._waiting.move_to_end(ticket, last=False)
+            elif ticket.left or not waiter.wake():  # the call may have timed out since the pop
                 self._running.discard(ticket)

@@ -6,8 +6,11 @@ from ._gate import Gate, Ticket
 from ._http import Response
 from .errors import DeadlineError
 
-# Each concurrent call adds a token to the next request, whose headers must fit through a proxy.
+# Each concurrent call adds a token to the next request, and nginx accepts 8 KiB in a header. A token grows
+# to almost 4 KiB. The limit falls well before that, because the calls in flight still add their tokens.
 _MAX_IN_FLIGHT = 4
+_LONG_TOKEN_BYTES = 512
+_MAX_IN_FLIGHT_WITH_LONG_TOKENS = 2
 # Nodes reject this marker, so the session fails instead of losing its guarantees.
 _TOO_LARGE = "too-large"
 
@@ -18,6 +21,7 @@ class SessionState:
         self._gate = Gate(dispatcher.transport, _MAX_IN_FLIGHT)
         # Each token has a key of its own, so that no call can remove one that it did not send.
         self._tokens: dict[object, str] = {object(): token} if token and token != "new" else {}
+        self._limit_calls(token or "")
 
     @property
     def token(self) -> str:
@@ -40,9 +44,14 @@ class SessionState:
         # The reply covers the tokens that were sent, but not those of concurrent calls. It is added
         # first, so that the session is complete after each step and needs no lock.
         if received != "new" and _TOO_LARGE not in sent.values():
+            self._limit_calls(received)
             self._tokens[object()] = received
             for key in sent:
                 self._tokens.pop(key, None)
+
+    def _limit_calls(self, token: str) -> None:
+        if len(token) > _LONG_TOKEN_BYTES:
+            self._gate.lower_limit(_MAX_IN_FLIGHT_WITH_LONG_TOKENS)
 
 
 def _join(tokens: dict[object, str]) -> str:
