@@ -112,6 +112,7 @@ func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (
 		}
 		return nil, err
 	}
+	r.closeIfUnhealthy(errs...)
 	meter, unprocessed := in.newMeter(), map[string][]batchWriteRequest{}
 	var processed []*itemWrite
 	for i, w := range writes {
@@ -206,6 +207,7 @@ func (r *request) batchGetItem(ctx context.Context, in *batchGetItemInput) (any,
 		return nil, err
 	}
 	errs := r.executeBatchReads(ctx, reads)
+	r.closeIfUnhealthy(errs...)
 	meter, responses, unprocessed := in.newMeter(), map[string][]json.RawMessage{}, map[string]keysAndAttributes{}
 	for name := range in.RequestItems {
 		responses[name] = []json.RawMessage{}

@@ -105,6 +105,7 @@ type response struct {
 	t      *testing.T
 	status int
 	body   string
+	closes bool // the node closes the connection
 }
 
 // do calls a DynamoDB operation. members is a format string for the JSON body without its outer
@@ -127,10 +128,10 @@ func (c apiCaller) send(method, body string, headers ...string) response {
 	}
 	reply, err := c.transport.RoundTrip(r)
 	if err != nil {
-		return response{c.T, 0, err.Error()}
+		return response{c.T, 0, err.Error(), true}
 	}
 	defer reply.Body.Close()
-	return response{c.T, reply.StatusCode, string(must(io.ReadAll(reply.Body)))}
+	return response{c.T, reply.StatusCode, string(must(io.ReadAll(reply.Body))), reply.Close}
 }
 
 // field returns the value at a path such as "Items.0.name.S", or "" if there is none. The path

@@ -78,6 +78,7 @@ func (r *request) batchExecuteStatement(ctx context.Context, in *batchExecuteSta
 	responses := make([]batchStatementResponse, len(all))
 	for i, s := range all {
 		responses[i] = s.response()
+		r.closeIfUnhealthy(s.err)
 	}
 	return meter.addTo(jsonObject{"Responses": responses}), nil
 }

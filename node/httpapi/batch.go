@@ -185,6 +185,7 @@ func (r *request) sendBatch(results []batchResultJSON) error {
 	for _, result := range results {
 		if result.Error != nil {
 			failed++
+			r.node.CloseIfUnhealthy(r.w, result.Error.Status)
 			sameReason = sameReason && first != nil && result.Error.Reason == first.Reason
 		}
 	}

@@ -164,6 +164,7 @@ func (r *request) sendProblem(err error) {
 	if p.Current != nil {
 		h.Set("Etag", `"`+p.Current.Version+`"`)
 	}
+	r.node.CloseIfUnhealthy(r.w, p.Status)
 	r.writeHeader(p.Status, "application/problem+json")
 	_ = encodeJSON(r.w, p) // fails only if the client is gone
 }
