@@ -11,6 +11,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
 // errorType is the qualified name of a DynamoDB exception.
@@ -61,6 +62,8 @@ type apiError struct {
 
 	status        int
 	isBucketQuota bool
+	// A transaction treats these two kinds of ValidationException differently from the others.
+	isKeyMismatch, isEmptyKey bool
 }
 
 func (e *apiError) Error() string { return e.Message }
@@ -83,7 +86,9 @@ func asValidationError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return invalidf("%.1000v", err)
+	e := invalidf("%.1000v", err)
+	e.isKeyMismatch, e.isEmptyKey = table.IsKeyMismatch(err), table.IsEmptyKey(err)
+	return e
 }
 
 func unavailablef(format string, args ...any) *apiError {

@@ -135,8 +135,9 @@ type executeTransactionInput struct {
 func (r *request) executeTransaction(ctx context.Context, in *executeTransactionInput) (any, error) {
 	var reads []itemRead
 	var writes []*itemWrite
-	for _, params := range in.TransactStatements {
-		s, err := params.parse()
+	n := len(in.TransactStatements)
+	err := parseActions(n, n, func(i int) error {
+		s, err := in.TransactStatements[i].parse()
 		switch {
 		case err != nil:
 		case s.ReturnValues != "":
@@ -150,15 +151,16 @@ func (r *request) executeTransaction(ctx context.Context, in *executeTransaction
 			w, err = r.statementWrite(ctx, s)
 			writes = append(writes, w)
 		}
-		if err != nil {
-			return nil, err
+		if reads != nil && writes != nil {
+			return errMixedStatements
 		}
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
-	switch {
-	case writes == nil: // SDKs send a token with reads too, but repeating those is harmless
+	if writes == nil { // SDKs send a token with reads too, but repeating those is harmless
 		return r.readSnapshot(ctx, reads, in.newMeter())
-	case reads != nil:
-		return nil, errMixedStatements
 	}
 	response, err := r.commitTransaction(ctx, writes, in.ClientRequestToken, in.TransactStatements, in.newMeter())
 	if err != nil {

@@ -52,6 +52,27 @@ func cancellationError(errs []error) error {
 	return e
 }
 
+// parseActions calls parse for each action of a transaction. As in DynamoDB, a key that does not fit its
+// table's schema cancels the transaction, whereas any other error fails the request and takes precedence.
+// The cancellation reports the first maxReported such keys.
+func parseActions(numActions, maxReported int, parse func(i int) error) error {
+	mismatches, reported := make([]error, numActions), 0
+	for i := range numActions {
+		switch err := parse(i); {
+		case err == nil:
+		case !toAPIError(err).isKeyMismatch:
+			return err
+		case reported < maxReported:
+			mismatches[i] = err
+			reported++
+		}
+	}
+	if reported > 0 {
+		return cancellationError(mismatches)
+	}
+	return nil
+}
+
 // transactionError converts a Starling transaction conflict to a TransactionCanceledException, and
 // returns other errors unchanged. Starling does not report which item had the conflict, so the
 // exception lists the conflict for every action.
@@ -84,12 +105,14 @@ type transactGetItemsInput struct {
 	capacityParams
 }
 
-func (r *request) transactGetItems(ctx context.Context, in *transactGetItemsInput) (_ any, err error) {
+func (r *request) transactGetItems(ctx context.Context, in *transactGetItemsInput) (any, error) {
 	reads := make([]itemRead, len(in.TransactItems))
-	for i, item := range in.TransactItems {
-		if reads[i], err = r.parseGet(ctx, item.Get); err != nil {
-			return nil, err
-		}
+	err := parseActions(len(reads), len(reads), func(i int) (err error) {
+		reads[i], err = r.parseGet(ctx, in.TransactItems[i].Get)
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	return r.readSnapshot(ctx, reads, in.newMeter())
 }
@@ -173,16 +196,15 @@ func (t transactWriteItem) spec() (writeSpec, error) {
 
 func (r *request) parseTransaction(ctx context.Context, in *transactWriteItemsInput) ([]*itemWrite, error) {
 	writes := make([]*itemWrite, len(in.TransactItems))
-	for i, item := range in.TransactItems {
-		spec, err := item.spec()
-		if err != nil {
-			return nil, err
+	const maxReported = 1 // unlike in ExecuteTransaction, DynamoDB reports only the first mismatch here
+	err := parseActions(len(writes), maxReported, func(i int) error {
+		spec, err := in.TransactItems[i].spec()
+		if err == nil {
+			writes[i], err = r.parseWrite(ctx, spec, in.writeStatsParams)
 		}
-		if writes[i], err = r.parseWrite(ctx, spec, in.writeStatsParams); err != nil {
-			return nil, err
-		}
-	}
-	return writes, nil
+		return err
+	})
+	return writes, err
 }
 
 func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItemsInput) (any, error) {
@@ -281,6 +303,9 @@ func (r *request) planTransaction(
 		c := &changes[i]
 		if c.before, errs[i] = w.table.decodeItem(w.key, snapshot[i].Versions); errs[i] == nil {
 			c.after, errs[i] = w.apply(c.before)
+		}
+		if errs[i] != nil && toAPIError(errs[i]).isEmptyKey { // DynamoDB rejects the request, even for an index key
+			return nil, errs[i]
 		}
 		if err := total.add(w.kind, *c); err != nil {
 			return nil, err

@@ -19,7 +19,19 @@ const (
 var (
 	errKeyType    = errors.New("type mismatch")
 	errKeyTooLong = errors.New("too long")
+	errKeyEmpty   = errors.New("cannot be empty")
+	errKeyMissing = errors.New("missing")
+	errKeyExtra   = errors.New("the key has attributes that are not in the table's key schema")
 )
+
+// IsKeyMismatch reports whether err means that a key does not fit the schema: an attribute has the wrong type,
+// is missing, or does not belong to the key.
+func IsKeyMismatch(err error) bool {
+	return errors.Is(err, errKeyType) || errors.Is(err, errKeyMissing) || errors.Is(err, errKeyExtra)
+}
+
+// IsEmptyKey reports whether err means that the value of a key attribute is empty.
+func IsEmptyKey(err error) bool { return errors.Is(err, errKeyEmpty) }
 
 // Attribute is the name and type of a key attribute.
 type Attribute struct {
@@ -77,7 +89,7 @@ func checkKeyValues(attributes []Attribute, item attr.Item, maxBytes int) error 
 		case v.Type != a.Type:
 			return fmt.Errorf("%w for key attribute %q: expected %s, got %s", errKeyType, a.Name, a.Type, v.Type)
 		case v.Text == "":
-			return fmt.Errorf("key attribute %q cannot be empty", a.Name)
+			return fmt.Errorf("key attribute %q %w", a.Name, errKeyEmpty)
 		case size > maxBytes:
 			return fmt.Errorf("key attribute %q is %w: the key has %d bytes (maximum %d)", a.Name, errKeyTooLong, size, maxBytes)
 		}
@@ -89,7 +101,7 @@ func checkKeyValues(attributes []Attribute, item attr.Item, maxBytes int) error 
 func (k Key) checkComplete(item attr.Item) error {
 	for _, a := range k.Attributes() {
 		if _, ok := item[a.Name]; !ok {
-			return fmt.Errorf("key attribute %q is missing", a.Name)
+			return fmt.Errorf("key attribute %q is %w", a.Name, errKeyMissing)
 		}
 	}
 	return k.CheckValues(item)
@@ -126,7 +138,7 @@ func (s *Schema) KeyOf(item attr.Item) (key client.Key, err error) {
 // ParseKey is like KeyOf for the Key parameter of a request, which must have no other attributes.
 func (s *Schema) ParseKey(key attr.Item) (client.Key, error) {
 	if len(key) > len(s.Key.Partition)+len(s.Key.Sort) {
-		return client.Key{}, attr.KeyMismatch.Errorf("the key has attributes that are not in the table's key schema")
+		return client.Key{}, attr.KeyMismatch.Wrap(errKeyExtra)
 	}
 	parsed, err := s.KeyOf(key)
 	if err != nil && !s.Key.IsPresentIn(key) {
