@@ -1,11 +1,14 @@
 package main
 
 import (
+	"io/fs"
+	"os"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
@@ -39,6 +42,31 @@ func TestFileOptions(t *testing.T) {
 		}
 		if got := protodesc.ToFileDescriptorProto(f).GetOptions(); !proto.Equal(got, want) {
 			t.Errorf("%s: got options\n%v\nwant\n%v", f.Path(), got, want)
+		}
+	}
+}
+
+// TestVendoredFiles compares the copies of Google's files with the originals, which are linked into the
+// binary. With other options, generated code would refer to classes that no library provides.
+func TestVendoredFiles(t *testing.T) {
+	paths, err := fs.Glob(os.DirFS(".."), "google/*/*.proto")
+	if len(paths) == 0 {
+		t.Fatalf("found no vendored files: %v", err)
+	}
+	files, err := compile("..", paths)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range files {
+		original, err := protoregistry.GlobalFiles.FindFileByPath(f.Path())
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, want := protodesc.ToFileDescriptorProto(f), protodesc.ToFileDescriptorProto(original)
+		got.SourceCodeInfo = nil
+		want.Options.CcEnableArenas = nil // it has no effect, and only some versions set it
+		if !proto.Equal(got, want) {
+			t.Errorf("%s: got\n%v\nwant\n%v", f.Path(), got, want)
 		}
 	}
 }
