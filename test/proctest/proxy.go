@@ -24,6 +24,17 @@ http {
 // StartProxy runs "nginx" or "haproxy" with its configuration from deploy/proxies in front of three API
 // addresses, and returns its URL.
 func (c *Cluster) StartProxy(name string, nodes []string) string {
+	url, _ := c.startProxy(name, "haproxy.cfg", nodes)
+	return url
+}
+
+// StartTCPBalancer is like StartProxy for HAProxy in TCP mode. It also returns the process, whose log
+// reports the health checks.
+func (c *Cluster) StartTCPBalancer(nodes []string) (url string, _ *spawn.Process) {
+	return c.startProxy("haproxy", "haproxy-tcp.cfg", nodes)
+}
+
+func (c *Cluster) startProxy(name, haproxyFile string, nodes []string) (string, *spawn.Process) {
 	t := c.t
 	listen, err := spawn.FreeAddrs(1)
 	if err != nil {
@@ -37,7 +48,7 @@ func (c *Cluster) StartProxy(name string, nodes []string) string {
 		config = fmt.Sprintf(nginxMainConfig, shippedProxyConfig(t, "nginx.conf", listen[0], nodes))
 		p.Args = []string{"-p", dir, "-e", "stderr", "-c", path}
 	} else {
-		config = shippedProxyConfig(t, "haproxy.cfg", listen[0], nodes)
+		config = shippedProxyConfig(t, haproxyFile, listen[0], nodes)
 		p.Args = []string{"-db", "-n", "200", "-f", path}
 	}
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
@@ -54,7 +65,7 @@ func (c *Cluster) StartProxy(name string, nodes []string) string {
 	})
 	url := "http://" + listen[0]
 	c.Within(WaitTimeout, name+" answers", func() bool { return answersOK(url) })
-	return url
+	return url, p
 }
 
 // shippedProxyConfig returns a file of deploy/proxies with only its addresses changed.
