@@ -37,8 +37,13 @@ jobs:
       - name: Install test dependencies and allow user namespaces
         run: |
           sudo apt-get update -q
-          sudo apt-get install -q -y --no-install-recommends prometheus python3-boto3 rpm
+          sudo apt-get install -q -y --no-install-recommends haproxy prometheus python3-boto3 rpm
+          if [ "$PART" = other ]; then
+            xargs sudo apt-get install -q -y --no-install-recommends <examples/java/debian-packages.txt
+          fi
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+        env:
+          PART: ${{ matrix.part }}
       - run: ./scripts/test --rest "$PART"
         env:
           PART: ${{ matrix.part }}
