@@ -6,6 +6,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,6 +26,9 @@ import (
 // TestCutOffNodeBehindTCPBalancer checks that clients with the SDK's default settings leave a node that the
 // balancer has taken out of service. Each of their connections to that node may cost one attempt.
 func TestCutOffNodeBehindTCPBalancer(t *testing.T) {
+	if _, err := os.Stat("/usr/sbin/haproxy"); err != nil {
+		t.Skip("Debian's haproxy is not installed")
+	}
 	c := startCluster(t, "--drills", "on")
 	createTable(t, c.db, "balanced")
 	url, haproxy := c.StartTCPBalancer([]string{c.endpoints[0].Host, c.endpoints[1].Host, c.endpoints[2].Host})
