@@ -43,7 +43,12 @@ func testCopiedInvalidIndexKeys(c apiCaller) {
 
 		c.do("PutItem", `%s,"Item":%s`, table, item).wantError(validationError)
 		c.do("BatchWriteItem", `"RequestItems":{"copy":[{"PutRequest":{"Item":%s}}]}`, item).wantError(validationError)
-		c.do("TransactWriteItems", `"TransactItems":[{"Put":{%s,"Item":%s}}]`, table, item).wantError(validationError)
+		transaction := c.do("TransactWriteItems", `"TransactItems":[{"Put":{%s,"Item":%s}}]`, table, item)
+		if strings.HasPrefix(invalid, `{"S"`) {
+			transaction.wantError(validationError)
+		} else {
+			transaction.wantError(transactionCanceled, "CancellationReasons.0.Code=ValidationError")
+		}
 		set("s", invalid).wantError(validationError)
 		set("v", `{"BOOL":true}`).wantError(validationError)
 
