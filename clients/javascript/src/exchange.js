@@ -63,6 +63,7 @@ class Exchange {
     const { body } = message;
     if (body && body.length > PIECE_BYTES) {
       outgoing.setHeader('content-length', body.length);
+      outgoing.once('socket', deferWriteErrors);
       this.#upload(body);
     } else {
       outgoing.end(body);
@@ -123,6 +124,23 @@ class Exchange {
       this.#end(interpret(message, { status, incoming, body: Buffer.concat(chunks), json: undefined, endpoint }));
       if (!this.#outgoing.writableEnded) this.close(); // the node has answered without reading the whole body
     });
+  }
+}
+
+/**
+ * A proxy can refuse a large body and close the connection at once. Node destroys a socket when a write
+ * fails, and the unread refusal with it, so the error must wait until the event loop has read the socket.
+ * @param {any} socket
+ */
+function deferWriteErrors(socket) {
+  if (Object.hasOwn(socket, '_write')) return;
+  for (const name of ['_write', '_writev']) {
+    const write = socket[name];
+    socket[name] = (/** @type {any[]} */ ...parameters) => {
+      const done = parameters.pop();
+      write.call(socket, ...parameters, (/** @type {unknown} */ error) =>
+        (error ? setImmediate(() => setImmediate(done, error)) : done()));
+    };
   }
 }
 
