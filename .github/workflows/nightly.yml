@@ -40,6 +40,7 @@ jobs:
           sudo apt-get install -q -y --no-install-recommends haproxy prometheus python3-boto3 rpm
           if [ "$PART" = other ]; then
             xargs sudo apt-get install -q -y --no-install-recommends <examples/java/debian-packages.txt
+            sudo apt-get install -q -y --no-install-recommends nginx caddy
           fi
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
         env:

@@ -41,7 +41,7 @@ func TestSources(t *testing.T) {
 	}
 }
 
-// cluster has three nodes and a change feed.
+// cluster has a change feed, and usually three nodes.
 type cluster struct {
 	*proctest.Cluster
 	apis []string
@@ -50,13 +50,15 @@ type cluster struct {
 	reference *client.Client
 }
 
-func startCluster(t *testing.T) *cluster {
+func startCluster(t *testing.T) *cluster { return startNodes(t, 3) }
+
+func startNodes(t *testing.T, count int, configure ...func(int, *proctest.Node)) *cluster {
 	dir := t.TempDir()
 	archive := []string{"--archive", filepath.Join(dir, "archive"), "--archive-key", filepath.Join(dir, "key")}
 	runCLI(t, dir, "backup", "init", filepath.Join(dir, "archive"), "--key", "key")
 	processes, apis := proctest.StartWithAPI(t, proctest.Options{
-		Nodes: 3, Args: append(archive, "--partitions", "16", "--drills", "on"),
-	})
+		Nodes: count, Args: append(archive, "--partitions", "16", "--drills", "on"),
+	}, configure...)
 	processes.WaitReady()
 	c := &cluster{Cluster: processes, apis: apis, reference: processes.Client()}
 	eventually(t, func() error { return c.reference.SetArchiving(t.Context(), true) })

@@ -3,28 +3,19 @@
 package proctest
 
 import (
-	"fmt"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/starling-db/starling/internal/tools/spawn"
 )
 
-// nginxMainConfig runs nginx as one process that writes only to its own directory.
-const nginxMainConfig = `daemon off; master_process off; pid pid; error_log stderr; events {}
-http {
-	access_log off;
-	client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
-	%s
-}`
-
 // StartProxy runs "nginx" or "haproxy" with its configuration from deploy/proxies in front of three API
 // addresses, and returns its URL.
 func (c *Cluster) StartProxy(name string, nodes []string) string {
-	url, _ := c.startProxy(name, "haproxy.cfg", nodes)
+	file := map[string]string{"nginx": "nginx.conf", "haproxy": "haproxy.cfg"}[name]
+	url, _ := c.startProxy(name, file, nodes)
 	return url
 }
 
@@ -34,35 +25,13 @@ func (c *Cluster) StartTCPBalancer(nodes []string) (url string, _ *spawn.Process
 	return c.startProxy("haproxy", "haproxy-tcp.cfg", nodes)
 }
 
-func (c *Cluster) startProxy(name, haproxyFile string, nodes []string) (string, *spawn.Process) {
+func (c *Cluster) startProxy(name, file string, nodes []string) (string, *spawn.Process) {
 	t := c.t
 	listen, err := spawn.FreeAddrs(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := t.TempDir()
-	path := filepath.Join(dir, "config")
-	p := &spawn.Process{Name: name, Binary: "/usr/sbin/" + name, LogFile: filepath.Join(dir, "log")}
-	var config string
-	if name == "nginx" {
-		config = fmt.Sprintf(nginxMainConfig, shippedProxyConfig(t, "nginx.conf", listen[0], nodes))
-		p.Args = []string{"-p", dir, "-e", "stderr", "-c", path}
-	} else {
-		config = shippedProxyConfig(t, haproxyFile, listen[0], nodes)
-		p.Args = []string{"-db", "-n", "200", "-f", path}
-	}
-	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := p.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		p.Kill()
-		if t.Failed() {
-			t.Logf("log tail of %s:\n%s", name, p.Tail(20))
-		}
-	})
+	p := RunProxy(t, name, shippedProxyConfig(t, file, listen[0], nodes), listen[0])
 	url := "http://" + listen[0]
 	c.Within(WaitTimeout, name+" answers", func() bool { return answersOK(url) })
 	return url, p
