@@ -93,6 +93,9 @@ func (s *archiveSwitcher) load() {
 	if len(b) > 0 {
 		s.saved, err = decodeSwitchState(b)
 		s.state = s.saved
+	} else if err == nil && previous == nil && s.opts.Config.ArchiveLocation != "" {
+		// Without a record, a restart would trust the archiver's position, which may end an object without a duration.
+		err = s.opts.Store.SetMetaNoSync(switchStateKey, s.state.encode())
 	}
 	s.state = s.state.withArchive(string(previous.GetArchiveId()))
 	if err = errors.Join(err, previousErr); err != nil {
@@ -157,7 +160,10 @@ func (s *archiveSwitcher) save() error {
 // an early check, because a peer may have noticed first.
 func (s *archiveSwitcher) checkEmptied(ctx context.Context, logStart, logEnd causal.HLC) error {
 	if s.state.uploadedUntil <= logStart {
-		s.state.uploadedUntil, s.checkedAt = logEnd, s.opts.Now()
+		// A new node's log begins with an object without a duration, which isEmptied does not count.
+		if s.archiver.hasUploadedPeriod.Load() {
+			s.state.uploadedUntil, s.checkedAt = logEnd, s.opts.Now()
+		}
 		return nil
 	}
 	request := s.opts.Metadata.Snapshot().Archiving.FullBackupRequestedAt

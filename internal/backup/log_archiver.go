@@ -60,6 +60,8 @@ type Archiver struct {
 	// packCh passes merged log objects to packLoop for upload.
 	packCh        chan packJob
 	lastObjectEnd causal.HLC // end time of the last log object
+	// hasUploadedPeriod is set once this process has uploaded a log object with a duration.
+	hasUploadedPeriod atomic.Bool
 	// spoolOverflowEnd is the end of the last period in which segments were discarded because the spool
 	// was full. The archived log has a gap there, so each partition needs a full backup whose low
 	// watermark has reached that time. See log_overflow.go.

@@ -175,6 +175,9 @@ func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 		a.lastObjectNumber, a.lastObjectEnd, a.lastUploadTime, a.inFlightBatch = b.name.SeqNum, b.name.End,
 			time.Now(), nil
 		a.ledger.archivedUntil = max(a.ledger.archivedUntil, b.archivedUntil)
+		if b.name.From < b.name.End {
+			a.hasUploadedPeriod.Store(true)
+		}
 		a.ledger.lastHeader = b.header
 		for _, c := range b.takeovers {
 			// A takeover is no longer listed if its process turned out to be alive during the

@@ -163,6 +163,45 @@ func TestArchiveSwitchAfterEmptying(t *testing.T) {
 	})
 }
 
+// The log of a new node begins with an object without a duration, which is no evidence against an emptied archive.
+// In a young archive, the cluster metadata is none either.
+func TestCrashOfNewNodeIsNoEmptying(t *testing.T) {
+	for name, crashAtMs := range map[string]time.Duration{"before its first check": 4600, "after it": 5700} {
+		t.Run(name, func(t *testing.T) { testcluster.Test(t, func(t *testing.T) { crashNewNode(t, crashAtMs) }) })
+	}
+}
+
+func crashNewNode(t *testing.T, crashAtMs time.Duration) {
+	const spare = 3
+	var first config.Config
+	configure := newArchiveConfigurer(t)
+	configure(0, &first)
+	c := newCluster(t, testcluster.Options{
+		Nodes: 3, SpareNodes: 1, UnstartedNodes: []int{spare}, Configure: func(i int, cfg *config.Config) {
+			configure(i, cfg)
+			cfg.Partitions, cfg.ArchiveInterval = 16, 10*time.Second
+		},
+	})
+	minute := time.Now().Truncate(time.Minute).Add(time.Minute)
+	sleepUntil := func(ms time.Duration) { time.Sleep(time.Until(minute.Add(ms * time.Millisecond))) }
+	sleepUntil(1500)
+	c.setArchiving(true) // the first segments end at second 4
+	sleepUntil(3900)
+	c.Start(spare)
+	sleepUntil(4200)
+	// Staging gives the node the metadata, so that it starts its log.
+	must(t, c.stageRingChanges(0, &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: c.Name(spare)}))
+	sleepUntil(crashAtMs - 50)
+	c.createBucket(&pb.Bucket{Name: "b"}) // its sync makes the state of the archiver durable
+	sleepUntil(crashAtMs)
+	c.Crash(spare)
+	c.Start(spare)
+	time.Sleep(90 * time.Second)
+	if problems := verifyArchive(t, first).Problems; len(problems) > 0 || strings.Contains(c.Log(spare), "emptied") {
+		t.Errorf("the archive was taken for emptied: %v", problems)
+	}
+}
+
 func TestArchiveSwitchToNewKeyInPlace(t *testing.T) {
 	testSwitch(t, func(t *testing.T, c *switchingCluster) {
 		beforeSwitch := time.Now().Add(-20 * time.Second)
