@@ -47,7 +47,7 @@ func (s *Service) incrementWithToken(
 	default:
 		// If the counter is full, the node must not move the increment to one of its own writers. Another
 		// owner may have applied an earlier attempt, and only the client knows whether there was one.
-		resp.Written, err = s.submitIncrement(ctx, w, req)
+		resp.Written, err = s.submitClientIncrement(ctx, w, req)
 	}
 	if err != nil {
 		return nil, err

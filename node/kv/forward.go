@@ -27,7 +27,7 @@ func (s *Service) forward(
 ) (*pb.ForwardReply, error) {
 	if timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout+max(s.gate.Remote.Allowance(req), s.cluster.NodeAllowance(id)))
+		ctx, cancel = context.WithTimeout(ctx, timeout+s.forwardAllowance(id, req))
 		defer cancel()
 	}
 	if admission.HasPriority(ctx) && !req.GetPriority() { // an earlier attempt may still be reading req
@@ -40,6 +40,11 @@ func (s *Service) forward(
 	admission.RecordForward(ctx, s.cluster.Name(id), time.Since(start))
 	admission.RecordRead(ctx, int(min(reply.GetForward().GetReadBytes(), math.MaxInt32)))
 	return reply.GetForward(), err
+}
+
+// forwardAllowance returns the extra time that a forwarded write needs if its coordinator or its replicas are distant.
+func (s *Service) forwardAllowance(id ring.NodeID, req *pb.Forward) time.Duration {
+	return max(s.gate.Remote.Allowance(req), s.cluster.NodeAllowance(id))
 }
 
 // forwarder implements the methods of coordinator.Forwarder that are the same for all writes.
@@ -62,9 +67,13 @@ type putForwarder struct {
 	response *pb.PutResponse // set when Forward succeeds
 
 	sessionToken *sessiontoken.Token // nil without session guarantees; updated when Forward succeeds
+	open         *openForwards       // nil if an attempt ends at its timeout
 }
 
 func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
+	if f.open != nil && timeout > 0 {
+		return f.open.forward(ctx, f, to, timeout)
+	}
 	request := withExplainIfTraced(ctx, f.request)
 	if isRetry {
 		request = asRetry(request, f.write.HasTimedOut(f.s.clock.WallTime().UnixMilli()))

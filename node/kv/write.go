@@ -26,6 +26,7 @@ type write struct {
 	// idRetriesLeft is how many more times the write may be retried with a new request ID if its ID
 	// is rejected as too old (see withNewIDRetry). It is zero if the client supplied the ID.
 	idRetriesLeft int
+	openForwards  *openForwards // nil except for an increment with the client's writer or request ID
 }
 
 // Put writes one value. It validates the request, then coordinates it locally or forwards it to an
@@ -350,6 +351,7 @@ func (s *Service) submitWrite(
 	forwardReq.BucketId = w.bucket.ID
 	f := &putForwarder{
 		forwarder: forwarder{s}, request: forwardReq, write: &w.Write, explain: w.Explain, sessionToken: w.SessionToken,
+		open: w.openForwards,
 	}
 	req := s.putRequest(w)
 	finish := func(res coordinator.PutResult, err error) {

@@ -114,6 +114,55 @@ func TestFullCounterStaysWritable(t *testing.T) {
 	})
 }
 
+// A node that is no owner forwards an increment to the next owner if the first is slow. The first one's answer must
+// still decide the outcome.
+func TestForwardedIncrementAwaitsASlowOwner(t *testing.T) {
+	const writers = 5120
+	for name, tc := range map[string]struct {
+		slowOwnerIsFull bool
+		timeout         time.Duration
+		wantErr         error
+		wantCounted     int
+	}{
+		"rejected by all":     {true, 10 * time.Second, client.ErrTooManySiblings, 0},
+		"applied by the slow": {false, 10 * time.Second, nil, 1},
+		"no answer in time":   {true, 750 * time.Millisecond, client.ErrOutcomeUnknown, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) {
+				c := newCluster(t, testcluster.Options{Nodes: 4})
+				views := c.createViews(c.Client())
+				owners, others := c.Owners("views", homeKey.Partition)
+				gateway := client.Gateway(c.Conn(others[0]))
+				forwarded, session := gateway.Counter("views", homeKey), gateway.NewSession()
+				// The node prefers the owner with the lowest latency.
+				c.SetLinkDelay(others[0], owners[1], 20*time.Millisecond)
+				c.SetLinkDelay(others[0], owners[2], 20*time.Millisecond)
+				for range 20 {
+					wantCount(t, forwarded, 0, client.R(client.All))
+				}
+				if tc.slowOwnerIsFull {
+					c.fillViews(writers, owners)
+				} else {
+					c.fillViews(writers, owners[1:])
+				}
+				c.SetLinkDelay(others[0], owners[0], 800*time.Millisecond)
+				writer := client.RequestID(requestID()).WithMillis(time.Now().Add(time.Minute).UnixMilli())
+				_, _, err := forwarded.SendTally(t.Context(), client.CounterTally{Writer: writer, Sequence: 1, Total: 1},
+					client.Timeout(tc.timeout), client.InSession(session))
+				if !errors.Is(err, tc.wantErr) {
+					t.Errorf("got %v, want %v", err, tc.wantErr)
+				}
+				if err == nil && session.Token() == gateway.NewSession().Token() {
+					t.Error("the session has not observed the increment")
+				}
+				time.Sleep(time.Second) // a late attempt arrives
+				wantCount(t, views, writers+tc.wantCounted, client.R(client.All))
+			})
+		})
+	}
+}
+
 // A counter of the largest size passes through replication, hinted handoff, backup and restore.
 func TestLargestCounterIsRestored(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {

@@ -45,6 +45,13 @@ type Token struct {
 	capacity int
 }
 
+// Clone returns a copy that shares no memory with t.
+func (t *Token) Clone() *Token {
+	clone := *t
+	clone.entries = slices.Clone(t.entries)
+	return &clone
+}
+
 // itemID identifies an item by its bucket and a hash of its key. The top 16 bits of hash are copied
 // from the item's ring position, so hash also determines the item's partition.
 type itemID struct{ bucket, hash uint64 }
