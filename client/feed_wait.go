@@ -26,7 +26,7 @@ const longPollReplyMargin = 100 * time.Millisecond
 //
 // WaitChange returns as soon as the item changes, or when ctx is done. If the item changes several
 // times in quick succession, it may report only the last change. Waiting puts almost no load on the
-// cluster, but each waiting call occupies one of the 1,000 streams on the connection to its node.
+// cluster and delays no other call; the Client opens one connection for every 500 waits on a node.
 // If that node stops responding, the call fails over to another node after 1.2 s.
 //
 // Supported options: [Timeout], which limits the whole wait. [Sloppy] and [Strict] are accepted but
@@ -86,8 +86,10 @@ func pollChange(ctx context.Context, c *Client, op callSpec, request *pb.WaitCha
 ) (reply *pb.WaitChangeResponse, silent *endpoint, err error) {
 	reply, err = invoke(ctx, c, op,
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (reply *pb.WaitChangeResponse, err error) {
-			err = e.pollWhileResponsive(ctx, maxSilence, func(ctx context.Context) (err error) {
-				reply, err = e.kv.WaitChange(ctx, request, opts...)
+			poller, release := c.pool.reservePoll(e)
+			defer release()
+			err = poller.pollWhileResponsive(ctx, maxSilence, func(ctx context.Context) (err error) {
+				reply, err = poller.kv.WaitChange(ctx, request, opts...)
 				return err
 			})
 			if errors.Is(err, errNodeUnresponsive) {

@@ -33,6 +33,7 @@ const (
 type endpoint struct {
 	addr              string
 	host              *hostName // nil if the Client runs inside a node
+	slot              int       // of host
 	conn              *grpc.ClientConn
 	kv                pb.KVClient
 	cluster           pb.ClusterClient
@@ -49,6 +50,10 @@ type endpoint struct {
 	// heartbeat tracks the pings that check whether the node is still responsive while long polls
 	// (WaitChange) are waiting on it.
 	heartbeat heartbeat
+	// overflow takes the long polls beyond maxPollsPerConnection. The pool's mutex guards these three fields.
+	overflow *endpoint
+	numPolls int
+	isClosed bool
 
 	mu sync.Mutex
 	// outlier tracks whether the node is much slower than the others. It is guarded by mu.
@@ -127,11 +132,16 @@ func (p *endpointPool) getOrCreate(addr string) (*endpoint, error) {
 // newEndpoint returns an endpoint that connects on first use. It takes the next slot of addr's name, so the
 // caller must hold mu until it has added the endpoint to the pool.
 func (p *endpointPool) newEndpoint(addr string) (*endpoint, error) {
-	check := &clusterVerifier{client: p.client, verifySem: make(chan struct{}, 1)}
-	e, slot := &endpoint{addr: addr, host: &hostName{}, clusterVerifier: check}, 0
 	if current := p.endpoints[addr]; current != nil && current.host != nil {
-		e.host, slot = current.host, 1+len(p.spares[addr])
+		return p.dialEndpoint(addr, current.host, 1+len(p.spares[addr]))
 	}
+	return p.dialEndpoint(addr, &hostName{}, 0)
+}
+
+// dialEndpoint is like newEndpoint for a given slot of the name.
+func (p *endpointPool) dialEndpoint(addr string, host *hostName, slot int) (*endpoint, error) {
+	check := &clusterVerifier{client: p.client, verifySem: make(chan struct{}, 1)}
+	e := &endpoint{addr: addr, host: host, slot: slot, clusterVerifier: check}
 	dialOpts := append(p.options.credential.dialOptions(p.client),
 		grpc.WithContextDialer(check.countDials(e.host.dialer(&p.options, slot))))
 	conn, err := connect(addr, &p.options, check, &e.mux.received, dialOpts...)
@@ -233,6 +243,9 @@ func (p *endpointPool) closeAllExcept(addrs map[string]bool) {
 }
 
 func (e *endpoint) close() {
+	if e.isClosed = true; e.overflow != nil {
+		e.overflow.close()
+	}
 	e.mux.close()
 	// conn is nil if the Client runs inside a node; see [Through].
 	if e.conn != nil {
