@@ -34,6 +34,9 @@ type LimitListener struct {
 	mu          sync.Mutex
 	conns       map[*trackedConn]struct{}
 	connsByAddr map[netip.Addr]int // number of open connections per public address
+	// waits and waitsByAddr count the connections whose request waits for a change; see BeginAPIWait.
+	waits       int
+	waitsByAddr map[netip.Addr]int
 	// overflow is nil unless NewAPIListener created the listener.
 	overflow *overflowQueue
 }
@@ -46,6 +49,7 @@ func NewLimitListener(
 	return &LimitListener{
 		Listener: l, maxConns: maxConns, maxPerAddress: maxPerAddress, monotonicNow: elapsed, rejections: r,
 		conns: make(map[*trackedConn]struct{}), connsByAddr: make(map[netip.Addr]int),
+		waitsByAddr: make(map[netip.Addr]int),
 	}
 }
 

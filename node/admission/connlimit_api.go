@@ -33,6 +33,33 @@ func BeginAPIRequest(ctx context.Context) (overLimit bool) {
 	return c.overLimit.Load()
 }
 
+// BeginAPIWait records that the request on the connection of ctx waits for a change, until end is called. It refuses
+// if waits already hold seven eighths of a connection limit. They cannot be evicted and their clients repeat them at
+// once, so they would otherwise lock out all other requests, including the writes that they wait for.
+func BeginAPIWait(ctx context.Context) (end func(), ok bool) {
+	c := trackedConnOf(ctx)
+	if c == nil {
+		return func() {}, true
+	}
+	l, share := c.listener, func(limit int) int { return limit - limit/8 }
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isAddrLimited := l.maxPerAddress > 0 && c.publicAddr.IsValid()
+	if l.waits >= share(l.maxConns) || isAddrLimited && l.waitsByAddr[c.publicAddr] >= share(l.maxPerAddress) {
+		return nil, false
+	}
+	l.waits++
+	l.waitsByAddr[c.publicAddr]++
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.waits--
+		if l.waitsByAddr[c.publicAddr]--; l.waitsByAddr[c.publicAddr] == 0 {
+			delete(l.waitsByAddr, c.publicAddr)
+		}
+	}, true
+}
+
 // SetServing records whether the node is working on a complete request from the connection of ctx.
 // Such a connection is silent but not idle, so it is evicted only if its client stops reading.
 func SetServing(ctx context.Context, serving bool) {

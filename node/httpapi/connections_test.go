@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -72,6 +73,36 @@ func TestConnectionLimitIsAStatus(t *testing.T) {
 	for _, watch := range watches[:63] {
 		watch.nextEvent("change")
 	}
+}
+
+// Waits must leave connections for other requests, or nobody could make the change that ends them.
+func TestWaitsLeaveConnectionsForWrites(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCaller(t, testcluster.New(t, testcluster.Options{Nodes: 1, API: New, MemoryLimit: 256 << 20}), nil)
+		c.do("PUT linear", `{"conflict":"linearizable"}`).want(201)
+		c.transport.CloseIdleConnections()
+		const limit, share = 64, 56
+		for _, key := range []string{"first", "second"} { // the first waits return their places
+			var conns []net.Conn
+			var replies []func() *http.Response
+			for i := range limit {
+				conn, read := c.sendRaw("GET linear/items/"+key+"?wait=true&timeout=60s", "\r\n")
+				time.Sleep(10 * time.Millisecond) // the node admits or refuses it
+				if i < share {
+					conns, replies = append(conns, conn), append(replies, read)
+				} else if got := read(); got.StatusCode != 429 || !got.Close {
+					t.Fatalf("wait %d: status %d; closed: %t", i, got.StatusCode, got.Close)
+				}
+			}
+			c.do("PUT linear/items/"+key, "v").want(200)
+			for i, read := range replies {
+				if got := read().StatusCode; got != 200 {
+					t.Errorf("wait %d: status %d, want 200", i, got)
+				}
+				_ = conns[i].Close()
+			}
+		}
+	})
 }
 
 func TestHealthCheckFailsBeforeRequests(t *testing.T) {

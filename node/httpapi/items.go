@@ -131,6 +131,11 @@ func (r *request) awaitChange(ctx context.Context) error {
 		}
 		known = parseETag(strings.TrimPrefix(tag, "W/"))
 	}
+	end, err := r.node.BeginWait(r.w, r.http)
+	if err != nil {
+		return err
+	}
+	defer end()
 	ctx, cancel := context.WithTimeout(ctx, r.timeout*3/4)
 	defer cancel()
 	if _, err := r.client.WaitChange(ctx, r.bucket, r.key, known); ctx.Err() == nil {
