@@ -251,6 +251,11 @@ class AddressTest(ClientTest):
         await self.call(self.bucket.set, "k", 1)
         self.assertEqual(len({r.connection for r in self.node.requests}), 2)
 
+    async def test_retry_after_a_rate_quota_keeps_the_connection(self):
+        self.node.script = [problem("RATE_QUOTA"), problem("RATE_QUOTA"), written]
+        await self.call(self.bucket.set, "k", 1)
+        self.assertEqual(len({r.connection for r in self.node.requests}), 1)
+
     async def test_possible_proxy_is_asked_three_times_but_a_node_once(self):
         for discover, attempts in (False, 3), (True, 1):
             self.connect(self.node.url, discover=discover)

@@ -117,7 +117,9 @@ class Attempts:
         except AuthError as error:
             return self._end(error)
         node = self._next[0] if self._next else self._plan().after_silence(self._silent())
-        used = self._count > 0 and self._plan().uses[node] > 0
+        # A quota applies on every node, so a new connection would only cost a handshake.
+        awaited_quota = self._next and self._last_reason == "RATE_QUOTA"
+        used = self._count > 0 and self._plan().uses[node] > 0 and not awaited_quota
         if self._count:
             self._plan().uses[node] += 1
             name = f"{call.operation} in bucket {call.bucket}" if call.bucket else call.operation
