@@ -33,7 +33,7 @@ var driverCommands = map[string][]string{
 	"javascript": {"node", "clients/javascript/test/driver.js"},
 }
 
-// goLibrary names the driver of the Go client, which runs only the tests of attempts and credentials.
+// goLibrary names the driver of the Go client, which runs only the tests of attempts, pairs and credentials.
 const goLibrary = "go"
 
 // fields is a JSON object.

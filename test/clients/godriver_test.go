@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,7 +14,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/lease"
@@ -31,7 +35,13 @@ type goRequest struct {
 	Value                    []byte
 	Values                   [][]byte
 	Delta                    int64 `json:",string"`
+	Actions                  []goRequest
 	Options                  struct {
+		Wait      *int64 `json:"wait_ms"`
+		IfAbsent  bool   `json:"if_absent"`
+		Prefix    []byte
+		Since     time.Time
+		Record    bool
 		Timeout   int64 `json:"timeout_ms"`
 		TTL       int64 `json:"ttl_ms"`
 		CA        string
@@ -39,9 +49,10 @@ type goRequest struct {
 	}
 }
 
-// goDriver implements the part of the driver protocol that the tests of attempts and credentials use.
+// goDriver implements the part of the driver protocol that the tests of attempts, pairs and credentials use.
 type goDriver struct {
 	clients sync.Map // *client.Client by name
+	logs    sync.Map // *goAttemptLog by the name of the client
 	leases  sync.Map // context.CancelFunc by request ID
 
 	mu     sync.Mutex
@@ -58,12 +69,26 @@ func runGoDriver() {
 		}
 		go func() {
 			if result, err := d.call(context.Background(), r); err != nil {
-				d.send(fields{"id": r.ID, "error": libraryError{Message: err.Error()}})
+				d.send(fields{"id": r.ID, "error": describeGoError(err)})
 			} else {
 				d.send(fields{"id": r.ID, "result": result})
 			}
 		}()
 	}
+}
+
+func describeGoError(err error) libraryError {
+	described := libraryError{Message: err.Error()}
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		described.Reason, described.Outcome = e.Reason, "rejected"
+	}
+	if errors.Is(err, lease.ErrHeld) {
+		described.Reason, described.Outcome = "LEASE_HELD", "rejected"
+	}
+	if errors.Is(err, client.ErrOutcomeUnknown) {
+		described.Outcome = "unknown"
+	}
+	return described
 }
 
 func (d *goDriver) send(line fields) {
@@ -77,12 +102,28 @@ func (d *goDriver) call(ctx context.Context, r goRequest) (_ any, err error) {
 		return nil, d.open(ctx, r)
 	}
 	opened, _ := d.clients.Load(r.Client)
-	c, k := opened.(*client.Client), client.NewKey(string(r.Key[0]), string(r.Key[1]))
+	c, k := opened.(*client.Client), r.Key.goKey()
 	var options []client.CallOption
 	if r.Options.Timeout > 0 {
 		options = append(options, client.Timeout(time.Duration(r.Options.Timeout)*time.Millisecond))
 	}
+	if r.Options.IfAbsent {
+		options = append(options, client.IfAbsent())
+	}
 	switch r.Op {
+	case "attempts":
+		log, _ := d.logs.Load(r.Client)
+		return log.(*goAttemptLog).list(), nil
+	case "wait":
+		version, err := c.WaitChange(ctx, r.Bucket, k, client.Dot{})
+		if version == nil {
+			return item{}, err
+		}
+		return item{Values: [][]byte{version.Value}}, nil
+	case "watch":
+		err = d.watch(ctx, c, r)
+	case "transact":
+		err = transact(ctx, c, r.Actions)
 	case "close":
 		err = c.Close()
 	case "get":
@@ -100,7 +141,7 @@ func (d *goDriver) call(ctx context.Context, r goRequest) (_ any, err error) {
 	case "set_many":
 		var items []client.PutItem
 		for i, each := range r.Keys {
-			items = append(items, client.PutItem{Key: client.NewKey(string(each[0]), string(each[1])), Value: r.Values[i]})
+			items = append(items, client.PutItem{Key: each.goKey(), Value: r.Values[i]})
 		}
 		for _, outcome := range c.BatchSet(ctx, r.Bucket, items, options...) {
 			err = errors.Join(err, outcome.Err)
@@ -144,6 +185,11 @@ func (d *goDriver) open(ctx context.Context, r goRequest) error {
 	if r.Options.TokenFile != "" {
 		options = append(options, client.WithTokenFile(r.Options.TokenFile))
 	}
+	if r.Options.Record {
+		log := new(goAttemptLog)
+		d.logs.Store(r.Client, log)
+		options = append(options, client.Trace(log.tracer()))
+	}
 	c, err := client.Open(ctx, r.Addresses, options...)
 	if err == nil {
 		d.clients.Store(r.Client, c)
@@ -152,7 +198,11 @@ func (d *goDriver) open(ctx context.Context, r goRequest) error {
 }
 
 func (d *goDriver) hold(ctx context.Context, c *client.Client, r goRequest) error {
-	held, err := lease.Acquire(ctx, c, r.Name, lease.TTL(time.Duration(r.Options.TTL)*time.Millisecond))
+	options := []lease.Option{lease.TTL(time.Duration(r.Options.TTL) * time.Millisecond)}
+	if r.Options.Wait != nil {
+		options = append(options, lease.NoWait())
+	}
+	held, err := lease.Acquire(ctx, c, r.Name, options...)
 	if err != nil {
 		return err
 	}
@@ -168,6 +218,74 @@ func (d *goDriver) hold(ctx context.Context, c *client.Client, r goRequest) erro
 		return context.Cause(held.Context())
 	}
 }
+
+func (d *goDriver) watch(ctx context.Context, c *client.Client, r goRequest) error {
+	for changes, err := range c.Watch(ctx, r.Bucket, client.WatchOptions{From: r.Options.Since, Prefix: r.Options.Prefix}) {
+		if err != nil {
+			return err
+		}
+		for _, change := range changes.Events {
+			changed := itemOf(&client.Result{Versions: change.Versions})
+			changed.Key = key{change.Key.Partition, change.Key.Sort}
+			d.send(fields{"id": r.ID, "event": event{Type: "change", Item: changed}})
+		}
+	}
+	return nil
+}
+
+func transact(ctx context.Context, c *client.Client, requests []goRequest) error {
+	var actions []client.Action
+	for _, r := range requests {
+		switch target := (client.ItemRef{Bucket: r.Bucket, Key: r.Key.goKey()}); r.Op {
+		case "set":
+			actions = append(actions, target.Put(r.Value))
+		case "add":
+			actions = append(actions, target.Add(r.Delta))
+		default:
+			return fmt.Errorf("the Go driver lacks the action %s", r.Op)
+		}
+	}
+	_, err := c.Transactions().Write(ctx, actions)
+	return err
+}
+
+// goAttemptLog records the attempts of a client.
+type goAttemptLog struct {
+	mu    sync.Mutex
+	ended []recordedAttempt
+	// calls counts the calls in progress. They stand for the open attempts, whose start a Tracer does not see.
+	calls atomic.Int64
+}
+
+func (l *goAttemptLog) tracer() client.Tracer {
+	return client.Tracer{
+		Begin: func(ctx context.Context, _ client.TracedCall) context.Context {
+			l.calls.Add(1)
+			return ctx
+		},
+		End: func(context.Context, error) { l.calls.Add(-1) },
+		Attempt: func(_ context.Context, a client.TracedAttempt) {
+			recorded := recordedAttempt{Address: a.Addr, Ms: a.Took.Milliseconds()}
+			if e, ok := errors.AsType[*client.Error](a.Err); ok {
+				recorded.Reason = cmp.Or(e.Reason, "UNREACHABLE")
+				if e.Code == codes.Canceled {
+					recorded.Reason = "ABANDONED"
+				}
+			}
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.ended = append(l.ended, recorded)
+		},
+	}
+}
+
+func (l *goAttemptLog) list() []recordedAttempt {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Concat(l.ended, slices.Repeat([]recordedAttempt{{Waiting: true}}, int(l.calls.Load())))
+}
+
+func (k key) goKey() client.Key { return client.NewKey(string(k[0]), string(k[1])) }
 
 func itemOf(read *client.Result) (it item) {
 	for _, version := range read.Versions {

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -29,7 +30,10 @@ type linkFaults struct {
 	// frozenBelow freezes the connections with a lower number, counted from 0. As with a stopped process, their
 	// requests are delivered afterward, even if the client has disconnected.
 	frozenBelow int
-	replyDelay  time.Duration
+
+	holdsReplies bool
+
+	requestDelay, replyDelay time.Duration
 	// bytesPerSecond is shared by all connections and both directions. Zero is unlimited.
 	bytesPerSecond int
 }
@@ -69,6 +73,8 @@ func (l *link) inject(faults linkFaults) { l.locked(func() { l.faults = faults }
 
 // freezeOneNode acts as if all open connections and the next new one led to a node that has just frozen.
 func (l *link) freezeOneNode() { l.locked(func() { l.faults.frozenBelow = l.accepted + 1 }) }
+
+func (l *link) address() string { return strings.TrimPrefix(l.url, "http://") }
 
 // thaw ends all faults, and waits until the held requests have been passed on.
 func (l *link) thaw(t *testing.T) {
@@ -130,20 +136,22 @@ func (l *link) forward(ctx context.Context, number int, from, to net.Conn, isRep
 			l.locked(func() { l.sent = append(l.sent, buffer[:n]...) })
 		}
 		p := piece{data: bytes.Clone(buffer[:n])}
-		if delay := l.transmit(ctx, number, n).replyDelay; isReply {
-			p.due = time.Now().Add(delay)
+		if faults := l.transmit(ctx, number, n, isReply); isReply {
+			p.due = time.Now().Add(faults.replyDelay)
+		} else {
+			p.due = time.Now().Add(faults.requestDelay)
 		}
 		pieces <- p
 	}
 }
 
 // transmit waits until a connection is not frozen and the link has carried n bytes.
-func (l *link) transmit(ctx context.Context, number, n int) (faults linkFaults) {
+func (l *link) transmit(ctx context.Context, number, n int, isReply bool) (faults linkFaults) {
 	l.locked(func() { l.held++ })
 	defer l.locked(func() { l.held-- })
 	for {
 		l.locked(func() { faults = l.faults })
-		if number >= faults.frozenBelow || !workers.Sleep(ctx, 20*time.Millisecond) {
+		if isHeld := number < faults.frozenBelow || isReply && faults.holdsReplies; !isHeld || !workers.Sleep(ctx, 20*time.Millisecond) {
 			break
 		}
 	}

@@ -53,16 +53,20 @@ type cluster struct {
 func startCluster(t *testing.T) *cluster { return startNodes(t, 3) }
 
 func startNodes(t *testing.T, count int, configure ...func(int, *proctest.Node)) *cluster {
-	dir := t.TempDir()
-	archive := []string{"--archive", filepath.Join(dir, "archive"), "--archive-key", filepath.Join(dir, "key")}
-	runCLI(t, dir, "backup", "init", filepath.Join(dir, "archive"), "--key", "key")
 	processes, apis := proctest.StartWithAPI(t, proctest.Options{
-		Nodes: count, Args: append(archive, "--partitions", "16", "--drills", "on"),
+		Nodes: count, Args: append(newArchive(t), "--partitions", "16", "--drills", "on"),
 	}, configure...)
 	processes.WaitReady()
 	c := &cluster{Cluster: processes, apis: apis, reference: processes.Client()}
 	eventually(t, func() error { return c.reference.SetArchiving(t.Context(), true) })
 	return c
+}
+
+// newArchive creates a backup archive, and returns the flags with which a node uses it.
+func newArchive(t *testing.T) []string {
+	dir := t.TempDir()
+	runCLI(t, dir, "backup", "init", filepath.Join(dir, "archive"), "--key", "key")
+	return []string{"--archive", filepath.Join(dir, "archive"), "--archive-key", filepath.Join(dir, "key")}
 }
 
 // stored returns an item's values according to all of its replicas.

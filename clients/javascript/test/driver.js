@@ -12,6 +12,7 @@ const clients = new Map();
 const sessions = new Map();
 const releases = new Map();
 const controllers = new Map();
+const attempts = new Map();
 
 const send = (message) => process.stdout.write(`${JSON.stringify(message)}\n`);
 const fromBase64 = (text) => Buffer.from(text ?? '', 'base64');
@@ -24,6 +25,14 @@ async function collect(iterable, convert) {
   for await (const element of iterable) list.push(convert(element));
   return list;
 }
+
+const recordAttempts = (log) => ({ operation, address, attempt }) => {
+  if (operation === 'discover') return undefined;
+  const [start, entry] = [process.uptime(), { address, waiting: attempt === 1 }];
+  log.push(entry);
+  return ({ reason }) =>
+    Object.assign(entry, { waiting: false, reason, ms: Math.floor((process.uptime() - start) * 1000) });
+};
 
 /** Converts a request, or an action of a transaction, to the library's types. */
 function parse(request) {
@@ -55,7 +64,8 @@ function parse(request) {
 }
 
 const writes = {
-  open({ client, addresses, options: { ca, cert, key, traceparent, ...options } }) {
+  open({ client, addresses, options: { ca, cert, key, traceparent, record, ...options } }) {
+    if (record) options.onAttempt = recordAttempts(attempts.set(client, []).get(client));
     if (ca || cert) options.tls = { caFile: ca, certFile: cert, keyFile: key };
     if (traceparent) options.onAttempt = ({ headers }) => { headers.traceparent = traceparent; };
     clients.set(client, new Client(addresses, options));
@@ -97,6 +107,8 @@ const writes = {
 
 const reads = {
   get: async (r) => r.item(await r.bucket.get(r.key, r.options)),
+  attempts: (r) => attempts.get(r.client),
+  wait: async (r) => r.item(await r.bucket.waitChange(r.key, undefined, r.options)),
   value: async (r) => r.output((await r.bucket.get(r.key, r.options)).value),
   history: async (r) => (await r.bucket.history(r.key, r.options)).entries
     .map(({ time, item }) => ({ time, values: item.values.map(r.output) })),

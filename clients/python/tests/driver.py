@@ -21,7 +21,7 @@ if skew_ms := int(os.environ.get("CLOCK_SKEW_MS") or 0):
 ASYNC = sys.argv[1] == "asyncio"
 starling = importlib.import_module("starling")
 Client = importlib.import_module("starling.asyncio" if ASYNC else "starling").Client
-clients, sessions, tasks, released = {}, {}, {}, set()
+clients, sessions, tasks, attempts, released = {}, {}, {}, {}, set()
 output_lock = threading.Lock()
 
 
@@ -54,6 +54,17 @@ def parse_options(fields):
         else:
             options[name] = {"prefix": b64decode, "fence": int}.get(name, lambda v: v)(value)
     return options
+
+
+def record_attempts(log):
+    def on_attempt(attempt):
+        if attempt.operation != "discover":
+            start = time.monotonic()
+            entry = {"address": attempt.address, "waiting": attempt.number == 1, "reason": None, "ms": 0}
+            log.append(entry)
+            return lambda result: entry.update(
+                waiting=False, reason=result.reason, ms=int((time.monotonic() - start) * 1000))
+    return on_attempt
 
 
 def to_json(value):
@@ -92,7 +103,11 @@ class Request:
         db = self.db
         match f["op"]:
             case "open":
+                if options.pop("record", False):
+                    options["on_attempt"] = record_attempts(attempts.setdefault(f["client"], []))
                 clients[f["client"]] = Client(f["addresses"], **options)
+            case "attempts":
+                return attempts[f["client"]]
             case "close":
                 await done(db.aclose() if ASYNC else db.close())
             case "create_bucket" | "drop_bucket":
@@ -120,6 +135,8 @@ class Request:
         match f["op"].split("_"):
             case ["get" | "delete" as op]:
                 return await done(getattr(bucket, op)(key, **options))
+            case ["wait"]:
+                return await done(bucket.wait_for_change(key, None, wait=3600))
             case ["history"]:
                 return [{"time": change.time.isoformat(), "values": change.item.values}
                         async for change in each(bucket.history(key, **options))]
