@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, Protocol
 _MAX_HEAD_BYTES = 1 << 20
 _VERSION = b"HTTP/1."
 _STATUS_LINE = re.compile(r"HTTP/1\.[01] [1-9][0-9][0-9]( |$)")
+_OBSOLETE_BREAK = re.compile(r"\n(?:[ \t]|(?<!\r\n))")  # a folded header, or no carriage return
 _CHUNK_SIZE = re.compile(rb"([0-9A-Fa-f]{1,16})[ \t]*(;|$)")
 
 
@@ -128,17 +129,16 @@ class ResponseParser:
 
     def _parse_head(self, head: str) -> None:
         first, *lines = head.split("\r\n")
-        if not _STATUS_LINE.match(first) or head.count("\n") != len(lines):
+        if not _STATUS_LINE.match(first) or _OBSOLETE_BREAK.search(head):
             raise UnsupportedResponse
         if (status := int(first[9:12])) < 200:
             return  # an interim response precedes the real one
         headers = self.headers
         for line in lines:
-            name, colon, value = line.partition(":")
-            if not colon or name != name.strip():  # such as the continuation of a folded header
-                raise UnsupportedResponse
-            name = name.lower()
-            headers[name] = f"{headers[name]}, {value.strip()}" if name in headers else value.strip()
+            name, _, value = line.partition(":")
+            if (name := name.lower()) in headers:
+                value = f"{headers[name]}, {value.lstrip()}"
+            headers[name] = value.strip()
         if status in (204, 304):
             self._remaining = 0
         elif (coding := headers.get("transfer-encoding")) is not None:
