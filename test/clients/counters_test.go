@@ -49,12 +49,17 @@ func testFullCounter(s scenario) {
 func testFullCounterConcurrently(s scenario) {
 	s.skipUpTo(release.Sixth)
 	u := s.withoutFailover()
+	// The libraries of release 0.7 do not take the second total's success for that of the first.
+	unknownIfApplied := 0
+	if s.driver.release != (release.Release{}) {
+		unknownIfApplied = 1
+	}
 	for name, test := range map[string]struct {
 		second      interceptor
 		wantUnknown int
 	}{
 		"rejected":   {rejectWriter, 0},
-		"applied":    {attempt.forward, 1},
+		"applied":    {attempt.forward, unknownIfApplied},
 		"reply lost": {afterLostReply(rejectWriter), 2},
 	} {
 		overlap := make(chan struct{})

@@ -17,6 +17,7 @@ const { READ, withOptions, WRITE } = require('./options.js');
  * @property {string} [bucketId]
  * @property {Set<number>} inFlight Sequence numbers.
  * @property {number} lastMaybeApplied The highest sequence number whose call ended without a rejection.
+ * @property {Map<string, number>} acknowledged The highest sequence number that succeeded, by URL with options.
  * @property {Set<() => void>} sleepers The calls that wait for those in flight.
  */
 
@@ -98,6 +99,7 @@ class Counter {
       const reply = await this.#dispatcher.call(
         { operation: 'counter.add', kind: 'idempotent', method: 'POST', url, lateQuery }, options, scope);
       if (!writer) return;
+      writer.acknowledged.set(url, Math.max(writer.acknowledged.get(url) ?? 0, sequence));
       finish(writer, sequence, true);
       writer.bucketId = reply.json.bucket_id;
     } catch (caught) {
@@ -113,7 +115,11 @@ class Counter {
         // The counter is full. Later totals include this delta too, so it can leave the writer only if
         // all of them are rejected and no more follow.
         writer.expires = 0;
-        if (!await laterTotalsRejected(writer, sequence, scope)) throw outcomeUnknown(error);
+        const isRejected = await laterTotalsRejected(writer, sequence, scope);
+        // A fallback node can accept a later total, which then counts this increment. Only a reply of its own
+        // would add the increment to a session.
+        if ((writer.acknowledged.get(url) ?? 0) > sequence && !options.session) return;
+        if (!isRejected) throw outcomeUnknown(error);
         const plain = `${url}&delta=${delta}`;
         await this.#dispatcher.call(
           { operation: 'counter.add', kind: 'once', frequent: true, method: 'POST', url: plain }, options, scope);
@@ -138,7 +144,7 @@ class Counter {
       const expires = writer?.expires ? clock.time() + SUCCESSOR_LIFETIME_MS : deadline + WRITER_LIFETIME_MS;
       writer = {
         id: clock.newId(expires), expires, sequence: 0, total: 0n,
-        inFlight: new Set(), lastMaybeApplied: 0, sleepers: new Set(),
+        inFlight: new Set(), lastMaybeApplied: 0, acknowledged: new Map(), sleepers: new Set(),
       };
     }
     this.#writers.delete(this.#url);

@@ -201,6 +201,19 @@ test('a full counter gets the delta after both attempts are rejected', async (t)
   assert.equal(await call, undefined);
 });
 
+for (const [options, outcome] of [[{}, undefined], [{ w: 'all' }, 'unknown']]) {
+  test(`a later total acknowledges a rejected increment only with the same options: ${options.w}`, async (t) => {
+    const { bucket, next, requests } = await serveByHand(t);
+    const rejected = caught(bucket.counter('c').add(1, options));
+    const first = await next();
+    const later = bucket.counter('c').add(10);
+    (await next()).answer(ok());
+    first.answer(full);
+    await later;
+    assert.deepEqual([(await rejected)?.outcome, requests.length], [outcome, 2]);
+  });
+}
+
 test('a batch combines the results of overlapping attempts', async (t) => {
   const start = ({ bucket }) => bucket.setMany([['a', 1], ['b', 2], ['c', 3], ['d', 4], ['e', 5]]);
   const { call, first, second, ended, next } = await overlap(t, start, 30_010);

@@ -22,6 +22,10 @@ export type Writer = {
      */
     lastMaybeApplied: number;
     /**
+     * The highest sequence number that succeeded, by URL with options.
+     */
+    acknowledged: Map<string, number>;
+    /**
      * The calls that wait for those in flight.
      */
     sleepers: Set<() => void>;

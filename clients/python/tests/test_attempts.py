@@ -350,6 +350,20 @@ class BurstTest(ClientTest):
             for wait in waits:
                 self.assertTrue(wait.cancel())
 
+    async def test_later_total_acknowledges_a_rejected_increment_only_with_the_same_options(self):
+        def first_is_rejected(handler):
+            if "sequence=1&" not in handler.path:
+                return written(handler)
+            while len(self.node.requests) < 2:
+                time.sleep(0.002)
+            problem("TOO_MANY_SIBLINGS")(handler)
+
+        for key, level, outcome in ("same", None, None), ("stronger", "all", "unknown"):
+            self.node.script, self.node.requests, counter = [first_is_rejected], [], self.bucket.counter(key)
+            first, _ = await asyncio.gather(counter.add(1, w=level), counter.add(10), return_exceptions=True)
+            self.assertEqual(first and first.outcome, outcome)
+            self.assertCountEqual(self.node.sent("total"), ["1", "11"])
+
     async def test_renewal_skips_the_queue(self):
         self.limit(1)
         granted = reply({"token": "ff", "valid_for_ms": 3_600_000})

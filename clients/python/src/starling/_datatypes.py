@@ -48,6 +48,7 @@ class _Increment(Call):
         bucket = counter._bucket
         super().__init__(IDEMPOTENT, "POST", "", operation="counter_add", bucket=bucket.name)
         self.target = bucket._call(IDEMPOTENT, "POST", "counters", "", counter._key, params).target
+        self.options = wire.query_string(params)
         self._counter = counter
         self._delta = delta
         self._deadline = deadline
@@ -103,6 +104,10 @@ class Counter(_Integer[M]):
             waiter = self._dispatcher.transport.waiter()
             writers.retire(writer, call.sequence, waiter)
             await waiter.wait(deadline - now())
+            # A fallback node can accept a later total, which then counts this increment. Only a reply
+            # of its own would add the increment to a session.
+            if writer.acknowledged.get(call.options, 0) > call.sequence and not self._session:
+                return
             if writer.has_later_calls(call.sequence) or writer.last_maybe_applied > call.sequence:
                 raise outcome_unknown(error) from error
         params = params | {"delta": delta}
@@ -110,17 +115,17 @@ class Counter(_Integer[M]):
         await self._send_until(plain, deadline)
 
     async def _send_total(self, call: _Increment, deadline: float) -> None:
-        maybe_applied = True  # also if the call is canceled
+        maybe_applied, stored_with = True, None  # also if the call is canceled
         try:
             reply = (await self._send_until(call, deadline)).json()
             assert call.writer
-            call.writer.bucket_id = reply["bucket_id"]
+            call.writer.bucket_id, stored_with = reply["bucket_id"], call.options
         except StarlingError as error:
             maybe_applied = isinstance(error, OutcomeUnknownError)
             raise
         finally:
             if call.writer:
-                self._dispatcher.writers.finish(call.writer, call.sequence, maybe_applied)
+                self._dispatcher.writers.finish(call.writer, call.sequence, maybe_applied, stored_with)
 
     @operation
     async def reset(

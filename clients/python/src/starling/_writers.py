@@ -30,6 +30,7 @@ class Writer:
     bucket_id: str | None = None
     in_flight: set[int] = field(default_factory=set)  # sequence numbers
     last_maybe_applied: int = 0  # the highest sequence number whose call ended without a rejection
+    acknowledged: dict[str, int] = field(default_factory=dict)  # the highest sequence number, by options
     waiters: dict[int, Waiter] = field(default_factory=dict)  # by sequence number; see retire
 
     def has_later_calls(self, sequence: int) -> bool:
@@ -82,9 +83,13 @@ class Writers(PerProcess):
             return writer, {"writer": writer.id, "sequence": writer.sequence, "total": writer.total,
                             "bucket_id": writer.bucket_id}
 
-    def finish(self, writer: Writer, sequence: int, maybe_applied: bool) -> None:
-        """Record the end of the call that sent a total."""
+    def finish(
+        self, writer: Writer, sequence: int, maybe_applied: bool, stored_with: str | None = None,
+    ) -> None:
+        """Record the end of the call that sent a total. stored_with has its options if it succeeded."""
         with self._exclusive():
+            if stored_with is not None:
+                writer.acknowledged[stored_with] = max(writer.acknowledged.get(stored_with, 0), sequence)
             if maybe_applied:
                 writer.last_maybe_applied = max(writer.last_maybe_applied, sequence)
             writer.in_flight.remove(sequence)
