@@ -192,8 +192,6 @@ func pauseNode(tab *table, _ *testing.T, start, finish func()) {
 func killNodes(tab *table, t *testing.T, start, finish func()) {
 	dead := tab.order[:numDead]
 	tab.Kill9(dead...)
-	// Without a majority of its owners, a retried set spares the values that are younger than the clock offset.
-	time.Sleep(time.Second)
 	tab.WaitReady()
 	start()
 	finish()

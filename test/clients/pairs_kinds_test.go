@@ -37,7 +37,7 @@ var kinds = []kind{
 		rejection: "PRECONDITION_FAILED", check: wantStored("old"),
 	},
 	{name: "batch", bucket: "lww", prepare: delayBatches, start: startBatch, check: checkBatches},
-	{name: "counter", bucket: "counter", prepare: shareFirstKey, start: startIncrement, check: checkCounter},
+	{name: "counter", bucket: "counter", prepare: useNewCounter, start: startIncrement, check: checkCounter},
 	{name: "full counter", bucket: "counter", prepare: useFullCounter, start: startIncrement, check: checkCounter, isFull: true},
 	{name: "lease", bucket: "leases", start: acquire(fields{}), finish: releaseLeases, check: wantHolders(false)},
 	{
@@ -67,7 +67,11 @@ func (c *cell) store(value string, options ...client.CallOption) {
 	}
 }
 
-func storeOld(c *cell) { c.store("old", client.W(c.highestLevel()), client.Strict()) }
+func storeOld(c *cell) {
+	c.store("old", client.W(c.highestLevel()), client.Strict())
+	// Without a majority of its owners, a retried set spares the values that are younger than the clock offset.
+	time.Sleep(time.Second)
+}
 
 func (c *cell) highestLevel() client.Level {
 	if c.bucket == "linear" {
@@ -166,6 +170,14 @@ func (c *cell) count() (value int64) {
 func shareFirstKey(c *cell) {
 	c.keys = slices.Repeat(c.keys[:1], len(c.keys))
 	c.before = c.count()
+}
+
+// useNewCounter chooses a counter on the node that fails, because the Go client calls only its owners.
+func useNewCounter(c *cell) {
+	for c.preferenceList(c.T, c.bucket, c.keys[0])[0] != c.order[0] {
+		c.keys[0] = newKey(uniqueName(), "")
+	}
+	shareFirstKey(c)
 }
 
 func useFullCounter(c *cell) {

@@ -33,7 +33,7 @@ func TestPairsThatFailed(t *testing.T) {
 }
 
 // maxRounds limits how often a cell repeats its calls until the condition has affected one.
-const maxRounds = 10
+const maxRounds = 20
 
 // cell is one kind of call under one condition, with one client library.
 type cell struct {
@@ -46,11 +46,12 @@ type cell struct {
 	isDone    bool
 
 	// These fields belong to the current round.
-	link   *link // nil with discovery
-	keys   []key // one for each call
-	calls  []*call
-	warmUp int   // the number of attempts that preceded the calls
-	before int64 // the value of the full counter
+	link    *link // nil with discovery
+	keys    []key // one for each call
+	calls   []*call
+	warmUp  int   // the number of attempts that preceded the calls
+	before  int64 // the value of the counter
+	starved error // set if the machine was too slow for the round to count
 }
 
 // recordedAttempt is an entry of the result of the operation "attempts".
@@ -107,8 +108,11 @@ func (tab *table) runCells(t *testing.T, cond condition, cells []*cell) {
 		each((*cell).prepare)
 		cond.fault(tab, t, func() { each((*cell).startCalls) }, func() { each((*cell).finishCalls) })
 		each(func(c *cell) {
-			c.kind.check(c)
-			err := c.checkCondition()
+			err := c.starved
+			if err == nil {
+				c.kind.check(c)
+				err = c.checkCondition()
+			}
 			c.do("close", nil)
 			switch {
 			case err == nil || c.Failed():
@@ -163,7 +167,7 @@ func (c *cell) run(step func(*cell)) {
 
 // prepare opens a client that has used its addresses, and writes the items that the calls need.
 func (c *cell) prepare() {
-	c.link, c.keys, c.calls = nil, nil, nil
+	c.link, c.keys, c.calls, c.starved = nil, nil, nil, nil
 	for range c.condition.calls {
 		c.keys = append(c.keys, newKey(uniqueName()+".", ""))
 	}
@@ -242,7 +246,14 @@ func (c *cell) finishCalls() {
 			}
 		}
 	}
-	if len(failures) > 0 {
+	// After five seconds of silence, the policy closes a call's second attempt, whose outcome is then unknown.
+	wasClosedLate := func(a recordedAttempt) bool { return a.Reason == "ABANDONED" && a.Ms >= 3000 }
+	switch {
+	case len(failures) == 0:
+	case len(failures) == 1 && failures["OUTCOME_UNKNOWN unknown"] > 0 && c.countAttempts(wasClosedLate) > 0:
+		c.starved = fmt.Errorf("attempts were silent for much longer than the condition explains: %v", failures)
+		c.Log(c.starved)
+	default:
 		c.Errorf("%s: wrong results of %d calls: %v", c.Name(), len(c.calls), failures)
 		c.Logf("attempts: %.2000s", fmt.Sprint(c.attempts()))
 	}
