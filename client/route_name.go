@@ -107,11 +107,15 @@ func dialAny(ctx context.Context, ips []string, dial func(context.Context, strin
 func (p *endpointPool) moveToNextIP(e *endpoint) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e.host == nil || e.host.numIPs() < 2 || p.endpoints[e.addr] != e {
+	if e.host == nil || p.endpoints[e.addr] != e {
+		return
+	}
+	numIPs := e.host.numIPs() // read once, because a lookup can change it at any time
+	if numIPs < 2 {
 		return
 	}
 	spares := p.spares[e.addr]
-	if 1+len(spares) < e.host.numIPs() {
+	if 1+len(spares) < numIPs {
 		next, err := p.newEndpoint(e.addr)
 		if err != nil {
 			return
