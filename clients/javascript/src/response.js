@@ -95,8 +95,9 @@ function foreign(reply) {
   const { status, endpoint } = reply;
   const advice = ADVICE[status] ?? 'check the URL and any proxy';
   const fault = `answered with status ${status}, but not in the format of Starling's HTTP API; ${advice}`;
-  // With 499, a proxy reports that it has canceled a request that it had forwarded.
-  const outcome = (status >= 400 && status < 499) || REDIRECTS.includes(status) ? 'rejected' : 'unknown';
+  // With 499, a proxy reports that it has canceled a request that it had forwarded. Envoy also uses 408.
+  const isRefused = status >= 400 && status < 499 && status !== 408;
+  const outcome = isRefused || REDIRECTS.includes(status) ? 'rejected' : 'unknown';
   const reason = status >= 500 ? 'UNREACHABLE' : REASONS[status];
   if (!reason) return unexpected(reply, fault, outcome);
   return errorFromProblem({ reason, status, outcome, detail: `${endpoint.origin} ${fault}` });

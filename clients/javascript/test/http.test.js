@@ -168,7 +168,7 @@ test('another server is passed over', async (t) => {
 test("a proxy's status decides the outcome", async (t) => {
   const { bucket, outlasts, play, sent } = await scripted(t);
   const set = () => bucket.set('k', 1).then(() => sent('starling-attempt')[1]);
-  for (const [code, attempt] of [[408, 'first'], [429, 'first'], [499, 'retry'], [502, 'retry'], [504, 'retry']]) {
+  for (const [code, attempt] of [[408, 'retry'], [429, 'first'], [499, 'retry'], [502, 'retry'], [504, 'retry']]) {
     await outlasts([send(sized(status(code), '<html>'))], sized(OK, '{}'), set, attempt);
   }
   for (const [code, reason] of [

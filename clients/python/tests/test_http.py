@@ -239,7 +239,7 @@ class HttpTest(ClientTest):
             self.assertEqual((await self.get()).value, 1)
 
     async def test_status_of_a_proxy_decides_the_outcome(self):
-        for code, attempt in (408, "first"), (429, "first"), (499, "retry"), (502, "retry"), (504, "retry"):
+        for code, attempt in (408, "retry"), (429, "first"), (499, "retry"), (502, "retry"), (504, "retry"):
             await self.outlasts([cut(sized(status(code), b"<html>"))], sized(OK, b"{}"),
                                 lambda: self.call(self.bucket.set, "k", 1))
             self.assertEqual(self.node.sent("Starling-Attempt"), ["first", attempt])

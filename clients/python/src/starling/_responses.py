@@ -82,8 +82,8 @@ def _foreign(status: int) -> Failure:
     """Describe a response that no node has produced."""
     advice = _ADVICE.get(status, "check the URL and any proxy")
     message = f"got HTTP status {status}, but not in the format of Starling's HTTP API; {advice}"
-    # With 499, a proxy reports that it has canceled a request that it had forwarded.
-    maybe_applied = status == 499 or not (400 <= status < 500 or status in _REDIRECTS)
+    # With 499, a proxy reports that it has canceled a request that it had forwarded. Envoy also uses 408.
+    maybe_applied = status in (408, 499) or not (400 <= status < 500 or status in _REDIRECTS)
     if status < 400 or status == 421:
         return unexpected(message, maybe_applied)
     reason = "UNREACHABLE" if status >= 500 else _REASONS.get(status, "UNEXPECTED_RESPONSE")
