@@ -214,6 +214,35 @@ for (const [options, outcome] of [[{}, undefined], [{ w: 'all' }, 'unknown']]) {
   });
 }
 
+test('a delta is not repeated after the timeout of a proxy', async (t) => {
+  const { bucket, sent } = await serve(t, full, (response) => response.writeHead(408).end('stream timeout'), ok());
+  assert.equal((await caught(increment({ bucket })))?.outcome, 'unknown');
+  assert.deepEqual(sent('delta'), [undefined, '1']);
+});
+
+test('a creation leaves time to compare the bucket of a rival', async (t) => {
+  const { db, next, hedge, attempts } = await serveByHand(t);
+  const call = db.createBucket('b', { existOk: true });
+  (await next()).answer(problem(404, 'UNKNOWN_BUCKET'));
+  await next();
+  (await hedge(30_010)).answer(problem(409, 'BUCKET_EXISTS'));
+  await until(() => attempts[2].end).then(settle);
+  assert.equal(attempts[1].end?.reason, 'ABANDONED');
+  (await hedge(50)).answer(ok({ conflict: 'siblings' }));
+  assert.equal((await call).name, 'b');
+});
+
+test('a rejected item leaves time for the rest of a batch', async (t) => {
+  const start = ({ bucket }) => bucket.setMany([['a', 'x'.repeat(1 << 20)], ['b', 2]]);
+  const { call, second, ended, next, attempts } = await overlap(t, start, 30_010);
+  second.answer(ok({ results: [{ error: { status: 403, reason: 'FORBIDDEN', outcome: 'rejected' } }] }));
+  await ended(2);
+  assert.equal(attempts[0].end?.reason, 'ABANDONED');
+  (await next()).answer(ok({ results: [written] }));
+  const { results } = await call;
+  assert.deepEqual(results.map(({ value, reason }) => value?.version ?? reason.outcome), ['unknown', 'v']);
+});
+
 test('a batch combines the results of overlapping attempts', async (t) => {
   const start = ({ bucket }) => bucket.setMany([['a', 1], ['b', 2], ['c', 3], ['d', 4], ['e', 5]]);
   const { call, first, second, ended, next } = await overlap(t, start, 30_010);

@@ -11,7 +11,8 @@ import unittest
 
 import starling
 from scripted import (
-    PATIENCE, ClientTest, both_clients, drop, error, hang, members, patch, problem, reply, value, written,
+    PATIENCE, ClientTest, both_clients, drop, error, hang, members, no_hedging, patch, problem, reply, value,
+    written,
 )
 from starling import _policy, _probes
 from starling._exchange import Exchange
@@ -194,6 +195,36 @@ class OverlapTest(ClientTest):
         with self.assertRaises(starling.BatchError) as caught:
             await self.call(self.bucket.set_many, {"a": 1, "b": 2})
         self.assertEqual({key: e.outcome for key, e in caught.exception.errors.items()}, {"b": "unknown"})
+
+    async def test_rejected_item_leaves_time_for_the_rest_of_a_batch(self):
+        def retry(handler):
+            self.node.script = [results(None)]
+            results(error("FORBIDDEN"))(handler)
+
+        self.overlap(hang, retry)
+        with self.assertRaises(starling.BatchError) as caught:
+            await self.call(self.db.bucket("b").set_many, {"a": bytes(1 << 20), "b": b""}, timeout=20)
+        self.assertEqual({key: e.outcome for key, e in caught.exception.errors.items()}, {"a": "unknown"})
+
+    async def test_creation_leaves_time_to_compare_the_bucket_of_a_rival(self):
+        def retry(handler):
+            self.node.script = [reply({"conflict": "siblings"})]
+            problem("BUCKET_EXISTS")(handler)
+
+        def missing(handler):
+            self.overlap(hang, retry)
+            self.node.requests.clear()
+            problem("UNKNOWN_BUCKET")(handler)
+
+        self.node.script = [missing]
+        await self.call(self.db.create_bucket, "b", exist_ok=True, timeout=20)
+
+    async def test_delta_is_not_repeated_after_the_timeout_of_a_proxy(self):
+        no_hedging(self)
+        self.node.script = [problem("TOO_MANY_SIBLINGS"), reply("stream timeout", 408), written]
+        with self.assertRaises(starling.OutcomeUnknownError):
+            await self.call(self.bucket.counter("k").add, 5)
+        self.assertEqual(self.node.sent("delta"), [None, "5"])
 
 
 class BatchTest(ClientTest):

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, Callable, Iterator
 
-from ._call import READ, WRITE, Call
+from ._call import BATCH_PART, READ, WRITE, Call, Kind
 from ._http import Response
 from ._items import Items
 from ._retry import Action, Failure, outcome_unknown, problem_failure
@@ -30,8 +30,10 @@ class Entry:
 class _BatchCall(Call):
     """A batch. Each attempt sends the entries that are pending when it starts, which are its `part`."""
 
-    def __init__(self, bucket: Items[Any, Any], action: str, params: Fields, entries: list[Entry]) -> None:
-        super().__init__(READ if action == "get" else WRITE, "POST", f"{bucket._path}/batch/{action}", params,
+    def __init__(
+        self, kind: Kind, bucket: Items[Any, Any], action: str, params: Fields, entries: list[Entry],
+    ) -> None:
+        super().__init__(kind, "POST", f"{bucket._path}/batch/{action}", params,
                          operation="batch_" + action, bucket=bucket.name, slow=True)
         self._pending = entries
         self._item_failure: Failure | None = None
@@ -113,7 +115,7 @@ async def read_batch(
 ) -> None:
     deadline = bucket._dispatcher.deadline(timeout)
     for chunk in _chunks(entries):
-        await bucket._send_until(_BatchCall(bucket, "get", params, chunk), deadline)
+        await bucket._send_until(_BatchCall(READ, bucket, "get", params, chunk), deadline)
         for entry in chunk:
             if entry.error:
                 raise entry.error
@@ -125,7 +127,8 @@ async def write_batch(
     deadline = bucket._dispatcher.deadline(timeout)
     for chunk in _chunks(entries):
         try:
-            await bucket._send_until(_BatchCall(bucket, action, params, chunk), deadline)
+            rules = WRITE if chunk[-1] is entries[-1] else BATCH_PART
+            await bucket._send_until(_BatchCall(rules, bucket, action, params, chunk), deadline)
         except StarlingError as error:
             for entry in chunk:
                 if not entry.done:

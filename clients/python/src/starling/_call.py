@@ -29,6 +29,9 @@ WRITE = Kind(has_id=True, has_retry_flag=True)
 # Nodes refuse a late touch only if the change that it would undo is half a second newer than its ID.
 TOUCH = Kind(has_id=True, min_hedge_seconds=0.5)
 IDEMPOTENT = Kind()
+# Further requests share the deadline of these two, so they must not spend it on a frozen node.
+BATCH_PART = WRITE._replace(ends_at_refusal=True)
+ENSURE = Kind(ends_at_refusal=True)
 # The next request of an acquire that waits for the lease finds what an open attempt has obtained.
 LEASE_POLL = Kind(ends_at_refusal=True)
 RENEWAL = Kind(skips_queue=True, ends_at_refusal=True)
