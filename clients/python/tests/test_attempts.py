@@ -381,6 +381,20 @@ class BurstTest(ClientTest):
             for wait in waits:
                 self.assertTrue(wait.cancel())
 
+    async def test_waits_leave_open_files_for_other_calls(self):
+        self.assertEqual([_policy.max_waits(files) for files in (256, 1024)], [128, 768])
+        patch(self, starling._dispatcher, "open_files_limit", lambda: 4)
+        self.limit(128)
+        self.node.script = [lambda h: (hang if "wait=" in h.path else written)(h)]
+        waits = [asyncio.create_task(self.bucket.wait_for_change("k", None)) for _ in range(3)]
+        await self.until(lambda: len(self.node.requests) >= 2)
+        await self.bucket.set("other", 1)
+        self.assertEqual(len(self.node.requests), 3)
+        waits[0].cancel()
+        await self.until(lambda: len(self.node.requests) == 4)
+        for wait in waits[1:]:
+            self.assertTrue(wait.cancel())
+
     async def test_later_total_acknowledges_a_rejected_increment_only_with_the_same_options(self):
         def first_is_rejected(handler):
             if "sequence=1&" not in handler.path:

@@ -10,10 +10,10 @@ from ._credentials import Credentials
 from ._gate import Gate, Ticket
 from ._http import Response
 from ._observe import Hook
-from ._policy import MAX_CALLS
+from ._policy import MAX_CALLS, max_waits
 from ._pool import Pool
 from ._probes import Probes
-from ._process import now
+from ._process import now, open_files_limit
 from ._retry import Failure, failure
 from ._transport import Transport
 from ._values import Duration
@@ -48,6 +48,7 @@ class Dispatcher:
         self.closed = False
         self._timeout = timeout
         self._calls = Gate(transport, MAX_CALLS)
+        self._waits = Gate(transport, max_waits(open_files_limit()))
         self._first_discovery = Gate(transport, 1)
 
     def deadline(self, timeout: Duration | None = None) -> float:
@@ -84,11 +85,11 @@ class Dispatcher:
 
     async def send(self, call: Call, deadline: float) -> Response:
         """Return the response that completes the call, or raise a StarlingError."""
-        ticket = Ticket(self.transport)
+        # Requests that the node holds would fill the queue of calls without loading the node.
+        ticket, gate = Ticket(self.transport), self._waits if call.hold else self._calls
         try:
-            # Requests that the node holds would fill the queue without loading the node.
-            if not (call.kind.skips_queue or call.hold or self._calls.enter(ticket)):
-                admitted = await self._calls.wait(ticket, deadline)
+            if not (call.kind.skips_queue or gate.enter(ticket)):
+                admitted = await gate.wait(ticket, deadline)
                 # A call that is unlikely to finish would take the time of one that can.
                 if not admitted or deadline - now() < 2 * self.cluster.median:
                     raise call.final_error(
@@ -97,4 +98,4 @@ class Dispatcher:
                 await self.connect(deadline)
             return await Attempts(self, call, deadline).run()
         finally:
-            self._calls.leave(ticket)
+            gate.leave(ticket)

@@ -23,6 +23,11 @@ _MAX_NEW_IDS = 5
 _MIN_OPINIONS = 3
 
 
+def max_waits(open_files: int) -> int:
+    """Return how many waits for a change may hold a connection, so that files remain for everything else."""
+    return max(open_files // 2, open_files - 2 * MAX_CALLS)
+
+
 def hedge_delay(call: Call, attempts: int, remaining: float, median: float) -> float:
     """Return how long all open attempts must be silent before another one starts."""
     if not call.kind.repeatable:

@@ -1,4 +1,4 @@
-"""A clock that survives suspend, and state that survives fork."""
+"""A clock that survives suspend, state that survives fork, and the limits of the process."""
 
 import functools
 import os
@@ -15,6 +15,16 @@ if sys.platform == "linux":
     now = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
 elif sys.platform == "darwin":
     now = functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+
+
+def open_files_limit() -> int:
+    """Return how many files and sockets the process may have open."""
+    if sys.platform != "win32":
+        import resource
+        if (limit := resource.getrlimit(resource.RLIMIT_NOFILE)[0]) > 0:
+            return limit
+    return sys.maxsize
+
 
 Process = tuple[int, int]
 _forks = 0
