@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -75,9 +76,10 @@ func (a *openAttempt[T]) sendLater(isHedge bool) bool {
 	if later.failed != nil && (isHedge || a.retry.call.target.seedsFirst || !later.failed.isFinal()) {
 		return false
 	}
-	// Canceling a would make the outcome of a refused write unknown, although a can still succeed or be rejected
-	// too. A full counter takes an increment without its writer only after the rejection of every attempt.
-	if a.mayBeWriting() && (later.failed != nil || hasOnlyFinalErrors(a.retry, later.reply)) {
+	// A full counter takes an increment without its writer only after the rejection of every attempt. Canceling a
+	// would leave the outcome unknown.
+	_, isIncrement := any(later.reply).(*pb.IncrementResponse)
+	if isIncrement && later.failed != nil && errors.Is(later.failed.err, ErrTooManySiblings) && a.mayBeWriting() {
 		if !a.hasEnded.Load() {
 			a.retry.recordTimeout(a.endpoint, time.Since(a.start), true) // other calls avoid the node meanwhile
 		}
@@ -111,9 +113,6 @@ func (a *openAttempt[T]) chooseResult(own attemptResult[T], laterMayBeApplied bo
 	switch {
 	case own.failed == nil && (a.retry.call.retrySafety == kindRead || !isRefusal(own.reply)):
 	case later.failed == nil:
-		if batch, ok := any(later.reply).(batchOfAttempt[T]); ok && own.failed == nil {
-			return attemptResult[T]{reply: batch.mergeEarlier(a.retry, own.reply)}
-		}
 		useLater = true
 	case own.failed == nil || own.failed.isFinal():
 		// An item need not record that it has refused a first attempt, so a retry can still take effect.
@@ -141,7 +140,7 @@ func (a *openAttempt[T]) discard(reply T) {
 	if stream, ok := any(reply).(interface{ close() }); ok {
 		stream.close()
 	}
-	if _, isBatch := any(reply).(batchOfAttempt[T]); isBatch && a.retry.call.retrySafety != kindRead {
+	if _, isBatch := any(reply).(interface{ hasItemError() bool }); isBatch && a.retry.call.retrySafety != kindRead {
 		a.retry.numMaybeApplied++ // some of its items may have been written
 	}
 }

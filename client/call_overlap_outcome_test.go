@@ -83,7 +83,6 @@ func TestFailedAttemptLeavesTheOtherOpen(t *testing.T) {
 		for name, answers := range map[string][]answer{
 			"first rejected":              {soon(errRejected), late(nil), soon(errRejected)},
 			"first rejected, retry lost":  {soon(errRejected), late(errUnknown), soon(nil)},
-			"retry rejected":              {late(nil), soon(errRejected)},
 			"retry's ID too old":          {late(nil), soon(errTooOld)},
 			"retry's node has a bad time": {late(nil), soon(rejection(pb.Reason_REASON_CLOCK_OFFSET))},
 			"retry's node lacks bucket":   {late(nil), soon(rejection(pb.Reason_REASON_UNKNOWN_BUCKET))},
@@ -155,36 +154,22 @@ func TestRefusedFirstAttemptDoesNotDecideTheCall(t *testing.T) {
 	})
 }
 
-// An item of a batch is written if either attempt has written it, and rejected only if both have rejected it.
-func TestBatchCombinesTheAnswersOfItsAttempts(t *testing.T) {
-	errInternal := memcluster.ServerError(codes.Internal, pb.Reason_REASON_INTERNAL, "failed in the test")
-	itemErrors := [2][]error{{nil, errRejected, errRejected, errInternal}, {errRejected, nil, errRejected, errRejected}}
-	want := []error{nil, nil, client.ErrTooManySiblings, client.ErrOutcomeUnknown}
+// Each of two attempts writes one item of a batch and rejects the other, so neither item has been rejected for sure.
+func TestBatchItemThatAnotherAttemptWroteIsNotRejected(t *testing.T) {
 	testOverlaps(t, func(t *testing.T, cluster *memcluster.Cluster, open func() *client.Client) {
-		for name, answers := range map[string][]answer{"in order": {soon(nil), late(nil)}, "retry first": {late(nil), soon(nil)}} {
-			for firstReply := range itemErrors {
-				c := open()
-				overlapAttempts[*pb.BatchPutRequest](cluster, answers...)
-				var numReplies atomic.Int32
-				cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
-					if r, ok := reply.(*pb.BatchPutResponse); ok {
-						for i, err := range itemErrors[(firstReply+int(numReplies.Add(1))-1)%2] {
-							if err != nil {
-								r.Results[i].Result = &pb.BatchPutResult_Error{Error: status.Convert(err).Proto()}
-							}
-						}
-					}
-					return nil
-				})
-				var items []client.PutItem
-				for _, sort := range []string{"a", "b", "c", "d"} {
-					items = append(items, client.PutItem{Key: client.NewKey("k", sort)})
-				}
-				for i, outcome := range c.BatchPut(t.Context(), bucket, items) {
-					if !errors.Is(outcome.Err, want[i]) {
-						t.Errorf("%s, item %d: got %v, want %v", name, i, outcome.Err, want[i])
-					}
-				}
+		c := open()
+		overlapAttempts[*pb.BatchPutRequest](cluster, soon(nil), late(nil))
+		var numReplies atomic.Int32
+		cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
+			if r, ok := reply.(*pb.BatchPutResponse); ok {
+				r.Results[numReplies.Add(1)%2].Result = &pb.BatchPutResult_Error{Error: status.Convert(errRejected).Proto()}
+			}
+			return nil
+		})
+		items := []client.PutItem{{Key: client.NewKey("k", "a")}, {Key: client.NewKey("k", "b")}}
+		for i, outcome := range c.BatchPut(t.Context(), bucket, items) {
+			if outcome.Err != nil && !errors.Is(outcome.Err, client.ErrOutcomeUnknown) {
+				t.Errorf("item %d was written, but the call reports %v", i, outcome.Err)
 			}
 		}
 	})

@@ -32,9 +32,8 @@ class Acquisition {
     this.#dispatcher = dispatcher;
     this.#leaseUrl = leaseUrl;
     const headers = { 'idempotency-key': dispatcher.cluster.clock.newId() };
-    this.#request = {
-      operation: 'lease.acquire', kind: 'idempotent', endsAtRefusal: waits, method: 'POST', url, headers,
-    };
+    const awaitedRejection = waits ? undefined : 'LEASE_HELD';
+    this.#request = { operation: 'lease.acquire', kind: 'idempotent', awaitedRejection, method: 'POST', url, headers };
   }
 
   /**

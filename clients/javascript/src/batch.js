@@ -31,20 +31,20 @@ const MISSING_RESULT = {
 const identity = (fields) => `${fields.partition_key_base64} ${fields.sort_key_base64}`;
 
 /**
- * Splits a batch in order. An item that exceeds the limit by itself is alone in its chunk.
- * @param {Iterable<Fields>} items
+ * Splits a batch in order. An entry that exceeds the limit by itself is alone in its chunk.
+ * @param {Iterable<Entry>} entries
  */
-function* chunks(items) {
+function* chunks(entries) {
   let chunk = [];
   let bytes = EMPTY_BODY_BYTES;
-  for (const fields of items) {
-    const size = Buffer.byteLength(JSON.stringify(fields)) + REQUEST_ID_BYTES + ','.length;
+  for (const entry of entries) {
+    const size = Buffer.byteLength(JSON.stringify(entry.fields)) + REQUEST_ID_BYTES + ','.length;
     if (chunk.length === MAX_ITEMS || (chunk.length > 0 && bytes + size > MAX_BODY_BYTES)) {
       yield chunk;
       chunk = [];
       bytes = EMPTY_BODY_BYTES;
     }
-    chunk.push(fields);
+    chunk.push(entry);
     bytes += size;
   }
   if (chunk.length > 0) yield chunk;
@@ -140,15 +140,9 @@ function record(entry, ticket, { action: alone, error }) {
 async function runBatch(dispatcher, target, items, options, convert) {
   const scope = dispatcher.scope(options);
   // Only the last write to a key is sent, because the retry of an earlier one could overtake it.
-  const parts = [...chunks(new Map(items.map((fields) => [identity(fields), fields])).values())];
   /** @type {Map<string, Entry>} */
-  const byKey = new Map();
-  for (const part of parts) {
-    // The later parts share the scope, so a rejected item must not spend it on a frozen node.
-    const endsAtRefusal = part !== parts.at(-1);
-    /** @type {Entry[]} */
-    const chunk = part.map((fields) => ({ fields, outcome: new Outcome(target.kind, endsAtRefusal) }));
-    for (const entry of chunk) byKey.set(identity(entry.fields), entry);
+  const byKey = new Map(items.map((fields) => [identity(fields), { fields, outcome: new Outcome(target.kind) }]));
+  for (const chunk of chunks(byKey.values())) {
     try {
       await dispatcher.run({ ...target, bulk: true }, scope, new Chunk(target, chunk, dispatcher.cluster.clock));
     } catch (caught) {

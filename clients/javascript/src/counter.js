@@ -96,8 +96,10 @@ class Counter {
       return writer.bucketId ? `${query}&bucket_id=${writer.bucketId}` : query;
     };
     try {
-      const reply = await this.#dispatcher.call(
-        { operation: 'counter.add', kind: 'idempotent', method: 'POST', url, lateQuery }, options, scope);
+      const reply = await this.#dispatcher.call({
+        operation: 'counter.add', kind: 'idempotent', awaitedRejection: 'TOO_MANY_SIBLINGS', method: 'POST', url,
+        lateQuery,
+      }, options, scope);
       if (!writer) return;
       writer.acknowledged.set(url, Math.max(writer.acknowledged.get(url) ?? 0, sequence));
       finish(writer, sequence, true);

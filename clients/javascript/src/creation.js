@@ -15,14 +15,10 @@ const operation = 'createBucket';
 /** @param {string} message */
 const exists = (message) => new BucketExistsError('BUCKET_EXISTS', message, { outcome: 'rejected', status: 409 });
 
-/**
- * @param {Dispatcher} dispatcher @param {string} name @param {Settings} settings @param {Scope} scope
- * @param {boolean} [endsAtRefusal] Further requests share the scope, so this one must not spend it on a frozen node.
- */
-function put(dispatcher, name, settings, scope, endsAtRefusal) {
+/** @param {Dispatcher} dispatcher @param {string} name @param {Settings} settings @param {Scope} scope */
+function put(dispatcher, name, settings, scope) {
   const [url, body] = [bucketPath(name), Buffer.from(JSON.stringify(settings))];
-  return dispatcher.call(
-    { operation, kind: 'idempotent', bulk: true, endsAtRefusal, method: 'PUT', url, body }, {}, scope);
+  return dispatcher.call({ operation, kind: 'idempotent', bulk: true, method: 'PUT', url, body }, {}, scope);
 }
 
 /** @param {Dispatcher} dispatcher @param {string} name @param {Settings} settings @param {Scope} scope */
@@ -53,7 +49,7 @@ async function ensureBucket(dispatcher, name, settings, scope) {
       throw exists(`bucket "${name}" exists with other settings: ${found.join('; ')}`);
     }
     try {
-      await put(dispatcher, name, settings, scope, true);
+      await put(dispatcher, name, settings, scope);
       return;
     } catch (caught) {
       // Another client has won a race, and the node has compared more settings than this call names.

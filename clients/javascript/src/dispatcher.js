@@ -49,7 +49,7 @@ class Dispatcher {
    * @returns {Promise<Result>}
    */
   async call(request, options, scope = this.scope(options)) {
-    const outcome = new Outcome(request.kind, request.urgent || request.endsAtRefusal);
+    const outcome = new Outcome(request.kind, request.awaitedRejection);
     const session = options.session === undefined ? undefined : sessionState(options.session);
     const work = new SingleRequest(request, outcome, this.cluster.clock, session);
     try {

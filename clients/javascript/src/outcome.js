@@ -24,15 +24,15 @@ class Outcome {
   #refused = false;
   #settled = false;
   #kind;
-  #endsAtRefusal;
+  #awaitedRejection;
 
-  /** @param {import('./retry.js').Kind} kind @param {boolean} endsAtRefusal See Policy. */
-  constructor(kind, endsAtRefusal = false) {
+  /** @param {import('./retry.js').Kind} kind @param {string} [awaitedRejection] See Policy. */
+  constructor(kind, awaitedRejection) {
     this.#kind = kind;
-    this.#endsAtRefusal = endsAtRefusal;
+    this.#awaitedRejection = awaitedRejection;
   }
 
-  /** After a refusal of the latest attempt, only the open attempts can still succeed. */
+  /** After a refusal of the request ID, or an awaited rejection, only the open attempts can still succeed. */
   get canSend() {
     return !this.#refused || this.#open === 0;
   }
@@ -76,8 +76,7 @@ class Outcome {
     if (this.#uncertain) {
       // A later attempt may be the very reason for the error of an earlier one.
       if (ticket.number < this.#begun) return 'wait';
-      // The open attempts decide whether the write succeeds, is rejected or has an unknown outcome.
-      this.#refused = action === 'new-id' || !this.#endsAtRefusal;
+      this.#refused = action === 'new-id' || Boolean(error.metadata.too_old) || error.reason === this.#awaitedRejection;
       return this.canSend ? 'fail' : 'wait';
     }
     if (action === 'fail' || !this.requestId || ++this.#newIds > MAX_NEW_IDS) return 'fail';

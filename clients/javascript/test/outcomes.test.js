@@ -55,7 +55,6 @@ test('no order of failures reports a rejection, or replaces the ID, while an att
       const action = outcome.fail(ticket, error, actionFor(error));
       if (atRisk()) assert.equal(outcome.requestId, 'id');
       if (action !== 'fail') continue;
-      assert.ok(open.length === 0 || (ticket.isRetry && error.status === 412), JSON.stringify(steps));
       const settled = !atRisk() || (ticket.isRetry && error.status === 412);
       assert.equal(outcome.finalError(error).outcome, settled ? 'rejected' : 'unknown', JSON.stringify(steps));
       endings.add(`${atRisk()} ${settled}`);
@@ -69,24 +68,10 @@ test('no order of failures reports a rejection, or replaces the ID, while an att
   assert.equal(endings.size, 3);
 });
 
-for (const [name, answer, outcome] of [['succeeds', ok(), undefined], ['is rejected', forbidden, 'rejected']]) {
-  test(`a final error of the latest attempt waits for an open attempt that ${name}`, async (t) => {
-    const { call, first, second, ended } = await overlap(t, set);
-    second.answer(forbidden);
-    await ended(2);
-    first.answer(answer);
-    assert.equal((await call).outcome, outcome);
-  });
-}
-
-test('a final error beside an attempt that stays silent leaves the outcome unknown', async (t) => {
-  const { call, second, ended, advance, attempts } = await overlap(t, set);
+test('a final error of the latest attempt leaves the outcome unknown', async (t) => {
+  const { call, second } = await overlap(t, set);
   second.answer(forbidden);
-  await ended(2);
-  await advance(30_000);
-  await advance(30_000);
-  const error = await call;
-  assert.deepEqual([error.name, error.cause.reason, attempts.length], ['OutcomeUnknownError', 'FORBIDDEN', 2]);
+  assert.equal((await call).name, 'OutcomeUnknownError');
 });
 
 test('an acquisition without a wait learns that the lease is held', async (t) => {
@@ -112,7 +97,7 @@ test('a failed condition of a retry settles an open attempt', async (t) => {
 });
 
 test('a failed condition settles nothing if the node cannot tell that it belongs to a retry', () => {
-  const outcome = new Outcome('idempotent', true);
+  const outcome = new Outcome('idempotent');
   outcome.begin();
   const error = errorFromProblem({ status: 412, reason: 'PRECONDITION_FAILED' });
   outcome.fail(outcome.begin(), error, actionFor(error));
@@ -244,18 +229,15 @@ test('a rejected item leaves time for the rest of a batch', async (t) => {
 });
 
 test('a batch combines the results of overlapping attempts', async (t) => {
-  const start = ({ bucket }) => bucket.setMany([['a', 1], ['b', 2], ['c', 3], ['d', 4], ['e', 5]]);
-  const { call, first, second, ended, next } = await overlap(t, start, 30_010);
+  const start = ({ bucket }) => bucket.setMany([['a', 1], ['b', 2], ['c', 3]]);
+  const { call, first, second, ended } = await overlap(t, start, 30_010);
   assert.equal(second.body, first.body);
   const denied = { error: { status: 403, reason: 'FORBIDDEN', outcome: 'rejected' } };
-  second.answer(ok({ results: [written, { error: evicted }, denied, denied, denied] }));
+  second.answer(ok({ results: [written, { error: evicted }, denied] }));
   await ended(2);
-  const unknown = { error: { status: 504, reason: 'INTERNAL', outcome: 'unknown' } };
-  first.answer(ok({ results: [denied, written, unknown, written, denied] }));
-  (await next()).answer(ok({ results: [denied] }));
+  first.answer(ok({ results: [denied, written, { error: { status: 504, reason: 'INTERNAL', outcome: 'unknown' } }] }));
   const { results } = await call;
-  const outcomes = results.map(({ value, reason }) => value?.version ?? reason.outcome);
-  assert.deepEqual(outcomes, ['v', 'v', 'unknown', 'v', 'rejected']);
+  assert.deepEqual(results.map(({ value, reason }) => value?.version ?? reason.outcome), ['v', 'v', 'unknown']);
 });
 
 test('a batch sends a refused item with a new ID, and not as a retry', async (t) => {

@@ -9,13 +9,13 @@ export type Ticket = {
 };
 /** What is known about one call, or about one item of a batch. */
 export class Outcome {
-    /** @param {import('./retry.js').Kind} kind @param {boolean} endsAtRefusal See Policy. */
-    constructor(kind: import('./retry.js').Kind, endsAtRefusal?: boolean);
+    /** @param {import('./retry.js').Kind} kind @param {string} [awaitedRejection] See Policy. */
+    constructor(kind: import('./retry.js').Kind, awaitedRejection?: string | undefined);
     /** @type {string | undefined} */
     requestId: string | undefined;
     /** An attempt has ended without a rejection. A rejected retry does not undo this. */
     maybeApplied: boolean;
-    /** After a refusal of the latest attempt, only the open attempts can still succeed. */
+    /** After a refusal of the request ID, or an awaited rejection, only the open attempts can still succeed. */
     get canSend(): boolean;
     /** @returns {Ticket} */
     begin(): Ticket;

@@ -29,9 +29,9 @@ export type Policy = {
      */
     urgent?: boolean | undefined;
     /**
-     * A prompt error matters more than the outcome of the open attempts.
+     * The caller acts on this reason, but only if every attempt was rejected.
      */
-    endsAtRefusal?: boolean | undefined;
+    awaitedRejection?: string | undefined;
     /**
      * A request of kind `once` is too frequent to get a new connection.
      */
@@ -92,7 +92,7 @@ export function isTransient(error: StarlingError): boolean;
  * @property {Buffer} [body]
  * @property {boolean} [bulk] The request may take much longer than one for a single item.
  * @property {boolean} [urgent] The request keeps a lease, and waits neither for other calls nor for the clock.
- * @property {boolean} [endsAtRefusal] A prompt error matters more than the outcome of the open attempts.
+ * @property {string} [awaitedRejection] The caller acts on this reason, but only if every attempt was rejected.
  * @property {boolean} [frequent] A request of kind `once` is too frequent to get a new connection.
  * @property {number} [holdMs] A healthy node may stay silent for this long, while it waits for a change.
  */

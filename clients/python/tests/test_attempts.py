@@ -104,17 +104,8 @@ class OverlapTest(ClientTest):
         await self.call(self.bucket.set, "k", 1)
         self.assertEqual(list(self.ended.items())[:2], [(2, "ABANDONED"), (1, None)])
 
-    async def test_rejection_waits_for_the_success_of_an_open_attempt(self):
-        self.overlap(self.after_end(2, written), problem("FORBIDDEN"))
-        self.assertEqual((await self.call(self.bucket.set, "k", 1)).version, "v")
-
-    async def test_rejection_of_both_attempts_is_a_rejection(self):
-        self.overlap(self.after_end(2, problem("FORBIDDEN")), problem("FORBIDDEN"))
-        with self.assertRaises(starling.AuthError):
-            await self.call(self.bucket.set, "k", 1)
-
-    async def test_rejection_beside_a_lost_reply_is_unknown(self):
-        self.overlap(self.after_end(2, drop), problem("FORBIDDEN"))
+    async def test_rejection_beside_an_open_attempt_is_unknown(self):
+        self.overlap(hang, problem("FORBIDDEN"))
         with self.assertRaises(starling.OutcomeUnknownError):
             await self.call(self.bucket.set, "k", 1)
 
@@ -160,6 +151,14 @@ class OverlapTest(ClientTest):
         self.assertEqual(len(self.node.requests), 2)
 
     async def test_increment_of_an_open_attempt_stays_in_the_total(self):
+        self.overlap(hang, problem("FORBIDDEN"))
+        with self.assertRaises(starling.OutcomeUnknownError):
+            await self.call(self.bucket.counter("k").add, 1)
+        self.node.script = [written]
+        await self.call(self.bucket.counter("k").add, 10)
+        self.assertEqual(self.node.sent("total"), ["1", "1", "11"])
+
+    async def test_increment_with_a_lost_reply_stays_in_the_total_of_a_full_counter(self):
         self.overlap(self.after_end(2, drop), problem("TOO_MANY_SIBLINGS"))
         with self.assertRaises(starling.OutcomeUnknownError):
             await self.call(self.bucket.counter("k").add, 1)
@@ -181,17 +180,8 @@ class OverlapTest(ClientTest):
         self.overlap(self.after_arrival(2, results(error("FORBIDDEN"))), self.after_end(1, results(None)))
         await self.call(self.bucket.set_many, {"a": 1})
 
-    async def test_batch_item_that_the_retry_rejects_waits_for_the_open_attempt(self):
-        denied = error("FORBIDDEN")
-        self.overlap(self.after_end(2, results(denied, None, denied)), results(None, denied, denied))
-        with self.assertRaises(starling.BatchError) as caught:
-            await self.call(self.bucket.set_many, {"a": 1, "b": 2, "c": 3})
-        self.assertEqual({key: e.outcome for key, e in caught.exception.errors.items()}, {"c": "rejected"})
-
-    async def test_batch_item_that_is_rejected_beside_a_lost_reply_is_unknown(self):
-        denied = error("FORBIDDEN")
-        first, again = results(None, denied), results(denied)
-        self.overlap(self.after_end(2, drop), lambda h: (again if 1 in self.ended else first)(h))
+    async def test_batch_item_that_is_rejected_beside_an_open_attempt_is_unknown(self):
+        self.overlap(hang, results(None, error("FORBIDDEN")))
         with self.assertRaises(starling.BatchError) as caught:
             await self.call(self.bucket.set_many, {"a": 1, "b": 2})
         self.assertEqual({key: e.outcome for key, e in caught.exception.errors.items()}, {"b": "unknown"})

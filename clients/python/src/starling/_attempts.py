@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from . import _policy as policy
-from ._call import Call
+from ._call import Call, Overlap
 from ._cluster import Node, Slot
 from ._credentials import Identity
 from ._exchange import Exchange, NoResponse
@@ -205,7 +205,8 @@ class Attempts:
                 return unexpected(detail, sent)
             return failure(reply.reason, detail, sent)
         try:
-            if failed := self._call.check(reply, attempt.part, alone=len(self._open) == 1):
+            overlap = Overlap(attempt.number == self._count, len(self._open) == 1)
+            if failed := self._call.check(reply, attempt.part, overlap):
                 return failed
             if self._call.operation == "discover" and not cluster.learn(node, reply.json(), now()):
                 return failure("WRONG_CLUSTER", f"node {node.address} is not in cluster {cluster.id}")
@@ -267,17 +268,13 @@ class Attempts:
             self._end(error)
         elif failed.action is Action.FAIL and (attempt.number == self._count or not self._call.kind.writes):
             self._blame_overtaken(attempt)
-            if self._awaits_open_attempts():
+            is_awaited = error.reason == self._call.kind.awaited_rejection
+            if is_awaited and any(other.exchange.sent for other in self._open):
                 self._hedging = False
             else:
                 self._end(error)
         elif not self._next and not any(other.number > attempt.number for other in self._open):
             self._schedule(attempt.node, failed)
-
-    def _awaits_open_attempts(self) -> bool:
-        """Report whether a refused call continues, because an open attempt still decides its outcome."""
-        kind = self._call.kind
-        return kind.writes and not kind.ends_at_refusal and any(other.exchange.sent for other in self._open)
 
     def _judge_address(self, attempt: _Attempt, reply: Response | NoResponse, failed: Failure) -> None:
         if failed.error.reason == "TIMEOUT":

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, Callable, Iterator
 
-from ._call import BATCH_PART, READ, WRITE, Call, Kind
+from ._call import READ, WRITE, Call, Overlap
 from ._http import Response
 from ._items import Items
 from ._retry import Action, Failure, outcome_unknown, problem_failure
@@ -30,10 +30,8 @@ class Entry:
 class _BatchCall(Call):
     """A batch. Each attempt sends the entries that are pending when it starts, which are its `part`."""
 
-    def __init__(
-        self, kind: Kind, bucket: Items[Any, Any], action: str, params: Fields, entries: list[Entry],
-    ) -> None:
-        super().__init__(kind, "POST", f"{bucket._path}/batch/{action}", params,
+    def __init__(self, bucket: Items[Any, Any], action: str, params: Fields, entries: list[Entry]) -> None:
+        super().__init__(READ if action == "get" else WRITE, "POST", f"{bucket._path}/batch/{action}", params,
                          operation="batch_" + action, bucket=bucket.name, slow=True)
         self._pending = entries
         self._item_failure: Failure | None = None
@@ -45,8 +43,8 @@ class _BatchCall(Call):
         self.body = to_json({"items": [entry.fields for entry in self._pending]})
         return self._pending
 
-    def check(self, response: Response, part: list[Entry], alone: bool) -> Failure | None:
-        if failed := super().check(response, part, alone):
+    def check(self, response: Response, part: list[Entry], overlap: Overlap) -> Failure | None:
+        if failed := super().check(response, part, overlap):
             return failed
         failures = {}
         for entry, result in list(zip(part, response.json()["results"], strict=True)):
@@ -57,17 +55,17 @@ class _BatchCall(Call):
                 failed = problem_failure(result["error"])
                 entry.error = failed.error
                 entry.maybe_applied |= self.kind.writes and failed.maybe_applied
-                if not self._is_final(failed, alone):
+                if not self._is_final(failed, overlap):
                     failures[entry] = failed
         self._pending = [entry for entry in self._pending if entry in failures]
         remaining = [failures[entry] for entry in self._pending]
         self._item_failure = min(remaining, key=_urgency) if remaining else None
         return self._item_failure
 
-    def _is_final(self, failed: Failure, alone: bool) -> bool:
+    def _is_final(self, failed: Failure, overlap: Overlap) -> bool:
         if failed.action is Action.FAIL:
-            return alone or not self.kind.writes
-        return failed.action is Action.AWAIT_OPEN and alone
+            return overlap.latest or overlap.alone or not self.kind.writes
+        return failed.action is Action.AWAIT_OPEN and overlap.alone
 
     def record(self, failed: Failure, part: list[Entry]) -> None:
         if failed is not self._item_failure:  # the whole request failed
@@ -115,7 +113,7 @@ async def read_batch(
 ) -> None:
     deadline = bucket._dispatcher.deadline(timeout)
     for chunk in _chunks(entries):
-        await bucket._send_until(_BatchCall(READ, bucket, "get", params, chunk), deadline)
+        await bucket._send_until(_BatchCall(bucket, "get", params, chunk), deadline)
         for entry in chunk:
             if entry.error:
                 raise entry.error
@@ -127,8 +125,7 @@ async def write_batch(
     deadline = bucket._dispatcher.deadline(timeout)
     for chunk in _chunks(entries):
         try:
-            rules = WRITE if chunk[-1] is entries[-1] else BATCH_PART
-            await bucket._send_until(_BatchCall(rules, bucket, action, params, chunk), deadline)
+            await bucket._send_until(_BatchCall(bucket, action, params, chunk), deadline)
         except StarlingError as error:
             for entry in chunk:
                 if not entry.done:

@@ -19,7 +19,7 @@ class Kind(NamedTuple):
     streaming: bool = False
     skips_queue: bool = False
     outlives_client: bool = False
-    ends_at_refusal: bool = False  # a prompt error matters more than the outcome of the open attempts
+    awaited_rejection: str = ""  # the caller acts on this reason, but only if every attempt was rejected
     min_hedge_seconds: float = 0.05
 
 
@@ -29,17 +29,22 @@ WRITE = Kind(has_id=True, has_retry_flag=True)
 # Nodes refuse a late touch only if the change that it would undo is half a second newer than its ID.
 TOUCH = Kind(has_id=True, min_hedge_seconds=0.5)
 IDEMPOTENT = Kind()
-# Further requests share the deadline of these two, so they must not spend it on a frozen node.
-BATCH_PART = WRITE._replace(ends_at_refusal=True)
-ENSURE = Kind(ends_at_refusal=True)
-# The next request of an acquire that waits for the lease finds what an open attempt has obtained.
-LEASE_POLL = Kind(ends_at_refusal=True)
-RENEWAL = Kind(skips_queue=True, ends_at_refusal=True)
-RELEASE = Kind(skips_queue=True, outlives_client=True, ends_at_refusal=True)
+INCREMENT = Kind(awaited_rejection="TOO_MANY_SIBLINGS")
+# An acquire that waits for the lease needs no such rule: its next request finds what an attempt has obtained.
+TRY_ACQUIRE = Kind(awaited_rejection="LEASE_HELD")
+RENEWAL = Kind(skips_queue=True)
+RELEASE = Kind(skips_queue=True, outlives_client=True)
 # A repeated drop could remove what another client has created since the first attempt.
 DROP = Kind(repeatable=False)
 # Nodes cannot recognize the repetition of an increment that has no writer.
 PLAIN_INCREMENT = Kind(repeatable=False)
+
+
+class Overlap(NamedTuple):
+    """How an attempt relates to the other attempts of its call."""
+
+    latest: bool
+    alone: bool  # no other attempt is open
 
 
 class Call:
@@ -72,8 +77,8 @@ class Call:
         if self.kind.has_id and "Idempotency-Key" not in self.headers:
             self.headers["Idempotency-Key"] = new_id()
 
-    def check(self, response: Response, part: Any, alone: bool) -> Failure | None:
-        """Return None if the response completes the call. `alone` means that no other attempt is open."""
+    def check(self, response: Response, part: Any, overlap: Overlap) -> Failure | None:
+        """Return None if the response completes the call."""
         status = response.status
         if status == 200 and self.raw:
             return value_failure(response)

@@ -6,7 +6,7 @@ from typing import Any, Generic, Iterable, TypeVar
 
 from . import _wire as wire
 from ._bucket import Bucket
-from ._call import DROP, ENSURE, IDEMPOTENT, READ, Call
+from ._call import DROP, IDEMPOTENT, READ, Call
 from ._cluster import Cluster, parse_url
 from ._credentials import Credentials, File, Token
 from ._dispatcher import Dispatcher
@@ -113,7 +113,7 @@ class BaseClient(Handle[M], Generic[M, B], ABC):
             "durability": durability, "max_bytes": max_bytes, "strict": strict, **wire.ttl_fields(ttl)})
         if exist_ok and await self._exists(name, settings, deadline):
             return bucket
-        call = Call(ENSURE if exist_ok else IDEMPOTENT, "PUT", wire.bucket_path(name), body=to_json(settings),
+        call = Call(IDEMPOTENT, "PUT", wire.bucket_path(name), body=to_json(settings),
                     operation="create_bucket", bucket=name, slow=True)
         try:
             created = (await self._send_until(call, deadline)).status == 201

@@ -4,7 +4,7 @@ from typing import Any, AsyncGenerator, Callable, Generic
 
 from . import _ranges as ranges
 from . import _wire as wire
-from ._call import IDEMPOTENT, PLAIN_INCREMENT, READ, WRITE, Call
+from ._call import INCREMENT, PLAIN_INCREMENT, READ, WRITE, Call
 from ._handle import Handle, M, iteration, operation
 from ._items import Items
 from ._pages import PAGE_SIZE, paged
@@ -46,8 +46,8 @@ class _Increment(Call):
 
     def __init__(self, counter: _Integer[Any], delta: int, params: wire.Fields, deadline: float) -> None:
         bucket = counter._bucket
-        super().__init__(IDEMPOTENT, "POST", "", operation="counter_add", bucket=bucket.name)
-        self.target = bucket._call(IDEMPOTENT, "POST", "counters", "", counter._key, params).target
+        super().__init__(INCREMENT, "POST", "", operation="counter_add", bucket=bucket.name)
+        self.target = bucket._call(INCREMENT, "POST", "counters", "", counter._key, params).target
         self.options = wire.query_string(params)
         self._counter = counter
         self._delta = delta

@@ -4,7 +4,7 @@ import contextlib
 from typing import Any
 
 from ._attempts import Attempts
-from ._call import READ, Call
+from ._call import READ, Call, Overlap
 from ._cluster import Cluster
 from ._credentials import Credentials
 from ._gate import Gate, Ticket
@@ -26,8 +26,8 @@ class _Discovery(Call):
     def __init__(self) -> None:
         super().__init__(READ, "GET", "/v1/cluster", operation="discover")
 
-    def check(self, response: Response, part: Any, alone: bool) -> Failure | None:
-        failed = super().check(response, part, alone)
+    def check(self, response: Response, part: Any, overlap: Overlap) -> Failure | None:
+        failed = super().check(response, part, overlap)
         if failed and failed.error.reason == "UNKNOWN_ROUTE":
             return failure("UNSUPPORTED", "the node runs release 0.5 or earlier; upgrade the cluster")
         return failed

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from . import _wire as wire
-from ._call import IDEMPOTENT, LEASE_POLL, RELEASE, RENEWAL, Call, Kind
+from ._call import IDEMPOTENT, RELEASE, RENEWAL, TRY_ACQUIRE, Call, Kind
 from ._dispatcher import Dispatcher
 from ._process import Process, now, this_process
 from ._retry import backoff, last_failure
@@ -91,7 +91,7 @@ class BaseLease(ABC):
         dispatcher, give_up = self._dispatcher, now() + self._wait
         await dispatcher.connect(dispatcher.deadline())
         self._key = dispatcher.new_id()
-        call, delays = self._acquire_call(LEASE_POLL if self._wait else IDEMPOTENT), backoff()
+        call, delays = self._acquire_call(IDEMPOTENT if self._wait else TRY_ACQUIRE), backoff()
         while not self._ended:
             try:
                 self._may_hold = True
