@@ -146,7 +146,7 @@ var singleItemBugs = []Bug{
 		Description: "index entries are written in a separate batch",
 	},
 	{
-		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest, SeedSchedule: 3,
+		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest, SeedSchedule: 2,
 		Description: "repair does not update index entries",
 	},
 	{
@@ -202,7 +202,7 @@ var singleItemBugs = []Bug{
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
-		Name: "keep-actor-over-restart", DetectingSeed: 56,
+		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 4,
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
@@ -266,7 +266,7 @@ var singleItemBugs = []Bug{
 		Description: "a session token does not record writes, which breaks read-your-writes",
 	},
 	{
-		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 7,
+		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 4,
 		Description: "a session token does not record reads, which breaks monotonic reads",
 	},
 	{
@@ -318,7 +318,7 @@ var singleItemBugs = []Bug{
 		Description: "a watermark round proceeds without an eligible coordinator that is down",
 	},
 	{
-		Name: "exchange-before-attest", DetectingTest: watermarksTest,
+		Name: "exchange-before-attest", DetectingTest: watermarksTest, TestSchedule: 2,
 		Description: "a watermark round runs anti-entropy before closing the timestamp",
 	},
 	{
@@ -394,11 +394,11 @@ var singleItemBugs = []Bug{
 		Description: "a linearizable read returns although the nearest majority disagrees",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 8,
+		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 1,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
-		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 3,
+		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 1,
 		Description: "a rejection is not recorded although an earlier attempt may still take effect",
 	},
 	{
@@ -439,7 +439,7 @@ var singleItemBugs = []Bug{
 	},
 	{
 		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Down",
-		SwarmSeed: 2, SeedSchedule: 2, Checker: "exactness",
+		SwarmSeed: 2, SeedSchedule: 6, Checker: "exactness",
 		Description: "the first log segment of a new or restarted node makes all times that it spans inexact",
 	},
 	{
