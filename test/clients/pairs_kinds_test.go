@@ -39,10 +39,10 @@ var kinds = []kind{
 	{name: "batch", bucket: "lww", prepare: delayBatches, start: startBatch, check: checkBatches},
 	{name: "counter", bucket: "counter", prepare: useNewCounter, start: startIncrement, check: checkCounter},
 	{name: "full counter", bucket: "counter", prepare: useFullCounter, start: startIncrement, check: checkCounter, isFull: true},
-	{name: "lease", bucket: "leases", start: acquire(fields{}), finish: releaseLeases, check: wantHolders(false)},
+	{name: "lease", bucket: "leases", start: acquire(fields{}), finish: releaseLeases, check: checkReleased},
 	{
 		name: "held lease", bucket: "leases", prepare: takeLeases, start: acquire(fields{"wait_ms": 0}),
-		rejection: "LEASE_HELD", check: wantHolders(true),
+		rejection: "LEASE_HELD", check: checkHeld,
 	},
 	{name: "transaction", bucket: "linear", start: startTransaction, check: checkTransactions},
 	{name: "wait", bucket: "linear", start: onKey("wait"), finish: endWaits, check: wantReplies("new")},
@@ -203,27 +203,43 @@ func takeLeases(c *cell) {
 	}
 }
 
-func wantHolders(want bool) func(*cell) {
-	return func(c *cell) {
-		for _, k := range c.keys {
-			eventually(c.T, func() error {
-				holder, err := lease.Get(c.Context(), c.reference, string(k[0]))
-				if err == nil {
-					c.equal(fmt.Sprintf("lease %s has a holder", k[0]), holder != nil, want)
-				}
-				return err
-			})
-		}
+// holders returns the holder of each of the cell's leases, or nil.
+func (c *cell) holders() []*lease.Info {
+	holders := make([]*lease.Info, len(c.keys))
+	for i, k := range c.keys {
+		eventually(c.T, func() (err error) {
+			holders[i], err = lease.Get(c.Context(), c.reference, string(k[0]))
+			return err
+		})
 	}
+	return holders
+}
+
+func checkHeld(c *cell) {
+	c.held = c.holders()
+	c.equal("some lease is free", slices.Contains(c.held, nil), false)
 }
 
 func releaseLeases(c *cell) {
 	for _, holder := range c.calls {
 		holder.await(c.T, "held", "")
 	}
-	wantHolders(true)(c)
+	checkHeld(c)
 	for _, holder := range c.calls {
 		c.do("release", fields{"target": holder.id})
+	}
+}
+
+// checkReleased requires that every release has taken effect. An abandoned attempt of the acquisition that arrives
+// after it takes the lease again, with a new token; see docs/reference/edge-cases.md#retries.
+func checkReleased(c *cell) {
+	numAbandoned := c.countAttempts(func(a recordedAttempt) bool { return a.Reason == "ABANDONED" })
+	for i, now := range c.holders() {
+		if was := c.held[i]; now != nil && was != nil && now.Holder == was.Holder && now.Token > was.Token && numAbandoned > 0 {
+			numAbandoned--
+		} else if now != nil {
+			c.Errorf("%s: after the release of %v, the holder is %v", c.Name(), was, now)
+		}
 	}
 }
 

@@ -10,12 +10,14 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/starling-db/starling/lease"
 	"github.com/starling-db/starling/test/long"
 )
 
 // pairsThatFailed lists the kinds of call that have ever failed under each condition.
 var pairsThatFailed = map[string][]string{
 	"slow node":                    {"full counter", "held lease"},
+	"slow node without discovery":  {"lease"},
 	"dead nodes without discovery": {"batch"},
 	"burst":                        {"wait"},
 }
@@ -49,9 +51,10 @@ type cell struct {
 	link    *link // nil with discovery
 	keys    []key // one for each call
 	calls   []*call
-	warmUp  int   // the number of attempts that preceded the calls
-	before  int64 // the value of the counter
-	starved error // set if the machine was too slow for the round to count
+	warmUp  int           // the number of attempts that preceded the calls
+	before  int64         // the value of the counter
+	held    []*lease.Info // the holders before the release
+	starved error         // set if the machine was too slow for the round to count
 }
 
 // recordedAttempt is an entry of the result of the operation "attempts".
