@@ -24,12 +24,14 @@ type directory struct {
 	fs   vfs.FS
 	path string
 	lock io.Closer
+	key  *directoryKey // nil unless the directory is encrypted
 
 	identity atomic.Pointer[identityRecord]
 	mu       sync.Mutex // serializes updates of the identity file; readers do not take it
 }
 
-// openDirectory creates the directory if necessary, locks it, and loads or generates its identity.
+// openDirectory creates the directory if necessary, locks it, loads or generates its identity, and applies
+// the data key.
 func openDirectory(o Options) (*directory, error) {
 	if err := o.FS.MkdirAll(o.Dir, 0o750); err != nil {
 		return nil, fmt.Errorf("storage: failed to create data directory %s: %w", o.Dir, err)
@@ -38,9 +40,15 @@ func openDirectory(o Options) (*directory, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = d.finishWipe()
+	var isKeyCurrent bool
+	if err = d.finishWipe(); err == nil {
+		isKeyCurrent, err = d.unlock(o)
+	}
 	if err == nil {
 		err = d.loadIdentity(o)
+	}
+	if err == nil {
+		err = d.applyDataKey(o, isKeyCurrent)
 	}
 	if err != nil {
 		return nil, errors.Join(err, d.lock.Close())

@@ -11,7 +11,7 @@ import (
 
 // MaxDirFormat is the newest data directory format that this package supports. Open rejects a
 // directory with a higher format.
-const MaxDirFormat = retryMarkDirFormat
+const MaxDirFormat = encryptedDirFormat
 
 const (
 	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
@@ -31,6 +31,8 @@ const (
 	discardedValueDirFormat = 6
 	// retryMarkDirFormat adds the marks of retried writes. See Store.Lookup.
 	retryMarkDirFormat = 7
+	// encryptedDirFormat adds encrypted files, and their sealed key in the identity file.
+	encryptedDirFormat = 8
 )
 
 // Identity identifies the node that owns a data directory.
@@ -64,15 +66,25 @@ const (
 type identityRecord struct {
 	Identity
 	DatabaseCreated bool
+	// SealedKey holds the bytes of the sealed directory key, and is empty unless the directory is encrypted.
+	// Converted is set once no file is left in plaintext.
+	SealedKey string
+	Converted bool
 }
 
 // identityBodyFormat are the lines of the file between its title and its checksum.
 const identityBodyFormat = "format: %d\nnode-id: %s\nnode-name: %q\ncluster-id: %s\ncluster-name: %q\nready: %t\n"
 
+// identityKeyFormat are the lines that follow those in an encrypted directory.
+const identityKeyFormat = "sealed-key: %x\nconverted: %t\n"
+
 // encode returns the file's content, which ends with a CRC-32C of all preceding lines.
 func (r identityRecord) encode() []byte {
 	b := fmt.Appendf([]byte(identityFileHeader), identityBodyFormat, r.Format, uuid.UUID(r.NodeID), r.Name,
 		uuid.UUID(r.ClusterID), r.Cluster, r.DatabaseCreated)
+	if r.SealedKey != "" {
+		b = fmt.Appendf(b, identityKeyFormat, r.SealedKey, r.Converted)
+	}
 	return fmt.Appendf(b, "checksum: %08x\n", crc32.Checksum(b, castagnoli))
 }
 
@@ -90,6 +102,9 @@ func decodeIdentity(path string, b []byte) (identityRecord, error) {
 	var node, cluster string
 	_, err := fmt.Sscanf(fields, identityBodyFormat, &r.Format, &node,
 		&r.Name, &cluster, &r.Cluster, &r.DatabaseCreated)
+	if i := strings.Index(fields, "\nsealed-key: "); err == nil && i >= 0 && r.Format >= encryptedDirFormat {
+		_, err = fmt.Sscanf(fields[i+1:], identityKeyFormat, &r.SealedKey, &r.Converted)
+	}
 	if err == nil {
 		r.NodeID, err = uuid.Parse(node)
 	}

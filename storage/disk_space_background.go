@@ -55,9 +55,9 @@ func (d Disk) MeasureSpace() SpaceStats {
 	return d.store.SpaceStats()
 }
 
-// ScratchFS returns the file system for temporary files in the data directory. Appending to a file
+// ScratchFS is like FS, but for temporary files. Appending to a file
 // from its Create method is subject to WithSpareSpace. Its errors do not fail the store.
-func (d Disk) ScratchFS() vfs.FS { return scratchFS{d.store.engine.space.fs, d.store.engine.space} }
+func (d Disk) ScratchFS() vfs.FS { return scratchFS{d.FS(), d.store.engine.space} }
 
 type scratchFS struct {
 	vfs.FS

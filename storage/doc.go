@@ -41,6 +41,7 @@
 //
 //	format      encodings of keys and records
 //	disk        the data directory, free space and disk failures
+//	encryption  encrypted files, their keys, and the conversion of a directory
 //	engine      Pebble, the latches and the commit pipeline (engine_pipeline.go)
 //	write       operations that change items
 //	read        operations that read items, and their caches

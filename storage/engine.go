@@ -156,7 +156,7 @@ func (e *engine) openDatabase() error {
 		return err
 	}
 	fs, diskHealth := withSlowDiskLogging(e.opts.FS, e.health)
-	fs = &ballastFS{FS: fs, space: e.space}
+	fs = withEncryption(&ballastFS{FS: fs, space: e.space}, e.dir.key)
 	sep := &valueSeparation{policy: e.opts.valueSeparation, space: e.space}
 	failStop := newFailStopFS(fs, e.health, e.space, syncs, sep)
 	if e.scheduler = failStop.scheduler; HasFailureMarker(e.opts.FS, e.opts.Dir) {
@@ -171,7 +171,7 @@ func (e *engine) openDatabase() error {
 		// it. If that flush failed, for example on a full disk, failStopFS hid the error from
 		// Pebble. checkBlobs would then wrongly report the new blob files as lost, although the log
 		// still has their values.
-		err = cmp.Or(e.Err(), checkBlobs(e.opts.FS, path, db))
+		err = cmp.Or(e.Err(), checkBlobs(withEncryption(e.opts.FS, e.dir.key), path, db))
 	}
 	if err == nil {
 		for _, log := range failStop.recoveredLogs.release() {
