@@ -152,6 +152,7 @@ func TestParseKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := k.Text()
+	const keyPrefix = "starling-archive-key-1-"
 	for _, saved := range []string{text, strings.TrimSpace(text), "\ufeff" + strings.TrimSpace(text) + "\r\n", " " + text + "\n\n", strings.ToUpper(text[len(keyPrefix):])} {
 		if !strings.Contains(saved, keyPrefix) {
 			saved = keyPrefix + saved

@@ -1,15 +1,13 @@
 package archive
 
 import (
-	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/hkdf"
 	"crypto/sha256"
-	"encoding/hex"
-	"errors"
-	"fmt"
 	"io"
+
+	"github.com/starling-db/starling/internal/base/keyfile"
 )
 
 // Key is an archive's encryption key. Its holder can read and forge every object, and nothing can
@@ -17,10 +15,7 @@ import (
 type Key [32]byte
 
 // ErrInvalidKey is wrapped by the errors for a malformed key file.
-var ErrInvalidKey = errors.New("invalid archive key")
-
-// keyPrefix starts the text form of a key.
-const keyPrefix = "starling-archive-key-1-"
+var ErrInvalidKey error = keyfile.InvalidError(keyfile.Archive)
 
 // NewKey generates a random key.
 func NewKey(rand io.Reader) (k Key, err error) {
@@ -28,35 +23,11 @@ func NewKey(rand io.Reader) (k Key, err error) {
 	return k, err
 }
 
-// Text returns the contents of a key file: one line whose last eight hex digits are a checksum that
-// detects typos.
-func (k Key) Text() string {
-	return keyPrefix + hex.EncodeToString(append(k[:], k.checksum()...)) + "\n"
-}
+// Text returns the contents of a key file.
+func (k Key) Text() string { return keyfile.Archive.Text(k) }
 
-func (k Key) checksum() []byte {
-	sum := sha256.Sum256(k[:])
-	return sum[:4]
-}
-
-// ParseKey parses the contents of a key file. It ignores surrounding white space and a byte order
-// mark, which editors may add.
-func ParseKey(text []byte) (k Key, err error) {
-	line := bytes.TrimSpace(bytes.TrimPrefix(text, []byte("\ufeff")))
-	digits, ok := bytes.CutPrefix(line, []byte(keyPrefix))
-	if !ok {
-		return k, fmt.Errorf("%w: the key file must start with %q", ErrInvalidKey, keyPrefix)
-	}
-	raw, err := hex.DecodeString(string(digits))
-	if err != nil || len(raw) != len(k)+len(k.checksum()) {
-		return k, fmt.Errorf("%w: expected %d hex digits after %q", ErrInvalidKey,
-			2*(len(k)+len(k.checksum())), keyPrefix)
-	}
-	if k = Key(raw[:len(k)]); !bytes.Equal(raw[len(k):], k.checksum()) {
-		return Key{}, fmt.Errorf("%w: checksum mismatch; check the key for a mistyped digit", ErrInvalidKey)
-	}
-	return k, nil
-}
+// ParseKey parses the contents of a key file.
+func ParseKey(text []byte) (Key, error) { return keyfile.Archive.Parse(text) }
 
 // cipher derives the AES-GCM cipher of one object from the key, the object's name and its header.
 // This authenticates both: no block decrypts under another name or header. The salt in the header

@@ -17,8 +17,8 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/backup"
-	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/internal/base/keyfile"
 )
 
 // initTimeout is the default time limit for creating an archive. --timeout overrides it.
@@ -111,7 +111,7 @@ func InitArchive(ctx context.Context, address, keyFile string, access store.Opti
 			}
 		}
 	}
-	key, newKey, err := loadOrCreateKey(setup.KeyFile)
+	key, newKey, err := keyfile.Archive.ReadOrCreate(setup.KeyFile)
 	if err != nil {
 		return setup, err
 	}
@@ -124,33 +124,6 @@ func InitArchive(ctx context.Context, address, keyFile string, access store.Opti
 		setup.AllowsOverwrite, err = backup.AllowsOverwrite(ctx, objectStore, key, rand.Reader)
 	}
 	return setup, err
-}
-
-// loadOrCreateKey reads the key from file. If the file does not exist, loadOrCreateKey generates a
-// key and saves it.
-func loadOrCreateKey(file string) (key archive.Key, created bool, err error) {
-	text, err := os.ReadFile(file)
-	if err == nil {
-		if key, err = archive.ParseKey(text); err != nil {
-			err = fmt.Errorf("%s: %w", file, err)
-		}
-		return key, false, err
-	}
-	if !errors.Is(err, fs.ErrNotExist) {
-		return key, false, err
-	}
-	if key, err = archive.NewKey(rand.Reader); err != nil {
-		return key, false, err
-	}
-	f, err := os.OpenFile(file, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return key, false, err
-	}
-	_, err = f.WriteString(key.Text())
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return key, false, errors.Join(err, os.Remove(file))
-	}
-	return key, true, nil
 }
 
 // serverFlags returns the server flags for this archive, quoted for a shell.
