@@ -34,7 +34,7 @@ var fenceMarkers = []struct {
 func NeedsOperator(err error) bool {
 	// A running node that finds a corrupt file can start again, and may then rebuild its data.
 	cannotOpen := errors.As(err, new(*storage.CorruptFileError)) && !errors.As(err, new(*storage.FailedError))
-	return cannotOpen || errors.Is(err, errCorruptAtStart) ||
+	return cannotOpen || errors.Is(err, errCorruptAtStart) || errors.As(err, new(*storage.DataKeyError)) ||
 		errors.Is(err, ErrRemoved) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrDamaged)
 }
 

@@ -136,7 +136,7 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 
 // openLocalComponents creates the components that do not need to contact other nodes.
 func (n *Node) openLocalComponents(ctx context.Context, undo *cleanupStack) (*listeners, error) {
-	if err := n.openStorage(undo); err != nil {
+	if err := n.openStorage(ctx, undo); err != nil {
 		return nil, err
 	}
 	startClockBound := n.store.HLCBound()

@@ -92,7 +92,8 @@ func (n *Node) Renew() (renewed bool, err error) {
 	if errors.Is(n.Err(), ErrRebuild) {
 		// The other owners archive the latest state of the items in the spool, as they do for a dead node. The
 		// spool stays with its database, which records those changes as spooled.
-		if err = storage.SetAside(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id), n.wipeState.rebuildRecords); err == nil {
+		records := n.store.SealRecords(n.wipeState.rebuildRecords)
+		if err = storage.SetAside(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id), records); err == nil {
 			err = backup.RemoveLocalFiles(n.opts.FS, n.cfg.Dir)
 		}
 		return err == nil, err
@@ -115,7 +116,7 @@ func (n *Node) Renew() (renewed bool, err error) {
 		return false, fmt.Errorf("failed to delete the archive spool in %s: %w", n.cfg.Dir, err)
 	}
 	if records := n.wipeState.rejoinRecords; records != nil {
-		err = storage.WipeKeeping(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id), records)
+		err = storage.WipeKeeping(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id), n.store.SealRecords(records))
 	} else {
 		err = storage.Wipe(n.opts.FS, n.cfg.Dir, storage.NodeID(n.id))
 	}

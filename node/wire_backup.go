@@ -13,7 +13,7 @@ import (
 func (n *Node) openBackup(ctx context.Context) error {
 	n.backup = backup.New(backup.Options{
 		Config: backupConfig(n.cfg), Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager,
-		Log: n.log, FS: n.opts.FS, Now: n.opts.Now, Rand: n.opts.Rand,
+		Log: n.log, FS: n.store.Disk().FS(), Now: n.opts.Now, Rand: n.opts.Rand,
 		OpenStore: n.opts.OpenArchive, Access: n.accessControl.Manager(), Budget: n.backgroundBudget,
 		Members: n.view, Status: n.status, Peers: n.peers, Prober: n.prober,
 		Rounds: n.watermarkRounds, Sessions: n.repairSessions, Purger: n.tombstonePurger, Restored: n.restoredBuckets,

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/starling-db/starling/causal"
@@ -11,12 +12,12 @@ import (
 )
 
 // openStorage opens the data directory and restores the hybrid logical clock from it.
-func (n *Node) openStorage(undo *cleanupStack) error {
+func (n *Node) openStorage(ctx context.Context, undo *cleanupStack) error {
 	name := n.cfg.Name
 	if n.dryRun {
 		name = "" // keep the name stored in the directory
 	}
-	store, err := storage.Open(storage.Options{
+	o := storage.Options{
 		Dir: n.cfg.Dir, FS: n.opts.FS, Name: name, Rand: n.opts.Rand, Logger: n.log,
 		CacheBytes: int64(n.cfg.CacheBytes), MemTableBytes: int64(n.cfg.MemTableBytes),
 		ItemCacheBytes:     toItemCacheSizeOption(n.cfg.ItemCacheBytes),
@@ -26,16 +27,17 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 		MaxSiblings:       n.cfg.MaxSiblings, MaxStateBytes: itemSizeLimit(n.cfg),
 		DiskReserve: int64(n.cfg.DiskReserve), LargeReadMemoryBytes: int64(n.memory.RecordLoads),
 		MaxOpenFiles: databaseFileLimit(n.opts.FileLimit, n.memory.Limit), KeepAfterCrash: n.dryRun,
-	})
-	if err != nil {
+	}
+	if err := n.addDataKeys(ctx, &o); err != nil {
+		return err
+	}
+	store, err := storage.Open(o)
+	if n.opts.OnEncrypting(""); err != nil {
 		return err
 	}
 	undo.add(store.Close)
 	n.logCrash(store) // a start that fails later closes the store cleanly, so the next one would not know
-	if err := (fence{n}).checkStart(); err != nil {
-		return err
-	}
-	if err := checkDataDirCluster(n.cfg, store.Identity()); err != nil {
+	if err := n.checkMayUseDirectory(store.Identity()); err != nil {
 		return err
 	}
 	n.store, n.id = store, ring.NodeID(store.Identity().NodeID)
@@ -45,6 +47,14 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 	n.clock = causal.NewClock(n.opts.Now, n.cfg.MaxClockOffset, bound)
 	n.clockGuard = clockguard.New(n.clock, store, n.metrics, n.opts.Elapsed, n.cfg.RequestTimeout)
 	return nil
+}
+
+// checkMayUseDirectory returns an error if the directory is fenced or belongs to another cluster.
+func (n *Node) checkMayUseDirectory(id storage.Identity) error {
+	if err := (fence{n}).checkStart(); err != nil {
+		return err
+	}
+	return checkDataDirCluster(n.cfg, id)
 }
 
 // logCrash says so if the previous process did not close the store.

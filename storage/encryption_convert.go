@@ -47,6 +47,11 @@ func (d *directory) applyDataKey(o Options, isCurrent bool) error {
 		}
 	}
 	if !isCurrent {
+		if o.BeforeKeyChange != nil {
+			if err := o.BeforeKeyChange(d.identity.Load().Identity); err != nil {
+				return err
+			}
+		}
 		if err := d.checkSetAsideKey(o.DataKey); err != nil {
 			return err
 		}

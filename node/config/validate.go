@@ -67,6 +67,8 @@ func (c Config) checkNames() error {
 		settingError("name", checkName(c.Name)), settingError("cluster", checkName(c.Cluster)),
 		settingError("zone", checkZone(c.Zone)),
 		require(c.Dir != "", "dir: must not be empty"),
+		require(c.PreviousDataKey == "" || c.DataKey != "",
+			"previous-data-key: needs data-key, the key that replaces it; to stop encrypting, replace the node"),
 		require(c.Archive == "" || c.ArchiveKey != "",
 			"archive-key: must be set when --archive is set; create a key file with starling backup init"),
 		c.checkArchiveAccess(),

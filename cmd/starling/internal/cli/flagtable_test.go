@@ -295,6 +295,7 @@ var flagCases = map[string]flagCase{
 	"user token":    {args: "app", flags: testedIn("../../../../test/proctest/login_test.go", "--ttl")},
 	"user password": {args: "app", flags: flagProbes{"--remove": noVisibleEffect}},
 	"login":         {args: "app --cert-dir $DIR/anybody"},
+	"data-key":      {args: "$NEW", rejectedFlags: "addr datacenter cert-dir token-file timeout"},
 	"logout":        {args: "--cert-dir $DIR/anybody", rejectedFlags: "addr datacenter token-file timeout"},
 
 	"user revoke-token": {args: "01a3185c50001f0e6b52c7d9a4e3b7c1@app"},

@@ -30,6 +30,7 @@ var globalFlagsByLocalCommand = map[string][]string{
 	"cert show":     {"cert-dir"},
 	"cert token":    {"addr"},
 	"completion":    nil,
+	"data-key":      nil,
 	"dev":           nil,
 	"doctor node":   nil,
 	"health":        {"addr", "cert-dir", "timeout"},

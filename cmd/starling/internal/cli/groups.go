@@ -22,7 +22,7 @@ var commandGroups = []commandGroup{
 	{"Cluster", []string{"server", "cluster", "repair", "task", "kubernetes"}},
 	{"Diagnostic", []string{"status", "health", "doctor", "top", "ring", "hints", "verify", "debug", "bench"}},
 	{"Backup", []string{"backup", "restore", "history", "undo", "drill"}},
-	{"Security", []string{"cert", "user", "login", "logout"}},
+	{"Security", []string{"cert", "user", "login", "logout", "data-key"}},
 	{"Other", []string{"completion", "man", "version", "help"}},
 }
 

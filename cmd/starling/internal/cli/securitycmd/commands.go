@@ -13,5 +13,6 @@ func Commands(env *cmdenv.Env) []*cobra.Command {
 		userCommand(env),
 		loginCommand(env),
 		logoutCommand(env),
+		dataKeyCommand(env),
 	}
 }

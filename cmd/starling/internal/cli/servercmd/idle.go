@@ -36,21 +36,21 @@ func parseWaitForOperator(value string) (bool, error) {
 func waitForOperator(ctx context.Context, c config.Config, log *slog.Logger, systemd *systemdNotifier, cause error) {
 	log.Error("node needs an operator; the process stays idle until it is stopped", "error", cause)
 	systemd.notify("READY=1\nSTATUS=needs an operator: " + strings.ReplaceAll(cause.Error(), "\n", "; "))
-	if err := serveProbes(ctx, c); ctx.Err() == nil {
+	if err := serveProbes(ctx, c, func() string { return "the node needs an operator; see its log" }); ctx.Err() == nil {
 		log.Warn("failed to answer health checks", "error", err)
 	}
 	<-ctx.Done()
 }
 
-// serveProbes passes the liveness probe and fails all other requests, until ctx is done.
-func serveProbes(ctx context.Context, c config.Config) error {
+// serveProbes passes the liveness probe and fails all other requests with the status, until ctx is done.
+func serveProbes(ctx context.Context, c config.Config, status func() string) error {
 	server := &http.Server{
 		ReadTimeout: probeTimeout, WriteTimeout: probeTimeout, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/healthz" {
 				w.WriteHeader(http.StatusServiceUnavailable)
 			}
-			fmt.Fprintln(w, "the node needs an operator; see its log")
+			fmt.Fprintln(w, status())
 		}),
 	}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()

@@ -115,6 +115,7 @@ func runNode(
 	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
 	n, err := startWhenResolvable(ctx, node.Options{
 		Config: c, Logger: log, Console: NewConsole, API: NewAPI, Tables: dynamodb.NewValidator(), MemoryLimit: memoryLimit,
+		OnEncrypting: (&encryptionReporter{config: c, log: log, systemd: systemd}).report,
 	})
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info("node stopped during startup", "reason", context.Cause(ctx))
