@@ -166,12 +166,12 @@ func TestArchiveSwitchAfterEmptying(t *testing.T) {
 // The log of a new node begins with an object without a duration, which is no evidence against an emptied archive.
 // In a young archive, the cluster metadata is none either.
 func TestCrashOfNewNodeIsNoEmptying(t *testing.T) {
-	for name, crashAtMs := range map[string]time.Duration{"before its first check": 4600, "after it": 5700} {
+	for name, crashAtMs := range map[string]int{"before its first check": 4600, "after it": 5700} {
 		t.Run(name, func(t *testing.T) { testcluster.Test(t, func(t *testing.T) { crashNewNode(t, crashAtMs) }) })
 	}
 }
 
-func crashNewNode(t *testing.T, crashAtMs time.Duration) {
+func crashNewNode(t *testing.T, crashAtMs int) {
 	const spare = 3
 	var first config.Config
 	configure := newArchiveConfigurer(t)
@@ -183,7 +183,7 @@ func crashNewNode(t *testing.T, crashAtMs time.Duration) {
 		},
 	})
 	minute := time.Now().Truncate(time.Minute).Add(time.Minute)
-	sleepUntil := func(ms time.Duration) { time.Sleep(time.Until(minute.Add(ms * time.Millisecond))) }
+	sleepUntil := func(ms int) { time.Sleep(time.Until(minute.Add(time.Duration(ms) * time.Millisecond))) }
 	sleepUntil(1500)
 	c.setArchiving(true) // the first segments end at second 4
 	sleepUntil(3900)
