@@ -25,7 +25,7 @@ var shortHelpEntries = map[string][]string{
 	"starling import": {"format", "help", "no-create", "partition-key", "sort-key", "state"},
 	"starling server": {
 		"bootstrap-expect", "client-addr", "cluster", "config", "dir", "gossip-addr", "help", "http-addr", "join",
-		"log-level", "name", "peer-addr",
+		"name", "peer-addr",
 	},
 	"starling doctor node": {
 		"client-addr", "cluster", "config", "dir", "gossip-addr", "help", "http-addr", "peer-addr",
