@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -44,7 +45,7 @@ func TestDecodeIdentityDetectsCorruption(t *testing.T) {
 
 // A newer format yields an *UnsupportedFormatError, regardless of the rest of the file.
 func TestIdentityNewerFormat(t *testing.T) {
-	b := []byte(identityFileHeader + "format: 8\nsomething: else\n")
+	b := fmt.Appendf([]byte(identityFileHeader), "format: %d\nsomething: else\n", MaxDirFormat+1)
 	_, err := decodeIdentity("file", b)
 	var format *UnsupportedFormatError
 	if !errors.As(err, &format) || format.Found != MaxDirFormat+1 || format.MaxSupported != MaxDirFormat {
@@ -88,7 +89,9 @@ func editIdentityFile(t *testing.T, fs vfs.FS, change func(string) string) {
 func TestOpenRefusesNewerFormat(t *testing.T) {
 	fs := vfs.NewMem()
 	mustClose(t, openTestStore(t, fs))
-	editIdentityFile(t, fs, func(s string) string { return strings.Replace(s, "format: 1", "format: 8", 1) })
+	editIdentityFile(t, fs, func(s string) string {
+		return strings.Replace(s, "format: ", "format: 10", 1)
+	})
 	_, err := tryOpenTestStore(fs)
 	var format *UnsupportedFormatError
 	if !errors.As(err, &format) {
