@@ -25,6 +25,8 @@ type directory struct {
 	path string
 	lock io.Closer
 	key  *directoryKey // nil unless the directory is encrypted
+	// keptRecordsKey is the key that has sealed the records of a wipe, or nil if Open has found none.
+	keptRecordsKey *DataKey
 
 	identity atomic.Pointer[identityRecord]
 	mu       sync.Mutex // serializes updates of the identity file; readers do not take it

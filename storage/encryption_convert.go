@@ -32,6 +32,10 @@ var ErrConversionUnfinished = errors.New("storage: the encryption of the data di
 // applyDataKey encrypts the directory or changes its data key, as far as o asks for that. isCurrent is the result
 // of unlock.
 func (d *directory) applyDataKey(o Options, isCurrent bool) error {
+	if o.KeepEncryption && d.key == nil && d.keptRecordsKey != nil {
+		// The directory was encrypted before its wipe. A new database in plaintext would expose the kept records.
+		o.KeepEncryption, o.DataKey = false, d.keptRecordsKey
+	}
 	isConverted := d.identity.Load().Converted
 	switch {
 	case o.KeepEncryption && d.key != nil && !isConverted:
@@ -55,6 +59,13 @@ func (d *directory) applyDataKey(o Options, isCurrent bool) error {
 		if err := d.checkSetAsideKey(o.DataKey); err != nil {
 			return err
 		}
+	}
+	if !isConverted {
+		if err := d.removeScratchDirs(); err != nil {
+			return fmt.Errorf("storage: cannot encrypt %s: %w", d.path, err)
+		}
+	}
+	if !isCurrent {
 		if err := d.sealKey(o); err != nil {
 			return err
 		}
@@ -66,6 +77,15 @@ func (d *directory) applyDataKey(o Options, isCurrent bool) error {
 		return fmt.Errorf("storage: the encryption of %s stopped, and continues at the next start: %w", d.path, err)
 	}
 	return d.updateIdentity(func(r *identityRecord) error { r.Converted = true; return nil })
+}
+
+func (d *directory) removeScratchDirs() error {
+	for _, name := range scratchDirs {
+		if err := d.fs.RemoveAll(d.fs.PathJoin(d.path, name)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // conversion holds the remaining work of a conversion.
@@ -156,11 +176,6 @@ func (c *conversion) checkSpace() error {
 
 func (c *conversion) run() error {
 	fsys := c.dir.fs
-	for _, name := range scratchDirs {
-		if err := fsys.RemoveAll(fsys.PathJoin(c.dir.path, name)); err != nil {
-			return err
-		}
-	}
 	buffer := make([]byte, writeBufferBytes)
 	for _, dir := range c.subdirs {
 		for _, path := range dir.plainFiles {

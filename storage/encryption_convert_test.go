@@ -175,6 +175,21 @@ func TestRefusedConversionChangesNothing(t *testing.T) {
 	}
 }
 
+// A node without a key only warns of a scratch directory that it cannot remove, such as a mount point.
+func TestUnremovableScratchRefusesConversion(t *testing.T) {
+	disk := newPlainDirectory(t)
+	fs := errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpRemoveAll && op.Path == "/data/node/undo" {
+			return errorfs.ErrInjected
+		}
+		return nil
+	}))
+	if _, err := tryOpenTestStore(fs, withKeys(testDataKey, nil)); !errors.Is(err, errorfs.ErrInjected) {
+		t.Errorf("Open returned %v", err)
+	}
+	checkOpensWhole(t, fs)
+}
+
 func TestInspectionKeepsEncryption(t *testing.T) {
 	fs, inspect := newPlainDirectory(t), func(o *Options) { o.KeepEncryption = true }
 	checkOpensWhole(t, fs, withKeys(testDataKey, nil), inspect)

@@ -87,7 +87,7 @@ func (k *directoryKey) readHeader(f io.ReaderAt) (cipher.Block, headerState, err
 }
 
 func damagedHeaderError(path string) error {
-	return &CorruptFileError{Path: path, Detail: "the header of the encrypted file is damaged"}
+	return shareableError{&CorruptFileError{Path: path, Detail: "the header of the encrypted file is damaged"}}
 }
 
 // encryptedFS encrypts the files that it creates, and decrypts those that it opens. Sizes and offsets exclude
@@ -161,7 +161,8 @@ func (f encryptedFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 		}
 	}
 	if err != nil {
-		return nil, errors.Join(err, file.Close())
+		_ = file.Close() // errors.Join would hide a shareableError
+		return nil, err
 	}
 	return &encryptedFile{File: file, block: block, writeErr: errNotAppendOnly}, nil
 }

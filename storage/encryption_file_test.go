@@ -154,3 +154,27 @@ func TestPowerLossWhileRecyclingEncryptedLogs(t *testing.T) {
 	}
 	streams.check(t, 2*len(numAckedAt))
 }
+
+// The store's failure hides every part of an error of Pebble that is not marked as free of user data.
+func TestFailureNamesDamagedHeader(t *testing.T) {
+	for _, suffix := range []string{".sst", blobSuffix} {
+		fs := vfs.NewMem()
+		s := openTestStore(t, fs, withKeys(testDataKey, nil))
+		s.putCanary(t, 0, 5000)
+		must(t, dbOf(s.engine).Flush())
+		mustClose(t, s)
+		for path, content := range readTree(t, fs, "/data") {
+			if strings.HasSuffix(path, suffix) {
+				writeTestFile(t, fs, path, []byte("x"+content[1:]))
+			}
+		}
+		s, err := tryOpenTestStore(fs, withKeys(testDataKey, nil))
+		if err == nil {
+			_, _ = s.Get(t.Context(), testKey(canary+"0", ""))
+			err = s.Close()
+		}
+		if !IsCorruption(err) || !strings.Contains(err.Error(), suffix+": the header of the encrypted file is damaged") {
+			t.Errorf("a damaged %s file was reported as %v", suffix, err)
+		}
+	}
+}

@@ -80,8 +80,8 @@ func unsealWithOptions(purpose string, sealed []byte, o Options) ([]byte, *DataK
 func (d *directory) unlock(o Options) (isCurrent bool, _ error) {
 	// After a wipe, only these records show which key is right. A new identity must not be sealed with another.
 	kept, err := d.readKeptRecords()
-	if err == nil {
-		_, err = unsealRecords(kept.Records, o)
+	if sealed := kept.Records[sealedRecordsName]; err == nil && sealed != nil {
+		_, d.keptRecordsKey, err = unsealWithOptions(sealsKeptRecords, sealed, o)
 	}
 	if err != nil {
 		return false, err

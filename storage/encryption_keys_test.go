@@ -119,3 +119,19 @@ func TestSetAsideDataKeepsItsKey(t *testing.T) {
 	s = openTestStore(t, fs, withKeys(testDataKey, nil), func(o *Options) { o.Dir += "/" + SetAsideDir })
 	s.checkCanaries(t, 1, 10)
 }
+
+// An inspection creates the new node's database, and moves the records there.
+func TestInspectionAfterWipeKeepsRecordsEncrypted(t *testing.T) {
+	for _, keys := range []func(*Options){withKeys(testDataKey, nil), withKeys(otherDataKey, testDataKey)} {
+		fs := vfs.NewMem()
+		s := openTestStore(t, fs, withKeys(testDataKey, nil))
+		mustClose(t, s)
+		must(t, WipeKeeping(fs, "/data/node", s.Identity().NodeID, s.SealRecords(map[string][]byte{canary: []byte("value")})))
+		mustClose(t, openTestStore(t, fs, keys, func(o *Options) { o.KeepEncryption = true }))
+		checkEncrypted(t, fs)
+		checkRefusesKeys(t, fs, nil, otherDataKey)
+		if value, err := openTestStore(t, fs, withKeys(testDataKey, nil)).Meta(canary); string(value) != "value" || err != nil {
+			t.Errorf("the new node has the record %q, %v", value, err)
+		}
+	}
+}

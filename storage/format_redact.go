@@ -54,6 +54,18 @@ func redactAttr(a slog.Attr) slog.Attr {
 	return a
 }
 
+// shareableError marks an error that holds no user data, so that redactError keeps its message after Pebble has
+// wrapped it.
+type shareableError struct{ error }
+
+func (e shareableError) Unwrap() error { return e.error }
+
+// SafeFormatError implements errbase.SafeFormatter.
+func (e shareableError) SafeFormatError(p errbase.Printer) (next error) {
+	p.Print(redact.Safe(e.Error()))
+	return nil
+}
+
 // redactError returns the message of err without user data. Pebble's errors mark which of their
 // parts are user data.
 func redactError(err error) string {
