@@ -18,6 +18,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/workload"
@@ -61,6 +63,11 @@ func run(ctx context.Context, addrs []string, file string) error {
 
 // isTransient reports whether err is transient: a node restart or a busy machine can cause it.
 func isTransient(err error) bool {
+	// If one attempt of a read has reached a node and the last cannot connect, the error matches no sentinel.
+	var failure *client.Error
+	if errors.As(err, &failure) && failure.Reason == "" && failure.Code == codes.Unavailable {
+		return true
+	}
 	return slices.ContainsFunc([]error{
 		client.ErrUnavailable, client.ErrQuorum, client.ErrOutcomeUnknown, client.ErrOverloaded, client.ErrConnect, context.DeadlineExceeded,
 	}, func(is error) bool { return errors.Is(err, is) })
