@@ -163,8 +163,10 @@ func (c *conversion) addFile(dir *conversionDir, path string, size int64) error 
 func (c *conversion) checkSpace() error {
 	for _, dir := range c.subdirs {
 		usage, err := c.dir.fs.GetDiskUsage(dir.path)
-		if err != nil || len(dir.plainFiles) == 0 {
-			continue // the file system does not say
+		if len(dir.plainFiles) == 0 || errors.Is(err, vfs.ErrUnsupported) {
+			continue
+		} else if err != nil {
+			return fmt.Errorf("failed to measure the free space of %s: %w", dir.path, err)
 		}
 		need := uint64(dir.largestBytes) + uint64(len(dir.plainFiles))*fileHeaderBytes + conversionMarginBytes
 		if usage.AvailBytes < need {

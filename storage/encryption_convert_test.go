@@ -153,6 +153,14 @@ func TestRefusedConversionChangesNothing(t *testing.T) {
 			writeTestFile(t, fs, "/data/node/"+SetAsideDir+"/db/000001.log", []byte(canary))
 			return fs
 		},
+		"failed to measure": func(fs *vfs.MemFS) vfs.FS {
+			return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+				if op.Kind == errorfs.OpGetDiskUsage {
+					return errorfs.ErrInjected
+				}
+				return nil
+			}))
+		},
 		"injected": func(fs *vfs.MemFS) vfs.FS {
 			return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 				if op.Kind == errorfs.OpOpen && op.Path == testSpoolFile {
