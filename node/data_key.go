@@ -54,8 +54,8 @@ func (n *Node) readDataKey(path string) (*storage.DataKey, error) {
 		return nil, err
 	}
 	if isInside(path, n.cfg.Dir) {
-		return nil, fmt.Errorf("%s is inside the data directory, so whoever has the files would have their key; "+
-			"move it to another disk", path)
+		return nil, fmt.Errorf("%s is inside the data directory, so a copy of the directory would include its key; "+
+			"move the key to another disk", path)
 	}
 	// Container runtimes mount secrets in this way, so it cannot be an error.
 	if info, err := os.Stat(path); err == nil && info.Mode()&0o004 != 0 && runtime.GOOS != "windows" {

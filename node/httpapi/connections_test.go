@@ -75,7 +75,7 @@ func TestConnectionLimitIsAStatus(t *testing.T) {
 	}
 }
 
-// Waits must leave connections for other requests, or nobody could make the change that ends them.
+// Waits must leave connections for other requests, including the write that ends them.
 func TestWaitsLeaveConnectionsForWrites(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCaller(t, testcluster.New(t, testcluster.Options{Nodes: 1, API: New, MemoryLimit: 256 << 20}), nil)
