@@ -19,7 +19,9 @@ func (b *APIBackend) HealthProblem(connected bool) string {
 // failed request and with that of each failed item of a batch.
 //
 // A TCP load balancer steers only new connections, and AWS SDKs keep a connection until the server closes
-// it, so their retries would otherwise return to this node.
+// it, so their retries would otherwise return to this node. Closing idle connections too would empty the SDKs'
+// pools sooner. But it would break requests that are being sent, whose outcome would be unknown, and all clients
+// would reconnect whenever overload makes the peers look down for a moment.
 func (b *APIBackend) CloseIfUnhealthy(w http.ResponseWriter, status int) {
 	// A healthy node keeps the connection: the balancer could choose it again, and if its errors come from
 	// overload, new handshakes would add to the load.
