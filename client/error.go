@@ -67,8 +67,8 @@ var (
 	// ErrQuorum indicates that too few replicas responded. A write may still have taken effect;
 	// check for [ErrOutcomeUnknown].
 	ErrQuorum = errors.New("quorum not reached")
-	// ErrUnavailable indicates that the request was rejected before anything was written. It is
-	// safe to retry later.
+	// ErrUnavailable indicates that the request was rejected, or lost its connection, before anything
+	// was written. It is safe to retry later.
 	ErrUnavailable = errors.New("unavailable")
 	// ErrOutcomeUnknown indicates that a write may or may not take effect. For one minute, it is
 	// safe to retry the write with the same request ID. A retry with a different ID may create a

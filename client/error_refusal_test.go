@@ -109,6 +109,28 @@ func TestRefusedReplyLeavesOutcomeUnknown(t *testing.T) {
 	})
 }
 
+// A caller that retries after ErrUnavailable must retry a read that lost its connections, but not a write that did.
+func TestLostConnectionIsUnavailableUnlessWriteWasSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, key := t.Context(), client.NewKey("k", "")
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster, client.MaxTries(2))
+		cluster.Intercept(func(context.Context, string, any) error {
+			return status.Error(codes.Unavailable, "connection reset by peer")
+		})
+		wantRejections(t, map[string]error{
+			"get":     errorOf(c.Get(ctx, bucket, key)),
+			"batch":   c.BatchGet(ctx, bucket, []client.Key{key})[0].Err,
+			"buckets": errorOf(c.ListBuckets(ctx)),
+		}, client.ErrUnavailable)
+		for call, err := range writeValueEveryWay(ctx, c, bucket, []byte("v")) {
+			if errors.Is(err, client.ErrUnavailable) || !errors.Is(err, client.ErrOutcomeUnknown) {
+				t.Errorf("%s: got %v, want only an unknown outcome", call, err)
+			}
+		}
+	})
+}
+
 // touchlessConn fails a Touch as gRPC does if it has no connection.
 type touchlessConn struct{ grpc.ClientConnInterface }
 

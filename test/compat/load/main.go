@@ -63,7 +63,7 @@ func run(ctx context.Context, addrs []string, file string) error {
 
 // isTransient reports whether err is transient: a node restart or a busy machine can cause it.
 func isTransient(err error) bool {
-	// If one attempt of a read has reached a node and the last cannot connect, the error matches no sentinel.
+	// In clients before 0.8, the error of a read that has lost its connection matches no sentinel.
 	var failure *client.Error
 	if errors.As(err, &failure) && failure.Reason == "" && failure.Code == codes.Unavailable {
 		return true
