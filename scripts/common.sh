@@ -4,7 +4,7 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
 # All steps use the same build flags so that they share the build cache. No test needs debug
-# information. The compiler, the linker and vet trade memory for speed; tests keep their own GOGC.
+# information. The compiler, the linker and vet trade memory for speed, which -toolexec limits to them.
 GOFLAGS="$(go env GOFLAGS) -trimpath '-toolexec=env GOGC=400' '-gcflags=all=-dwarf=false -l'"
 # Inlining takes a third of the compile time, so -l disables it. It stays enabled for the packages
 # in which tests spend most of their time or count allocations.

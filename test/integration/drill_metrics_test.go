@@ -10,12 +10,14 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
 // TestDrillMetrics records the results of restore and failover drills, also through other nodes,
 // and checks the metrics for drill age, failed drills, and missed RPOs and RTOs.
 func TestDrillMetrics(t *testing.T) {
+	long.Test(t)
 	configure, dir := newArchiveConfigurer(t), ""
 	synctest.Test(t, func(t *testing.T) {
 		c := memcluster.StartWith(t, func(cfg *config.Config) {
