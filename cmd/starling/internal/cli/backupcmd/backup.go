@@ -48,7 +48,7 @@ func backupEnableCommand(env *cmdenv.Env) *cobra.Command {
 to the archive, or if the live nodes do not share one archive.
 
 Buckets created afterward can be restored to any second. Existing buckets can be restored to any
-second after their first full backup, which the nodes write within a minute. The
+second after their first full backup, which the nodes start within a minute. The
 --full-backup-interval setting of starling server determines how often later full backups run.`,
 		Example: `  starling backup enable`,
 		Args:    cobra.NoArgs,
