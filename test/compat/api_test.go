@@ -73,7 +73,7 @@ func TestAPIsAreCompatible(t *testing.T) {
 
 // snapshotFormats holds the format of the data directory in each release's snapshotFile.
 var snapshotFormats = map[release.Release]uint64{
-	release.Third: 4, release.Fourth: 5, release.Fifth: 5, release.Sixth: 7, release.Seventh: 7,
+	release.Third: 4, release.Fourth: 5, release.Fifth: 5, release.Sixth: 7, release.Seventh: 7, release.Eighth: 7,
 }
 
 func transcriptFile(r release.Release, script string) string {

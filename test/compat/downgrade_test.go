@@ -18,7 +18,7 @@ import (
 // release must accept writes and read all values, including those in blob files (value separation),
 // even if it never creates such files itself. Its writes must not leave a stale bucket size behind,
 // although releases before 0.5 do not count sizes. From 0.6, retries must not prevent the downgrade.
-// Encryption must prevent it.
+// Encryption must prevent it only for releases before 0.8.
 func TestDowngradeAndUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -90,7 +90,11 @@ func downgradeAndUpgrade(t *testing.T, r release.Release) {
 	}
 	checkCrashIsLogged(t, c)
 
-	checkEncryptionEndsDowngrades(t, c, earlier.starling)
+	if r.HasEncryption {
+		downgradeEncrypted(t, c, earlier.starling)
+	} else {
+		checkEncryptionEndsDowngrades(t, c, earlier.starling)
+	}
 	read(c.Client(), "after the encryption")
 }
 

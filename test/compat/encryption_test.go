@@ -68,6 +68,22 @@ func checkEncryptionEndsDowngrades(t *testing.T, c *proctest.Cluster, earlier st
 	startWithKey()
 }
 
+// downgradeEncrypted encrypts the only node of c, and then starts it with the earlier release.
+func downgradeEncrypted(t *testing.T, c *proctest.Cluster, earlier string) {
+	t.Helper()
+	node, current := c.Node(0), c.Node(0).Process.Binary
+	node.Process.Args = append(node.Process.Args, "--data-key", newDataKey(t, current))
+	for _, binary := range []string{current, earlier} {
+		c.Terminate(proctest.WaitTimeout, 0)
+		node.Process.Binary = binary
+		c.Restart(0)
+		c.WaitReady()
+		if !isFormat8(t, node) {
+			t.Fatal("the directory is not encrypted")
+		}
+	}
+}
+
 func newDataKey(t *testing.T, starling string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "data.key")

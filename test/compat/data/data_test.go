@@ -124,7 +124,7 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 	case release.Fifth:
 		checkFormat(t, dir, 6)
 		checkQueues(t, dir)
-	case release.Sixth, release.Seventh:
+	case release.Sixth, release.Seventh, release.Eighth:
 		checkFormat(t, dir, 7)
 		checkQueues(t, dir)
 	}

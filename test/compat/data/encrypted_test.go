@@ -12,25 +12,29 @@ import (
 	"github.com/starling-db/starling/test/compat/release"
 )
 
-// encryptedGolden holds the directory n1 of release 0.7, encrypted with goldenDataKey.
-const encryptedGolden = "testdata/encrypted.tar.gz"
-
+// goldenDataKey is the key of encrypted.tar.gz.
 var goldenDataKey = &storage.DataKey{1, 2, 3, 4, 5, 6, 7, 8}
 
-// TestOpensEncryptedDirectory checks that a stored directory of format 8 has the records and the spool of its
-// plain original. The directories of the other three nodes are encrypted as the test opens them.
-func TestOpensEncryptedDirectory(t *testing.T) {
-	golden := release.Seventh.Testdata("")
+// TestOpensEncryptedDirectories checks that the directories n1 and n2, which a release has encrypted, have the
+// records and the spool of their plain originals. The other two directories are encrypted as the test opens them.
+func TestOpensEncryptedDirectories(t *testing.T) {
+	for _, r := range release.All {
+		if r.HasEncryption {
+			t.Run(r.Name, func(t *testing.T) {
+				if *rewrite {
+					r.GenerateGolden(t, "../../..", "data/testdata/writer", "TestWriteEncrypted", r.Testdata(""))
+				}
+				checkEncryptedDirectories(t, r.Testdata(""))
+			})
+		}
+	}
+}
+
+func checkEncryptedDirectories(t *testing.T, golden string) {
 	dir := unpackGolden(t, golden)
 	first, original := filepath.Join(dir, nodeName(0)), filepath.Join(dir, "original")
-	must(t, os.CopyFS(original, os.DirFS(first)))
-	options := storage.Options{Dir: first, DataKey: goldenDataKey}
-	if *rewrite {
-		s, err := storage.Open(options)
-		must(t, err)
-		must(t, errors.Join(s.Close(), os.RemoveAll(filepath.Join(first, "ballast")), release.Pack(first, encryptedGolden)))
-	}
-	must(t, errors.Join(os.RemoveAll(first), release.UnpackFile(encryptedGolden, first)))
+	must(t, errors.Join(os.Rename(first, original), os.RemoveAll(filepath.Join(dir, nodeName(1)))))
+	must(t, release.UnpackFile(filepath.Join(golden, "encrypted.tar.gz"), dir))
 	if _, err := storage.Open(storage.Options{Dir: first}); !errors.As(err, new(*storage.DataKeyError)) {
 		t.Fatalf("without the key, Open returned %v", err)
 	}
@@ -38,7 +42,7 @@ func TestOpensEncryptedDirectory(t *testing.T) {
 	must(t, err)
 	must(t, compareGolden(filepath.Join(golden, "records.txt"), records))
 
-	s, err := storage.Open(options)
+	s, err := storage.Open(storage.Options{Dir: first, DataKey: goldenDataKey})
 	must(t, err)
 	defer func() { must(t, s.Close()) }()
 	spool, err := filepath.Glob(filepath.Join(original, "spool", "*"))

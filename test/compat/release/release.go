@@ -40,6 +40,8 @@ type Release struct {
 	// HasStrictBuckets reports whether the release supports strict buckets, provisional full backups, the kind
 	// of disks for self-healing, and the leaf log.
 	HasStrictBuckets bool
+	// HasEncryption reports whether the release can encrypt a data directory.
+	HasEncryption bool
 }
 
 var (
@@ -76,8 +78,14 @@ var (
 		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true, HasRetryMarks: true,
 		HasLibraries: true, HasStrictBuckets: true,
 	}
+	// Eighth adds data directory format 8, which is encrypted.
+	Eighth = Release{
+		Name: "f958c1904", Commit: "f958c19040d6403ce9796296c929e09dd3a1a5ab", HasLinearizable: true, HasBackups: true,
+		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true, HasRetryMarks: true,
+		HasLibraries: true, HasStrictBuckets: true, HasEncryption: true,
+	}
 	// All lists the releases, oldest first.
-	All = []Release{First, Second, Third, Fourth, Fifth, Sixth, Seventh}
+	All = []Release{First, Second, Third, Fourth, Fifth, Sixth, Seventh, Eighth}
 )
 
 // Each runs test as a subtest for each release.

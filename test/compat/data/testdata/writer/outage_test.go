@@ -80,7 +80,6 @@ func (w *writer) stopWithOnlyCopy() {
 	w.c.Isolate(away)
 	w.awaitDown(away)
 	w.must(client.Through(w.c.Conn(away)).Put(w.t.Context(), "stock", client.NewKey(key, ""), []byte("value"), client.W(client.One)))
-	w.c.Stop(away)
-	w.c.Heal()
+	w.c.Stop(away) // its links stay cut, or they would deliver the messages that it has sent
 	w.cl = w.c.Client()
 }
