@@ -36,7 +36,8 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 		Plan: planner.PlanID(joint), Changes: snap.StagedChanges,
 		PartitionsBefore: uint32(snap.Epoch.Partitions()), Partitions: uint32(v.Partitions),
 	}
-	out.Warnings = s.topology.PlannerView(snap, topology.LivenessReports{}).ZoneWarnings(joint)
+	view := s.topology.PlannerView(snap, topology.LivenessReports{})
+	out.Warnings = append(view.ZoneWarnings(joint), view.ReplicaWarnings(joint)...)
 	for _, w := range v.Warnings {
 		out.Warnings = append(out.Warnings, strings.ReplaceAll(w.Text, w.Node.String(), s.view.Name(w.Node)))
 	}

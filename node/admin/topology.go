@@ -65,24 +65,43 @@ func (s *topologyHandler) StageChanges(
 	}
 	snap := s.metadataManager.Snapshot()
 	view := s.topology.PlannerView(snap, s.topology.CollectLiveness(ctx))
-	changes := make([]*pb.RingChange, len(req.GetChanges()))
-	for i, requested := range req.GetChanges() {
+	var changes []*pb.RingChange
+	var kept []*metadata.Bucket
+	for _, requested := range req.GetChanges() {
+		if b, ok := snap.Bucket(requested.GetBucket()); ok && keepsLoweredN(requested, b) {
+			kept = append(kept, b)
+			continue
+		}
 		change, err := view.ValidateChange(requested, req.GetForce())
 		if err != nil {
 			return nil, topologyRPCError(err)
 		}
-		changes[i] = change
+		changes = append(changes, change)
 	}
 	withdraw, err := withdrawnChangeKeys(snap.StagedChanges, req)
 	if err != nil {
 		return nil, err
 	}
+	for _, b := range kept {
+		withdraw = append(withdraw, metadata.StagedChangeKey(&pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: b.Name}))
+	}
 	if err := s.metadataManager.UpdateStagedChanges(ctx, withdraw, changes); err != nil {
 		return nil, topologyRPCError(err)
+	}
+	for _, b := range kept {
+		if err := s.metadataManager.Catalog().KeepReplicas(ctx, b); err != nil {
+			return nil, rpcerr.FromBucketError(err)
+		}
 	}
 	s.pushMetadata(ctx)
 	s.pushMetadataToJoiners(ctx, snap)
 	return &pb.StageChangesResponse{Staged: s.metadataManager.Snapshot().StagedChanges}, nil
+}
+
+// keepsLoweredN reports whether c asks for the current N of b, which a join would otherwise raise.
+func keepsLoweredN(c *pb.RingChange, b *metadata.Bucket) bool {
+	return c.GetKind() == pb.RingChange_KIND_REPLICAS && len(c.GetDatacenters()) == 0 &&
+		int64(c.GetN()) == int64(b.N) && b.WantedN > b.N
 }
 
 // maxMetadataPushTargets caps the members that pushMetadata contacts. The rest learn through gossip.

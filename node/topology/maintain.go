@@ -40,9 +40,9 @@ const (
 )
 
 // maintainRing runs for the duration of one epoch. It commits a rebalance once that is safe, adds
-// auto-joining nodes, heals the ring, and finishes abandoned proposals. The first live member does most
-// of this work. The other members also try, less often, in case the first is stuck. That is safe because
-// Paxos resolves competing proposals.
+// auto-joining nodes, heals the ring, adds missing replicas, and finishes abandoned proposals. The first
+// live member does most of this work. The other members also try, less often, in case the first is stuck.
+// That is safe because Paxos resolves competing proposals.
 func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) {
 	tracker := transfer.NewCompletionTracker(e, quorums)
 	pendingTicks := 0
@@ -64,6 +64,7 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 				if rank < maxHealers {
 					m.heal(ctx, e)
 				}
+				m.raiseReplicas(ctx, e)
 			}
 		}
 		workers.Sleep(ctx, RingCheckInterval)
@@ -143,7 +144,35 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 	if len(m.opts.Metadata.Snapshot().StagedChanges) > 0 {
 		return // an operator staged a change while the disks were measured
 	}
+	for _, warning := range view.ReplicaWarnings(joint) {
+		retrylog.Warn(m.opts.Logger, "the automatic join leaves a bucket with few replicas", "detail", warning)
+	}
 	m.proposeEpoch(ctx, "automatic rebalance that adds new nodes", joint)
+}
+
+// raiseReplicas starts a rebalance for the buckets that a join could not give their replicas, such as one
+// that was created during the join. It does nothing while a member is down or changes are staged. An abort
+// is final, because it leaves the buckets in their own groups, where their N counts as chosen.
+func (m *Manager) raiseReplicas(ctx context.Context, e *ring.Epoch) {
+	snap := m.opts.Metadata.Snapshot()
+	lacksReplicas := func(b *metadata.Bucket) bool { return b.N < min(b.WantedN, len(e.Base.Members())) }
+	isDown := func(member ring.Member) bool { return member.ID != m.opts.Self && !m.opts.View.Reachable(member.ID) }
+	if snap.Epoch != e || len(snap.StagedChanges) > 0 || !slices.ContainsFunc(snap.Buckets(), lacksReplicas) ||
+		slices.ContainsFunc(e.Base.Members(), isDown) || m.opts.Clock.WallTime().Before(m.nextRaise) {
+		return
+	}
+	joint, err := m.PlannerView(snap, LivenessReports{}).PlanRebalance()
+	if err != nil {
+		return // the buckets' quorums or the ring's limit allow no more replicas
+	}
+	if err := m.PlanSpace(ctx, joint).Check(); err != nil {
+		retrylog.Warn(m.opts.Logger, "buckets cannot get their replicas; will retry", "error", err)
+		m.nextRaise = m.opts.Clock.WallTime().Add(refusedJoinDelay)
+		return
+	}
+	if len(m.opts.Metadata.Snapshot().StagedChanges) == 0 {
+		m.proposeEpoch(ctx, "automatic rebalance that adds replicas", joint)
+	}
 }
 
 // refusedJoin is an automatic join whose data did not fit.

@@ -92,6 +92,7 @@ type Manager struct {
 	// These fields belong to heal. nextHeal is a reading of the monotonic clock.
 	nextHeal     time.Duration
 	lastObstacle string
+	nextRaise    time.Time // belongs to raiseReplicas
 }
 
 // New returns a Manager that is idle until Run is called.

@@ -44,6 +44,10 @@ func AdaptSettings(archived, existing *pb.Bucket, members int, canPlace bool) (*
 	} else {
 		b.N = min(b.N, ring.MaxReplicas)
 	}
+	if wanted := min(max(archived.GetN(), archived.GetWantedN()), ring.MaxReplicas); wanted > b.N && len(b.Datacenters) == 0 {
+		// This cluster or the archived one has too few members for the bucket.
+		b.N, b.WantedN = min(wanted, uint32(members)), wanted
+	}
 	if existing != nil {
 		if !canPlace && len(archived.GetDatacenters()) > 0 && len(existing.GetDatacenters()) > 0 {
 			b.N = existing.GetN()
@@ -51,7 +55,7 @@ func AdaptSettings(archived, existing *pb.Bucket, members int, canPlace bool) (*
 		if err := checkDestinationSettings(b, existing); err != nil {
 			return nil, nil, err
 		}
-		b.N, b.Datacenters = existing.GetN(), existing.GetDatacenters()
+		b.N, b.WantedN, b.Datacenters = existing.GetN(), existing.GetWantedN(), existing.GetDatacenters()
 	}
 	var notes []string
 	switch n, archivedValue := b.GetN(), archived.GetN(); {
@@ -60,6 +64,9 @@ func AdaptSettings(archived, existing *pb.Bucket, members int, canPlace bool) (*
 			archivedValue, n))
 	case n < archivedValue && existing == nil:
 		notes = append(notes, fmt.Sprintf("N is lowered from %d to %d, the maximum without replicas per datacenter",
+			archivedValue, n))
+	case n > archivedValue && existing == nil:
+		notes = append(notes, fmt.Sprintf("N is raised from %d to %d, because the archived cluster had too few nodes",
 			archivedValue, n))
 	case n != archivedValue:
 		notes = append(notes, fmt.Sprintf(

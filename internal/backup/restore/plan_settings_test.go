@@ -19,6 +19,17 @@ func TestAdaptSettingsKeepsPlacement(t *testing.T) {
 	}
 }
 
+func TestAdaptSettingsRemembersLoweredN(t *testing.T) {
+	for _, c := range []struct{ n, wanted, members, restoredN, restoredWanted uint32 }{
+		{5, 0, 3, 3, 5}, {3, 0, 1, 1, 3}, {1, 3, 2, 2, 3}, {1, 3, 5, 3, 3}, {1, 1, 5, 1, 1}, {1, 0, 5, 1, 0},
+	} {
+		b, _, err := AdaptSettings(&pb.Bucket{N: c.n, WantedN: c.wanted}, nil, int(c.members), false)
+		if err != nil || b.GetN() != c.restoredN || b.GetWantedN() != c.restoredWanted {
+			t.Errorf("%+v: got %v, %v", c, b, err)
+		}
+	}
+}
+
 func TestAdaptSettings(t *testing.T) {
 	count := func(n uint32) *pb.Consistency { return &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: n}} }
 	level := func(l pb.Level) *pb.Consistency { return &pb.Consistency{Kind: &pb.Consistency_Level{Level: l}} }

@@ -174,7 +174,7 @@ func (in *Input) Choose(options []Option, spaceFor func(*ring.Epoch) planner.Spa
 // Plan returns the epoch that begins an option's rebalance, or the reason why the option is unsafe.
 func (in *Input) Plan(o Option) (*ring.Epoch, error) {
 	view := *in.View
-	view.StagedChanges = o.Changes
+	view.StagedChanges, view.KeepReplicas = o.Changes, true // more replicas could keep the repair from finishing
 	joint, err := view.PlanRebalance()
 	if err != nil {
 		return nil, err

@@ -15,10 +15,10 @@ import (
 )
 
 // PlanRebalance returns the epoch that starts a rebalance for all staged changes. It is a joint
-// epoch: it holds both the current and the new layout. It returns an *Error or an error from
-// package ring.
+// epoch: it holds both the current and the new layout. The rebalance also gives buckets the replicas
+// for which the cluster had too few members. It returns an *Error or an error from package ring.
 func (v *View) PlanRebalance() (*ring.Epoch, error) {
-	if len(v.StagedChanges) == 0 {
+	if len(v.StagedChanges) == 0 && len(v.raiseReplicas(v.Epoch)) == 0 {
 		return nil, refusef("no topology changes are staged; stage one first (starling cluster --help)")
 	}
 	changes := make([]ring.Change, 0, len(v.StagedChanges))
@@ -55,8 +55,11 @@ func (v *View) PlanRebalance() (*ring.Epoch, error) {
 	if err := cmp.Or(v.checkNames(joint), v.checkZones(joint, changes)); err != nil {
 		return nil, err
 	}
-	if len(resizes) == 0 && len(next.Datacenters()) > 1 && v.needsDownMembers(joint) {
+	if len(changes) > 0 && len(resizes) == 0 && len(next.Datacenters()) > 1 && v.needsDownMembers(joint) {
 		return cmp.Or(v.planLocalJoins(changes), joint), nil
+	}
+	if raises := v.raiseReplicas(joint); len(raises) > 0 {
+		return v.Epoch.Begin(next, append(v.Epoch.ResizesTo(joint), raises...)...)
 	}
 	return joint, nil
 }

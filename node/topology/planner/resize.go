@@ -85,15 +85,20 @@ func (v *View) toResize(c *pb.RingChange, next *ring.Layout) (ring.Resize, error
 		return ring.Resize{}, refusef("bucket %s cannot have %d replicas because the cluster would have only %d nodes",
 			b.Name, n, len(next.Members()))
 	}
-	out := ring.Resize{Bucket: b.ID, Made: b.Group, To: int(c.GetN()), Centers: datacenterReplicas(c)}
+	out := ring.Resize{Bucket: b.ID, Made: v.originalGroup(b), To: int(c.GetN()), Centers: datacenterReplicas(c)}
 	for _, name := range slices.Sorted(maps.Keys(out.Centers)) {
 		if n, nodes := int(out.Centers[name]), next.NodesIn(name); n > nodes {
 			return ring.Resize{}, refusef("bucket %s cannot have %d replicas in datacenter %q, which has %d nodes; the cluster's datacenters are %q (the part of each zone name before the /)",
 				b.Name, n, name, nodes, next.Datacenters())
 		}
 	}
-	if resized, ok := v.Epoch.Resized(b.Group); ok && resized.Bucket == b.ID {
-		out.Made = resized.Made
-	}
 	return out, v.checkAffectedQuorums(b, out.To)
+}
+
+// originalGroup returns the replication group in which b was created.
+func (v *View) originalGroup(b Bucket) int {
+	if resized, ok := v.Epoch.Resized(b.Group); ok && resized.Bucket == b.ID {
+		return resized.Made
+	}
+	return b.Group
 }

@@ -5389,7 +5389,11 @@ type Bucket struct {
 	// If true, requests that do not specify a `QuorumMode` use a strict quorum. It needs feature level 14.
 	// Releases up to 0.6 ignore it in a request, so check the response. If it is false,
 	// `Cluster.CreateBucket` also accepts an existing bucket that is strict.
-	Strict        bool `protobuf:"varint,32,opt,name=strict,proto3" json:"strict,omitempty"`
+	Strict bool `protobuf:"varint,32,opt,name=strict,proto3" json:"strict,omitempty"`
+	// Output only. If it is above `n`, the cluster had too few members for this replication factor, and
+	// raises `n` toward it as members join. If it equals `n`, someone chose `n`. It is 0 if `n` was at
+	// least 3 and not lowered, and for a bucket that release 0.8 or earlier created.
+	WantedN       uint32 `protobuf:"varint,33,opt,name=wanted_n,json=wantedN,proto3" json:"wanted_n,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5646,6 +5650,13 @@ func (x *Bucket) GetStrict() bool {
 		return x.Strict
 	}
 	return false
+}
+
+func (x *Bucket) GetWantedN() uint32 {
+	if x != nil {
+		return x.WantedN
+	}
+	return 0
 }
 
 // QuotaUse compares a size with a bucket's quota or with a `BucketLimit`.
@@ -7019,7 +7030,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xab\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xc6\n" +
 	"\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
@@ -7059,7 +7070,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"indexBytes\x12!\n" +
 	"\fstream_bytes\x18\x1e \x01(\x04R\vstreamBytes\x12+\n" +
 	"\x05quota\x18\x1f \x01(\v2\x15.starling.v1.QuotaUseR\x05quota\x12\x16\n" +
-	"\x06strict\x18  \x01(\bR\x06strict\x1a>\n" +
+	"\x06strict\x18  \x01(\bR\x06strict\x12\x19\n" +
+	"\bwanted_n\x18! \x01(\rR\awantedN\x1a>\n" +
 	"\x10DatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aB\n" +

@@ -196,6 +196,9 @@ cannot exceed the number of nodes. Reads and writes keep their guarantees while 
 stream the data. Numeric R and W settings of the bucket stay the same, whereas consistency levels
 such as quorum adapt to the new N. All nodes must run a version that supports this command.
 
+If a bucket has a low N only because the cluster had too few nodes, a join raises it. To keep the
+low N instead, give it as N. That takes effect at once, and stages nothing.
+
 By default, replicas are spread evenly across datacenters. Use DATACENTER=N to set the number of
 replicas per datacenter; a datacenter that you omit holds none. A node's datacenter is the part of
 its zone before the slash. Each datacenter needs at least one node for each of its replicas.
