@@ -83,10 +83,12 @@ var restrictedDeps = []struct {
 	importPath string
 	importers  []string
 }{
-	// Package node imports vfs only to pass the file system to lower layers, and setupcmd only for a file lock.
+	// Package node imports vfs only to pass the file system to lower layers, setupcmd only for a file lock, and
+	// bulkcmd only to call extsort.
 	{"github.com/cockroachdb/pebble/v2/vfs", []string{
 		"storage", "storage/extsort", "internal/backup/spool", "node", "internal/backup", "internal/backup/undo",
 		"internal/backup/export", "internal/backup/restore", "cmd/starling/internal/cli/setupcmd",
+		"cmd/starling/internal/cli/bulkcmd",
 	}},
 	{"github.com/cockroachdb/pebble", []string{"storage", "storage/extsort"}},
 	// Package node imports memberlist only to pass the gossip transport to internal/membership.
