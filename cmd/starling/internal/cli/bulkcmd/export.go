@@ -30,6 +30,7 @@ type exportFlags struct {
 	prefix       string
 	consistency  cmdflag.Consistency
 	outputPath   string
+	toStream     bool // outputPath is a pipe or a character device
 	statePath    string
 	resume       bool
 	force        bool
@@ -50,7 +51,8 @@ near the start of the export contains a newline, the export switches to the JSON
 When only values are exported, items with siblings are skipped and listed on stderr, and the exit
 code is 1. Use --siblings latest or --siblings all to include them.
 
-To continue an interrupted export to a file, run the same command with --resume.
+Only you can read the file that --file names. To continue an interrupted export to a file, run the
+same command with --resume.
 
 With --at, export the consistent snapshot that a restore to that time would give. It is read from
 the backup archive (--archive and --key), so no cluster is needed.`,
@@ -97,6 +99,15 @@ func (f *exportFlags) validate() error {
 	}
 	if f.resume && f.force {
 		return cmdenv.Usagef("--resume and --force are mutually exclusive")
+	}
+	info, err := os.Stat(f.outputPath)
+	f.toStream = err == nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeCharDevice) != 0
+	isStdout := f.outputPath == "/dev/stdout" // even if it is redirected to a regular file
+	if (f.toStream || isStdout) && (f.resume || f.statePath != "") {
+		return cmdenv.Usagef("--resume and --state require a regular file: an export to %s cannot be resumed", f.outputPath)
+	}
+	if isStdout {
+		f.outputPath = ""
 	}
 	if f.statePath == "" {
 		f.statePath = f.outputPath + exportStateSuffix
@@ -176,7 +187,7 @@ func runExport(env *cmdenv.Env, f *exportFlags, source exportSource) (err error)
 		time.Since(e.startTime).Seconds())
 	switch {
 	case err != nil:
-		if f.outputPath != "" && out.state.ResumeToken != nil {
+		if out.file != nil && out.state.ResumeToken != nil {
 			env.Notef("To continue the export, run the same command with --resume.")
 		}
 		return fmt.Errorf("failed to export bucket %s: %w", f.bucket, err)
@@ -230,9 +241,11 @@ type exportState struct {
 	NumSkipped int `json:"left_out"`
 }
 
-// exportOutput is the destination of an export: stdout, or a file with an accompanying state file.
+// exportOutput is the destination of an export: stdout, a stream such as a pipe, or a regular file with an
+// accompanying state file.
 type exportOutput struct {
 	*bufio.Writer
+	stream    *os.File
 	file      *os.File
 	stateFile stateFile
 	state     exportState
@@ -250,16 +263,20 @@ func openExport(env *cmdenv.Env, f *exportFlags, source exportSource) (*exportOu
 	if f.outputPath == "" {
 		return o, nil
 	}
+	if f.toStream {
+		stream, err := os.OpenFile(f.outputPath, os.O_WRONLY, 0)
+		if err != nil {
+			return nil, fmt.Errorf("export: %w", err)
+		}
+		o.stream, o.Writer = stream, bufio.NewWriter(stream)
+		return o, nil
+	}
 	if f.resume {
 		if found, err := o.reopenForResume(f); found || err != nil {
 			return o, err
 		}
 	}
-	mode := os.O_CREATE | os.O_WRONLY | os.O_EXCL
-	if f.force {
-		mode = os.O_CREATE | os.O_WRONLY | os.O_TRUNC
-	}
-	file, err := os.OpenFile(f.outputPath, mode, 0o644)
+	file, err := createPrivate(f.outputPath, f.force)
 	if errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf(
 			"export: %s already exists; use --force to overwrite it or --resume to continue an interrupted export",
@@ -281,6 +298,42 @@ func openExport(env *cmdenv.Env, f *exportFlags, source exportSource) (*exportOu
 		}
 	}
 	return o, nil
+}
+
+// createPrivate creates an empty file that other users cannot read. If the file exists, it fails unless
+// overwrite is set.
+func createPrivate(path string, overwrite bool) (*os.File, error) {
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o600)
+	if !overwrite || !errors.Is(err, fs.ErrExist) {
+		return file, err
+	}
+	if file, err = os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600); err != nil {
+		return nil, err
+	}
+	if err = makePrivate(file); err == nil {
+		err = file.Truncate(0)
+	}
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// makePrivate revokes other users' access to an existing file.
+func makePrivate(file *os.File) error {
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	if !info.Mode().IsRegular() {
+		return fmt.Errorf("%s is neither a regular file nor a pipe", file.Name())
+	}
+	// Only root can take over another user's file. For anyone else, Chmod fails on such a file.
+	_ = file.Chown(os.Geteuid(), -1)
+	if err := file.Chmod(info.Mode().Perm() &^ 0o077); err != nil {
+		return fmt.Errorf("failed to keep other users from reading the file, so export to a new one: %w", err)
+	}
+	return nil
 }
 
 // reopenForResume opens the output of an interrupted export and truncates it to the offset in the
@@ -316,6 +369,9 @@ func (o *exportOutput) reopenForResume(f *exportFlags) (found bool, err error) {
 			f.outputPath, info.Size(), o.stateFile.path, old.OutputOffset)
 	}
 	if err == nil {
+		err = makePrivate(file)
+	}
+	if err == nil {
 		err = file.Truncate(old.OutputOffset)
 	}
 	if err == nil {
@@ -336,7 +392,7 @@ func (o *exportOutput) Write(b []byte) (int, error) {
 }
 
 // saveCheckpoint syncs the output file and then writes the state file, so that the saved position
-// never refers to unsynced output. It does nothing if the output is stdout.
+// never refers to unsynced output. It does nothing unless the output is a regular file.
 func (o *exportOutput) saveCheckpoint() error {
 	if o.file == nil {
 		return nil
@@ -351,6 +407,9 @@ func (o *exportOutput) saveCheckpoint() error {
 // saves the state file for --resume. If the export failed before it had a position to resume from,
 // finish removes the output file instead.
 func (o *exportOutput) finish(complete bool) error {
+	if o.stream != nil {
+		return errors.Join(o.Flush(), o.stream.Close())
+	}
 	if o.file == nil {
 		return o.Flush()
 	}

@@ -60,7 +60,7 @@ func exportFromArchive(cmd *cobra.Command, env *cmdenv.Env, f *exportFlags) erro
 // tempDir returns the directory in which to sort. It prefers that of the output to $TMPDIR, which is
 // often in memory.
 func (f *exportFlags) tempDir() (string, error) {
-	if f.snapshot.TempDir == "" && f.outputPath != "" {
+	if f.snapshot.TempDir == "" && f.outputPath != "" && !f.toStream {
 		dir := filepath.Dir(f.outputPath)
 		_, err := os.Stat(dir)
 		return dir, err
