@@ -27,7 +27,7 @@ func TestImportCSVWithoutHeader(t *testing.T) {
 		},
 		"no --columns":   {"1,a\n2,b\n", "id", cmdenv.ExitFailed, "with --columns", ""},
 		"no flags":       {"ann,Oslo\nbob,Lima\n", "x --partition-key=", cmdenv.ExitUsage, "with --columns", ""},
-		"only one row":   {"1,a\n", "id", cmdenv.ExitOK, "with --columns", ""},
+		"only one row":   {"1,a\n", "id", cmdenv.ExitFailed, "with --columns", ""},
 		"numeric names":  {"1,2\na,b\n", "1", cmdenv.ExitOK, "with --columns", `{"1":"a","2":"b"}`},
 		"Windows path":   {"id,p\n1,C:\\new\n", "id", cmdenv.ExitOK, "", `{"id":"1","p":"C:\\new"}`},
 		"key is missing": {file, "id --columns a,b", cmdenv.ExitUsage, `"id" is not among the columns`, ""},

@@ -135,7 +135,7 @@ func TestImportIntoLinearizableBucket(t *testing.T) {
 			}
 			return nil
 		})
-		c.mustRun(t, "import", "line", "-")
+		c.mustRun(t, "import", "line", "-", "--siblings", "latest")
 		if puts, others := calls["Put"].Load(), calls["Get"].Load()+calls["Change"].Load(); puts != 2 || others != 0 {
 			t.Errorf("%d puts and %d other calls for 2 items", puts, others)
 		}
@@ -155,7 +155,7 @@ func TestImportKeepsTheLastOfEqualKeys(t *testing.T) {
 			fmt.Fprintf(&in, "{\"k\": %d, \"n\": %d}\n", i%3, i)
 		}
 		c.stdin = in.String()
-		c.mustRun(t, "import", "same", "-", "--partition-key", "k")
+		c.mustRun(t, "import", "same", "-", "--partition-key", "k", "--allow-duplicate-keys")
 		for k := range 3 {
 			want := fmt.Sprintf("{\"k\": %d, \"n\": %d}", k, 497+(k+1)%3)
 			if got := c.mustRun(t, "get", "-b", "same", fmt.Sprint(k)); got != want {

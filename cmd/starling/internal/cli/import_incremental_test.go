@@ -237,6 +237,7 @@ func TestImportIncrementalRefusesBeforeWriting(t *testing.T) {
 			{"ROOT", edit(exportHour(2), "2024-03-01T02:00:00.029Z"), "gap between"},
 			{"ROOT", edit(exportHour(2), "2024-03-01T02:00:00.027Z"), "overlap"},
 			{"ROOT", edit(exportHour(2), "2024-03-01T01:59:59.000Z"), "overlap"},
+			{"ROOT", edit(exportHour(2), "2024-03-01T02:00:00.000Z"), "or add --allow-partial"},
 			{"ROOT", edit("table/Source", "table/Other"), "different tables"},
 			{"ROOT", edit("id-1", "id-2"), "different tables"},
 			{"ROOT", edit("DYNAMODB_JSON", "ION"), "Amazon Ion"},
@@ -291,7 +292,7 @@ func TestImportIncrementalFromWholeSecond(t *testing.T) {
 			t.Errorf("exact times: exit %d: %s", r.code, r.stderr)
 		}
 		s.editSummary(first, exportHour(1), "2024-03-01T01:00:00.000Z")
-		c.expectImport(t, "orders "+s.root, cmdenv.ExitOK, "Warning: "+first+" begins 28ms before", " 0 failed")
+		c.expectImport(t, "orders "+s.root+" --allow-partial", cmdenv.ExitOK, "Warning: "+first+" begins 28ms before", " 0 failed")
 		s.expectCopy(c, "orders")
 	})
 }

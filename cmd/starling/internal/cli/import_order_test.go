@@ -19,7 +19,7 @@ func TestImportKeepsLastRowOfKey(t *testing.T) {
 		c.stdin = rows
 		for _, policy := range []string{"siblings", "lww", "linearizable", "merge", "counter"} {
 			c.mustRun(t, "bucket", "create", policy, "--conflict", policy)
-			c.mustRun(t, "import", policy, "-")
+			c.mustRun(t, "import", policy, "-", "--allow-duplicate-keys")
 			if got := c.mustRun(t, "get", "k", "-b", policy); got != "9" {
 				t.Errorf("%s: got %q, want the last row's value 9", policy, got)
 			}

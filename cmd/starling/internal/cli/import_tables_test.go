@@ -64,6 +64,7 @@ func TestImportSkipsFilesNamedAfterOtherTables(t *testing.T) {
 		c.expectImport(t, "all "+dir, cmdenv.ExitOK, "Imported 3 rows")
 
 		c.stdin = c.mustRun(t, "export", "orders", "-o", "json") + c.mustRun(t, "export", "all", "-o", "json")
-		c.expectImport(t, "users -", cmdenv.ExitOK, `several buckets, such as "orders" and "all"`)
+		c.expectImport(t, "users -", cmdenv.ExitFailed, "2 rows repeat the key")
+		c.expectImport(t, "users - --allow-duplicate-keys", cmdenv.ExitOK, `several buckets, such as "orders" and "all"`)
 	})
 }

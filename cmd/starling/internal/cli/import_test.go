@@ -24,7 +24,10 @@ func TestImportPreservesText(t *testing.T) {
 		names  []string // sorted
 	}{
 		"ambiguous TSV": {
-			openQuote, nil, cmdenv.ExitOK, "--quotes csv", []string{`"Left open`, `pipe of 12"`, "plain"},
+			openQuote, nil, cmdenv.ExitFailed, "--quotes csv", nil,
+		},
+		"--quotes none": {
+			openQuote, []string{"--quotes", "none"}, cmdenv.ExitOK, "", []string{`"Left open`, `pipe of 12"`, "plain"},
 		},
 		"--quotes csv": {
 			openQuote, []string{"--quotes", "csv"}, cmdenv.ExitOK, "", []string{"Left open\n2\tplain\n3\tpipe of 12"},
@@ -102,9 +105,9 @@ func TestImportReportsDroppedValues(t *testing.T) {
 		c.stdin = c.mustRun(t, "export", "default", "-o", "json")
 		time.Sleep(time.Minute)
 		c.mustRun(t, "bucket", "create", "last", "--conflict", "lww")
-		r := c.run(t, "import", "last", "-")
+		r := c.run(t, "import", "last", "-", "--siblings", "latest")
 		for _, want := range []string{
-			"Skipped 1 item that expired", "for 1 item with siblings, only the latest value was imported",
+			"Skipped 1 item that expired", "For 1 item with siblings, only the latest value was imported",
 		} {
 			if r.code != cmdenv.ExitOK || !strings.Contains(r.stderr, want) {
 				t.Errorf("exit %d, want %q: %s", r.code, want, r.stderr)

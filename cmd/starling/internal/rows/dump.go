@@ -153,19 +153,29 @@ func (t *tableReader) suspectMixedLineEnds(r record, line int) {
 	}
 }
 
-// finishAtEndMarker returns io.EOF, and warns if text follows the marker, whose line ends at offset end.
-// It reads the whole file, because the checksum of a compressed file is at its end.
+// finishAtEndMarker ends the table at the marker, whose line ends at offset end. It reads the whole file,
+// because the checksum of a compressed file is at its end.
 func (t *tableReader) finishAtEndMarker(end int) error {
-	line := t.input.consumedLines + 1
-	for warned := false; ; {
+	problem := fmt.Sprintf("line %d has the end marker %s, so the text after it is not imported",
+		t.input.consumedLines+1, endMarker)
+	result := io.EOF
+	for sawText := false; ; {
 		t.input.consume(end, 1)
 		text, next, err := t.input.peekLine(0)
+		if errors.Is(err, io.EOF) {
+			return result
+		}
 		if err != nil {
 			return err
 		}
-		if len(text) > 0 && !warned {
-			warned = true
-			t.warn(fmt.Sprintf("line %d has the end marker %s, so the text after it is not imported", line, endMarker))
+		if len(text) > 0 && !sawText {
+			sawText = true
+			// The script of pg_dump continues with an SQL comment. Any other text could be more rows.
+			if string(text) == "--" || t.allowPartial {
+				t.warn(problem)
+			} else {
+				result = &IncompleteError{problem + "; remove the marker, or add --allow-partial to ignore that text"}
+			}
 		}
 		end = next
 	}

@@ -102,14 +102,15 @@ type envelopeReader struct {
 	yield  func(Row, error) bool
 	choice *tableChoice
 	// hasNextPage is set if the last envelope points to another page of a scan.
-	hasNextPage bool
+	hasNextPage  bool
+	allowPartial bool
 	// held has the requests for choice.other, which are imported if it turns out to be the only table.
 	held heldRequests
 }
 
-func openEnvelopes(text *bufio.Reader, choice *tableChoice) *Reader {
+func openEnvelopes(text *bufio.Reader, choice *tableChoice, allowPartial bool) *Reader {
 	next, stop := iter.Pull2(func(yield func(Row, error) bool) {
-		r := &envelopeReader{jsonReader: newJSONReader(text), yield: yield, choice: choice}
+		r := &envelopeReader{jsonReader: newJSONReader(text), yield: yield, choice: choice, allowPartial: allowPartial}
 		defer r.held.discard()
 		switch err := r.readAll(); {
 		case err == nil, errors.Is(err, errReaderClosed):
@@ -175,13 +176,18 @@ func (r *envelopeReader) readAll() error {
 
 // finish sends the warnings and held requests that follow the last envelope.
 func (r *envelopeReader) finish() error {
-	if r.hasNextPage {
-		err := r.send(Row{Warning: "The scan continues beyond the end of the file, which has a NextToken " +
-			"or LastEvaluatedKey. Make sure that you also import its later pages."})
-		if err != nil {
-			return err
-		}
+	if err := r.concludeChoice(); err != nil || !r.hasNextPage {
+		return err
 	}
+	const problem = "the scan continues beyond the end of the file, which has a NextToken or LastEvaluatedKey"
+	if r.allowPartial {
+		return r.send(Row{Warning: problem + "; make sure that you also import its later pages"})
+	}
+	return &IncompleteError{problem + "; append its later pages to the file, " +
+		"or add --allow-partial if they are in other files or you do not need them"}
+}
+
+func (r *envelopeReader) concludeChoice() error {
 	if r.choice.spansFiles {
 		return nil
 	}

@@ -172,13 +172,9 @@ func (t *tableReader) decideEscapes() error {
 	}
 	line := t.input.consumedLines + 1
 	switch {
-	case once:
+	case once && !twice:
 		t.escapes = EscapesBackslash
-		if twice {
-			t.warn(fmt.Sprintf(`line %d: the backslashes are ambiguous, so they are read as escaped once; `+
-				`use --escapes double if \\\\ represents one backslash`, line))
-		}
-	case twice:
+	case twice && !once:
 		t.escapes = EscapesDouble
 		t.warn(fmt.Sprintf(`line %d: the backslashes are read as escaped twice, as cqlsh writes them on Python 3.10 `+
 			`or later; use --escapes backslash if \\ represents one backslash`, line))

@@ -93,7 +93,7 @@ func TestEscapes(t *testing.T) {
 		"needless quotes":  {`1,"a\\nb"`, EscapesCassandra, list(`a\nb`), ""},
 		"no evidence":      {`1,"a,\\nb"`, EscapesCassandra, nil, "line 2: the backslashes are ambiguous; use"},
 		"all quoted":       {`"1","a\\nb"`, EscapesCassandra, nil, "the backslashes are ambiguous; use"},
-		"contradiction":    {`1,C:\\dir`, EscapesCassandra, list(`C:\dir`), "read as escaped once"},
+		"contradiction":    {`1,C:\\dir`, EscapesCassandra, nil, "the backslashes are ambiguous; use"},
 		"real line breaks": {"1,\"a\r\n" + `\\\\"` + "\n" + `2,\\\\`, EscapesCassandra, list("a\r\n\\", `\`), "twice"},
 	} {
 		tableCase{"id,name\n" + c.rows + "\n", Options{Escapes: c.mode}, c.names, c.message}.check(t, name)

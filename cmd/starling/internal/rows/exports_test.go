@@ -143,7 +143,8 @@ var exportCases = []struct {
 	message     string
 }{
 	{"copy", "", wrong, "--columns"},
-	{"copy", exportColumns, wrong, "--escapes postgres or --escapes mysql for COPY without CSV"},
+	{"copy", exportColumns, wrong, "--quotes none"},
+	{"copy", exportColumns + "--quotes none", wrong, "--escapes postgres or --escapes mysql for COPY without CSV"},
 	{"copy", exportColumns + "--escapes postgres", allRows, ""},
 	{"copy-header", "--escapes postgres", allRows, ""},
 	{"copy-delimiter", "--escapes postgres", refused, "--delimiter"},
@@ -174,7 +175,7 @@ var exportCases = []struct {
 	{"psql-expanded", "", refused, postgresExportHint},
 	{"psql-html", "", refused, postgresExportHint},
 	{"psql-unaligned", "", wrong, "counts 20 rows, but the file has 22"},
-	{"psql-unaligned-plain", "", plainRows, "use --quotes none"},
+	{"psql-unaligned-plain", "", plainRows, "line 5 is the footer of psql"},
 	{"psql-unaligned-plain", "--quotes none", plainRows, "line 5 is the footer of psql"},
 	{"psql-unaligned-comma", "", plainRows, "the footer of psql"},
 	{"psql-unaligned-tuples", "--columns id,name", plainRows, ""},
@@ -198,12 +199,12 @@ var exportCases = []struct {
 	{"pg_dump-inserts", "", refused, postgresExportHint},
 	{"pg_dump-custom", "", refused, "pg_restore"},
 
-	{"mysql-batch", "", wrong, "use --null NULL"},
+	{"mysql-batch", "--quotes none", wrong, "use --null NULL"},
 	{"mysql-batch", "--escapes mysql", wrong, "line 3: NULL is stored as a string; use --null NULL"},
 	{"mysql-batch", "--escapes mysql --null NULL", nullWordIsNull, "CR is read as part of the last field"},
 	{"mysql-batch-no-names", exportColumns + "--escapes mysql --null NULL", nullWordIsNull, "CR is read as part"},
 	{"mysql-batch-blob", "--escapes mysql", refused, "HEX()"},
-	{"mysql-raw", "--escapes none --null NULL", wrong, "wrong number of fields"},
+	{"mysql-raw", "--escapes none --quotes none --null NULL", wrong, "wrong number of fields"},
 	{"mysql-table", "", refused, mysqlExportHint},
 	{"mysql-vertical", "", refused, mysqlExportHint},
 	{"mysql-xml", "", refused, mysqlExportHint},

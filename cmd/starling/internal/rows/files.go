@@ -27,6 +27,8 @@ type fileSequence struct {
 	reader   *Reader
 	numRows  int
 	choice   tableChoice
+	// incomplete is the first IncompleteError of a file. It is returned after the rows of the last file.
+	incomplete error
 }
 
 func (s *fileSequence) nextRow() (Row, error) {
@@ -47,7 +49,9 @@ func (s *fileSequence) nextRow() (Row, error) {
 			row.Number, row.File = s.numRows, s.paths[0]
 			return row, nil
 		}
-		if !errors.Is(err, io.EOF) {
+		if errors.As(err, new(*IncompleteError)) {
+			s.incomplete = cmp.Or(s.incomplete, fmt.Errorf("%s: %w", s.paths[0], err))
+		} else if !errors.Is(err, io.EOF) {
 			return Row{}, fmt.Errorf("%s: %w", s.paths[0], err)
 		}
 		s.closeFile()
@@ -59,7 +63,7 @@ func (s *fileSequence) nextRow() (Row, error) {
 func (s *fileSequence) concludeChoice() (Row, error) {
 	warning, err := s.choice.conclude()
 	if warning == "" {
-		return Row{}, cmp.Or(err, io.EOF)
+		return Row{}, cmp.Or(err, s.incomplete, io.EOF)
 	}
 	if s.choice.choosesOther() {
 		s.choice.target = s.choice.other

@@ -21,7 +21,7 @@ const maxTitleLines = 50
 // findHeader consumes the blank rows and Excel's delimiter declaration (such as "sep=;") that may
 // precede the header, and returns the delimiter of the header. It returns io.EOF if the file has no
 // header. With o.Columns, the first row takes the header's place.
-func findHeader(w *lookaheadBuffer, o Options) (delimiter, warning string, err error) {
+func findHeader(w *lookaheadBuffer, o Options) (delimiter string, err error) {
 	candidates, declared := delimiters, o.Format != Auto
 	if o.Delimiter != "" {
 		candidates, declared = []string{o.Delimiter}, true
@@ -39,7 +39,7 @@ func findHeader(w *lookaheadBuffer, o Options) (delimiter, warning string, err e
 	for {
 		var next int
 		if first, next, err = w.peekLine(0); err != nil {
-			return "", "", err
+			return "", err
 		}
 		if sep, ok := bytes.CutPrefix(first, []byte("sep=")); ok && utf8.RuneCount(sep) == 1 {
 			if declared = true; o.Format != TSV && o.Delimiter == "" {
@@ -51,29 +51,28 @@ func findHeader(w *lookaheadBuffer, o Options) (delimiter, warning string, err e
 		w.consume(next, 1)
 	}
 	if bytes.IndexByte(first, 0) >= 0 {
-		return "", "", errors.New("the file is not text: its first line contains a NUL byte; " +
+		return "", errors.New("the file is not text: its first line contains a NUL byte; " +
 			"if the file is an archive, extract it first")
 	}
 	if err := rejectOtherOutput(w, o); err != nil {
-		return "", "", err
+		return "", err
 	}
 	if len(o.Columns) > 0 {
-		delimiter, warning = delimiterOfRows(w, first, candidates, o)
-		return delimiter, warning, nil
+		return delimiterOfRows(w, first, candidates, o)
 	}
 	delimiter, columns, hasKeys := bestDelimiter(w, 0, candidates, o)
 	if hasKeys {
-		return delimiter, "", nil
+		return delimiter, nil
 	}
 	if line := findLaterHeaderLine(w, candidates, o); line > 0 {
-		return "", "", fmt.Errorf("line %d (%.40q) looks like a title, and the header with column %q is on line %d: "+
+		return "", fmt.Errorf("line %d (%.40q) looks like a title, and the header with column %q is on line %d: "+
 			"use --skip-rows %d; %s", w.consumedLines+1, first, o.KeyFields[0], line, line-1, ColumnsFlagHint)
 	}
 	if columns < 2 && !declared {
-		return "", "", fmt.Errorf("cannot detect the format: %.40q is neither JSON nor a header with several columns; "+
+		return "", fmt.Errorf("cannot detect the format: %.40q is neither JSON nor a header with several columns; "+
 			"use --skip-rows if that line is a title, or specify --format or --delimiter; %s", first, ColumnsFlagHint)
 	}
-	return delimiter, "", nil
+	return delimiter, nil
 }
 
 // bestDelimiter picks the delimiter of the header line at offset off. If a candidate yields all of
@@ -192,12 +191,17 @@ func (t *tableReader) readHeader(keyFields []string) error {
 	if r.tooWide {
 		return fmt.Errorf("failed to read the header: %w", errTooWide)
 	}
-	if suspicion := suspectHeader(t.input.consumedLines+1, columnNames(r.fields), keyFields); suspicion != "" {
+	if err := t.decodeFields(r); err != nil {
+		return fmt.Errorf("invalid header: %w; %s", err, ColumnsFlagHint)
+	}
+	line, names := t.input.consumedLines+1, columnNames(r.fields)
+	if key, missing := missingName(names, keyFields); missing {
+		return fmt.Errorf("line %d is read as the header, but has no column %q, only %.200q; %s",
+			line, key, strings.Join(names, ", "), ColumnsFlagHint)
+	}
+	if suspicion := suspectHeader(line, names, keyFields); suspicion != "" {
 		t.warn(suspicion)
 		t.warn(t.suspectEscapes(text))
-	}
-	if err := t.decodeFields(r); err != nil {
-		return fmt.Errorf("invalid header: %w", err)
 	}
 	t.input.consume(r.end, r.numLines)
 	if t.columns, err = newColumns(r.fields); err != nil {

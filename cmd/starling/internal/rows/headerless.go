@@ -58,14 +58,14 @@ func startsWithJSONLine(head []byte) bool {
 }
 
 // delimiterOfRows picks the delimiter of a file without a header, whose first line is first. The
-// candidate that splits the most rows into the given columns wins.
-func delimiterOfRows(w *lookaheadBuffer, first []byte, candidates []string, o Options) (best, warning string) {
+// candidate that splits the most rows into the given columns wins. It returns an error if there is no clear winner.
+func delimiterOfRows(w *lookaheadBuffer, first []byte, candidates []string, o Options) (best string, err error) {
 	present := slices.DeleteFunc(slices.Clone(candidates), func(d string) bool { return !bytes.Contains(first, []byte(d)) })
 	switch {
 	case len(o.Columns) == 1 || len(candidates) == 1:
-		return candidates[0], "" // any delimiter that the file lacks would fit, and hide further columns
+		return candidates[0], nil // any delimiter that the file lacks would fit, and hide further columns
 	case len(present) == 1 && !o.Escapes.isDump(): // the first line of a dump can be part of a row
-		return present[0], ""
+		return present[0], nil
 	}
 	mostRows := -1
 	var rival string // the candidate so far that splits the most rows evenly, into any number of fields
@@ -74,15 +74,14 @@ func delimiterOfRows(w *lookaheadBuffer, first []byte, candidates []string, o Op
 		rowsByWidth := countRowsByWidth(w, o.dialect(delimiter))
 		switch n := rowsByWidth[len(o.Columns)]; {
 		case n > mostRows:
-			best, mostRows, warning = delimiter, n, ""
+			best, mostRows, err = delimiter, n, nil
 			// The likelier delimiter may have lost because a name is missing. Values rarely contain tabs.
 			if n > 0 && rivalRows >= n && delimiter != "\t" {
-				warning = fmt.Sprintf("the delimiter is read as %q, but %q would split the rows into %d fields; "+
-					"check that --columns names every column", best, rival, rivalWidth)
+				err = fmt.Errorf("the delimiter seems to be %q, but %q would split the rows into %d fields; "+
+					"name every column in --columns, or use --delimiter %[1]q", best, rival, rivalWidth)
 			}
 		case n == mostRows && n > 0 && (best != "\t" || !o.Escapes.isDump()):
-			warning = fmt.Sprintf("the delimiter is ambiguous, so it is read as %q; if it is %q, use --delimiter %[2]q",
-				best, delimiter)
+			err = fmt.Errorf("the delimiter is ambiguous; use --delimiter %q or --delimiter %q", best, delimiter)
 		}
 		for _, width := range slices.Sorted(maps.Keys(rowsByWidth)) {
 			if width > 1 && rowsByWidth[width] > rivalRows {
@@ -90,7 +89,7 @@ func delimiterOfRows(w *lookaheadBuffer, first []byte, candidates []string, o Op
 			}
 		}
 	}
-	return best, warning
+	return best, err
 }
 
 // countRowsByWidth counts the first rows by their number of fields.
@@ -128,8 +127,9 @@ func (t *tableReader) useColumns(o Options) (err error) {
 	case !lacksColumn:
 		return fmt.Errorf("line %d is a header that differs from --columns: omit --columns to use that header, "+
 			"or use --skip-rows %d to replace it", line, line)
-	case !lacksKey && len(o.KeyFields) > 0:
-		t.warn(fmt.Sprintf("line %d looks like a header, but is read as a row; use --skip-rows %d to skip it", line, line))
+	case !lacksKey && len(o.KeyFields) > 0 && !o.SkipLinesSet:
+		return fmt.Errorf("line %d looks like a header; use --skip-rows %d to skip it, or --skip-rows %d if it is a row",
+			line, line, o.SkipLines)
 	}
 	return nil
 }
@@ -151,9 +151,6 @@ var (
 
 // suspectHeader returns a warning if the titles on the given line seem to be a row of data.
 func suspectHeader(line int, titles, keyFields []string) string {
-	if key, missing := missingName(titles, keyFields); missing {
-		return fmt.Sprintf("line %d is read as the header, but has no column %q; %s", line, key, ColumnsFlagHint)
-	}
 	for _, title := range titles {
 		if valuePattern.MatchString(title) && (!yearPattern.MatchString(title) || hasName(keyFields, title)) {
 			return fmt.Sprintf("line %d is read as the header, but %.40q looks like a value; %s",

@@ -32,6 +32,11 @@ type Options struct {
 	Columns []string
 	// SkipLines is the number of lines to ignore at the start of the file.
 	SkipLines int
+	// SkipLinesSet means that the user chose SkipLines, even if it is zero. With Columns, the next line is
+	// then a row even if it resembles a header.
+	SkipLinesSet bool
+	// AllowPartial turns each IncompleteError into a warning, and accepts a last row that may have been cut off.
+	AllowPartial bool
 	// KeyFields are fields that every row should have. Open uses them to recognize the header line
 	// and its delimiter.
 	KeyFields []string

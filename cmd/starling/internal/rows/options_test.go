@@ -36,17 +36,19 @@ func TestOptionsAndSuspicions(t *testing.T) {
 		"NULL is confirmed":  {"id\tname\n1\tNULL\n", `--escapes mysql --null \N`, list("NULL"), ""},
 		"CSV without quotes": {"id,name\n1,CORP\\tom\n", "--escapes postgres", list("CORP\tom"), postgresCSVFlags},
 		"FORCE_QUOTE, tabs":  {"id\tname\n\"1\"\t\"a\"\n", "--escapes postgres", list(`"a"`), postgresCSVFlags},
+		"footer and quotes":  {"id|name\n1|\"a\"\n(1 row)\n", "", list("a"), "quotation marks were removed"},
 		"footer as a value":  {"id\n(5 rows)\n", "--format csv", list(""), ""},
 		"footer in the file": {"id,name\n(0 rows)\n1,a\n", "", list("a"), "wrong number of fields"},
 
 		"footer of an array": {`[{"name":"a"}]` + "\n(1 row)\n", "", list("a"), "run psql with -At"},
 		"COPY with ESCAPE":   {"id,name\n" + `1,"27\" b"` + "\n", postgresCSVFlags, nil, "omit ESCAPE"},
 
-		"cut dump":        {"id\tname\n1\tBuenos A", "--escapes postgres", list("Buenos A"), cutOff},
-		"cut at a break":  {"id\tname\n1\ta\\\n", "--escapes mysql", list("a\n"), cutOff},
-		"cut CSV":         {"id,name\n1,Buenos A", "--null ''", list("Buenos A"), cutOff},
+		"cut dump":        {"id\tname\n1\tBuenos A", "--escapes postgres", nil, cutOff},
+		"cut at a break":  {"id\tname\n1\ta\\\n", "--escapes mysql", nil, cutOff},
+		"cut CSV":         {"id,name\n1,Buenos A", "--null ''", nil, cutOff},
 		"cut in quotes":   {"id,name\n1,\"Buenos\nA", "", nil, cutOff},
 		"cut between":     {"id,name\n1", "", nil, cutOff},
+		"spaces last":     {"id,name\n1,a\n ", "", list("a"), ""},
 		"typed by hand":   {"id,name\n1,a", "", list("a"), ""},
 		"only the marker": {"id\tname\n1\ta\n\\.", "--escapes postgres", list("a"), ""},
 

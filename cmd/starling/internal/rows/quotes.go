@@ -102,35 +102,24 @@ func countCompleteLines(w *lookaheadBuffer, off, end, columns int) (n int) {
 	return n
 }
 
-// quoteDecision records whether quotation marks in the rest of a TSV file enclose fields.
-type quoteDecision struct {
-	quoted bool
-	// warning is a message for the user. It is set if the evidence was ambiguous.
-	warning string
-}
-
-// decide chooses between plain TSV and TSV with spreadsheet quoting. It returns an error if both
-// interpretations would make some row invalid.
-func (e quoteEvidence) decide() (quoteDecision, error) {
-	ambiguous := func(line int, reading string) string {
-		return fmt.Sprintf("line %d: the quotation marks are ambiguous, so they are %s; %s",
-			line, reading, quotesFlagHint)
-	}
+// decide reports whether the quotation marks in the rest of a TSV file enclose fields, as in a spreadsheet.
+// It returns an error if the two interpretations give different values and the evidence rules out neither.
+func (e quoteEvidence) decide() (quoted bool, _ error) {
 	plain := cmp.Or(e.brokenByQuotingLine, e.bareQuoteLine) > 0
 	switch {
 	case e.needsQuotingLine > 0 && e.brokenByQuotingLine > 0:
-		return quoteDecision{}, fmt.Errorf("the quotation marks are ambiguous: "+
+		return false, fmt.Errorf("the quotation marks are ambiguous: "+
 			"line %d is valid only if they enclose fields, "+
 			"but line %d is valid only if they are literal text; %s",
 			e.needsQuotingLine, e.brokenByQuotingLine, quotesFlagHint)
 	case e.needsQuotingLine > 0, e.escapedQuoteLine > 0 && !plain:
-		return quoteDecision{quoted: true}, nil
+		return true, nil
 	case e.quotedFieldLine == 0:
-		return quoteDecision{}, nil
-	case plain, e.mergedRowsLine > 0:
-		return quoteDecision{warning: ambiguous(cmp.Or(e.mergedRowsLine, e.quotedFieldLine), "kept as text")}, nil
+		return false, nil
 	}
-	return quoteDecision{
-		quoted: true, warning: ambiguous(e.quotedFieldLine, "treated as field quotes and removed"),
-	}, nil
+	return false, ambiguousQuotesError(cmp.Or(e.mergedRowsLine, e.quotedFieldLine))
+}
+
+func ambiguousQuotesError(line int) error {
+	return fmt.Errorf("line %d: the quotation marks are ambiguous; %s", line, quotesFlagHint)
 }

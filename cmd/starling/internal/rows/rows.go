@@ -58,7 +58,7 @@ type Row struct {
 	Value []byte
 	// Err is set if this row is invalid. Later rows can still be read.
 	Err error
-	// Warning describes how ambiguous input, such as quotation marks, was interpreted. A warning
+	// Warning points out text that the user may have meant differently, such as the word NULL. A warning
 	// that concerns no particular row has the Number 0. Several warnings are on separate lines.
 	Warning string
 }
@@ -81,7 +81,14 @@ func (r *Reader) Close() {
 	}
 }
 
-// Next returns the next row, or io.EOF after the last row. Any other error is fatal.
+// IncompleteError takes the place of io.EOF if the rows that a Reader has returned may not be all rows of
+// the table. The returned rows themselves are intact.
+type IncompleteError struct{ message string }
+
+func (e *IncompleteError) Error() string { return e.message }
+
+// Next returns the next row. After the last row, it returns io.EOF or an *IncompleteError. Any other error
+// is fatal.
 func (r *Reader) Next() (Row, error) {
 	row, err := r.next()
 	if !r.Seekable {
@@ -115,7 +122,7 @@ func open(file io.Reader, o Options, choice *tableChoice) (*Reader, error) {
 		if o.DynamoDBTable == "" {
 			return nil, ErrNeedsTable
 		}
-		return openEnvelopes(text, choice), nil
+		return openEnvelopes(text, choice, o.AllowPartial), nil
 	}
 	format := o.Format
 	if format == Auto {

@@ -14,7 +14,8 @@ const (
 )
 
 // A suspicion looks for a sign that the options do not match a file. It receives each record before its
-// escapes are decoded, and returns a warning or "". It only warns, because every sign can occur in a value.
+// escapes are decoded, and returns a warning or "". It only warns, because every sign can occur in a value,
+// and the row is stored exactly as the options prescribe.
 type suspicion func(record) string
 
 // suspicionsFor returns the suspicions that no option has settled.
@@ -26,7 +27,6 @@ func suspicionsFor(o Options, delimiter string) (all []suspicion) {
 	}
 	mayHaveQuotes := o.Quotes == QuotesAuto
 	add(mayHaveQuotes && o.Escapes == EscapesPostgres, suspectPostgresCSV(delimiter))
-	add(mayHaveQuotes && o.Escapes == EscapesMySQL, suspectEnclosedFields)
 	add(mayHaveQuotes && (o.Escapes == EscapesMySQL || !o.Escapes.decodes()), suspectSingleQuotes())
 	add(delimiter == "|" && o.Delimiter == "" && len(o.Columns) > 1, suspectPadding)
 	if o.nullText() == nil {
@@ -46,15 +46,6 @@ func (t *tableReader) checkSuspicions(r record, line int) {
 		}
 		return warning != ""
 	})
-}
-
-// suspectTruncation warns about a last row without a line terminator. Editors and spreadsheets often omit
-// the terminator, so a valid row is suspect only if a database wrote the file.
-func (t *tableReader) suspectTruncation(r record, line int) {
-	if r.unterminated && (t.expectsTerminator || r.malformed || len(r.fields) < len(t.columns)) {
-		t.warn(fmt.Sprintf("line %d: the last row does not end with a line break, so the file may have been cut off; "+
-			"check that row, or export the table again", line))
-	}
 }
 
 // hasUnquoted reports whether a field that the dialect did not read as quoted matches.
@@ -95,14 +86,6 @@ func suspectPostgresCSV(delimiter string) suspicion {
 		return "the file may be CSV, but --escapes postgres decodes its backslashes and keeps its quotation marks; " +
 			"if it was exported as CSV, import it again with " + postgresCSVFlags + ", and otherwise add --quotes none"
 	}
-}
-
-// suspectEnclosedFields looks for MySQL's ENCLOSED BY.
-func suspectEnclosedFields(r record) string {
-	if !r.hasUnquoted(isEnclosedBy('"')) {
-		return ""
-	}
-	return "the quotation marks are kept as text; " + quotesFlagHint
 }
 
 // suspectSingleQuotes looks for fields in single quotes, until it sees one in quotation marks.

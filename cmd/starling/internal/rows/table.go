@@ -27,17 +27,21 @@ type tableReader struct {
 	headerless bool
 	// detectQuoting is true if the reader must infer whether quotation marks enclose fields. It
 	// decides once for the whole file, at the first quotation mark. quotingUndecided is true until
-	// then. quotingGuessed is true if the evidence for the decision was ambiguous.
-	detectQuoting, quotingUndecided, quotingGuessed bool
-	// warnedMultiline is set after the first warning that a quoted field may have merged several
-	// rows. checkMultiline warns only once per file.
-	warnedMultiline bool
+	// then.
+	detectQuoting, quotingUndecided bool
+	// quotesUnset is true if no option says whether quotation marks enclose fields.
+	quotesUnset bool
+	// mayBeEnclosed is true for a MySQL dump until an option or a row shows whether it has ENCLOSED BY.
+	mayBeEnclosed bool
+	// sawQuotedField is set once quotation marks have been removed from a row.
+	sawQuotedField bool
 	// null is the text of an unquoted field that represents a null, or nil.
 	null *string
 	// suspicions look for signs that the options do not match the file. Each is removed once it has warned.
 	suspicions []suspicion
 	// expectsTerminator is true if the options show that a database wrote the file, and thus ended every row.
 	expectsTerminator bool
+	allowPartial      bool
 	// warnedMixedEnds is set after suspectMixedLineEnds has warned.
 	warnedMixedEnds bool
 	// escapes starts as the value of --escapes. decideEscapes and suspectEscapes replace an open choice.
@@ -58,7 +62,7 @@ func openTable(w *lookaheadBuffer, o Options) (*Reader, error) {
 			"or use " + postgresCSVFlags + " for its CSV format")
 	}
 	reader := &Reader{Format: o.Format, next: func() (Row, error) { return Row{}, io.EOF }}
-	delimiter, warning, err := findHeader(w, o)
+	delimiter, err := findHeader(w, o)
 	if o.Format == Auto {
 		if reader.Format = CSV; delimiter == "\t" {
 			reader.Format = TSV
@@ -74,10 +78,11 @@ func openTable(w *lookaheadBuffer, o Options) (*Reader, error) {
 	detect := reader.Format == TSV && o.Quotes == QuotesAuto && !fromCassandra && !o.Escapes.isDump()
 	t := &tableReader{
 		input: w, dialect: o.dialect(delimiter), escapes: o.Escapes, headerless: len(o.Columns) > 0,
-		detectQuoting: detect, quotingUndecided: detect, null: o.nullText(),
-		suspicions: suspicionsFor(o, delimiter), expectsTerminator: o.Escapes.decodes() || o.Null != nil,
+		detectQuoting: detect, quotingUndecided: detect, quotesUnset: o.Quotes == QuotesAuto,
+		null: o.nullText(), allowPartial: o.AllowPartial,
+		mayBeEnclosed: o.Escapes == EscapesMySQL && o.Quotes == QuotesAuto,
+		suspicions:    suspicionsFor(o, delimiter), expectsTerminator: o.Escapes.decodes() || o.Null != nil,
 	}
-	t.warn(warning)
 	if t.headerless {
 		err = t.useColumns(o)
 	} else {
@@ -139,11 +144,13 @@ func (t *tableReader) readRow() (Row, error) {
 	if err != nil {
 		return Row{}, err
 	}
-	t.suspectTruncation(r, row.Line)
-	if r.numLines > 1 {
-		if err := t.checkMultiline(r, row.Line); err != nil {
-			return Row{}, err
-		}
+	mayBeCutOff := t.mayBeCutOff(r)
+	if mayBeCutOff {
+		t.warn(fmt.Sprintf("line %d: the last row does not end with a line break, so the file may have been cut off",
+			row.Line))
+	}
+	if err := t.checkQuotes(r, row.Line); err != nil {
+		return Row{}, err
 	}
 	if t.escapes == EscapesCassandra && dependsOnEscapeLevels(r) {
 		if err := t.decideEscapes(); err != nil {
@@ -153,8 +160,20 @@ func (t *tableReader) readRow() (Row, error) {
 	t.checkSuspicions(r, row.Line)
 	t.suspectMixedLineEnds(r, row.Line)
 	t.input.consume(r.end, r.numLines)
+	t.sawQuotedField = t.sawQuotedField || r.hasQuotedField
+	t.mayBeEnclosed = t.mayBeEnclosed && r.hasUnquoted(fitsEnclosedRow)
 	row.Value, row.Err = t.toJSONObject(r)
+	if mayBeCutOff && row.Err == nil && !t.allowPartial {
+		return Row{}, &IncompleteError{fmt.Sprintf("line %d may have been cut off, so it was not imported; "+
+			"export the table again, or add --allow-partial to import that row as it is", row.Line)}
+	}
 	return row, nil
+}
+
+// mayBeCutOff reports whether r is a last row that should have had a line terminator. Editors and spreadsheets
+// often omit the terminator, so a complete row is suspect only if a database wrote the file.
+func (t *tableReader) mayBeCutOff(r record) bool {
+	return r.unterminated && (t.expectsTerminator || r.malformed || len(r.fields) < len(t.columns) && !allBlank(r.fields))
 }
 
 func (t *tableReader) decideQuotes() error {
@@ -162,33 +181,34 @@ func (t *tableReader) decideQuotes() error {
 	if err != nil {
 		return err
 	}
-	d, err := evidence.decide()
-	t.quotingUndecided, t.dialect.quoted, t.quotingGuessed = false, d.quoted, d.warning != ""
-	t.warn(d.warning)
+	t.quotingUndecided = false
+	t.dialect.quoted, err = evidence.decide()
 	return err
 }
 
-// checkMultiline checks a record that spans several lines, because a stray quotation mark can merge
-// several rows into one record. If that may have happened and the file's quoting was only guessed,
-// it returns an error. If the quoting was detected with confidence, it warns instead. A
-// malformed record is always an error.
-func (t *tableReader) checkMultiline(r record, first int) error {
+// checkQuotes returns an error if the quotation marks of r, which starts on line first, call the whole file's
+// quoting into question. In particular, a stray quotation mark can merge several rows into one record.
+func (t *tableReader) checkQuotes(r record, first int) error {
 	last := first + r.numLines - 1
-	if r.malformed {
+	switch {
+	case t.mayBeEnclosed && r.hasUnquoted(isEnclosedBy('"')):
+		return ambiguousQuotesError(first)
+	case r.numLines == 1:
+		return nil
+	case r.malformed:
 		return fmt.Errorf("line %d: a quoted field is not properly closed (read up to line %d): %w",
 			first, last, t.malformedQuotesError())
-	}
-	if !t.detectQuoting || t.warnedMultiline || countCompleteLines(t.input, 0, r.end, len(t.columns)) < 2 {
-		return nil
-	}
-	if t.quotingGuessed {
+	case t.detectQuoting && countCompleteLines(t.input, 0, r.end, len(t.columns)) > 1:
 		return fmt.Errorf("lines %d to %d are ambiguous: they could be one quoted row or several rows; %s",
 			first, last, quotesFlagHint)
 	}
-	t.warnedMultiline = true
-	t.warn(fmt.Sprintf("lines %d to %d are ambiguous, so they are read as one quoted row; %s",
-		first, last, quotesFlagHint))
 	return nil
+}
+
+// fitsEnclosedRow reports whether a field is quoted or null. With ENCLOSED BY, MySQL quotes every string, so each
+// row of a table that has strings has such a field.
+func fitsEnclosedRow(field string) bool {
+	return strings.HasPrefix(field, `"`) || field == nullWord || field == nullMarker
 }
 
 // toJSONObject converts a record to a JSON object. It returns nil for a blank record.

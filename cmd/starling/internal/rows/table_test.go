@@ -54,22 +54,21 @@ func TestTextIsPreserved(t *testing.T) {
 		"TSV, unclosed quote":  {file: tsv + "1\t\"a\n2\tb\n", names: list(`"a`, "b")},
 		"TSV, quote in header": {file: "id\tname\t5\"\n1\t\"a\"\tx\n", names: list(`"a"`)},
 		"TSV, quotes over rows": {
-			file: openQuote, names: list(`"Left open`, "plain", `12"`),
-			message: "line 2: the quotation marks are ambiguous",
+			file: openQuote, message: "line 2: the quotation marks are ambiguous",
 		},
 		"TSV, and a short row": {
-			file: tsv + "1\t\"a\n2\n3\t12\"\n", names: list(`"a`, `12"`), message: "--quotes csv",
+			file: tsv + "1\t\"a\n2\n3\t12\"\n", message: "--quotes csv",
 		},
 		"TSV, later plain quote": {
-			file: tsv + "1\t\"a\"\n2\t27\" b\n", names: list(`"a"`, `27" b`), message: "kept as text",
+			file: tsv + "1\t\"a\"\n2\t27\" b\n", message: "line 2: the quotation marks are ambiguous",
 		},
-		"TSV, only enclosed":  {file: tsv + "1\t\"a, b\"\n", names: list("a, b"), message: "--quotes none"},
+		"TSV, only enclosed":  {file: tsv + "1\t\"a, b\"\n", message: "--quotes none"},
 		"TSV, doubled quote":  {file: tsv + "1\t\"a\"\n2\t\"27\"\" b\"\n", names: list("a", `27" b`)},
 		"TSV, quoted newline": {file: tsv + "1\t\"a\nb\"\n2\tc\n", names: list("a\nb", "c")},
 		"TSV, quoted tab":     {file: tsv + "1\t\"a\tb\"\n", names: list("a\tb")},
 		"TSV, quoted header":  {file: "\"id\"\t\"name\"\n1\t\"a\"\n", names: list("a")},
 		"TSV, row in a cell": {
-			file: tsv + "1\t\"a\nb\tc\"\n2\t\"\"\"\"\n", names: list("a\nb\tc", `"`), message: "read as one quoted row",
+			file: tsv + "1\t\"a\nb\tc\"\n2\t\"\"\"\"\n", message: "one quoted row or several rows",
 		},
 		"TSV, contradiction": {
 			file: tsv + "1\t\"a\nb\"\n2\t\"c\" d\n", message: "line 2 is valid only if they enclose fields, " +
@@ -135,9 +134,9 @@ func TestTextIsPreserved(t *testing.T) {
 func asUTF16(ascii string) string { return "\x00" + strings.Join(strings.Split(ascii, ""), "\x00") }
 
 // A quoting style detected from the start of a file must not silently merge rows later in the file.
-func TestGuessedQuotingStopsAtMergedRows(t *testing.T) {
+func TestDetectedQuotingStopsAtMergedRows(t *testing.T) {
 	filler := strings.Repeat("2\t"+strings.Repeat("x", 1<<10)+"\n", formatDetectionBytes>>10)
-	file := "id\tname\n1\t\"a\"\n" + filler + "3\t\"open\n4\t12\"\n"
+	file := "id\tname\n1\t\"a\"\"\"\n" + filler + "3\t\"open\n4\t12\"\n"
 	names, messages := readNames(t, strings.NewReader(file), Options{})
 	if len(names) != 1+formatDetectionBytes>>10 || !strings.Contains(messages, "one quoted row or several rows") {
 		t.Errorf("%d rows, %q", len(names), messages)
@@ -145,7 +144,7 @@ func TestGuessedQuotingStopsAtMergedRows(t *testing.T) {
 }
 
 // Random tables must be read back unchanged if the quoting style is given. If it is auto-detected,
-// any difference must come with a message that mentions --quotes.
+// the reader may instead stop with a message that mentions --quotes, but must not change a row.
 func TestTablesRoundTrip(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for n := range 450 {
@@ -183,8 +182,11 @@ func TestTablesRoundTrip(t *testing.T) {
 		if plain && strings.Contains(file.String(), `""`) {
 			continue
 		}
-		if got, messages := readNames(t, bytes.NewReader(file.Bytes()), Options{}); !slices.Equal(got, want) &&
-			!strings.Contains(messages, "--quotes") {
+		got, messages := readNames(t, bytes.NewReader(file.Bytes()), Options{})
+		if strings.Contains(messages, "--quotes") {
+			want = want[:min(len(got), len(want))]
+		}
+		if !slices.Equal(got, want) {
 			t.Fatalf("%q: got %q, %s", &file, got, messages)
 		}
 	}

@@ -110,11 +110,12 @@ func (t *tableReader) readFooter(text []byte, end int) (_ Row, isFooter bool) {
 			"line breaks and delimiters in values, so %s", count, t.rowNumber-1, postgresExportHint)
 		return row, true
 	}
-	warning := fmt.Sprintf("line %d is the footer of psql, so it is skipped", row.Line)
-	if t.dialect.quoted && !t.quotingUndecided {
-		warning += "; psql -A does not quote fields, so use --quotes none if a value starts with a quotation mark"
+	if t.sawQuotedField && t.quotesUnset {
+		row.Err = errors.New("the line is the footer of psql -A, which does not quote fields, " +
+			"but quotation marks were removed from earlier rows; import the file again, and " + quotesFlagHint)
+		return row, true
 	}
-	t.warn(warning)
+	t.warn(fmt.Sprintf("line %d is the footer of psql, so it is skipped", row.Line))
 	return row, true
 }
 

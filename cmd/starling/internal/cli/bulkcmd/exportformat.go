@@ -67,17 +67,19 @@ func hasTooManyVersions(line jsonObject) bool {
 	return count > maxExportedVersions
 }
 
-// toPutItems returns the writes that recreate the item: one for each value that has not expired by
-// now, oldest first.
-func (item *exportedItem) toPutItems(now time.Time) ([]client.PutItem, error) {
-	var key client.Key
-	var err error
+func (item *exportedItem) key() (key client.Key, err error) {
 	if key.Partition, err = decodeTextOrBase64(item.PartitionKey, item.PartitionKeyBase64); err != nil {
-		return nil, fmt.Errorf("invalid partition key: %w", err)
+		return key, fmt.Errorf("invalid partition key: %w", err)
 	}
 	if key.Sort, err = decodeTextOrBase64(item.SortKey, item.SortKeyBase64); err != nil {
-		return nil, fmt.Errorf("invalid sort key: %w", err)
+		return key, fmt.Errorf("invalid sort key: %w", err)
 	}
+	return key, nil
+}
+
+// toPutItems returns the writes that recreate the item under key: one for each value that has not expired by
+// now, oldest first.
+func (item *exportedItem) toPutItems(key client.Key, now time.Time) (_ []client.PutItem, err error) {
 	var puts []client.PutItem
 	for _, v := range item.Versions {
 		if v.Tombstone {

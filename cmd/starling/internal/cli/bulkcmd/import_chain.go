@@ -91,8 +91,8 @@ func (s exportSummary) checkFollows(previous exportSummary) error {
 //
 // An increment has no record of an item that was both created and deleted in its period, so an overlap can
 // leave that item in the table. However, an export can end at any millisecond, and the AWS CLI rounds the
-// start of the next one down to a second. That overlap causes only a warning.
-func checkChain(exports []chainExport) (warnings []string, _ error) {
+// start of the next one down to a second. With allowPartial, that overlap causes only a warning.
+func checkChain(exports []chainExport, allowPartial bool) (warnings []string, _ error) {
 	// Exports that are merely swapped would otherwise be reported as a gap.
 	for n := 1; n < len(exports); n++ {
 		if !exports[n].end().After(exports[n-1].end()) {
@@ -104,11 +104,16 @@ func checkChain(exports []chainExport) (warnings []string, _ error) {
 		if err := next.checkFollows(previous.exportSummary); err != nil {
 			return nil, err
 		}
-		if overlap := previous.end().Sub(next.ExportFromTime); overlap > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s begins %v before the end of %s. If an item was created in "+
-				"that time and deleted before %s, it remains in the table.",
-				next.dir, overlap, previous.dir, formatExportTime(next.end())))
+		overlap := previous.end().Sub(next.ExportFromTime)
+		if overlap == 0 {
+			continue
 		}
+		problem := fmt.Sprintf("%s begins %v before the end of %s, so an item that was created in that time and "+
+			"deleted before %s would remain in the table", next.dir, overlap, previous.dir, formatExportTime(next.end()))
+		if !allowPartial {
+			return nil, fmt.Errorf("%s; request the exports at whole seconds, or add --allow-partial", problem)
+		}
+		warnings = append(warnings, problem)
 	}
 	return warnings, nil
 }

@@ -25,12 +25,12 @@ func openChain(ctx context.Context, env *cmdenv.Env, chain []chainExport, f *imp
 	if f.skipRows != 0 || f.keepSiblings {
 		return nil, cmdenv.Usagef("--skip-rows and --keep-siblings do not apply to incremental DynamoDB exports")
 	}
-	warnings, err := checkChain(chain)
+	warnings, err := checkChain(chain, f.allowPartial)
 	if err != nil {
 		return nil, err
 	}
 	for _, warning := range warnings {
-		env.Notef("Warning: %s", warning)
+		env.Notef("Warning: %s.", warning)
 	}
 	in := &importInput{baseState: f.newState(), changeFiles: map[string]bool{}, exportTime: chain[len(chain)-1].end()}
 	in.stateFile.path = cmp.Or(f.statePath, filepath.Join(dataDirectory(chain[0].dir), importStateSuffix))
@@ -49,6 +49,7 @@ func openChain(ctx context.Context, env *cmdenv.Env, chain []chainExport, f *imp
 	}
 	paths, fingerprint := pathsAndFingerprint(allFiles)
 	in.baseState.InputFingerprint, in.rows = fingerprint, rows.OpenFiles(paths, f.rowOptions())
+	in.copiedFiles = findCopiedFiles(ctx, paths, f.rowOptions())
 	if err := in.loadState(env); err != nil {
 		return nil, err
 	}

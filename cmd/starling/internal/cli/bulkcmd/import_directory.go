@@ -1,11 +1,14 @@
 package bulkcmd
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -71,6 +74,7 @@ func openExportDirectory(
 		return nil, fmt.Errorf("%s has no data files", dir)
 	}
 	in.baseState.InputFingerprint, in.rows = fingerprint, rows.OpenFiles(paths, f.rowOptions())
+	in.copiedFiles = findCopiedFiles(ctx, paths, f.rowOptions())
 	if err := in.loadState(env); err != nil {
 		return nil, err
 	}
@@ -120,6 +124,34 @@ func skipOtherTables(
 			"its directory.", f.path, buckets[at].Name)
 		return true
 	}), nil
+}
+
+// findCopiedFiles returns the files that have the same rows as a compressed file of the same name, as after
+// gunzip --keep. Such a file repeats keys, but replaces no row with another.
+func findCopiedFiles(ctx context.Context, paths []string, opts rows.Options) map[string]bool {
+	sorted := slices.Sorted(slices.Values(paths))
+	copies := map[string]bool{}
+	for _, path := range paths {
+		if _, found := slices.BinarySearch(sorted, path+".gz"); found && haveSameRows(ctx, path, path+".gz", opts) {
+			copies[path] = true
+		}
+	}
+	return copies
+}
+
+// haveSameRows returns false if a file cannot be read. The import will hit the same error and report it.
+func haveSameRows(ctx context.Context, pathA, pathB string, opts rows.Options) bool {
+	a, b := rows.OpenFiles([]string{pathA}, opts), rows.OpenFiles([]string{pathB}, opts)
+	defer a.Close()
+	defer b.Close()
+	for ctx.Err() == nil {
+		rowA, errA := a.Next()
+		rowB, errB := b.Next()
+		if errA != nil || errB != nil || !bytes.Equal(rowA.Value, rowB.Value) {
+			return errors.Is(errA, io.EOF) && errors.Is(errB, io.EOF)
+		}
+	}
+	return false
 }
 
 // pathsAndFingerprint also returns a hash of the files' names, sizes and modification times.

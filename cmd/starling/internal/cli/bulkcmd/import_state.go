@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 )
 
 // hashedPrefixBytes is the length of the input prefix that is hashed to identify the file.
@@ -37,6 +38,8 @@ type importState struct {
 	Delimiter string `json:"delimiter,omitempty"`
 	QuoteChar string `json:"quote_char,omitempty"`
 	Null      string `json:"null,omitempty"`
+	// LatestSibling is set by --siblings latest, without which some rows may have failed.
+	LatestSibling bool `json:"latest_sibling,omitempty"`
 	// InputBytes, InputModTime and InputFingerprint identify the input file: its length, its
 	// modification time, and a hash of its first hashedPrefixBytes bytes. If the input is a
 	// directory, only InputFingerprint is set, to a hash of the file listing (see pathsAndFingerprint).
@@ -46,8 +49,14 @@ type importState struct {
 	importCheckpoint
 }
 
-// seekToCheckpoint seeks to the saved position if the state file belongs to this import. Otherwise
-// the import starts from the beginning.
+// seeksOnResume reports whether the import continues reading at the checkpoint's offset. An import that needs
+// unique keys must reread the completed rows instead, because the state file does not hold their keys.
+func (in *importInput) seeksOnResume(f *importFlags) bool {
+	return in.resume.Offset > 0 && !f.needsUniqueKeys()
+}
+
+// seekToCheckpoint loads the checkpoint if the state file belongs to this import, and seeks to it if
+// possible. Otherwise the import reads the file from the beginning.
 func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 	info, err := in.file.Stat()
 	if err != nil {
@@ -68,7 +77,7 @@ func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 	in.baseState = f.newState()
 	in.baseState.InputBytes, in.baseState.InputFingerprint = info.Size(), hex.EncodeToString(sum[:])
 	in.baseState.InputModTime = info.ModTime().UTC().Format(time.RFC3339Nano)
-	if err := in.loadState(env); err != nil || in.resume.Offset == 0 {
+	if err := in.loadState(env); err != nil || !in.seeksOnResume(f) {
 		return err
 	}
 	if _, err := in.file.Seek(in.resume.Offset, io.SeekStart); err != nil {
@@ -84,7 +93,7 @@ func (f *importFlags) newState() importState {
 		Cluster: f.clusterID, Bucket: f.bucket, KeyFields: f.keyFields, Format: string(f.format),
 		QuoteMode: string(f.quoteMode), SkipRows: f.skipRows,
 		Columns: strings.Join(f.columns, ","), Escapes: string(f.escapeMode),
-		Delimiter: f.delimiter, QuoteChar: f.quoteChar,
+		Delimiter: f.delimiter, QuoteChar: f.quoteChar, LatestSibling: f.siblingsMode == cmdflag.SiblingsModeLatest,
 	}
 	if f.null != nil {
 		state.Null = strconv.Quote(*f.null)

@@ -104,8 +104,8 @@ func unwrapItem(object jsonObject) []byte {
 
 // convertExportedTableItem checks the result of parseExportRow against the table's schema.
 func (i *importer) convertExportedTableItem(r *row) error {
-	if len(r.item.Key.Partition) == 0 {
-		return nil // the item has expired
+	if r.isExpired {
+		return nil
 	}
 	i.isExportFormat = true
 	r.dropSiblings()

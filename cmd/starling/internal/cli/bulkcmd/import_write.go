@@ -26,9 +26,6 @@ const (
 func (i *importer) storeBatch(ctx context.Context, batch []row) error {
 	items := make([]client.PutItem, len(batch))
 	for n := range batch {
-		if i.keepLatestOnly {
-			batch[n].dropSiblings()
-		}
 		items[n] = batch[n].item
 	}
 	var outcomes []client.PutOutcome

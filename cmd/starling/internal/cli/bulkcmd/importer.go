@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -15,7 +17,9 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/rows"
+	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
 const (
@@ -38,8 +42,10 @@ type row struct {
 	// siblings holds the writes for the second and later values of an exported item that has
 	// siblings. item holds the write for the first value.
 	siblings []client.PutItem
-	// siblingsDropped is set if the siblings were dropped because the bucket does not keep them.
+	// siblingsDropped is set if only the latest of several values remains.
 	siblingsDropped bool
+	// isExpired is set if all values of an exported item have expired. item then holds only the key.
+	isExpired bool
 	// isDelete is set if the row deletes item.Key.
 	isDelete bool
 	// isUnindexed is set if the item has an invalid key for an index of the table.
@@ -85,6 +91,11 @@ type importer struct {
 	// bucketPrepared is set once the target bucket exists. Later rows cannot change its definition.
 	bucketPrepared bool
 	lastWarning    string
+	// keys holds the keys of the rows so far. duplicates is its result, once the last row has been written.
+	keys       duplicateFinder
+	duplicates duplicateRows
+	// incomplete is the rows.IncompleteError with which the input ended, if any.
+	incomplete error
 
 	mu           sync.Mutex
 	checkpoint   *checkpointTracker
@@ -109,14 +120,48 @@ func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importC
 		shardSeed: maphash.MakeSeed(), checkpoint: newCheckpointTracker(in.resume),
 		batchSizer:   newBatchSizer(f.batchSize, f.batchSizeSet, cmp.Or(env.Timeout, importTimeout)),
 		lastSaveTime: time.Now(),
+		// A minimal container has no /tmp, and may have no writable directory but /dev/shm.
+		keys: duplicateFinder{parentDirs: []string{os.TempDir(), filepath.Dir(in.stateFile.path), "/dev/shm"}},
 	}
 }
 
-// run imports all rows. It fails if the input cannot be read, ctx is canceled, or the cluster stops
+// run imports all rows, and then looks for rows that share a key.
+func (i *importer) run(ctx context.Context) (err error) {
+	defer i.keys.close()
+	if err := i.writeRows(ctx); err != nil {
+		return err
+	}
+	if i.duplicates, err = i.keys.find(ctx); err != nil {
+		return err
+	}
+	for _, d := range i.duplicates.first {
+		i.bar.Notef("%s: the row has the same key as %s", d.position, d.earlierPosition)
+	}
+	return nil
+}
+
+// duplicatesError returns an error if run has found rows that share a key.
+func (i *importer) duplicatesError() error {
+	if i.duplicates.count == 0 {
+		return nil
+	}
+	advice := "choose a --partition-key and --sort-key that identify each row"
+	if i.isExportFormat || i.flags.tableSchema != nil {
+		advice = "remove the duplicates"
+	}
+	if i.replacesSiblings {
+		advice += ", add --keep-siblings to keep all rows"
+	}
+	return fmt.Errorf("import: %s the key of an earlier row, so bucket %s has only the last row of each key; "+
+		"%s, or add --allow-duplicate-keys to accept this result",
+		humanize.Plural(i.duplicates.count, "row repeats", "rows repeat"), i.flags.bucket, advice)
+}
+
+// writeRows stores all rows. It fails if the input cannot be read, ctx is canceled, or the cluster stops
 // accepting writes. Individual rows that cannot be stored are counted and reported, but cause no
 // error. A missing bucket is created only if there is a row to store.
-func (i *importer) run(ctx context.Context) error {
-	first, err := i.nextRow()
+func (i *importer) writeRows(ctx context.Context) error {
+	first, err := i.nextRow(ctx)
 	if errors.Is(err, io.EOF) {
 		if i.flags.targetBucket == nil {
 			i.env.Notef("Bucket %s was not created, because the input has no rows to store.", i.flags.bucket)
@@ -166,13 +211,15 @@ func (i *importer) distributeRows(ctx context.Context, r row, queues []chan []ro
 	builders := make([]batchBuilder, len(queues))
 	for {
 		w := maphash.Comparable(i.shardSeed, r.key()) % uint64(len(queues))
-		if full := builders[w].add(r, i.batchSizer.limit()); full != nil {
+		if err := i.selectSiblings(&r); err != nil {
+			i.finishRow(r, err, false)
+		} else if full := builders[w].add(r, i.batchSizer.limit()); full != nil {
 			if err := sendBatch(ctx, queues[w], full); err != nil {
 				return err
 			}
 		}
 		var err error
-		if r, err = i.nextRow(); errors.Is(err, io.EOF) {
+		if r, err = i.nextRow(ctx); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
 			return err
@@ -186,49 +233,92 @@ func (i *importer) distributeRows(ctx context.Context, r row, queues []chan []ro
 	return nil
 }
 
+// selectSiblings applies --siblings to r. It returns an error if the bucket cannot keep the selected values.
+func (i *importer) selectSiblings(r *row) error {
+	switch {
+	case i.flags.siblingsMode == cmdflag.SiblingsModeLatest:
+		r.dropSiblings()
+	case r.siblingsDropped, i.keepLatestOnly && len(r.siblings) > 0:
+		return fmt.Errorf("the item has siblings, which bucket %s cannot keep; "+
+			"add --siblings latest to import only the latest value", i.flags.bucket)
+	}
+	return nil
+}
+
 // nextRow returns the next input row to store, or io.EOF. It skips empty, invalid and expired rows,
 // and rows that an earlier import completed.
-func (i *importer) nextRow() (row, error) {
-	for {
-		read, err := i.in.rows.Next()
-		if errors.Is(err, io.EOF) {
+func (i *importer) nextRow(ctx context.Context) (row, error) {
+	for ctx.Err() == nil {
+		read, err := i.readRow()
+		if err != nil {
 			return row{}, err
 		}
-		if err != nil {
-			return row{}, fmt.Errorf("import: %w", err)
-		}
-		for warning := range strings.Lines(read.Warning) {
-			i.warn(strings.TrimSuffix(warning, "\n"))
-		}
-		if read.Number <= i.in.resume.Line {
-			continue // completed by an earlier run
-		}
-		r := row{rowNumber: read.Number, endOffset: read.EndOffset, position: rowPosition(read)}
-		if read.Err == nil && len(read.Value) == 0 {
-			i.finishRow(r, nil, false)
+		completedEarlier := read.Number <= i.in.resume.Line
+		if completedEarlier && !i.needsUniqueKey(read) {
 			continue
 		}
-		switch {
-		case read.Err != nil:
-			err = read.Err
-		case i.in.changeFiles[read.File]:
-			err = parseChangeRecord(&r, i.flags.tableSchema, read.Value)
-		default:
-			err = i.parse(&r, read.Value)
+		r, err := i.convertRow(read)
+		if errors.As(err, new(*cmdenv.UsageError)) {
+			return row{}, err
+		}
+		// An expired row counts too, because an interrupted run may have stored it over another row.
+		isItem := err == nil && len(read.Value) > 0
+		if isItem && i.needsUniqueKey(read) {
+			if err := i.keys.add(r.item.Key, r.rowNumber, r.position); err != nil {
+				return row{}, err
+			}
 		}
 		switch {
-		case errors.As(err, new(*cmdenv.UsageError)):
-			return row{}, err
-		case err != nil:
+		case completedEarlier:
+		case !isItem:
 			i.finishRow(r, err, false)
-		// parse leaves r.item empty if all values of an exported item have expired.
-		case len(r.item.Key.Partition) == 0:
+		case r.isExpired:
 			i.numExpired++
 			i.finishRow(r, nil, false)
 		default:
 			return r, nil
 		}
 	}
+	return row{}, ctx.Err()
+}
+
+// readRow reads the next row and prints its warnings. An incomplete input ends with io.EOF too, so that its
+// rows are written before the import fails.
+func (i *importer) readRow() (rows.Row, error) {
+	read, err := i.in.rows.Next()
+	switch {
+	case err == nil:
+	case errors.Is(err, io.EOF):
+		return read, err
+	case errors.As(err, new(*rows.IncompleteError)):
+		i.incomplete = fmt.Errorf("import: %w", err)
+		return read, io.EOF
+	default:
+		return read, fmt.Errorf("import: %w", err)
+	}
+	for warning := range strings.Lines(read.Warning) {
+		i.warn(strings.TrimSuffix(warning, "\n"))
+	}
+	return read, nil
+}
+
+// needsUniqueKey reports whether no other row may have the key of read.
+func (i *importer) needsUniqueKey(read rows.Row) bool {
+	return i.flags.needsUniqueKeys() && !i.in.changeFiles[read.File] && !i.in.copiedFiles[read.File]
+}
+
+// convertRow converts an input row to writes. For an empty or invalid row, only the result's position is valid.
+func (i *importer) convertRow(read rows.Row) (row, error) {
+	r := row{rowNumber: read.Number, endOffset: read.EndOffset, position: rowPosition(read)}
+	err := read.Err
+	switch {
+	case err != nil, len(read.Value) == 0:
+	case i.in.changeFiles[read.File]:
+		err = parseChangeRecord(&r, i.flags.tableSchema, read.Value)
+	default:
+		err = i.parse(&r, read.Value)
+	}
+	return r, err
 }
 
 func rowPosition(r rows.Row) string {
@@ -291,8 +381,7 @@ func (i *importer) parse(r *row, value []byte) error {
 	return err
 }
 
-// parseExportRow converts a row of "starling export -o json". It leaves r unchanged if the item has
-// expired.
+// parseExportRow converts a row of "starling export -o json".
 func (i *importer) parseExportRow(r *row, value []byte) error {
 	item, err := parseExportLine(value)
 	if err != nil {
@@ -309,11 +398,20 @@ func (i *importer) parseExportRow(r *row, value []byte) error {
 			return cmdenv.Usagef("import: %s: cannot copy the bucket: %v", r.position, err)
 		}
 	}
-	puts, err := item.toPutItems(time.Now())
-	if err == nil && len(puts) > 0 {
+	key, err := item.key()
+	if err != nil {
+		return err
+	}
+	puts, err := item.toPutItems(key, time.Now())
+	if err != nil {
+		return err
+	}
+	if r.isExpired = len(puts) == 0; r.isExpired {
+		r.item.Key = key
+	} else {
 		r.item, r.siblings = puts[0], puts[1:]
 	}
-	return err
+	return nil
 }
 
 // checkExportedBucket warns once if the input merges several exports, which may be intended.
