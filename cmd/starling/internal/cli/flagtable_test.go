@@ -172,6 +172,7 @@ var flagCases = map[string]flagCase{
 		"--format json": "invalid character",
 	}, testedIn("import_export_test.go", "--state", "--workers", "--batch", "--patience",
 		"--keep-siblings", "--no-create"),
+		testedIn("import_loss_test.go", "--allow-duplicate-keys", "--allow-partial", "--siblings"),
 		testedIn("import_csv_test.go", "--columns", "--escapes", "--delimiter", "--quote-char", "--null"),
 		testedIn("import_test.go", "--quotes", "--skip-rows"), testedIn("alias_test.go", "--retry-timeout"),
 		positionalBucketProbes)},
