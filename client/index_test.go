@@ -181,7 +181,7 @@ func TestIndexCounts(t *testing.T) {
 		c := openClient(t, cluster)
 		x := c.Indexes(bucket)
 		values := []string{
-			`["a","b"]`, `{`, `[]`, `[1]`, `["` + strings.Repeat("x", 5000) + `"]`, `[` + strings.Repeat(`"a",`, 256) + `"a"]`,
+			`["a","b"]`, `{`, `[]`, `[1]`, `["` + strings.Repeat("x", 5000) + `"]`, `[` + strings.Repeat(`"a",`, 2000) + `"a"]`,
 		}
 		for i, value := range values {
 			if i == 3 {
@@ -201,13 +201,13 @@ func TestIndexCounts(t *testing.T) {
 			return *list[0].Counts
 		}
 		want := client.IndexCounts{
-			Indexed: 9, Skipped: 200, NotJSON: 20, MissingField: 30, WrongType: 40, TooLarge: 50, TooManyElements: 60,
+			Indexed: 119, Skipped: 90, NotJSON: 20, MissingField: 30, WrongType: 40,
 		}
 		if got := counts(); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 		cluster.Nodes[4].Stop()
-		if got := counts(); got.Skipped < 180 || got.Skipped > 220 {
+		if got := counts(); got.Indexed+got.Skipped < 189 || got.Indexed+got.Skipped > 229 {
 			t.Errorf("with a node down, got %+v, want about %+v", got, want)
 		}
 	})

@@ -80,8 +80,8 @@ func (is *IndexStore) expectedEntries(ix *localIndex, k Key) (entries indexEntry
 }
 
 // BuildStep indexes and counts the next few items, and saves the position in the same batch. If the index
-// is built but lacks its counts, as after release 0.3 has run, BuildStep only counts. It returns the number
-// of items and the progress, which is 1 at the end. Only one goroutine may build an index.
+// is built but lacks its counts, as after an earlier release has run, it answers queries meanwhile. BuildStep
+// returns the number of items and the progress, which is 1 at the end. Only one goroutine may build an index.
 //
 // Errors include *DiskFullError, ErrIndexNotBuilt if the index does not exist, and
 // *CorruptRecordError if the step meets a corrupt record that is not yet quarantined.
@@ -144,8 +144,11 @@ func (is *IndexStore) buildChunk(ix *localIndex, chunk itemChunk, latches []int)
 	}
 	err := is.applyInBackground(latches, func(b *batch) error {
 		b.addIndexCount(counted)
-		if err := ix.stageCountPosition(b, chunk.nextKey); err != nil || ix.isBuilt() {
+		if err := ix.stageCountPosition(b, chunk.nextKey); err != nil {
 			return err
+		}
+		if ix.isBuilt() { // an earlier release may have left some entries out
+			return is.stageMissingEntries(b, ix, changes.added)
 		}
 		return errors.Join(changes.stage(b), ix.stageState(b, chunk.nextKey))
 	})

@@ -16,8 +16,10 @@ import (
 //	'n' bucket(8) index(8)            counting(1) [range key]
 //	'n' bucket(8) index(8) stripe(2)  6 * count(8) entry bytes(8)
 //
-// Format 1 lacks the entry bytes. Every release counts again if it finds another format than its own.
-const indexCountFormat = 2
+// Every release counts again if it finds another format than its own. Format 1 lacks the entry bytes.
+// Format 2 has the current layout, but shows that release 0.8 has run, which leaves values beyond its limits
+// without entries. The count adds those entries; see buildChunk.
+const indexCountFormat = 3
 
 // indexTally holds the numbers of items that an index contains and skips, and the size of its entries.
 type indexTally struct {
@@ -169,7 +171,7 @@ func (is *IndexStore) loadCounts(ix *localIndex) error {
 	isOutdated := false
 	err := is.engine.forEachRecord(prefix, prefixEnd(prefix), func(key, value []byte) (bool, error) {
 		corruption = ix.counter.loadRecord(key, value)
-		isOutdated = len(value) > 0 && value[0] == indexCountFormat-1
+		isOutdated = len(value) > 0 && value[0] > 0 && value[0] < indexCountFormat
 		return corruption == nil, nil
 	})
 	if err != nil || corruption == nil {

@@ -94,7 +94,7 @@ func TestIndexIsCountedAgain(t *testing.T) {
 		invalidate(s, fs)
 		s = openTestStore(t, fs)
 		for step, done := 0, false; !done; step++ {
-			if _, counted := s.Indexes().Counts(stringIndex); counted || s.Indexes().NumBuilding() > 0 {
+			if _, counted := s.Indexes().Counts(stringIndex); counted || s.Indexes().Progress()[stringIndex] < 1 {
 				t.Fatalf("%s, step %d: the index must be built but not counted", name, step)
 			}
 			done = s.buildIndexStep(t)

@@ -161,15 +161,17 @@ func (c *indexEntryChanges) stage(b *batch) (err error) {
 
 // Entries returns up to limit entries of an index from a consistent snapshot, and reports whether
 // it reached the end of r. An entry is a term (the encoded indexed fields) followed by the item's
-// key (see AppendRangeKey). Errors include ErrIndexNotBuilt.
+// key (see AppendRangeKey). Of the entries that an item has beyond those stored, the result has only the
+// first of each value; see index.OverflowRange. Errors include ErrIndexNotBuilt.
 func (is *IndexStore) Entries(
 	ctx context.Context, id IndexID, r index.Range, limit int,
 ) (entries [][]byte, exhausted bool, err error) {
 	return is.UnexpiredEntries(ctx, id, r, limit, 0)
 }
 
+// readEntries reads a page with reader, in which the caller sets the limits and options.
 func (is *IndexStore) readEntries(
-	ctx context.Context, id IndexID, r index.Range, limit, maxBytes int, asOf causal.HLC,
+	ctx context.Context, id IndexID, r index.Range, reader indexReader,
 ) (entries [][]byte, exhausted bool, err error) {
 	ix := is.find(id)
 	if ix == nil || !ix.isBuilt() {
@@ -182,9 +184,8 @@ func (is *IndexStore) readEntries(
 	if bytes.Compare(lower, upper) >= 0 {
 		return nil, true, nil
 	}
-	reader := indexReader{
-		store: is, ix: ix, dir: deadspan.Direction{Reverse: r.Reverse}, limit: limit, maxBytes: maxBytes, asOf: asOf,
-	}
+	reader.store, reader.ix, reader.entryRange = is, ix, r
+	reader.dir = deadspan.Direction{Reverse: r.Reverse}
 	exhausted, err = reader.read(ctx, keyRange{lower, upper})
 	if is.find(id) != ix { // the index was dropped meanwhile
 		return nil, false, ErrIndexNotBuilt

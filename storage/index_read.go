@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -28,9 +29,11 @@ const (
 type indexReader struct {
 	store           *IndexStore
 	ix              *localIndex
+	entryRange      index.Range
 	dir             deadspan.Direction
 	limit, maxBytes int
 	asOf            causal.HLC // see IndexStore.UnexpiredEntries
+	expandsOverflow bool       // see addOverflowItems
 
 	entries      [][]byte
 	size         int // bytes in entries
@@ -52,9 +55,13 @@ func (r *indexReader) expiredBy() causal.HLC {
 func (r *indexReader) read(ctx context.Context, bounds keyRange) (exhausted bool, err error) {
 	e, cache := r.store.engine, &r.ix.gaps
 	watch := cache.beginRead(bounds, r.asOf != 0)
+	var itemErr error
 	r.it, err = dbOf(e).NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: bounds.lower, UpperBound: bounds.upper})
 	if err == nil {
 		exhausted = r.readParts(bounds, cache.partsToRead(watch, r.asOf))
+		if r.expandsOverflow && r.ix.definition.HasWildcard() && r.it.Error() == nil {
+			exhausted, itemErr = r.addOverflowItems(ctx, exhausted)
+		}
 		err = closeIterator(e, r.it)
 	}
 	if err != nil {
@@ -73,7 +80,7 @@ func (r *indexReader) read(ctx context.Context, bounds keyRange) (exhausted bool
 		}
 	}
 	cache.endRead(watch, r.found)
-	return exhausted, ctx.Err()
+	return exhausted, cmp.Or(itemErr, ctx.Err())
 }
 
 // readParts visits the given parts of bounds. It leaves any error in the iterator.
@@ -138,6 +145,17 @@ func (r *indexReader) endGap(bound []byte) {
 	r.gapStartCost = cost
 }
 
+// readItem reads the item of the entry with the given database key. A corrupt key has an empty record.
+func (r *indexReader) readItem(key []byte) (rangeKey []byte, _ record, _ error) {
+	_, rangeKey, _ = r.ix.definition.SplitEntry(key[indexKeySize:])
+	dbKey := slices.Concat(bucketPrefix(itemPrefix, r.ix.id.Bucket), rangeKey)
+	if len(dbKey) < minItemKeySize {
+		return nil, record{}, nil
+	}
+	item, err := r.store.items.readRecordAllowQuarantined(dbKey)
+	return rangeKey, item, err
+}
+
 // hasExpired reports whether all values of an entry's item have expired. It returns false for a record
 // that it cannot read, which leaves the decision to the coordinator's read of the item.
 //
@@ -145,22 +163,18 @@ func (r *indexReader) endGap(bound []byte) {
 // time after a downgrade. If this replica has missed a touch, it omits a live item, but another replica
 // in the query's quorum supplies the entry.
 func (r *indexReader) hasExpired(key []byte) bool {
-	_, rangeKey, _ := r.ix.definition.SplitEntry(key[indexKeySize:])
-	dbKey := slices.Concat(bucketPrefix(itemPrefix, r.ix.id.Bucket), rangeKey)
-	if len(dbKey) < minItemKeySize {
-		return false
-	}
-	record, err := r.store.items.readRecordAllowQuarantined(dbKey)
+	_, record, err := r.readItem(key)
 	size := max(record.state.Size(), minExpiryCheckBytes)
 	r.checkedBytes += size
-	if err != nil || record.quarantined || record.state.Lock() != nil {
-		return false
-	}
-	if !record.state.Live() || record.state.LiveAt(r.expiredBy()) {
+	if err != nil || !r.isExpired(record) {
 		return false
 	}
 	r.extraCost += uint64(size / minExpiryCheckBytes)
 	return true
+}
+
+func (r *indexReader) isExpired(item record) bool {
+	return !item.quarantined && item.state.Lock() == nil && item.state.Live() && !item.state.LiveAt(r.expiredBy())
 }
 
 // UnexpiredEntries is like Entries, but may omit the entries of items whose local copy has expired by
@@ -174,5 +188,6 @@ func (is *IndexStore) UnexpiredEntries(
 	}
 	defer is.engine.ops.exit()
 	is.engine.l0.countRangeRead(0)
-	return is.readEntries(ctx, id, r, limit, maxIndexPageBytes, asOf)
+	reader := indexReader{limit: limit, maxBytes: maxIndexPageBytes, asOf: asOf, expandsOverflow: true}
+	return is.readEntries(ctx, id, r.WithoutOverflow(), reader)
 }

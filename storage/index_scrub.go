@@ -111,18 +111,17 @@ func (is *IndexStore) addMissingEntries(
 	}
 	err = is.repair(ctx, ix, chunk.keys, func(b *batch) (err error) {
 		for _, k := range chunk.keys {
-			err = errors.Join(err, is.stageMissingEntries(b, ix, k))
+			entries, _, readErr := is.expectedEntries(ix, k) // a corrupt record has none
+			err = errors.Join(err, ignoreCorruptRecord(readErr), is.stageMissingEntries(b, ix, entries))
 		}
 		return err
 	})
 	return chunk.nextKey, errors.Join(err, throttle(chunk.bytes))
 }
 
-func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, k Key) error {
-	entries, _, err := is.expectedEntries(ix, k)
-	if err != nil {
-		return ignoreCorruptRecord(err)
-	}
+// stageMissingEntries adds those of the given entries to b that are absent or corrupt. The caller must hold
+// the latches of their items.
+func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, entries [][]byte) error {
 	var changes indexEntryChanges
 	for _, key := range entries {
 		value, err := is.engine.read(key)
@@ -146,7 +145,7 @@ func (is *IndexStore) deleteStaleEntries(
 	// throttle at least one block read for each.
 	const seekBytes = 4 << 10
 	r := index.Range{Start: from}
-	entries, exhausted, err := is.Entries(ctx, ix.id, r, indexStepItems)
+	entries, exhausted, err := is.readEntries(ctx, ix.id, r, indexReader{limit: indexStepItems, maxBytes: maxIndexPageBytes})
 	if err != nil {
 		return nil, err
 	}

@@ -39,6 +39,9 @@ func estimateCounts(
 	}
 	for i, n := range sum {
 		sum[i] = int64(math.Round(float64(n) / copies))
+		if n > 0 && index.Outcome(i) >= index.TooLarge { // during an upgrade, only some owners skip such items
+			sum[i] = max(sum[i], 1)
+		}
 	}
 	return countsToProto(sum)
 }

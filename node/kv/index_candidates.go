@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/protocol/callopts"
+	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -186,13 +187,18 @@ func (q *indexQuery) wasReturned(rangeKey []byte) bool {
 // returns the item once, although a page token does not list the items of earlier pages.
 func (q *indexQuery) acceptCandidate(entry []byte, item *pb.Item) bool {
 	d := q.index.Definition
-	term, rangeKey, _ := d.SplitEntry(entry)
-	var terms [][]byte
-	for _, v := range item.GetVersions() {
-		more, _ := d.Terms(v.GetValue(), len(rangeKey))
-		terms = append(terms, more...)
+	_, rangeKey, _ := d.SplitEntry(entry)
+	// firstEntries returns the first entry in r of each version, or nil for a version that has none.
+	firstEntries := func(r index.Range) (entries [][]byte) {
+		for _, v := range item.GetVersions() {
+			entries = append(entries, d.FirstEntry(v.GetValue(), rangeKey, r))
+		}
+		return entries
 	}
-	matched := slices.ContainsFunc(terms, func(actual []byte) bool { return bytes.Equal(actual, term) })
+	isEntry := func(actual []byte) bool { return bytes.Equal(actual, entry) }
+	firsts := firstEntries(q.queryRange)
+	matched := slices.ContainsFunc(firsts, isEntry) ||
+		d.HasWildcard() && slices.ContainsFunc(firstEntries(index.Range{Start: entry}), isEntry)
 	q.RecordQueryCandidate(matched)
 	if !matched {
 		q.numStaleEntries++
@@ -201,8 +207,8 @@ func (q *indexQuery) acceptCandidate(entry []byte, item *pb.Item) bool {
 	if !d.HasWildcard() {
 		return true
 	}
-	isEarlier := func(other []byte) bool { return q.queryRange.Compare(other, term) < 0 && q.queryRange.Contains(other) }
-	isRepeat := q.wasReturned(rangeKey) || slices.ContainsFunc(terms, isEarlier)
+	isEarlier := func(other []byte) bool { return other != nil && q.queryRange.Compare(other, entry) < 0 }
+	isRepeat := q.wasReturned(rangeKey) || slices.ContainsFunc(firsts, isEarlier)
 	q.returned[sha256.Sum256(rangeKey)] = true
 	if isRepeat {
 		q.numRepeats++

@@ -1,8 +1,8 @@
 // Package index computes the terms of secondary indexes, without I/O.
 //
 // A term is the order-preserving encoding of the indexed fields of a JSON value. An entry is a term
-// followed by an item's key. Terms are stored on disk, so changing how values map to terms requires
-// a new [Version].
+// followed by an item's key. Terms are stored on disk, so changing or removing a term of some value
+// requires a new [Version]. Additional terms only require that each node indexes its items again.
 package index
 
 import (
@@ -17,15 +17,9 @@ const (
 	MaxFields = 8
 	// MaxPointerBytes limits the length of a field's JSON Pointer.
 	MaxPointerBytes = 1024
-	// MaxTermBytes limits the size of a term, the encoding of all indexed fields of one value. A
-	// value with a longer term is not indexed.
-	MaxTermBytes = 4 << 10
-	// MaxElements limits the array elements that an index selects from one value, or their combinations
-	// if several fields have wildcards. A value with more is not indexed.
-	MaxElements = 256
-	// MaxEntriesBytes limits the total size of the entries of a value that has several, because each
-	// repeats the item's key. A value with larger entries is not indexed.
-	MaxEntriesBytes = 64 << 10
+	// MaxTermBytes limits the values that a query can supply. A longer term is cut off there, so it still
+	// compares correctly with the bounds of every query. Terms that differ only later become equal.
+	MaxTermBytes = 64 << 10
 )
 
 // Type determines which JSON values a field accepts, and their order.

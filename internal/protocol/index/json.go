@@ -10,8 +10,13 @@ import (
 	"unicode/utf8"
 )
 
-// maxDepth bounds the nesting of an indexed value, and thus the scanner's recursion.
-const maxDepth = 1000
+const (
+	// maxDepth bounds the scanner's recursion. No pointer reaches deeper.
+	maxDepth = MaxPointerBytes
+	// maxRawKeyBytes is the size of the longest quoted key that a pointer can select. Each byte of a key
+	// can be written as a 6-byte \uXXXX escape.
+	maxRawKeyBytes = 6*MaxPointerBytes + 2
+)
 
 // The scanning functions in this file return the offset just past the JSON element that they
 // scanned. After a syntax error, they return invalidOffset instead.
@@ -69,7 +74,7 @@ func (s *scanner) scanValue(b []byte, i, depth int, wanted fieldSet) (end int) {
 // scanObjectOrArray scans the object or array at i, which ends with closer.
 func (s *scanner) scanObjectOrArray(b []byte, i, depth int, wanted fieldSet, closer byte) int {
 	if depth == maxDepth {
-		return invalidOffset
+		return s.skipDeepValue(b, i)
 	}
 	if i = skipSpace(b, i+1); byteAt(b, i) == closer {
 		return i + 1
@@ -98,6 +103,33 @@ func (s *scanner) scanObjectOrArray(b []byte, i, depth int, wanted fieldSet, clo
 	}
 }
 
+// skipDeepValue validates the value that starts at b[i] without recursion, however deeply it is nested.
+func (s *scanner) skipDeepValue(b []byte, i int) int {
+	var closers []byte // of the open objects and arrays, innermost last
+	for {
+		if bytes.HasSuffix(closers, []byte("}")) {
+			i, _ = s.scanKey(b, i, 0, 0)
+		}
+		if c := byteAt(b, i); c == '{' || c == '[' {
+			closers = append(closers, c+2) // in ASCII, both closers follow their openers by two
+			if i = skipSpace(b, i+1); byteAt(b, i) != c+2 {
+				continue
+			}
+		} else if i = s.scanValue(b, i, 0, 0); i == invalidOffset {
+			return invalidOffset
+		}
+		for i = skipSpace(b, i); byteAt(b, i) == closers[len(closers)-1]; i = skipSpace(b, i+1) {
+			if closers = closers[:len(closers)-1]; len(closers) == 0 {
+				return i + 1
+			}
+		}
+		if byteAt(b, i) != ',' {
+			return invalidOffset
+		}
+		i = skipSpace(b, i+1)
+	}
+}
+
 // scanKey scans an object key and the colon after it. It returns the offset of the key's value, and
 // the subset of wanted whose next path segment equals the key.
 func (s *scanner) scanKey(b []byte, i, depth int, wanted fieldSet) (end int, inner fieldSet) {
@@ -107,7 +139,7 @@ func (s *scanner) scanKey(b []byte, i, depth int, wanted fieldSet) (end int, inn
 	if end = stringEnd(b, i); end == invalidOffset {
 		return invalidOffset, 0
 	}
-	if wanted != 0 && end-i <= maxRawFieldBytes {
+	if wanted != 0 && end-i <= maxRawKeyBytes {
 		inner = s.descend(wanted, depth, unquote(b[i:end]))
 	}
 	if end = skipSpace(b, end); byteAt(b, end) != ':' {

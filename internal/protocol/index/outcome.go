@@ -5,12 +5,13 @@ type Outcome uint8
 
 // The outcomes. Their numeric values are positions in stored Counts.
 const (
-	Indexed         Outcome = 0
-	NotJSON         Outcome = 1
-	MissingField    Outcome = 2 // a field is absent or null, or its array is empty
-	WrongType       Outcome = 3
-	TooLarge        Outcome = 4 // see MaxTermBytes and MaxEntriesBytes
-	TooManyElements Outcome = 5 // see MaxElements
+	Indexed      Outcome = 0
+	NotJSON      Outcome = 1
+	MissingField Outcome = 2 // a field is absent or null, or its array is empty
+	WrongType    Outcome = 3
+	// Only the counts from nodes of release 0.8 have these outcomes.
+	TooLarge        Outcome = 4
+	TooManyElements Outcome = 5
 )
 
 // Counts holds a number of items, or a change in that number, for each Outcome.

@@ -34,6 +34,14 @@ func (r Range) Contains(entry []byte) bool {
 	return bytes.Compare(entry, r.Start) >= 0 && (len(r.End) == 0 || bytes.Compare(entry, r.End) < 0)
 }
 
+// startsAfter reports whether entry precedes r in the direction of r.
+func (r Range) startsAfter(entry []byte) bool {
+	if r.Reverse {
+		return len(r.End) > 0 && bytes.Compare(entry, r.End) >= 0
+	}
+	return bytes.Compare(entry, r.Start) < 0
+}
+
 // Compare orders two entries in the direction of r.
 func (r Range) Compare(a, b []byte) int {
 	if r.Reverse {
@@ -106,20 +114,23 @@ func (d *Definition) Range(c Condition) (r Range, err error) {
 // appendValue appends the encoding of text, a value that a query supplies for field f. It returns
 // an error for the user if text has the wrong type or is too long.
 func (f Field) appendValue(dst []byte, v Version, text string) ([]byte, error) {
-	if len(text) <= maxRawFieldBytes {
-		switch out, ok := v.appendField(dst, f.Type, []byte(text)); {
-		case !ok && f.Type == Number:
-			return nil, fmt.Errorf("field %q requires a number, such as 42 or -1.5e3, got %.100q", f.Pointer, text)
-		case !ok && f.Type == Boolean:
-			return nil, fmt.Errorf("field %q requires true or false, got %.100q", f.Pointer, text)
-		case !ok:
-			return nil, fmt.Errorf("field %q requires padded standard base64, got %.100q", f.Pointer, text)
-		case len(out) <= MaxTermBytes:
-			return out, nil
-		}
+	out, ok := v.appendField(dst, f.Type, []byte(text))
+	if ok && f.Type == Number {
+		_, exponent := cutExponent(bytes.Trim([]byte(text), padding))
+		ok = max(exponent, -exponent) <= maxQueryExponent
 	}
-	return nil, fmt.Errorf("the value for field %q is too long: indexed fields have at most %d bytes in total",
-		f.Pointer, MaxTermBytes)
+	switch {
+	case !ok && f.Type == Number:
+		return nil, fmt.Errorf("field %q requires a number, such as 42 or -1.5e3, got %.100q", f.Pointer, text)
+	case !ok && f.Type == Boolean:
+		return nil, fmt.Errorf("field %q requires true or false, got %.100q", f.Pointer, text)
+	case !ok:
+		return nil, fmt.Errorf("field %q requires padded standard base64, got %.100q", f.Pointer, text)
+	case len(out) > MaxTermBytes:
+		return nil, fmt.Errorf("the value for field %q is too long: a query's values can have at most %d bytes in total",
+			f.Pointer, MaxTermBytes)
+	}
+	return out, nil
 }
 
 // prefixEnd returns the smallest key that is greater than every key starting with prefix, or nil if

@@ -17,13 +17,9 @@ const (
 	terminator  = "\x00\x01"
 )
 
-// maxRawFieldBytes limits the JSON text of a field before it is decoded. In the worst case, one
-// byte of the decoded field takes 8 bytes of JSON: base64 needs 4/3 characters per byte, and each
-// character can be written as a 6-byte \uXXXX escape.
-const maxRawFieldBytes = 8 * MaxTermBytes
-
-// Terms returns the sorted, distinct terms of value, or the reason why it has none. keyBytes is the size
-// of the key that follows each term in the item's entries.
+// Terms returns the sorted, distinct terms to store for value, or the reason why it has none. keyBytes is
+// the size of the key that follows each term in the item's entries. If the value has more terms than an
+// index stores, the result includes the overflow term; see OverflowRange.
 func (d *Definition) Terms(value []byte, keyBytes int) ([][]byte, Outcome) {
 	if d.hasWildcard {
 		return d.wildcardTerms(value, keyBytes)
@@ -50,34 +46,47 @@ func (d *Definition) appendTerm(dst, value []byte) (out []byte, outcome Outcome)
 	}
 	out = dst
 	for i, f := range d.fields {
-		out, outcome = d.appendJSONField(out, f.Type, s.fieldTexts[i], len(dst)+MaxTermBytes)
+		start := len(out)
+		out, outcome = d.appendJSONField(out, f.Type, s.fieldTexts[i])
 		if outcome != Indexed {
 			return dst, outcome
+		}
+		if len(out)-len(dst) > MaxTermBytes {
+			out = appendCutField(out[:start], out[start:], MaxTermBytes-(start-len(dst)))
 		}
 	}
 	return out, Indexed
 }
 
+// appendCutField appends an encoded field to term. If the field has more than room bytes, only that many
+// are kept, and terminated like a whole field.
+func appendCutField(term, field []byte, room int) []byte {
+	n := min(max(room, 0), len(field))
+	if n > 0 && field[n-1] == 0 { // the first half of an escapedZero or a terminator
+		n++
+	}
+	term = append(term, field[:n]...)
+	if n < len(field) {
+		term = append(term, terminator...)
+	}
+	return term
+}
+
 func isAbsent(text []byte) bool { return len(text) == 0 || string(text) == "null" }
 
-// appendJSONField encodes the JSON text of a field and appends it to dst, which may grow to maxBytes.
-func (d *Definition) appendJSONField(dst []byte, t Type, text []byte, maxBytes int) ([]byte, Outcome) {
+// appendJSONField encodes the JSON text of a field and appends it to dst.
+func (d *Definition) appendJSONField(dst []byte, t Type, text []byte) ([]byte, Outcome) {
 	switch {
 	case isAbsent(text):
 		return nil, MissingField
-	case len(text) > maxRawFieldBytes:
-		return nil, TooLarge
 	case text[0] == '"':
 		text = unquote(text)
 	case t != Number && t != Boolean:
 		return nil, WrongType
 	}
 	out, ok := d.version.appendField(dst, t, text)
-	switch {
-	case !ok:
+	if !ok {
 		return nil, WrongType
-	case len(out) > maxBytes:
-		return nil, TooLarge
 	}
 	return out, Indexed
 }
@@ -158,23 +167,15 @@ func (v Version) appendNumber(dst, text []byte) (_ []byte, ok bool) {
 		text = bytes.TrimPrefix(text, []byte("+"))
 	}
 	text, isNegative := bytes.CutPrefix(text, []byte("-"))
-	var exponent int64
-	if i := bytes.IndexAny(text, "eE"); i >= 0 {
-		// On overflow, ParseInt returns the nearest int32, which fails the range check below.
-		exponent, _ = strconv.ParseInt(string(text[i+1:]), 10, 32)
-		text = text[:i]
-	}
+	text, exponent := cutExponent(text)
 	whole, fraction, _ := bytes.Cut(text, []byte("."))
 	var buf [64]byte
 	digits := bytes.TrimLeft(append(append(buf[:0], whole...), fraction...), "0")
 	if len(digits) == 0 {
 		return append(dst, signZero), true
 	}
-	if exponent += int64(len(digits) - len(fraction) - 1); exponent < math.MinInt16 || exponent > math.MaxInt16 {
-		return nil, false
-	}
 	start := len(dst)
-	dst = binary.BigEndian.AppendUint16(append(dst, signPositive), uint16(exponent-math.MinInt16))
+	dst = appendExponent(append(dst, signPositive), exponent+int64(len(digits)-len(fraction)-1))
 	dst = append(append(dst, bytes.TrimRight(digits, "0")...), 1)
 	if isNegative {
 		dst[start] = signNegative
@@ -183,4 +184,32 @@ func (v Version) appendNumber(dst, text []byte) (_ []byte, ok bool) {
 		}
 	}
 	return dst, true
+}
+
+// maxQueryExponent limits the exponents in a query. It is far below the point at which cutExponent
+// saturates, so every stored number compares correctly with the bounds of every query.
+const maxQueryExponent = 1e18
+
+// cutExponent splits a number at its "e". The exponent saturates at ±2^61.
+func cutExponent(number []byte) (mantissa []byte, exponent int64) {
+	i := bytes.IndexAny(number, "eE")
+	if i < 0 {
+		return number, 0
+	}
+	exponent, _ = strconv.ParseInt(string(number[i+1:]), 10, 62) // on overflow, it returns the nearest value
+	return number[:i], exponent
+}
+
+// appendExponent appends a biased exponent of two bytes. If it does not fit, the nearest one that does is
+// followed by the whole exponent. A byte between them sorts before or after any first significant digit.
+func appendExponent(dst []byte, exponent int64) []byte {
+	switch {
+	case exponent < math.MinInt16:
+		dst = append(dst, 0, 0, '1'-1)
+	case exponent > math.MaxInt16:
+		dst = append(dst, 0xff, 0xff, '9'+1)
+	default:
+		return binary.BigEndian.AppendUint16(dst, uint16(exponent-math.MinInt16))
+	}
+	return binary.BigEndian.AppendUint64(dst, uint64(exponent)) // the sign is known, so it needs no bias
 }

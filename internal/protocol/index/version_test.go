@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -70,25 +71,30 @@ func TestTerms(t *testing.T) {
 }
 
 func TestElementLimits(t *testing.T) {
-	const termBytes = 3 + len(terminator)
+	const termBytes = 4 + len(terminator)
 	for _, test := range []struct {
-		fields, elements, keyBytes, terms int
-		outcome                           Outcome
+		fields, elements, keyBytes int
+		overflows                  bool
 	}{
-		{1, 256, 256 - termBytes, 256, Indexed},
-		{1, 256, 257 - termBytes, 0, TooLarge},
-		{1, 1, MaxEntriesBytes, 1, Indexed},
-		{1, 257, 0, 0, TooManyElements},
-		{2, 16, 0, 256, Indexed},
-		{2, 17, 0, 0, TooManyElements},
+		{1, 1024, 64 - termBytes, false},
+		{1, 1024, 65 - termBytes, true},
+		{1, 1, MaxEntriesBytes, false},
+		{1, 1025, 0, true},
+		{2, 32, 0, false},
+		{2, 33, 0, true},
+		{MaxFields, 9999, 0, true},
 	} {
 		var elements []string
 		for i := range test.elements {
-			elements = append(elements, fmt.Sprintf(`"%03d"`, i))
+			elements = append(elements, fmt.Sprintf(`"%04d"`, i))
 		}
 		d := mustCompile(t, Extended, slices.Repeat([]Field{{"/*", String}}, test.fields)...)
 		terms, outcome := d.Terms([]byte("["+strings.Join(elements, ",")+"]"), test.keyBytes)
-		if len(terms) != test.terms || outcome != test.outcome {
+		want := int(math.Pow(float64(test.elements), float64(test.fields)))
+		if test.overflows {
+			want = 1
+		}
+		if outcome != Indexed || len(terms) != want || OverflowRange().Contains(terms[0]) != test.overflows {
 			t.Errorf("%+v: got %d terms and outcome %d", test, len(terms), outcome)
 		}
 	}
@@ -121,7 +127,7 @@ func FuzzWildcardTerms(f *testing.F) {
 	f.Add([]byte(`{"a":[{"b":["lost"]}],"a":{"\u002a":{"b":["x",null,"x"]}}}`))
 	d := mustCompile(f, Extended, Field{"/a/*/b/*", String})
 	f.Fuzz(func(t *testing.T, value []byte) {
-		value = value[:min(len(value), 2*MaxElements)]
+		value = value[:min(len(value), MaxElements)]
 		var document any
 		_ = json.Unmarshal(bytes.TrimPrefix(value, []byte("\ufeff")), &document) // a syntax error leaves it nil
 		want := referenceTerms(document, "a", "*", "b", "*")

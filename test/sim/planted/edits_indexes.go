@@ -32,6 +32,6 @@ var indexEdits = []edit{
 		if i > 0 && planted.Is("index-one-layout") { break }`),
 	insertAfter("coordinator/index.go", "slices.MinFunc(limits, r.Compare)",
 		`if planted.Is("index-farthest-limit") { horizon = slices.MaxFunc(limits, r.Compare) }`),
-	extendExpr("node/kv/index_candidates.go", "bytes.Equal(actual, term)",
+	extendExpr("node/kv/index_candidates.go", "bytes.Equal(actual, entry)",
 		`|| planted.Is("index-trusts-entries") || q.entryRange.Contains(actual) && planted.Is("index-bounds-only")`),
 }
