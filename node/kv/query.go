@@ -38,8 +38,8 @@ const (
 	scanPageItems    = 500 // maximum number of items in one Scan response
 	// maxPageTokenBytes is the maximum size of a page token: a checksum, a ring token, a partition
 	// key and a sort key. Escaping may double the size of each key. The token of an index query
-	// also holds a term (the encoded values of the indexed fields).
-	maxPageTokenBytes = fingerprintSize + 8 + 2*(2*storage.MaxSortKeyBytes+2) + index.MaxTermBytes
+	// also holds a term (the encoded values of the indexed fields), whose terminators can follow its limit.
+	maxPageTokenBytes = fingerprintSize + 8 + 2*(2*storage.MaxSortKeyBytes+2) + index.MaxTermBytes + 2*index.MaxFields + 1
 	// maxQueryPages limits the pages that one query reads from the replicas when it finds few live
 	// items. At the limit, or when the deadline may not allow another page, the query returns the
 	// items found so far and a page token.
