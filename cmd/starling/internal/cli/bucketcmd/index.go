@@ -35,7 +35,7 @@ func indexCreateCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Create an index and wait until it is built",
 		Long: `Create an index, and report how many items it contains and skips. Each FIELD is a JSON pointer,
 optionally followed by :string (the default), :number, :boolean or :base64. In a pointer, * selects
-each element of an array, up to 256 per item. The build continues if you interrupt the command.`,
+each element of an array. The build continues if you interrupt the command.`,
 		Example: "  starling index create products by-price /category /price:number\n" +
 			"  starling index create products by-tag '/tags/*'",
 		Args: cobra.MinimumNArgs(3),
