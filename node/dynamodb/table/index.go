@@ -2,13 +2,11 @@ package table
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
@@ -77,27 +75,7 @@ func (ix *Index) Fields() (fields []client.IndexField) {
 // Contains reports whether item, which may be nil, has a valid key in the index. An item written
 // before the index was created can have an invalid key, such as an empty string.
 func (ix *Index) Contains(item attr.Item) bool {
-	return ix.Key.IsPresentIn(item) && ix.checkValues(item) == nil
-}
-
-func (ix *Index) checkValues(item attr.Item) error {
-	if err := ix.Key.CheckValues(item); err != nil || ix.fitsNativeIndex(item) {
-		return err
-	}
-	return fmt.Errorf("the key is %w: it exceeds %d bytes when zero bytes are counted twice", errKeyTooLong, index.MaxTermBytes)
-}
-
-// fitsNativeIndex reports whether the item's index key is short enough to be indexed. A key within
-// DynamoDB's limits can be too long, because Starling's index encoding stores each zero byte as two
-// bytes.
-func (ix *Index) fitsNativeIndex(item attr.Item) bool {
-	const maxFieldOverhead = 10 // bytes for an encoded field's terminator and a number's sign and exponent
-	size := 0
-	for _, a := range ix.Key.Attributes() {
-		text := item[a.Name].Text
-		size += len(text) + strings.Count(text, "\x00") + maxFieldOverhead
-	}
-	return size <= index.MaxTermBytes
+	return ix.Key.IsPresentIn(item) && ix.Key.CheckValues(item) == nil
 }
 
 // ProjectsAll reports whether the index returns whole items.

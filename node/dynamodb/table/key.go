@@ -191,17 +191,17 @@ func (s *Schema) checkChangedIndexKeys(old, updated attr.Item) error {
 	isChanged := func(a Attribute) bool { return !attr.Equal(old[a.Name], updated[a.Name]) }
 	for i := range s.Indexes {
 		ix := &s.Indexes[i]
-		if ix.checkValues(updated) == nil || !slices.ContainsFunc(ix.Key.Attributes(), isChanged) {
+		if ix.Key.CheckValues(updated) == nil || !slices.ContainsFunc(ix.Key.Attributes(), isChanged) {
 			continue
 		}
 		// An attribute that was already invalid must not prevent changes to the rest of the key.
 		checked := maps.Clone(updated)
 		for _, a := range ix.Key.Attributes() {
-			if !isChanged(a) && ix.checkValues(attr.Item{a.Name: old[a.Name]}) != nil {
+			if !isChanged(a) && ix.Key.CheckValues(attr.Item{a.Name: old[a.Name]}) != nil {
 				delete(checked, a.Name)
 			}
 		}
-		if err := ix.checkValues(checked); err != nil {
+		if err := ix.Key.CheckValues(checked); err != nil {
 			return fmt.Errorf("index %s: %w", ix.Name, err)
 		}
 	}
