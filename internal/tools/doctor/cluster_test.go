@@ -10,11 +10,14 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/internal/tools/doctor"
+	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/test/memcluster"
 )
 
 func must[T any](value T, err error) T {
@@ -107,6 +110,20 @@ func TestExpiringTokenIsNamedOnlyToItsUserAndAdmins(t *testing.T) {
 		got := must(as("viewer").Status(t.Context())).ExpiringTokens
 		if len(got) != 1 || got[0].User != "" || got[0].ID != "" {
 			t.Errorf("another user sees %+v", got)
+		}
+	})
+}
+
+func TestIndexWithTheRulesOfRelease03IsNamed(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		cluster := memcluster.StartWithOptions(t, func(o *node.Options) { o.FeatureLevel = metadata.FeatureSchemas }, "default")
+		c := must(client.Open(t.Context(), cluster.Addrs(), client.DialWith(cluster.Dial)))
+		defer c.Close()
+		must(c.Indexes("default").Create(t.Context(), "n", []client.IndexField{{Type: client.IndexNumber}}))
+		time.Sleep(time.Second)
+		must(c.Set(t.Context(), "default", client.NewKey("k", ""), []byte(`".5"`)))
+		if got := problems(t, c, "indexes"); !strings.HasPrefix(got, "index n of bucket default keeps the rules of release 0.3") {
+			t.Errorf("got %q", got)
 		}
 	})
 }

@@ -98,7 +98,8 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		"cluster self-healing on --disks ephemeral", "cluster self-healing on --disks persistent", "cluster self-healing on --help",
 		"cluster self-healing suspend DURATION", "cluster skip X", "cluster status", "cluster unstage", "cluster zone X",
 		"debug conflicts --bucket BUCKET",
-		"doctor", "doctor node", "drill list", "drill restore", "health", "health --http-addr HOST:7403", "hints", "ring KEY",
+		"doctor", "doctor node", "drill list", "drill restore", "health", "health --http-addr HOST:7403", "hints",
+		"index drop X", "index list BUCKET", "ring KEY",
 		"setup DIR --renew", "status --partitions", "status --partitions --addr X", "status -o json", "task list",
 		"user key", "user quota X", "user token", "verify",
 	}

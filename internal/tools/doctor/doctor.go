@@ -43,6 +43,8 @@ type clusterState struct {
 
 	withSchemas []client.Bucket // the buckets with their schemas, if a member is silent
 
+	indexes []bucketIndexes
+
 	siblings *client.SiblingReport // nil if the counts are unavailable
 }
 
@@ -104,6 +106,7 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 		// The forecast waits longer for a slow member than the other calls, whose findings must not depend on it.
 		s.healing, s.healingErr = c.ForecastSelfHealing(ctx)
 	}
+	s.indexes = fetchIndexes(ctx, c, &s)
 	s.siblings = fetchSiblingReads(ctx, c)
 	s.archive, err = c.CheckArchive(ctx)
 	return s, err
@@ -133,6 +136,7 @@ var checks = []struct {
 	{"losses", checkHealingLosses, ""},
 	{"data", checkReplicaSync, "no responding node reports missing data or overdue repair"},
 	{"gc", checkGC, "no responding node reports deleted or expired data to purge"},
+	{"indexes", checkIndexOmissions, ""},
 	{"counters", checkCounters, ""},
 	{"siblings", checkSiblings, ""},
 	{"quotas", checkQuotas, ""},
