@@ -71,9 +71,12 @@ func (b *APIBackend) homeOwners(epoch *ring.Epoch, owners []ring.NodeID) []ring.
 type StreamPublishers interface {
 	// WakePublisher serves another node's request. It must not block.
 	WakePublisher(*pb.WakePublisher) *pb.WakePublisherReply
+	// DrainStream publishes the last changes of a table that a native request is about to drop. The caller
+	// must have checked the permission to drop it.
+	DrainStream(ctx context.Context, table string) error
 }
 
-// SetStreamPublishers passes the node's WakePublisher requests to p.
+// SetStreamPublishers makes p serve the node's WakePublisher requests, and drain the streams of dropped tables.
 func (b *APIBackend) SetStreamPublishers(p StreamPublishers) { b.node.publishers.Store(&p) }
 
 func (n *Node) serveWakePublisher(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
@@ -82,6 +85,15 @@ func (n *Node) serveWakePublisher(_ context.Context, _ ring.NodeID, req *pb.Peer
 		reply = (*p).WakePublisher(req.GetWakePublisher())
 	}
 	return &pb.PeerReply{Body: &pb.PeerReply_WakePublisher{WakePublisher: reply}}, nil
+}
+
+// drainStream calls StreamPublishers.DrainStream if the bucket is a table with a stream.
+func (n *Node) drainStream(ctx context.Context, bucket string) error {
+	b, ok := n.view.Snapshot().Bucket(bucket)
+	if p := n.publishers.Load(); ok && b.HasStream && p != nil {
+		return (*p).DrainStream(ctx, bucket)
+	}
+	return nil
 }
 
 // wakeTimeout bounds a WakePublisher request within a datacenter.

@@ -25,6 +25,7 @@ type bucketHandler struct {
 	buckets         *cluster.BucketResolver
 	peers           *peers.Peers
 	topologyHandler *topologyHandler
+	drainStream     func(ctx context.Context, bucket string) error
 }
 
 // CreateBucket creates a bucket.
@@ -108,6 +109,9 @@ func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequ
 // DropBucket removes a bucket. Each node deletes the data when it learns of the drop.
 func (s *bucketHandler) DropBucket(ctx context.Context, req *pb.DropBucketRequest) (*pb.DropBucketResponse, error) {
 	if err := s.buckets.RefreshIfUnknown(ctx, req.GetName()); err != nil {
+		return nil, err
+	}
+	if err := s.drainStream(ctx, req.GetName()); err != nil {
 		return nil, err
 	}
 	missed, err := s.metadataManager.Catalog().Drop(ctx, req.GetName())

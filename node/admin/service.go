@@ -86,6 +86,8 @@ type Options struct {
 	Transactions *transaction.Manager
 	// StreamLag returns the largest publication lag of a DynamoDB stream on this node.
 	StreamLag func() (table string, lag time.Duration)
+	// DrainStream publishes the last records of a bucket's DynamoDB stream, if it has one, before a drop.
+	DrainStream func(ctx context.Context, bucket string) error
 	// DiskGrowth predicts when this node's disk will be full.
 	DiskGrowth *diskgrowth.Monitor
 
@@ -132,7 +134,7 @@ func New(o Options) *Service {
 	}
 	s.bucketHandler = &bucketHandler{
 		self: o.View.Self(), readiness: o.Status, log: o.Log, store: o.Store, metadataManager: o.Metadata, view: o.View,
-		buckets: o.Buckets, peers: o.Peers, topologyHandler: s.topologyHandler,
+		buckets: o.Buckets, peers: o.Peers, topologyHandler: s.topologyHandler, drainStream: o.DrainStream,
 	}
 	s.statusHandler = &statusHandler{
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,

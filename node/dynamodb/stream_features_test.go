@@ -86,3 +86,31 @@ func TestDropLogOfDeletedTable(t *testing.T) {
 		c.doStreams("ListStreams", "").wantOK("Streams.#=0")
 	})
 }
+
+func TestNativeDropPublishesPendingRecords(t *testing.T) {
+	withFakeTime(t, nil, func(c *fakeTimeCluster) {
+		native := client.Gateway(c.api.node.Conn)
+		ctx := c.api.node.InternalContext(c.Context())
+		table, arn := c.createStreamedTable("drained", bothImages)
+		resume := c.stallPublishers()
+		c.putValue(table, "a", "1").wantOK()
+		time.AfterFunc(time.Second, resume)
+		if err := native.DropBucket(ctx, "drained"); err != nil {
+			c.Fatal(err)
+		}
+		time.Sleep(2 * standbyInterval)
+		if s := c.newConsumer(arn); !s.poll(c.apiCaller) || !s.hasEnded() || len(s.events) != 1 {
+			c.Errorf("the stream of the dropped table has %d records, want 1", len(s.events))
+		}
+
+		table, _ = c.createStreamedTable("stuck", bothImages)
+		c.stallPublishers()
+		c.putValue(table, "a", "1").wantOK()
+		if err := native.DropBucket(ctx, "stuck"); err == nil || errors.Is(err, client.ErrOutcomeUnknown) {
+			c.Fatalf("dropping a table with unpublished records returned %v", err)
+		}
+		if err := native.DropBucket(ctx, "stuck"); err != nil {
+			c.Errorf("the second drop returned %v", err)
+		}
+	})
+}
