@@ -341,3 +341,19 @@ func TestClientsAvoidANodeWithoutKeys(t *testing.T) {
 		}
 	})
 }
+
+// The node disables the stream with the credentials of the native request.
+func TestTokenUserDropsTableWithStream(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := startTokenCluster(t, 1)
+		token := c.Token(c.key, time.Hour, nil)
+		caller, _ := c.exchange(token, "")
+		caller.createStreamedTable("events", bothImages)
+		must(0, c.clientWith(func() string { return token }).DropBucket(t.Context(), "events"))
+		for _, event := range []string{"AlterBucket", "DropBucket"} {
+			if !strings.Contains(c.cluster.Log(0), "event="+event+" target=events user="+issuer.User) {
+				t.Errorf("the audit log lacks the user's %s:\n%s", event, c.cluster.Log(0))
+			}
+		}
+	})
+}
