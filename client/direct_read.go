@@ -42,9 +42,10 @@ type directReader struct {
 // directRead holds the state of one client-coordinated read, in which the Client requests the item
 // from one owner and digests from the others.
 type directRead struct {
-	client  *Client
-	bucket  string
-	request *pb.OwnRequest // the fields that all calls share
+	client   *Client
+	bucket   string
+	conflict Conflict
+	request  *pb.OwnRequest // the fields that all calls share
 	// value is the reply that has the item, and latestOwnerClock the highest time in any reply.
 	value            *pb.OwnReply
 	latestOwnerClock causal.HLC
@@ -81,15 +82,20 @@ type ownerCandidate struct {
 // get attempts a client-coordinated read. If the caller must fall back to a
 // server-coordinated get, it returns nil and updates op with the remaining time and the node to
 // avoid.
-func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callOptions, op *callSpec) *pb.GetResponse {
+//
+// With a reply, it returns the bucket's conflict policy. The Client's copy of that policy is current,
+// because a policy never changes, and the owners refuse the read if the bucket now has another ID.
+func (d *directReader) get(
+	ctx context.Context, bucket string, key Key, o *callOptions, op *callSpec,
+) (*pb.GetResponse, Conflict) {
 	c := d.client
 	start := time.Now()
 	if op.optionErr != nil || ctx.Err() != nil {
-		return nil
+		return nil, 0
 	}
 	r := d.prepareRead(bucket, key, o, start)
 	if r == nil {
-		return nil
+		return nil, 0
 	}
 	deadline := c.opts.callDeadline(ctx, op.timeout, start)
 	limiter := c.limiterFor(c.discovery.allowance(op.target))
@@ -111,12 +117,12 @@ func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callO
 			if onAttempt := c.opts.tracer.Attempt; onAttempt != nil {
 				onAttempt(ctx, TracedAttempt{Addr: r.calls[0].endpoint.addr, Began: start, Took: time.Since(start)})
 			}
-			return reply
+			return reply, r.conflict
 		}
 		d.breaker.onFailure(time.Now())
 	}
 	op.target.avoidAddr, op.timeout = r.lateOwnerAddr, max(time.Until(deadline), 1)
-	return nil
+	return nil, 0
 }
 
 // prepareRead prepares a client-coordinated read. It returns nil if the get must be coordinated
@@ -149,7 +155,7 @@ func (d *directReader) prepareRead(bucket string, key Key, o *callOptions, now t
 		return nil
 	}
 	d.orderOwners(owners, need, numLocal)
-	r := &directRead{client: c, bucket: bucket, request: &pb.OwnRequest{
+	r := &directRead{client: c, bucket: bucket, conflict: b.conflict, request: &pb.OwnRequest{
 		Bucket: bucket, Key: key.proto(), R: o.r.proto(),
 		Epoch: t.epoch.Number, Column: uint32(group), BucketId: b.id, Owners: uint32(need),
 		WantsLeafHash: need > 1 && areNearby(owners[:need], c.opts.datacenter) && d.leafBreaker.Allow(b.id),

@@ -66,7 +66,8 @@ func MergeValues(merge func(a, b []byte) ([]byte, error)) Resolver {
 }
 
 // SameValue is a [Resolver] for identical siblings, which arise when two clients write the same
-// value. It returns [ErrSiblings] if the values differ.
+// value. It returns [ErrSiblings] if the values differ. Do not use it for a value that is derived from
+// the previous one, such as a count: two concurrent increments also leave identical siblings.
 func SameValue(_ Key, siblings []Version) ([]byte, error) {
 	for _, v := range siblings[1:] {
 		if v.Tombstone != siblings[0].Tombstone || !bytes.Equal(v.Value, siblings[0].Value) {

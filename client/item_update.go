@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"google.golang.org/grpc/codes"
 
@@ -47,8 +49,9 @@ type Updated struct {
 //     writes back the merged value, up to seven times with exponential backoff. Without one, the
 //     siblings remain. Use a value that can be merged: two concurrent increments of a plain number
 //     produce equal siblings, from which no Resolver can recover both increments.
-//   - With [ConflictLWW] and [ConflictMerge], one of two concurrent updates is lost.
-//   - With [ConflictCounter], Update fails; use [Counter.Add].
+//   - With [ConflictLWW] and [ConflictMerge], one of two concurrent updates would be lost, so Update
+//     fails with [ErrInvalidArgument] and does not call change. Use [Client.Set] or a [Collection].
+//   - With [ConflictCounter], Update fails in the same way; use [Counter.Add].
 //   - With [ConflictLinearizable], Update reads the item and calls change again after each
 //     conflict, until the deadline. Concurrent increments of a plain number are therefore safe.
 //     With [WithRequestID], a conflict returns [ErrPrecondition] instead. [ErrStaleToken] (see
@@ -67,16 +70,20 @@ type Updated struct {
 func (c *Client) Update(ctx context.Context, bucket string, key Key,
 	change func(current *Result) ([]byte, error), opts ...CallOption,
 ) (*Updated, error) {
+	u := updateCall{client: c, bucket: bucket, key: key, mustCheckPolicy: true}
+	return u.run(ctx, change, opts)
+}
+
+// run performs the update.
+func (u *updateCall) run(ctx context.Context, change func(*Result) ([]byte, error), opts []CallOption) (*Updated, error) {
 	o := (updateOptions | optSession).parse(opts)
 	if o.optionErr != nil {
 		return nil, o.optionErr.withOp("update")
 	}
-	ctx, cancel := c.opts.callContext(ctx, o.timeout)
+	ctx, cancel := u.client.opts.callContext(ctx, o.timeout)
 	defer cancel()
-	u := updateCall{
-		client: c, bucket: bucket, key: key, requestID: o.requestID, readsLeft: maxUpdateReads,
-		opts: append(append([]CallOption(nil), opts...), Timeout(0), markValidated),
-	}
+	u.requestID, u.readsLeft = o.requestID, maxUpdateReads
+	u.opts = append(append([]CallOption(nil), opts...), Timeout(0), markValidated)
 	done, err := u.readModifyWrite(ctx, change)
 	for backoff := newBackoff(); isWriteConflict(err) && o.requestID.IsZero() && workers.Sleep(ctx, backoff.next()); {
 		done, err = u.readModifyWrite(ctx, change)
@@ -87,7 +94,7 @@ func (c *Client) Update(ctx context.Context, bucket string, key Key,
 	// The write is stored even if it has become a sibling, so calling change again would apply it twice.
 	// For the same reason, a failure to resolve the siblings is not an error: the caller would repeat the
 	// change.
-	if done.Versions > 1 && done.Written != nil && c.opts.resolverFor(bucket, &o) != nil {
+	if done.Versions > 1 && done.Written != nil && u.client.opts.resolverFor(u.bucket, &o) != nil {
 		u.resolveSiblings(ctx, done)
 	}
 	return done, nil
@@ -109,6 +116,8 @@ type updateCall struct {
 	// readsLeft counts down from maxUpdateReads with each read. It bounds the attempts to resolve
 	// siblings.
 	readsLeft int
+	// mustCheckPolicy makes the next read fail unless the bucket's conflict policy supports Update.
+	mustCheckPolicy bool
 }
 
 // readModifyWrite reads the item, passes it to Update's callback f, and writes the result.
@@ -179,7 +188,44 @@ func (u *updateCall) resolveSiblings(ctx context.Context, done *Updated) {
 
 func (u *updateCall) read(ctx context.Context) (*Result, error) {
 	u.readsLeft--
-	return u.client.Get(ctx, u.bucket, u.key, u.opts...)
+	o := getOptions.parse(u.opts)
+	current, conflict, err := u.client.get(ctx, u.bucket, u.key, &o)
+	if err == nil && u.mustCheckPolicy {
+		u.mustCheckPolicy = false
+		err = u.checkPolicy(ctx, conflict)
+	}
+	return current, err
+}
+
+// checkPolicy returns an error if the bucket's conflict policy could lose an update. If the read has not
+// confirmed the policy, it asks a node, because the Client's list of buckets could describe a dropped bucket
+// of the same name.
+func (u *updateCall) checkPolicy(ctx context.Context, conflict Conflict) error {
+	name := cmp.Or(u.bucket, defaultBucket)
+	if conflict == ConflictDefault {
+		buckets, err := u.client.ListBuckets(ctx, OnlyBucket(name))
+		if err != nil {
+			return err
+		}
+		if len(buckets) == 0 {
+			return &Error{
+				Op: "update", Code: codes.NotFound, Reason: "UNKNOWN_BUCKET", sentinels: []error{ErrUnknownBucket},
+				Message: fmt.Sprintf("bucket %q does not exist", name),
+			}
+		}
+		conflict = buckets[0].Conflict
+	}
+	remedy := "Set to overwrite the value"
+	switch conflict {
+	case ConflictSiblings, ConflictLinearizable:
+		return nil
+	case ConflictMerge:
+		remedy = "a Collection to change single elements or fields"
+	case ConflictCounter:
+		remedy = "Counter.Add"
+	}
+	return invalidOptionError(reasonInvalidArgument, "bucket %q has the conflict policy %s, which would lose one "+
+		"of two concurrent updates; use %s, or a linearizable bucket", name, conflict, remedy).withOp("update")
 }
 
 // write writes a value or tombstone that replaces the versions covered by the causal context seen.

@@ -303,3 +303,50 @@ func TestUpdateHonorsCancellation(t *testing.T) {
 		}
 	})
 }
+
+func TestUpdateIsRefusedWhereItWouldLoseChanges(t *testing.T) {
+	withDataTypes(t, 1, func(d dataTypeFixture) {
+		d.createBucket("latest", client.ConflictLWW)
+		for name, remedy := range map[string]string{"latest": "Set", "sets": "a Collection", "counters": "Counter.Add"} {
+			for _, state := range []string{"absent", "present"} {
+				// A session forces a read through a coordinator, which does not confirm the policy.
+				for _, opts := range [][]client.CallOption{nil, {client.InSession(d.c.NewSession())}} {
+					_, err := d.c.Update(d.Context(), name, counterKey, func(*client.Result) ([]byte, error) {
+						return nil, client.ErrKeep
+					}, opts...)
+					if !errors.Is(err, client.ErrInvalidArgument) || !strings.Contains(err.Error(), "use "+remedy) {
+						d.Errorf("%s item in %s: got %v, want a refusal that names %s", state, name, err, remedy)
+					}
+				}
+				d.must(d.c.Set(d.Context(), name, counterKey, []byte("1")))
+			}
+		}
+	})
+}
+
+func TestUpdateUsesPolicyOfRecreatedBucket(t *testing.T) {
+	withDataTypes(t, 3, func(d dataTypeFixture) {
+		d.createBucket("b", client.ConflictSiblings)
+		for _, next := range []struct {
+			policy client.Conflict
+			want   error
+		}{{client.ConflictLWW, client.ErrInvalidArgument}, {client.ConflictLinearizable, nil}} {
+			stale := openClient(d.T, d.cluster)
+			d.must(nil, d.c.DropBucket(d.Context(), "b"))
+			d.createBucket("b", next.policy)
+			if _, err := stale.Update(d.Context(), "b", counterKey, appendWord("a")); !errors.Is(err, next.want) {
+				d.Errorf("%v: got %v, want %v", next.policy, err, next.want)
+			}
+		}
+	})
+}
+
+func TestUpdateNeedsNoRequestForThePolicy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 1)
+		mustUpdate(t, openClient(t, cluster), client.NewKey("k", ""), appendWord("a"))
+		if n := cluster.Nodes[0].Calls("ListBuckets"); n != 0 {
+			t.Errorf("Update listed the buckets %d times", n)
+		}
+	})
+}

@@ -52,6 +52,10 @@ func (i Item[T]) Update(
 	ctx context.Context, change func(value T, found bool) (T, error), opts ...client.CallOption,
 ) (*Updated[T], error) {
 	u, err := i.table.Client.Update(ctx, i.table.Bucket, i.key, func(current *client.Result) ([]byte, error) {
+		// A read ignores a tombstone beside a value, but writing would discard that delete for good.
+		if current.Siblings() {
+			return nil, i.siblingsError()
+		}
 		value, found, err := i.decodeResult(current)
 		if err != nil {
 			return nil, err
@@ -78,10 +82,14 @@ func (i Item[T]) decodeResult(r *client.Result) (value T, found bool, err error)
 	case errors.Is(err, client.ErrNotFound):
 		return value, false, nil
 	case err != nil:
-		return value, false, fmt.Errorf("%v: %w: set Table.Merge to resolve the siblings", i, err)
+		return value, false, i.siblingsError()
 	}
 	value, err = i.decode(b)
 	return value, err == nil, err
+}
+
+func (i Item[T]) siblingsError() error {
+	return fmt.Errorf("%v: %w: set Table.Merge to resolve the siblings", i, client.ErrSiblings)
 }
 
 // decodeVersions is like decodeResult, but returns client.ErrNotFound if there is no value.

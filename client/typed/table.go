@@ -73,9 +73,11 @@ func (t *Table[T]) Delete(ctx context.Context, key string, opts ...client.CallOp
 // [client.ErrDelete], or any other error to abort the update.
 //
 // Under the siblings conflict policy, change is called once, and [Table.Merge] combines its result
-// with any concurrent writes. Concurrent increments of a plain number can therefore be lost; see
-// the Counter example in package [client] for an alternative. In a linearizable bucket, change is
-// called again after each conflict.
+// with any concurrent writes. No Merge can recover two concurrent increments of a plain number; see
+// the Counter example in package [client] for an alternative. Without Merge or a Resolver, Update
+// returns [client.ErrSiblings] for any siblings, even if they are equal or one is a tombstone. In a
+// linearizable bucket, change is called again after each conflict. Under the other policies, Update
+// fails with [client.ErrInvalidArgument].
 //
 // A non-nil result means that the update succeeded. It may be accompanied by a [*DecodeError] if
 // another program has since written a value that cannot be decoded.

@@ -340,3 +340,24 @@ func TestCodec(t *testing.T) {
 		}
 	})
 }
+
+func TestUpdateNeedsMergeForAnySiblings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		counts, ctx := typed.Table[int]{Client: openClient(t), Bucket: bucket}, t.Context()
+		increment := func(n int, _ bool) (int, error) { return n + 1, nil }
+		for key, rival := range map[string]func(int, bool) (int, error){
+			"equal": increment, "deleted": func(int, bool) (int, error) { return 0, client.ErrDelete },
+		} {
+			putRaw(t, counts.Client, client.NewKey(key, ""), "0")
+			if _, err := counts.Update(ctx, key, func(n int, _ bool) (int, error) {
+				_, err := counts.Update(ctx, key, rival)
+				return n + 1, err
+			}); err != nil {
+				t.Fatal(err)
+			}
+			if u, err := counts.Update(ctx, key, increment); !errors.Is(err, client.ErrSiblings) {
+				t.Errorf("%s: got %+v, %v, want ErrSiblings", key, u, err)
+			}
+		}
+	})
+}

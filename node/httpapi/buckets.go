@@ -43,14 +43,11 @@ type bucketJSON struct {
 }
 
 func newBucketJSON(b client.Bucket) bucketJSON {
-	out := bucketJSON{b.Name, b.N, b.Conflict.String(), b.Datacenters, "", bucketSettingsJSON{
+	out := bucketJSON{b.Name, b.N, formatConflict(b.Conflict), b.Datacenters, "", bucketSettingsJSON{
 		R: levelJSON(b.R.String()), W: levelJSON(b.W.String()), Durability: b.Durability.String(), TTL: "none",
 	}}
-	if b.Conflict == client.ConflictLinearizable {
-		out.Conflict = "linearizable"
-		if metadata.IsTableSchema(b.Schema) {
-			out.Kind = "table"
-		}
+	if b.Conflict == client.ConflictLinearizable && metadata.IsTableSchema(b.Schema) {
+		out.Kind = "table"
 	}
 	if b.TTL != 0 {
 		out.TTL = b.TTL.String()
@@ -62,6 +59,13 @@ func newBucketJSON(b client.Bucket) bucketJSON {
 		out.MaxBytes = &b.MaxBytes
 	}
 	return out
+}
+
+func formatConflict(c client.Conflict) string {
+	if c == client.ConflictLinearizable {
+		return "linearizable"
+	}
+	return c.String()
 }
 
 // bucketUsageJSON is a bucket in a response. The sizes are set if they were requested and are known.

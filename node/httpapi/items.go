@@ -30,7 +30,12 @@ func (r *request) getItem(ctx context.Context) error {
 	}
 	r.setExplainHeader(result.Explain)
 	if asJSON {
-		return r.sendJSON(http.StatusOK, newItemJSON(r.key, result))
+		item := newItemJSON(r.key, result)
+		// The policy tells the caller whether writing back a changed value could lose a concurrent write.
+		if policy, ok := r.node.ConflictPolicy(ctx, r.bucket); ok {
+			item.Conflict = formatConflict(client.Conflict(policy))
+		}
+		return r.sendJSON(http.StatusOK, item)
 	}
 	r.setCausalContextHeader(result.Context)
 	for _, v := range result.Versions {

@@ -103,10 +103,13 @@ type itemJSON struct {
 	keyJSON
 	Versions []versionJSON `json:"versions"`
 	Context  string        `json:"context,omitempty"`
+	Conflict string        `json:"conflict,omitempty"` // the bucket's policy; only a read with format=json has it
 }
 
 func newItemJSON(key client.Key, result *client.Result) itemJSON {
-	return itemJSON{newKeyJSON(key), newVersionsJSON(result.Versions, true), formatContext(result.Context)}
+	return itemJSON{
+		keyJSON: newKeyJSON(key), Versions: newVersionsJSON(result.Versions, true), Context: formatContext(result.Context),
+	}
 }
 
 func formatContext(c client.Context) string { return cmp.Or(c.String(), emptyCausalContext) }

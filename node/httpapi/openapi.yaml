@@ -307,6 +307,7 @@ components:
         <<: *key_fields
         versions: &versions {type: array, items: {$ref: "#/components/schemas/Version"}}
         context: *string
+        conflict: {type: string, description: "With format=json, the conflict policy of the bucket."}
     PutItem:
       type: object
       properties:

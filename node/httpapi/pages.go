@@ -89,7 +89,9 @@ func (r *request) reservePageMemory(ctx context.Context, quota *inflight.Reserva
 
 func (r *request) sendItems(items []client.Item, resume []byte) error {
 	return r.sendPage("items", resume, mapSlice(items, func(item client.Item) itemJSON {
-		return itemJSON{newKeyJSON(item.Key), newVersionsJSON(item.Versions, !r.keysOnly), item.Context.String()}
+		return itemJSON{
+			keyJSON: newKeyJSON(item.Key), Versions: newVersionsJSON(item.Versions, !r.keysOnly), Context: item.Context.String(),
+		}
 	}))
 }
 

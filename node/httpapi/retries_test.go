@@ -139,7 +139,7 @@ func TestRetryOfLeaseAcquisition(t *testing.T) {
 func TestItemAsJSON(t *testing.T) {
 	testWithTwoCallers(t, func(c, _ *apiCaller) {
 		const item = " default/items/k"
-		c.do("GET"+item+"?format=json", "").want(200, "versions.#=0", "context=none")
+		c.do("GET"+item+"?format=json", "").want(200, "versions.#=0", "context=none", "conflict=siblings")
 		version := c.do("PUT"+item, "a").want(200).field("version")
 		if got := c.do("GET"+item, "").Header.Get("Starling-Version"); got != version {
 			c.Errorf("the version is %q, want %q", got, version)

@@ -131,6 +131,30 @@ func testUpdate(s scenario) {
 	}
 }
 
+func testUpdateLosesNothing(s scenario) {
+	s.skipUpTo(release.Eighth)
+	increment := fields{"key": ann, "codec": "json"}
+	sent := s.during(func() { s.do("increment", increment) })
+	s.equal("requests of an update", len(sent), 2)
+
+	first := s.get(ann)
+	s.do("put", write(ann, "1", nil))
+	s.rejected("SIBLINGS", "increment", increment)
+	s.do("delete", fields{"key": ann, "options": fields{"context": first.Context}})
+	s.wantValues(ann, "1") // and a tombstone
+	s.rejected("SIBLINGS", "increment", increment)
+
+	for conflict, remedy := range map[string]string{"lww": "use set ", "merge": "elements or fields", "counter": ".add"} {
+		u := s.withoutFailover().inNewBucket(conflict)
+		for _, state := range []string{"absent", "present"} {
+			if err := u.rejected("INVALID_ARGUMENT", "increment", increment); !strings.Contains(err.Message, remedy) {
+				s.Errorf("%s item under %s: %q does not say %q", state, conflict, err.Message, remedy)
+			}
+			u.do("set", write(ann, "1", nil))
+		}
+	}
+}
+
 func allBytes() string {
 	var all []byte
 	for b := range 256 {

@@ -122,6 +122,7 @@ var scenarios = []struct {
 	{"siblings", "siblings", testSiblings},
 	{"equal siblings", "siblings", testEqualSiblings},
 	{"update", "siblings", testUpdate},
+	{"update loses nothing", "siblings", testUpdateLosesNothing},
 	{"codecs", "lww", testCodecs},
 	{"keys", "lww", testKeys},
 	{"ttl", "lww", testTTL},

@@ -7,7 +7,7 @@ const {
   base64, base64url, bucketPath, duration, headerList, int64, keyFields, keySegment, keyUrl, nameSegment, splitKey,
   toBuffer, wellFormed,
 } = require('./encoding.js');
-const { expected, OutcomeUnknownError, StarlingError } = require('./errors.js');
+const { expected, InvalidArgumentError, OutcomeUnknownError, SiblingsError, StarlingError } = require('./errors.js');
 const { follow, isScan } = require('./feed.js');
 const { parseHistory } = require('./history.js');
 const { itemFromJson, itemFromReply, writtenFromJson } = require('./item.js');
@@ -55,6 +55,8 @@ const ITEM_WRITE = [...WRITE, ...CONDITIONS, 'session'];
 const INDEX_QUERY = [...CALL, ...PAGING, 'r', 'reverse', 'keysOnly'];
 // A longer wait in one request would delay the discovery of a frozen node.
 const POLL_MS = 3000;
+/** @type {Record<string, string | undefined>} */
+const UPDATE_REMEDIES = { merge: 'setOf or mapOf to change single elements or fields', counter: 'counter(key).add' };
 
 /**
  * A bucket whose values have the type T.
@@ -184,7 +186,9 @@ class Bucket {
 
   /**
    * Reads an item, combines any siblings with `merge`, and replaces them with the result of `change`.
+   * Without `merge`, any siblings cause a SiblingsError, even equal ones or a concurrent delete.
    * In a linearizable bucket, it starts over after a conflict, but never after an unknown outcome.
+   * It throws an InvalidArgumentError unless the bucket's conflict policy is `siblings` or `linearizable`.
    * @param {Key} key
    * @param {(value: T | undefined) => Change<T> | Promise<Change<T>>} change
    * @param {UpdateOptions<T>} options
@@ -204,15 +208,17 @@ class Bucket {
     const { strict, sloppy, session, signal } = options;
     const scope = this.#dispatcher.scope(options);
     for (let round = 0; ; round++) {
-      let item, current;
+      let json;
       try {
-        item = await this.get(key, { r, strict, sloppy, session, signal, timeout: scope.remaining });
-        if (!merge) current = item.value;
+        json = await this.#readForUpdate(key, { r, strict, sloppy, session, signal }, scope);
+        if (json.versions.length > 1 && !merge) {
+          throw new SiblingsError('SIBLINGS', `the item has ${json.versions.length} siblings; pass merge to combine them`);
+        }
       } catch (caught) {
         throw Object.assign(expected(caught), { outcome: 'rejected' });
       }
-      const { values, context } = item;
-      if (merge) current = values.length > 1 ? await merge(values) : values[0];
+      const { values, context } = itemFromJson(this.codec, json);
+      const current = merge && values.length > 1 ? await merge(values) : values[0];
       const next = await change(current);
       if (next === KEEP) return current;
       const guarded = { ...writeOptions, context, timeout: scope.remaining };
@@ -224,6 +230,24 @@ class Bucket {
         await scope.sleep(backoff(round, Math.random()));
       }
     }
+  }
+
+  /**
+   * Returns all of an item's versions as JSON, and throws if the bucket's conflict policy could lose an update.
+   * @param {Key} key @param {ReadOptions & InSession} options @param {import('./scope.js').Scope} scope
+   */
+  async #readForUpdate(key, options, scope) {
+    // A raw response would hide a tombstone beside the value.
+    const url = `${withOptions(keyUrl(`${this.#path}/items`, key), options, GET)}&format=json`;
+    const dispatcher = this.#dispatcher;
+    const { json } = await dispatcher.call({ operation: 'get', kind: 'read', method: 'GET', url }, options, scope);
+    // A node of release 0.8 omits the policy. It is not cached, because the bucket can be recreated.
+    const { conflict } = json.conflict ? json
+      : (await dispatcher.call({ operation: 'getBucket', kind: 'read', method: 'GET', url: this.#path }, {}, scope)).json;
+    if (conflict === 'siblings' || conflict === 'linearizable') return json;
+    throw new InvalidArgumentError('INVALID_ARGUMENT', `bucket "${this.name}" has the conflict policy ${conflict}, ` +
+      'which would lose one of two concurrent updates; ' +
+      `use ${UPDATE_REMEDIES[conflict] ?? 'set to overwrite the value'}, or a linearizable bucket`);
   }
 
   /**

@@ -4,7 +4,7 @@
 const assert = require('node:assert/strict');
 const test = require('node:test');
 const { settle } = require('./clock.js');
-const { caught, drop, ok, problem, serve, serveByHand, value } = require('./server.js');
+const { caught, drop, item, ok, problem, serve, serveByHand } = require('./server.js');
 
 const grant = ok({ token: 'abc', valid_for_ms: 9000 });
 const released = (response) => response.writeHead(204).end();
@@ -47,7 +47,7 @@ test('a drain waits for an update between its requests, but not for a feed', asy
   await next();
   const update = bucket.update('k', (n) => settle().then(() => n + 1));
   const closing = db[Symbol.asyncDispose]();
-  (await next()).answer(value);
+  (await next()).answer(item('siblings', '1'));
   (await next()).answer(ok());
   assert.equal(await update, 2);
   await closing;

@@ -77,6 +77,7 @@ const writes = {
   put: (r) => r.bucket.put(r.key, r.value, r.options),
   delete: (r) => r.bucket.delete(r.key, r.options),
   update: (r) => r.bucket.update(r.key, (list = []) => union([list, [r.add]]), { ...r.options, merge: union }),
+  increment: (r) => r.bucket.update(r.key, (n = 0) => n + 1, r.options),
   set_many: (r) => r.bucket.setMany(r.keys.map((key, i) => [key, r.values[i]]), r.options),
   delete_many: (r) => r.bucket.deleteMany(r.keys, r.options),
   counter_add: (r) => r.bucket.counter(r.key).add(r.delta, r.options),

@@ -8,8 +8,8 @@ const test = require('node:test');
 const { promisify } = require('node:util');
 const { useClock } = require('./clock.js');
 const {
-  badGateway, CLUSTER_TIME, connect, cut, drop, grantOnly, listen, members, ok, problem, selfSigned, serve, UNKNOWN,
-  value,
+  badGateway, CLUSTER_TIME, connect, cut, drop, grantOnly, item, listen, members, ok, problem, selfSigned, serve,
+  UNKNOWN, value,
 } = require('./server.js');
 
 /** To a process, a suspend is a jump of the wall clock alone. `useClock` restores it. */
@@ -96,7 +96,8 @@ test('an aborted write is unknown only if it was sent', async (t) => {
 
 test('update starts over after a conflict, but not after an unknown outcome', async (t) => {
   const conflict = problem(412, 'PRECONDITION_FAILED');
-  const { bucket } = await serve(t, value, conflict, value, drop, conflict, value, drop, problem(403, 'FORBIDDEN'));
+  const read = item('linearizable', '1');
+  const { bucket } = await serve(t, read, conflict, read, drop, conflict, read, drop, problem(403, 'FORBIDDEN'));
   let calls = 0;
   await assert.rejects(bucket.update('k', () => ++calls), UNKNOWN);
   assert.equal(calls, 3);

@@ -4,7 +4,7 @@
 const assert = require('node:assert/strict');
 const test = require('node:test');
 const { until, useClock } = require('./clock.js');
-const { connect, listen, ok, problem, serve, UNKNOWN, value } = require('./server.js');
+const { connect, item, listen, ok, problem, serve, UNKNOWN, value } = require('./server.js');
 
 const BUCKET = { conflict: 'siblings', n: 3, r: 'two', w: 'quorum', durability: 'sync', ttl: '168h0m0s' };
 const missing = problem(404, 'UNKNOWN_BUCKET');
@@ -40,13 +40,30 @@ test('existOk compares again after it loses a race', async (t) => {
   assert.deepEqual(sent('body'), ['', '{"n":3}', '']);
 });
 
-test('siblings with equal bytes have a value, and a merge function sees each', async (t) => {
-  const same = siblings('1', '1');
-  const { bucket } = await serve(t, same, same, ok(), same, ok(), siblings('1', '1.0'));
+test('siblings have a value only if their bytes are equal', async (t) => {
+  const { bucket } = await serve(t, siblings('1', '1'), siblings('1', '1.0'));
   assert.equal((await bucket.get('k')).value, 1);
-  assert.equal(await bucket.update('k', (n) => n + 1), 2);
-  assert.deepEqual(await bucket.update('k', (all) => all, { merge: (all) => all }), [1, 1]);
-  await assert.rejects(bucket.update('k', (n) => n), { name: 'SiblingsError', outcome: 'rejected' });
+  const differing = await bucket.get('k');
+  assert.throws(() => differing.value, { name: 'SiblingsError' });
+});
+
+test('update needs a merge function for any siblings, and passes it each value', async (t) => {
+  const [equal, deleted] = [item('siblings', '1', '1'), item('siblings', '1', null)];
+  const { bucket } = await serve(t, equal, equal, ok(), deleted, deleted, ok());
+  for (const merged of [[1, 1], 1]) {
+    await assert.rejects(bucket.update('k', assert.fail), { name: 'SiblingsError', outcome: 'rejected' });
+    assert.deepEqual(await bucket.update('k', (all) => all, { merge: (all) => all }), merged);
+  }
+});
+
+test('update asks a node of release 0.8 for the conflict policy', async (t) => {
+  const read = item(undefined);
+  const { db, bucket, sent } = await serve(t, read, ok(BUCKET), ok(), read, ok({ conflict: 'lww' }));
+  const session = db.session();
+  assert.equal(await bucket.update('k', (n = 0) => n + 1, { session }), 1);
+  await assert.rejects(bucket.update('k', assert.fail, { session }),
+    { name: 'InvalidArgumentError', outcome: 'rejected', message: /policy lww.*use set/ });
+  assert.deepEqual(sent('starling-session'), ['new', undefined, 'new', 'new', undefined]);
 });
 
 test('a history starts again if it breaks, and its times read its values', async (t) => {

@@ -17,6 +17,11 @@ const problem = (status, reason, more) => (response) => response
   .writeHead(status, { 'content-type': 'application/problem+json' })
   .end(JSON.stringify({ status, reason, detail: reason, outcome: 'rejected', ...more }));
 const value = (response) => response.writeHead(200, { 'starling-context': 'c', 'starling-version': 'v' }).end('1');
+/** The response to a read with format=json. Null is a tombstone. */
+const item = (conflict, ...values) => ok({
+  partition_key: 'k', sort_key: '', context: 'c', conflict,
+  versions: values.map((text) => (text === null ? { tombstone: true } : { value: text })),
+});
 const drop = (response) => response.destroy();
 const cut = (response) => response.writeHead(200, { 'content-length': 9 }).write('{', () => response.destroy());
 const badGateway = (response) => response.writeHead(502).end('<html>');
@@ -118,6 +123,6 @@ function diagnostics(t) {
 const caught = (call) => call.catch((error) => error);
 
 module.exports = {
-  badGateway, caught, CLUSTER_TIME, connect, cut, diagnostics, drop, grantOnly, listen, members, ok, problem,
+  badGateway, caught, CLUSTER_TIME, connect, cut, diagnostics, drop, grantOnly, item, listen, members, ok, problem,
   selfSigned, serve, serveByHand, UNKNOWN, value,
 };

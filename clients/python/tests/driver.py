@@ -147,6 +147,8 @@ class Request:
             case ["update"]:
                 return await done(bucket.update(key, lambda old: sorted([*old, f["add"]]), default=[],
                                                 merge=lambda lists: set().union(*lists), **options))
+            case ["increment"]:
+                return await done(bucket.update(key, lambda n: n + 1, default=0, **options))
             case [kind, "add"]:
                 return str(await done(getattr(bucket, kind)(key).add(int(f["delta"]), **options)))
             case [kind, "get"]:

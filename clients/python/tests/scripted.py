@@ -55,6 +55,13 @@ def value(body, **headers):
     return reply(body, **{"starling_context": "c", "starling_version": "v", **headers})
 
 
+def item(*values, conflict="linearizable"):
+    """The response to a read with format=json. None is a tombstone."""
+    versions = [{"tombstone": True} if v is None else {"value": json.dumps(v)} for v in values]
+    return reply({"partition_key": "k", "versions": [{"version": "v", **v} for v in versions], "context": "c",
+                  **({"conflict": conflict} if conflict else {})})
+
+
 def members(*nodes, **fields):
     listed = [{"address": node.address, "datacenter": "", "alive": True, **fields} for node in nodes]
     return reply({"cluster_id": "a", "time_ms": TIME_MS, "datacenter": "", "nodes": listed})

@@ -21,8 +21,8 @@ from unittest import mock
 
 import starling
 from scripted import (
-    PATIENCE, TIME_MS, Node, cut, drop, error, hang, members, no_hedging, problem, reply, self_signed,
-    trickle, value, written,
+    PATIENCE, TIME_MS, Node, cut, drop, error, hang, item, members, no_hedging, problem, reply,
+    self_signed, trickle, value, written,
 )
 
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -101,7 +101,7 @@ class CommonTests:
         self.assertEqual(misnamed.requests, [])
 
     async def test_update_keeps_a_lone_surrogate_from_javascript(self):
-        self.node.script = [value(["\ud83d"]), written]
+        self.node.script = [item(["\ud83d"]), written]
         await done(self.bucket.update("k", lambda texts: texts + ["é"]))
         self.assertEqual(self.node.requests[-1].body.decode(), r'["\ud83d","é"]')
 
@@ -117,11 +117,25 @@ class CommonTests:
 
     async def test_update_repeats_only_after_a_rejection(self):
         conflict, seen = problem("PRECONDITION_FAILED"), []
-        self.node.script = [value(1), conflict, value(2), drop, conflict, value(3), drop,
-                            problem("FORBIDDEN")]
+        self.node.script = [item(1), conflict, item(2), drop, conflict, item(3), drop, problem("FORBIDDEN")]
         with self.assertRaises(starling.OutcomeUnknownError):
             await done(self.bucket.update("k", lambda n: seen.append(n) or n + 1))
         self.assertEqual(seen, [1, 2, 3])
+
+    async def test_update_needs_merge_for_any_siblings(self):
+        for siblings, merged in ((1, 1), 2), ((1, 2), 3), ((1, None), 1), ((None, 1, 1), 2):
+            self.node.script = [item(*siblings, conflict="siblings")] * 2 + [written]
+            with self.assertRaises(starling.SiblingsError):
+                await done(self.bucket.update("k", self.fail))
+            self.assertEqual(await done(self.bucket.update("k", lambda n: n, merge=sum)), merged)
+
+    async def test_update_asks_a_node_of_release_0_8_for_the_policy(self):
+        read, bucket = item(conflict=None), self.db.session().bucket("b", codec=starling.JSON)
+        self.node.script = [read, reply({"conflict": "siblings"}), written, read, reply({"conflict": "lww"})]
+        self.assertEqual(await done(bucket.update("k", lambda n: n + 1, default=0)), 1)
+        with self.assertRaisesRegex(starling.InvalidArgumentError, "policy lww.*use set"):
+            await done(bucket.update("k", self.fail))
+        self.assertEqual(self.node.sent("Starling-Session"), ["new", None, "new", "new", None])
 
     async def test_cut_headers_are_not_an_empty_value(self):
         self.node.script = [cut(OK + b"Starling-Context: c\r\nStarling-Version: v\r\n"), value(1)]

@@ -16,11 +16,12 @@ from ._items import Items
 from ._pages import PAGE_SIZE, paged
 from ._process import now
 from ._retry import backoff
+from ._update import read_for_update
 from ._values import (
     TTL, Checkpoint, Duration, Item, KeyLike, Level, Name, Reset, V, Written, to_bytes, to_key,
 )
 from ._wire import UNSET
-from .errors import OutcomeUnknownError, PreconditionError, StaleTokenError
+from .errors import OutcomeUnknownError, PreconditionError, SiblingsError, StaleTokenError
 
 IndexValue = Union[str, int, float, Decimal]
 # A wait consists of requests of this length, so that it notices a frozen node soon.
@@ -131,15 +132,22 @@ class Bucket(Items[M, V]):
     ) -> V:
         """Read an item, write change(value) with the read's context, and return the new value.
 
-        change receives a copy of `default` if the item is missing, and merge(values) if it has
-        siblings. In a linearizable bucket, it runs again if a concurrent write got the update rejected.
-        It never runs again after a write that may have taken effect.
+        change receives a copy of `default` if the item is missing, and merge(values) if it has several
+        values. Without merge, any siblings raise SiblingsError, even equal ones or a concurrent delete.
+        In a linearizable bucket, change runs again if a concurrent write got the update rejected. It
+        never runs again after a write that may have taken effect.
+
+        Raises InvalidArgumentError unless the bucket's conflict policy is siblings or linearizable.
         """
         deadline, delays = self._dispatcher.deadline(timeout), backoff()
         params = {"w": w, "strict": strict, "sloppy": sloppy, "fence": wire.fence_text(fence),
                   **wire.ttl_fields(ttl)}
         while True:
-            item = await self._read(to_key(key), {"r": r, "strict": strict, "sloppy": sloppy}, deadline)
+            item = await read_for_update(
+                self, to_key(key), {"r": r, "strict": strict, "sloppy": sloppy}, deadline)
+            if len(item.versions) > 1 and not merge:
+                raise SiblingsError(
+                    f"the item has {len(item.versions)} siblings; pass merge to combine them", "SIBLINGS")
             current: Any = merge(item.values) if merge and len(item.values) > 1 else item.value
             value = change(current if item else copy.deepcopy(default))
             if value is None:  # as from list.append; JSON would replace the data with null
