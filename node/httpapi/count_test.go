@@ -31,7 +31,7 @@ func TestPartialCount(t *testing.T) {
 	cluster.Eventually("a page takes more than half of the timeout, but not all of it", func() bool {
 		timeout := time.Duration(300*math.Pow(1.5, float64(attempt%8))) * time.Millisecond
 		attempt++
-		first = c.do("GET default/count/k?r=all&timeout="+timeout.String(), "")
+		first = c.do("GET default/count/k?r=all&timeout="+timeout.String(), "", acceptPartial...)
 		return first.StatusCode == 200 && first.field("next_page_token") != ""
 	})
 	counted, _ := strconv.Atoi(first.want(200, "complete=false").field("count"))

@@ -259,6 +259,13 @@ components:
         Send retry if an earlier request with the same ID may have taken effect, and otherwise first. By
         default, an ID counts as a retry once it is 50 ms old. In a batch, the limit is 1 s unless the
         bucket's conflict policy is `lww`.
+    partial: &partial
+      name: Starling-Partial
+      in: header
+      schema: {type: boolean}
+      description: >-
+        If true, the request can succeed with a partial result. A batch then returns 200 although items
+        failed, and a count or range delete returns its progress after half of the timeout.
     session: &session
       name: Starling-Session
       in: header
@@ -436,6 +443,16 @@ components:
         request_id: *uuid
         metadata: {type: object, additionalProperties: *string}
         current: {$ref: "#/components/schemas/Version"}
+        failed: {type: integer, description: "For a batch, the number of items that failed."}
+        results: &batch_results
+          type: array
+          description: For a batch, one result per item, in order.
+          items:
+            type: object
+            properties:
+              item: {$ref: "#/components/schemas/Item"}
+              written: {$ref: "#/components/schemas/Written"}
+              error: {$ref: "#/components/schemas/Problem"}
 
   headers: &headers
     Starling-Context: {schema: *string, description: The causal context to send with the next write.}
@@ -481,7 +498,7 @@ components:
               items: {type: array, items: {$ref: "#/components/schemas/Item"}}
               next_page_token: *string
     Batch:
-      description: One result per item, in order. Items succeed or fail independently.
+      description: All items succeeded or, with Starling-Partial, some may have failed.
       content:
         application/json:
           schema:
@@ -489,14 +506,7 @@ components:
             required: [failed, results]
             properties:
               failed: {type: integer}
-              results:
-                type: array
-                items:
-                  type: object
-                  properties:
-                    item: {$ref: "#/components/schemas/Item"}
-                    written: {$ref: "#/components/schemas/Written"}
-                    error: {$ref: "#/components/schemas/Problem"}
+              results: *batch_results
     Bucket:
       description: The settings of the bucket.
       content: &bucket_content {application/json: {schema: {$ref: "#/components/schemas/Bucket"}}}
@@ -608,7 +618,8 @@ paths:
         from or to is rejected.
       x-permissions: [read, delete]
       parameters:
-        [*bucket, *key, *all, *prefix, *from, *to, *encoding, *page_token, *r, *w, *strict, *sloppy, *durability, *timeout]
+        [*bucket, *key, *all, *prefix, *from, *to, *encoding, *page_token, *r, *w, *strict, *sloppy, *durability, *timeout,
+         *partial]
       responses:
         "200":
           description: The delete has finished. The counts cover only this request.
@@ -619,7 +630,7 @@ paths:
                 required: [deleted, spared]
                 properties: {deleted: {type: integer}, spared: {type: integer}, next_page_token: *string}
         "202":
-          description: Items may remain. The delete continues only if you repeat it with the page token.
+          description: With Starling-Partial, items may remain. The delete continues only if you repeat it with the page token.
           content: *deleted
         default: *problem
 
@@ -628,10 +639,10 @@ paths:
       operationId: count
       summary: Count the items of a partition key, the elements of a set or the fields of a map.
       x-permissions: [read]
-      parameters: [*bucket, *key, *prefix, *from, *to, *encoding, *page_token, *r, *strict, *sloppy, *timeout]
+      parameters: [*bucket, *key, *prefix, *from, *to, *encoding, *page_token, *r, *strict, *sloppy, *timeout, *partial]
       responses:
         "200":
-          description: The number of items that this request counted, in at most half of its timeout.
+          description: The number of items that this request counted.
           content:
             application/json:
               schema:
@@ -641,7 +652,7 @@ paths:
                   count: {type: integer}
                   complete:
                     type: boolean
-                    description: If false, the count is partial. Repeat the request with the page token, and add the counts.
+                    description: It is false only with Starling-Partial. Then repeat the request with the page token, and add the counts.
                   next_page_token: *string
         default: *problem
 
@@ -763,7 +774,7 @@ paths:
       operationId: batchGet
       summary: Read many items. Items that do not fit in the response fail with OVERLOADED.
       x-permissions: [read]
-      parameters: [*bucket, *r, *strict, *sloppy, *timeout]
+      parameters: [*bucket, *r, *strict, *sloppy, *timeout, *partial]
       requestBody: *keys_body
       responses: &batch {"200": {$ref: "#/components/responses/Batch"}, default: *problem}
 
@@ -772,7 +783,7 @@ paths:
       operationId: batchPut
       summary: Write many items.
       x-permissions: [write]
-      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *ttl, *keep_ttl, *siblings, *timeout, *attempt]
+      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *ttl, *keep_ttl, *siblings, *timeout, *attempt, *partial]
       requestBody:
         required: true
         content:
@@ -789,7 +800,7 @@ paths:
       operationId: batchDelete
       summary: Delete many items.
       x-permissions: [delete]
-      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *timeout, *attempt]
+      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *timeout, *attempt, *partial]
       requestBody:
         required: true
         content:

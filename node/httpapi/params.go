@@ -39,6 +39,7 @@ const (
 var optionHeaders = []string{
 	"Starling-Context", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-Id",
 	"If-Unmodified-Since", "Content-Encoding", "Content-Range", "Starling-Session", "Starling-Attempt",
+	"Starling-Partial",
 }
 
 // params holds the parsed path, query parameters and option headers of a request.
@@ -50,21 +51,22 @@ type params struct {
 	// opts holds the options to pass to the client.
 	opts []client.CallOption
 
-	timeout       time.Duration
-	ttl           time.Duration
-	heartbeat     time.Duration    // the time between keepalive lines of a feed; 0 for the default
-	causalContext *client.Context  // from the Starling-Context header; nil if absent
-	requestID     client.RequestID // from the Idempotency-Key header
-	session       *client.Session  // from the Starling-Session header; nil if absent
-	keepSiblings  bool             // a put adds a version instead of replacing the existing ones
-	page          client.Range     // bounds, limit and resume token of a query or scan
-	hasQuorumMode bool             // strict or sloppy is true
-	keysOnly      bool
-	withUsage     bool
-	all           bool   // a range delete covers the whole partition key
-	wait          bool   // a read waits for the item to change
-	delta         int64  // the amount to add to a counter or number
-	leaseToken    uint64 // the fencing token of the lease to renew or release
+	timeout        time.Duration
+	ttl            time.Duration
+	heartbeat      time.Duration    // the time between keepalive lines of a feed; 0 for the default
+	causalContext  *client.Context  // from the Starling-Context header; nil if absent
+	requestID      client.RequestID // from the Idempotency-Key header
+	session        *client.Session  // from the Starling-Session header; nil if absent
+	keepSiblings   bool             // a put adds a version instead of replacing the existing ones
+	page           client.Range     // bounds, limit and resume token of a query or scan
+	hasQuorumMode  bool             // strict or sloppy is true
+	keysOnly       bool
+	withUsage      bool
+	acceptsPartial bool   // a batch, count or range delete may succeed with a partial result
+	all            bool   // a range delete covers the whole partition key
+	wait           bool   // a read waits for the item to change
+	delta          int64  // the amount to add to a counter or number
+	leaseToken     uint64 // the fencing token of the lease to renew or release
 
 	idempotencyToken []byte
 }
@@ -72,6 +74,9 @@ type params struct {
 // parseParams fills r.params.
 func (r *request) parseParams(segments []string) (err error) {
 	r.timeout, r.page.Limit, r.delta = r.node.Config.RequestTimeout, defaultPageItems, 1
+	// The libraries of releases 0.6 to 0.8 handle partial results, but predate Starling-Partial.
+	agent := r.http.UserAgent()
+	r.acceptsPartial = agent == "starling-python" || agent == "starling-javascript"
 	if r.http.ContentLength != 0 && !slices.Contains(r.route.allowedParams, "body") && !r.hasEmptyChunkedBody() {
 		return invalidf("%s does not accept a request body", r.route.pattern)
 	}
@@ -185,6 +190,8 @@ func (p *params) parseParam(name, text string) (err error) {
 		p.withUsage, err = parseBool(text)
 	case "all":
 		p.all, err = parseBool(text)
+	case "Starling-Partial":
+		p.acceptsPartial, err = parseBool(text)
 	case "wait":
 		p.wait, err = parseBool(text)
 	case "int64":

@@ -13,8 +13,13 @@ import (
 // errResponseDue interrupts a range delete, so that the caller gets its progress before the timeout.
 var errResponseDue = errors.New("the response is due")
 
-// deleteRange deletes items of a partition key for up to half of the timeout. If items may remain, the
-// status is 202 and the response has a token with which to continue.
+// isPartialResultDue reports whether a request that began at start should respond with its progress.
+func (r *request) isPartialResultDue(start time.Time) bool {
+	return r.acceptsPartial && time.Since(start) > r.timeout/2
+}
+
+// deleteRange deletes items of a partition key. If items may remain, the response has a token with which
+// to continue. It is then an error, or has the status 202 if the caller accepts partial results.
 func (r *request) deleteRange(ctx context.Context) error {
 	// The client refuses a bound that is present but empty.
 	isBounded := r.page.Prefix != nil || r.page.From != nil || r.page.To != nil
@@ -25,7 +30,7 @@ func (r *request) deleteRange(ctx context.Context) error {
 	deleted, err := r.client.DeleteRange(ctx, r.bucket, r.key.Partition, client.RangeDelete{
 		From: r.page.From, To: r.page.To, Prefix: r.page.Prefix, Resume: r.page.Resume,
 		Progress: func(client.Deleted) error {
-			if time.Since(start) > r.timeout/2 {
+			if r.isPartialResultDue(start) {
 				return errResponseDue
 			}
 			return nil
@@ -35,15 +40,22 @@ func (r *request) deleteRange(ctx context.Context) error {
 	if err == nil {
 		return r.sendJSON(http.StatusOK, body)
 	}
-	// After some progress, an error that persists is reported by the next request.
 	if deleted.Items == 0 && !errors.Is(err, errResponseDue) {
 		return err
 	}
-	body["next_page_token"] = base64.RawURLEncoding.EncodeToString(deleted.Resume)
+	token := base64.RawURLEncoding.EncodeToString(deleted.Resume)
+	if !r.acceptsPartial {
+		p := newProblem(http.StatusGatewayTimeout, reasonOutcomeUnknown, "items may remain after %d were deleted; "+
+			"to continue, repeat the request with next_page_token as page_token: %s", deleted.Items, toProblem(err).Detail)
+		p.Metadata = map[string]string{"next_page_token": token}
+		return p
+	}
+	// After some progress, an error that persists is reported by the next request.
+	body["next_page_token"] = token
 	return r.sendJSON(http.StatusAccepted, body)
 }
 
-// countRange counts items of a partition key for up to half of the timeout.
+// countRange counts items of a partition key.
 func (r *request) countRange(ctx context.Context) error {
 	selection := r.page
 	selection.Limit = 0
@@ -52,6 +64,11 @@ func (r *request) countRange(ctx context.Context) error {
 	count := 0
 	var resume []byte
 	for page, err := range r.client.Query(ctx, r.bucket, r.key.Partition, selection, r.opts...) {
+		if len(resume) > 0 && err != nil && !r.acceptsPartial {
+			p := toProblem(err)
+			p.Detail += "; to count in several requests, send the header Starling-Partial: true"
+			return p
+		}
 		if len(resume) > 0 && errors.Is(err, client.ErrRateQuota) {
 			break // the quota leaves no time for another page
 		}
@@ -60,7 +77,7 @@ func (r *request) countRange(ctx context.Context) error {
 		}
 		count += page.Count
 		resume = page.Resume
-		if time.Since(start) > r.timeout/2 {
+		if r.isPartialResultDue(start) {
 			break
 		}
 	}

@@ -1,6 +1,14 @@
 package httpapi
 
-import "strings"
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster"
+)
 
 func testRanges(c *apiCaller) {
 	c.do("PUT teams", `{"conflict":"merge"}`).want(201)
@@ -33,4 +41,31 @@ func testIndexBounds(c *apiCaller) {
 	c.do("GET ranks/indexes/i/items?after=1&before=3&keys_only", "").
 		want(200, "items.#=1", "items.0.partition_key=2", "items.0.context=")
 	c.do("GET ranks/indexes/i/items?after=1&from=1", "").want(400)
+}
+
+// A count or a range delete that cannot finish succeeds only if the caller accepts a partial result.
+func TestUnfinishedRangeIsAnError(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		cluster, tlsConfigFor := startSecureNode(t)
+		c := newCaller(t, cluster, tlsConfigFor("admin"))
+		for batch := range 11 { // more than one page of a count
+			items := make([]string, maxBatchItems)
+			for i := range items {
+				items[i] = fmt.Sprintf(`{"partition_key":"k","sort_key":"%d-%d","value":""}`, batch, i)
+			}
+			c.do("POST default/batch/put?siblings=keep", `{"items":[`+strings.Join(items, ",")+`]}`).want(200)
+		}
+		admin := cluster.Client(client.WithTLS(tlsConfigFor("admin")))
+		must(admin.SetUserQuota(t.Context(), "admin", client.UserQuotaChange{BytesPerSecond: 1000}))
+		do := func(line string, headers ...string) response {
+			time.Sleep(5 * time.Minute) // repays the previous request's debt
+			return c.do(line, "", headers...)
+		}
+		if r := do("GET default/count/k").want(429, "count="); !strings.Contains(r.body, "Starling-Partial") {
+			t.Errorf("the error names no remedy: %s", r.body)
+		}
+		do("GET default/count/k", acceptPartial...).want(200, "complete=false")
+		stopped := do("DELETE default/query/k?all").want(504, "outcome=unknown")
+		do("DELETE default/query/k?all&page_token="+stopped.field("metadata.next_page_token"), acceptPartial...).want(202)
+	})
 }

@@ -11,13 +11,15 @@ const { READ, withOptions, withParameter, WRITE } = require('./options.js');
 /** @typedef {import('./options.js').WriteOptions & CountOptions} DeleteOptions */
 
 const BOUNDS = /** @type {const} */ (['prefix', 'from', 'to']);
+const headers = { 'starling-partial': 'true' };
 
 /** @param {Dispatcher} dispatcher @param {string} operation @param {string} route @param {CountOptions} options */
 async function countRange(dispatcher, operation, route, options) {
   const first = withOptions(route, options, [...READ, ...BOUNDS]);
   let count = 0;
   for (let url = first; ;) {
-    const { json } = await dispatcher.call({ operation, kind: 'read', bulk: true, method: 'GET', url }, options);
+    const { json } = await dispatcher.call(
+      { operation, kind: 'read', bulk: true, method: 'GET', url, headers }, options);
     count += json.count;
     if (json.complete) return count;
     url = withParameter(first, 'page_token', json.next_page_token);
@@ -38,7 +40,8 @@ async function deleteRange(dispatcher, operation, route, options, scope) {
   const total = { deleted: 0, spared: 0 };
   for (let url = first; ;) {
     // A repetition would also delete the writes that were made since the first attempt.
-    const { status, json } = await dispatcher.call({ operation, kind: 'once', method: 'DELETE', url }, options, scope)
+    const { status, json } = await dispatcher
+      .call({ operation, kind: 'once', method: 'DELETE', url, headers }, options, scope)
       .catch((error) => { throw url !== first && error.outcome === 'rejected' ? outcomeUnknown(error) : error; });
     total.deleted += json.deleted;
     total.spared += json.spared;

@@ -28,6 +28,7 @@ async def count(bucket: Items[Any, Any], key: Name, params: wire.Fields, timeout
     path, total = f"{bucket._path}/count/{wire.key_segment(key)}", 0
     while True:
         call = Call(READ, "GET", path, params, operation="count", bucket=bucket.name, slow=True)
+        call.headers["Starling-Partial"] = "true"
         page = (await bucket._send(call, timeout)).json()
         total += page["count"]
         if page["complete"]:
@@ -42,6 +43,7 @@ async def delete(
     while True:
         # A repetition would also delete the items that were written since the first attempt began.
         call = Call(DROP, "DELETE", path, params, operation="delete_range", bucket=bucket.name, slow=True)
+        call.headers["Starling-Partial"] = "true"
         try:
             response = await bucket._send(call, timeout)
         except StarlingError as error:
