@@ -9,11 +9,13 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster"
 )
 
 // appendWord returns an Update callback that adds a word to a set of words.
@@ -324,29 +326,36 @@ func TestUpdateIsRefusedWhereItWouldLoseChanges(t *testing.T) {
 	})
 }
 
-func TestUpdateUsesPolicyOfRecreatedBucket(t *testing.T) {
-	withDataTypes(t, 3, func(d dataTypeFixture) {
+// Update usually learns the conflict policy without a request, but never uses that of a dropped bucket.
+func TestUpdateUsesCurrentPolicy(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		cluster, ctx := testcluster.New(t, testcluster.Options{Nodes: 1}), t.Context()
+		d := dataTypeFixture{T: t, c: cluster.Client()}
 		d.createBucket("b", client.ConflictSiblings)
-		for _, next := range []struct {
-			policy client.Conflict
-			want   error
-		}{{client.ConflictLWW, client.ErrInvalidArgument}, {client.ConflictLinearizable, nil}} {
-			stale := openClient(d.T, d.cluster)
-			d.must(nil, d.c.DropBucket(d.Context(), "b"))
-			d.createBucket("b", next.policy)
-			if _, err := stale.Update(d.Context(), "b", counterKey, appendWord("a")); !errors.Is(err, next.want) {
-				d.Errorf("%v: got %v, want %v", next.policy, err, next.want)
+		c := cluster.Client()
+		update := func(want error) (numLookups uint64) {
+			t.Helper()
+			before := c.Stats().Calls["other"].Outcomes["ok"]
+			if _, err := c.Update(ctx, "b", counterKey, appendWord("a")); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
 			}
+			return c.Stats().Calls["other"].Outcomes["ok"] - before
 		}
-	})
-}
-
-func TestUpdateNeedsNoRequestForThePolicy(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := startCluster(t, 1)
-		mustUpdate(t, openClient(t, cluster), client.NewKey("k", ""), appendWord("a"))
-		if n := cluster.Nodes[0].Calls("ListBuckets"); n != 0 {
-			t.Errorf("Update listed the buckets %d times", n)
+		recreate := func(policy client.Conflict) {
+			d.must(nil, d.c.DropBucket(ctx, "b"))
+			d.createBucket("b", policy)
 		}
+		update(nil) // opens the stream for client-coordinated reads
+		if n := update(nil); n != 0 {
+			t.Errorf("Update looked up the bucket %d times", n)
+		}
+		recreate(client.ConflictLWW)
+		if n := update(client.ErrInvalidArgument); n != 1 {
+			t.Errorf("Update looked up the recreated bucket %d times", n)
+		}
+		time.Sleep(time.Minute) // the client learns of the new bucket
+		update(client.ErrInvalidArgument)
+		recreate(client.ConflictLinearizable)
+		update(nil)
 	})
 }

@@ -211,8 +211,9 @@ class Bucket {
       let json;
       try {
         json = await this.#readForUpdate(key, { r, strict, sloppy, session, signal }, scope);
-        if (json.versions.length > 1 && !merge) {
-          throw new SiblingsError('SIBLINGS', `the item has ${json.versions.length} siblings; pass merge to combine them`);
+        const { length } = json.versions;
+        if (length > 1 && !merge) {
+          throw new SiblingsError('SIBLINGS', `the item has ${length} siblings; pass merge to combine them`);
         }
       } catch (caught) {
         throw Object.assign(expected(caught), { outcome: 'rejected' });
@@ -239,11 +240,11 @@ class Bucket {
   async #readForUpdate(key, options, scope) {
     // A raw response would hide a tombstone beside the value.
     const url = `${withOptions(keyUrl(`${this.#path}/items`, key), options, GET)}&format=json`;
-    const dispatcher = this.#dispatcher;
-    const { json } = await dispatcher.call({ operation: 'get', kind: 'read', method: 'GET', url }, options, scope);
+    const read = /** @type {const} */ ({ kind: 'read', method: 'GET' });
+    const { json } = await this.#dispatcher.call({ ...read, operation: 'get', url }, options, scope);
     // A node of release 0.8 omits the policy. It is not cached, because the bucket can be recreated.
-    const { conflict } = json.conflict ? json
-      : (await dispatcher.call({ operation: 'getBucket', kind: 'read', method: 'GET', url: this.#path }, {}, scope)).json;
+    const conflict = json.conflict ??
+      (await this.#dispatcher.call({ ...read, operation: 'getBucket', url: this.#path }, {}, scope)).json.conflict;
     if (conflict === 'siblings' || conflict === 'linearizable') return json;
     throw new InvalidArgumentError('INVALID_ARGUMENT', `bucket "${this.name}" has the conflict policy ${conflict}, ` +
       'which would lose one of two concurrent updates; ' +

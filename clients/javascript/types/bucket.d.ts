@@ -121,7 +121,9 @@ export class Bucket<T> {
     }>;
     /**
      * Reads an item, combines any siblings with `merge`, and replaces them with the result of `change`.
+     * Without `merge`, any siblings cause a SiblingsError, even equal ones or a concurrent delete.
      * In a linearizable bucket, it starts over after a conflict, but never after an unknown outcome.
+     * It throws an InvalidArgumentError unless the bucket's conflict policy is `siblings` or `linearizable`.
      * @param {Key} key
      * @param {(value: T | undefined) => Change<T> | Promise<Change<T>>} change
      * @param {UpdateOptions<T>} options

@@ -35,7 +35,7 @@ export type ClientOptions = {
     onAttempt?: import("./diagnostics.js").AttemptHook | undefined;
 };
 export type BucketSettings = {
-    conflict?: "merge" | "linearizable" | "siblings" | "lww" | "counter" | undefined;
+    conflict?: "merge" | "counter" | "siblings" | "linearizable" | "lww" | undefined;
     /**
      * The number of replicas.
      */
