@@ -41,7 +41,7 @@ class Item {
     /** The expiration time of the only value. */
     this.expires = only?.expires ? new Date(only.expires) : undefined;
     /**
-     * After a read with `at`, the kinds of the archive's notices for that time, such as `inexact`.
+     * After a read with `at`, the kinds of the archive's notices for that time, such as `rounded`.
      * @type {string[] | undefined}
      */
     this.notices = undefined;

@@ -44,7 +44,7 @@ export class Item<T> {
     /** The expiration time of the only value. */
     expires: Date | undefined;
     /**
-     * After a read with `at`, the kinds of the archive's notices for that time, such as `inexact`.
+     * After a read with `at`, the kinds of the archive's notices for that time, such as `rounded`.
      * @type {string[] | undefined}
      */
     notices: string[] | undefined;

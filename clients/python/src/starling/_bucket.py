@@ -54,6 +54,7 @@ class Bucket(Items[M, V]):
 
         written_at limits max_staleness to the writes at that level, so that the read tolerates a dead owner.
         at reads the item's state at a past time from the backup archive. Such an item has no context.
+        The read fails if the archive is inexact at that time.
         """
         staleness = wire.duration_text("max_staleness", max_staleness)
         params = {

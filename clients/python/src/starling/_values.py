@@ -77,7 +77,7 @@ class Item(Generic[V]):
     Pass `context` to put or delete to replace exactly the versions that were read.
     """
 
-    #: After a read of the past, why the result may be inexact, such as "gap".
+    #: After a read of the past, the kinds of the archive's notices for that time, such as "rounded".
     notices: tuple[str, ...] = ()
 
     def __init__(self, key: Key, versions: list[Version], context: str, codec: Codec[V]) -> None:
