@@ -90,9 +90,10 @@ func TestCutOffNodeClosesConnections(t *testing.T) {
 		f.Isolate(0)
 		f.awaitHealthCheck(http.StatusServiceUnavailable)
 		f.wantClosed(true, stepsThatNeedAMajority()...)
-		f.wantClosed(true, // these responses have status 200
-			do("POST /batch/get", "linear "+webItem, `"status":503`),
-			do("POST /batch/delete", "linear "+webItem, `"status":50[34]`),
+		f.wantClosed(true,
+			do("POST /batch/get", "linear "+webItem, serverError),
+			do("POST /batch/delete", "linear "+webItem, serverError),
+			// This response has status 200.
 			do("BatchExecuteStatement", `"Statements":[{"Statement":"invalid"},`+selectItem+`]`, `ValidationError.*ThrottlingError`),
 		)
 		f.wantClosed(false,
@@ -125,7 +126,7 @@ func TestHealthyNodeKeepsConnections(t *testing.T) {
 		f.run(await("Cluster.Status", ``, `LIVENESS_DEAD`))
 		f.wantClosed(false,
 			do("GET /items/{key}", "web?r=all&strict=true", serverError),
-			do("POST /batch/get", "web?r=all&strict=true "+webItem, `"status":503`),
+			do("POST /batch/get", "web?r=all&strict=true "+webItem, serverError),
 		)
 	})
 }
