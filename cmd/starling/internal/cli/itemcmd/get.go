@@ -247,7 +247,7 @@ func (f *getFlags) writeValue(versions []client.Version) error {
 		value = render.ValueLines(versions)
 	}
 	if f.outputFile != "" {
-		if err := cmdenv.WriteFile(f.outputFile, value, 0o666); err != nil {
+		if err := cmdenv.WriteFile(f.outputFile, value, 0o600); err != nil {
 			return fmt.Errorf("--file: %w", err)
 		}
 		return nil
