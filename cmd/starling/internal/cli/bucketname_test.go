@@ -27,7 +27,7 @@ func TestBucketNameAsKey(t *testing.T) {
 			{"get carts k", cmdenv.ExitNotFound, 1},
 			{"set carts k", 0, 1},
 			{"put carts k", 0, 1},
-			{"delete carts k", 0, 1},
+			{"delete carts k", cmdenv.ExitUsage, 1},
 			{"delete k carts carts", 0, 1},
 			{"delete carts", 0, 1},
 			{"element add carts k milk", 0, 1}, // creates the default bucket and writes again
@@ -39,13 +39,19 @@ func TestBucketNameAsKey(t *testing.T) {
 			{"set k carts", 0, 0},
 			{"delete j k", 0, 0},
 			{"delete carts k -b default", 0, 0},
-			{"delete carts k -o json", 0, 0},
-			{"delete carts k -o raw", 0, 0},
+			{"delete carts k -o json", cmdenv.ExitUsage, 1},
+			{"delete carts k -o raw", cmdenv.ExitUsage, 1},
+			{"delete carts -o raw", 0, 0},
 		} {
 			r := c.run(t, strings.Fields(test.line)...)
 			if r.code != test.code || strings.Count(r.stderr, "pass -b carts.") != test.warnings {
 				t.Errorf("%s: got %+v, want exit %d and %d warnings", test.line, r, test.code, test.warnings)
 			}
+		}
+		c.mustRun(t, "set", "k", "kept")
+		c.run(t, "delete", "carts", "k")
+		if r := c.run(t, "get", "k"); r.code != 0 {
+			t.Errorf("a delete that was meant for another bucket removed the item: %+v", r)
 		}
 		for _, line := range []string{"set carts k v", "touch carts k", "counter add carts k 1", "ring carts k"} {
 			r := c.run(t, strings.Fields(line)...)

@@ -84,21 +84,48 @@ const bucketWarningTimeout = 2 * time.Second
 // bucket. The check costs one request, and is skipped if --bucket is given or the output is for a
 // program.
 func (f *requestFlags) warnIfBucketName(cmd *cobra.Command, c *client.Client, keys ...client.Key) {
-	if cmd.Flags().Changed("bucket") || f.env.Output == cmdenv.JSON || f.env.Output == cmdenv.Raw {
-		return
+	if f.env.Output != cmdenv.JSON && f.env.Output != cmdenv.Raw {
+		f.warnOfBucketNames(bucketNamesAmong(cmd, c, keys))
+	}
+}
+
+func (f *requestFlags) warnOfBucketNames(names []string) {
+	for _, name := range names {
+		f.env.Notef("Warning: %q is treated as a key in bucket %s. To use the bucket with that name, pass -b %s.",
+			name, f.bucket, render.ShellQuote([]byte(name)))
+	}
+}
+
+// rejectBucketName is like warnIfBucketName for a delete. It fails if the arguments look like BUCKET KEY,
+// because the command would then delete that key from another bucket.
+func (f *requestFlags) rejectBucketName(cmd *cobra.Command, c *client.Client, keys []client.Key) error {
+	if len(keys) == 1 {
+		f.warnIfBucketName(cmd, c, keys...)
+		return nil
+	}
+	names := bucketNamesAmong(cmd, c, keys)
+	if first := string(keys[0].Partition); slices.Contains(names, first) {
+		return cmdenv.Usagef("%q is the name of a bucket, but every argument is a key. To delete from that bucket, "+
+			"pass -b %s. To delete these keys from bucket %s, pass -b %[3]s", first, render.ShellQuote([]byte(first)), f.bucket)
+	}
+	f.warnOfBucketNames(names)
+	return nil
+}
+
+// bucketNamesAmong returns the keys that are names of buckets, unless --bucket is given.
+func bucketNamesAmong(cmd *cobra.Command, c *client.Client, keys []client.Key) (names []string) {
+	if cmd.Flags().Changed("bucket") {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), bucketWarningTimeout)
 	defer cancel()
-	buckets, err := c.ListBuckets(ctx)
-	if err != nil {
-		return // the warning is optional, so ignore the error
-	}
+	buckets, _ := c.ListBuckets(ctx) // a guess at a typing mistake must not make the command less available
 	for _, b := range buckets {
 		if slices.ContainsFunc(keys, func(k client.Key) bool { return string(k.Partition) == b.Name }) {
-			f.env.Notef("Warning: %q is treated as a key in bucket %s. To use the bucket with that name, pass -b %s.",
-				b.Name, f.bucket, render.ShellQuote([]byte(b.Name)))
+			names = append(names, b.Name)
 		}
 	}
+	return names
 }
 
 // printableBucket returns the name of the bucket in a form that is safe to print on a terminal.

@@ -153,7 +153,9 @@ map. Such a delete is not atomic, takes at least a second, and spares later writ
 				return ranged.run(cmd, &f, keys)
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				f.warnIfBucketName(cmd, c, keys...)
+				if err := f.rejectBucketName(cmd, c, keys); err != nil {
+					return err
+				}
 				stored, err := f.keysToDelete(ctx, c, keys)
 				if err != nil {
 					return err
