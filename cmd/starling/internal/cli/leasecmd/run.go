@@ -99,9 +99,16 @@ func runWithLease(
 	if releaseErr := held.Release(); releaseErr != nil {
 		env.Notef("Failed to release the lease; it will expire when its TTL runs out: %v", releaseErr)
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	return j.outcome(name, lost)
+}
+
+// outcome returns the result of lease run for a job that has ended. lost is the reason why the lease with
+// the given name ended early, or nil.
+func (j *job) outcome(name string, lost error) error {
+	switch {
 	case lost != nil:
 		return fmt.Errorf("the command was killed: %w", lost)
 	case j.renewalMissed:
@@ -110,6 +117,8 @@ func runWithLease(
 		return errors.New(j.startFailure)
 	case !j.commandEnded:
 		return errors.New("the command was killed because the guard process that supervised it exited unexpectedly")
+	case len(j.unkilledPIDs) > 0 && j.waitStatus.ExitStatus() == cmdenv.ExitOK:
+		return errors.New("the command succeeded, but processes that it started still run without the lease; stop them")
 	}
 	return propagateExitStatus(j.waitStatus, j.terminal != nil)
 }
