@@ -55,9 +55,9 @@
 // only the latest value matters, use a last-write-wins bucket ([ConflictLWW]), which never has
 // siblings.
 //
-// [Client.Update] performs a read-modify-write and handles contexts and siblings for you. Under the
-// siblings conflict policy, do not use it to increment a plain number, because concurrent updates
-// would lose increments. The Counter example shows how to count safely.
+// [Client.Update] performs a read-modify-write and handles contexts and siblings for you. It requires
+// the siblings or the linearizable conflict policy. Under siblings, do not use it to increment a plain
+// number, because no merge can recover concurrent increments. The Counter example shows how to count safely.
 //
 // Package [github.com/starling-db/starling/client/typed] provides the same operations for Go values
 // instead of byte slices.
