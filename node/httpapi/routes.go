@@ -86,7 +86,8 @@ var routes = []*route{
 	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+batchParams),
 	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut,
 		writeParams+ttlParams+batchParams+"r siblings Starling-Attempt"),
-	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+batchParams+"r Starling-Attempt"),
+	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete,
+		writeParams+batchParams+"r Starling-Attempt"),
 
 	newRoute("GET", bucketPath+"/counters/{key}", readRoute, requireCounterBucket((*request).getCounter),
 		entryReadParams+"sort int64"),
