@@ -147,13 +147,17 @@ func (o *Options) verifyCertificate(ctx context.Context, h *pb.Hello) *HelloRefu
 		return nil
 	}
 	if !c.UsesTLS {
-		if !c.FromPublicAddr || o.TLSPolicy == nil || !o.TLSPolicy.RequiresTLS() {
+		if !c.FromOtherMachine || o.TLSPolicy == nil || !o.TLSPolicy.RequiresTLS(c) {
 			return nil
+		}
+		where, flag := "on other machines", "--insecure private"
+		if c.FromPublicAddr {
+			where, flag = "with public addresses", "--insecure on"
 		}
 		return &HelloRefusedError{
 			Reason: reasonBadHello,
-			Message: fmt.Sprintf("node %s connects from %s, and nodes with public addresses must use TLS; "+
-				"start all nodes with --certs, or with --insecure on", h.GetName(), nodehttp.Host(c.RemoteAddr().String())),
+			Message: fmt.Sprintf("node %s connects from %s, and nodes %s must use TLS; start all nodes with --certs, or with %s",
+				h.GetName(), nodehttp.Host(c.RemoteAddr().String()), where, flag),
 		}
 	}
 	return &HelloRefusedError{

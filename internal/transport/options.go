@@ -86,8 +86,8 @@ type Removals interface {
 	OnRemovedBy(NodeID)
 }
 
-// TLSPolicy reports whether peers with public addresses must use TLS.
-type TLSPolicy interface{ RequiresTLS() bool }
+// TLSPolicy reports whether the peer on a connection from another machine must use TLS.
+type TLSPolicy interface{ RequiresTLS(*tlsconn.Conn) bool }
 
 // Options configure a Pool and a Server. Fields are required unless their nil behavior is
 // documented.

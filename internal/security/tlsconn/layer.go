@@ -39,8 +39,9 @@ type Conn struct {
 	// PeerCert is the peer's certificate, if any, and Expires is its expiration time.
 	PeerCert *x509.Certificate
 	Expires  time.Time
-	// FromPublicAddr is true if the connection comes from another machine with a public address.
-	FromPublicAddr bool
+	// FromOtherMachine is true if the connection comes from another machine, and FromPublicAddr if that
+	// machine also has a public address.
+	FromOtherMachine, FromPublicAddr bool
 	// Accepted is the connection that the listener returned, or nil for an outbound connection.
 	Accepted net.Conn
 }
@@ -55,7 +56,7 @@ func (l *Layer) Accept(raw net.Conn) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.FromPublicAddr = IsFromPublicAddr(raw)
+	c.FromOtherMachine, c.FromPublicAddr = isFromOtherMachine(raw), IsFromPublicAddr(raw)
 	c.Accepted = raw
 	if l != nil && !c.Identity.IsZero() {
 		tlsConn := c.Conn.(*tls.Conn)

@@ -22,14 +22,21 @@ func IsPublicAddr(addr string) bool {
 
 // IsFromPublicAddr reports whether a connection comes from another machine with a public address.
 func IsFromPublicAddr(c net.Conn) bool {
-	remote, local := c.RemoteAddr(), c.LocalAddr()
-	if remote == nil || !IsPublicAddr(remote.String()) {
-		return false
+	return isFromOtherMachine(c) && IsPublicAddr(c.RemoteAddr().String())
+}
+
+// isFromOtherMachine reports whether a connection comes from an IP address other than loopback and the
+// address that it connects to. A connection without IP addresses, as on a Unix socket, is local.
+func isFromOtherMachine(c net.Conn) bool {
+	remote := ipOf(c.RemoteAddr())
+	return remote.IsValid() && !remote.IsLoopback() && remote != ipOf(c.LocalAddr())
+}
+
+// ipOf returns the IP address of addr, or the zero value if it has none.
+func ipOf(addr net.Addr) netip.Addr {
+	if addr == nil {
+		return netip.Addr{}
 	}
-	if local == nil {
-		return true
-	}
-	remoteHost, _, err := net.SplitHostPort(remote.String())
-	localHost, _, localErr := net.SplitHostPort(local.String())
-	return err != nil || localErr != nil || remoteHost != localHost
+	parsed, _ := netip.ParseAddrPort(addr.String())
+	return parsed.Addr().Unmap()
 }
