@@ -37,27 +37,24 @@ func (n *Node) newMachine(ctx context.Context) machine {
 	}
 }
 
-// hostAlias returns the --host name if the hosts file maps it to loopback although the cluster spans several
+// findHostAlias returns the --host name if the hosts file maps it to loopback although the cluster spans several
 // machines, and otherwise "". The node then listens on all interfaces, so that the name leads to it both from
 // this machine and from the others.
-func (n *Node) hostAlias(ctx context.Context, m machine) string {
-	name := n.cfg.Host()
+func findHostAlias(ctx context.Context, c config.Config) string {
+	name := c.Host()
 	if _, err := netip.ParseAddr(name); name == "" || err == nil {
 		return ""
 	}
 	ips := lookUp(ctx, name)
-	if !slices.ContainsFunc(ips, netip.Addr.IsLoopback) || !addressing.IsHostsFileAlias(name, ips, m.seeds()) {
+	if !slices.ContainsFunc(ips, netip.Addr.IsLoopback) || !addressing.IsHostsFileAlias(name, ips, resolveSeeds(ctx, c.Join)) {
 		return ""
 	}
-	n.log.Warn("listening on all interfaces, because --host resolves to loopback on this machine and --join names "+
-		"other machines; to listen on one address, correct /etc/hosts or set --host to that address",
-		"host", name, "resolved", ips[0].String())
 	return name
 }
 
 // listenAddr returns the address to bind for a configured one.
-func (l *listeners) listenAddr(addr string) string {
-	if host, port, err := net.SplitHostPort(addr); err == nil && host == l.hostAlias {
+func listenAddr(addr, hostAlias string) string {
+	if host, port, err := net.SplitHostPort(addr); err == nil && host == hostAlias {
 		return ":" + port
 	}
 	return addr

@@ -62,7 +62,7 @@ func TestAdvertisedAddressesOnTwoNetworks(t *testing.T) {
 func advertisedHosts(t *testing.T, args string) string {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	config.AddFlags(flags)
-	if err := flags.Parse(strings.Fields(args + " --name=n --partitions=16 --api-addr=")); err != nil {
+	if err := flags.Parse(strings.Fields(args + " --name=n --partitions=16 --api-addr= --insecure=on")); err != nil {
 		t.Fatal(err)
 	}
 	c, err := config.Load(flags, nil, "")

@@ -27,7 +27,7 @@ func Check(ctx context.Context, o Options) error {
 		o.FS = vfs.NewMem()
 	}
 	undo := &cleanupStack{}
-	n, err := newNode(o, undo)
+	n, err := newNode(ctx, o, undo)
 	if err == nil {
 		n.dryRun = true
 		_, err = n.openLocalComponents(ctx, undo)

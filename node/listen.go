@@ -24,7 +24,7 @@ type listeners struct {
 	gossip             memberlist.Transport
 	// The addresses that clients and peers are told to dial.
 	clientAdvertise, peerAdvertise, gossipAdvertise, httpAdvertise, apiAdvertise string
-	// hostAlias is the name that stands for all interfaces in listen addresses, or empty. See Node.hostAlias.
+	// hostAlias is the name that stands for all interfaces in listen addresses, or empty. See findHostAlias.
 	hostAlias string
 }
 
@@ -38,7 +38,11 @@ func (l *listeners) enableFaultInjection(faults *fault.Injector) {
 // listen binds the ports and applies their connection limits.
 func (n *Node) listen(ctx context.Context, undo *cleanupStack) (*listeners, error) {
 	machine := n.newMachine(ctx)
-	l := &listeners{gossip: n.opts.GossipTransport, hostAlias: n.hostAlias(ctx, machine)}
+	l := &listeners{gossip: n.opts.GossipTransport, hostAlias: n.hostAlias}
+	if l.hostAlias != "" {
+		n.log.Warn("listening on all interfaces, because --host resolves to loopback on this machine and --join names "+
+			"other machines; to listen on one address, correct /etc/hosts or set --host to that address", "host", l.hostAlias)
+	}
 	for _, port := range []struct {
 		name, addr string
 		listener   *net.Listener
@@ -65,7 +69,7 @@ func (n *Node) listen(ctx context.Context, undo *cleanupStack) (*listeners, erro
 		if port.addr == "" { // only the API port is optional
 			continue
 		}
-		listener, err := n.opts.Listen("tcp", l.listenAddr(port.addr))
+		listener, err := n.opts.Listen("tcp", listenAddr(port.addr, l.hostAlias))
 		if err != nil {
 			return nil, fmt.Errorf("failed to listen on the %s port: %w; %s",
 				port.name, err, listenAdvice(port.name, port.addr, err, machine))
@@ -86,7 +90,7 @@ func (n *Node) listen(ctx context.Context, undo *cleanupStack) (*listeners, erro
 	n.addrs.Gossip = n.cfg.GossipAddr
 	if l.gossip == nil {
 		var err error
-		l.gossip, n.addrs.Gossip, err = membership.Listen(context.Background(), l.listenAddr(n.cfg.GossipAddr), n.log)
+		l.gossip, n.addrs.Gossip, err = membership.Listen(context.Background(), listenAddr(n.cfg.GossipAddr, l.hostAlias), n.log)
 		if err != nil {
 			return nil, fmt.Errorf("%w; %s", err, listenAdvice("gossip", n.cfg.GossipAddr, err, machine))
 		}

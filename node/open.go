@@ -24,15 +24,15 @@ const (
 
 // Start opens the data directory, binds the ports and starts the node. The node may still be
 // waiting for its cluster when Start returns; see Ready. ctx applies to startup only. Start fails
-// on an invalid configuration, an unusable directory (such as storage.ErrLocked) or an unavailable
-// port, and then releases everything that it acquired.
+// on an invalid configuration (such as ErrUnprotected), an unusable directory (such as
+// storage.ErrLocked) or an unavailable port, and then releases everything that it acquired.
 func Start(ctx context.Context, o Options) (*Node, error) {
 	if o.Config.APIAddr != "" && o.API == nil {
 		return nil, errors.New("api-addr: this program does not include the HTTP API (node.Options.API is nil)")
 	}
 	o.ensureDefaults()
 	undo := &cleanupStack{}
-	n, err := newNode(o, undo)
+	n, err := newNode(ctx, o, undo)
 	if err == nil {
 		err = n.open(ctx, undo)
 	}
@@ -44,8 +44,13 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 }
 
 // newNode validates the configuration and creates a Node without opening its storage or ports.
-func newNode(o Options, undo *cleanupStack) (*Node, error) {
+func newNode(ctx context.Context, o Options, undo *cleanupStack) (*Node, error) {
 	if err := o.Config.Validate(); err != nil {
+		return nil, err
+	}
+	// This check precedes every write, so that the previous release can still use a refused node's files.
+	hostAlias := findHostAlias(ctx, o.Config)
+	if err := checkExposure(o.Config, hostAlias); err != nil {
 		return nil, err
 	}
 	audit, err := telemetry.OpenAuditLog(o.Config, o.Logger)
@@ -63,7 +68,7 @@ func newNode(o Options, undo *cleanupStack) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{
-		audit: audit, recentLogs: lines, opts: o, cfg: o.Config, log: o.Logger,
+		audit: audit, recentLogs: lines, opts: o, cfg: o.Config, log: o.Logger, hostAlias: hostAlias,
 		memory:     o.Config.MemoryBudget(o.MemoryLimit),
 		done:       make(chan struct{}),
 		fatalErrCh: make(chan error, 1),
@@ -160,7 +165,7 @@ func (n *Node) openLocalComponents(ctx context.Context, undo *cleanupStack) (*li
 	if err := n.openRollbackDetector(startClockBound); err != nil {
 		return nil, err
 	}
-	n.exposurePolicy = security.NewExposurePolicy(n.cfg, n.metadataManager, n.addrs.Client, n.addrs.API)
+	n.exposurePolicy = security.NewExposurePolicy(n.cfg, n.addrs.Client, n.addrs.API, n.addrs.HTTP)
 	n.openPeers(listeners, undo)
 	n.openRangeStreamer()
 	n.openAntiEntropy()

@@ -29,6 +29,10 @@ var unauthenticatedMethods = []string{
 	pb.Cluster_Login_FullMethodName, // verifies a password
 }
 
+// monitoringMethods lists the methods that a private network may call on a node that does not require TLS,
+// even if that network may not read data.
+var monitoringMethods = []string{"GET /healthz", "GET /readyz", "GET /metrics"}
+
 // authenticateOrDeny authenticates the caller and records a denial on failure. It returns the user
 // whose permissions apply, or "" if the call needs no authentication.
 func (g *Gate) authenticateOrDeny(ctx context.Context, method string) (user string, err error) {
@@ -51,7 +55,7 @@ func (g *Gate) RequiresCredentials(ctx context.Context) bool {
 		return true
 	}
 	c := tlsconn.FromContext(ctx)
-	return c != nil && c.FromPublicAddr && g.opts.ExposurePolicy.RequiresTLS()
+	return c != nil && c.FromOtherMachine && g.opts.ExposurePolicy.RequiresTLS(c)
 }
 
 // InternalContext returns a context whose in-process calls skip authentication and authorization.
@@ -81,17 +85,30 @@ func (g *Gate) authenticate(ctx context.Context, method string) (user string, er
 		return "", nil
 	}
 	c := tlsconn.FromContext(ctx)
-	reason := "requires TLS; connect with the cluster's certificates (--cert-dir)"
-	if c != nil && c.UsesTLS {
-		if slices.Contains(unauthenticatedMethods, method) {
-			return "", nil
-		}
-		caller, err := g.checkCredentials(ctx, c)
-		return caller.User, err
-	} else if !g.opts.RequireAuth {
-		reason = "requires TLS for clients at public addresses, because otherwise anyone could read and modify the cluster's data; connect with a certificate, or start the node with --insecure on"
+	if !g.opts.RequireAuth && !c.FromPublicAddr && slices.Contains(monitoringMethods, method) {
+		return "", nil
 	}
-	return "", g.unauthenticatedError(reason)
+	if c == nil || !c.UsesTLS {
+		return "", g.plaintextError(c)
+	}
+	if slices.Contains(unauthenticatedMethods, method) {
+		return "", nil
+	}
+	caller, err := g.checkCredentials(ctx, c)
+	return caller.User, err
+}
+
+// plaintextError tells a caller that must authenticate, but does not use TLS, what to change.
+func (g *Gate) plaintextError(c *tlsconn.Conn) error {
+	if g.opts.RequireAuth {
+		return g.unauthenticatedError("requires TLS; connect with the cluster's certificates (--cert-dir)")
+	}
+	where, flag := "on other machines", "--insecure private"
+	if c.FromPublicAddr {
+		where, flag = "at public addresses", "--insecure on"
+	}
+	return g.unauthenticatedError("requires TLS for clients " + where + ", because otherwise anyone could read and " +
+		"modify the cluster's data; connect with a certificate, or start the node with " + flag)
 }
 
 func (g *Gate) unauthenticatedError(reason string) error {

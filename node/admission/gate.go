@@ -30,6 +30,7 @@ import (
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
+	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/quota"
 	"github.com/starling-db/starling/node/telemetry"
@@ -91,7 +92,7 @@ type Options struct {
 	Status         Status              // reports whether the node is ready to serve
 	Access         Access              // verifies credentials and permissions
 	Issuers        Issuers             // nil if the node accepts no tokens of other issuers
-	ExposurePolicy ExposurePolicy      // decides whether callers at public IP addresses must authenticate
+	ExposurePolicy ExposurePolicy      // decides whether callers on other machines must authenticate
 	Traffic        TrafficObserver     // paces background work
 	Load           *top.Recorder       // counts requests by bucket, user and key; may be nil
 	Siblings       SiblingRecorder     // may be nil
@@ -138,8 +139,8 @@ type Access interface {
 	AuthorizeLocally(user, method string, req any) error
 }
 
-// ExposurePolicy reports whether callers with public IP addresses must authenticate.
-type ExposurePolicy interface{ RequiresTLS() bool }
+// ExposurePolicy reports whether the caller on a connection from another machine must authenticate.
+type ExposurePolicy interface{ RequiresTLS(*tlsconn.Conn) bool }
 
 // New returns a Gate with the given options.
 func New(o Options) *Gate {

@@ -77,7 +77,7 @@ func TestEverySettingInEverySource(t *testing.T) {
 		"memtable-bytes":   "4MiB", "disk-reserve": "3MiB", "hint-bytes-per-target": "5MiB",
 		"hint-bytes": "6MiB", "hint-rate": "7MiB",
 		"repair-interval": "3m0s", "repair-rate": "9MiB", "repair-window": "22:00-06:00", "repair-max-slowdown": "2.5",
-		"peer-compression": "off", "auto-join": "on", "renew": "on", "wait-when-removed": "on", "transfer-rate": "11MiB",
+		"peer-compression": "on", "auto-join": "on", "renew": "on", "wait-when-removed": "on", "transfer-rate": "11MiB",
 		"transfer-min-rate": "10MiB",
 		"scrub-rate":        "1MiB", "scrub-interval": "5h0m0s", "lag-warn": "5m0s", "lag-alarm": "6m0s",
 		"archive": "s3://vault/c?endpoint=https://h3:9", "archive-key": "/key",
@@ -125,7 +125,8 @@ func TestEverySettingInEverySource(t *testing.T) {
 			t.Errorf("%s is %q, set to %q, default %q", pair[0], pair[1], texts[pair[0]], defaults[i][1])
 		}
 	}
-	if len(defaults) != len(texts) || len(defaults) != reflect.TypeFor[Config]().NumField() {
+	// The setting insecure has two fields.
+	if len(defaults) != len(texts) || len(defaults)+1 != reflect.TypeFor[Config]().NumField() {
 		t.Errorf("%d settings, %d tested, %d fields", len(defaults), len(texts), reflect.TypeFor[Config]().NumField())
 	}
 }

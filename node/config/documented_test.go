@@ -48,6 +48,7 @@ join:
   - 10.0.0.2:7402
   - 10.0.0.3:7402
 host: 10.0.0.1
+certs: /etc/starling/certs
 cache-bytes: 1GiB
 log-format: json
 ~~~
@@ -68,7 +69,7 @@ starling.yaml:7: unknown setting log_level: did you mean log-level?
 | ~cache-bytes: 1.048576e+06~ | A size without a unit is in bytes. Unquoted numbers follow YAML, so ~010~ is octal for 8. |
 | ~console: false~ | For a setting that can be ~off~, ~false~ and ~no~ mean ~off~, and ~true~ and ~yes~ mean ~on~. |
 | ~zone: 01~ | A node, zone or cluster name is read as written. Quote ~true~, ~false~ and ~null~. Also quote names such as ~01~ or ~no~ if Helm or another YAML tool reads them first. |
-| ~zone:~ or ~zone: null~ | The setting keeps its default. |
+| ~zone:~ or ~zone: null~ | The setting keeps its default, as it does with an empty variable. An empty ~data-key~ is an error in every source. |
 | ~join: [a, b]~ or ~join: a,b~ | A list. Commas also separate values inside a list entry. |
 | ~client-addr: "[::]:7400"~ | An address that starts with a bracket needs quotes. |
 | ~dir: $HOME/data~ | The path is literal: variables and tildes are not expanded. |

@@ -53,7 +53,8 @@ type sourceValue struct {
 
 // Load reads and validates the settings. In descending order of precedence, the sources are the
 // flags defined by AddFlags (flags may be nil), environ (in the form of os.Environ), the YAML file
-// at path (or at STARLING_CONFIG, if path is empty) and Default. An empty variable counts as unset.
+// at path (or at STARLING_CONFIG, if path is empty) and Default. An empty variable counts as unset,
+// except that an empty data-key is an error.
 //
 // The precedence is the same whether a source uses a setting's name or its alias. If one source
 // uses both, their values must be equal. The error lists every invalid setting and its source.
@@ -124,11 +125,12 @@ func (l settingSource) apply(c *Config, positions map[string]string) []error {
 		v := l.values[key]
 		text := v.text
 		var err error
-		if v.node != nil {
-			if isNull(v.node) {
-				continue
-			}
+		switch {
+		case v.node == nil:
+		case !isNull(v.node):
 			text, err = s.yamlValueToText(v.node)
+		case key != dataKeySetting:
+			continue
 		}
 		target := s.bind(c)
 		previous := target.get()
@@ -184,7 +186,7 @@ func envSource(environ []string) settingSource {
 	l := settingSource{values: make(map[string]sourceValue), formatKey: envName}
 	for _, pair := range environ {
 		name, v, _ := strings.Cut(pair, "=")
-		if strings.HasPrefix(name, EnvPrefix) && name != EnvPrefix && v != "" &&
+		if strings.HasPrefix(name, EnvPrefix) && name != EnvPrefix && (v != "" || name == envName(dataKeySetting)) &&
 			!slices.Contains(nonSettingEnvVars, name) && !kubeServiceEnvPattern.MatchString(pair) {
 			l.values[envKey(name)] = sourceValue{text: v}
 		}

@@ -171,6 +171,14 @@ func formatLevel(l slog.Level) string { return strings.ToLower(l.String()) }
 
 func parseText(text string) (string, error) { return text, nil }
 
+// dataKeySetting is the only setting for which an empty or null value is an error in every source. Such a
+// value usually comes from an unset variable, and the default would store the data in plaintext.
+const dataKeySetting = "data-key"
+
+func parseDataKey(text string) (string, error) {
+	return text, require(text != "", "must not be empty: name the key's file, or remove the setting to store plaintext")
+}
+
 func splitList(text string) []string {
 	var list []string
 	for part := range strings.SplitSeq(text, ",") {

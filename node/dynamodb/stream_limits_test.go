@@ -69,6 +69,7 @@ func (c *fakeTimeCluster) startNode(i int, configure func(int, *config.Config)) 
 	cfg.Name, cfg.Dir = fmt.Sprint("n", i+1), "/data"
 	cfg.ClientAddr, cfg.PeerAddr, cfg.GossipAddr = host+":7400", host+":7401", host+":7402"
 	cfg.HTTPAddr, cfg.APIAddr = host+":7403", host+":7404"
+	cfg.InsecurePrivate = true
 	cfg.Join, cfg.BootstrapExpect, cfg.Partitions = []string{hostOf(0) + ":7402"}, 3, 16
 	cfg.CacheBytes, cfg.MemTableBytes, cfg.ItemCacheBytes = 4<<20, 4<<20, 4<<20
 	if configure != nil {

@@ -16,29 +16,33 @@ import (
 
 // ExposurePolicy determines who can connect to a node without a certificate.
 type ExposurePolicy struct {
-	cfg             config.Config
-	metadataManager *metadata.Manager
-	dataAddrs       []string // the bound addresses of the client and API ports
+	cfg       config.Config
+	dataAddrs []string // the bound addresses of the ports that serve data to clients
 }
 
-// NewExposurePolicy returns the policy for a node whose client and API ports are bound to dataAddrs.
-func NewExposurePolicy(cfg config.Config, state *metadata.Manager, dataAddrs ...string) *ExposurePolicy {
-	return &ExposurePolicy{cfg: cfg, metadataManager: state, dataAddrs: dataAddrs}
+// NewExposurePolicy returns the policy for a node whose client, API and HTTP ports have the given bound
+// addresses.
+func NewExposurePolicy(cfg config.Config, clientAddr, apiAddr, httpAddr string) *ExposurePolicy {
+	e := &ExposurePolicy{cfg: cfg, dataAddrs: []string{clientAddr, apiAddr}}
+	if cfg.Console {
+		e.dataAddrs = append(e.dataAddrs, httpAddr)
+	}
+	return e
 }
 
-// RequiresTLS reports whether connections from public addresses must use TLS. It is false until the
-// node has bootstrapped or joined a cluster, so that the traffic for doing so is accepted.
-func (e *ExposurePolicy) RequiresTLS() bool {
-	return !e.cfg.Insecure && e.metadataManager.Snapshot().RequiresTLS
+// RequiresTLS reports whether c, a connection from another machine, must use TLS.
+func (e *ExposurePolicy) RequiresTLS(c *tlsconn.Conn) bool {
+	return !e.cfg.Insecure && (c.FromPublicAddr || !e.cfg.InsecurePrivate)
 }
 
 // DescribeOpenAccess describes who can read and write data without authentication. It returns
 // "" if no remote client can.
 func (e *ExposurePolicy) DescribeOpenAccess() string {
 	switch {
-	case e.cfg.PortTLS() == config.TLSRequire || !slices.ContainsFunc(e.dataAddrs, isRemotelyReachable):
+	case !e.cfg.AllowsRemotePlaintext() || e.cfg.PortTLS() == config.TLSRequire ||
+		!slices.ContainsFunc(e.dataAddrs, isRemotelyReachable):
 		return ""
-	case e.RequiresTLS():
+	case !e.cfg.Insecure:
 		return "anyone on a private network who can reach node " + e.cfg.Name
 	}
 	return "anyone who can reach node " + e.cfg.Name

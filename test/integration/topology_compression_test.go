@@ -46,6 +46,7 @@ func TestDocumentsAreCompressedBetweenDatacenters(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 2, SpareNodes: 1, Configure: func(i int, c *config.Config) {
 			c.Zone = []string{"eu/1", "us/1", "asia/1"}[i]
+			c.PeerCompression = true
 			c.RepairInterval = 0 // so that only hints deliver the missed writes
 		}})
 		const count = 400

@@ -89,6 +89,7 @@ func (c *Cluster) StartNode(t testing.TB, configure func(*node.Options)) {
 	cfg.Name, cfg.Zone, cfg.Cluster, cfg.Dir = name, "default", defaultName, "/data"
 	cfg.ClientAddr, cfg.PeerAddr, cfg.HTTPAddr = name+":7400", name+":7401", name+":7403"
 	cfg.GossipAddr = fmt.Sprintf("10.0.0.%d:7402", number)
+	cfg.InsecurePrivate = true
 	cfg.Join, cfg.Partitions = []string{"10.0.0.1:7402"}, 64
 	cfg.CacheBytes, cfg.MemTableBytes, cfg.ItemCacheBytes = 1<<20, 1<<20, 1<<20
 	o := node.Options{Config: cfg}

@@ -117,6 +117,7 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 		}
 		m.cfg.Name, m.cfg.Cluster, m.cfg.Dir = nodeName(i), "sim", dataDir
 		m.listenOnHost()
+		m.cfg.InsecurePrivate = true
 		m.cfg.Join = []string{hostIP(0) + ":7402", hostIP(1) + ":7402"}
 		m.cfg.BootstrapExpect = p.Nodes
 		m.cfg.Partitions = p.Partitions

@@ -154,6 +154,7 @@ func TestServerRefusesBadSettings(t *testing.T) {
 		{"server", "--partitions", "100"},
 		{"server", "--config", filepath.Join(t.TempDir(), "absent.yaml")},
 		{"server", "extra"},
+		{"server", "--name", "a", "--dir", t.TempDir(), "--client-addr", ":0"}, // systemd must not restart it
 	} {
 		if r := c.run(t, args...); r.code != cmdenv.ExitUsage || r.stderr == "" {
 			t.Errorf("%v: exit %d: %s", args, r.code, r.stderr)

@@ -53,6 +53,7 @@ var (
 		"replace the old cluster member": {
 			provokeDamagedIdentity, "replace the old cluster member with this node",
 		},
+		"other machines could read":                {provokeUnprotectedPort, "--insecure private"},
 		"no space left on":                         {provokeDiskFull, "free up space"},
 		"no network interface has a usable":        {provokeNoInterface, "set --client-advertise"},
 		"is not among this machine's addresses":    {provokeForeignAddr, "set --host or --peer-addr"},
@@ -226,7 +227,13 @@ func provokePortInUse(t *testing.T) string {
 // provokeForeignAddr tries to listen on an address that is reserved for documentation.
 func provokeForeignAddr(t *testing.T) string {
 	c := testConfig(t, "a")
-	c.PeerAddr = "203.0.113.1:0"
+	c.PeerAddr, c.Insecure = "203.0.113.1:0", true
+	return runDoctorNode(t, c)
+}
+
+func provokeUnprotectedPort(t *testing.T) string {
+	c := testConfig(t, "a")
+	c.ClientAddr = ":0"
 	return runDoctorNode(t, c)
 }
 

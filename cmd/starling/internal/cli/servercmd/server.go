@@ -37,7 +37,7 @@ func New(env *cmdenv.Env) *cobra.Command {
 bootstrap a cluster, give each initial node their number in --bootstrap-expect, and the same first
 --join address. To add a node later, start it with --join, then run starling cluster join.`,
 		Example: `  starling server --name a --dir /var/lib/starling --bootstrap-expect 1
-  starling server --name b --dir /var/lib/starling --host 10.0.0.2 --join 10.0.0.1:7402 --bootstrap-expect 3`,
+  starling server --name b --dir /var/lib/starling --certs b --host 10.0.0.2 --join 10.0.0.1 --bootstrap-expect 3`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, warnings, err := flags.Load(env)
@@ -177,7 +177,11 @@ func wrapStartupError(c config.Config, log *slog.Logger, err error) error {
 	if c.LogFormat == config.LogJSON {
 		log.Error("failed to start node", "error", err)
 	}
-	return fmt.Errorf("failed to start node %s: %w", c.Name, err)
+	err = fmt.Errorf("failed to start node %s: %w", c.Name, err)
+	if errors.Is(err, node.ErrUnprotected) { // systemd does not restart a node with an invalid setting
+		return &cmdenv.UsageError{Err: err}
+	}
+	return err
 }
 
 // closeGracePeriod is how long a node may take to stop beyond its drain timeout.
