@@ -137,9 +137,8 @@ func (b *bootstrapper) propose(ctx context.Context, members []Candidate) error {
 	return b.collectVotes(ctx)
 }
 
-// tlsRequiredClusterIDSuffix marks a cluster whose nodes require TLS on public addresses: the ID of such a
-// cluster ends with these bytes. Clusters created by older releases have fully random IDs and are
-// exempt from that requirement.
+// tlsRequiredClusterIDSuffix ends the ID of every new cluster. In a cluster without it, nodes of release
+// 0.8 accept plaintext from public addresses.
 const tlsRequiredClusterIDSuffix = "\x00grd"
 
 // newCluster builds the initial metadata of a cluster with the given members and a new ID.
