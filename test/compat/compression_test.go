@@ -27,7 +27,7 @@ func TestCompressionInMixedCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	remote, err := c.NewServer("n2", "--zone", "us/1", "--auto-join", "on")
+	remote, err := c.NewServer("n2", "--zone", "us/1", "--auto-join", "on", "--peer-compression", "on")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func TestCompressionInMixedCluster(t *testing.T) {
 		t.Errorf("compression saved %.0f bytes on connections to release 0.4", saved)
 	}
 	c.Terminate(proctest.WaitTimeout, 0)
-	c.Node(0).Binary = current
+	c.Node(0).Binary, c.Node(0).Args = current, append(c.Node(0).Args, "--peer-compression", "on")
 	c.Restart(0)
 	c.WaitReady()
 	replicateDocuments(t, c, g)

@@ -28,6 +28,9 @@ func checkSettings(t *testing.T, golden string) {
 	var environ []string
 	for line := range strings.Lines(golden) {
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
+		if name == "data-key" && value == "" { // an error since release 0.9
+			continue
+		}
 		fmt.Fprintf(&yaml, "%s: %q\n", name, value)
 		environ = append(environ, "STARLING_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_"))+"="+value)
 	}
