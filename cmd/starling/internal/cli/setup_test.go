@@ -297,6 +297,21 @@ func TestSetupLaterRuns(t *testing.T) {
 	}
 }
 
+func TestSetupFailsIfEditedSettingsLackEncryption(t *testing.T) {
+	d := newSetupDir(t)
+	d.want(0, threeMachines+" --archive none")
+	const edit = "log-level: debug\n"
+	d.must(os.WriteFile(d.path("db2/starling.yaml"), []byte(d.files()["db2/starling.yaml"]+edit), 0o644))
+	for range 2 {
+		d.want(cmdenv.ExitFailed, "--encrypt", "are missing from "+d.path("db2/starling.yaml"))
+	}
+	d.must(os.WriteFile(d.path("db2/starling.yaml"), []byte(d.files()["db2/starling.yaml.new"]+edit), 0o644))
+	d.want(0, "--encrypt")
+	if d.settings("db1").DataKey == "" || d.settings("db2").DataKey == "" {
+		t.Error("a machine has no data key")
+	}
+}
+
 func TestSetupRebuildsFromAdminDirectory(t *testing.T) {
 	d := newSetupDir(t)
 	d.want(0, threeMachines+" --archive $ARCHIVE --shared-archive --encrypt")

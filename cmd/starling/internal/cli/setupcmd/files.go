@@ -126,6 +126,12 @@ func withChecksum(body string) string {
 	return fmt.Sprintf("# starling setup updates this file until you edit it (checksum %x).\n%s", sum[:6], body)
 }
 
+// isWrittenFrom reports whether a file, which may have been edited since, was written from the settings in body.
+func isWrittenFrom(file []byte, body string) bool {
+	header, _, _ := strings.Cut(withChecksum(body), "\n")
+	return strings.Contains(string(file), header)
+}
+
 // writeText writes a file of settings, unless the operator has edited it. If the settings for an edited file have
 // changed, it writes them beside that file.
 func (d directory) writeText(path, body string) error {
@@ -134,10 +140,9 @@ func (d directory) writeText(path, body string) error {
 	if err != nil {
 		return err
 	}
-	wantHeader, _, _ := strings.Cut(want, "\n")
 	_, gotBody, _ := strings.Cut(string(got), "\n")
 	switch {
-	case strings.Contains(string(got), wantHeader): // it was written from the same settings
+	case isWrittenFrom(got, body):
 		return nil
 	case string(got) == withChecksum(gotBody):
 		return writeFile(path, []byte(want), publicMode)

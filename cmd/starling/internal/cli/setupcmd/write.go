@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -68,10 +69,36 @@ func (d directory) write(ctx context.Context, r request) (err error) {
 			return err
 		}
 	}
+	if old.Encrypt != p.Encrypt || old.Archive != p.Archive {
+		if err := d.checkSettingsAreApplied(p); err != nil {
+			return err
+		}
+	}
 	if err := d.savePlan(p); err != nil {
 		return err
 	}
 	d.printInstructions(old, p, r, certs.firstExpiry)
+	return nil
+}
+
+// checkSettingsAreApplied returns an error if a machine's settings were kept because the operator has edited them.
+// That machine would run without the encryption or the archive that the command was asked for.
+func (d directory) checkSettingsAreApplied(p plan) error {
+	var kept []string
+	for _, m := range p.Machines {
+		path := d.path(m.Name, settingsFile)
+		file, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		if !isWrittenFrom(file, p.textFiles(m)[settingsFile]) {
+			kept = append(kept, path)
+		}
+	}
+	if len(kept) > 0 {
+		return fmt.Errorf("the new settings for encryption or backups are missing from %s; merge each .new file, "+
+			"then repeat this command with the same flags", strings.Join(kept, ", "))
+	}
 	return nil
 }
 
