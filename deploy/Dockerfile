@@ -25,6 +25,7 @@ COPY --from=build /out/licenses /licenses
 COPY --from=build /out/starling /starling
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532
+# The ports listen on all interfaces, so the server needs STARLING_CERTS or STARLING_INSECURE.
 ENV STARLING_DIR=/data \
     STARLING_CLIENT_ADDR=:7400 \
     STARLING_PEER_ADDR=:7401 \

@@ -12,6 +12,7 @@
 x-node: &node
   environment:
     STARLING_CERTS: /certs
+    STARLING_INSECURE: "off"
     STARLING_CERT_DIR: /certs # for CLI commands run inside the containers
   volumes: ["certs:/certs:ro"]
   depends_on:

@@ -32,6 +32,8 @@ x-node: &node
 
 x-environment: &environment
   STARLING_CLUSTER: compose
+  # Lets the other containers and the host connect without TLS. Remove it for an image of release 0.8 or earlier.
+  STARLING_INSECURE: private
   # The five nodes bootstrap the cluster together. The first address is the bootstrap node.
   STARLING_JOIN: n1:7402,n2:7402,n3:7402,n4:7402,n5:7402
   STARLING_BOOTSTRAP_EXPECT: "5"

@@ -1,4 +1,5 @@
-# A three-node cluster for Kubernetes 1.28 or later. TLS is off, so use it only on a trusted network.
+# A three-node cluster for Kubernetes 1.28 or later. Its nodes do not start until you make the choice at
+# STARLING_INSECURE below.
 #
 #   kubectl create namespace starling
 #   kubectl apply -n starling -f deploy/kubernetes.yaml
@@ -122,6 +123,11 @@ spec:
               value: "on"
             - name: WAIT_FOR_OPERATOR # a node that no restart can help stays idle and unready
               value: "on"
+            # Choose one. To let every pod read and modify all data without authentication, change the value
+            # to "private". To require TLS, render the Helm chart instead of using this file:
+            #   helm template starling deploy/helm -n starling --set tls.enabled=true
+            - name: STARLING_INSECURE
+              value: "off"
           ports:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}

@@ -60,6 +60,10 @@ podLabels: {}
 # does. The pods need an fsGroup, from you or the platform, to use their volumes.
 podSecurityContext: {}
 
+# Who may read and modify all data without authentication: "private" (every pod or machine with a private IP
+# address) or "on" (anyone). The chart needs either this value or TLS, and both while you switch between them.
+insecure: ""
+
 tls:
   # Require mutual TLS, with certificates that the controller issues and renews. The CA is kept in the
   # Secret RELEASE-ca, which no pod mounts and which helm uninstall does not delete.

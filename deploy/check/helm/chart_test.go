@@ -24,7 +24,8 @@ import (
 
 const repoRoot = "../../.."
 
-// renderFiles renders the templates of a release named starling with the given YAML values.
+// renderFiles renders the templates of a release named starling with the given YAML values. The value
+// insecure defaults to private.
 func renderFiles(t *testing.T, values string) (map[string]string, error) {
 	t.Helper()
 	return renderFilesIn(t, nil, values)
@@ -33,7 +34,9 @@ func renderFiles(t *testing.T, values string) (map[string]string, error) {
 // renderFilesIn is like renderFiles, but the templates can look up objects in cluster unless it is nil.
 func renderFilesIn(t *testing.T, cluster engine.ClientProvider, values string) (map[string]string, error) {
 	t.Helper()
-	return renderChart(t, loadChart(t, repoRoot), cluster, values)
+	chart := loadChart(t, repoRoot)
+	chart.Values["insecure"] = "private"
+	return renderChart(t, chart, cluster, values)
 }
 
 // loadChart loads the chart of the source tree at root.
@@ -95,13 +98,17 @@ func decodeFiles(t *testing.T, files map[string]string) map[string]any {
 }
 
 // TestDefaultsMatchManifest checks that deploy/kubernetes.yaml equals the chart's default output,
-// except for the parts that only Helm needs.
+// except for the parts that only Helm needs, once its user has chosen insecure=private.
 func TestDefaultsMatchManifest(t *testing.T) {
 	text, err := os.ReadFile(repoRoot + "/deploy/kubernetes.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := kubernetes.Decode(text)
+	before, after, mustChoose := strings.Cut(string(text), `value: "off"`)
+	if !mustChoose {
+		t.Fatal("the manifest chooses a value of STARLING_INSECURE for its user")
+	}
+	want, err := kubernetes.Decode([]byte(before + "value: private" + after))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -53,6 +53,10 @@ func TestInvalidEncryptionValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"encryption: {enabled: true}":                                                          "enabled",
 		"encryption: {secret: /etc/data.key}":                                                  "/encryption/secret",
+		`settings: {data-key: ""}`:                                                             "must not be empty",
+		"extraEnv: [{name: STARLING_DATA_KEY}]":                                                "must not be empty",
+		"encrytion: {secret: a}":                                                               "does not use the value encrytion",
+		`backups: {archive: "s3://b"}`:                                                         "does not use the value backups",
 		"encryption: {previousSecret: a}":                                                      "requires encryption.secret",
 		"encryption: {secret: a, previousSecret: a}":                                           "must differ",
 		"{encryption: {secret: a}, backup: {secret: a}}":                                       "the archive's key",

@@ -158,7 +158,8 @@ func TestReusedValuesChangeNothing(t *testing.T) {
 	oldChart, newChart := loadChart(t, dir), loadChart(t, repoRoot)
 	newChart.Values = oldChart.Values
 	for _, values := range []string{
-		"", `{tls: {enabled: true}, api: {enabled: true}, selfHealing: {enabled: true}, backup: {archive: "s3://b", secret: s}}`,
+		`{insecure: private, settings: {insecure: "off"}}`,
+		`{tls: {enabled: true}, api: {enabled: true}, selfHealing: {enabled: true}, backup: {archive: "s3://b", secret: s}}`,
 	} {
 		got, want := comparableObjects(t, newChart, values), comparableObjects(t, oldChart, values)
 		if names := slices.Sorted(maps.Keys(got)); !slices.Equal(names, slices.Sorted(maps.Keys(want))) {

@@ -102,11 +102,11 @@ func TestTLSModeIsValidatedAgainstPods(t *testing.T) {
 	ns := newNamespace(t)
 	ns.mustRun(helmInstall)
 	minReady := ns.watchAvailability()
-	ns.mustRun("helm upgrade starling deploy/helm --set tls.secret=missing,settings.tls=accept")
+	ns.mustRun("helm upgrade starling deploy/helm --set tls.secret=missing,settings.tls=accept" + insecureFlag)
 	ns.await("the first pod has stopped", func() bool { return minReady() == 2 })
 	ns.mustFail(helmUpgrade+" --dry-run=server --set settings.tls=require", "from off to require")
 	ns.mustRun("kubectl set env statefulset/starling STARLING_TLS=require")
-	ns.mustRun("helm upgrade starling deploy/helm --wait --reset-values --server-side=false")
+	ns.mustRun("helm upgrade starling deploy/helm --wait --reset-values --server-side=false" + insecureFlag)
 	ns.requireNodes(3, newImage)
 	checkMinReady(t, minReady(), 2)
 }

@@ -11,7 +11,8 @@ import (
 
 const (
 	threeZonesFlag = " --set 'zones={a,b,c},replicas=1,founders=1'"
-	helmInstall    = "helm install starling deploy/helm --wait"
+	insecureFlag   = " --set insecure=private"
+	helmInstall    = "helm install starling deploy/helm --wait" + insecureFlag
 	helmUpgrade    = "helm upgrade starling deploy/helm --reuse-values --wait"
 	helmInstallOld = "helm install starling old/helm --wait --set image=" + oldImage
 	// brokenSetting makes the server exit at startup.
@@ -29,15 +30,16 @@ func checkMinReady(t *testing.T, got, want int) {
 // the image in turn. At most one node may be down at a time.
 func TestUpgradeWithZones(t *testing.T) {
 	ns := newNamespace(t)
-	ns.mustRun(helmInstallOld + threeZonesFlag)
+	ns.mustRun(helmInstallOld + threeZonesFlag + " --set settings.insecure=off") // the old image rejects "private"
 	finish, before, minReady := ns.startLoad(), ns.nodes(), ns.watchAvailability()
+	ns.mustFail(helmUpgrade+" --set controller.image="+newImage, "set insecure=private")
 	// Server-side apply cannot remove the rollingUpdate field, which the API server has defaulted.
-	ns.mustFail(helmUpgrade+" --set controller.image="+newImage, "only allowed for updateStrategy 'RollingUpdate'")
-	ns.mustRun(helmUpgrade + " --server-side=false --set controller.image=" + newImage)
+	ns.mustFail(helmUpgrade+insecureFlag+" --set controller.image="+newImage, "only allowed for updateStrategy 'RollingUpdate'")
+	ns.mustRun(helmUpgrade + insecureFlag + " --server-side=false --set controller.image=" + newImage)
 	if !maps.Equal(ns.nodes(), before) {
 		t.Error("a new chart with the same values restarted nodes")
 	}
-	ns.mustRun(helmUpgrade + " --set controller.image=,image=" + newImage)
+	ns.mustRun(helmUpgrade + " --set controller.image=,settings.insecure=private,image=" + newImage)
 	ns.requireNodes(3, newImage)
 	checkMinReady(t, minReady(), 2)
 	finish()
@@ -89,12 +91,12 @@ func TestAtomicRollback(t *testing.T) {
 // one that an earlier upgrade broke.
 func TestUpgradeFixesBrokenRelease(t *testing.T) {
 	ns := newNamespace(t)
-	ns.mustRun("helm install starling deploy/helm" + threeZonesFlag + brokenSetting)
+	ns.mustRun("helm install starling deploy/helm" + insecureFlag + threeZonesFlag + brokenSetting)
 	ns.await("the nodes crash", func() bool { return ns.podLogContains("starling-a-0", "lots") })
 	// With this revision the nodes run, but the probes do not reach them.
-	ns.mustRun("helm upgrade starling deploy/helm --set settings.http-addr=:8080" + threeZonesFlag)
+	ns.mustRun("helm upgrade starling deploy/helm --set settings.http-addr=:8080" + insecureFlag + threeZonesFlag)
 	ns.await("the nodes run", func() bool { return ns.podLogContains("starling-a-0", "msg=ready") })
-	ns.mustRun("helm upgrade starling deploy/helm --wait --reset-values" + threeZonesFlag)
+	ns.mustRun("helm upgrade starling deploy/helm --wait --reset-values" + insecureFlag + threeZonesFlag)
 	ns.requireNodes(3, newImage)
 
 	finish, minReady := ns.startLoad(), ns.watchAvailability()
@@ -113,7 +115,7 @@ func TestUpgradeWaitsForDownPod(t *testing.T) {
 	ns.mustRun(helmInstall)
 	finish, minReady := ns.startLoad(), ns.watchAvailability()
 	ns.blockPodStart("starling-0")
-	ns.mustRun("kubectl delete pod starling-0; helm upgrade starling deploy/helm --set settings.pprof=on")
+	ns.mustRun("kubectl delete pod starling-0; helm upgrade starling deploy/helm --set settings.pprof=on" + insecureFlag)
 	ns.await("the controller has replaced the down pod", func() bool {
 		return ns.podLogContains("starling-controller", "replacing pod starling-0")
 	})
@@ -128,7 +130,8 @@ func TestUpgradeWaitsForDownPod(t *testing.T) {
 // TestManifestWithoutHelm installs deploy/kubernetes.yaml, scales it and restarts it.
 func TestManifestWithoutHelm(t *testing.T) {
 	ns := newNamespace(t)
-	ns.mustRun("kubectl apply -f deploy/kubernetes.yaml; kubectl rollout status deployment/starling-controller")
+	ns.mustRun(`sed 's/value: "off"/value: private/' deploy/kubernetes.yaml | kubectl apply -f -
+		kubectl rollout status deployment/starling-controller`)
 	finish := ns.startLoad()
 	ns.mustRun("kubectl scale statefulset starling --replicas 4 && starling cluster scale starling=4")
 	ns.await("the new node is ready", func() bool { return len(ns.endpoints()) == 4 })

@@ -55,6 +55,7 @@ func TestPackagedNode(t *testing.T) {
 func TestSettingsFile(t *testing.T) {
 	text := regexp.MustCompile(`(?m)^#([a-z-]+:)`).ReplaceAllString(string(generateConfigFile()), "$1")
 	path := filepath.Join(t.TempDir(), "starling.yaml")
+	text = strings.Replace(text, "\ndata-key:\n", "\ndata-key: /key\n", 1) // it must not be empty
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +64,7 @@ func TestSettingsFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := config.Default()
-	want.Name, want.Dir = got.Name, "/var/lib/starling"
+	want.Name, want.Dir, want.DataKey = got.Name, "/var/lib/starling", "/key"
 	if !slices.Equal(got.Text(), want.Text()) {
 		t.Errorf("got\n%v\nwant\n%v", got.Text(), want.Text())
 	}

@@ -22,6 +22,10 @@
 - name: WAIT_FOR_OPERATOR # a node that no restart can help stays idle and unready
   value: "on"
 {{- end }}
+{{- with include "starling.insecure" .root }}
+- name: STARLING_INSECURE
+  value: {{ quote . }}
+{{- end }}
 {{- if and $region.name (not $values.zoneLabels) }}
 - name: STARLING_ZONE
   value: {{ print $region.name "/" (default "default" .zone) | quote }}

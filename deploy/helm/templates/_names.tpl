@@ -43,6 +43,11 @@
 {{- ternary (coalesce $settings.STARLING_CLIENT_TLS $settings.STARLING_TLS "require") "off" (ne (include "starling.nodeSecret" .) "") }}
 {{- end }}
 
+{{/* The value insecure as "private" or "on", or nothing if it is off. Helm parses on and off as booleans. */}}
+{{- define "starling.insecure" -}}
+{{- get (dict "private" "private" "on" "on" "true" "on") (toString .Values.insecure) }}
+{{- end }}
+
 {{/* The Secret with the admin user's certificate, or nothing if clients do not use TLS. */}}
 {{- define "starling.adminSecret" -}}
 {{- if ne (include "starling.clientTLS" .) "off" }}

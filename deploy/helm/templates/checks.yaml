@@ -62,6 +62,15 @@
 {{- fail "encryption.secret cannot be combined with data-key or previous-data-key in settings or extraEnv: remove them" }}
 {{- end }}
 {{- end }}
+{{- $emptyKey := and (hasKey $env "STARLING_DATA_KEY") (not $env.STARLING_DATA_KEY) }}
+{{- range .Values.extraEnv }}
+{{- if and (eq .name "STARLING_DATA_KEY") .valueFrom }}
+{{- $emptyKey = false }}
+{{- end }}
+{{- end }}
+{{- if $emptyKey }}
+{{- fail "data-key in settings or extraEnv must not be empty: set encryption.secret instead, or remove it to store plaintext" }}
+{{- end }}
 {{- $certs := include "starling.nodeSecret" . }}
 {{- $mode := $env.STARLING_TLS | default (ternary "off" "require" (empty (or $certs $env.STARLING_CERTS))) }}
 {{- $identity := default dict .Values.identity }}
@@ -85,6 +94,14 @@
 {{- if and (regexMatch `^\s*user\s` .) (ne $mode "require") }}
 {{- fail (printf "provision cannot run %q, because permissions and quotas require TLS: enable it, and remove settings.tls" .) }}
 {{- end }}
+{{- end }}
+{{- $insecure := include "starling.insecure" . }}
+{{- if and (not $insecure) (or (ne $mode "require") (ne ($env.STARLING_CLIENT_TLS | default $mode) "require")) }}
+{{- fail "the nodes would serve all data without authentication: require TLS with tls.enabled=true, or set insecure=private if you trust every pod; to keep a running release without TLS, or while you enable TLS on it, set insecure=private (see docs/operate/kubernetes.md)" }}
+{{- end }}
+{{- /* Images of release 0.8 and earlier reject "private", and mean the same by "off". */}}
+{{- if and $insecure (not (has ($env.STARLING_INSECURE | default "off") (list "off" $insecure))) }}
+{{- fail "insecure differs from the same setting in settings or extraEnv: remove it there" }}
 {{- end }}
 
 {{- /* The remaining checks compare the values with the running release. */}}
@@ -112,7 +129,7 @@
 {{- $incompatible := get (dict "off" "require" "require" "off") $mode }}
 {{- with get $ready $incompatible }}
 {{- if ge . (get $ready $mode) }}
-{{- fail (printf "changing TLS from %s to %s in one upgrade would split the running cluster: first complete an upgrade with TLS enabled and settings.tls=accept (see docs/operate/kubernetes.md)" $incompatible $mode) }}
+{{- fail (printf "changing TLS from %s to %s in one upgrade would split the running cluster: first complete an upgrade with TLS enabled, insecure=private and settings.tls=accept (see docs/operate/kubernetes.md)" $incompatible $mode) }}
 {{- end }}
 {{- end }}
 {{- if and $ready.off (ne $mode "off") }}
