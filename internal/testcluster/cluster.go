@@ -172,7 +172,7 @@ func (c *Cluster) addMember(i int) error {
 	m.cfg.ClientAddr, m.cfg.PeerAddr, m.cfg.HTTPAddr = m.clientAddr, m.peerAddr, m.httpAddr
 	m.cfg.Name = c.Name(i)
 	m.cfg.Cluster = "test"
-	m.cfg.InsecurePrivate = true // the in-memory network has private addresses
+	m.cfg.InsecurePrivate = true // the in-memory gossip network may have private addresses
 	if i < c.opts.Nodes {
 		m.cfg.BootstrapExpect = c.opts.Nodes
 	}

@@ -53,6 +53,7 @@ func newThinCluster(
 		Nodes: 3 + numInUS, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
 			cfg.Zone = fmt.Sprintf("%s/%d", []string{"eu", "us"}[min(i/3, 1)], i)
 			cfg.Partitions, cfg.RepairInterval = 16, repairInterval
+			cfg.PeerCompression = true // the bound on the overhead of small items assumes it
 			for _, configure := range also {
 				configure(i, cfg)
 			}
