@@ -162,21 +162,16 @@ func testPages(c *apiCaller) {
 	c.do("GET pages/items?page_token=AAAA", "").want(400, "reason=INVALID_PAGE_TOKEN")
 }
 
-var acceptPartial = []string{"Starling-Partial", "true"}
-
 func testBatches(c *apiCaller) {
 	const keys = `{"items":[{"partition_key":"b1"},{"partition_key_base64":"/w==","sort_key":"s"}]}`
 	const items = `{"items":[{"partition_key":"b1","value":"","ttl":"1h"},
 		{"partition_key_base64":"/w==","sort_key":"s","value_base64":"AA=="},
 		{"partition_key":"b3","value":"x","context":"AAAA"}]}`
-	results := []string{
-		"failed=1", "results.0.written.version_count=1", "results.2.error.reason=INVALID_CONTEXT",
-		"results.2.error.outcome=rejected",
+	for range 2 {
+		c.do("POST default/batch/put", items).want(200, "failed=1", "results.0.written.version_count=1",
+			"results.2.error.reason=INVALID_CONTEXT", "results.2.error.outcome=rejected")
 	}
-	c.do("POST default/batch/put", items).want(400, results...).want(400, "reason=INVALID_CONTEXT", "outcome=unknown")
-	c.do("POST default/batch/put", items, acceptPartial...).want(200, results...)
-	c.do("POST default/batch/put", items, "User-Agent", "starling-python").want(200, results...)
-	c.do("POST default/batch/put?siblings=keep", items, acceptPartial...).want(200, "results.0.written.version_count=2")
+	c.do("POST default/batch/put?siblings=keep", items).want(200, "results.0.written.version_count=2")
 	read := c.do("POST default/batch/get", keys).want(200, "results.1.item.versions.0.value_base64=AA==")
 	if read.field("results.0.item.versions.0.expires") == "" {
 		c.Error("the item's TTL was ignored")
@@ -389,7 +384,7 @@ func TestMemoryBounds(t *testing.T) {
 	c.do("GET default/items/b?timeout=1m", "").wantValue(large)
 
 	const keys = `{"items":[{"partition_key":"a"},{"partition_key":"b"},{"partition_key":"c"}]}`
-	c.do("POST default/batch/get?timeout=1m", keys).want(429, "outcome=", "failed=2", "results.2.error.reason=OVERLOADED")
+	c.do("POST default/batch/get?timeout=1m", keys).want(200, "failed=2", "results.2.error.reason=OVERLOADED")
 	c.do("GET default/items?timeout=1m", "").want(200, "items.2=")
 	_, read = c.sendRaw("GET default/items?timeout=1m", "\r\n")
 	read()

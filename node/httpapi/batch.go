@@ -42,10 +42,6 @@ type batchResultJSON struct {
 	Error   *problem         `json:"error,omitempty"`
 }
 
-func mayBeWritten(result batchResultJSON) bool {
-	return result.Error == nil || result.Error.Outcome == "unknown"
-}
-
 // decodeBatchItems decodes the items of a batch request and converts them with parse.
 func decodeBatchItems[J, T any](ctx context.Context, r *request, parse func(*J) (T, error)) ([]T, error) {
 	var body struct {
@@ -183,17 +179,12 @@ func (r *request) batchWriteResult(o client.PutOutcome) batchResultJSON {
 }
 
 // sendBatch sends the results of a batch. If all items were rejected with the same client error, such
-// as an unknown bucket, it returns that error instead. Other failures are an error that includes the
-// results, unless the caller accepts partial results.
+// as an unknown bucket, it returns that error instead.
 func (r *request) sendBatch(results []batchResultJSON) error {
 	first, failed, sameReason := results[0].Error, 0, true
-	var worst *problem
 	for _, result := range results {
 		if result.Error != nil {
 			failed++
-			if worst == nil || result.Error.Status > worst.Status {
-				worst = result.Error
-			}
 			r.node.CloseIfUnhealthy(r.w, result.Error.Status)
 			sameReason = sameReason && first != nil && result.Error.Reason == first.Reason
 		}
@@ -201,11 +192,6 @@ func (r *request) sendBatch(results []batchResultJSON) error {
 	if failed == len(results) && sameReason && first.Status < http.StatusInternalServerError {
 		first.RequestID = ""
 		return first
-	}
-	if failed > 0 && !r.acceptsPartial {
-		p := newProblem(worst.Status, worst.Reason, "%d of %d items failed (see results): %s", failed, len(results), worst.Detail)
-		p.Metadata, p.Failed, p.Results = worst.Metadata, failed, results
-		return p
 	}
 	return r.sendJSON(http.StatusOK, jsonObject{"failed": failed, "results": results})
 }

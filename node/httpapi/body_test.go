@@ -72,7 +72,7 @@ func testEmptyContextIsACondition(c *apiCaller) {
 	c.do("DELETE linear/items/deleted", "").want(200)
 	c.do("POST linear/batch/put", `{"items":[{"partition_key":"b","value":"new"},
 		{"partition_key":"a","value":"new","context":"none"},{"partition_key":"deleted","value":"new","context":"none"}]}`).
-		want(412, "failed=1", "results.1.error.status=412")
+		want(200, "failed=1", "results.1.error.status=412")
 	c.do("GET linear/items/a", "").wantValue("old")
 	c.do("GET linear/items/deleted", "").wantValue("new")
 	c.do("POST linear/batch/put?siblings=keep", `{"items":[{"partition_key":"a","value":"new"}]}`).want(200, "failed=0")

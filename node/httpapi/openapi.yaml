@@ -264,8 +264,7 @@ components:
       in: header
       schema: {type: boolean}
       description: >-
-        If true, the request can succeed with a partial result. A batch then returns 200 although items
-        failed, and a count or range delete returns its progress after half of the timeout.
+        If true, a count or range delete returns its progress after half of the timeout.
     session: &session
       name: Starling-Session
       in: header
@@ -443,16 +442,6 @@ components:
         request_id: *uuid
         metadata: {type: object, additionalProperties: *string}
         current: {$ref: "#/components/schemas/Version"}
-        failed: {type: integer, description: "For a batch, the number of items that failed."}
-        results: &batch_results
-          type: array
-          description: For a batch, one result per item, in order.
-          items:
-            type: object
-            properties:
-              item: {$ref: "#/components/schemas/Item"}
-              written: {$ref: "#/components/schemas/Written"}
-              error: {$ref: "#/components/schemas/Problem"}
 
   headers: &headers
     Starling-Context: {schema: *string, description: The causal context to send with the next write.}
@@ -498,7 +487,7 @@ components:
               items: {type: array, items: {$ref: "#/components/schemas/Item"}}
               next_page_token: *string
     Batch:
-      description: All items succeeded or, with Starling-Partial, some may have failed.
+      description: One result per item, in order. Items succeed or fail independently.
       content:
         application/json:
           schema:
@@ -506,7 +495,14 @@ components:
             required: [failed, results]
             properties:
               failed: {type: integer}
-              results: *batch_results
+              results:
+                type: array
+                items:
+                  type: object
+                  properties:
+                    item: {$ref: "#/components/schemas/Item"}
+                    written: {$ref: "#/components/schemas/Written"}
+                    error: {$ref: "#/components/schemas/Problem"}
     Bucket:
       description: The settings of the bucket.
       content: &bucket_content {application/json: {schema: {$ref: "#/components/schemas/Bucket"}}}
@@ -774,7 +770,7 @@ paths:
       operationId: batchGet
       summary: Read many items. Items that do not fit in the response fail with OVERLOADED.
       x-permissions: [read]
-      parameters: [*bucket, *r, *strict, *sloppy, *timeout, *partial]
+      parameters: [*bucket, *r, *strict, *sloppy, *timeout]
       requestBody: *keys_body
       responses: &batch {"200": {$ref: "#/components/responses/Batch"}, default: *problem}
 
@@ -783,7 +779,7 @@ paths:
       operationId: batchPut
       summary: Write many items.
       x-permissions: [write]
-      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *ttl, *keep_ttl, *siblings, *timeout, *attempt, *partial]
+      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *ttl, *keep_ttl, *siblings, *timeout, *attempt]
       requestBody:
         required: true
         content:
@@ -800,7 +796,7 @@ paths:
       operationId: batchDelete
       summary: Delete many items.
       x-permissions: [delete]
-      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *timeout, *attempt, *partial]
+      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *timeout, *attempt]
       requestBody:
         required: true
         content:

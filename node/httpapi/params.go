@@ -62,7 +62,7 @@ type params struct {
 	hasQuorumMode  bool             // strict or sloppy is true
 	keysOnly       bool
 	withUsage      bool
-	acceptsPartial bool   // a batch, count or range delete may succeed with a partial result
+	acceptsPartial bool   // a count or range delete may succeed with a partial result
 	all            bool   // a range delete covers the whole partition key
 	wait           bool   // a read waits for the item to change
 	delta          int64  // the amount to add to a counter or number
@@ -74,9 +74,6 @@ type params struct {
 // parseParams fills r.params.
 func (r *request) parseParams(segments []string) (err error) {
 	r.timeout, r.page.Limit, r.delta = r.node.Config.RequestTimeout, defaultPageItems, 1
-	// The libraries of releases 0.6 to 0.8 handle partial results, but predate Starling-Partial.
-	agent := r.http.UserAgent()
-	r.acceptsPartial = agent == "starling-python" || agent == "starling-javascript"
 	if r.http.ContentLength != 0 && !slices.Contains(r.route.allowedParams, "body") && !r.hasEmptyChunkedBody() {
 		return invalidf("%s does not accept a request body", r.route.pattern)
 	}

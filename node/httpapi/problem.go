@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"slices"
 	"strconv"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -50,9 +49,6 @@ type problem struct {
 	Metadata  map[string]string `json:"metadata,omitempty"`
 	// Current is the item's version when a write condition was not met.
 	Current *versionJSON `json:"current,omitempty"`
-	// Failed and Results describe the items of a batch that has failed.
-	Failed  int               `json:"failed,omitempty"`
-	Results []batchResultJSON `json:"results,omitempty"`
 }
 
 func (p *problem) Error() string { return p.Detail }
@@ -148,7 +144,7 @@ func (r *request) problemFor(err error) *problem {
 	p := toProblem(err)
 	switch {
 	case r.route == nil || r.route.kind != writeRoute:
-	case p.Reason == reasonOutcomeUnknown || p.Reason == reasonInternal || slices.ContainsFunc(p.Results, mayBeWritten):
+	case p.Reason == reasonOutcomeUnknown || p.Reason == reasonInternal:
 		p.Outcome = "unknown"
 	default:
 		p.Outcome = "rejected"

@@ -10,6 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 )
 
+var acceptPartial = []string{"Starling-Partial", "true"}
+
 func testRanges(c *apiCaller) {
 	c.do("PUT teams", `{"conflict":"merge"}`).want(201)
 	for _, field := range strings.Fields("a ab abc ac b") {

@@ -88,7 +88,7 @@ func TestRetryOfFirstAttemptMayUseNewID(t *testing.T) {
 			c.attemptWrite(op, "default", "k", old, "first").want(409, "reason=REQUEST_TOO_OLD", "outcome=rejected")
 		}
 		c.attemptWrite("PUT", "default", "k", old, "retry").want(504, "outcome=unknown", "metadata.too_old=true")
-		c.attemptWrite("batch/delete", "default", "k", old, "retry").want(504, "results.0.error.outcome=unknown")
+		c.attemptWrite("batch/delete", "default", "k", old, "retry").want(200, "results.0.error.outcome=unknown")
 		c.do("POST default/batch/delete", `{"items":[{"partition_key":"k"}]}`, "Starling-Attempt", "retry").want(400)
 
 		// The node must not replace an evicted ID itself, because the caller would retry with the old one.

@@ -48,7 +48,6 @@ const (
 	itemWriteParams = keyParams + writeParams + conditionParams + " r explain Starling-Session Idempotency-Key Starling-Attempt "
 
 	selectionParams   = " prefix from to page_token encoding Starling-Partial "
-	batchParams       = " Starling-Partial body "
 	rangeDeleteParams = selectionParams + writeParams + " r all "
 
 	entryReadParams    = readParams + " encoding explain Starling-Session "
@@ -83,11 +82,9 @@ var routes = []*route{
 	newRoute("GET", bucketPath+"/indexes/{index}/items", readRoute, (*request).queryIndex,
 		"equal prefix from after to before keys_only reverse limit page_token r timeout"),
 
-	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+batchParams),
-	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut,
-		writeParams+ttlParams+batchParams+"r siblings Starling-Attempt"),
-	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete,
-		writeParams+batchParams+"r Starling-Attempt"),
+	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+"body"),
+	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+ttlParams+"r siblings Starling-Attempt body"),
+	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+"r Starling-Attempt body"),
 
 	newRoute("GET", bucketPath+"/counters/{key}", readRoute, requireCounterBucket((*request).getCounter),
 		entryReadParams+"sort int64"),

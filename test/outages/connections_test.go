@@ -90,10 +90,9 @@ func TestCutOffNodeClosesConnections(t *testing.T) {
 		f.Isolate(0)
 		f.awaitHealthCheck(http.StatusServiceUnavailable)
 		f.wantClosed(true, stepsThatNeedAMajority()...)
-		f.wantClosed(true,
-			do("POST /batch/get", "linear "+webItem, serverError),
-			do("POST /batch/delete", "linear "+webItem, serverError),
-			// This response has status 200.
+		f.wantClosed(true, // these responses have status 200
+			do("POST /batch/get", "linear "+webItem, `"status":503`),
+			do("POST /batch/delete", "linear "+webItem, `"status":50[34]`),
 			do("BatchExecuteStatement", `"Statements":[{"Statement":"invalid"},`+selectItem+`]`, `ValidationError.*ThrottlingError`),
 		)
 		f.wantClosed(false,
@@ -126,7 +125,7 @@ func TestHealthyNodeKeepsConnections(t *testing.T) {
 		f.run(await("Cluster.Status", ``, `LIVENESS_DEAD`))
 		f.wantClosed(false,
 			do("GET /items/{key}", "web?r=all&strict=true", serverError),
-			do("POST /batch/get", "web?r=all&strict=true "+webItem, serverError),
+			do("POST /batch/get", "web?r=all&strict=true "+webItem, `"status":503`),
 		)
 	})
 }

@@ -79,7 +79,7 @@ class Chunk {
     const entries = this.#entries.filter(isDue);
     const tickets = entries.map(({ outcome }) => outcome.begin());
     /** @type {Record<string, string>} */
-    const headers = { 'starling-partial': 'true' };
+    const headers = {};
     if (kind === 'flagged') {
       for (const { outcome } of entries) outcome.requestId ??= this.#clock.newId();
       headers['starling-attempt'] = tickets.some(({ isRetry }) => isRetry) ? 'retry' : 'first';

@@ -33,7 +33,6 @@ class _BatchCall(Call):
     def __init__(self, bucket: Items[Any, Any], action: str, params: Fields, entries: list[Entry]) -> None:
         super().__init__(READ if action == "get" else WRITE, "POST", f"{bucket._path}/batch/{action}", params,
                          operation="batch_" + action, bucket=bucket.name, slow=True)
-        self.headers["Starling-Partial"] = "true"
         self._pending = entries
         self._item_failure: Failure | None = None
 
