@@ -67,7 +67,7 @@ const slowDiskThreshold = 5 * time.Second
 // monitoring. Only the real file system is wrapped, because test file systems can stall under a
 // fake clock.
 func withSlowDiskLogging(fs vfs.FS, h *health) (vfs.FS, io.Closer) {
-	if fs != vfs.Default {
+	if _, isPrivate := fs.(privateFS); !isPrivate && fs != vfs.Default {
 		return fs, nil
 	}
 	return vfs.WithDiskHealthChecks(yielding(fs), slowDiskThreshold, nil, func(i vfs.DiskSlowInfo) {
