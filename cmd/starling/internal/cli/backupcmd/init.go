@@ -95,7 +95,7 @@ func InitArchive(ctx context.Context, address, keyFile string, access store.Opti
 	}
 	if dir, ok := strings.CutPrefix(objectStore.Location, "file://"); ok {
 		setup.Location = filepath.FromSlash(dir)
-		switch err := os.Mkdir(setup.Location, 0o755); {
+		switch err := os.Mkdir(setup.Location, 0o750); {
 		case errors.Is(err, fs.ErrNotExist):
 			return setup, fmt.Errorf("%s does not exist: check that the path is correct and that the volume is mounted",
 				filepath.Dir(setup.Location))
