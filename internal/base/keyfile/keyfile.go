@@ -69,7 +69,7 @@ func (k Kind) Parse(text []byte) (key Key, _ error) {
 
 // Read returns the key in a file.
 func (k Kind) Read(path string) (Key, error) {
-	text, err := os.ReadFile(path)
+	text, err := ReadFile(path)
 	if err != nil {
 		return Key{}, err
 	}

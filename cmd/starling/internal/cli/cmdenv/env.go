@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/starling-db/starling/internal/base/keyfile"
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
@@ -128,6 +129,11 @@ func (env *Env) AddGlobalFlags(flags *pflag.FlagSet) {
 		"directory of TLS certificates for connecting to the cluster (env STARLING_CERT_DIR)")
 	flags.StringVar(&env.TokenFile, "token-file", env.Getenv("STARLING_TOKEN_FILE"),
 		"file with an access token to use instead of a certificate (env STARLING_TOKEN_FILE)")
+	for _, name := range []string{"cert-dir", "token-file"} {
+		if f := flags.Lookup(name); keyfile.LooksLikeSecret(f.DefValue) {
+			f.DefValue = "" // the help shows it
+		}
+	}
 	flags.DurationVar(&env.Timeout, "timeout", 0, "timeout for each request, such as 500ms (default 10s)")
 	flags.VarP(&env.Output, "output", "o", "output format: table, json or raw")
 }

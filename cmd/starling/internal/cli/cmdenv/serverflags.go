@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/starling-db/starling/internal/base/keyfile"
 	"github.com/starling-db/starling/node/config"
 )
 
@@ -66,12 +67,11 @@ func (v *recordedValue) Set(text string) error {
 	return err
 }
 
-// secretPattern matches a URL with a password or with a query that is not known to be harmless, and a key that was
-// given in place of its file.
-var secretPattern = regexp.MustCompile(`@|%40|^https?:.*\?|starling-\w+-key-\d+-`)
+// secretPattern matches a URL with a password or with a query that is not known to be harmless.
+var secretPattern = regexp.MustCompile(`@|%40|^https?:.*\?`)
 
 func quoteUnlessSecret(value string) string {
-	if secretPattern.MatchString(value) {
+	if secretPattern.MatchString(value) || keyfile.LooksLikeSecret(value) {
 		return "a value that may contain a secret"
 	}
 	return fmt.Sprintf("%q", value)
