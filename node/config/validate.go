@@ -31,6 +31,9 @@ const (
 // Validate checks each setting and their combinations. The error lists every problem by key. Load
 // calls Validate.
 func (c Config) Validate() error {
+	if err := c.checkSecretPaths(); err != nil {
+		return err // the other checks may quote the value
+	}
 	return errors.Join(c.checkNames(), c.checkAddresses(), c.checkTraceEndpoint(), c.checkBootstrap(),
 		c.checkAPI(), c.checkLimits(), c.checkDurations())
 }
