@@ -10,12 +10,13 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/starling-db/starling/internal/base/keyfile"
 )
 
 // This file implements the role-based credential sources. minio-go's IAM provider is not used: it
@@ -238,7 +239,7 @@ func (s *instanceSource) load(ctx context.Context) (credentials.Value, error) {
 // readToken reads an authentication token from a file. The container platform replaces the token
 // periodically, so the file is read for every request.
 func readToken(file string) (string, error) {
-	token, err := os.ReadFile(file)
+	token, err := keyfile.ReadFile(file)
 	return strings.TrimSpace(string(token)), err
 }
 
