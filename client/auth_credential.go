@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/starling-db/starling/internal/base/keyfile"
 	"github.com/starling-db/starling/internal/security/secret"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -51,7 +51,7 @@ func WithToken(token func(context.Context) (string, error)) Option {
 // unreadable, the Client keeps its last token.
 func WithTokenFile(path string) Option {
 	read := func() (string, error) {
-		content, err := os.ReadFile(path)
+		content, err := keyfile.ReadFile(path)
 		text := strings.TrimSpace(string(content))
 		if err == nil && text == "" {
 			err = fmt.Errorf("%s is empty", path)

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/keyfile"
 	"github.com/starling-db/starling/internal/security/identity"
 )
 
@@ -31,6 +32,9 @@ const (
 // are reloaded for each new connection, so you can rotate them without a restart. If a reload
 // fails, the previous certificates remain in use.
 func LoadTLS(dir string) (*tls.Config, error) {
+	if err := keyfile.CheckPath(dir); err != nil {
+		return nil, fmt.Errorf("failed to load certificates: %w", err)
+	}
 	first, err := readTLS(dir)
 	if err != nil {
 		return nil, fmt.Errorf("failed to load certificates from %s: %w", dir, err)
