@@ -80,6 +80,9 @@ func testTables(c apiCaller) {
 	c.do("PutItem", `%s,"Item":{"k":{"S":"c"},"n":{"S":"x"}}`, t).wantError(validationError)
 	c.do("UpdateItem", `%s,%s,"UpdateExpression":"SET m = n"`, t, keyB).wantOK()
 	c.onNode(2).do("DeleteTable", "%s", t).wantError(validationError)
+	if err := c.cluster.Client().DropBucket(c.Context(), "a-table"); err == nil || !strings.Contains(err.Error(), "deletion protection") {
+		c.Errorf("the native drop of a protected table returned %v", err)
+	}
 	c.do("UpdateTable",
 		`%s,"DeletionProtectionEnabled":false,"GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"byN"}}]`, t).
 		wantOK()
