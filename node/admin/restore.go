@@ -108,13 +108,16 @@ func (s *backupHandler) largestPartitionShare(ctx context.Context, p *restore.Pl
 }
 
 // checkTableDestination returns a *restore.DestinationOccupiedError if a restore into target would bypass
-// its stream, or turn a table into an ordinary bucket.
+// its stream, turn a table into an ordinary bucket, or remove its deletion protection.
 func checkTableDestination(target *metadata.Bucket, archived *pb.Bucket) error {
 	switch {
 	case target.HasStream:
 		return &restore.DestinationOccupiedError{Bucket: target.Name, Reason: "is a DynamoDB table with a stream"}
 	case target.IsTable && !metadata.IsTableSchema(string(archived.GetSchema())):
 		return &restore.DestinationOccupiedError{Bucket: target.Name, Reason: "is a DynamoDB table, unlike the archived bucket"}
+	case metadata.ProtectsFromDeletion(target.Schema, target.Name) &&
+		!metadata.ProtectsFromDeletion(string(archived.GetSchema()), target.Name):
+		return &restore.DestinationOccupiedError{Bucket: target.Name, Reason: "has deletion protection, which the restore would remove"}
 	}
 	return nil
 }
