@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 
@@ -47,20 +48,25 @@ func (s *securityHandler) ChangeRights(
 		return req.GetRevoke() && !s.access.Manager().HasPrincipal(g.GetTo())
 	})
 	err := s.access.ChangePermissions(ctx, req.GetGrants(), req.GetRevoke())
-	switch {
-	case err == nil && unknown >= 0 && !s.view.ReachesMajority():
-		return nil, &rpcerr.Fault{
-			Code: codes.Unavailable, Reason: pb.Reason_REASON_OUTCOME_UNKNOWN,
-			Message: "this node does not know the user or role " + rpcerr.QuoteTruncated(req.GetGrants()[unknown].GetTo()) +
-				", and cannot reach a majority of the members; the revocation was recorded anyway",
+	if err == nil && req.GetRevoke() {
+		err = s.confirmRevocation(ctx)
+		if err == nil && s.keepsGrants(req.GetGrants()) {
+			// The confirmation has brought grants that this node did not know when it revoked them all.
+			unknown = -1
+			if err = s.access.ChangePermissions(ctx, req.GetGrants(), true); err == nil {
+				err = s.confirmRevocation(ctx)
+			}
 		}
+		if unconfirmed, ok := errors.AsType[*rpcerr.Fault](err); ok {
+			return nil, unconfirmed
+		}
+	}
+	switch {
 	case err == nil && unknown >= 0:
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"unknown user or role %s: it has no password and has never been granted a permission; "+
 				"the revocation was recorded anyway",
 			rpcerr.QuoteTruncated(req.GetGrants()[unknown].GetTo()))
-	case err == nil && req.GetRevoke():
-		return &pb.ChangeRightsResponse{MissedNodes: s.access.AwaitPeers(ctx)}, nil
 	case err == nil:
 		return &pb.ChangeRightsResponse{}, nil
 	case errors.Is(err, auth.ErrInvalidGrant), errors.Is(err, auth.ErrDocumentTooLarge):
@@ -69,14 +75,44 @@ func (s *securityHandler) ChangeRights(
 	return nil, rpcerr.FromBucketError(err)
 }
 
+// keepsGrants reports whether a user or role still has a grant, although revoked asks to take all of them.
+func (s *securityHandler) keepsGrants(revoked []*pb.Grant) bool {
+	grantees := make(map[string]bool)
+	for _, g := range revoked {
+		if g.GetRight() == pb.Right_RIGHT_UNSPECIFIED && g.GetRole() == "" {
+			grantees[g.GetTo()] = true
+		}
+	}
+	return len(grantees) > 0 &&
+		slices.ContainsFunc(s.access.Manager().ListGrants(), func(g *pb.Grant) bool { return grantees[g.GetTo()] })
+}
+
+// confirmRevocation ends every call that takes access away. Unless all nodes confirm the change, its outcome is unknown,
+// because a node that is cut off keeps allowing the access.
+func (s *securityHandler) confirmRevocation(ctx context.Context) error {
+	missed := s.access.AwaitPeers(ctx)
+	if len(missed) == 0 {
+		return nil
+	}
+	return &rpcerr.Fault{
+		Code: codes.Unavailable, Reason: pb.Reason_REASON_OUTCOME_UNKNOWN,
+		Message: "the change is recorded, but " + strings.Join(missed, ", ") + " did not confirm it; " +
+			"a node that is cut off allows the former access until it reconnects",
+		Metadata: map[string]string{"missed-nodes": strings.Join(missed, ",")},
+	}
+}
+
 // ChangeKeys rotates the secret key that all nodes share to encrypt gossip and to sign bearer
 // tokens and causal contexts.
-func (s *securityHandler) ChangeKeys(context.Context, *pb.ChangeKeysRequest) (*pb.ChangeKeysResponse, error) {
+func (s *securityHandler) ChangeKeys(ctx context.Context, _ *pb.ChangeKeysRequest) (*pb.ChangeKeysResponse, error) {
 	activeAt, oldRejectedAt, err := s.keys.RotateKeys()
 	if errors.Is(err, auth.ErrRotationInProgress) {
 		return nil, &rpcerr.Fault{
 			Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_RING_CHANGE, Message: err.Error(),
 		}
+	}
+	if err == nil {
+		err = s.confirmRevocation(ctx) // a node without the new key accepts the old tokens
 	}
 	if err != nil {
 		return nil, err

@@ -127,8 +127,7 @@ If you are authenticated with a login or a token, the command first asks for you
 				}
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
-				return c.ChangePassword(cmd.Context(), args[0], current.Reveal(), password.Reveal(),
-					env.WarnOfMissedNodes("accepts the old password and tokens"))
+				return c.ChangePassword(cmd.Context(), args[0], current.Reveal(), password.Reveal())
 			})
 		},
 	}
@@ -215,7 +214,7 @@ nodes run release 0.3 or later, and afterward releases 0.1 and 0.2 can no longer
 					return err
 				}
 			}
-			id, err := c.RevokeToken(ctx, token.Reveal(), env.WarnOfMissedNodes("accepts the token"))
+			id, err := c.RevokeToken(ctx, token.Reveal())
 			if err != nil {
 				return err
 			}

@@ -110,7 +110,8 @@ func userRevokeCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Revoke permissions or roles from a user or role. Without PERMISSION, the command revokes all of the
 user's permissions, roles and tokens, and removes the user's password. Revocation takes effect on
 the connected node immediately and on the other nodes within seconds. It does not require a majority
-of the nodes to be available. The command names the nodes that it has missed.
+of the nodes to be available. If a node does not confirm it, the command names the node and exits
+with 8; the revocation reaches that node when it reconnects.
 
 The command fails if NAME is unknown, or if NAME still has part of a revoked permission through
 a role or another grant.`,
@@ -125,7 +126,7 @@ a role or another grant.`,
 			if len(grants) == 0 {
 				grants = []client.Grant{{To: args[0]}}
 			}
-			if err := c.RevokeRights(ctx, grants, env.WarnOfMissedNodes("keeps the old permissions")); err != nil {
+			if err := c.RevokeRights(ctx, grants); err != nil {
 				return err
 			}
 			remaining, err := c.ListRights(ctx)
