@@ -1,12 +1,23 @@
 package client
 
+import (
+	"errors"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+)
+
+// missedNodesKey is the key in Error.Metadata of the nodes that have not confirmed a revocation, separated by commas.
+const missedNodesKey = "missed-nodes"
+
 // OnMissedNodes sets a callback that receives the sorted names of the nodes that have not confirmed a
-// successful change. A node that is cut off acts on the old state until it reconnects.
+// change. A node that is cut off acts on the old state until it reconnects.
 // The callback runs before the call returns. It does not run if all nodes have confirmed the change, or if
 // the responding node runs release 0.6 or earlier.
 //
-// The option applies to [Client.AlterBucket] (except for a change of the schema), [Client.DropBucket],
-// [Client.RevokeRights], [Client.RevokeToken], [Client.SetPassword] and [Client.ChangePassword].
+// [Client.AlterBucket] (except for a change of the schema) and [Client.DropBucket] call it and succeed.
+// [Client.RevokeRights], [Client.RevokeToken], [Client.SetPassword] and [Client.ChangePassword] call it and
+// return [ErrOutcomeUnknown].
 func OnMissedNodes(report func(names []string)) CallOption {
 	return func(o *callOptions) { o.onMissedNodes = report }
 }
@@ -23,4 +34,20 @@ func reportMissedNodes(opts []CallOption, names []string) {
 	if report := newCallOptions(opts).onMissedNodes; report != nil && len(names) > 0 {
 		report(names)
 	}
+}
+
+// revocationResult returns the error of a call that takes access away, and implements OnMissedNodes for it. missed is
+// from the reply of a node of release 0.8, which reports success although nodes have missed the change.
+func revocationResult(op callSpec, opts []CallOption, missed []string, err error) error {
+	if len(missed) > 0 {
+		err = &Error{
+			Op: op.opName, Reason: reasonOutcomeUnknown, Code: codes.Unavailable,
+			Message:  "the change is recorded, but " + strings.Join(missed, ", ") + " did not confirm it",
+			Metadata: map[string]string{missedNodesKey: strings.Join(missed, ",")}, sentinels: sentinelsByReason[reasonOutcomeUnknown],
+		}
+	}
+	if e, ok := errors.AsType[*Error](err); ok && e.Metadata[missedNodesKey] != "" {
+		reportMissedNodes(opts, strings.Split(e.Metadata[missedNodesKey], ","))
+	}
+	return err
 }

@@ -101,6 +101,9 @@ func (c *Client) GrantRights(ctx context.Context, grants []Grant, opts ...CallOp
 // RevokeRights revokes permissions. A [Grant] with neither Right nor Role set revokes everything
 // that its grantee has.
 //
+// If a node does not confirm the revocation, the error matches [ErrOutcomeUnknown] and names the node.
+// The revocation is recorded nevertheless, and reaches the node when it reconnects.
+//
 // A revocation made on one side of a network partition remains in effect after the partition heals.
 // To undo it, grant the permission again through a node that has seen the revocation.
 //
@@ -112,15 +115,15 @@ func (c *Client) RevokeRights(ctx context.Context, grants []Grant, opts ...CallO
 func changePermissions(
 	ctx context.Context, c *Client, op string, grants []Grant, revoke bool, opts []CallOption, extra ...optionSet,
 ) error {
-	reply, err := invokeCluster(ctx, c, newAdminCall(op, kindIdempotentWrite, opts, extra...), pb.ClusterClient.ChangeRights,
+	call := newAdminCall(op, kindIdempotentWrite, opts, extra...)
+	reply, err := invokeCluster(ctx, c, call, pb.ClusterClient.ChangeRights,
 		&pb.ChangeRightsRequest{
 			Revoke: revoke,
 			Grants: mapSlice(grants, func(g Grant) *pb.Grant {
 				return &pb.Grant{To: g.To, Right: pb.Right(g.Right), Role: g.Role, Bucket: g.Bucket, Prefix: g.Prefix}
 			}),
 		})
-	reportMissedNodes(opts, reply.GetMissedNodes())
-	return err
+	return revocationResult(call, opts, reply.GetMissedNodes(), err)
 }
 
 // KeysChange describes the schedule for rotating the cluster's shared secret key; see
@@ -133,7 +136,7 @@ type KeysChange struct {
 
 // ChangeKeys rotates the cluster's shared secret, which protects gossip, bearer tokens and causal
 // contexts. No restart is needed. Tokens and contexts issued with the old key remain valid for one
-// more hour.
+// more hour. If a node does not confirm the new key, the error matches [ErrOutcomeUnknown].
 //
 // Supported options: [Timeout].
 func (c *Client) ChangeKeys(ctx context.Context, opts ...CallOption) (KeysChange, error) {
