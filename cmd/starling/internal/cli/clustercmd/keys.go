@@ -17,9 +17,9 @@ func clusterRotateKeysCommand(env *cmdenv.Env) *cobra.Command {
 use TLS (--certs) have these keys. If a machine or disk is stolen, remove its node, replace the CA,
 and then run this command.
 
-Rotation does not require restarts, and a node that is down receives the keys when it recovers. All
-existing access tokens expire within six minutes of the rotation, so users must log in again and
-programs need new tokens.`,
+Rotation does not require restarts. All existing access tokens expire within six minutes of the
+rotation, so users must log in again and programs need new tokens. If a node does not confirm the
+new keys, the command exits with 8; that node receives them when it reconnects.`,
 		Example: `  starling cluster rotate-keys`,
 		Args:    cobra.NoArgs,
 		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).ChangeKeys,
