@@ -116,7 +116,7 @@ func (n *Node) openTopology() {
 		EpochConsensus: n.epochConsensus, RangeStreamer: n.rangeStreamer, Archive: n.backup.Archiver,
 		Rebuilder: n.rebuilder, HintStats: n.hintReplayer.Stats, ArchiveStats: n.backup.Monitor.Stats,
 		DisableAutomation: n.opts.ManualMoves, Status: n.status, AuditLog: n.audit.Logger, Abstainer: n.paxosRollbackGuard,
-		RequestTimeout: n.cfg.RequestTimeout, Stopping: n.stoppingCtx, Logger: n.log,
+		RequestTimeout: n.cfg.RequestTimeout, Stopping: n.stoppingCtx, Logger: n.log, HasDataKey: n.dataKeyFingerprint != "",
 		LeaveLoadBalancers: func(ctx context.Context) {
 			n.leaveLoadBalancers(ctx, departureDelayFactor*n.cfg.APIShutdownDelay)
 		},

@@ -73,3 +73,12 @@ func (p *Peers) MulticastWithin(
 	slices.Sort(missing)
 	return missing
 }
+
+// SecuritySettings returns the settings of the given peers that answer. A node of release 0.8 answers only once it has
+// a cluster.
+func (p *Peers) SecuritySettings(ctx context.Context, view *cluster.View, ids []ring.NodeID) map[ring.NodeID]*pb.NodeSecurity {
+	settings := make(map[ring.NodeID]*pb.NodeSecurity)
+	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{Lag: true}}}
+	p.Multicast(ctx, view, ids, req, func(id ring.NodeID, reply *pb.PeerReply) { settings[id] = reply.GetListHints().GetSecurity() })
+	return settings
+}

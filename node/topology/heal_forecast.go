@@ -59,10 +59,7 @@ func (m *Manager) ForecastHealing(ctx context.Context) *pb.HealingForecast {
 
 // silentOutsiders returns the nodes that do not answer on their peer port, although gossip lists them as alive.
 func (m *Manager) silentOutsiders(ctx context.Context, outsiders []healing.Outsider) []ring.NodeID {
-	var ids []ring.NodeID
-	for _, o := range outsiders {
-		ids = append(ids, o.ID)
-	}
+	ids := outsiderIDs(outsiders)
 	answered := map[ring.NodeID]bool{m.opts.Self: true}
 	ping := &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{}}} // a node without a cluster serves little else
 	m.opts.Peers.Multicast(ctx, m.opts.View, ids, ping, func(id ring.NodeID, _ *pb.PeerReply) { answered[id] = true })

@@ -129,6 +129,9 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 	if !isJoinBatchReady(joining, m.opts.Clock.WallTime()) {
 		return
 	}
+	if view.StagedChanges = m.withoutPlaintextJoins(ctx, snap, view.StagedChanges); len(view.StagedChanges) == 0 {
+		return
+	}
 	joint, err := view.PlanRebalance()
 	if err != nil {
 		retrylog.Warn(m.opts.Logger, "failed to plan the automatic join of new nodes", "error", err)

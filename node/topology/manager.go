@@ -60,6 +60,7 @@ type Options struct {
 	Abstainer      consensus.Abstainer
 	HintStats      func() hinted.Stats
 	ArchiveStats   func() backup.Stats
+	HasDataKey     bool // whether this node encrypts its data directory
 	// LeaveLoadBalancers moves the clients of a departed node elsewhere, and returns when they are gone.
 	LeaveLoadBalancers func(context.Context)
 	// DisableAutomation stops this node from committing finished rebalances, adding auto-joining
@@ -89,6 +90,8 @@ type Manager struct {
 	refusedJoin   atomic.Pointer[refusedJoin]
 	formerWs      formerWs
 	knownRemovals knownRemovals
+	// encryptingPeers holds the IDs of the peers that have reported a data key.
+	encryptingPeers sync.Map
 	// These fields belong to heal. nextHeal is a reading of the monotonic clock.
 	nextHeal     time.Duration
 	lastObstacle string

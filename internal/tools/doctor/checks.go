@@ -57,7 +57,7 @@ func checkNodes(s *clusterState) (findings []Finding) {
 		}
 		switch {
 		case !n.Member && s.healing != nil && slices.Contains(s.healing.UnusableSpares, n.Name):
-			findings = append(findings, unusableSpareFinding(n.Name))
+			findings = append(findings, unusableSpareFinding(s, n))
 		case !n.Member && n.Liveness == client.Alive:
 			findings = append(findings, nonmemberFindings(s, n)...)
 		case !n.Member:
@@ -165,7 +165,7 @@ func checkGossip(s *clusterState) (findings []Finding) {
 func checkVersions(s *clusterState) (findings []Finding) {
 	nodesByVersion := map[string][]string{}
 	for _, n := range s.status.Nodes {
-		if n.Version != "" && n.Member {
+		if n.Version != "" && (n.Member || n.Liveness == client.Alive) {
 			nodesByVersion[n.Version] = append(nodesByVersion[n.Version], n.Name)
 		}
 	}

@@ -97,11 +97,18 @@ func nonmemberFindings(s *clusterState, n client.NodeStatus) []Finding {
 	return []Finding{f}
 }
 
-func unusableSpareFinding(name string) Finding {
+func unusableSpareFinding(s *clusterState, n client.NodeStatus) Finding {
+	cause, help := "it does not answer or has failed to become ready", "check the node's log, and that the members can reach its peer port"
+	switch {
+	case humanize.HasDataKey(n) || !slices.ContainsFunc(s.status.Nodes, func(m client.NodeStatus) bool { return m.Member && humanize.HasDataKey(m) }):
+	case n.Security != nil:
+		cause, help = "the cluster encrypts its data and the node has no data key", "restart the node with --data-key"
+	default:
+		cause, help = "it has not reported a data key", "upgrade the node if it runs release 0.8; otherwise, "+help
+	}
 	return Finding{
-		State: StateWarn, Nodes: []string{name},
-		Message: "self-healing could not use " + name + " as a spare, because it does not answer or has failed to become ready",
-		Help:    "check the node's log, and that the members can reach its peer port",
+		State: StateWarn, Nodes: []string{n.Name}, Help: help,
+		Message: "self-healing could not use " + n.Name + " as a spare, because " + cause,
 	}
 }
 

@@ -146,14 +146,14 @@ const (
 	renewalGrace = time.Hour
 )
 
-// checkCertificates reports expiring certificates, and warns about live members that did not report
+// checkCertificates reports expiring certificates, and warns about live nodes that did not report
 // their certificates. That warning is not in certificateFindings, which StatusWarnings also uses.
 // StatusWarnings may get a status requested with client.LocalOnly, in which no peer has reported.
 func checkCertificates(s *clusterState) []Finding {
 	findings := certificateFindings(s.status)
 	var unchecked []string
 	for _, n := range s.status.Nodes {
-		if n.Member && n.Liveness == client.Alive && n.Security == nil {
+		if n.Liveness == client.Alive && n.Security == nil {
 			unchecked = append(unchecked, n.Name)
 		}
 	}

@@ -160,3 +160,18 @@ func TestOpenPeerPort(t *testing.T) {
 		}
 	}
 }
+
+func TestSpareOfAnotherRelease(t *testing.T) {
+	s := securedState()
+	for i := range s.status.Nodes {
+		s.status.Nodes[i].Version, s.status.Nodes[i].Security.DataKeyFingerprint = "0.9.0", "0f"
+	}
+	s.status.Nodes = append(s.status.Nodes, client.NodeStatus{Name: "spare", Version: "0.8.0", Liveness: client.Alive})
+	s.healing = &client.HealingForecast{UnusableSpares: []string{"spare"}}
+	findings := slices.Concat(checkVersions(&s), checkCertificates(&s), checkNodes(&s))
+	for _, want := range []string{"0.8.0: spare", "certificates of spare were not checked", "it has not reported a data key"} {
+		if !slices.ContainsFunc(findings, func(f Finding) bool { return strings.Contains(f.Message, want) }) {
+			t.Errorf("no finding says %q: %v", want, findings)
+		}
+	}
+}

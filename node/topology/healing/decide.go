@@ -251,7 +251,7 @@ func (in *Input) chooseOptions(dead []ring.NodeID) *Decision {
 	var invite, starting, failed []ring.NodeID
 	for _, o := range in.wanted(dead) {
 		switch {
-		case in.isReady(o):
+		case in.isReady(o), o.LacksDataKey:
 		case !o.Invited:
 			invite = append(invite, o.ID)
 		case o.InvitedFor < readyTimeout:
@@ -268,8 +268,9 @@ func (in *Input) chooseOptions(dead []ring.NodeID) *Decision {
 	options := in.options(dead)
 	if len(options) == 0 {
 		names := cmp.Or(in.list(failed), "the new node")
-		return blockf("%s is not ready to join, or some members cannot reach it; check its log", names).
-			withRemedy(ReasonNodeNotReady, "restart "+names)
+		return cmp.Or(in.checkDataKeys(dead),
+			blockf("%s is not ready to join, or some members cannot reach it; check its log", names).
+				withRemedy(ReasonNodeNotReady, "restart "+names))
 	}
 	return &Decision{State: pb.SelfHealingStatus_STATE_HEALING, Options: options}
 }

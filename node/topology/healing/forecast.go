@@ -76,7 +76,7 @@ func (in *Input) After(dead, silent []ring.NodeID) *Input {
 
 func (in *Input) wouldBeReady(o Outsider, silent []ring.NodeID) bool {
 	invitationFailed := o.Invited && o.InvitedFor >= readyTimeout && !in.isReady(o)
-	return !invitationFailed && !slices.Contains(silent, o.ID)
+	return !invitationFailed && !o.LacksDataKey && !slices.Contains(silent, o.ID)
 }
 
 // Spares returns the nodes that self-healing would add now or after some failure, and those that it would

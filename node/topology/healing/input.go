@@ -51,6 +51,9 @@ type Outsider struct {
 	PredecessorLeft time.Time
 	// Rejected is true if an operator has aborted a rebalance that added the node.
 	Rejected bool
+	// LacksDataKey is true if the cluster encrypts, and the node has not reported a data key. It is not even invited,
+	// because it would then store the cluster's users and shared keys.
+	LacksDataKey bool
 	// InvitedFor is the time since the node was invited to adopt the cluster metadata, if Invited.
 	Invited    bool
 	InvitedFor time.Duration

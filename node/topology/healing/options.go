@@ -94,7 +94,24 @@ func (in *Input) wanted(dead []ring.NodeID) []Outsider {
 	return out
 }
 
-func (in *Input) isReady(o Outsider) bool { return in.View.CheckReadyToJoin(o.Node) == nil }
+func (in *Input) isReady(o Outsider) bool {
+	return !o.LacksDataKey && in.View.CheckReadyToJoin(o.Node) == nil
+}
+
+// checkDataKeys explains why there is no safe option, if some node could be added but for its missing data key.
+func (in *Input) checkDataKeys(dead []ring.NodeID) *Decision {
+	var ids []ring.NodeID
+	for _, o := range in.wanted(dead) {
+		if o.LacksDataKey {
+			ids = append(ids, o.ID)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	return blockf("the cluster encrypts its data, but %s has not reported a data key", in.list(ids)).
+		withRemedy(ReasonNodeNotReady, in.restart(ids...)+" with --data-key and the release of the members")
+}
 
 // options returns all ways to heal the cluster, best first.
 func (in *Input) options(dead []ring.NodeID) []Option {

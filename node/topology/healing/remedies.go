@@ -1,6 +1,7 @@
 package healing
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -81,7 +82,8 @@ func (in *Input) startOrGiveUp(dead []ring.NodeID) string {
 		command = in.freeSpace(full...) + " and " + command
 	}
 	if len(dead) == 1 {
-		if spares := in.replacements(dead[0]); len(spares) > 0 {
+		spares := slices.DeleteFunc(in.replacements(dead[0]), func(o Outsider) bool { return o.LacksDataKey })
+		if len(spares) > 0 {
 			names := slices.Compact([]string{in.node(dead[0]).Name, spares[0].Name})
 			command = in.emptyFirst(spares[0]) + "run " + shellquote.Command("starling cluster replace", names)
 		}
@@ -178,7 +180,7 @@ func (in *Input) RefusePlan(o Option, err error) *Decision {
 		return d.withRemedy(ReasonDataLoss, in.startOrGiveUp(o.dead))
 	}
 	if len(o.dead) > 0 {
-		return d.withRemedy(ReasonPlacement, in.startSpare(o.dead)+orElse+in.start(o.dead...))
+		return cmp.Or(in.checkDataKeys(o.dead), d.withRemedy(ReasonPlacement, in.startSpare(o.dead)+orElse+in.start(o.dead...)))
 	}
 	var joining []ring.NodeID
 	for _, c := range o.Changes {
