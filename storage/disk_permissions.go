@@ -2,6 +2,7 @@ package storage
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -58,6 +59,15 @@ func (p privateFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, o 
 		return nil, err
 	}
 	return p.FS.OpenReadWrite(name, category, o...)
+}
+
+// Lock restricts the empty file afterward, because closing a file releases the locks that this process has on it.
+func (p privateFS) Lock(name string) (io.Closer, error) {
+	lock, err := p.FS.Lock(name)
+	if err == nil {
+		_ = p.restrict(name) // see restrictExistingFiles
+	}
+	return lock, err
 }
 
 // ownEntries names the node's files and subdirectories in a data directory, which may also hold unrelated ones.
