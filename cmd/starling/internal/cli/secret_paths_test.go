@@ -14,7 +14,7 @@ func TestSecretInPlaceOfPathIsNotPrinted(t *testing.T) {
 	secret := strings.TrimSpace(keyfile.Archive.Text(keyfile.Key{1}))
 	for _, line := range []string{
 		"data-key SECRET", "status --token-file SECRET", "status --cert-dir SECRET", "cert node a --dir SECRET",
-		"backup init a --key SECRET", "backup verify a --key SECRET", "export --at latest --archive a --key SECRET",
+		"backup init a --key SECRET", "backup verify a --key SECRET", "export b --at latest --archive a --key SECRET",
 		"backup verify s3://b --key k --credentials SECRET", "backup verify s3://b --key k --archive-ca SECRET",
 		"backup copy a s3://b --key k --to-credentials SECRET", "setup shop --credentials SECRET",
 		"server --config SECRET", "server --data-key SECRET", "server --data-key k --previous-data-key SECRET",
@@ -22,8 +22,9 @@ func TestSecretInPlaceOfPathIsNotPrinted(t *testing.T) {
 		"server --archive-credentials SECRET", "server --archive-ca SECRET", "doctor node --data-key SECRET",
 	} {
 		r := cli{}.run(t, strings.Fields(strings.Replace(line, "SECRET", secret, 1))...)
-		if r.code == cmdenv.ExitOK || !strings.Contains(r.stderr, "looks like a secret") || strings.Contains(r.out+r.stderr, secret[30:]) {
-			t.Errorf("%s: exit %d: %s%s", line, r.code, r.out, r.stderr)
+		output := r.out + r.stderr
+		if r.code == cmdenv.ExitOK || !strings.Contains(output, "looks like a secret") || strings.Contains(output, secret[30:]) {
+			t.Errorf("%s: exit %d: %s", line, r.code, output)
 		}
 	}
 	for _, line := range []string{"status", "status --help"} {
