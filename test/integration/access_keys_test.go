@@ -75,7 +75,9 @@ func TestKeyRotation(t *testing.T) {
 		_, err := c.Admin(0).ChangeKeys(t.Context(), &pb.ChangeKeysRequest{})
 		return err
 	}
-	must(t, rotate())
+	if err := rotate(); status.Code(err) != codes.Unavailable {
+		t.Fatalf("key rotation that misses two nodes: %v", err)
+	}
 	if err := rotate(); status.Code(err) != codes.FailedPrecondition {
 		t.Errorf("key rotation during another rotation: %v", err)
 	}

@@ -23,6 +23,14 @@ type step struct {
 	want string
 	// polls is set if the result depends on background work. Other steps get only one attempt.
 	polls bool
+	// revokes is set if the step takes access away. It is then recorded, but has an unknown outcome unless the faulty
+	// node confirms it.
+	revokes bool
+}
+
+func revocation(s step) step {
+	s.revokes = true
+	return s
 }
 
 func do(name, input, want string) step { return step{name: name, input: input, want: want} }
@@ -55,13 +63,18 @@ type script struct {
 // patience is the time that background work may take.
 const patience = 10 * time.Minute
 
+func (f *fixture) try(s step) (reply string, ok bool) {
+	reply, ok = f.send(s, s.want)
+	return reply, ok || s.revokes && strings.Contains(reply, "the change is recorded, but "+f.Name(faulty)+" did not confirm it")
+}
+
 func (f *fixture) run(steps ...step) {
 	for _, s := range steps {
 		start := time.Now()
-		reply, ok := f.send(s, s.want)
+		reply, ok := f.try(s)
 		for !ok && s.polls && time.Since(start) < patience {
 			time.Sleep(time.Second + time.Since(start)/10)
-			reply, ok = f.send(s, s.want)
+			reply, ok = f.try(s)
 		}
 		if !ok {
 			f.t.Errorf("%s %.100s: want %s, got %.3000s", s.name, s.input, s.want, reply)

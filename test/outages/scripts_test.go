@@ -91,14 +91,14 @@ func securitySteps() []step {
 	return []step{
 		do("Cluster.ChangeRights", grant, anything),
 		do("Cluster.ListRights", ``, `"app"`),
-		do("Cluster.SetPassword", password, anything),
+		revocation(do("Cluster.SetPassword", password, anything)),
 		do("Cluster.Login", password, `"token"`),
 		do("Cluster.CreateToken", `"user":"app","ttlMs":3600000`, `"token":"(?P<token>[^"]+)"`),
-		do("Cluster.RevokeToken", `"token":"$token"`, `"id"`),
+		revocation(do("Cluster.RevokeToken", `"token":"$token"`, `"id"`)),
 		do("Cluster.SetUserQuota", `"user":"app","requestsPerSecond":77`, anything),
 		do("Cluster.ListUserQuotas", ``, `"77"`),
 		do("Cluster.Sign", ``, `"authorities"`),
-		await("Cluster.ChangeKeys", ``, `"usedFromMs"`), // the first keys must be a minute old
+		revocation(await("Cluster.ChangeKeys", ``, `"usedFromMs"`)), // the first keys must be a minute old
 	}
 }
 
