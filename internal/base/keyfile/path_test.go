@@ -32,7 +32,8 @@ func TestMissingPathIsNamed(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, path := range []string{
 		"missing.key", "starling-data-key-1-old", "/run/credentials/starling/previous-data-key", "keys/production/starling/data-key-2027",
-		"/var/lib/docker/volumes/" + strings.Repeat("0f", 32) + "/key", "/tmp/TestTLSWithCA1234567/001/DATA_KEY", "old/2027-01-05T10:00:00/key",
+		"/var/lib/docker/volumes/" + strings.Repeat("0f", 32) + "/key", "/tmp/TestTLSWithCA1234567/001/DATA_KEY",
+		"old/2027-01-05T10:00:00/key",
 	} {
 		if _, err := Data.Read(path); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), path) {
 			t.Errorf("%q: got %v", path, err)

@@ -99,8 +99,9 @@ func nonmemberFindings(s *clusterState, n client.NodeStatus) []Finding {
 
 func unusableSpareFinding(s *clusterState, n client.NodeStatus) Finding {
 	cause, help := "it does not answer or has failed to become ready", "check the node's log, and that the members can reach its peer port"
+	encrypts := slices.ContainsFunc(s.status.Nodes, func(m client.NodeStatus) bool { return m.Member && humanize.HasDataKey(m) })
 	switch {
-	case humanize.HasDataKey(n) || !slices.ContainsFunc(s.status.Nodes, func(m client.NodeStatus) bool { return m.Member && humanize.HasDataKey(m) }):
+	case !encrypts || humanize.HasDataKey(n):
 	case n.Security != nil:
 		cause, help = "the cluster encrypts its data and the node has no data key", "restart the node with --data-key"
 	default:
