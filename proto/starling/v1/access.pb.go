@@ -241,7 +241,7 @@ func (x *ChangeRightsRequest) GetRevoke() bool {
 type ChangeRightsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sorted names of the nodes that have not confirmed the revocation. Empty for a grant.
-	// Releases up to 0.6 leave the list empty.
+	// Only releases 0.7 and 0.8 fill the list. Later ones fail with `REASON_OUTCOME_UNKNOWN` instead.
 	MissedNodes   []string `protobuf:"bytes,1,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

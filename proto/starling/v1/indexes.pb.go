@@ -530,9 +530,9 @@ type IndexCounts struct {
 	MissingField int64 `protobuf:"varint,3,opt,name=missing_field,json=missingField,proto3" json:"missing_field,omitempty"`
 	// A field has another type.
 	WrongType int64 `protobuf:"varint,4,opt,name=wrong_type,json=wrongType,proto3" json:"wrong_type,omitempty"`
-	// The indexed fields exceed a size limit.
+	// The indexed fields exceed a size limit. Only nodes of release 0.8 or earlier skip such items.
 	TooLarge int64 `protobuf:"varint,5,opt,name=too_large,json=tooLarge,proto3" json:"too_large,omitempty"`
-	// The index selects more than 256 array elements.
+	// The index selects more than 256 array elements. Only nodes of release 0.8 or earlier skip such items.
 	TooManyElements int64 `protobuf:"varint,6,opt,name=too_many_elements,json=tooManyElements,proto3" json:"too_many_elements,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

@@ -345,7 +345,7 @@ type RevokeTokenResponse struct {
 	// The ID of the revoked token.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The sorted names of the nodes that have not confirmed the revocation.
-	// Releases up to 0.6 leave the list empty.
+	// Only releases 0.7 and 0.8 fill the list. Later ones fail with `REASON_OUTCOME_UNKNOWN` instead.
 	MissedNodes   []string `protobuf:"bytes,2,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -465,7 +465,7 @@ func (x *SetPasswordRequest) GetPresent() string {
 type SetPasswordResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sorted names of the nodes that have not confirmed the change.
-	// Releases up to 0.6 leave the list empty.
+	// Only releases 0.7 and 0.8 fill the list. Later ones fail with `REASON_OUTCOME_UNKNOWN` instead.
 	MissedNodes   []string `protobuf:"bytes,1,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
