@@ -158,13 +158,6 @@ func (h *historyStream) Charge(bytes int) error {
 }
 
 func (h *historyStream) Notice(n *pb.HistoryNotice) error {
-	// The caller of a read at one time takes the result for the item's state, whereas a history marks the
-	// entries that are uncertain.
-	if h.req.AtMs != nil && (n.GetKind() == "inexact" || n.GetMessage() == restore.PartialTransactionNotice) {
-		return fmt.Errorf("the archive has no exact state of the item at %s; choose another second, or read the "+
-			"item's history, which shows the uncertain states and the times that are exact",
-			time.UnixMilli(n.GetFromMs()).UTC().Format(time.RFC3339))
-	}
 	return h.send(&pb.HistoryResponse{Notice: n})
 }
 

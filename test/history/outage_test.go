@@ -195,8 +195,9 @@ func TestOutageOfCutOffNodeIsInexact(t *testing.T) {
 		_, err := f.db.StartUndo(ctx, client.UndoRequest{Bucket: "b", From: at, To: at.Add(time.Second)})
 		wantText(t, "undo", err, refusal)
 		wantText(t, "export", exported(ctx, f.archive, client.RestoreRequest{Bucket: "b", At: at}), refusal)
-		_, err = f.db.GetAt(ctx, "b", item, at)
-		wantText(t, "a read", err, refusal)
+		if past := must(f.db.GetAt(ctx, "b", item, at)); !past.Uncertain {
+			t.Errorf("a read is certain of %q", values(past.Versions))
+		}
 	})
 }
 
@@ -220,7 +221,7 @@ func TestReturnWithOtherArchiveHidesNoWrite(t *testing.T) {
 			time.Sleep(15 * time.Second)
 			for at, want := range map[time.Time]string{before: "=good", at: "=first"} {
 				past, err := f.db.GetAt(ctx, "b", item, at)
-				if err == nil && values(past.Versions) != want {
+				if err == nil && !past.Uncertain && values(past.Versions) != want {
 					t.Errorf("a read is certain of %q, want %q", values(past.Versions), want)
 				}
 				got := exported(ctx, f.archive, client.RestoreRequest{Bucket: "b", At: at})

@@ -3,7 +3,6 @@ package sim
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -58,11 +57,12 @@ func TestCrashHidesNoWriteSilently(t *testing.T) {
 		time.Sleep(20 * time.Second)
 
 		past, err := db.GetAt(t.Context(), "default", key, at)
-		if err == nil && past.Found() {
+		s.must(err)
+		if past.Found() {
 			t.Fatal("the node spooled the first write before it crashed")
 		}
-		if err == nil || !strings.Contains(err.Error(), "no exact state") {
-			t.Errorf("an acknowledged write is missing, but the read returned %+v, %v", past, err)
+		if !past.Uncertain {
+			t.Error("an acknowledged write is missing at an exact time")
 		}
 		s.wantExact(at.Add(-10*time.Second), at)
 		s.wantExact(at, at.Add(15*time.Second))

@@ -9,7 +9,6 @@ import (
 	"iter"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -85,9 +84,6 @@ func (r Restore) compare(ctx context.Context) (numItems int, err error) {
 			continue
 		}
 		read, err := r.Client.GetAt(ctx, r.Request.Bucket, key, source.Plan.At.Next().Time())
-		if r.Request.AllowPartial && err != nil && strings.Contains(err.Error(), export.ErrInexact.Error()) {
-			continue // GetAt has no option that accepts an inexact time
-		}
 		if err != nil {
 			return 0, err
 		}
