@@ -1128,7 +1128,10 @@ type RestoreBucketRequest struct {
 	// `allow_partial` in the response to a dry run first.
 	AllowPartial bool `protobuf:"varint,8,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	// If true, a dry run does not estimate `node_bytes`, and so reads less of the archive.
-	SkipEstimate  bool `protobuf:"varint,21,opt,name=skip_estimate,json=skipEstimate,proto3" json:"skip_estimate,omitempty"`
+	SkipEstimate bool `protobuf:"varint,21,opt,name=skip_estimate,json=skipEstimate,proto3" json:"skip_estimate,omitempty"`
+	// If true, an `at_ms` that the archive cannot reproduce exactly is not an error; see `exact_ms` in
+	// the response. `allow_partial` implies this field.
+	AllowInexact  bool `protobuf:"varint,22,opt,name=allow_inexact,json=allowInexact,proto3" json:"allow_inexact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1222,6 +1225,13 @@ func (x *RestoreBucketRequest) GetAllowPartial() bool {
 func (x *RestoreBucketRequest) GetSkipEstimate() bool {
 	if x != nil {
 		return x.SkipEstimate
+	}
+	return false
+}
+
+func (x *RestoreBucketRequest) GetAllowInexact() bool {
+	if x != nil {
+		return x.AllowInexact
 	}
 	return false
 }
@@ -1372,7 +1382,9 @@ type RestoreClusterRequest struct {
 	// If true, an incomplete archive is not an error, and the response says what may be missing.
 	AllowPartial bool `protobuf:"varint,4,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	// If true, only buckets are restored.
-	SkipUsers     bool `protobuf:"varint,5,opt,name=skip_users,json=skipUsers,proto3" json:"skip_users,omitempty"`
+	SkipUsers bool `protobuf:"varint,5,opt,name=skip_users,json=skipUsers,proto3" json:"skip_users,omitempty"`
+	// See `RestoreBucketRequest.allow_inexact`.
+	AllowInexact  bool `protobuf:"varint,6,opt,name=allow_inexact,json=allowInexact,proto3" json:"allow_inexact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1438,6 +1450,13 @@ func (x *RestoreClusterRequest) GetAllowPartial() bool {
 func (x *RestoreClusterRequest) GetSkipUsers() bool {
 	if x != nil {
 		return x.SkipUsers
+	}
+	return false
+}
+
+func (x *RestoreClusterRequest) GetAllowInexact() bool {
+	if x != nil {
+		return x.AllowInexact
 	}
 	return false
 }
@@ -6654,7 +6673,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\x12#\n" +
 	"\rwaiting_bytes\x18\x03 \x01(\x04R\fwaitingBytes\x12\x18\n" +
-	"\aproblem\x18\x04 \x01(\tR\aproblem\"\xfd\x01\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"\xa2\x02\n" +
 	"\x14RestoreBucketRequest\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x0e\n" +
@@ -6664,7 +6683,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05apply\x18\x06 \x01(\bR\x05apply\x12\x16\n" +
 	"\x06cancel\x18\a \x01(\bR\x06cancel\x12#\n" +
 	"\rallow_partial\x18\b \x01(\bR\fallowPartial\x12#\n" +
-	"\rskip_estimate\x18\x15 \x01(\bR\fskipEstimate\"\xdc\x02\n" +
+	"\rskip_estimate\x18\x15 \x01(\bR\fskipEstimate\x12#\n" +
+	"\rallow_inexact\x18\x16 \x01(\bR\fallowInexact\"\xdc\x02\n" +
 	"\x15RestoreBucketResponse\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x19\n" +
 	"\bexact_ms\x18\x02 \x01(\x03R\aexactMs\x12+\n" +
@@ -6676,14 +6696,15 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vadjustments\x18\x14 \x03(\tR\vadjustments\x12\x1d\n" +
 	"\n" +
 	"node_bytes\x18\x15 \x01(\x04R\tnodeBytes\x120\n" +
-	"\x06losses\x18\x16 \x03(\v2\x18.starling.v1.CrossedLossR\x06losses\"\xa0\x01\n" +
+	"\x06losses\x18\x16 \x03(\v2\x18.starling.v1.CrossedLossR\x06losses\"\xc5\x01\n" +
 	"\x15RestoreClusterRequest\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
 	"\x05apply\x18\x03 \x01(\bR\x05apply\x12#\n" +
 	"\rallow_partial\x18\x04 \x01(\bR\fallowPartial\x12\x1d\n" +
 	"\n" +
-	"skip_users\x18\x05 \x01(\bR\tskipUsers\"\xa6\x02\n" +
+	"skip_users\x18\x05 \x01(\bR\tskipUsers\x12#\n" +
+	"\rallow_inexact\x18\x06 \x01(\bR\fallowInexact\"\xa6\x02\n" +
 	"\x16RestoreClusterResponse\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1d\n" +

@@ -37,7 +37,11 @@ type StartUndoRequest struct {
 	// True to revert the items, and false for a dry run.
 	Apply bool `protobuf:"varint,5,opt,name=apply,proto3" json:"apply,omitempty"`
 	// The fencing token for reverting fenced items. If 0, each item's token at `from_ms` is used.
-	Fence         uint64 `protobuf:"fixed64,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence uint64 `protobuf:"fixed64,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If true, the undo reverts the items that it can, and succeeds. Otherwise, it fails without a
+	// change if it would revert only part of a transaction, and it fails at its end if it has skipped an
+	// item or overwritten a concurrent write. The task's counter "obstacles" then counts such cases.
+	AllowPartial  bool `protobuf:"varint,7,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -112,6 +116,13 @@ func (x *StartUndoRequest) GetFence() uint64 {
 		return x.Fence
 	}
 	return 0
+}
+
+func (x *StartUndoRequest) GetAllowPartial() bool {
+	if x != nil {
+		return x.AllowPartial
+	}
+	return false
 }
 
 // The request message for `Cluster.StartItemUndo`.
@@ -301,8 +312,8 @@ type UndoItem struct {
 	// Why the item was skipped ("written-since", "fenced", "lease" or "renewed"), why its revert
 	// deletes it ("expired"), or why it failed.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	// True if a transaction may have written the item in the window. Items are reverted one by one,
-	// so the transaction's other writes may remain.
+	// True if a transaction may have written the item in the window. See
+	// `StartUndoRequest.allow_partial`.
 	Transactional bool `protobuf:"varint,5,opt,name=transactional,proto3" json:"transactional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -377,14 +388,15 @@ var File_starling_v1_undo_proto protoreflect.FileDescriptor
 
 const file_starling_v1_undo_proto_rawDesc = "" +
 	"\n" +
-	"\x16starling/v1/undo.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"\x9c\x01\n" +
+	"\x16starling/v1/undo.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"\xc1\x01\n" +
 	"\x10StartUndoRequest\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x17\n" +
 	"\afrom_ms\x18\x02 \x01(\x03R\x06fromMs\x12\x13\n" +
 	"\x05to_ms\x18\x03 \x01(\x03R\x04toMs\x12\x16\n" +
 	"\x06prefix\x18\x04 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05apply\x18\x05 \x01(\bR\x05apply\x12\x14\n" +
-	"\x05fence\x18\x06 \x01(\x06R\x05fence\"\x96\x01\n" +
+	"\x05fence\x18\x06 \x01(\x06R\x05fence\x12#\n" +
+	"\rallow_partial\x18\a \x01(\bR\fallowPartial\"\x96\x01\n" +
 	"\x14StartItemUndoRequest\x121\n" +
 	"\x04undo\x18\x01 \x01(\v2\x1d.starling.v1.StartUndoRequestR\x04undo\x12&\n" +
 	"\x03key\x18\x02 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\x12#\n" +
