@@ -113,8 +113,8 @@ func DecimalKeys() CallOption { return func(o *callOptions) { o.decimalKeys = tr
 // reports that in [PastResult.Notices]. The bucket is the one that had the name at that time. A missing item
 // is not an error; see [HistoryEntry.Found].
 //
-// GetAt fails with [ErrArchive] if the archive lacks data that it needs. Its permissions, cost and options
-// are those of [Client.History].
+// GetAt fails with [ErrArchive] if the archive lacks data that it needs, or has no exact state for that
+// time. Its permissions, cost and options are those of [Client.History].
 func (c *Client) GetAt(ctx context.Context, bucket string, key Key, at time.Time, opts ...CallOption) (*PastResult, error) {
 	result := new(PastResult)
 	req := &pb.HistoryRequest{Bucket: bucket, Key: key.proto(), AtMs: new(at.UnixMilli())}
