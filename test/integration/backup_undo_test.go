@@ -110,10 +110,19 @@ func (c *undoCluster) waitForUndo(id string, want client.TaskState) map[string]s
 	return items
 }
 
+// runUndo runs an undo, which must fail if and only if it skips an item or overwrites a concurrent write.
 func (c *undoCluster) runUndo(at int, r client.UndoRequest) map[string]string {
 	c.t.Helper()
 	id, err := c.startUndo(at, r)
 	must(c.t, err)
+	ended, err := c.db.WaitTask(c.t.Context(), id, nil)
+	must(c.t, err)
+	if r.Apply && ended.Counter("skipped").Done+ended.Counter("overwrote").Done > 0 {
+		if ended.Counter("obstacles").Done == 0 {
+			c.t.Errorf("the undo did not fail for its skipped or overwritten items: %+v", ended)
+		}
+		return c.waitForUndo(id, client.TaskFailed)
+	}
 	return c.waitForUndo(id, client.TaskDone)
 }
 

@@ -36,9 +36,9 @@ now() { sleep 1; date -u +%Y-%m-%dT%H:%M:%SZ; }
 	starling set repaired good -b notes
 } >&2
 `+strings.TrimSuffix(undo, " --apply")+` -o raw | sort
-`+undo+`
+`+undo+` || echo "exit $?"
 for key in deleted updated repaired created; do starling get $key -b notes || printf "exit $?"; echo; done
-`+undo+` --prefix rep -o json | sed -E 's/"(from|to|task)":"[^"]*",//g'
+`+undo+` --prefix rep --allow-partial -o json | sed -E 's/"(from|to|task)":"[^"]*",//g'
 starling undo leases --from $from --to $to --apply -o raw | sort
 starling lease release acquired --token $token >&2
 for args in "notes --from $to --to $from" "notes --from $from --to 2999-01-01T00:00:00Z" "notes --from 1h --to $to" "none --from $from --to $to"; do
@@ -63,6 +63,7 @@ created         created  reverted
 deleted         deleted  reverted
 updated         updated  reverted
 repaired        updated  skipped   written-since
+exit 1
 old
 old
 good

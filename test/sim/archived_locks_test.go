@@ -52,6 +52,38 @@ func TestUndoOfItemLockedThroughout(t *testing.T) {
 	}
 }
 
+// A transaction counts from its commit, so a stalled one is in the window only if it commits there. Its item
+// in bucket "b" stays locked throughout, and so is not in the window's log.
+func TestUndoOfTransactionThatStaysLockedInOtherBucket(t *testing.T) {
+	for step, want := range map[transaction.ProtocolStep]struct{ obstacles, contents string }{
+		transaction.StepAllLocked: {"1", "map[plain:1 x:70]"},
+		transaction.StepCommitted: {"0", "map[x:70]"},
+	} {
+		t.Run(string(step), func(t *testing.T) {
+			withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
+				b.add("a", "x", 100)
+				finish := b.startStalledTxn(step, b.item("a", "x").Add(-30), b.item("b", "y").Add(30))
+				r := client.UndoRequest{Bucket: "a", From: b.awaitNextSecond(), Apply: true}
+				if next := transaction.StepCommitted; step != next {
+					b.stallAfterStep.Store(&next)
+					b.resume <- struct{}{}
+					time.Sleep(100 * time.Millisecond)
+				} else {
+					finish()
+					finish = func() {}
+				}
+				b.add("a", "plain", 1)
+				r.To = b.awaitNextSecond()
+				finish()
+				time.Sleep(10 * time.Second)
+				task, _ := b.undo(r)
+				b.checkEqual(task.Counter("obstacles").Done, want.obstacles)
+				b.checkEqual(b.contents("a"), want.contents)
+			})
+		})
+	}
+}
+
 func TestUndoFailsAtUnrecoverableSecond(t *testing.T) {
 	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
 		before := b.awaitNextSecond()

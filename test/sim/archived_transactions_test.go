@@ -143,6 +143,7 @@ func TestUndoOfTransactions(t *testing.T) {
 				b.runRejectedTxn("plain")
 				time.Sleep(10 * time.Second)
 
+				r.AllowPartial = step == transaction.StepCommitted // which skips the item "since"
 				task, items := b.undo(r)
 				b.checkEqual(items, want.items)
 				b.checkEqual(task.Counter("transactional").Done, fmt.Sprint(len(items)-1))

@@ -58,7 +58,9 @@ func (r *run) undo(b restoredBucket) (history.Excuse, error) {
 	if !ok {
 		return noExactTime, nil
 	}
-	if err := r.runUndo(client.UndoRequest{Bucket: b.source, From: b.at, To: until, Apply: true}); err != nil {
+	// The comparison below decides whether a skipped item, such as a renewed one, has the right values.
+	undo := client.UndoRequest{Bucket: b.source, From: b.at, To: until, Apply: true, AllowPartial: true}
+	if err := r.runUndo(undo); err != nil {
 		return history.NoExcuse, err
 	}
 	keys := r.keysOf(b.source)

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -47,8 +48,9 @@ type UndoWindow struct {
 	TxnRecords *history.ConsistentCut
 	// Crossed holds the accepted losses that affect the undo.
 	Crossed CrossedLosses
+	// Scope limits all views except TxnRecords.
+	Scope UndoScope
 
-	scope  UndoScope
 	cancel context.CancelFunc // aborts the archive reads of all the cuts above
 }
 
@@ -56,6 +58,28 @@ type UndoWindow struct {
 type UndoScope struct {
 	Item      *pb.ItemKey
 	Partition []byte
+}
+
+// IsWholeBucket reports whether s limits nothing.
+func (s UndoScope) IsWholeBucket() bool { return s.Item == nil && len(s.Partition) == 0 }
+
+// Includes reports whether an item of the window's bucket is in the scope.
+func (s UndoScope) Includes(key causal.ItemKey) bool {
+	if s.Item != nil {
+		return bytes.Equal(key.Partition, s.Item.GetPartitionKey()) && bytes.Equal(key.Sort, s.Item.GetSortKey())
+	}
+	return len(s.Partition) == 0 || bytes.Equal(key.Partition, s.Partition)
+}
+
+// AllWritesDuring is like WritesDuring for all items of any bucket.
+func (w *UndoWindow) AllWritesDuring(ctx context.Context, b *metadata.Bucket) (*history.ConsistentCut, error) {
+	return w.WritesDuring.History().PlanChangesFromLog(ctx, archivedBucket(b), w.From, w.WritesDuring.At())
+}
+
+func archivedBucket(b *metadata.Bucket) history.Bucket {
+	return history.Bucket{
+		ID: b.ID, Created: b.CreatedAt, RestoreStartedAt: b.RestoreStartedAt(), Linearizable: b.Policy == causal.Linear,
+	}
 }
 
 // Close aborts all reads of the window's archived views. It may be called more than once.
@@ -89,7 +113,7 @@ func (pl *Planner) OpenUndoWindow(
 	// A history.ConsistentCut keeps using the context that opened it, so that context must outlive ctx.
 	readCtx, cancel := context.WithCancel(context.Background())
 	stop := context.AfterFunc(ctx, cancel)
-	w := &UndoWindow{From: from, To: to, scope: scope, cancel: cancel}
+	w := &UndoWindow{From: from, To: to, Scope: scope, cancel: cancel}
 	err := pl.planWindowCuts(readCtx, w, b, archiving.LogStart)
 	if !stop() {
 		err = ctx.Err()
@@ -122,15 +146,13 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 	if h, err = h.Covering(ctx, w.From, h.Frontier); err != nil { // one listing serves all the cuts
 		return err
 	}
-	bucket := history.Bucket{
-		ID: b.ID, Created: b.CreatedAt, RestoreStartedAt: b.RestoreStartedAt(), Linearizable: b.Policy == causal.Linear,
+	bucket := archivedBucket(b)
+	if w.Scope.Item != nil {
+		bucket.ItemKey = archivedKey(b.ID, w.Scope.Item)
 	}
-	if w.scope.Item != nil {
-		bucket.ItemKey = archivedKey(b.ID, w.scope.Item)
-	}
-	if len(w.scope.Partition) > 0 {
-		token := uint64(ring.TokenOf(b.ID, w.scope.Partition))
-		prefix, _ := storage.QueryBounds(token, w.scope.Partition, nil, nil)
+	if len(w.Scope.Partition) > 0 {
+		token := uint64(ring.TokenOf(b.ID, w.Scope.Partition))
+		prefix, _ := storage.QueryBounds(token, w.Scope.Partition, nil, nil)
 		bucket.KeyPrefix = string(prefix)
 	}
 	if w.StateAtStart, err = planExactCut(ctx, h, bucket, w.From, archiveStart); err != nil {
@@ -159,11 +181,11 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 func planExactCut(
 	ctx context.Context, h *history.History, b history.Bucket, at, archiveStart causal.HLC,
 ) (*history.ConsistentCut, error) {
-	until, inexact, err := h.IsInexactAt(ctx, at)
+	until, err := nextExactTime(ctx, h, at)
 	if err != nil {
 		return nil, err
 	}
-	if inexact {
+	if until != 0 {
 		return nil, fmt.Errorf("the archive has no exact state for %s; choose an earlier time, or %s or later: %w",
 			archive.FormatBoundary(at), archive.FormatBoundary(until), history.ErrNotRestorable)
 	}

@@ -53,6 +53,18 @@ type itemHistory struct {
 	// writtenInWindow is set if a client wrote the item in the window. transactional is set if such
 	// a write may have been part of a transaction.
 	writtenInWindow, transactional bool
+	// revertedTo lists the values that undos wrote to a linearizable item after the window.
+	revertedTo []valueDigest
+}
+
+// valueDigest identifies the value of a linearizable item. It is zero if the item has none.
+type valueDigest [sha256.Size]byte
+
+func digestOf(s causal.State) valueDigest {
+	if !s.Live() {
+		return valueDigest{}
+	}
+	return sha256.Sum256(s.Versions[0].Value)
 }
 
 // decision is the action to take for an item. If outcome is outcomeWouldRevert, the item's current
@@ -94,13 +106,21 @@ func (r revertRules) decide(it *itemHistory, live causal.State, now causal.HLC) 
 	}
 	isUnchanged := sameSiblings(have, want, isOwnRevert)
 	hasClientVersion := slices.ContainsFunc(have, func(v causal.Version) bool { return !isOwnRevert(&v) })
+	hasLaterWrite := it.writtenAfterWindow ||
+		r.hasLaterWrite(it.key, live) && !r.committedInWindow(it, writerTxnAttemptID(live))
 	switch {
+	case hasLaterWrite && slices.Contains(it.revertedTo, digestOf(it.stateAtStart)):
+		// An earlier run reverted the item, and a client has written it since. The item must not keep a
+		// repeated undo from reverting the rest of its transaction.
+		return decision{outcome: outcomeAlreadyReverted}
+	case hasLaterWrite && it.transactional && !r.isLaterRevert(it.key, live):
+		// Even if the later writes happen to have produced the old value, they build on the transaction's.
+		return decision{outcome: outcomeSkipped, reason: reasonWrittenSince}
 	case sameSiblings(have, visibleVersions(it.stateAtStart, now), isOwnRevert), isUnchanged && !hasClientVersion:
 		return decision{outcome: outcomeAlreadyReverted}
 	case isLease(it.stateAtStart) || isLease(it.stateAtEnd):
 		return decision{outcome: outcomeSkipped, reason: reasonIsLease}
-	case it.writtenAfterWindow, r.hasUnarchivedValue(it, live),
-		r.hasLaterWrite(it.key, live) && !r.committedInWindow(it, writerTxnAttemptID(live)),
+	case hasLaterWrite, r.hasUnarchivedValue(it, live),
 		len(live.Versions) == 0 && it.stateAtEnd.LiveAt(now): // deleted, and the tombstone was purged
 		return decision{outcome: outcomeSkipped, reason: reasonWrittenSince}
 	case fence < highest:
@@ -168,11 +188,24 @@ func sortInRevertOrder(versions []causal.Version, live causal.State) {
 
 // hasWriteInWindow reports whether a version of s was written, or touched (given a new TTL), in the
 // undo's time window.
+//
+// If the window ends within a second, a later write in that second hides one in the window from the log.
+// The hidden write then shows only among the request IDs that the later one replaced.
 func (r revertRules) hasWriteInWindow(s causal.State) bool {
 	in := func(h causal.HLC) bool { return r.windowStart < h && h <= r.windowEnd }
+	inLastSecond := func(id causal.RequestID) bool {
+		sent := causal.NewHLC(id.Millis(), 0)
+		return in(sent) && sent > r.windowEnd.Next().Boundary()
+	}
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
-		return !v.IsPlaceholder() && (in(v.Dot.HLC) || in(v.Touched))
+		return !v.IsPlaceholder() && (in(v.Dot.HLC) || in(v.Touched) ||
+			v.Dot.HLC > r.windowEnd && slices.ContainsFunc(v.Past.Replaced(), inLastSecond))
 	})
+}
+
+// isLaterRevert reports whether an undo wrote the linearizable state s after the undo's time window.
+func (r revertRules) isLaterRevert(key causal.ItemKey, s causal.State) bool {
+	return len(s.Versions) > 0 && s.Versions[0].Dot.HLC > r.windowEnd && isRevert(key, &s.Versions[0])
 }
 
 // hasLaterWrite reports whether a client wrote a version of s, or changed its TTL, after the undo's

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/maphash"
+	"slices"
 	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
@@ -36,6 +37,9 @@ const (
 	sourceAfterWindow
 	// sourceTransaction is like sourceInWindow, for a write that a transaction may have made.
 	sourceTransaction
+	// sourceReverted marks a linearizable item that an undo wrote after the window. The payload is the
+	// valueDigest of that write.
+	sourceReverted
 	numSources
 )
 
@@ -81,42 +85,59 @@ type historyCollector struct {
 	// committedAttempts holds the attempt IDs of the transactions that committed in the undo's time
 	// window. It is nil if the bucket cannot contain transactional writes.
 	committedAttempts *keyFilter
+	// attempts collects the writes of those transactions. It is also nil if the undo may revert a part of one.
+	attempts *attemptJoin
 	// sawWriteLock is set if, at the start or end of the window, any item was locked by a
 	// transaction that intended to write it.
 	sawWriteLock atomic.Bool
 }
 
-// forEachWrittenItem calls visit for each item that was written in the window. It joins the
-// archived states from before, during and after the window with an external sort in dir, so it has
-// read the whole archive before the first call.
-func (j *job) forEachWrittenItem(ctx context.Context, dir string, visit func(*itemHistory) error) (err error) {
-	c := &historyCollector{job: j, writtenKeys: newKeyFilter()}
-	if c.sorter, err = extsort.NewSorter(j.FS, dir); err != nil {
+// collect reads the archived states from before, during and after the window into external sorts
+// under dir. The caller must call close, even after an error.
+func (c *historyCollector) collect(ctx context.Context, dir string) (err error) {
+	sortDir := c.FS.PathJoin(dir, "sort")
+	if c.sorter, err = extsort.NewSorter(c.FS, sortDir); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, c.sorter.Close()) }()
-	if err := c.readCommittedTxns(ctx); err != nil {
-		return err
-	}
-	if err := c.readArchive(ctx); err != nil {
-		return err
-	}
-	if c.sawWriteLock.Load() {
-		if err := c.applyCommittedLocks(ctx, dir); err != nil {
+	if c.Window.TxnRecords != nil && !c.AllowPartial {
+		if c.attempts, err = c.newAttemptJoin(c.FS.PathJoin(dir, "attempts")); err != nil {
 			return err
 		}
 	}
+	if err := c.readCommittedTxns(ctx); err != nil {
+		return err
+	}
+	if err := c.readArchive(ctx); err != nil || !c.sawWriteLock.Load() {
+		return err
+	}
+	return c.applyCommittedLocks(ctx, sortDir)
+}
+
+// close deletes the temporary files.
+func (c *historyCollector) close() (err error) {
+	if c.sorter != nil {
+		err = c.sorter.Close()
+	}
+	if c.attempts != nil {
+		err = errors.Join(err, c.attempts.sorter.Close())
+	}
+	return err
+}
+
+// forEachWrittenItem calls visit for each item that was written in the window. It may be called several
+// times after collect.
+func (c *historyCollector) forEachWrittenItem(ctx context.Context, visit func(*itemHistory) error) error {
 	return c.forEachHistory(ctx, func(key []byte, it *itemHistory) (err error) {
 		if !it.writtenInWindow {
 			// The item is a false positive of the Bloom filter c.writtenKeys, was locked but not
 			// written, or was written only after the undo's time window.
 			return nil
 		}
-		if it.key, err = storage.ParseItemKey(j.Bucket.ID, bytes.Clone(key)); err != nil {
+		if it.key, err = storage.ParseItemKey(c.Bucket.ID, bytes.Clone(key)); err != nil {
 			return err
 		}
-		it.stateAtStart = restore.WithoutPendingRecords(j.Bucket, it.stateAtStart.WithoutLock())
-		it.stateAtEnd = restore.WithoutPendingRecords(j.Bucket, it.stateAtEnd.WithoutLock())
+		it.stateAtStart = restore.WithoutPendingRecords(c.Bucket, it.stateAtStart.WithoutLock())
+		it.stateAtEnd = restore.WithoutPendingRecords(c.Bucket, it.stateAtEnd.WithoutLock())
 		return visit(it)
 	})
 }
@@ -129,9 +150,14 @@ func (c *historyCollector) forEachHistory(ctx context.Context, visit func(key []
 	// later is the ID of the transaction attempt that wrote the current item after the undo's time
 	// window. It is zero if any write after the window came from another source.
 	var later causal.RequestID
+	var reverts []valueDigest
 	add := func(record []byte) (err error) {
 		from, payload := recordSource(record[0]), record[recordHeaderBytes:]
 		switch {
+		case from == sourceReverted:
+			if !slices.Contains(reverts, valueDigest(payload)) {
+				reverts = append(reverts, valueDigest(payload))
+			}
 		case from != sourceAfterWindow:
 			if len(payload) > 0 && binary.BigEndian.Uint32(record[1:]) == c.readAttempts[from] {
 				err = parts[from].AddEncoded(c.Bucket.Policy, payload)
@@ -150,6 +176,7 @@ func (c *historyCollector) forEachHistory(ctx context.Context, visit func(key []
 			writtenInWindow: found[sourceInWindow] || found[sourceTransaction], transactional: found[sourceTransaction],
 		}
 		it.writtenAfterWindow = found[sourceAfterWindow] && !c.rules.committedInWindow(it, later)
+		it.revertedTo, reverts = reverts, nil
 		clear(found[:])
 		return visit(key, it)
 	})
@@ -197,6 +224,9 @@ func (c *historyCollector) readArchive(ctx context.Context) error {
 			if err := c.markIfWrittenAfterUndoRange(key, item, s); err != nil {
 				return err
 			}
+			if err := c.addSelectedWrites(sourceInWindow, s); err != nil {
+				return err
+			}
 			if !c.rules.hasWriteInWindow(s) && !restore.HasPendingWrite(s) {
 				return nil
 			}
@@ -227,6 +257,11 @@ func (c *historyCollector) addState(from recordSource, key []byte, s causal.Stat
 	if restore.HasPendingWrite(s) {
 		c.sawWriteLock.Store(true)
 	}
+	if from == sourceAtStart {
+		if err := c.addSelectedWrites(from, s); err != nil {
+			return err
+		}
+	}
 	return history.SortVersions(c.sorter, key, c.recordHeader(from), s)
 }
 
@@ -243,8 +278,12 @@ func (c *historyCollector) addIfWrittenInWindow(key []byte, s causal.State) erro
 }
 
 // markIfWrittenAfterUndoRange adds a marker for the item to the sorter if s contains a client's write
-// from after the undo's time window.
+// from after the undo's time window, or another marker if an undo wrote s.
 func (c *historyCollector) markIfWrittenAfterUndoRange(key []byte, item causal.ItemKey, s causal.State) error {
+	if c.Bucket.Policy == causal.Linear && c.rules.isLaterRevert(item, s) {
+		digest := digestOf(s)
+		return c.sorter.Add(key, append(c.recordHeader(sourceReverted), digest[:]...))
+	}
 	if !c.rules.hasLaterWrite(item, s) {
 		return nil
 	}

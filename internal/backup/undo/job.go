@@ -5,11 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -28,6 +29,9 @@ const (
 	// transactionalCounterName names the task counter for a subset of the changed items: those that a
 	// transaction may have written.
 	transactionalCounterName = "transactional"
+	// obstaclesCounterName names the task counter for the items and transactions that made an undo fail
+	// because it was not allowed a partial result.
+	obstaclesCounterName = "obstacles"
 )
 
 var errBucketReplaced = errors.New("the bucket was dropped or restored while the undo was running")
@@ -44,10 +48,14 @@ func stopsJob(err error) bool {
 type job struct {
 	*Options
 	Request
-	rules       revertRules // decide whether and how each item is reverted
-	progress    *task.Progress
-	report      *report      // file that lists the outcome for each changed item
-	numFailures atomic.Int64 // number of items whose revert failed
+	rules    revertRules // decide whether and how each item is reverted
+	progress *task.Progress
+	report   *report // file that lists the outcome for each changed item
+	// mayWrite is set once the plan has found no reason to refuse the undo. It is never set in a dry run.
+	mayWrite bool
+
+	mu    sync.Mutex
+	tally tally // of the items in the report
 }
 
 // run reverts every item that changed during the undo's time window. id is the task's ID, and dir
@@ -61,10 +69,80 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 	if err := j.Admit(ctx, id); err != nil {
 		return err
 	}
+	items := &historyCollector{job: j, writtenKeys: newKeyFilter()}
+	defer func() { err = errors.Join(err, items.close()) }()
+	if err := items.collect(ctx, dir); err != nil {
+		return err
+	}
+	if j.tally.split, err = items.findSplitTransactions(ctx); err != nil {
+		return err
+	}
+	if j.Apply && j.tally.split.count == 0 {
+		if j.mayWrite, err = j.canRevertTransactions(ctx, items); err != nil {
+			return err
+		}
+	}
+	// A refused undo continues as a dry run, so that its report shows what is in the way.
+	if err := j.forEachChangedItem(ctx, items, j.revertAndRecord); err != nil {
+		return err
+	}
+	return j.verdict()
+}
+
+// errNotRevertible ends the plan of an undo at its first obstacle.
+var errNotRevertible = errors.New("an item of a transaction cannot be reverted")
+
+// canRevertTransactions reads the items that transactions may have written, and reports whether the undo can
+// revert all of them. It keeps no plan in memory, because each revert reads its item again anyway.
+func (j *job) canRevertTransactions(ctx context.Context, items *historyCollector) (bool, error) {
+	if j.AllowPartial || j.Bucket.Policy != causal.Linear {
+		return true, nil
+	}
+	err := j.forEachChangedItem(ctx, items, func(ctx context.Context, it *itemHistory, _ string) error {
+		if !it.transactional {
+			return nil
+		}
+		if d, err := j.revert(ctx, it); err != nil || d.outcome == outcomeSkipped {
+			return errNotRevertible
+		}
+		return nil
+	})
+	if errors.Is(err, errNotRevertible) {
+		return false, ctx.Err()
+	}
+	return err == nil, err
+}
+
+// verdict returns the error of a job that has processed all items.
+func (j *job) verdict() (err error) {
+	var obstacles int64
+	switch {
+	case j.tally.failed > 0:
+		return fmt.Errorf("%d items failed; run the undo again to retry them", j.tally.failed)
+	case j.AllowPartial:
+	case j.mayWrite:
+		obstacles, err = j.tally.applyVerdict()
+	default:
+		if obstacles, err = j.tally.planVerdict(); err == nil && j.Apply && j.tally.changed > 0 {
+			return errors.New("no items were changed, because an item of a transaction could not be checked; " +
+				"run the undo again")
+		}
+	}
+	if obstacles > 0 {
+		j.progress.Add(task.Counter{Name: obstaclesCounterName, Done: obstacles})
+	}
+	return err
+}
+
+// forEachChangedItem calls visit concurrently for each item on which the window had a visible effect. change
+// is "created", "updated" or "deleted".
+func (j *job) forEachChangedItem(
+	ctx context.Context, items *historyCollector, visit func(ctx context.Context, it *itemHistory, change string) error,
+) error {
 	group, itemCtx := errgroup.WithContext(ctx)
 	group.SetLimit(maxInFlightItems)
 	memory := semaphore.NewWeighted(maxInFlightBytes)
-	err = j.forEachWrittenItem(itemCtx, j.FS.PathJoin(dir, "sort"), func(it *itemHistory) error {
+	err := items.forEachWrittenItem(itemCtx, func(it *itemHistory) error {
 		change := j.rules.changeKind(it)
 		if change == "" {
 			return nil
@@ -77,17 +155,11 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 		}
 		group.Go(func() error {
 			defer memory.Release(size)
-			return j.revertAndRecord(itemCtx, it, change)
+			return visit(itemCtx, it, change)
 		})
 		return nil
 	})
-	if err := cmp.Or(group.Wait(), err); err != nil {
-		return err
-	}
-	if n := j.numFailures.Load(); n > 0 {
-		return fmt.Errorf("%d items failed; run the undo again to retry them", n)
-	}
-	return nil
+	return cmp.Or(group.Wait(), err)
 }
 
 // revertAndRecord reverts an item and adds the outcome to the report. change is "created",
@@ -116,7 +188,9 @@ func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change strin
 		j.progress.Add(task.Counter{Name: transactionalCounterName, Done: 1})
 	}
 	j.progress.Add(task.Counter{Name: changedCounterName, Done: 1}, task.Counter{Name: d.outcome, Done: 1})
-	if err != nil && j.numFailures.Add(1) >= maxFailures {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.tally.add(it, d.outcome); err != nil && j.tally.failed >= maxFailures {
 		// Report only the error's reason code. The full text may contain an item key, and the
 		// permission to list tasks does not include seeing keys.
 		return fmt.Errorf("stopped after %d items failed, the last one with %s; run the undo again to continue",

@@ -45,7 +45,7 @@ type retriesExhaustedError struct{ error }
 func (e *retriesExhaustedError) Unwrap() error { return e.error }
 
 // revert reads an item's current state and decides whether to revert it. If so, it writes the old
-// values back, except in a dry run. Every attempt starts with a new read, so a write that was
+// values back, if j.mayWrite is set. Every attempt starts with a new read, so a write that was
 // rejected or timed out is never repeated blindly.
 func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err error) {
 	wrote, reason := false, ""
@@ -64,7 +64,7 @@ func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err erro
 			// An earlier attempt returned an error, but its write took effect.
 			d.outcome, d.reason = outcomeReverted, reason
 		}
-		if d.outcome != outcomeWouldRevert || !j.Apply {
+		if d.outcome != outcomeWouldRevert || !j.mayWrite {
 			return nil
 		}
 		wrote, reason = true, d.reason

@@ -19,7 +19,7 @@ import (
 // on the item, and gets its timestamp only when the item is unlocked. An item may still be locked
 // at the start or end of the undo's time window. Like a restore, the undo then applies the pending
 // write if the transaction had committed by that time. The undo reverts items one by one, not
-// atomically, so its report marks the items that transactions wrote.
+// atomically, so it first checks that it can revert all items that transactions wrote.
 //
 // A transaction's writes thus count from its commit. If the window ends within the second of the commit,
 // they count from each item's unlock instead, because the archive has snapshots only at whole seconds.
@@ -36,15 +36,16 @@ func (c *historyCollector) readCommittedTxns(ctx context.Context) error {
 	_, err := c.Window.TxnRecords.ReadWithFallback(ctx, func(cut *history.ConsistentCut) error {
 		return cut.ForEachItem(ctx, func(_ []byte, s causal.State) error {
 			attempt, items, err := restore.CommittedAttempt(s)
-			if !attempt.IsZero() {
-				c.committedAttempts.add(attempt[:])
+			if err != nil || attempt.IsZero() {
+				return err
 			}
+			c.committedAttempts.add(attempt[:])
 			for _, item := range items {
 				if a := item.GetAddress(); a.GetBucketId() == c.Bucket.ID {
 					c.markPossiblyWritten(a.GetPartitionKey(), a.GetSortKey())
 				}
 			}
-			return err
+			return c.addRecord(attempt, items)
 		})
 	})
 	return err
@@ -100,6 +101,9 @@ func (c *historyCollector) applyCommittedLocks(ctx context.Context, dir string) 
 		return err
 	}
 	_, err = end.Resolve(ctx, c.Window.StateAtEnd, func(key []byte, s causal.State) error {
+		if err := c.addSelectedWrites(sourceAtEnd, s); err != nil {
+			return err
+		}
 		if err := c.addState(sourceAtEnd, key, s); err != nil || s.Transaction().Changed > c.rules.windowEnd {
 			return err
 		}

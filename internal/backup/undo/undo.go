@@ -4,6 +4,9 @@
 // A Runner runs each undo as a task and keeps a report of the outcome for each item. Items that
 // clients wrote after the window are skipped. Reverts are recognizable by their request IDs, so an
 // interrupted undo can simply be run again.
+//
+// Unless it is allowed a partial result, an undo writes nothing if it would revert only part of a
+// transaction, and it fails at its end if it has skipped any item.
 package undo
 
 import (
@@ -70,6 +73,8 @@ type Request struct {
 	FencingToken causal.HLC
 	// Apply is false for a dry run.
 	Apply bool
+	// AllowPartial accepts skipped items, overwritten concurrent writes and partly reverted transactions.
+	AllowPartial bool
 	// Admit is called with the task's ID after the task has been registered and before it does any
 	// work. It may block. If it returns an error, the task fails.
 	Admit func(ctx context.Context, id string) error

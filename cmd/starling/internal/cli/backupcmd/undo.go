@@ -37,13 +37,17 @@ If a value's original expiration time has passed, an item that still has the val
 A concurrent write wins in a linearizable bucket, and becomes a sibling in a bucket with siblings.
 In a last-write-wins bucket, a concurrent write, or one on unreachable replicas, can be lost.
 
+The undo changes nothing if it would revert only part of a transaction, because it would skip one of
+its items, or because the transaction also wrote outside the bucket, keys or window. If it skips other
+items, it reverts the rest and then fails. --allow-partial accepts both results.
+
 --key selects one item. With --all, it selects all items with exactly that partition key, such as a
 whole set or map.
 
 The undo runs as a task. To resume it, run the command again with the same absolute times. The table
 shows 50 items per outcome, with keys that you can paste into a shell; -o json and -o raw list all.
-The exit code is 0 even if items are skipped, 1 if items failed, and 5 if the archive lacks an exact
-record of the window.`,
+The exit code is 1 if the undo was refused or left items unreverted, and 5 if the archive lacks an
+exact record of the window.`,
 		Example: `  starling undo carts --from 2026-05-04T12:03:00Z --to 2026-05-04T12:10:00Z
   starling undo carts --from 15m --to 5m --prefix user: --apply
   starling undo tags --from 15m --to 5m --key user:42 --all --apply`,
@@ -83,6 +87,8 @@ record of the window.`,
 	flags.BoolVar(&key.all, "all", false, "with --key, consider all items with that partition key, such as a whole set or map")
 	key.base64.Register(cmd)
 	flags.StringVar(&fence, "fence", "", "fencing token with which to revert fenced items, from a lease that you hold")
+	flags.BoolVar(&r.AllowPartial, "allow-partial", false,
+		"succeed even if items are skipped, or transactions are reverted only in part")
 	flags.BoolVar(&r.Apply, "apply", false, "revert the items instead of only listing them")
 	return cmd
 }
@@ -145,6 +151,9 @@ func suggestUndo(env *cmdenv.Env, r client.UndoRequest) string {
 	flags = append(flags, "--from", render.FormatTimeSeconds(r.From), "--to", formatTimeMillis(r.To))
 	if r.Fence != 0 {
 		flags = append(flags, "--fence", humanize.Hex(r.Fence))
+	}
+	if r.AllowPartial {
+		flags = append(flags, "--allow-partial")
 	}
 	if r.Apply {
 		flags = append(flags, "--apply")
@@ -212,6 +221,9 @@ func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.Un
 		if err = env.CheckTaskResult(t); t.ArchiveIncomplete {
 			env.Notef("No items were changed. Repair the archive, then run:%s", suggestUndo(env, r))
 			return &cmdenv.SilentError{Code: cmdenv.ExitNotFound}
+		}
+		if t.Counter("obstacles").Done > 0 {
+			return err // the same command would fail again
 		}
 	}
 	if err != nil && r.Apply {

@@ -31,7 +31,7 @@ func showUndo(
 	switch items := c.UndoItems(ctx, t.ID, client.Timeout(env.Timeout)); env.Output {
 	case cmdenv.JSON:
 		defer suggestWholePartition(env, r, t)
-		defer warnAboutTransactions(env, t)
+		defer warnAboutTransactions(env, r, t)
 		defer warnAboutExpiredValues(env, t)
 		return writeUndoJSON(env, r, t, items)
 	case cmdenv.Raw:
@@ -49,7 +49,7 @@ func showUndo(
 			client.UndoOverwrote)
 	}
 	warnAboutExpiredValues(env, t)
-	warnAboutTransactions(env, t)
+	warnAboutTransactions(env, r, t)
 	if !suggestWholePartition(env, r, t) && !r.Apply && t.State == client.TaskDone {
 		r.Apply = true
 		env.Notef("This was a dry run. To revert the items, run:%s", suggestUndo(env, r))
@@ -89,10 +89,10 @@ func warnAboutExpiredValues(env *cmdenv.Env, t *client.Task) {
 	}
 }
 
-// warnAboutTransactions warns if transactions wrote any of the items that the undo task t covers.
-// An undo reverts items individually, so it may revert only part of a transaction.
-func warnAboutTransactions(env *cmdenv.Env, t *client.Task) {
-	if n := t.Counter("transactional").Done; n > 0 {
+// warnAboutTransactions warns if transactions wrote any of the items that the undo task t covers,
+// and r allows it to revert only part of a transaction.
+func warnAboutTransactions(env *cmdenv.Env, r client.UndoRequest, t *client.Task) {
+	if n := t.Counter("transactional").Done; n > 0 && r.AllowPartial {
 		env.FlushNotef("Transactions wrote up to %d of the changed items, and may be reverted only in part: "+
 			"their writes to skipped or failed items, and outside this bucket, prefix or window, remain.", n)
 	}

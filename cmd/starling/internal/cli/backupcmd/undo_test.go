@@ -57,7 +57,7 @@ func TestUndoReportsTransactions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	warnAboutTransactions(env, task)
+	warnAboutTransactions(env, client.UndoRequest{AllowPartial: true}, task)
 	for _, want := range []string{
 		"updated (transaction)", `"transactional":1`, `"transactional":true`, "reverted only in part",
 	} {
