@@ -63,7 +63,8 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 	if source == nil && isRecoveryTurnedOff(archived) {
 		return nil, recoveryTurnedOffError(restore.Bucket)
 	}
-	restore.At, restore.Apply = plan.At, true
+	// The time of the plan must not be refused as inexact if the caller asked for the latest time.
+	restore.At, restore.Apply, restore.AllowInexact = plan.At, true, in.UseLatestRestorableTime
 	if _, err := r.client.RestoreBucket(ctx, restore); err != nil {
 		return nil, r.restoreError(ctx, restore.Bucket, err)
 	}
@@ -75,6 +76,9 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 	summary := jsonObject{
 		"SourceTableArn": arnPrefix + restore.Bucket, "RestoreDateTime": unixSeconds(plan.At),
 		"RestoreInProgress": t.bucket.Restore != nil,
+	}
+	if !plan.Exact.IsZero() {
+		plan.Warnings = append(plan.Warnings, "the archive has no exact state for this time, so items can have older values")
 	}
 	if len(plan.Warnings) > 0 { // the DynamoDB API has no member for warnings
 		summary["StarlingWarnings"] = plan.Warnings

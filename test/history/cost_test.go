@@ -170,13 +170,14 @@ func (r *result) Change(c restore.ItemChange) error {
 }
 
 // read runs history or, if the seconds are equal, get --at.
-func (w *syntheticArchive) read(first, last int) *result {
+func (w *syntheticArchive) read(first, last int) *result { return must(w.tryRead(first, last)) }
+
+func (w *syntheticArchive) tryRead(first, last int) (*result, error) {
 	r := new(result)
-	must(0, restore.NewReader(w.archive, archiveKey, slog.Default()).ReadItem(w.t.Context(), restore.ItemQuery{
+	return r, restore.NewReader(w.archive, archiveKey, slog.Default()).ReadItem(w.t.Context(), restore.ItemQuery{
 		Bucket: "b", First: w.boundary(first), Last: w.boundary(last), Strict: first == last,
 		FS: vfs.Default, Dir: w.t.TempDir(), Consumer: r,
-	}))
-	return r
+	})
 }
 
 // cost checks the result of a read, and returns its bytes.

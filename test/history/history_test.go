@@ -249,8 +249,11 @@ func TestInexactTimes(t *testing.T) {
 			t.Errorf("got %q, want %q", got.notices, want)
 		}
 		for second := range 10 {
-			if got := w.read(second, second).last.Uncertain; got != (second > 3 && second < 7) {
-				t.Errorf("second %d: uncertain is %v", second, got)
+			if got, err := w.tryRead(second, second); second > 3 && second < 7 {
+				wantText(t, "an inexact time", err,
+					archive.FormatBoundary(w.boundary(3))+" or "+archive.FormatBoundary(w.boundary(7)))
+			} else if must(got, err).last.Uncertain {
+				t.Errorf("second %d is uncertain", second)
 			}
 		}
 	})

@@ -166,7 +166,7 @@ func (d *archiveDamager) checkBoundaries() {
 // bucket existed at the restore time.
 func (d *archiveDamager) checkClusterPlan(name string, at time.Time) {
 	plan, err := d.c.admin(0).RestoreCluster(d.Context(), &pb.RestoreClusterRequest{
-		AtMs: at.UnixMilli(), Cluster: d.clusterFolder,
+		AtMs: at.UnixMilli(), Cluster: d.clusterFolder, AllowInexact: true,
 	})
 	d.must(err)
 	has := slices.ContainsFunc(plan.GetBuckets(), func(p *pb.RestoreBucketResponse) bool { return p.GetBucket().GetName() == name })
@@ -232,7 +232,8 @@ func (d *archiveDamager) checkPlansMatchVerify(report *maintenance.Report, at ti
 		} else if b != nil && !d.isCoveredByVerify(b, at) {
 			return // a bucket was being created, restored or dropped
 		}
-		_, err := d.c.admin(0).RestoreBucket(d.Context(), &pb.RestoreBucketRequest{Bucket: name, To: "plan", AtMs: at.UnixMilli()})
+		_, err := d.c.admin(0).RestoreBucket(d.Context(),
+			&pb.RestoreBucketRequest{Bucket: name, To: "plan", AtMs: at.UnixMilli(), AllowInexact: true})
 		refusal = cmp.Or(refusal, err)
 	}
 	if isRestorable(report, at) != (refusal == nil) {
@@ -353,6 +354,7 @@ func (d *archiveDamager) restore(bucket string, at time.Time, latest, afterPlann
 	d.numRestores++
 	req := &pb.RestoreBucketRequest{
 		Bucket: bucket, To: fmt.Sprint("restored", d.numRestores), Apply: true, Cluster: d.clusterFolder,
+		AllowInexact: true, // checkContents allows for it
 	}
 	if !latest {
 		req.AtMs = at.UnixMilli()

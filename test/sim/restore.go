@@ -182,7 +182,7 @@ func (r *run) planRestore(bucket string, at time.Time) (time.Time, error) {
 	boundary := archive.BoundaryBefore(at)
 	times, overflowed := r.restorable[bucket]
 	inOverflow := overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary})
-	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at.UnixMilli(), To: "planned-" + bucket}
+	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at.UnixMilli(), To: "planned-" + bucket, AllowInexact: true}
 	return retryAdminCall(r, restoreTimeout, func(ctx context.Context, admin pb.ClusterClient) (time.Time, error) {
 		plan, err := admin.RestoreBucket(ctx, req)
 		switch {

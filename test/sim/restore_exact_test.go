@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -56,13 +57,13 @@ func TestCrashHidesNoWriteSilently(t *testing.T) {
 		s.must(s.c.start(victim))
 		time.Sleep(20 * time.Second)
 
-		past, err := db.GetAt(t.Context(), "default", key, at)
-		s.must(err)
-		if past.Found() {
+		switch past, err := db.GetAt(t.Context(), "default", key, at); {
+		case err == nil && past.Found():
 			t.Fatal("the node spooled the first write before it crashed")
-		}
-		if !past.Uncertain {
+		case err == nil:
 			t.Error("an acknowledged write is missing at an exact time")
+		case !strings.Contains(err.Error(), "no exact state"):
+			t.Fatal(err)
 		}
 		s.wantExact(at.Add(-10*time.Second), at)
 		s.wantExact(at, at.Add(15*time.Second))

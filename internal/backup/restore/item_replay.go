@@ -90,6 +90,9 @@ func (r *itemReplay) readSpan(ctx context.Context, span itemSpan) (err error) {
 
 // readState reports the item as a restore to the end of the span reads it.
 func (r *itemReplay) readState(ctx context.Context, span itemSpan) (err error) {
+	if err := r.refuseIfInexact(ctx, span.last); err != nil {
+		return err
+	}
 	items, err := r.snapshot.SortItems(ctx, SortOptions{FS: r.FS, Dir: r.Dir, BufferBytes: itemSortBytes})
 	if err != nil {
 		return err
@@ -108,6 +111,22 @@ func (r *itemReplay) readState(ctx context.Context, span itemSpan) (err error) {
 		return err
 	}
 	return r.observe(span.last, span.last, state, 0)
+}
+
+// refuseIfInexact returns an error if the archive has no exact state for the boundary at.
+func (r *itemReplay) refuseIfInexact(ctx context.Context, at causal.HLC) error {
+	next, err := nextExactTime(ctx, r.history, at)
+	if err != nil || next == 0 {
+		return err
+	}
+	return inexactTimeError(ctx, r.history, at, next, "read the item's history", func(at causal.HLC) bool {
+		span, err := r.planSpan(ctx, at)
+		if err != nil || span.unreadable != nil {
+			return false
+		}
+		next, err := nextExactTime(ctx, r.history, at)
+		return err == nil && next == 0
+	})
 }
 
 // readChanges reports all states of a span.

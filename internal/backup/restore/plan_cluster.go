@@ -69,6 +69,9 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	p, err := planWithHistory(ctx, reader, folder, atMs, func(h *history.History, _ string) (*ClusterPlan, error) {
 		p := &ClusterPlan{ClusterID: folder, Users: new(auth.Backup)}
 		versions, err := reader.planBuckets(ctx, h, p, atMs, req.GetAllowPartial())
+		if err == nil {
+			err = reader.refuseIfInexact(ctx, h, req, p)
+		}
 		if err == nil && !req.GetApply() {
 			pl.estimateSizes(ctx, h, p.bucketPlans()...)
 		}
@@ -101,6 +104,19 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 			reader.store.Location, reader.ownFolder(), folder, history.ErrNotRestorable)
 	}
 	return p, nil
+}
+
+// refuseIfInexact returns an error if the time of p is inexact, and req does not accept that. All buckets
+// share that time, so the first one decides.
+func (r *Reader) refuseIfInexact(ctx context.Context, h *history.History, req restoreRequest, p *ClusterPlan) error {
+	if len(p.Buckets) == 0 || !mustRefuse(req, p.Buckets[0].Plan) {
+		return nil
+	}
+	return inexactTimeError(ctx, h, p.At, p.Buckets[0].NextExactTime, allowInexactRemedy, func(at causal.HLC) bool {
+		other := &ClusterPlan{ClusterID: p.ClusterID, At: at}
+		_, err := r.planBucketsAt(ctx, h, other, false)
+		return err == nil && len(other.Buckets) > 0 && other.Buckets[0].NextExactTime == 0
+	})
 }
 
 // markStartedBuckets sets AlreadyStarted for each planned bucket that has a matching restore in

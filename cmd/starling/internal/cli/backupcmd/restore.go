@@ -47,6 +47,9 @@ or drill buckets. The cluster's own passwords and revocations win. If interrupte
 --apply waits until the new bucket accepts requests; Ctrl-C does not stop the restore. The exit code
 is 5 if the archive has no complete backup of the bucket for that time, and 7 if the new one exists.
 
+Around a node's crash, the archive can lack the exact state of a second. The command refuses such a
+time with exit code 5 and names exact ones, unless you add --allow-inexact. It never refuses latest.
+
 If objects that the restore needs are missing or damaged, the command fails and names them. If only
 the newest objects are gone, --at latest selects an earlier time. With --allow-partial, the bucket
 gets the remaining data: items can be missing or outdated, and deleted items can reappear.`,
@@ -71,6 +74,7 @@ gets the remaining data: items can be missing or outdated, and deleted items can
 			if all {
 				request := client.ClusterRestoreRequest{
 					At: r.At, Cluster: r.Cluster, AllowPartial: r.AllowPartial, SkipUsers: noUsers, Apply: r.Apply,
+					AllowInexact: r.AllowInexact,
 				}
 				return env.WithClient(cmd.Context(), func(c *client.Client) error {
 					return restoreAll(cmd.Context(), env, c, request, enableBackups)
@@ -97,6 +101,8 @@ gets the remaining data: items can be missing or outdated, and deleted items can
 		"ID of the cluster that wrote the backup (default: this cluster, or the only cluster in the archive)")
 	flags.BoolVar(&r.AllowPartial, "allow-partial", false,
 		"restore the remaining data if parts of the archive are missing or damaged")
+	flags.BoolVar(&r.AllowInexact, "allow-inexact", false,
+		"restore to a time for which the archive has no exact state; implied by --allow-partial")
 	flags.BoolVar(&all, "all", false, "restore all buckets, users and grants; --at defaults to latest")
 	flags.BoolVar(&noUsers, "no-users", false, "with --all, restore only the buckets")
 	flags.BoolVar(&enableBackups, "enable-backups", false, "with --all, enable backups when the restore has finished")
@@ -125,7 +131,9 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 	}
 	switch {
 	case env.Output == cmdenv.JSON:
-		return env.WriteJSON(plan)
+		if err := env.WriteJSON(plan); err != nil || !r.Apply {
+			return err
+		}
 	case env.Output == cmdenv.Raw:
 		fmt.Fprintln(env.Stdout, render.FormatTimeSeconds(plan.At))
 	case !r.Apply:
@@ -138,28 +146,31 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 		warnIfInexact(env, plan)
 		printSettingChanges(env, plan)
 		printSpaceNeeded(env, *plan)
-		env.FlushNotef("This was a dry run. To restore the bucket, run:%s", suggestRestore(env, r, plan.At))
+		env.FlushNotef("This was a dry run. To restore the bucket, run:%s", suggestRestore(env, r, plan))
 	}
-	return nil
+	return checkWholeTransactions(acceptsInexact(r.At, r.AllowInexact, r.AllowPartial), *plan)
 }
 
 // suggestRestore returns the command that applies a previewed restore. It has the planned time, because
 // "latest" and "5m" would select another one.
-func suggestRestore(env *cmdenv.Env, r client.RestoreRequest, at time.Time) string {
-	flags := append(restoreSourceFlags(at, r.Cluster, r.AllowPartial), "--to", r.To)
+func suggestRestore(env *cmdenv.Env, r client.RestoreRequest, plan *client.Restoration) string {
+	flags := restoreSourceFlags(plan.At, r.Cluster, r.AllowPartial, r.AllowInexact || !plan.Exact.IsZero())
+	flags = append(flags, "--to", r.To)
 	if len(r.Prefix) > 0 {
 		flags = append(flags, "--prefix", string(r.Prefix))
 	}
 	return env.Suggest("restore", r.Bucket, append(flags, "--apply")...)
 }
 
-func restoreSourceFlags(at time.Time, cluster string, allowPartial bool) []string {
+func restoreSourceFlags(at time.Time, cluster string, allowPartial, allowInexact bool) []string {
 	flags := []string{"--at", render.FormatTimeSeconds(at)}
 	if cluster != "" {
 		flags = append(flags, "--cluster", cluster)
 	}
 	if allowPartial {
 		flags = append(flags, "--allow-partial")
+	} else if allowInexact {
+		flags = append(flags, "--allow-inexact")
 	}
 	return flags
 }

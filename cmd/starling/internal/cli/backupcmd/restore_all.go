@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -65,7 +64,7 @@ func restoreAll(
 	if !r.Apply {
 		warnAboutClusterPlan(env, plan, r.AllowPartial)
 		printSpaceNeeded(env, plan.Buckets...)
-		env.FlushNotef("This was a dry run. To restore the cluster, run:%s", suggestRestoreAll(env, r, plan.At, enableBackups))
+		env.FlushNotef("This was a dry run. To restore the cluster, run:%s", suggestRestoreAll(env, r, plan, enableBackups))
 		return nil
 	}
 	if slices.ContainsFunc(plan.Buckets, func(b client.Restoration) bool { return len(b.Missing) > 0 }) {
@@ -76,12 +75,18 @@ func restoreAll(
 	if len(plan.Users) > 0 {
 		env.Notef("Tokens are not restored. Users must log in again, and programs that use a token need a new one.")
 	}
-	return enableBackupsOrWarn(ctx, env, c, enableBackups)
+	if err := enableBackupsOrWarn(ctx, env, c, enableBackups); err != nil {
+		return err
+	}
+	return checkWholeTransactions(acceptsInexact(r.At, r.AllowInexact, r.AllowPartial), plan.Buckets...)
 }
 
 // suggestRestoreAll is like suggestRestore for a whole cluster.
-func suggestRestoreAll(env *cmdenv.Env, r client.ClusterRestoreRequest, at time.Time, enableBackups bool) string {
-	flags := append([]string{"--all"}, restoreSourceFlags(at, r.Cluster, r.AllowPartial)...)
+func suggestRestoreAll(
+	env *cmdenv.Env, r client.ClusterRestoreRequest, plan *client.ClusterRestoration, enableBackups bool,
+) string {
+	inexact := r.AllowInexact || len(plan.Buckets) > 0 && !plan.Buckets[0].Exact.IsZero()
+	flags := append([]string{"--all"}, restoreSourceFlags(plan.At, r.Cluster, r.AllowPartial, inexact)...)
 	if r.SkipUsers {
 		flags = append(flags, "--no-users")
 	}

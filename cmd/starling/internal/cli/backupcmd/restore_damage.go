@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
@@ -65,6 +66,24 @@ func reportNewArchiveProblems(env *cmdenv.Env, plan *client.Restoration, found [
 	found = slices.DeleteFunc(found, func(text string) bool { return slices.Contains(plan.Missing, text) })
 	warnAboutMissingParts(env, name, found)
 	plan.Missing = append(plan.Missing, found...)
+}
+
+// acceptsInexact reports whether a restore to the time at, which is zero for the latest, may be inexact.
+func acceptsInexact(at time.Time, allowInexact, allowPartial bool) bool {
+	return at.IsZero() || allowInexact || allowPartial
+}
+
+// checkWholeTransactions returns an error if a finished restore may contain part of a transaction, unless
+// that is accepted. The nodes find this out only while they read the data, so they cannot refuse the time.
+func checkWholeTransactions(accepted bool, restored ...client.Restoration) error {
+	for _, r := range restored {
+		if !accepted && slices.Contains(r.Warnings, restore.PartialTransactionNotice) {
+			return cmdenv.WithExitCode(fmt.Errorf("bucket %s may contain part of a later transaction; "+
+				"drop it and restore to another second, or keep it and check its data",
+				humanize.Printable([]byte(r.Bucket.Name))), cmdenv.ExitNotFound)
+		}
+	}
+	return nil
 }
 
 // incompleteRestoreError returns the error of a restore that found the archive incomplete after it

@@ -2,6 +2,7 @@ package backupcmd
 
 import (
 	"bufio"
+	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -26,5 +27,15 @@ func TestLaterStateNoticeIsOnlyAWarning(t *testing.T) {
 		if !slices.Equal(plan.Missing, missing) || !slices.Equal(plan.Warnings, notice) {
 			t.Errorf("missing = %q, warnings = %q; want %q, %q", plan.Missing, plan.Warnings, missing, notice)
 		}
+	}
+}
+
+func TestRestoreOfPartialTransactionFailsUnlessAccepted(t *testing.T) {
+	partial := client.Restoration{Warnings: []string{restore.PartialTransactionNotice}}
+	if err := checkWholeTransactions(false, client.Restoration{}, partial); cmdenv.ExitCode(err) != cmdenv.ExitNotFound {
+		t.Errorf("a restore with part of a transaction returned %v", err)
+	}
+	if err := errors.Join(checkWholeTransactions(true, partial), checkWholeTransactions(false, client.Restoration{})); err != nil {
+		t.Error(err)
 	}
 }

@@ -131,8 +131,8 @@ func (p *historyPrinter) suggestUndo(from time.Time, flags ...string) string {
 
 // readAdvice suggests the command that reads the value before a change. It returns "" if none can.
 func (p *historyPrinter) readAdvice(change itemChange) string {
-	at := change.lastSecondBefore()
-	if change.before == nil || !change.before.Found() || p.isInGap(at) {
+	at := lastExactTime(change.lastSecondBefore(), p.notices)
+	if change.before == nil || !change.before.Found() || p.isInGap(at) || at.Before(change.before.At) {
 		return ""
 	}
 	partition, flags := cmdflag.KeyArguments(p.key)
@@ -145,7 +145,7 @@ func (p *historyPrinter) readAdvice(change itemChange) string {
 
 // restoreAdvice suggests the restore of a dropped bucket. It returns "" for other changes.
 func (p *historyPrinter) restoreAdvice(change itemChange, live *client.Bucket) string {
-	at, to := change.lastSecondBefore(), p.bucket
+	at, to := lastExactTime(change.lastSecondBefore(), p.notices), p.bucket
 	if change.after.Change != client.ItemBucketDropped || p.isInGap(at) {
 		return ""
 	}
