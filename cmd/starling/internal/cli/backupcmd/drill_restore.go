@@ -290,10 +290,11 @@ func (d *restoreDrill) measureLossWindow(ctx context.Context, written, ackTime t
 }
 
 // restoreRequest returns the request that restores the bucket into the drill's temporary bucket.
-// While d.report.At is zero, the request selects the latest restorable time.
+// While d.report.At is zero, the request selects the latest restorable time. Otherwise it has the time that
+// the drill chose, which the comparison judges even if that time has become inexact since.
 func (d *restoreDrill) restoreRequest(apply bool) client.RestoreRequest {
 	return client.RestoreRequest{
-		Bucket: d.report.Bucket, At: d.report.At, To: d.tempBucket, Apply: apply, SkipEstimate: true,
+		Bucket: d.report.Bucket, At: d.report.At, To: d.tempBucket, Apply: apply, SkipEstimate: true, AllowInexact: true,
 	}
 }
 
