@@ -11,6 +11,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
@@ -188,6 +190,10 @@ func TestOutageOfCutOffNodeIsInexact(t *testing.T) {
 		f.setArchiving(true)
 		time.Sleep(time.Minute) // for a provisional full backup
 		at := f.overwriteOn(2)
+		for range 2 { // the peers archive that time without the node
+			must(0, f.tryPut(0, "b", client.NewKey("other", ""), "x"))
+			time.Sleep(5 * time.Second)
+		}
 		f.Heal()
 		time.Sleep(20 * time.Second)
 
@@ -195,8 +201,23 @@ func TestOutageOfCutOffNodeIsInexact(t *testing.T) {
 		_, err := f.db.StartUndo(ctx, client.UndoRequest{Bucket: "b", From: at, To: at.Add(time.Second)})
 		wantText(t, "undo", err, refusal)
 		wantText(t, "export", exported(ctx, f.archive, client.RestoreRequest{Bucket: "b", At: at}), refusal)
-		if past := must(f.db.GetAt(ctx, "b", item, at)); !past.Uncertain {
-			t.Errorf("a read is certain of %q", values(past.Versions))
+		_, err = f.db.GetAt(ctx, "b", item, at)
+		wantText(t, "a read", err, refusal)
+		_, err = f.db.RestoreBucket(ctx, client.RestoreRequest{Bucket: "b", At: at, To: "copy", Apply: true})
+		wantText(t, "restore", err, refusal)
+
+		// Only the peers' first log headers list the node. Without them, as after a prune, it must still not
+		// pass for a node that joined later.
+		folder := f.archive.Sub(must(history.ListClusterFolders(ctx, f.archive))[0])
+		for entry, err := range folder.List(ctx, "", "") {
+			n, ok := archive.ParseName(must(entry, err).Name)
+			if ok && n.Kind == archive.KindLog && n.End < archive.BoundaryBefore(at.Add(-50*time.Second)) {
+				must(0, folder.Delete(ctx, entry.Name))
+			}
+		}
+		_, inexact, err := must(history.Read(ctx, folder, archiveKey)).IsInexactAt(ctx, archive.BoundaryBefore(at))
+		if !must(inexact, err) {
+			t.Error("the time counts as exact without the first log objects")
 		}
 	})
 }

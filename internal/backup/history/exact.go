@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/internal/metadata"
 )
 
 // A time counts as inexact if proving the opposite takes more than this.
@@ -190,7 +191,24 @@ func (c *exactnessCheck) predatesNode(ctx context.Context, s locatedSegment) boo
 	}
 	return slices.ContainsFunc(c.history.nodeLogs, func(l nodeLog) bool {
 		return l.node == s.node && l.names[0].FirstSeqNum() == 1 && l.start() >= s.From.Next().Boundary()
-	}) && !c.mayHaveJustJoined(ctx, s)
+	}) && !c.mayHaveJustJoined(ctx, s) && !c.mayHaveBeenMember(ctx, s.node)
+}
+
+// mayHaveBeenMember reports whether the cluster metadata of c.at lists a node, or is unreadable. Log headers
+// cannot rule that out. They omit a member that is cut off, although it may accept writes, and the headers
+// that still listed it may have been pruned or packed.
+func (c *exactnessCheck) mayHaveBeenMember(ctx context.Context, node [16]byte) bool {
+	names := c.history.metadataNames
+	if len(names) == 0 {
+		return false // no time is restorable anyway
+	}
+	numEarlier := sort.Search(len(names), func(i int) bool { return names[i].At > c.at })
+	encoded, err := c.history.ReadMetadata(ctx, names[max(numEarlier-1, 0)])
+	if err != nil {
+		return true
+	}
+	document, err := metadata.DecodeDocument(encoded)
+	return err != nil || document.HasMember(node)
 }
 
 // mayHaveJustJoined reports whether a peer's first header from c.at on lists the node of s, well before s ends.
