@@ -1,4 +1,5 @@
-// Package timespan parses the durations that users type in flags, arguments and settings.
+// Package timespan parses the durations that users type in flags, arguments and settings, and
+// checks the time zone of the local times that they type.
 package timespan
 
 import (

@@ -26,6 +26,10 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 		return t, fmt.Errorf("invalid time %q: %w", text, err)
 	case t.IsZero(): // the client would treat the zero time as "not set" and use a default time
 		return t, fmt.Errorf("invalid time %q: this is the value of an unset timestamp", text)
+	case t.Location() == now.Location() && t.Location() != time.UTC: // a local time
+		if err := timespan.CheckLocalZone(now.Location()); err != nil {
+			return t, fmt.Errorf("invalid time %q: %w, or add a UTC offset", text, err)
+		}
 	}
 	return t, nil
 }

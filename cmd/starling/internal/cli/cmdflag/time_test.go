@@ -7,6 +7,26 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 )
 
+func TestParseTimeRefusesLocalTimeInUnknownZone(t *testing.T) {
+	// If Go cannot load the zone in TZ, the local zone has no offset and the name "UTC".
+	fallback := time.Date(2026, 5, 4, 14, 0, 0, 0, time.FixedZone("UTC", 0))
+	for tz, isKnown := range map[string]bool{"JST-9": false, ":Asia/Tokio": false, "": true, "UTC": true, "UTC0": true} {
+		t.Setenv("TZ", tz)
+		for text, isLocal := range map[string]bool{
+			"2026-05-04 12:03:06": true, "May 4 12:03:06": true,
+			"2026-05-04T12:03:06Z": false, "2026-05-04 12:03:06 +0900": false, "@1777896186": false, "5m": false,
+		} {
+			if _, err := ParseTime(text, fallback); (err != nil) != (isLocal && !isKnown) {
+				t.Errorf("%q with TZ=%s: %v", text, tz, err)
+			}
+		}
+	}
+	t.Setenv("TZ", "Asia/Tokyo")
+	if _, err := ParseTime("2026-05-04 12:03:06", fallback.In(time.FixedZone("Asia/Tokyo", 9*60*60))); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestParseTime(t *testing.T) {
 	now := time.Date(2026, 5, 4, 14, 8, 6, 700_000_000, time.FixedZone("here", 2*60*60)) // 12:08:06.7 UTC
 	for text, want := range map[string]string{
