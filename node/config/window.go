@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/starling-db/starling/internal/encoding/timespan"
 )
 
 // Window is a daily time range. The zero Window covers the whole day.
@@ -34,6 +36,9 @@ func ParseWindow(text string) (w Window, err error) {
 	if w.from == w.until {
 		return Window{}, fmt.Errorf("invalid time window %q: the start and end times must differ; "+
 			"leave the setting empty to allow the whole day", truncate(text))
+	}
+	if err := timespan.CheckLocalZone(time.Local); err != nil {
+		return Window{}, fmt.Errorf("the time window %q is in local time, but %w", truncate(text), err)
 	}
 	return w, nil
 }
