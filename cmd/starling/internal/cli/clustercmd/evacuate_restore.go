@@ -36,11 +36,11 @@ func (a aftermath) commands() (commands []string) {
 }
 
 // planAftermath examines a complete evacuation. p is the plan with which the command started.
-func (e *evacuator) planAftermath(ctx context.Context, p *evacuation) (a aftermath) {
+func (e *evacuator) planAftermath(ctx context.Context, p *evacuation) (a aftermath, _ error) {
 	r, err := e.c.DescribeRing(ctx)
 	if err != nil {
-		a.warnings = []string{fmt.Sprintf("cannot list the buckets to restore (%v); run the command again", err)}
-		return a
+		return a, fmt.Errorf("the evacuation is complete, but the buckets to restore could not be listed; "+
+			"run the command again: %w", err)
 	}
 	var removedAt time.Time
 	var losses []client.AcceptedLoss
@@ -57,12 +57,12 @@ func (e *evacuator) planAftermath(ctx context.Context, p *evacuation) (a afterma
 	}
 	a.restores = restoresFor(losses)
 	if len(a.restores) == 0 {
-		return a
+		return a, nil
 	}
 	if archive, err := e.c.DescribeArchive(ctx); err == nil && !archive.On {
 		a.restores = nil
 		a.warnings = append(a.warnings, "backups are not enabled, so the lost items cannot be restored")
-		return a
+		return a, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, restoreCheckTimeout)
 	defer cancel()
@@ -72,7 +72,7 @@ func (e *evacuator) planAftermath(ctx context.Context, p *evacuation) (a afterma
 				fmt.Sprintf("bucket %q cannot be restored at the moment: %s", a.restores[i].Bucket, serverMessage(err)))
 		}
 	}
-	return a
+	return a, nil
 }
 
 // checkRestore previews a restore until the archive has caught up with the evacuation, and picks
