@@ -333,13 +333,14 @@ var flagCases = map[string]flagCase{
 		flags: mergeProbes(positionalBucketProbes, restoreAllFlags, flagProbes{
 			"--at soon": "soon", "--to newer": `"newer"`, "--prefix p": `"prefix":"cA=="`,
 			"--cluster 00ff": "00ff", "--apply": `"apply":true`, "--allow-partial": `"allowPartial":true`,
+			"--allow-inexact": `"allowInexact":true`,
 		})},
 	"undo": {args: "default --from 2026-05-04T12:03:00Z --to 2026-05-04T12:10:00Z",
 		flags: mergeProbes(positionalBucketProbes, flagProbes{
 			"--from soon": "soon", "--to soon": "soon", "--prefix p": `"prefix":"cA=="`,
 			"--key p": `"partitionKey":"cA=="`, "--sort p --key k": `"sortKey":"cA=="`,
 			"--all --key p": `"partitionKey":"cA=="`, "--base64 key --key AA==": `"partitionKey":"AA=="`,
-			"--fence 0000000000000007": `"fence":"7"`, "--apply": `"apply":true`,
+			"--fence 0000000000000007": `"fence":"7"`, "--apply": `"apply":true`, "--allow-partial": `"allowPartial":true`,
 		})},
 	"drill list": {rejectedFlags: "raw", flags: flagProbes{"--limit 7": `"limit":7`, "--cluster 00ff": "00ff"}},
 	"drill restore": {args: "missing", rejectedFlags: "raw",
