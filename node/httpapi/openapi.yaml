@@ -447,7 +447,7 @@ components:
     Starling-Context: {schema: *string, description: The causal context to send with the next write.}
     Starling-Version: {schema: *string, description: The version of the value. It is omitted if it does not fit.}
     Starling-Expires: {schema: *time, description: When the value expires.}
-    Starling-Notices: {schema: *string, description: "With at, the kinds of the notices that history has for that time, such as inexact, and rounded if at has a fraction of a second."}
+    Starling-Notices: {schema: *string, description: "With at, the kinds of the notices that history has for that time, such as warning, and rounded if at has a fraction of a second."}
     Starling-Explain: {schema: *string, description: A JSON trace of the requests to the replicas.}
     Starling-Session: {schema: *string, description: The token to send with the session's next request.}
     ETag: {schema: *string, description: The version of an item in a linearizable bucket.}
