@@ -24,9 +24,8 @@ type dataKind struct {
 	advance, check func(l *lifecycle, bucket string, step int)
 
 	// The remaining fields hold the documented exceptions.
-	undoExitCode  int
-	skippedByUndo bool
-	touchError    error
+	undoExitCode int
+	touchError   error
 }
 
 var tableKind = dataKind{
@@ -45,7 +44,7 @@ var dataKinds = []dataKind{
 	},
 	{
 		bucket: "leases", create: createWithPolicy("linearizable"), advance: advanceLease, check: checkLease,
-		skippedByUndo: true,
+		undoExitCode: cmdenv.ExitFailed, // an undo skips leases
 	},
 	{bucket: "index", create: createIndexedBucket, advance: advanceIndex, check: checkIndex},
 	{bucket: "transactions", create: createWithPolicy("linearizable"), advance: advanceTransfer, check: checkTransfer},

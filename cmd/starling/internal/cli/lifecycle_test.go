@@ -211,7 +211,7 @@ func (l *lifecycle) undo() {
 	for i, k := range l.kinds {
 		r := l.cli.run(l, "undo", k.bucket, "--from", from, "--to", to, "--apply")
 		l.want("exit code of undo "+k.bucket+" "+r.stderr, r.code, k.undoExitCode)
-		if k.undoExitCode == cmdenv.ExitOK && !k.skippedByUndo {
+		if k.undoExitCode == cmdenv.ExitOK {
 			l.steps[i]--
 		}
 	}
