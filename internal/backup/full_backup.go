@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -20,6 +21,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/restore"
+	"github.com/starling-db/starling/internal/backup/spool"
 	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
@@ -389,7 +391,9 @@ func (f *fullBackupRunner) upload(
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, f.opts.FS.Remove(path)) }()
-	w, err := newFullBackupWriter(f.opts.Store, file, buckets)
+	// If the file is damaged, the upload fails, and the caller's retry copies the partitions again.
+	checksums := new(spool.Checksums)
+	w, err := newFullBackupWriter(f.opts.Store, io.MultiWriter(checksums, file), buckets)
 	if err == nil {
 		err = fill(w)
 	}
@@ -410,7 +414,7 @@ func (f *fullBackupRunner) upload(
 	o := plaintextObject{name: name.String()}
 	o.header, o.blockSizes, o.blocks = archive.EncodeIndexedFullBackup(w.header,
 		archive.ObjectBody{BlockSizes: w.blockWriter.BlockSizes, BlockContents: w.blockWriter.BlockContents,
-			Blocks: fileReader{f.opts.FS, path}})
+			Blocks: fileReader{f.opts.FS, path, checksums}})
 	if err := f.uploader.put(ctx, o, bulkStallTimeout); err != nil {
 		return 0, err
 	}

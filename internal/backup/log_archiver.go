@@ -38,6 +38,9 @@ type Archiver struct {
 	tickSem      chan struct{} // serializes tick and SpoolDowntime
 	// isStopping is set by Shutdown, when tickLoop and uploadLoop have ended.
 	isStopping bool
+	// nextReplacementAt is the earliest time for the next attempt to replace damaged spool files. Only the
+	// holder of tickSem uses it.
+	nextReplacementAt time.Time
 	// clockAtStart is the HLC time at which this process resumed. Only Start modifies it.
 	clockAtStart causal.HLC
 
@@ -60,6 +63,8 @@ type Archiver struct {
 	// packCh passes merged log objects to packLoop for upload.
 	packCh        chan packJob
 	lastObjectEnd causal.HLC // end time of the last log object
+	// abandonedEnd is the end time of the last batch that was given up because of a damaged file.
+	abandonedEnd causal.HLC
 	// hasUploadedPeriod is set once this process has uploaded a log object with a duration.
 	hasUploadedPeriod atomic.Bool
 	// spoolOverflowEnd is the end of the last period in which segments were discarded because the spool
@@ -133,7 +138,7 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	s, err := spool.Open(spool.Options{
 		FS: a.opts.FS, Dir: a.opts.FS.PathJoin(a.opts.Config.DataDir, "spool"),
 		MaxPendingBytes: a.opts.Config.MaxSpoolBytes,
-		Retention:       time.Hour, MaxRetainedBytes: a.opts.Config.MaxSpoolBytes / 8,
+		Retention:       time.Hour, MaxRetainedBytes: a.opts.Config.MaxSpoolBytes / 8, Log: a.opts.Log,
 	})
 	if err != nil {
 		return err
@@ -154,7 +159,7 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	}
 	l.logStart, l.archivedUntil = from, from
 	if state != nil {
-		if from = a.resumeFromSavedState(l, state, s); !state.GetComplete() && s.NumQuarantined() == 0 {
+		if from = a.resumeFromSavedState(l, state, s); !state.GetComplete() {
 			from = a.skipQuietPeriod(from)
 		}
 		l.savedAbsences = a.loadAbsences()
@@ -182,23 +187,17 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemory, s *spool.Spool) causal.HLC {
 	l.archivedUntil, l.takenOverProcesses = causal.HLC(state.GetArchived()), state.GetCovered()
 	from := l.archivedUntil
-	if s.NumQuarantined() > 0 {
-		a.opts.Log.Error(
-			"quarantined corrupt spool files; the changes that they contained will be read from the database instead",
-			"files", s.NumQuarantined())
-	} else {
-		for _, f := range s.FilesSince(from) {
-			if f.SegmentContinues { // the rest of the segment may never have been written
-				continue
-			}
-			if f.ProcessID == state.GetProcess() || f.ProcessID == archive.OverflowProcessID {
-				from = max(from, f.End)
-			}
+	for _, f := range s.FilesSince(from) {
+		if f.SegmentContinues { // the rest of the segment may never have been written
+			continue
+		}
+		if f.ProcessID == state.GetProcess() || f.ProcessID == archive.OverflowProcessID {
+			from = max(from, f.End)
 		}
 	}
 	// Ask peers to archive the previous process's writes even if they are all in the spool, because
 	// this disk may be lost before they are uploaded.
-	if !state.GetComplete() || from > l.archivedUntil || s.NumQuarantined() > 0 {
+	if !state.GetComplete() || from > l.archivedUntil || len(s.DamagedFiles()) > 0 {
 		l.endedProcesses[state.GetProcess()] = &endedProcess{node: a.opts.Self, archivedUntil: l.archivedUntil}
 	}
 	for _, e := range state.GetEnded() {
@@ -533,7 +532,8 @@ func (a *Archiver) Drained() bool {
 		return false
 	}
 	isOverflowing := a.spoolOverflowEnd > a.spooledUntil // the spool can be empty meanwhile
-	return !isOverflowing && a.spool.PendingBytes() == 0 && a.ledger.lastWrite <= a.ledger.archivedUntil
+	isSpoolEmpty := !slices.ContainsFunc(a.spool.PendingFiles(), func(f spool.File) bool { return f.IsDamaged || f.Bytes > 0 })
+	return !isOverflowing && isSpoolEmpty && a.ledger.lastWrite <= a.ledger.archivedUntil
 }
 
 // Shutdown spools and uploads the remaining changes when the node stops, so that the next process

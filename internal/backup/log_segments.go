@@ -42,10 +42,14 @@ type processTakeover struct {
 // spoolPendingSegments writes the finished log segments to the spool (the on-disk upload queue). It
 // also spools the writes that this node received from ended server processes (see processTakeover).
 func (a *Archiver) spoolPendingSegments(ctx context.Context) error {
-	for _, segment := range a.unspooledSegments() {
+	segments := a.unspooledSegments()
+	for _, segment := range segments {
 		if err := a.writeSegment(ctx, segment); err != nil {
 			return a.handleOverflow(err)
 		}
+	}
+	if len(segments) > 0 {
+		a.maybeReplaceDamagedFiles(ctx, segments[len(segments)-1])
 	}
 	return a.handleOverflow(a.takeOverEndedProcesses(ctx))
 }
@@ -76,7 +80,8 @@ func (a *Archiver) SpoolDowntime(ctx context.Context) error {
 	defer cancel()
 	// Only a tick may begin an overflow, because it first frees what space it can. Only a tick may end one,
 	// because the timeout would abandon a segment between its parts. Such a segment is inexact anyway.
-	for _, segment := range a.unspooledSegments() {
+	segments := a.unspooledSegments()
+	for _, segment := range segments {
 		if overflowed, err := a.replacesDiscardedSegments(segment); overflowed || err != nil {
 			return err
 		}
@@ -84,7 +89,10 @@ func (a *Archiver) SpoolDowntime(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	if len(segments) == 0 {
+		return nil
+	}
+	return a.replaceDamagedFiles(ctx, segments[len(segments)-1], false) // a replacement also spans the downtime
 }
 
 // finishFirstSegment waits until the clock allows the first segment to end, and ends it. The segment cannot
@@ -155,9 +163,7 @@ func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) e
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if overflowed && a.opts.Store.BackupChangeLog().LatestRemoved() > a.spooledUntil {
-		if own, added := a.ledger.requestRescan(a.spooledUntil, segment.End); added {
-			a.recordTakeover(own)
-		}
+		a.requestRescan(a.spooledUntil, segment.End)
 	}
 	a.spooledUntil = segment.End
 	a.ledger.lastWrite = max(a.ledger.lastWrite, lastWrite)
@@ -174,13 +180,26 @@ func (a *Archiver) spoolSegment(
 	ctx context.Context, segment *storage.Segment, process uint64, include func(uint64) bool,
 ) (hasChanges bool, err error) {
 	label := archive.Segment{From: segment.Start, End: segment.End, ProcessID: process}
-	space := segmentSpace{archiver: a, allowance: a.newAllowance(), canSplit: label.IsOverflow() && a.canUploadInParts()}
+	return a.spoolItems(ctx, label, label.IsOverflow() && a.canUploadInParts(), func(emit emitFunc) error {
+		return segment.ForEachItem(ctx, include, emit)
+	})
+}
+
+// emitFunc receives an item of a log segment.
+type emitFunc = func(bucket uint64, key, state []byte) error
+
+// spoolItems writes the items that forEachItem emits to the spool, and reports whether there were any. canSplit
+// allows it to upload the segment in parts.
+func (a *Archiver) spoolItems(
+	ctx context.Context, label archive.Segment, canSplit bool, forEachItem func(emitFunc) error,
+) (hasChanges bool, err error) {
+	space := segmentSpace{archiver: a, allowance: a.newAllowance(), canSplit: canSplit}
 	if err := space.allowance.take(1); err != nil {
 		return false, err
 	}
 	_, err = a.spool.Write(label,
 		func(add func(archive.Item) error, endPart func() error) error {
-			return segment.ForEachItem(ctx, include, func(bucket uint64, key, state []byte) error {
+			return forEachItem(func(bucket uint64, key, state []byte) error {
 				if err := space.take(ctx, int64(len(key)+len(state)), endPart); err != nil {
 					return err
 				}

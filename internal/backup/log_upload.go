@@ -90,29 +90,25 @@ type logBatch struct {
 // nextBatch returns the next batch to upload, or nil if none is due. skipIdle suppresses the
 // periodic empty batch. A batch whose upload has failed is returned unchanged until it succeeds,
 // because the failed attempt may still reach the archive.
+//
+// The exception is a batch with a damaged file, whose sequence number goes to the next batch. An attempt that
+// arrives late has only verified data, so it does no harm beside the new object. It must not end later than
+// that object, or the sequence numbers would seem to have a gap.
 func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.started {
 		return nil
 	}
-	if a.inFlightBatch != nil && a.inFlightBatch.spool == a.spool {
-		return a.inFlightBatch
-	}
-	b := &logBatch{spool: a.spool, archivedUntil: a.spooledUntil}
-	size, includesAll := int64(0), true
-	for _, f := range a.spool.PendingFiles() {
-		if size += f.Bytes; len(b.files) > 0 && size > maxObjectBytes || len(b.files) == maxObjectFiles {
-			end := b.files[len(b.files)-1]
-			if b.archivedUntil, includesAll = end.End, false; end.SegmentContinues {
-				// The segment continues in the next batch.
-				b.archivedUntil = end.From
-			}
-			b.archivedUntil = min(b.archivedUntil, a.spooledUntil) // the files of a takeover can end later
-			break
+	if b := a.inFlightBatch; b != nil && b.spool == a.spool {
+		if !b.spool.AnyDamaged(b.files) {
+			return b
 		}
-		b.files = append(b.files, f)
+		a.inFlightBatch, a.abandonedEnd = nil, b.name.End
 	}
+	b := &logBatch{spool: a.spool}
+	var includesAll bool
+	b.files, b.archivedUntil, includesAll = selectFiles(a.spool.PendingFiles(), a.ledger.archivedUntil, a.spooledUntil)
 	for _, c := range a.takeovers {
 		if includesAll && c.until <= b.archivedUntil && !slices.Contains(a.ledger.takenOverProcesses, c.processID) {
 			b.takeovers = append(b.takeovers, c)
@@ -135,7 +131,8 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 		Kind: archive.KindLog, Node: a.opts.Self, ProcessID: a.opts.Store.ProcessID(), SeqNum: a.lastObjectNumber + 1,
 	}
 	// End times never decrease, so that names sort in upload order.
-	b.name.From, b.name.End = min(b.archivedUntil, a.ledger.archivedUntil), max(b.archivedUntil, a.lastObjectEnd)
+	b.name.From = min(b.archivedUntil, a.ledger.archivedUntil)
+	b.name.End = max(b.archivedUntil, a.lastObjectEnd, a.abandonedEnd)
 	for _, f := range b.files {
 		b.name.From, b.name.End = min(b.name.From, f.From), max(b.name.End, f.End)
 	}
@@ -152,10 +149,46 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	return b
 }
 
+// selectFiles returns the pending files that go into the next batch, and the time up to which the node's log is
+// archived with that batch. The node has archived its log up to archived, and has spooled it up to spooled.
+func selectFiles(pending []spool.File, archived, spooled causal.HLC) (files []spool.File, until causal.HLC, isAll bool) {
+	until = spooled
+	size, isFull := int64(0), false
+	omittedFrom := causal.MaxHLC // the earliest start of a file that is left out
+	for _, f := range pending {
+		if !isFull && !f.IsDamaged {
+			size += f.Bytes
+			isFull = len(files) > 0 && size > maxObjectBytes || len(files) == maxObjectFiles
+		}
+		if isFull || f.IsDamaged {
+			omittedFrom = min(omittedFrom, f.From)
+		} else {
+			files = append(files, f)
+		}
+	}
+	if isFull {
+		last := files[len(files)-1]
+		until = min(until, last.End) // the files of a takeover can end later
+		if last.SegmentContinues {   // the segment continues in the next batch
+			until = min(until, last.From)
+		}
+	}
+	if omittedFrom < until {
+		// The log lacks a damaged file, or a segment that reaches back, such as the replacement of that file.
+		until = min(until, archived)
+	}
+	return files, until, len(files) == len(pending)
+}
+
 // uploadDueBatches uploads batches until none is due. stopping is set during shutdown.
 func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 	for b := a.nextBatch(stopping); b != nil; b = a.nextBatch(true) {
-		if err := a.uploadLog(ctx, logObject(b.spool, b.name, b.header, b.files)); err != nil {
+		if err := a.uploadLog(ctx, b); err != nil {
+			// The error may come from a peer, or from a later attempt, so ask the spool.
+			if ctx.Err() == nil && !errors.Is(err, history.ErrNameTaken) && b.spool.AnyDamaged(b.files) {
+				b.spool.Verify(b.files) // otherwise, each further damaged file would cost another upload
+				continue
+			}
 			// If another object has this name, skip its sequence number. The changes stay in the
 			// spool and are uploaded under the next number.
 			if errors.Is(err, history.ErrNameTaken) {
@@ -210,9 +243,13 @@ func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 	return nil
 }
 
-// uploadLog uploads a log object, and records a problem if another member had to upload it on this
+// uploadLog uploads a batch, and records a problem if another member had to upload it on this
 // node's behalf.
-func (a *Archiver) uploadLog(ctx context.Context, o plaintextObject) error {
+func (a *Archiver) uploadLog(ctx context.Context, b *logBatch) error {
+	o, err := logObject(b.spool, b.name, b.header, b.files)
+	if err != nil {
+		return err
+	}
 	result := a.uploader.putLog(ctx, o)
 	switch {
 	case result.err != nil:
@@ -240,7 +277,10 @@ func (a *Archiver) packLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case p := <-a.packCh:
-			err := a.uploader.put(ctx, logObject(p.spool, p.pack.Name, p.pack.Header, p.pack.Files), bulkStallTimeout)
+			o, err := logObject(p.spool, p.pack.Name, p.pack.Header, p.pack.Files)
+			if err == nil {
+				err = a.uploader.put(ctx, o, bulkStallTimeout)
+			}
 			if err != nil && ctx.Err() == nil {
 				a.opts.Log.Info(
 					"failed to merge some log segments; the changes in them are archived, "+
@@ -252,10 +292,10 @@ func (a *Archiver) packLoop(ctx context.Context) {
 }
 
 // logObject builds an unencrypted log object from the given spool files.
-func logObject(s *spool.Spool, name archive.Name, log archive.LogHeader, files []spool.File) plaintextObject {
-	o := plaintextObject{name: name.String()}
-	o.header, o.blockSizes, o.blocks = s.LogObjectContents(log, files)
-	return o
+func logObject(s *spool.Spool, name archive.Name, log archive.LogHeader, files []spool.File) (o plaintextObject, err error) {
+	o.name = name.String()
+	o.header, o.blockSizes, o.blocks, err = s.LogObjectContents(log, files)
+	return o, err
 }
 
 const (

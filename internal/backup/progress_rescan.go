@@ -21,17 +21,31 @@ const (
 
 func isRescan(process uint64) bool { return process>>rescanIDBits == rescanIDPrefix }
 
-// requestRescan asks the members to archive everything that changed during an overflow, which lasted
-// from start to end. The result is this node's own part of the rescan, which the overflow segment
-// completes. added is false if a deferred request covers this one.
+// requestRescan adds a rescan to the ledger, and records this node's own part of it. The caller holds mu.
+func (a *Archiver) requestRescan(start, end causal.HLC) {
+	if own, added := a.ledger.requestRescan(start, end); added {
+		a.recordTakeover(own)
+	}
+}
+
+// requestRescan asks the members to archive everything that changed from start to end, the period of an
+// overflow or of the replacement of a damaged spool file. The result is this node's own part of the rescan,
+// which the segment for that period completes. added is false if a deferred request covers this one.
 //
 // Only one request of a node runs at a time, so that a stalled member does not let them accumulate.
 func (l *progressLedger) requestRescan(start, end causal.HLC) (own processTakeover, added bool) {
 	running, deferred := l.ownRescans()
 	if deferred != nil {
+		deferred.archivedUntil = min(deferred.archivedUntil, start)
 		return own, false
 	}
-	id := rescanIDPrefix<<rescanIDBits | (l.processID+uint64(end.Millis()))%(1<<rescanIDBits)
+	idAt := func(millis int64) uint64 {
+		return rescanIDPrefix<<rescanIDBits | (l.processID+uint64(millis))%(1<<rescanIDBits)
+	}
+	id := idAt(end.Millis())
+	if l.endedProcesses[id] != nil { // an overflow and a replacement can end together
+		id = idAt(end.Millis() + 1)
+	}
 	l.endedProcesses[id] = &endedProcess{node: l.self, archivedUntil: start, isDeferred: running != nil}
 	return processTakeover{processID: id, from: start, until: end}, true
 }

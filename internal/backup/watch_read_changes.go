@@ -3,6 +3,8 @@ package backup
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
@@ -89,12 +91,22 @@ func (r *spoolReader) read(ctx context.Context, files []spool.File, from *pb.Spo
 		if from != nil && from.GetFile() == pos.File {
 			pos.Block, pos.Item = from.GetBlock(), from.GetItem()
 		}
+		if !f.HasFooter() {
+			return fmt.Errorf("spool file %d: %w", pos.File, spool.ErrDamaged)
+		}
 		for ; int64(pos.Block) < int64(len(f.BlockSizes)); pos.Block, pos.Item = pos.Block+1, 0 {
 			if r.numBlocks == maxReplyBlocks {
 				r.reply.More = true
 				return nil
 			}
-			if full, err := r.readBlock(f); full || err != nil {
+			full, err := r.readBlock(f)
+			// The feed reads an uploaded file from the archive instead. For any other damaged file, it must wait
+			// until the replacement is spooled.
+			if errors.Is(err, spool.ErrDamaged) && f.IsArchived() {
+				r.reply.Missing = true
+				break
+			}
+			if full || err != nil {
 				r.reply.More = true
 				return err
 			}
@@ -103,7 +115,7 @@ func (r *spoolReader) read(ctx context.Context, files []spool.File, from *pb.Spo
 			}
 		}
 	}
-	pos.File, pos.Block = max(r.reply.End, pos.File+1), 0
+	pos.File, pos.Block, pos.Item = max(r.reply.End, pos.File+1), 0, 0
 	return nil
 }
 
@@ -119,7 +131,7 @@ func (r *spoolReader) readBlock(f spool.File) (full bool, err error) {
 	number := uint32(0)
 	for item, err := range r.blockDecoder.Items(compressed) {
 		if err != nil {
-			return false, err
+			return false, r.spool.MarkDamaged(f, err)
 		}
 		if number++; number <= pos.Item {
 			continue

@@ -68,7 +68,10 @@ func (p *process) uploadLog(ctx context.Context, now time.Time) error {
 	}
 	files := p.pending
 	p.lastLog, p.lastHeader, p.pending = name, header, nil
-	payload, sizes, blocks := p.spool.LogObjectContents(header, files)
+	payload, sizes, blocks, err := p.spool.LogObjectContents(header, files)
+	if err != nil {
+		return err
+	}
 	if err := p.upload(ctx, name, now, payload, sizes, blocks); err != nil {
 		return err
 	}
@@ -76,7 +79,9 @@ func (p *process) uploadLog(ctx context.Context, now time.Time) error {
 	if pack == nil {
 		return nil
 	}
-	payload, sizes, blocks = p.spool.LogObjectContents(pack.Header, pack.Files)
+	if payload, sizes, blocks, err = p.spool.LogObjectContents(pack.Header, pack.Files); err != nil {
+		return err
+	}
 	return errors.Join(p.upload(ctx, pack.Name, now, payload, sizes, blocks), p.spool.MarkArchived(pack.Files, now))
 }
 

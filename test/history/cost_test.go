@@ -132,7 +132,8 @@ func (w *syntheticArchive) writeLog(items, seconds, rate int, skipped []int) {
 		}))
 		if second%packSeconds == 0 || second == seconds {
 			name.SeqNum, name.From, name.End = name.SeqNum+1, name.End, segment.End
-			header, sizes, blocks := s.LogObjectContents(archive.LogHeader{Frontier: name.End, ArchivedUntil: name.End}, s.PendingFiles())
+			header, sizes, blocks, err := s.LogObjectContents(archive.LogHeader{Frontier: name.End, ArchivedUntil: name.End}, s.PendingFiles())
+			must(0, err)
 			w.logBytes += w.upload(name, header, sizes, blocks)
 			must(0, s.MarkArchived(s.PendingFiles(), name.End.Time()))
 		}

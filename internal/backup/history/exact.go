@@ -169,8 +169,8 @@ func (c *exactnessCheck) isHarmless(ctx context.Context, s locatedSegment) (bool
 	// If an earlier segment of the node reached c.at, the node's own writes do not depend on s, which goes
 	// back only for the sake of an ended process. The frontier alone would not prove that, because it
 	// also advances without a node that is cut off. Nor would a takeover, because the peers lack the writes
-	// that only this node held.
-	if c.nextEnd[s.node] < s.End || c.predatesNode(ctx, s) {
+	// that only this node held. A replacement goes back for the node's own writes, whatever its other segments reach.
+	if !s.IsReplacement() && (c.nextEnd[s.node] < s.End || c.predatesNode(ctx, s)) {
 		if complete, err := c.wasCompleteWithout(ctx, s); complete || err != nil {
 			return complete, err
 		}

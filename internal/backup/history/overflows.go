@@ -31,7 +31,7 @@ func (c *headerEvidence) recordOverflows(n archive.Name, header archive.LogHeade
 // holds c.mu.
 func (c *headerEvidence) overflowGaps() (out []Gap) {
 	for o := range c.overflows {
-		description := fmt.Sprintf("log/%x: the node's spool overflowed, so its log may lack some changes", o.node)
+		description := fmt.Sprintf("log/%x: the node's spool overflowed or was damaged, so its log may lack some changes", o.node)
 		out = append(out, Gap{Description: description, Span: o.span})
 	}
 	return out

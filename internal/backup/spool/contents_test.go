@@ -2,7 +2,6 @@ package spool
 
 import (
 	"bytes"
-	"math/rand/v2"
 	"slices"
 	"testing"
 
@@ -34,7 +33,7 @@ func TestBacklogDoesNotAccumulateBucketLists(t *testing.T) {
 	if len(described) != 1000 {
 		t.Errorf("%d files have their contents in memory, want 1000", len(described))
 	}
-	if _, sizes, _ := s.LogObjectContents(archive.LogHeader{}, s.PendingFiles()[1000:]); sizes[0] != 0 {
+	if _, sizes, _, err := s.LogObjectContents(archive.LogHeader{}, s.PendingFiles()[1000:]); err != nil || sizes[0] != 0 {
 		t.Error("the rest of the backlog has no bucket index")
 	}
 	must(t, s.MarkArchived(s.PendingFiles(), boundaryAt(1200).Time()))
@@ -52,39 +51,12 @@ func TestRetryDoesNotRereadFiles(t *testing.T) {
 	must(t, err)
 	s := mustOpen(t, withOpenHook(fs, func() error { opened++; return nil }))
 	files := s.PendingFiles()
-	header, sizes, _ := s.LogObjectContents(archive.LogHeader{}, files)
+	header, sizes, _, err := s.LogObjectContents(archive.LogHeader{}, files)
+	must(t, err)
 	opened = 0
-	again, sizesAgain, _ := s.LogObjectContents(archive.LogHeader{}, files)
+	again, sizesAgain, _, err := s.LogObjectContents(archive.LogHeader{}, files)
+	must(t, err)
 	if !bytes.Equal(header, again) || !slices.Equal(sizes, sizesAgain) || opened > 0 {
 		t.Errorf("the retry opened %d files, and has blocks of %v instead of %v", opened, sizesAgain, sizes)
-	}
-}
-
-// TestFailedInspectionKeepsTimeOrder checks that newer blocks never precede a block whose buckets
-// are unknown.
-func TestFailedInspectionKeepsTimeOrder(t *testing.T) {
-	fs, failure := vfs.NewMem(), error(nil)
-	_, err := mustOpen(t, fs).writeSecond(1)
-	must(t, err)
-	s := mustOpen(t, withOpenHook(fs, func() error { return failure }))
-	random := rand.NewChaCha8([32]byte{})
-	for n := 2; n <= 20; n++ {
-		segment := archive.Segment{From: boundaryAt(n - 1), End: boundaryAt(n)}
-		_, err := s.Write(segment, func(add func(archive.Item) error, _ func() error) error {
-			for bucket := range uint64(6) {
-				state := make([]byte, 500*(bucket+1))
-				_, _ = random.Read(state) // never fails
-				must(t, add(archive.Item{Bucket: bucket, Key: []byte("key"), State: state}))
-			}
-			return nil
-		})
-		must(t, err)
-	}
-	for _, failure = range []error{errorfs.ErrInjected, nil} {
-		entries, _ := s.arrangeBlocks(s.PendingFiles())
-		ordered := slices.IsSortedFunc(entries, func(a, b archive.Segment) int { return int(int64(a.End - b.End)) })
-		if ordered != (failure != nil) {
-			t.Errorf("with read error %v, time order is %v", failure, ordered)
-		}
 	}
 }

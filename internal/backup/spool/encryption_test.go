@@ -37,8 +37,8 @@ func encryptSpools(t *testing.T) {
 func TestWithEncryption(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"crashes":        TestCrashRecovery,
-		"damaged footer": TestDamagedFilesAreQuarantined,
-		"damaged block":  TestUnreadableBlockDisablesTheIndex,
+		"damaged footer": TestOpenFindsDamagedFooter,
+		"damaged block":  TestUploadNeverReadsDamagedData,
 		"truncation":     TestReadBlock,
 		"reopening":      TestPendingAndRetainedFiles,
 		"parts":          TestWriteInParts,
@@ -50,7 +50,7 @@ func TestWithEncryption(t *testing.T) {
 	}
 }
 
-func TestDamagedHeaderIsQuarantined(t *testing.T) {
+func TestOpenFindsDamagedHeader(t *testing.T) {
 	encryptSpools(t)
 	for _, offset := range []int64{0, 20, keystream.HeaderBytes - 1} { // the magic, the salt and the padding
 		disk := vfs.NewMem()
@@ -58,8 +58,8 @@ func TestDamagedHeaderIsQuarantined(t *testing.T) {
 		files, err := s.writeSecond(1)
 		must(t, err)
 		flipBit(t, disk, s.path(files[0]), offset)
-		if s := mustOpen(t, disk); s.NumQuarantined() != 1 || len(s.PendingFiles()) != 0 {
-			t.Errorf("byte %d: %d files were quarantined, and %d are pending", offset, s.NumQuarantined(), len(s.PendingFiles()))
+		if damaged := mustOpen(t, disk).DamagedFiles(); len(damaged) != 1 {
+			t.Errorf("byte %d: the damaged files are %+v", offset, damaged)
 		}
 	}
 }

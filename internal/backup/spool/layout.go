@@ -1,7 +1,6 @@
 package spool
 
 import (
-	"errors"
 	"io"
 	"slices"
 	"sort"
@@ -15,25 +14,19 @@ import (
 const maxFilesWithCachedContents = 1000
 
 // arrangeBlocks decides the order in which the blocks of the given files appear in a log object. It
-// returns the segment entries for the object's header, and the object's body. Blocks are normally
-// grouped by bucket. If a block cannot be read to find its buckets, all blocks stay in time order
-// and body.BlockContents is nil.
-func (s *Spool) arrangeBlocks(files []File) (entries []archive.Segment, body archive.ObjectBody) {
-	segments, starts, known := make([]archive.SegmentBlocks, len(files)), make([][]int64, len(files)), true
+// returns the segment entries for the object's header, and the object's body. Blocks are grouped by
+// bucket.
+func (s *Spool) arrangeBlocks(files []File) (entries []archive.Segment, body archive.ObjectBody, err error) {
+	segments, starts := make([]archive.SegmentBlocks, len(files)), make([][]int64, len(files))
 	for i, f := range files {
 		contents, err := s.blockContents(f)
+		if err != nil {
+			return nil, body, err
+		}
 		segments[i] = archive.SegmentBlocks{Segment: f.Segment, Sizes: f.BlockSizes, Contents: contents}
-		known = known && err == nil
 		starts[i] = make([]int64, len(f.BlockSizes)+1)
 		for block, size := range f.BlockSizes {
 			starts[i][block+1] = starts[i][block] + int64(size)
-		}
-	}
-	// If the buckets in some block are unknown, give all blocks the same empty bucket list.
-	// ArrangeInStripes then keeps the blocks in time order instead of grouping them by bucket.
-	if !known {
-		for i, f := range files {
-			segments[i].Contents = make([]archive.BlockContent, len(f.BlockSizes))
 		}
 	}
 	blocks, end := &extentReader{spool: s}, int64(0)
@@ -52,10 +45,8 @@ func (s *Spool) arrangeBlocks(files []File) (entries []archive.Segment, body arc
 			end += int64(size)
 		}
 	}
-	if body.Blocks = blocks; !known {
-		body.BlockContents = nil
-	}
-	return entries, body
+	body.Blocks = blocks
+	return entries, body, nil
 }
 
 // blockContents returns the buckets in each block of a file. If it has to read the file, it caches
@@ -69,38 +60,41 @@ func (s *Spool) blockContents(f File) ([]archive.BlockContent, error) {
 	if len(f.blockContents) == len(f.BlockSizes) {
 		return f.blockContents, nil
 	}
-	contents, err := s.readBlockContents(f)
-	if err != nil {
-		return nil, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if at, found := s.fileIndex(f); found {
-		s.files[at].blockContents = contents
-	}
-	return contents, nil
+	return s.inspect(f)
 }
 
-// readBlockContents reads a file to find the buckets in each block. The file format does not record
-// them.
-func (s *Spool) readBlockContents(f File) ([]archive.BlockContent, error) {
+// inspect reads a file to find the buckets in each block, which the file format does not record, and caches
+// them. For a file of an earlier process, it also computes the checksums. They can be trusted because
+// decompression verifies the same bytes against each block's own checksum.
+func (s *Spool) inspect(f File) ([]archive.BlockContent, error) {
 	var u archive.BlockDecoder
 	defer u.Close()
-	contents := make([]archive.BlockContent, len(f.BlockSizes))
+	contents, checksums := make([]archive.BlockContent, len(f.BlockSizes)), new(Checksums)
 	for block := range contents {
 		compressed, err := s.ReadBlock(f, block)
 		if err != nil {
 			return nil, err
 		}
+		_, _ = checksums.Write(compressed) // it never fails
 		c := &contents[block]
 		for item, err := range u.Items(compressed) {
 			if err != nil {
-				return nil, err
+				return nil, s.MarkDamaged(f, err)
 			}
 			if at, found := slices.BinarySearch(c.Buckets, item.Bucket); !found {
 				c.Buckets = slices.Insert(c.Buckets, at, item.Bucket)
 			}
 		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	at, found := s.fileIndex(f)
+	if found && s.files[at].checksums == nil {
+		s.files[at].checksums = checksums
+	}
+	// The writer's contents also have the lanes, and a retried upload must arrange the blocks as before.
+	if found && s.files[at].blockContents == nil {
+		s.files[at].blockContents = contents
 	}
 	return contents, nil
 }
@@ -127,15 +121,7 @@ func (e *extentReader) ReadAt(p []byte, offset int64) (n int, err error) {
 		}
 		at := offset + int64(n)
 		size := int(min(int64(len(p)-n), x.end-at))
-		file, err := e.spool.open(*x.file)
-		if err != nil {
-			return n, err
-		}
-		// A footer follows the last block, so EOF here means that the file is truncated.
-		if _, err = file.ReadAt(p[n:n+size], x.fileOffset+at-x.start); errors.Is(err, io.EOF) {
-			err = io.ErrUnexpectedEOF
-		}
-		if err = errors.Join(err, file.Close()); err != nil {
+		if err := e.spool.readAt(*x.file, p[n:n+size], x.fileOffset+at-x.start); err != nil {
 			return n, err
 		}
 		n += size

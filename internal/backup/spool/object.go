@@ -8,17 +8,17 @@ import (
 
 // LogObjectContents builds the unencrypted contents of a log object from spool files. It adds the
 // files' segments to the given log header, and returns the encoded header, the size of each block,
-// and a reader of the blocks. The reader opens the files on demand, and fails if the spool has
-// removed them.
+// and a reader of the blocks. The object includes an index of each bucket's blocks.
 //
-// The object includes an index of each bucket's blocks, unless a file could not be read to build
-// it.
+// The reader opens the files on demand, and verifies what it returns. It fails if a file is damaged, or if
+// the spool has removed it.
 func (s *Spool) LogObjectContents(
 	log archive.LogHeader, files []File,
-) (header []byte, sizes []int, blocks io.ReaderAt) {
+) (header []byte, sizes []int, blocks io.ReaderAt, err error) {
 	var body archive.ObjectBody
-	if log.Segments, body = s.arrangeBlocks(files); body.BlockContents == nil {
-		return log.Append(nil), body.BlockSizes, body.Blocks
+	if log.Segments, body, err = s.arrangeBlocks(files); err != nil {
+		return nil, nil, nil, err
 	}
-	return archive.EncodeIndexedLog(log, body)
+	header, sizes, blocks = archive.EncodeIndexedLog(log, body)
+	return header, sizes, blocks, nil
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -33,14 +32,19 @@ func (r *removedFiles) record(f File) {
 
 // SetMaxEndBeforeRestart sets an upper bound on the end times of the spool files deleted before
 // this node restarted. FilesFromNumberOrSince uses the bound to detect gaps. from is the end time
-// of the last segment written before the restart. If the spool still has files, the oldest file's
-// end time may lower the bound.
+// of the last segment written before the restart. All deleted files precede the final run of
+// consecutive files, so the end time of the first file in that run may lower the bound.
 func (s *Spool) SetMaxEndBeforeRestart(from causal.HLC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.removed.maxEndBeforeRestart = from; len(s.files) > 0 && s.numQuarantined == 0 {
+	s.removed.maxEndBeforeRestart = from
+	first := len(s.files)
+	for next := s.nextFileNumber; first > 0 && s.files[first-1].number == next-1; next-- {
+		first--
+	}
+	if first < len(s.files) && s.files[first].End < from {
 		s.removed.maxEndBeforeRestart = min(from,
-			causal.NewHLC(s.files[0].End.Millis()+maxEndTimeSkew.Milliseconds(), 0))
+			causal.NewHLC(s.files[first].End.Millis()+maxEndTimeSkew.Milliseconds(), 0))
 	}
 }
 
@@ -74,22 +78,38 @@ func (s *Spool) FilesFromNumberOrSince(number uint64, h causal.HLC) (files []Fil
 	return files, max(s.removed.maxEnd, s.removed.maxEndBeforeRestart) <= h
 }
 
-// ReadBlock reads one compressed block of a file.
+// ReadBlock reads one compressed block of a file. If an earlier process wrote the file, damage may show only
+// when the block is decoded. The caller must then call MarkDamaged.
 func (s *Spool) ReadBlock(f File, block int) ([]byte, error) {
-	file, err := s.open(f)
-	if err != nil {
-		return nil, err
-	}
 	at := int64(0)
 	for _, size := range f.BlockSizes[:block] {
 		at += int64(size)
 	}
 	compressed := make([]byte, f.BlockSizes[block])
-	_, err = io.ReadFull(io.NewSectionReader(file, at, int64(len(compressed))), compressed)
-	if err = errors.Join(err, file.Close()); err != nil {
-		return nil, fmt.Errorf("spool: failed to read log segment %d, block %d: %w", f.number, block, err)
+	if err := s.readAt(f, compressed, at); err != nil {
+		return nil, err
 	}
 	return compressed, nil
+}
+
+// readAt fills p from the blocks of f, and verifies the data if f has checksums.
+func (s *Spool) readAt(f File, p []byte, offset int64) error {
+	file, checksums, err := s.open(f)
+	if errors.Is(err, errNotRetained) || errors.Is(err, ErrDamaged) {
+		return fmt.Errorf("spool: file %d: %w", f.number, err)
+	} else if err != nil {
+		return s.MarkDamaged(f, err)
+	}
+	defer func() { _ = file.Close() }() // opened read-only
+	if checksums != nil {
+		err = checksums.ReadAt(file, p, offset)
+	} else {
+		err = readFull(file, p, offset)
+	}
+	if err != nil {
+		return s.MarkDamaged(f, err)
+	}
+	return nil
 }
 
 // fileIndex returns the index of a file in s.files. The caller holds mu.
@@ -99,17 +119,20 @@ func (s *Spool) fileIndex(f File) (at int, found bool) {
 	})
 }
 
-// open opens f for reading. It looks up the file's current name, which changes after the upload.
-func (s *Spool) open(f File) (vfs.File, error) {
+var errNotRetained = errors.New("the file is no longer retained")
+
+// open opens f for reading. It looks up the file's current name, which changes after the upload, and its
+// current checksums, which may be nil.
+func (s *Spool) open(f File) (vfs.File, *Checksums, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, found := s.fileIndex(f)
-	if !found {
-		return nil, fmt.Errorf("spool: log segment %d is no longer retained", f.number)
+	switch {
+	case !found:
+		return nil, nil, errNotRetained
+	case s.files[at].IsDamaged:
+		return nil, nil, ErrDamaged
 	}
 	file, err := s.FS.Open(s.path(s.files[at]))
-	if err != nil {
-		return nil, fmt.Errorf("spool: %w", err)
-	}
-	return file, nil
+	return file, s.files[at].checksums, err
 }

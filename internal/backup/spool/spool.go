@@ -4,12 +4,15 @@
 // until MarkArchived is called for it. It is then retained for a limited time, so that change feeds
 // can read it and it can be merged into a Pack. The total sizes of pending and retained files are
 // bounded separately.
+//
+// A read that feeds an upload returns only verified data. See damage.go for what becomes of a file that fails.
 package spool
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"slices"
 	"strconv"
@@ -36,6 +39,8 @@ type Options struct {
 	// MaxFileBytes is the approximate uncompressed size at which a segment is split into another
 	// file. The default is 256 MiB.
 	MaxFileBytes int64
+	// Log receives an error for each damaged file. It may be nil.
+	Log *slog.Logger
 }
 
 // File describes a spool file, which holds a log segment or a part of one.
@@ -46,11 +51,18 @@ type File struct {
 	Bytes      int64 // total size of the blocks
 	// SegmentContinues is set if the segment continues in the next file.
 	SegmentContinues bool
+	// IsDamaged is set once a read of the file has failed.
+	IsDamaged bool
 
 	number        uint64                 // sequence number, also used as the file name
 	archived      bool                   // the file has been uploaded
 	blockContents []archive.BlockContent // buckets in each block; nil if not cached
+	// checksums covers the blocks. It is nil for a file of an earlier process that inspect has not read yet.
+	checksums *Checksums
 }
+
+// unknownSegment is the Segment of a file whose footer is damaged.
+var unknownSegment = archive.Segment{End: causal.MaxHLC}
 
 // Spool is a directory of log segments. All methods are safe for concurrent use.
 type Spool struct {
@@ -63,9 +75,8 @@ type Spool struct {
 	mu             sync.Mutex
 	files          []File // in write order
 	nextFileNumber uint64
-	pendingBytes   int64        // size of the files that await upload
+	pendingBytes   int64        // size of the intact files that await upload
 	retainedBytes  int64        // size of the uploaded files
-	numQuarantined int          // files that Open could not read
 	removed        removedFiles // summary of the deleted files
 }
 
@@ -83,15 +94,16 @@ const (
 	tempSuffix     = ".new"   // still being written
 	pendingSuffix  = ".slice" // awaiting upload
 	archivedSuffix = ".done"  // uploaded
-	// quarantineSuffix is appended to the name of a file that cannot be read.
+	// quarantineSuffix is appended to the name of a damaged file that is no longer part of the spool.
 	quarantineSuffix = ".damaged"
 )
 
 const defaultMaxFileBytes = 256 << 20
 
-// Open opens or creates a spool. It quarantines unreadable files; see NumQuarantined.
+// Open opens or creates a spool. It reads only the footers of the files.
 func Open(o Options) (*Spool, error) {
 	o.MaxFileBytes = cmp.Or(o.MaxFileBytes, defaultMaxFileBytes)
+	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	s := &Spool{Options: o, nextFileNumber: 1}
 	if err := errors.Join(o.FS.MkdirAll(o.Dir, 0o755), s.syncDir(o.FS.PathDir(o.Dir))); err != nil {
 		return nil, fmt.Errorf("spool: %w", err)
@@ -127,33 +139,38 @@ func (s *Spool) loadFile(name string) error {
 	switch {
 	case strings.HasSuffix(name, tempSuffix):
 		return s.FS.Remove(path)
-	case err != nil || "."+suffix != pendingSuffix && "."+suffix != archivedSuffix:
-		return nil // not a spool file, or already quarantined
+	case err != nil:
+		return nil // not a spool file
+	}
+	// A quarantined file keeps its number, so that SetMaxEndBeforeRestart notices the gap.
+	s.nextFileNumber = max(s.nextFileNumber, number+1)
+	if "."+suffix != pendingSuffix && "."+suffix != archivedSuffix {
+		return nil
 	}
 	f := File{number: number, archived: "."+suffix == archivedSuffix}
-	s.nextFileNumber = max(s.nextFileNumber, number+1)
-	if err := s.readFooter(&f); err != nil {
-		s.numQuarantined++
-		return s.FS.Rename(path, path+quarantineSuffix)
+	if err := s.readFooter(&f); isResourceShortage(err) {
+		return err
+	} else if err != nil {
+		s.logDamage(f, err)
+		if f.archived {
+			return s.FS.Rename(path, path+quarantineSuffix)
+		}
+		f = File{Segment: unknownSegment, IsDamaged: true, number: number}
 	}
 	s.files = append(s.files, f)
 	return nil
 }
 
-// NumQuarantined returns how many files Open could not read. The caller must recover their changes
-// from another source.
-func (s *Spool) NumQuarantined() int { return s.numQuarantined }
-
 // addUsage adds (sign 1) or subtracts (sign -1) the size of f in the spool's byte totals.
 func (s *Spool) addUsage(f File, sign int64) {
 	if f.archived {
 		s.retainedBytes += sign * f.Bytes
-	} else {
+	} else if !f.IsDamaged {
 		s.pendingBytes += sign * f.Bytes
 	}
 }
 
-// PendingBytes returns the total size of the files that await upload.
+// PendingBytes returns the total size of the intact files that await upload.
 func (s *Spool) PendingBytes() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -231,7 +248,7 @@ func (s *Spool) syncDir(path string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// PendingFiles returns the files that await upload, oldest first.
+// PendingFiles returns the files that have not been uploaded, oldest first. It includes the damaged ones.
 func (s *Spool) PendingFiles() []File {
 	return s.list(func(f File) bool { return !f.archived })
 }

@@ -67,7 +67,8 @@ func (s *Spool) verifyPendingFiles(t testing.TB) (seconds []int) {
 		seconds = append(seconds, int(f.End.Next().Millis()/1000-1777896000))
 	}
 	var key archive.Key
-	header, sizes, blocks := s.LogObjectContents(archive.LogHeader{Frontier: boundaryAt(0)}, files)
+	header, sizes, blocks, err := s.LogObjectContents(archive.LogHeader{Frontier: boundaryAt(0)}, files)
+	must(t, err)
 	object, size, err := key.Seal("o", bytes.NewReader(make([]byte, 16)), header,
 		archive.Blocks{Sizes: sizes, Data: io.NewSectionReader(blocks, 0, math.MaxInt64)})
 	must(t, err)
@@ -134,9 +135,8 @@ func TestPendingAndRetainedFiles(t *testing.T) {
 	if err != nil || len(names) != 4 {
 		t.Errorf("%q, %v", names, err)
 	}
-	_, _, blocks := s.LogObjectContents(archive.LogHeader{}, all[:1])
-	if _, err := io.ReadAll(io.NewSectionReader(blocks, 0, math.MaxInt64)); err == nil {
-		t.Error("reading a deleted file succeeded")
+	if _, err := s.readForUpload(all[:1]); err == nil || errors.Is(err, ErrDamaged) {
+		t.Errorf("reading a deleted file returned %v", err)
 	}
 }
 
@@ -264,7 +264,7 @@ func testCrashRecovery(t *testing.T, maxFile int64) {
 	}
 }
 
-func TestDamagedFilesAreQuarantined(t *testing.T) {
+func TestOpenFindsDamagedFooter(t *testing.T) {
 	mem := vfs.NewMem()
 	s := mustOpen(t, mem)
 	files, err := s.writeSecond(1)
@@ -280,11 +280,9 @@ func TestDamagedFilesAreQuarantined(t *testing.T) {
 			must(t, err)
 			_, err = file.Write(b)
 			must(t, errors.Join(err, file.Close()))
-			if s, err := Open(testOptions(mem)); err != nil || s.NumQuarantined() != 1 || len(s.PendingFiles()) != 0 {
-				t.Errorf("byte %d: %v", i, err)
-			}
-			if _, err := mem.Stat(path + quarantineSuffix); err != nil {
-				t.Errorf("byte %d: the file was not quarantined: %v", i, err)
+			s := mustOpen(t, mem)
+			if damaged := s.DamagedFiles(); len(damaged) != 1 || damaged[0].HasFooter() || s.PendingBytes() != 0 {
+				t.Errorf("byte %d: the damaged files are %+v", i, damaged)
 			}
 		}
 	}

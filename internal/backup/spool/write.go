@@ -3,6 +3,7 @@ package spool
 import (
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -19,9 +20,10 @@ type writer struct {
 	remainingBytes int64
 	files          []File // the completed files of the segment's current part
 
-	file              vfs.File // the file being written, or nil
-	tempPath          string   // path of file until it is complete
-	uncompressedBytes int64    // uncompressed size of the items in file
+	file              vfs.File   // the file being written, or nil
+	tempPath          string     // path of file until it is complete
+	checksums         *Checksums // covers the blocks in file
+	uncompressedBytes int64      // uncompressed size of the items in file
 }
 
 // add appends an item to the segment. It starts a new file if the current one is full.
@@ -54,7 +56,9 @@ func (w *writer) openFile() (err error) {
 		return err
 	}
 	w.uncompressedBytes = 0
-	return w.spool.blockWriter.Begin(w.file)
+	w.checksums = new(Checksums)
+	// The checksums come first, because a vfs.File may modify the bytes that it writes.
+	return w.spool.blockWriter.Begin(io.MultiWriter(w.checksums, w.file))
 }
 
 // finishFile completes and syncs the current file. more is set if the segment continues in another
@@ -67,7 +71,7 @@ func (w *writer) finishFile(more bool) error {
 	w.spool.bufferedBytes.Store(0)
 	f := File{
 		Segment: w.segment, BlockSizes: w.spool.blockWriter.BlockSizes,
-		SegmentContinues: more, number: w.nextFileNumber,
+		SegmentContinues: more, number: w.nextFileNumber, checksums: w.checksums,
 	}
 	f.BlockCounts, f.blockContents = w.spool.blockWriter.BlockCounts, w.spool.blockWriter.BlockContents
 	for _, n := range f.BlockSizes {
