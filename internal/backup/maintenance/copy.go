@@ -231,8 +231,8 @@ func (c *copyPass) copyOtherEntries(ctx context.Context) error {
 		})
 }
 
-// copyOne copies an object, or skips it if it was deleted or its header is damaged. It also skips a
-// snapshot of the users and permissions whose contents are damaged.
+// copyOne copies an object, or skips it if it was deleted or is damaged. A later copy would never replace a
+// damaged object, because the destination would already have its name.
 func (c *copyPass) copyOne(ctx context.Context, o Object) error {
 	object, err := c.src.open(ctx, o)
 	if err == nil {
@@ -242,7 +242,7 @@ func (c *copyPass) copyOne(ctx context.Context, o Object) error {
 		_, err = object.ReadAccess()
 	}
 	if err == nil {
-		err = c.transfer(ctx, o.Path(), o.Size)
+		err = c.createCopy(ctx, o.Path(), object.Size(), object.ReadVerified)
 	}
 	if errors.As(err, new(*archive.DamagedError)) || errors.Is(err, store.ErrNotFound) {
 		c.mu.Lock()
@@ -263,14 +263,19 @@ func (c *copyPass) skip(o Object, err error) {
 	}
 }
 
-// transfer copies the bytes of an object.
+// transfer copies the bytes of an object, whatever its format.
 func (c *copyPass) transfer(ctx context.Context, name string, size int64) error {
-	r, err := c.src.store.Read(ctx, name, 0, size)
+	return c.createCopy(ctx, name, size, func() (io.ReadCloser, error) { return c.src.store.Read(ctx, name, 0, size) })
+}
+
+// createCopy writes an object to the destination. It calls open for each pass over the object's bytes.
+func (c *copyPass) createCopy(ctx context.Context, name string, size int64, open func() (io.ReadCloser, error)) error {
+	r, err := open()
 	if err != nil {
 		return err
 	}
 	object := store.ReopenableReader{Reader: r, Reopen: func() (io.Reader, error) {
-		reopened, err := c.src.store.Read(ctx, name, 0, size)
+		reopened, err := open()
 		if err == nil {
 			_ = r.Close() // reopened replaces r, so an error from r does not matter
 			r = reopened

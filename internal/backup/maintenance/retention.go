@@ -68,7 +68,7 @@ func (a *Archive) listRulesInStore(ctx context.Context, s *store.Store) (out []N
 const maxArchiveLag = time.Hour
 
 // SetRule creates a retention rule, or changes the count of a daily or monthly rule. If the rule
-// names a time that cannot be restored, the error matches history.ErrNotRestorable. If the name
+// names a time that cannot be restored exactly, the error matches history.ErrNotRestorable. If the name
 // belongs to another restore point or kind of rule, the error matches ErrRuleExists.
 func (a *Archive) SetRule(ctx context.Context, cluster string, k NamedRule) error {
 	if err := archive.ValidateRuleName(k.Name); err != nil {
@@ -163,7 +163,13 @@ func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal
 	if !hasBucket {
 		return fmt.Errorf("the archive has no state of any bucket at %s: %w", archive.FormatBoundary(at), history.ErrNotRestorable)
 	}
-	return nil
+	// A restore would refuse the point, perhaps after the exact times around it have been pruned.
+	next, inexact, err := h.IsInexactAt(ctx, at)
+	if inexact {
+		return fmt.Errorf("the archive has no exact state for %s; the next exact time is %s: %w",
+			archive.FormatBoundary(at), archive.FormatBoundary(next), history.ErrNotRestorable)
+	}
+	return err
 }
 
 // DeleteRule removes a retention rule. The error matches ErrRuleNotFound if it does not exist.

@@ -24,7 +24,8 @@ func backupCopyCommand(env *cmdenv.Env) *cobra.Command {
 copied, and nothing is deleted. If TO is empty, it becomes an archive with the same encryption key.
 
 An incomplete copy is usable: you can restore to any time that it already covers. If you interrupt
-the command, run it again to resume. The exit code is 9 if unreadable objects were skipped.
+the command, run it again to resume. Every object is verified as it is copied. The exit code is 9 if
+damaged or unreadable objects were skipped.
 
 FROM and TO can each be a directory, file:///DIRECTORY or s3://BUCKET/PREFIX. For an object store
 other than Amazon S3, append ?endpoint=https://HOST:PORT.`,

@@ -35,7 +35,8 @@ func backupKeepCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Retain selected restore points beyond the retention period of starling backup prune. You can retain
 a named restore point at TIME, or add rules that retain daily and monthly restore points, which fall
 at midnight UTC at the start of each day or month. If you do not add or remove a rule, the command
-lists the current rules. It does not need a running cluster.
+lists the current rules. It refuses a TIME that cannot be restored exactly. It does not need a
+running cluster.
 
 ` + locationHelp,
 		Example: `  starling backup keep s3://backup/prod --key archive.key --daily 30 --monthly 12
