@@ -156,7 +156,7 @@ func (r *repairTask) sharedPartitions(pair nodePair) (partitions []int, count in
 
 // repairPair repairs the shared partitions of a pair in batches and records the result.
 func (r *repairTask) repairPair(ctx context.Context, pair nodePair) error {
-	counters, differed := repairCounters(nil), uint64(0)
+	counters, differed, refused := repairCounters(nil), uint64(0), uint64(0)
 	partitions, _ := r.sharedPartitions(pair)
 	err := r.checkReachable(pair)
 	for batch := range slices.Chunk(partitions, partitionsPerBatch) {
@@ -172,7 +172,11 @@ func (r *repairTask) repairPair(ctx context.Context, pair nodePair) error {
 			counters[i].Done += done[i].Done
 		}
 		differed += resp.GetPartitionsDiffered()
+		refused += resp.GetRefused()
 		r.progress.Add(done...)
+	}
+	if err == nil && refused > 0 {
+		err = fmt.Errorf("the replicas still differ (rejected items: %d); check the nodes' logs and free disk space", refused)
 	}
 	part := task.PartResult{
 		Nodes:    []string{r.handler.view.Name(pair[0]), r.handler.view.Name(pair[1])},

@@ -26,8 +26,8 @@ partitions compares Merkle trees and exchanges the items that are missing or sta
 Nodes also run anti-entropy automatically (see --repair-interval of starling server).
 
 The repair runs as a task on the connected node (see starling task), so it continues if you
-interrupt the command. The exit code is 1 if the data of some nodes could not be compared or if the
-task was canceled.`,
+interrupt the command. The exit code is 1 if the data of some nodes could not be compared, if a node
+rejected an item that it lacks, or if the task was canceled.`,
 		Example: `  starling repair
   starling repair carts --node n3
   starling repair --partition 17
