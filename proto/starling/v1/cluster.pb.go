@@ -258,7 +258,7 @@ func (x LagFinding_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LagFinding_Kind.Descriptor instead.
 func (LagFinding_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47, 0}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48, 0}
 }
 
 // The request message for `Cluster.SetArchiving`.
@@ -348,7 +348,9 @@ func (*SetArchivingResponse) Descriptor() ([]byte, []int) {
 type DescribeArchiveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// If true, the node examines the archive, unless it has done so recently.
-	Check         bool `protobuf:"varint,1,opt,name=check,proto3" json:"check,omitempty"`
+	Check bool `protobuf:"varint,1,opt,name=check,proto3" json:"check,omitempty"`
+	// If true, the node sets `pending_recovery` in the response.
+	FindRecovery  bool `protobuf:"varint,2,opt,name=find_recovery,json=findRecovery,proto3" json:"find_recovery,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -390,6 +392,13 @@ func (x *DescribeArchiveRequest) GetCheck() bool {
 	return false
 }
 
+func (x *DescribeArchiveRequest) GetFindRecovery() bool {
+	if x != nil {
+		return x.FindRecovery
+	}
+	return false
+}
+
 // The response message for `Cluster.DescribeArchive`.
 type DescribeArchiveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -421,9 +430,11 @@ type DescribeArchiveResponse struct {
 	// or if the node runs release 0.2. A check also narrows `from_ms` and `until_ms`.
 	Check *ArchiveCheck `protobuf:"bytes,15,opt,name=check,proto3" json:"check,omitempty"`
 	// The last requested full backup. Unset if archiving is disabled or a member runs release 0.2.
-	FullBackup    *FullBackupProgress `protobuf:"bytes,16,opt,name=full_backup,json=fullBackup,proto3" json:"full_backup,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	FullBackup *FullBackupProgress `protobuf:"bytes,16,opt,name=full_backup,json=fullBackup,proto3" json:"full_backup,omitempty"`
+	// Unset unless `find_recovery` was requested, or if the node runs release 0.8.
+	PendingRecovery *PendingRecovery `protobuf:"bytes,17,opt,name=pending_recovery,json=pendingRecovery,proto3" json:"pending_recovery,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *DescribeArchiveResponse) Reset() {
@@ -540,6 +551,88 @@ func (x *DescribeArchiveResponse) GetFullBackup() *FullBackupProgress {
 	return nil
 }
 
+func (x *DescribeArchiveResponse) GetPendingRecovery() *PendingRecovery {
+	if x != nil {
+		return x.PendingRecovery
+	}
+	return nil
+}
+
+// PendingRecovery describes a restore that a new cluster may still await. All fields are empty if
+// there is none.
+type PendingRecovery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The IDs of the archived clusters that this cluster may be meant to replace. Empty once backups
+	// have been enabled, or all buckets of one of these clusters have been restored.
+	Clusters []string `protobuf:"bytes,1,rep,name=clusters,proto3" json:"clusters,omitempty"`
+	// True while the recovery is restoring a bucket.
+	Restoring bool `protobuf:"varint,2,opt,name=restoring,proto3" json:"restoring,omitempty"`
+	// The number of archived buckets that remain to be restored, if some have been restored already.
+	BucketsLeft uint32 `protobuf:"varint,3,opt,name=buckets_left,json=bucketsLeft,proto3" json:"buckets_left,omitempty"`
+	// The reason why the node could not examine the archive, if any.
+	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingRecovery) Reset() {
+	*x = PendingRecovery{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingRecovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingRecovery) ProtoMessage() {}
+
+func (x *PendingRecovery) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingRecovery.ProtoReflect.Descriptor instead.
+func (*PendingRecovery) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PendingRecovery) GetClusters() []string {
+	if x != nil {
+		return x.Clusters
+	}
+	return nil
+}
+
+func (x *PendingRecovery) GetRestoring() bool {
+	if x != nil {
+		return x.Restoring
+	}
+	return false
+}
+
+func (x *PendingRecovery) GetBucketsLeft() uint32 {
+	if x != nil {
+		return x.BucketsLeft
+	}
+	return 0
+}
+
+func (x *PendingRecovery) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // ArchiveCheck describes what a node found when it examined the archive.
 type ArchiveCheck struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -562,7 +655,7 @@ type ArchiveCheck struct {
 
 func (x *ArchiveCheck) Reset() {
 	*x = ArchiveCheck{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[4]
+	mi := &file_starling_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -574,7 +667,7 @@ func (x *ArchiveCheck) String() string {
 func (*ArchiveCheck) ProtoMessage() {}
 
 func (x *ArchiveCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[4]
+	mi := &file_starling_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -587,7 +680,7 @@ func (x *ArchiveCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveCheck.ProtoReflect.Descriptor instead.
 func (*ArchiveCheck) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ArchiveCheck) GetCheckedMs() int64 {
@@ -645,7 +738,7 @@ type TimeRange struct {
 
 func (x *TimeRange) Reset() {
 	*x = TimeRange{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[5]
+	mi := &file_starling_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -657,7 +750,7 @@ func (x *TimeRange) String() string {
 func (*TimeRange) ProtoMessage() {}
 
 func (x *TimeRange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[5]
+	mi := &file_starling_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -670,7 +763,7 @@ func (x *TimeRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeRange.ProtoReflect.Descriptor instead.
 func (*TimeRange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TimeRange) GetFromMs() int64 {
@@ -710,7 +803,7 @@ type FullBackupProgress struct {
 
 func (x *FullBackupProgress) Reset() {
 	*x = FullBackupProgress{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[6]
+	mi := &file_starling_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +815,7 @@ func (x *FullBackupProgress) String() string {
 func (*FullBackupProgress) ProtoMessage() {}
 
 func (x *FullBackupProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[6]
+	mi := &file_starling_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +828,7 @@ func (x *FullBackupProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FullBackupProgress.ProtoReflect.Descriptor instead.
 func (*FullBackupProgress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FullBackupProgress) GetRequestedMs() int64 {
@@ -789,7 +882,7 @@ type StartFullBackupRequest struct {
 
 func (x *StartFullBackupRequest) Reset() {
 	*x = StartFullBackupRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[7]
+	mi := &file_starling_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -801,7 +894,7 @@ func (x *StartFullBackupRequest) String() string {
 func (*StartFullBackupRequest) ProtoMessage() {}
 
 func (x *StartFullBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[7]
+	mi := &file_starling_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -814,7 +907,7 @@ func (x *StartFullBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartFullBackupRequest.ProtoReflect.Descriptor instead.
 func (*StartFullBackupRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 // The response message for `Cluster.StartFullBackup`.
@@ -828,7 +921,7 @@ type StartFullBackupResponse struct {
 
 func (x *StartFullBackupResponse) Reset() {
 	*x = StartFullBackupResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[8]
+	mi := &file_starling_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +933,7 @@ func (x *StartFullBackupResponse) String() string {
 func (*StartFullBackupResponse) ProtoMessage() {}
 
 func (x *StartFullBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[8]
+	mi := &file_starling_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +946,7 @@ func (x *StartFullBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartFullBackupResponse.ProtoReflect.Descriptor instead.
 func (*StartFullBackupResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StartFullBackupResponse) GetRequestedMs() int64 {
@@ -882,7 +975,7 @@ type RecoveryWish struct {
 
 func (x *RecoveryWish) Reset() {
 	*x = RecoveryWish{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[9]
+	mi := &file_starling_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -894,7 +987,7 @@ func (x *RecoveryWish) String() string {
 func (*RecoveryWish) ProtoMessage() {}
 
 func (x *RecoveryWish) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[9]
+	mi := &file_starling_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -907,7 +1000,7 @@ func (x *RecoveryWish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryWish.ProtoReflect.Descriptor instead.
 func (*RecoveryWish) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RecoveryWish) GetBucket() string {
@@ -960,7 +1053,7 @@ type RestoreProgress struct {
 
 func (x *RestoreProgress) Reset() {
 	*x = RestoreProgress{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[10]
+	mi := &file_starling_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -972,7 +1065,7 @@ func (x *RestoreProgress) String() string {
 func (*RestoreProgress) ProtoMessage() {}
 
 func (x *RestoreProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[10]
+	mi := &file_starling_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -985,7 +1078,7 @@ func (x *RestoreProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreProgress.ProtoReflect.Descriptor instead.
 func (*RestoreProgress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RestoreProgress) GetBucket() string {
@@ -1047,7 +1140,7 @@ type NodeArchive struct {
 
 func (x *NodeArchive) Reset() {
 	*x = NodeArchive{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[11]
+	mi := &file_starling_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1059,7 +1152,7 @@ func (x *NodeArchive) String() string {
 func (*NodeArchive) ProtoMessage() {}
 
 func (x *NodeArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[11]
+	mi := &file_starling_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1072,7 +1165,7 @@ func (x *NodeArchive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeArchive.ProtoReflect.Descriptor instead.
 func (*NodeArchive) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodeArchive) GetName() string {
@@ -1138,7 +1231,7 @@ type RestoreBucketRequest struct {
 
 func (x *RestoreBucketRequest) Reset() {
 	*x = RestoreBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[12]
+	mi := &file_starling_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1150,7 +1243,7 @@ func (x *RestoreBucketRequest) String() string {
 func (*RestoreBucketRequest) ProtoMessage() {}
 
 func (x *RestoreBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[12]
+	mi := &file_starling_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1163,7 +1256,7 @@ func (x *RestoreBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBucketRequest.ProtoReflect.Descriptor instead.
 func (*RestoreBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RestoreBucketRequest) GetBucket() string {
@@ -1271,7 +1364,7 @@ type RestoreBucketResponse struct {
 
 func (x *RestoreBucketResponse) Reset() {
 	*x = RestoreBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[13]
+	mi := &file_starling_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1283,7 +1376,7 @@ func (x *RestoreBucketResponse) String() string {
 func (*RestoreBucketResponse) ProtoMessage() {}
 
 func (x *RestoreBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[13]
+	mi := &file_starling_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1296,7 +1389,7 @@ func (x *RestoreBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBucketResponse.ProtoReflect.Descriptor instead.
 func (*RestoreBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RestoreBucketResponse) GetAtMs() int64 {
@@ -1391,7 +1484,7 @@ type RestoreClusterRequest struct {
 
 func (x *RestoreClusterRequest) Reset() {
 	*x = RestoreClusterRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[14]
+	mi := &file_starling_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1403,7 +1496,7 @@ func (x *RestoreClusterRequest) String() string {
 func (*RestoreClusterRequest) ProtoMessage() {}
 
 func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[14]
+	mi := &file_starling_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1416,7 +1509,7 @@ func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterRequest.ProtoReflect.Descriptor instead.
 func (*RestoreClusterRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RestoreClusterRequest) GetAtMs() int64 {
@@ -1488,7 +1581,7 @@ type RestoreClusterResponse struct {
 
 func (x *RestoreClusterResponse) Reset() {
 	*x = RestoreClusterResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[15]
+	mi := &file_starling_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1500,7 +1593,7 @@ func (x *RestoreClusterResponse) String() string {
 func (*RestoreClusterResponse) ProtoMessage() {}
 
 func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[15]
+	mi := &file_starling_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1513,7 +1606,7 @@ func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterResponse.ProtoReflect.Descriptor instead.
 func (*RestoreClusterResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RestoreClusterResponse) GetAtMs() int64 {
@@ -1594,7 +1687,7 @@ type StartRepairRequest struct {
 
 func (x *StartRepairRequest) Reset() {
 	*x = StartRepairRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[16]
+	mi := &file_starling_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1606,7 +1699,7 @@ func (x *StartRepairRequest) String() string {
 func (*StartRepairRequest) ProtoMessage() {}
 
 func (x *StartRepairRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[16]
+	mi := &file_starling_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1619,7 +1712,7 @@ func (x *StartRepairRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRepairRequest.ProtoReflect.Descriptor instead.
 func (*StartRepairRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StartRepairRequest) GetBucket() string {
@@ -1654,7 +1747,7 @@ type StartRepairResponse struct {
 
 func (x *StartRepairResponse) Reset() {
 	*x = StartRepairResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[17]
+	mi := &file_starling_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1759,7 @@ func (x *StartRepairResponse) String() string {
 func (*StartRepairResponse) ProtoMessage() {}
 
 func (x *StartRepairResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[17]
+	mi := &file_starling_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1772,7 @@ func (x *StartRepairResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRepairResponse.ProtoReflect.Descriptor instead.
 func (*StartRepairResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StartRepairResponse) GetTask() *Task {
@@ -1704,7 +1797,7 @@ type StartUndoResponse struct {
 
 func (x *StartUndoResponse) Reset() {
 	*x = StartUndoResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[18]
+	mi := &file_starling_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1716,7 +1809,7 @@ func (x *StartUndoResponse) String() string {
 func (*StartUndoResponse) ProtoMessage() {}
 
 func (x *StartUndoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[18]
+	mi := &file_starling_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1729,7 +1822,7 @@ func (x *StartUndoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartUndoResponse.ProtoReflect.Descriptor instead.
 func (*StartUndoResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StartUndoResponse) GetTask() *Task {
@@ -1764,7 +1857,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[19]
+	mi := &file_starling_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1869,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[19]
+	mi := &file_starling_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +1882,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListTasksRequest) GetLocal() bool {
@@ -1812,7 +1905,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[20]
+	mi := &file_starling_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1824,7 +1917,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[20]
+	mi := &file_starling_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1837,7 +1930,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -1871,7 +1964,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[21]
+	mi := &file_starling_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +1976,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[21]
+	mi := &file_starling_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +1989,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -1931,7 +2024,7 @@ type GetTaskResponse struct {
 
 func (x *GetTaskResponse) Reset() {
 	*x = GetTaskResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[22]
+	mi := &file_starling_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2036,7 @@ func (x *GetTaskResponse) String() string {
 func (*GetTaskResponse) ProtoMessage() {}
 
 func (x *GetTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[22]
+	mi := &file_starling_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2049,7 @@ func (x *GetTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskResponse.ProtoReflect.Descriptor instead.
 func (*GetTaskResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetTaskResponse) GetTask() *Task {
@@ -1977,7 +2070,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[23]
+	mi := &file_starling_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1989,7 +2082,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[23]
+	mi := &file_starling_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2002,7 +2095,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -2023,7 +2116,7 @@ type CancelTaskResponse struct {
 
 func (x *CancelTaskResponse) Reset() {
 	*x = CancelTaskResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[24]
+	mi := &file_starling_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2035,7 +2128,7 @@ func (x *CancelTaskResponse) String() string {
 func (*CancelTaskResponse) ProtoMessage() {}
 
 func (x *CancelTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[24]
+	mi := &file_starling_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2048,7 +2141,7 @@ func (x *CancelTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskResponse.ProtoReflect.Descriptor instead.
 func (*CancelTaskResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CancelTaskResponse) GetTask() *Task {
@@ -2099,7 +2192,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[25]
+	mi := &file_starling_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2111,7 +2204,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[25]
+	mi := &file_starling_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2124,7 +2217,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Task) GetId() string {
@@ -2238,7 +2331,7 @@ type TaskArgument struct {
 
 func (x *TaskArgument) Reset() {
 	*x = TaskArgument{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[26]
+	mi := &file_starling_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2343,7 @@ func (x *TaskArgument) String() string {
 func (*TaskArgument) ProtoMessage() {}
 
 func (x *TaskArgument) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[26]
+	mi := &file_starling_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2356,7 @@ func (x *TaskArgument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskArgument.ProtoReflect.Descriptor instead.
 func (*TaskArgument) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TaskArgument) GetName() string {
@@ -2295,7 +2388,7 @@ type TaskCounter struct {
 
 func (x *TaskCounter) Reset() {
 	*x = TaskCounter{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[27]
+	mi := &file_starling_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2307,7 +2400,7 @@ func (x *TaskCounter) String() string {
 func (*TaskCounter) ProtoMessage() {}
 
 func (x *TaskCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[27]
+	mi := &file_starling_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2320,7 +2413,7 @@ func (x *TaskCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskCounter.ProtoReflect.Descriptor instead.
 func (*TaskCounter) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TaskCounter) GetName() string {
@@ -2360,7 +2453,7 @@ type TaskPart struct {
 
 func (x *TaskPart) Reset() {
 	*x = TaskPart{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[28]
+	mi := &file_starling_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2372,7 +2465,7 @@ func (x *TaskPart) String() string {
 func (*TaskPart) ProtoMessage() {}
 
 func (x *TaskPart) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[28]
+	mi := &file_starling_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2385,7 +2478,7 @@ func (x *TaskPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskPart.ProtoReflect.Descriptor instead.
 func (*TaskPart) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TaskPart) GetNodes() []string {
@@ -2432,7 +2525,7 @@ type CompareRequest struct {
 
 func (x *CompareRequest) Reset() {
 	*x = CompareRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[29]
+	mi := &file_starling_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2537,7 @@ func (x *CompareRequest) String() string {
 func (*CompareRequest) ProtoMessage() {}
 
 func (x *CompareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[29]
+	mi := &file_starling_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2550,7 @@ func (x *CompareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRequest.ProtoReflect.Descriptor instead.
 func (*CompareRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CompareRequest) GetNodeId() []byte {
@@ -2534,7 +2627,7 @@ type CompareResponse struct {
 
 func (x *CompareResponse) Reset() {
 	*x = CompareResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[30]
+	mi := &file_starling_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2546,7 +2639,7 @@ func (x *CompareResponse) String() string {
 func (*CompareResponse) ProtoMessage() {}
 
 func (x *CompareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[30]
+	mi := &file_starling_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2559,7 +2652,7 @@ func (x *CompareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareResponse.ProtoReflect.Descriptor instead.
 func (*CompareResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CompareResponse) GetPartitions() uint64 {
@@ -2656,7 +2749,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[31]
+	mi := &file_starling_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2668,7 +2761,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[31]
+	mi := &file_starling_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2681,7 +2774,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StatusRequest) GetLocal() bool {
@@ -2754,7 +2847,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[32]
+	mi := &file_starling_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2766,7 +2859,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[32]
+	mi := &file_starling_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2779,7 +2872,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StatusResponse) GetCluster() string {
@@ -2909,7 +3002,7 @@ type PartitionHealth struct {
 
 func (x *PartitionHealth) Reset() {
 	*x = PartitionHealth{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	mi := &file_starling_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2921,7 +3014,7 @@ func (x *PartitionHealth) String() string {
 func (*PartitionHealth) ProtoMessage() {}
 
 func (x *PartitionHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	mi := &file_starling_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2934,7 +3027,7 @@ func (x *PartitionHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionHealth.ProtoReflect.Descriptor instead.
 func (*PartitionHealth) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PartitionHealth) GetUnderReplicated() uint32 {
@@ -2980,7 +3073,7 @@ type ReplicationLag struct {
 
 func (x *ReplicationLag) Reset() {
 	*x = ReplicationLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	mi := &file_starling_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2992,7 +3085,7 @@ func (x *ReplicationLag) String() string {
 func (*ReplicationLag) ProtoMessage() {}
 
 func (x *ReplicationLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	mi := &file_starling_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3005,7 +3098,7 @@ func (x *ReplicationLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicationLag.ProtoReflect.Descriptor instead.
 func (*ReplicationLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReplicationLag) GetDatacenter() string {
@@ -3120,7 +3213,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[35]
+	mi := &file_starling_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3132,7 +3225,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[35]
+	mi := &file_starling_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3145,7 +3238,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodeStatus) GetId() []byte {
@@ -3367,7 +3460,7 @@ type NodeSecurity struct {
 
 func (x *NodeSecurity) Reset() {
 	*x = NodeSecurity{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[36]
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3472,7 @@ func (x *NodeSecurity) String() string {
 func (*NodeSecurity) ProtoMessage() {}
 
 func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[36]
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3392,7 +3485,7 @@ func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSecurity.ProtoReflect.Descriptor instead.
 func (*NodeSecurity) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NodeSecurity) GetTls() string {
@@ -3541,7 +3634,7 @@ type NodeTroubles struct {
 
 func (x *NodeTroubles) Reset() {
 	*x = NodeTroubles{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3553,7 +3646,7 @@ func (x *NodeTroubles) String() string {
 func (*NodeTroubles) ProtoMessage() {}
 
 func (x *NodeTroubles) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3566,7 +3659,7 @@ func (x *NodeTroubles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTroubles.ProtoReflect.Descriptor instead.
 func (*NodeTroubles) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NodeTroubles) GetIndexBuilds() uint32 {
@@ -3769,7 +3862,7 @@ type LimitUsage struct {
 
 func (x *LimitUsage) Reset() {
 	*x = LimitUsage{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3781,7 +3874,7 @@ func (x *LimitUsage) String() string {
 func (*LimitUsage) ProtoMessage() {}
 
 func (x *LimitUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +3887,7 @@ func (x *LimitUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitUsage.ProtoReflect.Descriptor instead.
 func (*LimitUsage) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LimitUsage) GetKind() string {
@@ -3848,7 +3941,7 @@ type LinkTrouble struct {
 
 func (x *LinkTrouble) Reset() {
 	*x = LinkTrouble{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3860,7 +3953,7 @@ func (x *LinkTrouble) String() string {
 func (*LinkTrouble) ProtoMessage() {}
 
 func (x *LinkTrouble) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3873,7 +3966,7 @@ func (x *LinkTrouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkTrouble.ProtoReflect.Descriptor instead.
 func (*LinkTrouble) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LinkTrouble) GetNodeId() []byte {
@@ -3942,7 +4035,7 @@ type ExpiringToken struct {
 
 func (x *ExpiringToken) Reset() {
 	*x = ExpiringToken{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3954,7 +4047,7 @@ func (x *ExpiringToken) String() string {
 func (*ExpiringToken) ProtoMessage() {}
 
 func (x *ExpiringToken) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3967,7 +4060,7 @@ func (x *ExpiringToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiringToken.ProtoReflect.Descriptor instead.
 func (*ExpiringToken) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ExpiringToken) GetUser() string {
@@ -4013,7 +4106,7 @@ type ThrottledUser struct {
 
 func (x *ThrottledUser) Reset() {
 	*x = ThrottledUser{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4025,7 +4118,7 @@ func (x *ThrottledUser) String() string {
 func (*ThrottledUser) ProtoMessage() {}
 
 func (x *ThrottledUser) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4038,7 +4131,7 @@ func (x *ThrottledUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottledUser.ProtoReflect.Descriptor instead.
 func (*ThrottledUser) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ThrottledUser) GetUser() string {
@@ -4077,7 +4170,7 @@ type DiskForecast struct {
 
 func (x *DiskForecast) Reset() {
 	*x = DiskForecast{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4089,7 +4182,7 @@ func (x *DiskForecast) String() string {
 func (*DiskForecast) ProtoMessage() {}
 
 func (x *DiskForecast) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4102,7 +4195,7 @@ func (x *DiskForecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskForecast.ProtoReflect.Descriptor instead.
 func (*DiskForecast) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DiskForecast) GetFullInMs() int64 {
@@ -4139,7 +4232,7 @@ type BucketGrowth struct {
 
 func (x *BucketGrowth) Reset() {
 	*x = BucketGrowth{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4151,7 +4244,7 @@ func (x *BucketGrowth) String() string {
 func (*BucketGrowth) ProtoMessage() {}
 
 func (x *BucketGrowth) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4164,7 +4257,7 @@ func (x *BucketGrowth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketGrowth.ProtoReflect.Descriptor instead.
 func (*BucketGrowth) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *BucketGrowth) GetBucket() string {
@@ -4217,7 +4310,7 @@ type NodeLag struct {
 
 func (x *NodeLag) Reset() {
 	*x = NodeLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4229,7 +4322,7 @@ func (x *NodeLag) String() string {
 func (*NodeLag) ProtoMessage() {}
 
 func (x *NodeLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4242,7 +4335,7 @@ func (x *NodeLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLag.ProtoReflect.Descriptor instead.
 func (*NodeLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *NodeLag) GetSeverity() Severity {
@@ -4340,7 +4433,7 @@ type GarbageCollection struct {
 
 func (x *GarbageCollection) Reset() {
 	*x = GarbageCollection{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4352,7 +4445,7 @@ func (x *GarbageCollection) String() string {
 func (*GarbageCollection) ProtoMessage() {}
 
 func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4365,7 +4458,7 @@ func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollection.ProtoReflect.Descriptor instead.
 func (*GarbageCollection) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GarbageCollection) GetQueuedItems() uint64 {
@@ -4409,7 +4502,7 @@ type GarbageCollectionWait struct {
 
 func (x *GarbageCollectionWait) Reset() {
 	*x = GarbageCollectionWait{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4421,7 +4514,7 @@ func (x *GarbageCollectionWait) String() string {
 func (*GarbageCollectionWait) ProtoMessage() {}
 
 func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4434,7 +4527,7 @@ func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollectionWait.ProtoReflect.Descriptor instead.
 func (*GarbageCollectionWait) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GarbageCollectionWait) GetCause() string {
@@ -4468,7 +4561,7 @@ type LagFinding struct {
 
 func (x *LagFinding) Reset() {
 	*x = LagFinding{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4480,7 +4573,7 @@ func (x *LagFinding) String() string {
 func (*LagFinding) ProtoMessage() {}
 
 func (x *LagFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4493,7 +4586,7 @@ func (x *LagFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagFinding.ProtoReflect.Descriptor instead.
 func (*LagFinding) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LagFinding) GetSeverity() Severity {
@@ -4553,7 +4646,7 @@ type PartitionLag struct {
 
 func (x *PartitionLag) Reset() {
 	*x = PartitionLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4565,7 +4658,7 @@ func (x *PartitionLag) String() string {
 func (*PartitionLag) ProtoMessage() {}
 
 func (x *PartitionLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4578,7 +4671,7 @@ func (x *PartitionLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionLag.ProtoReflect.Descriptor instead.
 func (*PartitionLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PartitionLag) GetN() uint32 {
@@ -4644,7 +4737,7 @@ type RingRequest struct {
 
 func (x *RingRequest) Reset() {
 	*x = RingRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4656,7 +4749,7 @@ func (x *RingRequest) String() string {
 func (*RingRequest) ProtoMessage() {}
 
 func (x *RingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4669,7 +4762,7 @@ func (x *RingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingRequest.ProtoReflect.Descriptor instead.
 func (*RingRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RingRequest) GetKnownEpoch() uint64 {
@@ -4714,7 +4807,7 @@ type RingResponse struct {
 
 func (x *RingResponse) Reset() {
 	*x = RingResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4726,7 +4819,7 @@ func (x *RingResponse) String() string {
 func (*RingResponse) ProtoMessage() {}
 
 func (x *RingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4739,7 +4832,7 @@ func (x *RingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingResponse.ProtoReflect.Descriptor instead.
 func (*RingResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RingResponse) GetNumber() uint64 {
@@ -4819,7 +4912,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4831,7 +4924,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4844,7 +4937,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *NodeAddress) GetId() []byte {
@@ -4902,7 +4995,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4914,7 +5007,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4927,7 +5020,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LocateRequest) GetBucket() string {
@@ -4963,7 +5056,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4975,7 +5068,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4988,7 +5081,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LocateResponse) GetToken() uint64 {
@@ -5048,7 +5141,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5060,7 +5153,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5073,7 +5166,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Placement) GetId() []byte {
@@ -5129,7 +5222,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5141,7 +5234,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5154,7 +5247,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *HintsRequest) GetLocal() bool {
@@ -5177,7 +5270,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5189,7 +5282,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5202,7 +5295,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *HintsResponse) GetHints() []*HintStatus {
@@ -5242,7 +5335,7 @@ type HintStatus struct {
 
 func (x *HintStatus) Reset() {
 	*x = HintStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5254,7 +5347,7 @@ func (x *HintStatus) String() string {
 func (*HintStatus) ProtoMessage() {}
 
 func (x *HintStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5267,7 +5360,7 @@ func (x *HintStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintStatus.ProtoReflect.Descriptor instead.
 func (*HintStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *HintStatus) GetHolderId() []byte {
@@ -5419,7 +5512,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5431,7 +5524,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5444,7 +5537,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Bucket) GetName() string {
@@ -5695,7 +5788,7 @@ type QuotaUse struct {
 
 func (x *QuotaUse) Reset() {
 	*x = QuotaUse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5707,7 +5800,7 @@ func (x *QuotaUse) String() string {
 func (*QuotaUse) ProtoMessage() {}
 
 func (x *QuotaUse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5720,7 +5813,7 @@ func (x *QuotaUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUse.ProtoReflect.Descriptor instead.
 func (*QuotaUse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *QuotaUse) GetUsedBytes() uint64 {
@@ -5768,7 +5861,7 @@ type BucketLimit struct {
 
 func (x *BucketLimit) Reset() {
 	*x = BucketLimit{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5780,7 +5873,7 @@ func (x *BucketLimit) String() string {
 func (*BucketLimit) ProtoMessage() {}
 
 func (x *BucketLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[60]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5793,7 +5886,7 @@ func (x *BucketLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketLimit.ProtoReflect.Descriptor instead.
 func (*BucketLimit) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *BucketLimit) GetPattern() string {
@@ -5839,7 +5932,7 @@ type SetBucketLimitRequest struct {
 
 func (x *SetBucketLimitRequest) Reset() {
 	*x = SetBucketLimitRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5851,7 +5944,7 @@ func (x *SetBucketLimitRequest) String() string {
 func (*SetBucketLimitRequest) ProtoMessage() {}
 
 func (x *SetBucketLimitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[61]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5864,7 +5957,7 @@ func (x *SetBucketLimitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketLimitRequest.ProtoReflect.Descriptor instead.
 func (*SetBucketLimitRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetBucketLimitRequest) GetPattern() string {
@@ -5899,7 +5992,7 @@ type SetBucketLimitResponse struct {
 
 func (x *SetBucketLimitResponse) Reset() {
 	*x = SetBucketLimitResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5911,7 +6004,7 @@ func (x *SetBucketLimitResponse) String() string {
 func (*SetBucketLimitResponse) ProtoMessage() {}
 
 func (x *SetBucketLimitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[62]
+	mi := &file_starling_v1_cluster_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5924,7 +6017,7 @@ func (x *SetBucketLimitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketLimitResponse.ProtoReflect.Descriptor instead.
 func (*SetBucketLimitResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetBucketLimitResponse) GetLimit() *BucketLimit {
@@ -5954,7 +6047,7 @@ type BucketDefaults struct {
 
 func (x *BucketDefaults) Reset() {
 	*x = BucketDefaults{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[63]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5966,7 +6059,7 @@ func (x *BucketDefaults) String() string {
 func (*BucketDefaults) ProtoMessage() {}
 
 func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[63]
+	mi := &file_starling_v1_cluster_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5979,7 +6072,7 @@ func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketDefaults.ProtoReflect.Descriptor instead.
 func (*BucketDefaults) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{63}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BucketDefaults) GetN() uint32 {
@@ -6028,7 +6121,7 @@ type SetBucketDefaultsRequest struct {
 
 func (x *SetBucketDefaultsRequest) Reset() {
 	*x = SetBucketDefaultsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[64]
+	mi := &file_starling_v1_cluster_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6040,7 +6133,7 @@ func (x *SetBucketDefaultsRequest) String() string {
 func (*SetBucketDefaultsRequest) ProtoMessage() {}
 
 func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[64]
+	mi := &file_starling_v1_cluster_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6053,7 +6146,7 @@ func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsRequest.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{64}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetBucketDefaultsRequest) GetDefaults() *BucketDefaults {
@@ -6072,7 +6165,7 @@ type SetBucketDefaultsResponse struct {
 
 func (x *SetBucketDefaultsResponse) Reset() {
 	*x = SetBucketDefaultsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[65]
+	mi := &file_starling_v1_cluster_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6084,7 +6177,7 @@ func (x *SetBucketDefaultsResponse) String() string {
 func (*SetBucketDefaultsResponse) ProtoMessage() {}
 
 func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[65]
+	mi := &file_starling_v1_cluster_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6097,7 +6190,7 @@ func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketDefaultsResponse.ProtoReflect.Descriptor instead.
 func (*SetBucketDefaultsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{65}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{66}
 }
 
 // The request message for `Cluster.CreateBucket`.
@@ -6115,7 +6208,7 @@ type CreateBucketRequest struct {
 
 func (x *CreateBucketRequest) Reset() {
 	*x = CreateBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[66]
+	mi := &file_starling_v1_cluster_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6127,7 +6220,7 @@ func (x *CreateBucketRequest) String() string {
 func (*CreateBucketRequest) ProtoMessage() {}
 
 func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[66]
+	mi := &file_starling_v1_cluster_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6140,7 +6233,7 @@ func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketRequest.ProtoReflect.Descriptor instead.
 func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{66}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CreateBucketRequest) GetBucket() *Bucket {
@@ -6170,7 +6263,7 @@ type CreateBucketResponse struct {
 
 func (x *CreateBucketResponse) Reset() {
 	*x = CreateBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[67]
+	mi := &file_starling_v1_cluster_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6182,7 +6275,7 @@ func (x *CreateBucketResponse) String() string {
 func (*CreateBucketResponse) ProtoMessage() {}
 
 func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[67]
+	mi := &file_starling_v1_cluster_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6195,7 +6288,7 @@ func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketResponse.ProtoReflect.Descriptor instead.
 func (*CreateBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{67}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CreateBucketResponse) GetBucket() *Bucket {
@@ -6244,7 +6337,7 @@ type AlterBucketRequest struct {
 
 func (x *AlterBucketRequest) Reset() {
 	*x = AlterBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[68]
+	mi := &file_starling_v1_cluster_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6256,7 +6349,7 @@ func (x *AlterBucketRequest) String() string {
 func (*AlterBucketRequest) ProtoMessage() {}
 
 func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[68]
+	mi := &file_starling_v1_cluster_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6269,7 +6362,7 @@ func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketRequest.ProtoReflect.Descriptor instead.
 func (*AlterBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{68}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AlterBucketRequest) GetName() string {
@@ -6363,7 +6456,7 @@ type AlterBucketResponse struct {
 
 func (x *AlterBucketResponse) Reset() {
 	*x = AlterBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[69]
+	mi := &file_starling_v1_cluster_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6375,7 +6468,7 @@ func (x *AlterBucketResponse) String() string {
 func (*AlterBucketResponse) ProtoMessage() {}
 
 func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[69]
+	mi := &file_starling_v1_cluster_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6388,7 +6481,7 @@ func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketResponse.ProtoReflect.Descriptor instead.
 func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{69}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AlterBucketResponse) GetBucket() *Bucket {
@@ -6420,7 +6513,7 @@ type ListBucketsRequest struct {
 
 func (x *ListBucketsRequest) Reset() {
 	*x = ListBucketsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[70]
+	mi := &file_starling_v1_cluster_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6432,7 +6525,7 @@ func (x *ListBucketsRequest) String() string {
 func (*ListBucketsRequest) ProtoMessage() {}
 
 func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[70]
+	mi := &file_starling_v1_cluster_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6445,7 +6538,7 @@ func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsRequest.ProtoReflect.Descriptor instead.
 func (*ListBucketsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{70}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListBucketsRequest) GetUsage() bool {
@@ -6473,7 +6566,7 @@ type ListBucketsResponse struct {
 
 func (x *ListBucketsResponse) Reset() {
 	*x = ListBucketsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[71]
+	mi := &file_starling_v1_cluster_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6485,7 +6578,7 @@ func (x *ListBucketsResponse) String() string {
 func (*ListBucketsResponse) ProtoMessage() {}
 
 func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[71]
+	mi := &file_starling_v1_cluster_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6498,7 +6591,7 @@ func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsResponse.ProtoReflect.Descriptor instead.
 func (*ListBucketsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{71}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListBucketsResponse) GetBuckets() []*Bucket {
@@ -6519,7 +6612,7 @@ type DropBucketRequest struct {
 
 func (x *DropBucketRequest) Reset() {
 	*x = DropBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[72]
+	mi := &file_starling_v1_cluster_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6531,7 +6624,7 @@ func (x *DropBucketRequest) String() string {
 func (*DropBucketRequest) ProtoMessage() {}
 
 func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[72]
+	mi := &file_starling_v1_cluster_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6544,7 +6637,7 @@ func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketRequest.ProtoReflect.Descriptor instead.
 func (*DropBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{72}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DropBucketRequest) GetName() string {
@@ -6566,7 +6659,7 @@ type DropBucketResponse struct {
 
 func (x *DropBucketResponse) Reset() {
 	*x = DropBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[73]
+	mi := &file_starling_v1_cluster_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6578,7 +6671,7 @@ func (x *DropBucketResponse) String() string {
 func (*DropBucketResponse) ProtoMessage() {}
 
 func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[73]
+	mi := &file_starling_v1_cluster_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6591,7 +6684,7 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{73}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DropBucketResponse) GetMissedNodes() []string {
@@ -6608,9 +6701,10 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x19starling/v1/cluster.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x1astarling/v1/activity.proto\x1a\x17starling/v1/drill.proto\x1a\x19starling/v1/indexes.proto\x1a\x19starling/v1/healing.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x17starling/v1/login.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/sign.proto\x1a\x16starling/v1/slow.proto\x1a\x15starling/v1/top.proto\x1a\x16starling/v1/undo.proto\"%\n" +
 	"\x13SetArchivingRequest\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\"\x16\n" +
-	"\x14SetArchivingResponse\".\n" +
+	"\x14SetArchivingResponse\"S\n" +
 	"\x16DescribeArchiveRequest\x12\x14\n" +
-	"\x05check\x18\x01 \x01(\bR\x05check\"\xf1\x03\n" +
+	"\x05check\x18\x01 \x01(\bR\x05check\x12#\n" +
+	"\rfind_recovery\x18\x02 \x01(\bR\ffindRecovery\"\xba\x04\n" +
 	"\x17DescribeArchiveResponse\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\tR\x05place\x12\x17\n" +
@@ -6627,7 +6721,13 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	" \x01(\v2\x12.starling.v1.DrillR\tlastDrill\x12/\n" +
 	"\x05check\x18\x0f \x01(\v2\x19.starling.v1.ArchiveCheckR\x05check\x12@\n" +
 	"\vfull_backup\x18\x10 \x01(\v2\x1f.starling.v1.FullBackupProgressR\n" +
-	"fullBackup\"\xe9\x01\n" +
+	"fullBackup\x12G\n" +
+	"\x10pending_recovery\x18\x11 \x01(\v2\x1c.starling.v1.PendingRecoveryR\x0fpendingRecovery\"\x84\x01\n" +
+	"\x0fPendingRecovery\x12\x1a\n" +
+	"\bclusters\x18\x01 \x03(\tR\bclusters\x12\x1c\n" +
+	"\trestoring\x18\x02 \x01(\bR\trestoring\x12!\n" +
+	"\fbuckets_left\x18\x03 \x01(\rR\vbucketsLeft\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xe9\x01\n" +
 	"\fArchiveCheck\x12\x1d\n" +
 	"\n" +
 	"checked_ms\x18\x01 \x01(\x03R\tcheckedMs\x126\n" +
@@ -7260,7 +7360,7 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
 var file_starling_v1_cluster_proto_goTypes = []any{
 	(TaskState)(0),                    // 0: starling.v1.TaskState
 	(Liveness)(0),                     // 1: starling.v1.Liveness
@@ -7270,320 +7370,322 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*SetArchivingResponse)(nil),      // 5: starling.v1.SetArchivingResponse
 	(*DescribeArchiveRequest)(nil),    // 6: starling.v1.DescribeArchiveRequest
 	(*DescribeArchiveResponse)(nil),   // 7: starling.v1.DescribeArchiveResponse
-	(*ArchiveCheck)(nil),              // 8: starling.v1.ArchiveCheck
-	(*TimeRange)(nil),                 // 9: starling.v1.TimeRange
-	(*FullBackupProgress)(nil),        // 10: starling.v1.FullBackupProgress
-	(*StartFullBackupRequest)(nil),    // 11: starling.v1.StartFullBackupRequest
-	(*StartFullBackupResponse)(nil),   // 12: starling.v1.StartFullBackupResponse
-	(*RecoveryWish)(nil),              // 13: starling.v1.RecoveryWish
-	(*RestoreProgress)(nil),           // 14: starling.v1.RestoreProgress
-	(*NodeArchive)(nil),               // 15: starling.v1.NodeArchive
-	(*RestoreBucketRequest)(nil),      // 16: starling.v1.RestoreBucketRequest
-	(*RestoreBucketResponse)(nil),     // 17: starling.v1.RestoreBucketResponse
-	(*RestoreClusterRequest)(nil),     // 18: starling.v1.RestoreClusterRequest
-	(*RestoreClusterResponse)(nil),    // 19: starling.v1.RestoreClusterResponse
-	(*StartRepairRequest)(nil),        // 20: starling.v1.StartRepairRequest
-	(*StartRepairResponse)(nil),       // 21: starling.v1.StartRepairResponse
-	(*StartUndoResponse)(nil),         // 22: starling.v1.StartUndoResponse
-	(*ListTasksRequest)(nil),          // 23: starling.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 24: starling.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),            // 25: starling.v1.GetTaskRequest
-	(*GetTaskResponse)(nil),           // 26: starling.v1.GetTaskResponse
-	(*CancelTaskRequest)(nil),         // 27: starling.v1.CancelTaskRequest
-	(*CancelTaskResponse)(nil),        // 28: starling.v1.CancelTaskResponse
-	(*Task)(nil),                      // 29: starling.v1.Task
-	(*TaskArgument)(nil),              // 30: starling.v1.TaskArgument
-	(*TaskCounter)(nil),               // 31: starling.v1.TaskCounter
-	(*TaskPart)(nil),                  // 32: starling.v1.TaskPart
-	(*CompareRequest)(nil),            // 33: starling.v1.CompareRequest
-	(*CompareResponse)(nil),           // 34: starling.v1.CompareResponse
-	(*StatusRequest)(nil),             // 35: starling.v1.StatusRequest
-	(*StatusResponse)(nil),            // 36: starling.v1.StatusResponse
-	(*PartitionHealth)(nil),           // 37: starling.v1.PartitionHealth
-	(*ReplicationLag)(nil),            // 38: starling.v1.ReplicationLag
-	(*NodeStatus)(nil),                // 39: starling.v1.NodeStatus
-	(*NodeSecurity)(nil),              // 40: starling.v1.NodeSecurity
-	(*NodeTroubles)(nil),              // 41: starling.v1.NodeTroubles
-	(*LimitUsage)(nil),                // 42: starling.v1.LimitUsage
-	(*LinkTrouble)(nil),               // 43: starling.v1.LinkTrouble
-	(*ExpiringToken)(nil),             // 44: starling.v1.ExpiringToken
-	(*ThrottledUser)(nil),             // 45: starling.v1.ThrottledUser
-	(*DiskForecast)(nil),              // 46: starling.v1.DiskForecast
-	(*BucketGrowth)(nil),              // 47: starling.v1.BucketGrowth
-	(*NodeLag)(nil),                   // 48: starling.v1.NodeLag
-	(*GarbageCollection)(nil),         // 49: starling.v1.GarbageCollection
-	(*GarbageCollectionWait)(nil),     // 50: starling.v1.GarbageCollectionWait
-	(*LagFinding)(nil),                // 51: starling.v1.LagFinding
-	(*PartitionLag)(nil),              // 52: starling.v1.PartitionLag
-	(*RingRequest)(nil),               // 53: starling.v1.RingRequest
-	(*RingResponse)(nil),              // 54: starling.v1.RingResponse
-	(*NodeAddress)(nil),               // 55: starling.v1.NodeAddress
-	(*LocateRequest)(nil),             // 56: starling.v1.LocateRequest
-	(*LocateResponse)(nil),            // 57: starling.v1.LocateResponse
-	(*Placement)(nil),                 // 58: starling.v1.Placement
-	(*HintsRequest)(nil),              // 59: starling.v1.HintsRequest
-	(*HintsResponse)(nil),             // 60: starling.v1.HintsResponse
-	(*HintStatus)(nil),                // 61: starling.v1.HintStatus
-	(*Bucket)(nil),                    // 62: starling.v1.Bucket
-	(*QuotaUse)(nil),                  // 63: starling.v1.QuotaUse
-	(*BucketLimit)(nil),               // 64: starling.v1.BucketLimit
-	(*SetBucketLimitRequest)(nil),     // 65: starling.v1.SetBucketLimitRequest
-	(*SetBucketLimitResponse)(nil),    // 66: starling.v1.SetBucketLimitResponse
-	(*BucketDefaults)(nil),            // 67: starling.v1.BucketDefaults
-	(*SetBucketDefaultsRequest)(nil),  // 68: starling.v1.SetBucketDefaultsRequest
-	(*SetBucketDefaultsResponse)(nil), // 69: starling.v1.SetBucketDefaultsResponse
-	(*CreateBucketRequest)(nil),       // 70: starling.v1.CreateBucketRequest
-	(*CreateBucketResponse)(nil),      // 71: starling.v1.CreateBucketResponse
-	(*AlterBucketRequest)(nil),        // 72: starling.v1.AlterBucketRequest
-	(*AlterBucketResponse)(nil),       // 73: starling.v1.AlterBucketResponse
-	(*ListBucketsRequest)(nil),        // 74: starling.v1.ListBucketsRequest
-	(*ListBucketsResponse)(nil),       // 75: starling.v1.ListBucketsResponse
-	(*DropBucketRequest)(nil),         // 76: starling.v1.DropBucketRequest
-	(*DropBucketResponse)(nil),        // 77: starling.v1.DropBucketResponse
-	nil,                               // 78: starling.v1.Bucket.DatacentersEntry
-	nil,                               // 79: starling.v1.Bucket.NextDatacentersEntry
-	nil,                               // 80: starling.v1.BucketDefaults.DatacentersEntry
-	(*Drill)(nil),                     // 81: starling.v1.Drill
-	(*CrossedLoss)(nil),               // 82: starling.v1.CrossedLoss
-	(*ItemAddress)(nil),               // 83: starling.v1.ItemAddress
-	(*SelfHealingStatus)(nil),         // 84: starling.v1.SelfHealingStatus
-	(*BlockedRebalance)(nil),          // 85: starling.v1.BlockedRebalance
-	(*HealingForecast)(nil),           // 86: starling.v1.HealingForecast
-	(*Consistency)(nil),               // 87: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 88: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 89: starling.v1.Durability
-	(*Index)(nil),                     // 90: starling.v1.Index
-	(*TimeToLive)(nil),                // 91: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 92: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 93: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 94: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 95: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 96: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 97: starling.v1.RecoverRequest
-	(*SetSelfHealingRequest)(nil),     // 98: starling.v1.SetSelfHealingRequest
-	(*StartUndoRequest)(nil),          // 99: starling.v1.StartUndoRequest
-	(*StartItemUndoRequest)(nil),      // 100: starling.v1.StartItemUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 101: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 102: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 103: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 104: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 105: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 106: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 107: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 108: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 109: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 110: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 111: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 112: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 113: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 114: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 115: starling.v1.GetActivityRequest
-	(*TopRequest)(nil),                // 116: starling.v1.TopRequest
-	(*SetUserQuotaRequest)(nil),       // 117: starling.v1.SetUserQuotaRequest
-	(*ListUserQuotasRequest)(nil),     // 118: starling.v1.ListUserQuotasRequest
-	(*StageChangesResponse)(nil),      // 119: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 120: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 121: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 122: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 123: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 124: starling.v1.RecoverResponse
-	(*SetSelfHealingResponse)(nil),    // 125: starling.v1.SetSelfHealingResponse
-	(*ListUndoItemsResponse)(nil),     // 126: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 127: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 128: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 129: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 130: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 131: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 132: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 133: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 134: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 135: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 136: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 137: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 138: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 139: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 140: starling.v1.GetActivityResponse
-	(*TopResponse)(nil),               // 141: starling.v1.TopResponse
-	(*SetUserQuotaResponse)(nil),      // 142: starling.v1.SetUserQuotaResponse
-	(*ListUserQuotasResponse)(nil),    // 143: starling.v1.ListUserQuotasResponse
+	(*PendingRecovery)(nil),           // 8: starling.v1.PendingRecovery
+	(*ArchiveCheck)(nil),              // 9: starling.v1.ArchiveCheck
+	(*TimeRange)(nil),                 // 10: starling.v1.TimeRange
+	(*FullBackupProgress)(nil),        // 11: starling.v1.FullBackupProgress
+	(*StartFullBackupRequest)(nil),    // 12: starling.v1.StartFullBackupRequest
+	(*StartFullBackupResponse)(nil),   // 13: starling.v1.StartFullBackupResponse
+	(*RecoveryWish)(nil),              // 14: starling.v1.RecoveryWish
+	(*RestoreProgress)(nil),           // 15: starling.v1.RestoreProgress
+	(*NodeArchive)(nil),               // 16: starling.v1.NodeArchive
+	(*RestoreBucketRequest)(nil),      // 17: starling.v1.RestoreBucketRequest
+	(*RestoreBucketResponse)(nil),     // 18: starling.v1.RestoreBucketResponse
+	(*RestoreClusterRequest)(nil),     // 19: starling.v1.RestoreClusterRequest
+	(*RestoreClusterResponse)(nil),    // 20: starling.v1.RestoreClusterResponse
+	(*StartRepairRequest)(nil),        // 21: starling.v1.StartRepairRequest
+	(*StartRepairResponse)(nil),       // 22: starling.v1.StartRepairResponse
+	(*StartUndoResponse)(nil),         // 23: starling.v1.StartUndoResponse
+	(*ListTasksRequest)(nil),          // 24: starling.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 25: starling.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 26: starling.v1.GetTaskRequest
+	(*GetTaskResponse)(nil),           // 27: starling.v1.GetTaskResponse
+	(*CancelTaskRequest)(nil),         // 28: starling.v1.CancelTaskRequest
+	(*CancelTaskResponse)(nil),        // 29: starling.v1.CancelTaskResponse
+	(*Task)(nil),                      // 30: starling.v1.Task
+	(*TaskArgument)(nil),              // 31: starling.v1.TaskArgument
+	(*TaskCounter)(nil),               // 32: starling.v1.TaskCounter
+	(*TaskPart)(nil),                  // 33: starling.v1.TaskPart
+	(*CompareRequest)(nil),            // 34: starling.v1.CompareRequest
+	(*CompareResponse)(nil),           // 35: starling.v1.CompareResponse
+	(*StatusRequest)(nil),             // 36: starling.v1.StatusRequest
+	(*StatusResponse)(nil),            // 37: starling.v1.StatusResponse
+	(*PartitionHealth)(nil),           // 38: starling.v1.PartitionHealth
+	(*ReplicationLag)(nil),            // 39: starling.v1.ReplicationLag
+	(*NodeStatus)(nil),                // 40: starling.v1.NodeStatus
+	(*NodeSecurity)(nil),              // 41: starling.v1.NodeSecurity
+	(*NodeTroubles)(nil),              // 42: starling.v1.NodeTroubles
+	(*LimitUsage)(nil),                // 43: starling.v1.LimitUsage
+	(*LinkTrouble)(nil),               // 44: starling.v1.LinkTrouble
+	(*ExpiringToken)(nil),             // 45: starling.v1.ExpiringToken
+	(*ThrottledUser)(nil),             // 46: starling.v1.ThrottledUser
+	(*DiskForecast)(nil),              // 47: starling.v1.DiskForecast
+	(*BucketGrowth)(nil),              // 48: starling.v1.BucketGrowth
+	(*NodeLag)(nil),                   // 49: starling.v1.NodeLag
+	(*GarbageCollection)(nil),         // 50: starling.v1.GarbageCollection
+	(*GarbageCollectionWait)(nil),     // 51: starling.v1.GarbageCollectionWait
+	(*LagFinding)(nil),                // 52: starling.v1.LagFinding
+	(*PartitionLag)(nil),              // 53: starling.v1.PartitionLag
+	(*RingRequest)(nil),               // 54: starling.v1.RingRequest
+	(*RingResponse)(nil),              // 55: starling.v1.RingResponse
+	(*NodeAddress)(nil),               // 56: starling.v1.NodeAddress
+	(*LocateRequest)(nil),             // 57: starling.v1.LocateRequest
+	(*LocateResponse)(nil),            // 58: starling.v1.LocateResponse
+	(*Placement)(nil),                 // 59: starling.v1.Placement
+	(*HintsRequest)(nil),              // 60: starling.v1.HintsRequest
+	(*HintsResponse)(nil),             // 61: starling.v1.HintsResponse
+	(*HintStatus)(nil),                // 62: starling.v1.HintStatus
+	(*Bucket)(nil),                    // 63: starling.v1.Bucket
+	(*QuotaUse)(nil),                  // 64: starling.v1.QuotaUse
+	(*BucketLimit)(nil),               // 65: starling.v1.BucketLimit
+	(*SetBucketLimitRequest)(nil),     // 66: starling.v1.SetBucketLimitRequest
+	(*SetBucketLimitResponse)(nil),    // 67: starling.v1.SetBucketLimitResponse
+	(*BucketDefaults)(nil),            // 68: starling.v1.BucketDefaults
+	(*SetBucketDefaultsRequest)(nil),  // 69: starling.v1.SetBucketDefaultsRequest
+	(*SetBucketDefaultsResponse)(nil), // 70: starling.v1.SetBucketDefaultsResponse
+	(*CreateBucketRequest)(nil),       // 71: starling.v1.CreateBucketRequest
+	(*CreateBucketResponse)(nil),      // 72: starling.v1.CreateBucketResponse
+	(*AlterBucketRequest)(nil),        // 73: starling.v1.AlterBucketRequest
+	(*AlterBucketResponse)(nil),       // 74: starling.v1.AlterBucketResponse
+	(*ListBucketsRequest)(nil),        // 75: starling.v1.ListBucketsRequest
+	(*ListBucketsResponse)(nil),       // 76: starling.v1.ListBucketsResponse
+	(*DropBucketRequest)(nil),         // 77: starling.v1.DropBucketRequest
+	(*DropBucketResponse)(nil),        // 78: starling.v1.DropBucketResponse
+	nil,                               // 79: starling.v1.Bucket.DatacentersEntry
+	nil,                               // 80: starling.v1.Bucket.NextDatacentersEntry
+	nil,                               // 81: starling.v1.BucketDefaults.DatacentersEntry
+	(*Drill)(nil),                     // 82: starling.v1.Drill
+	(*CrossedLoss)(nil),               // 83: starling.v1.CrossedLoss
+	(*ItemAddress)(nil),               // 84: starling.v1.ItemAddress
+	(*SelfHealingStatus)(nil),         // 85: starling.v1.SelfHealingStatus
+	(*BlockedRebalance)(nil),          // 86: starling.v1.BlockedRebalance
+	(*HealingForecast)(nil),           // 87: starling.v1.HealingForecast
+	(*Consistency)(nil),               // 88: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 89: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 90: starling.v1.Durability
+	(*Index)(nil),                     // 91: starling.v1.Index
+	(*TimeToLive)(nil),                // 92: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 93: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 94: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 95: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 96: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 97: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 98: starling.v1.RecoverRequest
+	(*SetSelfHealingRequest)(nil),     // 99: starling.v1.SetSelfHealingRequest
+	(*StartUndoRequest)(nil),          // 100: starling.v1.StartUndoRequest
+	(*StartItemUndoRequest)(nil),      // 101: starling.v1.StartItemUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 102: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 103: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 104: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 105: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 106: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 107: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 108: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 109: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 110: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 111: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 112: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 113: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 114: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 115: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 116: starling.v1.GetActivityRequest
+	(*TopRequest)(nil),                // 117: starling.v1.TopRequest
+	(*SetUserQuotaRequest)(nil),       // 118: starling.v1.SetUserQuotaRequest
+	(*ListUserQuotasRequest)(nil),     // 119: starling.v1.ListUserQuotasRequest
+	(*StageChangesResponse)(nil),      // 120: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 121: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 122: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 123: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 124: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 125: starling.v1.RecoverResponse
+	(*SetSelfHealingResponse)(nil),    // 126: starling.v1.SetSelfHealingResponse
+	(*ListUndoItemsResponse)(nil),     // 127: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 128: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 129: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 130: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 131: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 132: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 133: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 134: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 135: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 136: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 137: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 138: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 139: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 140: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 141: starling.v1.GetActivityResponse
+	(*TopResponse)(nil),               // 142: starling.v1.TopResponse
+	(*SetUserQuotaResponse)(nil),      // 143: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasResponse)(nil),    // 144: starling.v1.ListUserQuotasResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
-	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
-	14,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
-	13,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	81,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
-	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
-	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
-	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
-	9,   // 7: starling.v1.ArchiveCheck.provisional:type_name -> starling.v1.TimeRange
-	62,  // 8: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
-	82,  // 9: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
-	17,  // 10: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
-	29,  // 11: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
-	29,  // 12: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
-	82,  // 13: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
-	29,  // 14: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
-	29,  // 15: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
-	29,  // 16: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
-	30,  // 17: starling.v1.Task.arguments:type_name -> starling.v1.TaskArgument
-	0,   // 18: starling.v1.Task.state:type_name -> starling.v1.TaskState
-	31,  // 19: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
-	32,  // 20: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
-	31,  // 21: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	83,  // 22: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
-	39,  // 23: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
-	52,  // 24: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
-	38,  // 25: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
-	37,  // 26: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
-	84,  // 27: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
-	85,  // 28: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
-	86,  // 29: starling.v1.StatusResponse.healing_forecast:type_name -> starling.v1.HealingForecast
-	1,   // 30: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	48,  // 31: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
-	41,  // 32: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
-	40,  // 33: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	42,  // 34: starling.v1.NodeTroubles.limits:type_name -> starling.v1.LimitUsage
-	46,  // 35: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
-	43,  // 36: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
-	44,  // 37: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
-	45,  // 38: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
-	1,   // 39: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
-	47,  // 40: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
-	2,   // 41: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	51,  // 42: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	52,  // 43: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	49,  // 44: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	50,  // 45: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 46: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 47: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	55,  // 48: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	62,  // 49: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	67,  // 50: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	64,  // 51: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
-	1,   // 52: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	58,  // 53: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 54: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	61,  // 55: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	87,  // 56: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	87,  // 57: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	88,  // 58: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	89,  // 59: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	78,  // 60: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	79,  // 61: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	90,  // 62: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	63,  // 63: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
-	64,  // 64: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
-	80,  // 65: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	87,  // 66: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	87,  // 67: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	67,  // 68: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	62,  // 69: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	62,  // 70: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	87,  // 71: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	87,  // 72: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	89,  // 73: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	91,  // 74: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	62,  // 75: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	62,  // 76: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 77: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	53,  // 78: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	56,  // 79: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	59,  // 80: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	70,  // 81: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	72,  // 82: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	68,  // 83: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	65,  // 84: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
-	74,  // 85: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	76,  // 86: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 87: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 88: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 89: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 90: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 91: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	92,  // 92: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	93,  // 93: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	94,  // 94: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	95,  // 95: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	96,  // 96: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	97,  // 97: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	98,  // 98: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
-	4,   // 99: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 100: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 101: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 102: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 103: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	99,  // 104: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	100, // 105: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
-	101, // 106: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	102, // 107: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	103, // 108: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	104, // 109: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	105, // 110: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	106, // 111: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	107, // 112: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	108, // 113: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	109, // 114: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	110, // 115: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	111, // 116: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	112, // 117: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	113, // 118: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	114, // 119: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	115, // 120: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	116, // 121: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
-	117, // 122: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
-	118, // 123: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
-	36,  // 124: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	54,  // 125: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	57,  // 126: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	60,  // 127: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	71,  // 128: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	73,  // 129: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	69,  // 130: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	66,  // 131: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
-	75,  // 132: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	77,  // 133: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 134: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 135: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 136: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 137: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 138: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	119, // 139: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	120, // 140: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	121, // 141: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	122, // 142: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	123, // 143: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	124, // 144: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	125, // 145: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
-	5,   // 146: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 147: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 148: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 149: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 150: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 151: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	22,  // 152: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
-	126, // 153: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	127, // 154: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	128, // 155: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	129, // 156: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	130, // 157: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	131, // 158: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	132, // 159: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	133, // 160: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	134, // 161: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	135, // 162: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	136, // 163: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	137, // 164: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	138, // 165: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	139, // 166: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	140, // 167: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	141, // 168: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
-	142, // 169: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
-	143, // 170: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
-	124, // [124:171] is the sub-list for method output_type
-	77,  // [77:124] is the sub-list for method input_type
-	77,  // [77:77] is the sub-list for extension type_name
-	77,  // [77:77] is the sub-list for extension extendee
-	0,   // [0:77] is the sub-list for field type_name
+	16,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
+	15,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
+	14,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
+	82,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	9,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
+	11,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
+	8,   // 6: starling.v1.DescribeArchiveResponse.pending_recovery:type_name -> starling.v1.PendingRecovery
+	10,  // 7: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
+	10,  // 8: starling.v1.ArchiveCheck.provisional:type_name -> starling.v1.TimeRange
+	63,  // 9: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
+	83,  // 10: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
+	18,  // 11: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
+	30,  // 12: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
+	30,  // 13: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
+	83,  // 14: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
+	30,  // 15: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
+	30,  // 16: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
+	30,  // 17: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
+	31,  // 18: starling.v1.Task.arguments:type_name -> starling.v1.TaskArgument
+	0,   // 19: starling.v1.Task.state:type_name -> starling.v1.TaskState
+	32,  // 20: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
+	33,  // 21: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
+	32,  // 22: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
+	84,  // 23: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	40,  // 24: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
+	53,  // 25: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
+	39,  // 26: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
+	38,  // 27: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
+	85,  // 28: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
+	86,  // 29: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
+	87,  // 30: starling.v1.StatusResponse.healing_forecast:type_name -> starling.v1.HealingForecast
+	1,   // 31: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
+	49,  // 32: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	42,  // 33: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
+	41,  // 34: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
+	43,  // 35: starling.v1.NodeTroubles.limits:type_name -> starling.v1.LimitUsage
+	47,  // 36: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
+	44,  // 37: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
+	45,  // 38: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
+	46,  // 39: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
+	1,   // 40: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
+	48,  // 41: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
+	2,   // 42: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	52,  // 43: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	53,  // 44: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	50,  // 45: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	51,  // 46: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 47: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 48: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	56,  // 49: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	63,  // 50: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	68,  // 51: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	65,  // 52: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
+	1,   // 53: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	59,  // 54: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 55: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	62,  // 56: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	88,  // 57: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	88,  // 58: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	89,  // 59: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	90,  // 60: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	79,  // 61: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	80,  // 62: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	91,  // 63: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	64,  // 64: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
+	65,  // 65: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
+	81,  // 66: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	88,  // 67: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	88,  // 68: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	68,  // 69: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	63,  // 70: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	63,  // 71: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	88,  // 72: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	88,  // 73: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	90,  // 74: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	92,  // 75: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	63,  // 76: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	63,  // 77: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	36,  // 78: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	54,  // 79: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	57,  // 80: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	60,  // 81: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	71,  // 82: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	73,  // 83: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	69,  // 84: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	66,  // 85: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
+	75,  // 86: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	77,  // 87: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	34,  // 88: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	21,  // 89: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	24,  // 90: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	26,  // 91: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	28,  // 92: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	93,  // 93: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	94,  // 94: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	95,  // 95: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	96,  // 96: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	97,  // 97: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	98,  // 98: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	99,  // 99: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
+	4,   // 100: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 101: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	12,  // 102: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	17,  // 103: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	19,  // 104: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	100, // 105: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	101, // 106: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
+	102, // 107: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	103, // 108: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	104, // 109: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	105, // 110: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	106, // 111: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	107, // 112: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	108, // 113: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	109, // 114: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	110, // 115: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	111, // 116: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	112, // 117: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	113, // 118: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	114, // 119: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	115, // 120: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	116, // 121: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	117, // 122: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	118, // 123: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	119, // 124: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	37,  // 125: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	55,  // 126: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	58,  // 127: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	61,  // 128: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	72,  // 129: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	74,  // 130: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	70,  // 131: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	67,  // 132: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
+	76,  // 133: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	78,  // 134: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	35,  // 135: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	22,  // 136: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	25,  // 137: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	27,  // 138: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	29,  // 139: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	120, // 140: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	121, // 141: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	122, // 142: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	123, // 143: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	124, // 144: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	125, // 145: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	126, // 146: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
+	5,   // 147: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 148: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	13,  // 149: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	18,  // 150: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	20,  // 151: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	23,  // 152: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	23,  // 153: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
+	127, // 154: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	128, // 155: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	129, // 156: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	130, // 157: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	131, // 158: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	132, // 159: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	133, // 160: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	134, // 161: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	135, // 162: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	136, // 163: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	137, // 164: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	138, // 165: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	139, // 166: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	140, // 167: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	141, // 168: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	142, // 169: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	143, // 170: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	144, // 171: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	125, // [125:172] is the sub-list for method output_type
+	78,  // [78:125] is the sub-list for method input_type
+	78,  // [78:78] is the sub-list for extension type_name
+	78,  // [78:78] is the sub-list for extension extendee
+	0,   // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -7604,18 +7706,18 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_slow_proto_init()
 	file_starling_v1_top_proto_init()
 	file_starling_v1_undo_proto_init()
-	file_starling_v1_cluster_proto_msgTypes[44].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[49].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[58].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[61].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[68].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[45].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[50].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[59].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[62].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[69].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   77,
+			NumMessages:   78,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
