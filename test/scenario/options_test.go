@@ -128,7 +128,7 @@ var adminMethodOptions = map[string]string{
 	"ChangePassword": "OnMissedNodes",
 
 	"AbortMove": "", "CancelTask": "", "ChangeKeys": "",
-	"Compare": "", "DescribeArchive": "",
+	"Compare": "", "DescribeArchive": "", "FindPendingRecovery": "",
 	"DescribeRing": "", "Disturb": "", "GrantRights": "", "ListDrills": "",
 	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "",
 	"RestoreBucket": "", "RestoreCluster": "", "Ring": "", "SetArchiving": "",

@@ -2,11 +2,36 @@ package history
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
 )
+
+// FindPredecessors returns the archived clusters that the cluster with the folder own may be meant to restore.
+// It has none if it has written to the archive itself, which hasOwn reports. An error means that the answer is
+// unknown, and the caller must not treat the archive as empty.
+func FindPredecessors(ctx context.Context, s *store.Store, own string) (folders []string, hasOwn bool, err error) {
+	if folders, err = ListClusterFolders(ctx, s); err != nil {
+		return nil, false, err
+	}
+	if slices.Contains(folders, own) {
+		return nil, true, nil
+	}
+	if len(folders) > 0 {
+		return folders, false, nil
+	}
+	// An empty mount point would look like an archive without backups.
+	marker, err := s.Read(ctx, archive.MarkerName, 0, 1)
+	if err == nil {
+		_ = marker.Close() // nothing was read
+	} else if !errors.Is(err, store.ErrCold) {
+		return nil, false, err
+	}
+	return nil, false, nil
+}
 
 // ListClusterFolders returns the folders of the clusters that have written to an archive, in order.
 // It ignores other folders. If it finds none, it also searches the old object versions of a
