@@ -14,7 +14,6 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/clustercmd"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/diagcmd"
-	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/base/workers"
@@ -131,12 +130,12 @@ func (f *finisher) enableBackups(ctx context.Context) error {
 	if a, err := f.c.DescribeArchive(ctx); err != nil || a.On {
 		return err
 	}
-	archived, err := f.archivedClusters(ctx)
+	archived, hasOwn, err := f.findPredecessors(ctx)
 	switch {
 	case err != nil:
 		return fmt.Errorf("failed to look for earlier backups in the archive: %w; if it has none that you need, "+
 			"run starling backup enable, and then this command again", err)
-	case slices.Contains(archived, hex.EncodeToString(f.roster.clusterID)):
+	case hasOwn:
 		f.env.Notef("Backups have been disabled, and stay so. To enable them, run starling backup enable.")
 		return nil
 	case len(archived) > 0:
@@ -149,21 +148,15 @@ func (f *finisher) enableBackups(ctx context.Context) error {
 	return nil
 }
 
-// archivedClusters returns the IDs of the clusters that have written to the archive.
-func (f *finisher) archivedClusters(ctx context.Context) ([]string, error) {
+// findPredecessors opens the archive and calls history.FindPredecessors.
+func (f *finisher) findPredecessors(ctx context.Context) (clusters []string, hasOwn bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(f.env.Timeout, archiveTimeout))
 	defer cancel()
 	s, err := store.Open(f.plan.Archive.Location, f.storeOptions(f.plan.Archive))
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	// An empty mount point would look like an archive without backups.
-	marker, err := s.Read(ctx, archive.MarkerName, 0, 1)
-	if err != nil {
-		return nil, err
-	}
-	_ = marker.Close() // nothing was read
-	return history.ListClusterFolders(ctx, s)
+	return history.FindPredecessors(ctx, s, hex.EncodeToString(f.roster.clusterID))
 }
 
 // stopForRestore ends the command before it creates a bucket, which a restore would find in its way.
