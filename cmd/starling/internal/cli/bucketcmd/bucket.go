@@ -139,7 +139,7 @@ Reusing a dropped bucket's name needs all nodes but one, unless an administrator
 				}
 				if errors.Is(err, client.ErrBucketExists) {
 					return fmt.Errorf("%w; to see its settings, run: starling bucket show %s",
-						err, shellquote.Positional(args[0]))
+						addPolicyMismatch(cmd.Context(), c, args[0], conflict, err), shellquote.Positional(args[0]))
 				}
 				if err != nil {
 					return err
