@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/bucketcmd"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
@@ -39,9 +40,14 @@ func provisionCommand(env *cmdenv.Env, execute Executor) *cobra.Command {
 bucket create, bucket alter, bucket defaults, bucket limit, index create, user grant or user quota.
 Single or double quotes keep spaces in an argument. No other character is special.
 
-A bucket that already exists with other settings causes a warning, and is left unchanged. A line is
-retried for as long as the cluster is unreachable or not ready for it. The command connects with
-STARLING_ADDR and STARLING_CERT_DIR.`,
+A bucket that already exists is left unchanged. It causes an error if it has another conflict policy,
+and a warning if other settings differ. A line is retried for as long as the cluster is unreachable or
+not ready for it. The command connects with STARLING_ADDR and STARLING_CERT_DIR.
+
+A new cluster whose archive holds only other clusters may be meant to restore one of them, which the
+first write of an application would prevent. The command then creates nothing, and waits until
+starling restore --all has finished or starling backup enable has run. It also waits while the nodes
+have an archive that they cannot read.`,
 		Example: `  starling kubernetes provision 'bucket create carts' 'user grant app read write --bucket carts'`,
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, lines []string) error {
@@ -54,6 +60,9 @@ STARLING_ADDR and STARLING_CERT_DIR.`,
 			}
 			p := provisioner{env: env, execute: execute, log: retrylog.New(slog.New(slog.NewTextHandler(env.Err, nil)))}
 			if err := p.retry(cmd.Context(), func() error { return p.checkMembers(cmd.Context(), members) }); err != nil {
+				return err
+			}
+			if err := p.retry(cmd.Context(), func() error { return p.checkNoRecovery(cmd.Context()) }); err != nil {
 				return err
 			}
 			for i, args := range commands {
@@ -129,11 +138,46 @@ func (p *provisioner) checkMembers(ctx context.Context, want int) error {
 	})
 }
 
+// checkNoRecovery fails with a *recoveryError while the cluster may await a restore. The provisioned buckets and
+// grants would let running applications read empty buckets, and their first write would block the restore.
+func (p *provisioner) checkNoRecovery(ctx context.Context) error {
+	return p.env.WithClient(ctx, func(c *client.Client) error {
+		pending, err := c.FindPendingRecovery(ctx)
+		if pending == nil {
+			return err
+		}
+		return &recoveryError{*pending}
+	})
+}
+
+// recoveryError explains why provision waits, and what the operator can do.
+type recoveryError struct{ client.PendingRecovery }
+
+func (e *recoveryError) Error() string {
+	restore := "starling restore --all --enable-backups --apply"
+	if len(e.Clusters) > 1 {
+		restore += " --cluster ID"
+	}
+	switch {
+	case e.Restoring:
+		return "a restore is running"
+	case e.Unknown != "":
+		return fmt.Sprintf("it is unknown whether the archive has the backups of another cluster: %s; once the nodes "+
+			"can read it, run %s to restore them, or starling backup enable to start without them", e.Unknown, restore)
+	case e.BucketsLeft > 0:
+		return fmt.Sprintf("the restore is incomplete (archived buckets left: %d); run %s to finish it, "+
+			"or starling backup enable to continue without them", e.BucketsLeft, restore)
+	}
+	return fmt.Sprintf("backups are off, and the archive holds only other clusters (%s); run %s to restore the "+
+		"buckets and users, or starling backup enable to start empty", strings.Join(e.Clusters, ", "), restore)
+}
+
 // run makes one attempt to run a command.
 func (p *provisioner) run(ctx context.Context, args []string) error {
 	err := p.execute(ctx, cmdenv.New(p.env.Streams), args)
-	if errors.Is(err, client.ErrBucketExists) {
-		// An operator may have altered the bucket since an earlier revision created it.
+	if errors.Is(err, client.ErrBucketExists) && !errors.Is(err, bucketcmd.ErrOtherPolicy) {
+		// An operator may have altered the bucket since an earlier revision created it. With another conflict
+		// policy, however, the applications that the later lines admit could lose writes.
 		p.env.Notef("Warning: the bucket is left unchanged: %v", err)
 		return nil
 	}
@@ -148,7 +192,9 @@ func (p *provisioner) retry(ctx context.Context, attempt func() error) error {
 		if err == nil || isPermanent(err) {
 			return err
 		}
-		if ctx.Err() == nil {
+		if errors.As(err, new(*recoveryError)) {
+			retrylog.Warn(p.log, "creating nothing while a recovery may be pending", "reason", err)
+		} else if ctx.Err() == nil {
 			retrylog.Info(p.log, "waiting for the cluster", "error", err)
 		}
 		if !workers.Sleep(ctx, provisionRetryInterval) {
@@ -163,5 +209,6 @@ func (p *provisioner) retry(ctx context.Context, attempt func() error) error {
 // the last node that is too old for a setting, or that refuses grants because it still accepts plaintext.
 func isPermanent(err error) bool {
 	code := cmdenv.ExitCode(err)
-	return code == cmdenv.ExitUsage || code == cmdenv.ExitNotFound || errors.Is(err, client.ErrIndexExists)
+	return code == cmdenv.ExitUsage || code == cmdenv.ExitNotFound || errors.Is(err, client.ErrIndexExists) ||
+		errors.Is(err, bucketcmd.ErrOtherPolicy)
 }
