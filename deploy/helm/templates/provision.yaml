@@ -12,7 +12,8 @@
 {{- $pod := include "starling.commandPod" (dict "root" . "name" "provision" "args" $args "restart" "Never" "image" (default dict .Values.controller).image "usesCluster" true) }}
 # This Job creates the declared buckets, indexes and grants, and waits for as long as the cluster is not
 # ready for them. It is not a hook, so that a cluster that is down cannot block the upgrade that repairs
-# it. Jobs are immutable, so each revision uses a new name.
+# it. It has no deadline, because it also waits for an operator's restore after the loss of all nodes.
+# Jobs are immutable, so each revision uses a new name.
 apiVersion: batch/v1
 kind: Job
 metadata:
