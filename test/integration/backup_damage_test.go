@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"maps"
@@ -184,15 +185,15 @@ func (f *damageFixture) wantRestore(at time.Time, want map[string]string) {
 func (f *damageFixture) wantFeed(from, until time.Time, want map[string]string) {
 	f.Helper()
 	recorder := &watchRecorder{latestEvents: map[string]client.Event{}, seenValues: map[string]bool{}}
-	deadline := time.Now().Add(time.Minute)
-	for changes, err := range f.client.Watch(f.Context(), "carts", client.WatchOptions{From: from}) {
+	ctx, cancel := context.WithTimeout(f.Context(), time.Minute)
+	defer cancel()
+	for changes, err := range f.client.Watch(ctx, "carts", client.WatchOptions{From: from}) {
 		must(f, err)
 		if recorder.recordChanges(changes, nil); changes.Until.After(until) {
 			break
-		} else if time.Now().After(deadline) {
-			f.Fatal("the change feed is stuck")
 		}
 	}
+	must(f, ctx.Err())
 	if got := recorder.values(); !maps.Equal(got, want) {
 		f.Errorf("the feed has the keys %q, which differ from the %d written items", slices.Sorted(maps.Keys(got)), len(want))
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/node"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/fake/memarchive"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -120,6 +121,16 @@ func TestProvisionWaitsForRecovery(t *testing.T) {
 			defer s.isStalled.Store(false)
 			s.mustRunLines(t, "backup enable") // that must not end the wait
 			s.wantProvisionToWait(t, "a restore is running")
+		},
+		"node of release 0.8": func(t *testing.T, s successor) {
+			s.cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
+				if r, ok := reply.(*pb.DescribeArchiveResponse); ok {
+					r.PendingRecovery = nil
+				}
+				return nil
+			})
+			s.wantProvisionToWait(t, "release 0.8")
+			s.wantProvisionToContinue(t, "backup enable")
 		},
 		"unreadable archive": func(t *testing.T, s successor) {
 			time.Sleep(10 * time.Second) // the node opens the archive
