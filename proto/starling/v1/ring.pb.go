@@ -1085,9 +1085,13 @@ type ApplyChangesRequest struct {
 	// If true, the rebalance starts even if its data does not fit on the nodes that receive it.
 	// Otherwise such a request fails with REASON_RING_CHANGE, and the error's metadata has the key
 	// "short_of_space", whose value lists those nodes.
-	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Force bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	// If true, nodes without a data key may join a cluster in which some member has one. Otherwise
+	// such a request fails with REASON_RING_CHANGE, and the error's metadata has the key
+	// "without_data_key", whose value lists those nodes. Release 0.8 always lets them join.
+	AllowUnencrypted bool `protobuf:"varint,3,opt,name=allow_unencrypted,json=allowUnencrypted,proto3" json:"allow_unencrypted,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ApplyChangesRequest) Reset() {
@@ -1130,6 +1134,13 @@ func (x *ApplyChangesRequest) GetPlan() string {
 func (x *ApplyChangesRequest) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *ApplyChangesRequest) GetAllowUnencrypted() bool {
+	if x != nil {
+		return x.AllowUnencrypted
 	}
 	return false
 }
@@ -2678,10 +2689,11 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\vshare_after\x18\a \x01(\x01R\n" +
 	"shareAfter\x12\x10\n" +
 	"\x03new\x18\b \x01(\rR\x03new\x12\x14\n" +
-	"\x05bytes\x18\t \x01(\x04R\x05bytes\"?\n" +
+	"\x05bytes\x18\t \x01(\x04R\x05bytes\"l\n" +
 	"\x13ApplyChangesRequest\x12\x12\n" +
 	"\x04plan\x18\x01 \x01(\tR\x04plan\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"@\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12+\n" +
+	"\x11allow_unencrypted\x18\x03 \x01(\bR\x10allowUnencrypted\"@\n" +
 	"\x14ApplyChangesResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\"\x12\n" +
