@@ -25,21 +25,26 @@ const PEM_FIELDS = /** @type {const} */ (['ca', 'cert', 'key']);
  * @template T
  */
 class Reloadable {
+  #options;
   #paths;
   #build;
   #contents;
   #failing = false;
 
-  /** @param {string[]} paths @param {(contents: string[]) => T} build Throws if the contents are unusable. */
-  constructor(paths, build) {
-    this.#paths = paths.map((path) => resolve(path));
+  /**
+   * @param {Record<string, string>} files The paths, by the name of their option.
+   * @param {(contents: string[]) => T} build Throws if the contents are unusable.
+   */
+  constructor(files, build) {
+    this.#options = Object.keys(files);
+    this.#paths = Object.values(files).map((path) => resolve(path));
     this.#build = build;
     this.#contents = this.#read();
     this.value = build(this.#contents);
   }
 
   #read() {
-    return this.#paths.map((path) => readFileSync(path, 'utf8'));
+    return this.#paths.map((path, i) => readFile(this.#options[i], path));
   }
 
   /** Keeps the last good value if the files are unusable, as in the middle of a rotation. */
@@ -67,8 +72,8 @@ class Credentials {
   constructor({ token, tokenFile, tls }) {
     if (token !== undefined && tokenFile !== undefined) throw new TypeError('token cannot be combined with tokenFile');
     if (typeof token === 'function') this.#tokenFunction = token;
-    else if (token !== undefined) this.#token = new Reloadable([], () => checkToken(token));
-    else if (tokenFile !== undefined) this.#token = new Reloadable([tokenFile], ([text]) => checkToken(text.trim()));
+    else if (token !== undefined) this.#token = new Reloadable({}, () => checkToken(token));
+    else if (tokenFile !== undefined) this.#token = new Reloadable({ tokenFile }, ([text]) => checkToken(text.trim()));
     if (tls) this.#context = loadTls(tls);
     this.hasTokenFunction = Boolean(this.#tokenFunction);
   }
@@ -101,6 +106,19 @@ class Credentials {
   }
 }
 
+/**
+ * An error names the option and not the path, which may be a secret that was given by mistake.
+ * @param {string} option @param {string} path
+ */
+function readFile(option, path) {
+  try {
+    return readFileSync(path, 'utf8');
+  } catch (caught) {
+    const { code } = /** @type {NodeJS.ErrnoException} */ (caught);
+    throw Object.assign(new Error(`cannot read the file that ${option} names: ${code}`), { code });
+  }
+}
+
 /** @param {unknown} token */
 function checkToken(token) {
   if (typeof token === 'string' && /^[!-~]+$/.test(token)) return token;
@@ -117,7 +135,8 @@ function loadTls(tls) {
   if ((tls.certFile || tls.keyFile) && !((tls.cert || tls.certFile) && (tls.key || tls.keyFile))) {
     throw new TypeError('a client certificate needs both tls.certFile and tls.keyFile');
   }
-  return new Reloadable(fields.map((field) => String(tls[`${field}File`])), (contents) => {
+  const files = Object.fromEntries(fields.map((field) => [`tls.${field}File`, String(tls[`${field}File`])]));
+  return new Reloadable(files, (contents) => {
     const { ca, cert, key } = Object.fromEntries(fields.map((field, i) => [field, contents[i]]));
     // Node accepts empty and truncated files, and then trusts other CAs or presents no certificate.
     if (ca !== undefined) parseCertificates(ca, 'caFile');

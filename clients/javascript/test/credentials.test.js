@@ -8,6 +8,7 @@ const https = require('node:https');
 const { tmpdir } = require('node:os');
 const { join } = require('node:path');
 const test = require('node:test');
+const { inspect } = require('node:util');
 const { Client } = require('starling-db');
 const { until, useClock } = require('./clock.js');
 const { caught, connect, diagnostics, members, problem, selfSigned, value } = require('./server.js');
@@ -115,4 +116,18 @@ test('unusable credentials are refused at the start', async (t) => {
     [{ token: 't', tokenFile: write('token', 't') }, /cannot be combined/],
   ]) assert.throws(() => new Client('https://127.0.0.1:1', options), expected);
   assert.throws(() => new Client('http://127.0.0.1:1', { tokenFile: write('token', 't') }), /https/);
+});
+
+test('a secret in place of a path is not quoted', () => {
+  for (const secret of ['slt1_hunter2', 'hunter2'.repeat(100), 'hunter2\0', Buffer.from('hunter2')]) {
+    for (const [options, expected] of [
+      [{ tokenFile: String(secret) }, /tokenFile/],
+      [{ tls: { caFile: secret } }, /tls.caFile/],
+      [{ tls: { certFile: secret, key: ANN } }, /tls.certFile/],
+      [{ tls: { cert: ANN, keyFile: secret } }, /tls.keyFile/],
+    ]) {
+      assert.throws(() => new Client('https://127.0.0.1:1', options),
+        (error) => expected.test(error.message) && Boolean(error.code) && !inspect(error).includes('hunter2'));
+    }
+  }
 });

@@ -56,6 +56,15 @@ class CredentialsTest(ClientTest):
             await self.write()
         self.assertEqual(self.node.sent("Authorization"), ["Bearer old"] * 3 + ["Bearer new"] * 2)
 
+    async def test_secret_in_place_of_a_path_is_not_quoted(self):
+        for option in "token_file", "ca_file", "cert_file", "key_file":
+            for secret, kind in ("slt1_hunter2", FileNotFoundError), ("hunter2" * 100, OSError):
+                with self.subTest(option), self.assertRaisesRegex(kind, option) as caught:
+                    self.connect(self.node.url, **{"cert_file": self.ca, option: secret})
+                error = caught.exception
+                self.assertNotIn("hunter2", f"{error} {error!r} {error.filename}")
+                self.assertEqual((error.__cause__, error.__context__), (None, None))
+
     async def test_token_function(self):
         self.connect(self.node.url, ca_file=self.ca, token=self.token.read_text)
         self.token.unlink()

@@ -28,7 +28,7 @@ class Identity(NamedTuple):
 class _Watched(Generic[T]):
     """The last good value that was built from some files."""
 
-    def __init__(self, name: str, files: list[Path], build: Callable[[], T]) -> None:
+    def __init__(self, name: str, files: dict[str, Path], build: Callable[[], T]) -> None:
         self._name = name
         self._files = files
         self._build = build
@@ -41,7 +41,7 @@ class _Watched(Generic[T]):
 
     def _read(self) -> list[bytes]:
         # Comparing the contents also finds a change that keeps the size and the modification time.
-        return [file.read_bytes() for file in self._files]
+        return [_read_file(option, file) for option, file in self._files.items()]
 
     def reload(self) -> None:
         try:
@@ -74,8 +74,10 @@ class Credentials:
                                for f in (token_file, ca_file, cert_file, key_file))
         self._function = token if callable(token) else None
         self._token = None if token is None or callable(token) else _valid(token)
-        self._token_file = _Watched("token_file", [path], lambda: _read_token(path)) if path else None
-        self._tls = _Watched("the TLS files", [file for file in (ca, cert, key) if file],
+        self._token_file = _Watched("token_file", {"token_file": path},
+                                    lambda: _read_token(path)) if path else None
+        tls_files = {"ca_file": ca, "cert_file": cert, "key_file": key}
+        self._tls = _Watched("the TLS files", {option: file for option, file in tls_files.items() if file},
                              lambda: context or _tls_context(ca, cert, key)) if https else None
         self._check_at = 0.0
 
@@ -99,6 +101,15 @@ class Credentials:
             if self._token is None:
                 raise AuthError(message, "UNAUTHENTICATED") from error
             log.warning("%s; the last good token stays in use", message)
+
+
+def _read_file(option: str, path: Path) -> bytes:
+    """Read a file. An error omits the path, which may be a secret that was given by mistake."""
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        failure = OSError(error.errno, f"cannot read the file that {option} names: {error.strerror}")
+    raise failure  # inside the handler, it would keep the original error as its context
 
 
 def _valid(token: str) -> str:
