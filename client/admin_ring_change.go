@@ -231,6 +231,12 @@ func IgnoreDiskSpace() CallOption {
 	return func(o *callOptions) { o.ignoreDiskSpace = true }
 }
 
+// AllowUnencrypted makes [Client.ApplyChanges] add nodes without a data key to a cluster in which some
+// member has one. Those nodes store the data in plaintext.
+func AllowUnencrypted() CallOption {
+	return func(o *callOptions) { o.allowUnencrypted = true }
+}
+
 // ApplyChanges applies all staged topology changes and starts the rebalance. It returns the new
 // epoch and the ID of a task that tracks the rebalance. Use [Client.WaitTask] to wait for
 // completion, or [Client.CancelTask] to abort.
@@ -241,14 +247,16 @@ func IgnoreDiskSpace() CallOption {
 // ApplyChanges is not retried. After [ErrOutcomeUnknown], use [Client.DescribeRing] to check
 // whether the rebalance has started. Other possible errors include [ErrRingChange] and [ErrQuorum].
 // If the data does not fit (see [RingPlan.Space]), the error is ErrRingChange, and its
-// [Error.Metadata] lists the affected nodes under the key "short_of_space".
+// [Error.Metadata] lists the affected nodes under the key "short_of_space". The key
+// "without_data_key" likewise lists the new nodes that would not encrypt an encrypted cluster's data.
 //
-// Supported options: [Timeout], [IgnoreDiskSpace].
+// Supported options: [Timeout], [IgnoreDiskSpace], [AllowUnencrypted].
 func (c *Client) ApplyChanges(
 	ctx context.Context, plan string, opts ...CallOption,
 ) (epoch uint64, task string, err error) {
-	op := newAdminCall("apply changes", kindNonIdempotent, opts, optIgnoreDiskSpace)
-	req := &pb.ApplyChangesRequest{Plan: plan, Force: (optTimeout | optIgnoreDiskSpace).parse(opts).ignoreDiskSpace}
+	op := newAdminCall("apply changes", kindNonIdempotent, opts, optIgnoreDiskSpace|optAllowUnencrypted)
+	o := (optTimeout | optIgnoreDiskSpace | optAllowUnencrypted).parse(opts)
+	req := &pb.ApplyChangesRequest{Plan: plan, Force: o.ignoreDiskSpace, AllowUnencrypted: o.allowUnencrypted}
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.ApplyChanges, req)
 	return reply.GetEpoch(), reply.GetTask(), err
 }

@@ -157,6 +157,7 @@ type callOptions struct {
 	onlyBucket           string
 	evacuatedDatacenter  string
 	ignoreDiskSpace      bool
+	allowUnencrypted     bool
 	includePartitionLags bool
 	asAccessKey          bool // set by AsAccessKey
 	// requestIDSet is true if the call uses WithRequestID, even with the zero ID.

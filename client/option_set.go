@@ -32,6 +32,7 @@ const (
 	optOnlyBucket
 	optEvacuating
 	optIgnoreDiskSpace
+	optAllowUnencrypted
 	optAttempt
 	optArchiveProgress
 	optDecimalKeys
@@ -105,6 +106,7 @@ var optionKinds = []struct {
 	{optOnlyBucket, "OnlyBucket", func(o *callOptions) bool { return o.onlyBucket != "" }},
 	{optEvacuating, "Evacuating", func(o *callOptions) bool { return o.evacuatedDatacenter != "" }},
 	{optIgnoreDiskSpace, "IgnoreDiskSpace", func(o *callOptions) bool { return o.ignoreDiskSpace }},
+	{optAllowUnencrypted, "AllowUnencrypted", func(o *callOptions) bool { return o.allowUnencrypted }},
 	{optArchiveProgress, "ArchiveProgress", func(o *callOptions) bool { return o.archiveProgress != nil }},
 	{optDecimalKeys, "DecimalKeys", func(o *callOptions) bool { return o.decimalKeys }},
 	{optMissedNodes, "OnMissedNodes", func(o *callOptions) bool { return o.onMissedNodes != nil }},

@@ -43,6 +43,9 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 	}
 	out.Warnings = append(out.Warnings, s.downNodeAdviceForPlan(snap, joint)...)
 	out.Warnings = append(out.Warnings, transactionBucketWarnings(snap, joint)...)
+	if names := s.topology.JoiningWithoutDataKey(ctx, joint); len(names) > 0 {
+		out.Warnings = append(out.Warnings, describeUnencryptedJoin(names))
+	}
 	tolerance, regressions := plannedSurvival(snap, joint)
 	out.FaultTolerance = tolerance
 	out.Warnings = append(out.Warnings, regressions...)

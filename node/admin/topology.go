@@ -224,6 +224,14 @@ func (s *topologyHandler) ApplyChanges(
 			"plan %s is out of date because the ring or the staged topology changes were modified; "+
 				"create a new plan (starling cluster plan)", rpcerr.QuoteTruncated(req.GetPlan()))})
 	}
+	if !req.GetAllowUnencrypted() {
+		if names := s.topology.JoiningWithoutDataKey(ctx, joint); len(names) > 0 {
+			return nil, &rpcerr.Fault{
+				Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_RING_CHANGE, Message: describeUnencryptedJoin(names),
+				Metadata: map[string]string{"without_data_key": strings.Join(names, ",")},
+			}
+		}
+	}
 	if !req.GetForce() {
 		if err := s.topology.CheckFits(ctx, joint); err != nil {
 			return nil, topologyRPCError(err)
@@ -242,6 +250,12 @@ func (s *topologyHandler) ApplyChanges(
 	}
 	resp.Task = tracker.ID
 	return resp, nil
+}
+
+// describeUnencryptedJoin is the warning in a plan, and the refusal to apply it.
+func describeUnencryptedJoin(names []string) string {
+	return fmt.Sprintf("the cluster encrypts its data, but %[1]s did not report a data key; restart %[1]s with --data-key, "+
+		"or apply the change with --allow-unencrypted to store the data in plaintext", strings.Join(names, ", "))
 }
 
 // AbortMove aborts the running rebalance.

@@ -10,9 +10,18 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// withoutDataKey returns the candidates that must not be added without an operator, because they might store an encrypted
-// cluster's data in plaintext. A cluster encrypts as soon as one member does. A candidate must report its key, so a
-// silent one is among the result.
+// JoiningWithoutDataKey returns the sorted names of the nodes that joint would add although withoutDataKey forbids it.
+func (m *Manager) JoiningWithoutDataKey(ctx context.Context, joint *ring.Epoch) (names []string) {
+	for _, id := range m.withoutDataKey(ctx, m.opts.Metadata.Snapshot(), joint.Joining()) {
+		names = append(names, m.opts.View.Name(id))
+	}
+	slices.Sort(names)
+	return names
+}
+
+// withoutDataKey returns the candidates that must not be added unless an operator allows it, because they might store
+// an encrypted cluster's data in plaintext. A cluster encrypts as soon as one member does. A candidate must report its
+// key, so a silent one is among the result.
 func (m *Manager) withoutDataKey(ctx context.Context, snap *metadata.Snapshot, candidates []ring.NodeID) []ring.NodeID {
 	if len(candidates) == 0 {
 		return nil

@@ -116,7 +116,7 @@ var adminMethodOptions = map[string]string{
 	"CreateToken":  "AsAccessKey",
 	"AcceptLoss":   "Evacuating",
 	"Recover":      "Evacuating",
-	"ApplyChanges": "IgnoreDiskSpace",
+	"ApplyChanges": "IgnoreDiskSpace AllowUnencrypted",
 	"CreateBucket": "StoppedNodes",
 	"EnsureBucket": "",
 
@@ -194,11 +194,12 @@ func (m *matrix) samples() map[string]optionSample {
 		"WithResolver":   {option: client.WithResolver(resolver)}, // observed through m.resolverCalled
 		"Timeout":        {option: client.Timeout(sampleTimeout)}, // observed through the clock
 
-		"IgnoreDiskSpace": {client.IgnoreDiskSpace(), `"force":true`},
-		"StoppedNodes":    {client.StoppedNodes("n9"), `"stoppedNodes":["n9"]`},
-		"OnMissedNodes":   {option: client.OnMissedNodes(func([]string) {})}, // observed in test/integration
-		"DecimalKeys":     {client.DecimalKeys(), `"decimalKeys":true`},
-		"ArchiveProgress": {option: client.ArchiveProgress(func(int64) {})}, // observed in test/quotas
+		"IgnoreDiskSpace":  {client.IgnoreDiskSpace(), `"force":true`},
+		"AllowUnencrypted": {client.AllowUnencrypted(), `"allowUnencrypted":true`},
+		"StoppedNodes":     {client.StoppedNodes("n9"), `"stoppedNodes":["n9"]`},
+		"OnMissedNodes":    {option: client.OnMissedNodes(func([]string) {})}, // observed in test/integration
+		"DecimalKeys":      {client.DecimalKeys(), `"decimalKeys":true`},
+		"ArchiveProgress":  {option: client.ArchiveProgress(func(int64) {})}, // observed in test/quotas
 	}
 }
 

@@ -32,7 +32,10 @@ const (
 	noVisibleEffect = "accepted"
 )
 
-var forceProbes = testedIn("cluster_space_test.go", "--force")
+var (
+	forceProbes    = testedIn("cluster_space_test.go", "--force")
+	overrideProbes = mergeProbes(forceProbes, testedIn("cluster_encryption_test.go", "--allow-unencrypted"))
+)
 
 // flagCase describes one command.
 type flagCase struct {
@@ -260,7 +263,7 @@ var flagCases = map[string]flagCase{
 	"cluster zone":        {args: "n1 z"},
 	"cluster partitions":  {args: "512"},
 	"cluster replicas":    {args: "default 1", flags: positionalBucketProbes},
-	"cluster apply":       {flags: mergeProbes(testedIn("cluster_test.go", "--detach"), forceProbes)},
+	"cluster apply":       {flags: mergeProbes(testedIn("cluster_test.go", "--detach"), overrideProbes)},
 	"cluster join":        {args: "n2", flags: flagProbes{"--zone z": `"zone":"z"`, "--weight 7": `"weight":7`}},
 	"cluster remove":      {args: "n1", flags: flagProbes{"--force": `"force":true`}},
 	"cluster skip": {
@@ -284,7 +287,7 @@ var flagCases = map[string]flagCase{
 		"--leave-only":    noVisibleEffect,
 		"--timeout 300ms": noVisibleEffect, // the command retries calls that time out
 	},
-		testedIn("cluster_scale_test.go", "--dry-run", "--wait", "--region"), forceProbes)},
+		testedIn("cluster_scale_test.go", "--dry-run", "--wait", "--region"), overrideProbes)},
 
 	"user list": {},
 	"user quota": {args: "app", flags: flagProbes{

@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -29,8 +30,32 @@ plan ID, which you can pass to starling cluster apply.`,
 	}
 }
 
+// overrides holds the flags that apply a topology change which the cluster would otherwise refuse.
+type overrides struct{ force, allowUnencrypted bool }
+
+func (o *overrides) register(cmd *cobra.Command) {
+	addForceFlag(cmd, &o.force)
+	cmd.Flags().BoolVar(&o.allowUnencrypted, "allow-unencrypted", false,
+		"add nodes without a data key, even if a member has one")
+}
+
+func (o overrides) callOptions() []client.CallOption {
+	opts := applyOptions(o.force)
+	if o.allowUnencrypted {
+		opts = append(opts, client.AllowUnencrypted())
+	}
+	return opts
+}
+
+// lacksDataKey reports whether the cluster refused a topology change because a new node would not encrypt.
+func lacksDataKey(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && e.Metadata["without_data_key"] != ""
+}
+
 func clusterApplyCommand(env *cmdenv.Env) *cobra.Command {
-	var detach, force bool
+	var detach bool
+	var allowed overrides
 	cmd := &cobra.Command{
 		Use:   "apply [PLAN]",
 		Short: "Apply the staged topology change and rebalance",
@@ -48,7 +73,7 @@ aborted, and 7 if the change is refused, for example because the data does not f
 				return err
 			}
 			printPlanWarnings(env, plan)
-			epoch, task, err := c.ApplyChanges(ctx, strings.Join(args, ""), applyOptions(force)...)
+			epoch, task, err := c.ApplyChanges(ctx, strings.Join(args, ""), allowed.callOptions()...)
 			if err != nil {
 				return err
 			}
@@ -59,7 +84,7 @@ aborted, and 7 if the change is refused, for example because the data does not f
 		}),
 	}
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the rebalance to finish")
-	addForceFlag(cmd, &force)
+	allowed.register(cmd)
 	return cmd
 }
 

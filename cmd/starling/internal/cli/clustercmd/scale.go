@@ -26,7 +26,8 @@ const (
 )
 
 func clusterScaleCommand(env *cmdenv.Env) *cobra.Command {
-	var dryRun, leaveOnly, force bool
+	var dryRun, leaveOnly bool
+	var allowed overrides
 	var region string
 	var wait time.Duration
 	cmd := &cobra.Command{
@@ -53,7 +54,7 @@ the command, the rebalance continues; run the same command again to resume.`,
 				return cmdenv.Usagef("invalid --wait %v: must not be negative", wait)
 			}
 			target := scaleTarget{sets: sets, leaveOnly: leaveOnly, datacenter: region}
-			s := scaler{env: env, c: c, target: target, joinDeadline: time.Now().Add(wait), force: force}
+			s := scaler{env: env, c: c, target: target, joinDeadline: time.Now().Add(wait), allowed: allowed}
 			if dryRun {
 				return s.dryRun(ctx)
 			}
@@ -63,7 +64,7 @@ the command, the rebalance continues; run the same command again to resume.`,
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the plan without applying it")
 	cmd.Flags().BoolVar(&leaveOnly, "leave-only", false, "only remove nodes; do not add any")
 	cmd.Flags().DurationVar(&wait, "wait", 10*time.Minute, "how long to wait for joining nodes to start")
-	addForceFlag(cmd, &force)
+	allowed.register(cmd)
 	AddRegionFlag(cmd, &region)
 	return cmd
 }
@@ -94,10 +95,10 @@ func Join(ctx context.Context, env *cmdenv.Env, c *client.Client, nodes []string
 // scaler implements "starling cluster scale". It adds and removes nodes until the cluster's
 // membership matches the target.
 type scaler struct {
-	env    *cmdenv.Env
-	c      *client.Client
-	target scaleTarget
-	force  bool // apply a change whose data does not fit
+	env     *cmdenv.Env
+	c       *client.Client
+	target  scaleTarget
+	allowed overrides
 	// joinDeadline is when the scaler stops waiting for joining nodes to start.
 	joinDeadline time.Time
 	// rebalanceEpoch is the epoch of the rebalance that the scaler is waiting for, or 0 if there is
@@ -224,7 +225,7 @@ func wasAborted(r *client.RingDescription, epoch uint64) bool {
 // case, so that the scaler tries again after its next poll.
 func (s *scaler) startRebalance(ctx context.Context, next scaleStep) error {
 	err := s.stageAndApply(ctx, next)
-	if isShortOfSpace(err) { // the staged changes would block automatic joins
+	if isShortOfSpace(err) || lacksDataKey(err) { // the staged changes would block automatic joins
 		return errors.Join(err, s.unstage(ctx, next))
 	}
 	joins := slices.ContainsFunc(next.changes, func(c client.RingChange) bool { return c.Kind == client.AddNode })
@@ -272,7 +273,7 @@ func (s *scaler) stageAndApply(ctx context.Context, next scaleStep) error {
 	for _, w := range plan.Warnings {
 		s.printProgress("Warning: " + w)
 	}
-	epoch, _, err := s.c.ApplyChanges(ctx, plan.ID, applyOptions(s.force)...)
+	epoch, _, err := s.c.ApplyChanges(ctx, plan.ID, s.allowed.callOptions()...)
 	if err == nil {
 		s.rebalanceEpoch = epoch
 		s.printProgress(fmt.Sprintf("The rebalance started at ring epoch %d.", epoch))
