@@ -26,6 +26,7 @@ var (
 	base64Text   = regexp.MustCompile(`^[\w+/-]{32,}=*$`)
 	absolutePath = regexp.MustCompile(`^/[A-Za-z][a-z]+/`)
 	upperCase    = regexp.MustCompile(`[A-Z]`)
+	mixedCase    = regexp.MustCompile(`[a-z\d][A-Z].*[a-z\d][A-Z]`)
 )
 
 // LooksLikeSecret reports whether text has the form of a key, a token or credentials, and not that of a path.
@@ -34,8 +35,9 @@ func LooksLikeSecret(text string) bool {
 	if knownSecret.MatchString(text) {
 		return true
 	}
-	// A path can consist of the characters of base64 too, but has few capitals. Random base64 has 40%.
-	return base64Text.MatchString(text) && !absolutePath.MatchString(text) &&
+	// A path can consist of the characters of base64 too, but its capitals are few, or begin or make up its words.
+	// Random base64 has 40%, in any position.
+	return base64Text.MatchString(text) && !absolutePath.MatchString(text) && mixedCase.MatchString(text) &&
 		7*len(upperCase.FindAllString(text, -1)) >= len(text)
 }
 

@@ -34,6 +34,7 @@ func TestMissingPathIsNamed(t *testing.T) {
 		"missing.key", "starling-data-key-1-old", "/run/credentials/starling/previous-data-key", "keys/production/starling/data-key-2027",
 		"/var/lib/docker/volumes/" + strings.Repeat("0f", 32) + "/key", "/tmp/TestTLSWithCA1234567/001/DATA_KEY",
 		"old/2027-01-05T10:00:00/key",
+		"Documents/Starling/Certs/ACME-PROD-EU", "/k8s/PROD/STARLING/certs-EU-WEST-1", "STARLING_PRODUCTION_DATA_KEY_2027",
 	} {
 		if _, err := Data.Read(path); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), path) {
 			t.Errorf("%q: got %v", path, err)
