@@ -156,8 +156,8 @@ func (s scaleTarget) surplusReturner(v scaleState) (name string, found bool) {
 
 // stepDuringRebalance chooses the scaler's action while a rebalance is in progress. If the
 // rebalance only adds or removes nodes of s.sets, the action is to wait, even if it leads to the
-// wrong node count; the scaler corrects the count afterward. Any other rebalance is unrelated to
-// scaling, and causes an error.
+// wrong node count; the scaler corrects the count afterward. It also waits for changes of N, which
+// the cluster makes in or after a join. Any other rebalance is unrelated to scaling, and causes an error.
 func (s scaleTarget) stepDuringRebalance(r *client.RingDescription) (scaleStep, error) {
 	var last client.RingEvent
 	if n := len(r.History); n > 0 {
@@ -166,7 +166,7 @@ func (s scaleTarget) stepDuringRebalance(r *client.RingDescription) (scaleStep, 
 	foreign := func(node string) bool {
 		return !s.inAnyNodeSet(node) || slices.Contains(last.Added, node) && slices.Contains(last.Removed, node)
 	}
-	if len(last.Added)+len(last.Removed) == 0 || len(last.Changed)+len(last.Resized)+last.Partitions > 0 ||
+	if len(last.Added)+len(last.Removed)+len(last.Resized) == 0 || len(last.Changed)+last.Partitions > 0 ||
 		slices.ContainsFunc(last.Added, foreign) || slices.ContainsFunc(last.Removed, foreign) {
 		return scaleStep{}, fmt.Errorf("%w: another rebalance is in progress: %s; "+
 			"wait for it to finish (starling cluster status) or abort it (starling cluster abort), "+

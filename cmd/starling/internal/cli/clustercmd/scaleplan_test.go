@@ -91,6 +91,7 @@ func TestScalingSteps(t *testing.T) {
 			members: three, nonmembers: "s-3", history: history, selfHealing: &client.SelfHealing{On: true, State: state},
 		}
 	}
+	raised := []client.ResizedBucket{{Name: "default", From: 1, To: 3}}
 	for what, test := range map[string]struct {
 		fixture scaleFixture
 		want    string // the sets
@@ -141,6 +142,13 @@ func TestScalingSteps(t *testing.T) {
 			members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}},
 		}, "s=3",
 			"wait: in progress", nil},
+		"a join that raises N": {scaleFixture{
+			members: three, rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-1", "s-2"}, Resized: raised},
+		}, "s=3", "wait: in progress", nil},
+		"N is raised after the join": {
+			scaleFixture{members: three, rebalance: &client.RingEvent{Kind: client.MoveBegun, Resized: raised}},
+			"s=3", "wait: in progress", nil,
+		},
 		"unrelated rebalance in progress": {
 			scaleFixture{members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"n9"}}},
 			"s=6", "starling cluster abort", client.ErrRingChange,
