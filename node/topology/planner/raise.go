@@ -87,7 +87,7 @@ func (v *View) ReplicaWarnings(joint *ring.Epoch) (warnings []string) {
 			remedy = "copy it to a new bucket, because the ring has reached its limit of buckets with a changed N"
 		case b.checkQuorums(n) != nil:
 			remedy = fmt.Sprintf("run starling bucket alter %s -r quorum -w quorum", name)
-			if b.WantedN == 0 {
+			if b.WantedN == 0 || !b.needsGroup() { // otherwise, the cluster then raises N by itself
 				remedy += fmt.Sprintf(" and starling cluster replicas %s %d", name, n)
 			}
 		}

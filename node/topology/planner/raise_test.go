@@ -68,6 +68,27 @@ func TestJoinRaisesLoweredReplicas(t *testing.T) {
 	}
 }
 
+// Once a join has passed over a bucket that has its own group, its N counts as chosen, and no alter raises it.
+func TestRemedyForRaisedBucketChangesN(t *testing.T) {
+	b := singleReplica(1, "counted", 3)
+	v := newGrowingView(t, 16, b)
+	joins := v.StagedChanges
+	v.StagedChanges = joins[:1]
+	joint, err := v.PlanRebalance()
+	if err == nil {
+		v.Epoch, err = joint.Commit()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.N, b.Group, b.R, b.W = 2, v.Epoch.Column(b.ID, b.Group), 1, 2
+	v.Buckets, v.StagedChanges = []Bucket{b}, joins[1:]
+	if _, warnings := plannedReplicas(t, v); len(warnings) != 1 ||
+		!strings.HasSuffix(warnings[0], "-w quorum and starling cluster replicas counted 3") {
+		t.Errorf("got the warnings %q", warnings)
+	}
+}
+
 func TestJoinRaisesReplicasWithinLimit(t *testing.T) {
 	const partitions, limit = 1024, 64
 	v := newGrowingView(t, partitions)
