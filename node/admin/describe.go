@@ -39,7 +39,10 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 	view := s.topology.PlannerView(snap, topology.LivenessReports{})
 	out.Warnings = append(view.ZoneWarnings(joint), view.ReplicaWarnings(joint)...)
 	for _, w := range v.Warnings {
-		out.Warnings = append(out.Warnings, strings.ReplaceAll(w.Text, w.Node.String(), s.view.Name(w.Node)))
+		// Each bucket whose N has changed has its own group, and so repeats the warnings for that N.
+		if text := strings.ReplaceAll(w.Text, w.Node.String(), s.view.Name(w.Node)); !slices.Contains(out.Warnings, text) {
+			out.Warnings = append(out.Warnings, text)
+		}
 	}
 	out.Warnings = append(out.Warnings, s.downNodeAdviceForPlan(snap, joint)...)
 	out.Warnings = append(out.Warnings, transactionBucketWarnings(snap, joint)...)

@@ -92,3 +92,26 @@ func TestBucketCreatedDuringJoinGetsItsReplicas(t *testing.T) {
 		c.checkReplicas("after the join", map[string]int{"default": 3, "late": 3})
 	})
 }
+
+// An aborted join leaves each bucket in its own replication group, which must not make its N count as chosen.
+func TestJoinAfterAbortRaisesReplicas(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Options{Nodes: 1, SpareNodes: 2, Configure: withFewPartitions})
+		c.createBucket(&pb.Bucket{Name: "other"})
+		c.startSpareNodes(1, 2)
+		joins := []*pb.RingChange{c.ringChange(pb.RingChange_KIND_ADD, 1), c.ringChange(pb.RingChange_KIND_ADD, 2)}
+		must(t, c.stageRingChanges(0, joins...))
+		plan, err := c.Admin(0).PlanChanges(t.Context(), &pb.PlanChangesRequest{})
+		must(t, err)
+		if w := slices.Sorted(slices.Values(plan.GetWarnings())); len(slices.Compact(w)) != len(w) {
+			t.Errorf("the plan repeats a warning for each bucket: %q", plan.GetWarnings())
+		}
+		_, err = c.Admin(0).ApplyChanges(t.Context(), &pb.ApplyChangesRequest{})
+		must(t, err)
+		_, err = c.Admin(0).AbortMove(t.Context(), &pb.AbortMoveRequest{})
+		must(t, err)
+		c.checkReplicas("after the abort", map[string]int{"default": 1, "other": 1})
+		c.applyRingChanges(0, joins...)
+		c.checkReplicas("after the second join", map[string]int{"default": 3, "other": 3})
+	})
+}
