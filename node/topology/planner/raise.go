@@ -51,7 +51,7 @@ func (v *View) bucketsLackingReplicas(planned *ring.Epoch) (out []Bucket) {
 		}
 	}
 	rank := func(b Bucket) int {
-		if b.Internal { // every transaction depends on it, and nobody can copy it to a new bucket
+		if b.Internal || b.Name == metadata.DefaultBucket { // no new bucket can take its place
 			return 0
 		}
 		return b.N

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -96,10 +97,10 @@ func TestJoinRaisesReplicasWithinLimit(t *testing.T) {
 		v.Buckets = append(v.Buckets, singleReplica(i, fmt.Sprintf("b%03d", i), 3))
 	}
 	last := len(v.Buckets) - 1
-	v.Buckets[last].Internal = true
+	v.Buckets[last].Internal, v.Buckets[last-1].Name = true, metadata.DefaultBucket
 	ns, warnings := plannedReplicas(t, v)
 	for i, n := range ns {
-		if raised := i < limit-1 || i == last; (n == 3) != raised {
+		if raised := i < limit-2 || i >= last-1; (n == 3) != raised {
 			t.Errorf("bucket %d gets N=%d", i, n)
 		}
 	}
