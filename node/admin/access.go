@@ -58,6 +58,10 @@ func (s *securityHandler) ChangeRights(
 			}
 		}
 		if unconfirmed, ok := errors.AsType[*rpcerr.Fault](err); ok {
+			if unknown >= 0 { // otherwise, a misspelled name would pass for a revocation that is merely delayed
+				unconfirmed.Message += "; check the name, because this node does not know the user or role " +
+					rpcerr.QuoteTruncated(req.GetGrants()[unknown].GetTo())
+			}
 			return nil, unconfirmed
 		}
 	}

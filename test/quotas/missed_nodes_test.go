@@ -3,6 +3,7 @@ package quotas
 import (
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -43,6 +44,10 @@ func TestRevocationThatMissedNodeHasUnknownOutcome(t *testing.T) {
 		}
 		if !slices.Equal(missed, []string{"n3", "n3", "n3", "n3"}) {
 			t.Errorf("four revocations missed %v, want n3 each", missed)
+		}
+		err := admin.RevokeRights(ctx, []client.Grant{{To: "apq"}})
+		if !errors.Is(err, client.ErrOutcomeUnknown) || !strings.Contains(err.Error(), `does not know the user or role "apq"`) {
+			t.Errorf("revoking a misspelled user without n3 returned %v", err)
 		}
 	})
 }
