@@ -7,6 +7,8 @@ import (
 	"os"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/starling-db/starling/internal/base/keyfile"
 )
 
 // maxFileBytes limits the size of the configuration file, in case the wrong file is given.
@@ -31,6 +33,9 @@ func fileSource(path string) (settingSource, error) {
 
 // readFile enforces maxFileBytes while it reads, because a pipe does not report its size.
 func readFile(path string) ([]byte, error) {
+	if err := keyfile.CheckPath(path); err != nil {
+		return nil, err
+	}
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err

@@ -13,9 +13,7 @@ import (
 
 // secretPathFlags lists the flags that take the path of a key, a token, certificates or credentials. A node's
 // settings have a check of their own.
-var secretPathFlags = []string{
-	"cert-dir", "token-file", "credentials", "to-credentials", "archive-ca", "to-archive-ca", "config",
-}
+var secretPathFlags = []string{"cert-dir", "token-file", "credentials", "to-credentials", "archive-ca", "to-archive-ca"}
 
 func takesSecretPath(cmd *cobra.Command, flag string) bool {
 	switch flag {

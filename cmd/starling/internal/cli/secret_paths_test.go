@@ -27,10 +27,13 @@ func TestSecretInPlaceOfPathIsNotPrinted(t *testing.T) {
 			t.Errorf("%s: exit %d: %s", line, r.code, output)
 		}
 	}
-	for _, line := range []string{"status", "status --help"} {
-		r := cli{environ: []string{"STARLING_TOKEN_FILE=" + secret}}.run(t, strings.Fields(line)...)
+	for line, variable := range map[string]string{
+		"status": "STARLING_TOKEN_FILE", "status --help": "STARLING_TOKEN_FILE", "health": "STARLING_CERTS",
+		"server": "STARLING_CONFIG", "doctor node": "STARLING_CONFIG",
+	} {
+		r := cli{environ: []string{variable + "=" + secret}}.run(t, strings.Fields(line)...)
 		if strings.Contains(r.out+r.stderr, secret[30:]) {
-			t.Errorf("%s prints the variable: %s%s", line, r.out, r.stderr)
+			t.Errorf("%s prints %s: %s%s", line, variable, r.out, r.stderr)
 		}
 	}
 	if created, _ := os.ReadDir("."); len(created) > 0 {

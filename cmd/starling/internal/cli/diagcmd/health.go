@@ -24,6 +24,7 @@ import (
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
+	"github.com/starling-db/starling/internal/base/keyfile"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/encoding/shellquote"
 	"github.com/starling-db/starling/internal/security/certs"
@@ -187,6 +188,9 @@ func probeTLSConfig(env *cmdenv.Env) (*tls.Config, error) {
 	dir := cmp.Or(env.CertDir, env.Getenv("STARLING_CERTS"))
 	if dir == "" {
 		return nil, nil
+	}
+	if err := keyfile.CheckPath(dir); err != nil {
+		return nil, cmdenv.Usagef("STARLING_CERTS: %w", err) // --cert-dir has passed this check already
 	}
 	text, err := os.ReadFile(filepath.Join(dir, certs.CACertFile))
 	if err != nil {
