@@ -24,8 +24,15 @@ func (sl *BackupChangeLog) SetArchivedUpTo(h causal.HLC, exited []uint64) {
 	sl.exitedProcesses.Store(&exited)
 }
 
-// ArchivedUpTo returns the timestamp last passed to SetArchivedUpTo, or NoArchive.
-func (sl *BackupChangeLog) ArchivedUpTo() causal.HLC { return causal.HLC(sl.archivedUpTo.Load()) }
+// SetUploadedUpTo records that this node has uploaded its own changes up to h, or passes NoArchive. The store
+// purges nothing newer than h either, because it must be able to replace a damaged file that awaits its upload.
+func (sl *BackupChangeLog) SetUploadedUpTo(h causal.HLC) { sl.uploadedUpTo.Store(uint64(h)) }
+
+// ArchivedUpTo returns the earlier of the timestamps last passed to SetArchivedUpTo and SetUploadedUpTo, or
+// NoArchive.
+func (sl *BackupChangeLog) ArchivedUpTo() causal.HLC {
+	return causal.HLC(min(sl.archivedUpTo.Load(), sl.uploadedUpTo.Load()))
+}
 
 // archiveCutoff returns the timestamp at or below which a new write from the given node process
 // (see Store.ProcessID) is too late to be included in the backup archive. The cutoff is zero unless

@@ -64,6 +64,8 @@ type BackupChangeLog struct {
 	journalStart, numJournaled atomic.Uint64
 	// latestRemoved is the result of LatestRemoved.
 	latestRemoved atomic.Uint64
+	// uploadedUpTo is the timestamp last passed to SetUploadedUpTo, or NoArchive.
+	uploadedUpTo atomic.Uint64
 	// archivedUpTo is the timestamp up to which the backup archive is complete, or NoArchive.
 	// exitedProcesses lists the IDs of the processes that exited before archiving all of their
 	// changes. See SetArchivedUpTo.
@@ -80,6 +82,7 @@ type BackupChangeLog struct {
 func newBackupChangeLog(e *engine) *BackupChangeLog {
 	sl := &BackupChangeLog{engine: e, seed: e.cache.seed, maxEntries: maxSegmentEntries}
 	sl.archivedUpTo.Store(NoArchive)
+	sl.uploadedUpTo.Store(NoArchive)
 	return sl
 }
 

@@ -294,5 +294,5 @@ func (ws *WatermarkStore) purgeCutoff(c Watermarks) causal.HLC {
 	if clock == nil || c.Rebuilding {
 		return 0
 	}
-	return min(causal.PurgeBefore(c.GCThreshold, clock.MaxOffset()), causal.HLC(ws.engine.segments.archivedUpTo.Load()))
+	return min(causal.PurgeBefore(c.GCThreshold, clock.MaxOffset()), ws.engine.segments.ArchivedUpTo())
 }

@@ -299,6 +299,7 @@ func (a *Archiver) stopArchiving(ctx context.Context) error {
 	clear(a.takeoverRequests)
 	a.mu.Unlock()
 	a.opts.Store.BackupChangeLog().SetArchivedUpTo(storage.NoArchive, nil)
+	a.opts.Store.BackupChangeLog().SetUploadedUpTo(storage.NoArchive)
 	a.opts.Purger.TriggerPurge()
 	return errors.Join(a.opts.Store.BackupChangeLog().Disable(ctx), a.opts.Store.SetMeta(archiverStateKey, nil),
 		a.opts.Store.SetMeta(fullBackupRecordsKey, nil), a.opts.Store.SetMeta(absenceMetaKey, nil),
@@ -368,6 +369,10 @@ func (a *Archiver) tick(ctx context.Context) error {
 		a.uploadNow.Store(true)
 	}
 	workers.Notify(a.spooledCh)
+	// After a restart, the frontier can pass the files that the previous process left in the spool.
+	a.mu.Lock()
+	a.opts.Store.BackupChangeLog().SetUploadedUpTo(a.ledger.archivedUntil)
+	a.mu.Unlock()
 	a.opts.Store.BackupChangeLog().SetArchivedUpTo(frontier, a.takenOverProcesses())
 	return errors.Join(a.releaseSegments(frontier), a.saveStateIfDirty())
 }

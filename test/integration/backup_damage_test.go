@@ -269,6 +269,39 @@ func TestReplacementAdmitsWhatItLacks(t *testing.T) {
 	}
 }
 
+// After a restart, the peers' takeover lets the frontier pass the files in the spool, before the node has found the
+// damage in them. The replacement has the deletes only if their tombstones have not been purged.
+func TestReplacementAfterRestartHasDeletes(t *testing.T) {
+	withDamageFixture(t, 3, nil, func(f *damageFixture) {
+		const numKeys = 30
+		for i := range numKeys {
+			f.write("carts", numberedName("deleted", i), "v")
+		}
+		f.keepWriting(10)
+		f.setArchiveLinks(linkDenied)
+		want := map[string]string{}
+		for i := range numKeys {
+			f.write("carts", numberedName("deleted", i), "")
+			key := numberedName("kept", i)
+			for len(want[key]) < largeFileBytes {
+				want[key] += rand.Text()
+			}
+			f.write("carts", key, want[key])
+		}
+		time.Sleep(2 * time.Second)
+		damaged := f.damageSpool(".slice", damageData)
+		f.cluster.Nodes[damaged].Stop()
+		f.setArchiveLinks(linkHealthy)
+		time.Sleep(time.Minute)
+		f.setArchiveLinks(linkDenied)
+		f.cluster.Restart(f, damaged)
+		time.Sleep(10 * time.Minute)
+		f.setArchiveLinks(linkHealthy)
+		f.keepWriting(30)
+		f.wantRestore(time.Time{}, want)
+	})
+}
+
 func TestDamagedFileOfDroppedBucketLeavesAGap(t *testing.T) {
 	withDamageFixture(t, 1, nil, func(f *damageFixture) {
 		f.setArchiveLinks(linkDenied)
