@@ -34,8 +34,9 @@ const (
 	progressInterval = 1000
 )
 
-// ErrInexact means that the archive has no consistent snapshot of a time. A restore only warns of that,
-// but the programs that read an export see no warnings. client.RestoreRequest.AllowPartial overrides it.
+// ErrInexact means that the archive has no consistent snapshot of a time. Unlike a restore, an export also
+// refuses the latest time then, because the programs that read it see no warnings.
+// client.RestoreRequest.AllowPartial overrides it.
 var ErrInexact = errors.New("the archive has no exact state")
 
 // Source is an archived bucket at one time.

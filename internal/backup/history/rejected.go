@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"encoding/binary"
 	"slices"
 	"sync"
 	"time"
@@ -85,6 +86,54 @@ func (c *ConsistentCut) findRejections(ctx context.Context) (*rejectionFilter, e
 	}
 	return r, c.readObjects(ctx, reads)
 }
+
+// FindLaterTransaction returns what MayHaveLaterTransaction would report after a read of all items. It usually
+// reads only the log of the minutes around the cut's time.
+func (c *ConsistentCut) FindLaterTransaction(ctx context.Context) (bool, error) {
+	leaves, err := c.leavesWithRejectedProposals(ctx)
+	if err != nil || len(leaves) == 0 {
+		return false, err
+	}
+	c, err = c.ReadWithFallback(ctx, func(c *ConsistentCut) error {
+		return c.ForEachItemInLeaves(ctx, func(leaf int) bool { return leaves[leaf] }, discardState)
+	})
+	return err == nil && c.hasLaterTransaction, err
+}
+
+// leavesWithRejectedProposals returns the leaves of the items whose newest state in the cut is a proposal that
+// was rejected only after another write. Such a proposal is at most rejectionLookahead older than the cut.
+func (c *ConsistentCut) leavesWithRejectedProposals(ctx context.Context) (map[int]bool, error) {
+	r, err := c.findRejections(ctx)
+	if err != nil || len(r.items) == 0 {
+		return nil, err
+	}
+	from, record := archive.BoundaryBefore(c.at.Next().Time().Add(-rejectionLookahead)), r.filter(false, discardState)
+	var reads []*objectRead
+	for _, n := range c.history.logs {
+		if n.End > from && n.From < c.at {
+			read := c.logRead(n, from, c.at, func(_, _ int, key []byte, s causal.State) error {
+				if len(s.Versions) == 0 || max(s.Versions[0].Dot.HLC, s.Transaction().Changed) > c.at {
+					return nil
+				}
+				return record(key, s)
+			})
+			read.mayBeMissing, read.mayBeDamaged = true, true // the read of the cut reports what it needs
+			reads = append(reads, read)
+		}
+	}
+	if err := c.readObjects(ctx, reads); err != nil {
+		return nil, err
+	}
+	leaves := make(map[int]bool)
+	for key, item := range r.items {
+		if item.isNewestRejected() && item.firstRejectingState.Versions[0].Dot.HLC > c.at {
+			leaves[int(binary.BigEndian.Uint16([]byte(key)))] = true
+		}
+	}
+	return leaves, nil
+}
+
+func discardState([]byte, causal.State) error { return nil }
 
 // add records the request IDs that s lists as refused. s is an item state from the log after the
 // restore time. Requests that were issued after the restore time are ignored.
@@ -179,10 +228,15 @@ func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
 	return false
 }
 
+// isNewestRejected reports whether the item's newest state at the restore time is a rejected proposal.
+func (c *itemRejections) isNewestRejected() bool {
+	return c.newestRejectedState.Ballot().Compare(c.newestUnrejectedState.Ballot()) > 0
+}
+
 // lacksPredecessor reports whether the item's newest state at the restore time is a rejected
 // proposal, and the state before that proposal is missing from the snapshot.
 func (c *itemRejections) lacksPredecessor() bool {
-	if c.newestRejectedState.Ballot().Compare(c.newestUnrejectedState.Ballot()) <= 0 {
+	if !c.isNewestRejected() {
 		return false
 	}
 	var survivor causal.Version

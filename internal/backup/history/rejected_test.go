@@ -173,6 +173,9 @@ func TestCutOfTransactionalItem(t *testing.T) {
 			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true},
 				boundaryAt(7), boundaryAt(0))
 			must(t, err)
+			if found, err := cut.FindLaterTransaction(t.Context()); err != nil || found != c.later {
+				t.Errorf("FindLaterTransaction() = %t, %v; want %t", found, err, c.later)
+			}
 			var mu sync.Mutex
 			var item Merger
 			must(t, cut.ForEachItem(t.Context(), func(_ []byte, s causal.State) error {

@@ -90,7 +90,8 @@ func (w *workload) writeLog(seconds, rate, perObject int, restart bool) {
 		}
 		l := archive.LogHeader{Frontier: boundaryAt(end), ArchivedUntil: boundaryAt(end),
 			Members: make([]archive.MemberProgress, 5)}
-		header, sizes, blocks := s.LogObjectContents(l, s.PendingFiles())
+		header, sizes, blocks, err := s.LogObjectContents(l, s.PendingFiles())
+		must(w.t, err)
 		w.lastObjectNumber++
 		w.upload(archive.Name{
 			Kind: archive.KindLog, ProcessID: 1, SeqNum: w.lastObjectNumber,

@@ -90,7 +90,7 @@ func (r *itemReplay) readSpan(ctx context.Context, span itemSpan) (err error) {
 
 // readState reports the item as a restore to the end of the span reads it.
 func (r *itemReplay) readState(ctx context.Context, span itemSpan) (err error) {
-	if err := r.refuseIfInexact(ctx, span.last); err != nil {
+	if err := r.refuseIfInexact(ctx, exactnessOf(r.history), span.last); err != nil {
 		return err
 	}
 	items, err := r.snapshot.SortItems(ctx, SortOptions{FS: r.FS, Dir: r.Dir, BufferBytes: itemSortBytes})
@@ -98,6 +98,12 @@ func (r *itemReplay) readState(ctx context.Context, span itemSpan) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, items.Close()) }()
+	if len(items.Notices) > 0 { // checking this first would double the cost of every read
+		e := exactness{history: r.history, transactional: []*pb.Restore{span.restore}, itemKey: span.key}
+		if err := r.refuseIfInexact(ctx, e, span.last); err != nil {
+			return err
+		}
+	}
 	var state causal.State
 	err = items.ForEach(ctx, func(_ []byte, s causal.State) error {
 		state = s
@@ -114,17 +120,17 @@ func (r *itemReplay) readState(ctx context.Context, span itemSpan) (err error) {
 }
 
 // refuseIfInexact returns an error if the archive has no exact state for the boundary at.
-func (r *itemReplay) refuseIfInexact(ctx context.Context, at causal.HLC) error {
-	next, err := nextExactTime(ctx, r.history, at)
+func (r *itemReplay) refuseIfInexact(ctx context.Context, e exactness, at causal.HLC) error {
+	next, err := e.nextExactTime(ctx, at)
 	if err != nil || next == 0 {
 		return err
 	}
-	return inexactTimeError(ctx, r.history, at, next, "read the item's history", func(at causal.HLC) bool {
+	return e.inexactTimeError(ctx, at, next, "read the item's history", func(at causal.HLC) bool {
 		span, err := r.planSpan(ctx, at)
 		if err != nil || span.unreadable != nil {
 			return false
 		}
-		next, err := nextExactTime(ctx, r.history, at)
+		next, err := e.nextExactTime(ctx, at)
 		return err == nil && next == 0
 	})
 }

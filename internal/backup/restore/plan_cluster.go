@@ -106,16 +106,21 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	return p, nil
 }
 
-// refuseIfInexact returns an error if the time of p is inexact, and req does not accept that. All buckets
-// share that time, so the first one decides.
+// refuseIfInexact returns an error if the time of p is inexact for any bucket, and req does not accept that.
 func (r *Reader) refuseIfInexact(ctx context.Context, h *history.History, req restoreRequest, p *ClusterPlan) error {
-	if len(p.Buckets) == 0 || !mustRefuse(req, p.Buckets[0].Plan) {
+	if !slices.ContainsFunc(p.Buckets, func(b BucketPlan) bool { return mustRefuse(req, b.Plan) }) {
 		return nil
 	}
-	return inexactTimeError(ctx, h, p.At, p.Buckets[0].NextExactTime, allowInexactRemedy, func(at causal.HLC) bool {
+	e := exactnessOf(h, p.bucketPlans()...)
+	next, err := e.nextExactTime(ctx, p.At)
+	if err != nil {
+		return err
+	}
+	return e.inexactTimeError(ctx, p.At, next, allowInexactRemedy, func(at causal.HLC) bool {
 		other := &ClusterPlan{ClusterID: p.ClusterID, At: at}
 		_, err := r.planBucketsAt(ctx, h, other, false)
-		return err == nil && len(other.Buckets) > 0 && other.Buckets[0].NextExactTime == 0
+		return err == nil && len(other.Buckets) > 0 &&
+			!slices.ContainsFunc(other.Buckets, func(b BucketPlan) bool { return b.NextExactTime != 0 })
 	})
 }
 

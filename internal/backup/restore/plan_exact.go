@@ -2,9 +2,12 @@ package restore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
@@ -41,11 +44,55 @@ func isLastSecondBeforeLoss(at causal.HLC, losses []*pb.AcceptedLoss) bool {
 	return false
 }
 
+// exactness decides for which times an archive has the exact state of some buckets.
+type exactness struct {
+	history *history.History
+	// transactional holds the planned restores of the buckets that transactions may have written.
+	transactional []*pb.Restore
+	// itemKey, if set, limits those restores to one item.
+	itemKey string
+}
+
+// exactnessOf returns the exactness of the buckets of the plans.
+func exactnessOf(h *history.History, plans ...*Plan) exactness {
+	e := exactness{history: h}
+	for _, p := range plans {
+		if p.mayHaveTransactions && !p.Restore.GetAllowPartial() {
+			e.transactional = append(e.transactional, p.Restore)
+		}
+	}
+	return e
+}
+
+// isInexactAt is like history.History.IsInexactAt. A time is also inexact if a restore to it may include part of a
+// later transaction. The nodes would find that only after the restore has created its bucket.
+func (e exactness) isInexactAt(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
+	if until, inexact, err = e.history.IsInexactAt(ctx, at); err != nil || inexact {
+		return until, inexact, err
+	}
+	for _, planned := range e.transactional {
+		r := proto.CloneOf(planned)
+		r.AtHlc = uint64(at)
+		cut, err := planItemCut(ctx, e.history, r, true, e.itemKey)
+		if err == nil {
+			inexact, err = cut.FindLaterTransaction(ctx)
+		}
+		if inexact {
+			return nextBoundary(at), true, nil
+		}
+		// The restore itself reports what the archive lacks.
+		if err != nil && !errors.Is(err, history.ErrNotRestorable) && !errors.As(err, new(*archive.DamagedError)) {
+			return 0, false, err
+		}
+	}
+	return 0, false, nil
+}
+
 // nextExactTime returns 0 if the boundary at is exact. Otherwise it returns the next boundary that is exact,
 // as far as the archive shows yet.
-func nextExactTime(ctx context.Context, h *history.History, at causal.HLC) (next causal.HLC, err error) {
+func (e exactness) nextExactTime(ctx context.Context, at causal.HLC) (next causal.HLC, err error) {
 	for range maxExactTimeSteps {
-		until, inexact, err := h.IsInexactAt(ctx, max(at, next))
+		until, inexact, err := e.isInexactAt(ctx, max(at, next))
 		if err != nil || !inexact {
 			return next, err
 		}
@@ -57,12 +104,12 @@ func nextExactTime(ctx context.Context, h *history.History, at causal.HLC) (next
 // earlierExactTime returns an exact boundary that directly precedes an inexact period, at or before the
 // inexact boundary at. It returns 0 if it finds none. A period can last for days, so it runs an
 // exponential search.
-func earlierExactTime(ctx context.Context, h *history.History, at causal.HLC) causal.HLC {
+func (e exactness) earlierExactTime(ctx context.Context, at causal.HLC) causal.HLC {
 	before := func(seconds int) causal.HLC {
 		return archive.BoundaryBefore(at.Next().Time().Add(-time.Duration(seconds) * time.Second))
 	}
 	isInexact := func(seconds int) bool {
-		_, inexact, err := h.IsInexactAt(ctx, before(seconds))
+		_, inexact, err := e.isInexactAt(ctx, before(seconds))
 		return err == nil && inexact // the caller's check of the result meets any error again
 	}
 	near, far := 0, 1
@@ -83,12 +130,12 @@ func earlierExactTime(ctx context.Context, h *history.History, at causal.HLC) ca
 
 // inexactTimeError refuses the inexact boundary at. It names the nearest exact times for which accepts
 // returns true; next is the result of nextExactTime. remedy says how to get the inexact state.
-func inexactTimeError(
-	ctx context.Context, h *history.History, at, next causal.HLC, remedy string, accepts func(causal.HLC) bool,
+func (e exactness) inexactTimeError(
+	ctx context.Context, at, next causal.HLC, remedy string, accepts func(causal.HLC) bool,
 ) error {
 	var times []string
-	for _, t := range []causal.HLC{earlierExactTime(ctx, h, at), next} {
-		if t != 0 && t <= h.Frontier && accepts(t) {
+	for _, t := range []causal.HLC{e.earlierExactTime(ctx, at), next} {
+		if t != 0 && t <= e.history.Frontier && accepts(t) {
 			times = append(times, archive.FormatBoundary(t))
 		}
 	}
@@ -96,7 +143,7 @@ func inexactTimeError(
 	if len(times) > 0 {
 		advice = "choose the exact time " + strings.Join(times, " or ")
 	}
-	return fmt.Errorf("the archive has no exact state for %s, so items could have older values; %s, or %s: %w",
+	return fmt.Errorf("the archive has no exact state for %s, so items could have wrong values; %s, or %s: %w",
 		archive.FormatBoundary(at), advice, remedy, history.ErrNotRestorable)
 }
 

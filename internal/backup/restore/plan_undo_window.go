@@ -181,7 +181,7 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 func planExactCut(
 	ctx context.Context, h *history.History, b history.Bucket, at, archiveStart causal.HLC,
 ) (*history.ConsistentCut, error) {
-	until, err := nextExactTime(ctx, h, at)
+	until, err := exactnessOf(h).nextExactTime(ctx, at)
 	if err != nil {
 		return nil, err
 	}

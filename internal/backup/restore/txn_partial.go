@@ -55,13 +55,17 @@ func partialTransactionNotices(ctx context.Context, cut *history.ConsistentCut) 
 	return []string{PartialTransactionNotice}, nil
 }
 
-// warnAboutTransactions adds the reasons why the restore may include only a part of a transaction.
-func (p *Plan) warnAboutTransactions(versions []*metadata.ArchivedDocument) {
-	p.mayHaveTransactions = p.Bucket.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR &&
+// mayHaveTransactions reports whether b is linearizable, and its cluster had used transactions by the given time.
+func mayHaveTransactions(b *pb.Bucket, at causal.HLC, versions []*metadata.ArchivedDocument) bool {
+	return b.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR &&
 		slices.ContainsFunc(versions, func(t *metadata.ArchivedDocument) bool {
-			b, found := transactionRecordBucket(t)
-			return found && b.Created <= p.At
+			records, found := transactionRecordBucket(t)
+			return found && records.Created <= at
 		})
+}
+
+// warnAboutTransactions adds the reasons why the restore may include only a part of a transaction.
+func (p *Plan) warnAboutTransactions() {
 	if len(p.Restore.GetPrefix()) > 0 {
 		p.warnOfPartialTransactions("if they also wrote items outside the prefix")
 	}

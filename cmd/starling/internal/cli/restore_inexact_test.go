@@ -15,15 +15,24 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 )
 
 // makeInexact makes the seconds strictly between two times inexact in the archive of a scenario in dir. It
 // uploads the log of another node, which has one segment for the whole period and a change at its end.
 func (l *lifecycle) makeInexact(dir string, from, until time.Time) {
+	change := causal.State{Versions: []causal.Version{{Dot: causal.Dot{Actor: 1, HLC: archive.BoundaryBefore(until)}}}}
+	l.uploadSegment(dir, from, until, archive.Item{Bucket: 1, Key: []byte("some item's key"), State: causal.AppendState(nil, change)})
+}
+
+// uploadSegment adds the log of another node to the archive of a scenario in dir. It has one segment with one item.
+func (l *lifecycle) uploadSegment(dir string, from, until time.Time, item archive.Item) {
 	text, err := os.ReadFile(filepath.Join(dir, "key"))
 	l.must(nil, err)
 	key, err := archive.ParseKey(text)
@@ -34,11 +43,10 @@ func (l *lifecycle) makeInexact(dir string, from, until time.Time) {
 	l.must(nil, err)
 
 	segment := archive.Segment{ProcessID: 1, From: archive.BoundaryBefore(from), End: archive.BoundaryBefore(until)}
-	change := causal.State{Versions: []causal.Version{{Dot: causal.Dot{Actor: 1, HLC: segment.End}}}}
 	var writer archive.BlockWriter
 	var blocks bytes.Buffer
 	l.must(nil, writer.Begin(&blocks))
-	l.must(nil, writer.Add(archive.Item{Bucket: 1, Key: []byte("some item's key"), State: causal.AppendState(nil, change)}))
+	l.must(nil, writer.Add(item))
 	l.must(nil, writer.End())
 	segment.BlockCounts[0] = len(writer.BlockSizes)
 
@@ -106,6 +114,58 @@ func TestInexactTimeIsRefused(t *testing.T) {
 			l.cli.mustRunLines(l.T, fmt.Sprintf("restore default --apply --to copy%d --at %s", i, flags))
 		}
 		l.cli.mustRunLines(l.T, "get k --at "+text(1), "get k --at "+text(15))
+	})
+}
+
+// A write of second 4 is rejected in second 10, and the archive lacks the item's previous state. A restore to a time
+// in between would have to take the state of second 10, which has the write of a later transaction.
+func TestTimeWithPartOfLaterTransactionIsRefused(t *testing.T) {
+	withArchivedTable(t, func(l *lifecycle, dir string) {
+		l.callDynamoDB("TransactWriteItems", `{"TransactItems":[{"Put":{"TableName":"tab","Item":{"k":{"N":"1"}}}},
+			{"Put":{"TableName":"tab","Item":{"k":{"N":"2"}}}}]}`, "")
+		time.Sleep(5 * time.Second)
+		origin := time.Now().Truncate(time.Second)
+		second := func(n int) time.Time { return origin.Add(time.Duration(n) * time.Second).UTC() }
+		text := func(n int) string { return second(n).Format(time.RFC3339) }
+		time.Sleep(20 * time.Second)
+		for range 2 {
+			l.cli.mustRunLines(l.T, "set other v")
+			time.Sleep(5 * time.Second)
+		}
+
+		dot := func(n int) causal.Dot { return causal.Dot{Actor: 1, HLC: causal.NewHLC(second(n).UnixMilli()+500, 0)} }
+		newID := func(n int) causal.RequestID {
+			id, err := causal.NewRequestID(dot(n).HLC.Millis(), rand.Reader)
+			l.must(nil, err)
+			return id
+		}
+		buckets, err := l.client.ListBuckets(l.Context())
+		l.must(nil, err)
+		table := buckets[slices.IndexFunc(buckets, func(b client.Bucket) bool { return b.Name == "tab" })]
+		key := storage.AppendRangeKey(nil, storage.Key{Token: uint64(ring.TokenOf(table.ID, []byte("x"))), Partition: []byte("x")})
+		upload := func(n int, s causal.State) {
+			s = s.WithBallot(causal.Ballot{Number: uint64(dot(n).HLC), Actor: 1})
+			l.uploadSegment(dir, second(n), second(n+1), archive.Item{Bucket: table.ID, Key: key, State: causal.AppendState(nil, s)})
+		}
+		previous, rejected := causal.ApplyRegisterWrite(causal.State{}, dot(1), causal.Write{RequestID: newID(1)}, 0), newID(4)
+		upload(4, causal.ApplyRegisterWrite(previous, dot(4), causal.Write{RequestID: rejected}, 0))
+		locked := causal.AcquireLock(previous, dot(10), &causal.Lock{Attempt: newID(10), Pending: &causal.PendingWrite{}})
+		upload(10, causal.RecordRejection(causal.ApplyLock(locked, dot(10)), dot(10), rejected))
+
+		advice := "choose the exact time " + text(4) + " or " + text(11)
+		for _, command := range []string{"restore tab --to copy", "restore tab --to copy --apply", "restore --all", "get x -b tab"} {
+			l.cli.wantLine(l.T, command+" --at "+text(7), cmdenv.ExitNotFound, advice)
+		}
+		if got := l.restoreTable("copy", fmt.Sprint(`"RestoreDateTime":`, second(7).Unix())); !strings.Contains(got, advice) {
+			l.Errorf("RestoreTableToPointInTime returned %s", got)
+		}
+		if buckets := l.command("bucket", "list"); strings.Contains(buckets, "copy") {
+			l.Errorf("a refused restore has created its bucket:\n%s", buckets)
+		}
+		for i, flags := range []string{text(4), text(11), text(7) + " --allow-inexact"} {
+			l.cli.mustRunLines(l.T, fmt.Sprintf("restore tab --apply --to copy%d --at %s", i, flags))
+		}
+		l.cli.mustRunLines(l.T, "restore default --apply --to other --at "+text(7))
 	})
 }
 

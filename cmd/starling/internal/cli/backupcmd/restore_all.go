@@ -81,11 +81,13 @@ func restoreAll(
 	return checkWholeTransactions(acceptsInexact(r.At, r.AllowInexact, r.AllowPartial), plan.Buckets...)
 }
 
+func isInexact(r client.Restoration) bool { return !r.Exact.IsZero() }
+
 // suggestRestoreAll is like suggestRestore for a whole cluster.
 func suggestRestoreAll(
 	env *cmdenv.Env, r client.ClusterRestoreRequest, plan *client.ClusterRestoration, enableBackups bool,
 ) string {
-	inexact := r.AllowInexact || len(plan.Buckets) > 0 && !plan.Buckets[0].Exact.IsZero()
+	inexact := r.AllowInexact || slices.ContainsFunc(plan.Buckets, isInexact)
 	flags := append([]string{"--all"}, restoreSourceFlags(plan.At, r.Cluster, r.AllowPartial, inexact)...)
 	if r.SkipUsers {
 		flags = append(flags, "--no-users")
@@ -103,8 +105,8 @@ func warnAboutClusterPlan(env *cmdenv.Env, plan *client.ClusterRestoration, part
 		warnAboutDamage(env, &plan.Buckets[i], partial && i == len(plan.Buckets)-1)
 		printSettingChanges(env, &plan.Buckets[i])
 	}
-	if len(plan.Buckets) > 0 {
-		warnIfInexact(env, &plan.Buckets[0]) // all buckets share the restore time, so warn once
+	if i := slices.IndexFunc(plan.Buckets, isInexact); i >= 0 {
+		warnIfInexact(env, &plan.Buckets[i]) // all buckets share the restore time, so warn once
 	}
 	for _, text := range plan.Warnings {
 		env.FlushNotef("Warning: %s.", humanize.Printable([]byte(text)))

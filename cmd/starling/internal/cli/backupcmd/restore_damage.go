@@ -74,7 +74,7 @@ func acceptsInexact(at time.Time, allowInexact, allowPartial bool) bool {
 }
 
 // checkWholeTransactions returns an error if a finished restore may contain part of a transaction, unless
-// that is accepted. The nodes find this out only while they read the data, so they cannot refuse the time.
+// that is accepted. The plan refuses such a time, but not if the evidence reached the archive after it.
 func checkWholeTransactions(accepted bool, restored ...client.Restoration) error {
 	for _, r := range restored {
 		if !accepted && slices.Contains(r.Warnings, restore.PartialTransactionNotice) {
