@@ -109,15 +109,19 @@ func TestUndoFailsAtUnrecoverableSecond(t *testing.T) {
 				b.Errorf("undo from %v to %v: got %s, want a failure", r.From, r.To, got)
 			}
 		}
-		source, err := export.Open(b.Context(), restore.NewReader(b.archive.Store(), b.key, slog.Default()),
-			client.RestoreRequest{Bucket: "a", At: ambiguous})
-		b.must(nil, err)
-		for _, err := range source.Scan(b.Context(), export.ScanOptions{TempDir: b.TempDir()}) {
-			if !errors.Is(err, export.ErrInexact) {
-				b.Errorf("an export of that second returned %v", err)
-			}
+		req := client.RestoreRequest{Bucket: "a", At: ambiguous}
+		_, err := export.Open(b.Context(), restore.NewReader(b.archive.Store(), b.key, slog.Default()), req)
+		if !errors.Is(err, export.ErrInexact) {
+			b.Errorf("an export of that second returned %v", err)
 		}
-		b.checkEqual(b.restoredContents("a", ambiguous), "map[x:2 y:1]")
+		req.To, req.Apply = "copy", true
+		if _, err := b.c.RestoreBucket(b.Context(), req); !strings.Contains(fmt.Sprint(err), "no exact state") {
+			b.Errorf("a restore to that second returned %v", err)
+		}
+		req.AllowInexact = true
+		b.must(b.c.RestoreBucket(b.Context(), req))
+		b.awaitRestore("copy")
+		b.checkEqual(b.contents("copy"), "map[x:2 y:1]")
 		b.checkEqual(b.contents("a"), "map[x:2 y:1]")
 		_, items := b.undo(client.UndoRequest{Bucket: "a", From: before, To: after, Apply: true})
 		b.checkEqual(items, "[x reverted true y reverted true]")

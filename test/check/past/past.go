@@ -39,7 +39,7 @@ type Restore struct {
 // Compare returns an error unless an export and GetAt give the same items, values and remaining TTLs as the
 // restored bucket. It returns the number of items compared, which omits those that have expired since.
 func (r Restore) Compare(ctx context.Context) (numItems int, err error) {
-	if numItems, err = r.compare(ctx); errors.Is(err, export.ErrInexact) { // a restore finds a later transaction only as it runs
+	if numItems, err = r.compare(ctx); errors.Is(err, export.ErrInexact) { // the evidence can arrive after the plan
 		r.Request.AllowPartial = true
 		return r.compare(ctx)
 	}
