@@ -169,9 +169,10 @@ func (is *IndexStore) Entries(
 	return is.UnexpiredEntries(ctx, id, r, limit, 0)
 }
 
-// readEntries reads a page with reader, in which the caller sets the limits and options.
-func (is *IndexStore) readEntries(
-	ctx context.Context, id IndexID, r index.Range, reader indexReader,
+// readIndexEntries reads a page with reader, in which the caller sets the limits and options. It is not a
+// method, because reader holds an iterator (see handle).
+func readIndexEntries(
+	ctx context.Context, is *IndexStore, id IndexID, r index.Range, reader indexReader,
 ) (entries [][]byte, exhausted bool, err error) {
 	ix := is.find(id)
 	if ix == nil || !ix.isBuilt() {

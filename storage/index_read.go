@@ -189,5 +189,5 @@ func (is *IndexStore) UnexpiredEntries(
 	defer is.engine.ops.exit()
 	is.engine.l0.countRangeRead(0)
 	reader := indexReader{limit: limit, maxBytes: maxIndexPageBytes, asOf: asOf, expandsOverflow: true}
-	return is.readEntries(ctx, id, r.WithoutOverflow(), reader)
+	return readIndexEntries(ctx, is, id, r.WithoutOverflow(), reader)
 }

@@ -145,7 +145,7 @@ func (is *IndexStore) deleteStaleEntries(
 	// throttle at least one block read for each.
 	const seekBytes = 4 << 10
 	r := index.Range{Start: from}
-	entries, exhausted, err := is.readEntries(ctx, ix.id, r, indexReader{limit: indexStepItems, maxBytes: maxIndexPageBytes})
+	entries, exhausted, err := readIndexEntries(ctx, is, ix.id, r, indexReader{limit: indexStepItems, maxBytes: maxIndexPageBytes})
 	if err != nil {
 		return nil, err
 	}

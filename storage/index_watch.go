@@ -181,7 +181,7 @@ func (is *IndexStore) TokenEntries(
 		}
 		page.LeafHistory = append(page.LeafHistory, is.leafHash(w))
 		page.Unvoted = slices.Clone(w.unvoted.elements)
-		page.Entries, page.Exhausted, err = is.readEntries(ctx, id, r, indexReader{limit: limit, maxBytes: maxTokenPageBytes})
+		page.Entries, page.Exhausted, err = readIndexEntries(ctx, is, id, r, indexReader{limit: limit, maxBytes: maxTokenPageBytes})
 		return is.engine.stripes[stripe].lastSyncCommit.Load(), err
 	}
 	for !done && err == nil {
