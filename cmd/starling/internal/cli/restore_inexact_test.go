@@ -153,8 +153,11 @@ func TestTimeWithPartOfLaterTransactionIsRefused(t *testing.T) {
 		upload(10, causal.RecordRejection(causal.ApplyLock(locked, dot(10)), dot(10), rejected))
 
 		advice := "choose the exact time " + text(4) + " or " + text(11)
-		for _, command := range []string{"restore tab --to copy", "restore tab --to copy --apply", "restore --all", "get x -b tab"} {
+		for _, command := range []string{"restore tab --to copy", "restore tab --to copy --apply", "restore --all"} {
 			l.cli.wantLine(l.T, command+" --at "+text(7), cmdenv.ExitNotFound, advice)
+		}
+		if _, err := l.client.GetAt(l.Context(), "tab", client.Key{Partition: []byte("x")}, second(7)); !strings.Contains(fmt.Sprint(err), advice) {
+			l.Errorf("GetAt returned %v", err)
 		}
 		if got := l.restoreTable("copy", fmt.Sprint(`"RestoreDateTime":`, second(7).Unix())); !strings.Contains(got, advice) {
 			l.Errorf("RestoreTableToPointInTime returned %s", got)
