@@ -45,17 +45,13 @@ With --all, restore all buckets, users, passwords, roles and grants into a new c
 or drill buckets. The cluster's own passwords and revocations win. If interrupted, run it again.
 
 --apply waits until the new bucket accepts requests; Ctrl-C does not stop the restore. The exit code
-is 5 if the archive has no complete backup of the bucket for that time, and 7 if the new one exists.
-
-Around a node's crash, the archive can lack the exact state of a second. The command refuses such a
-time with exit code 5 and names exact ones, unless you add --allow-inexact. It never refuses latest.
+is 5 if the archive lacks the bucket's exact state at that time, and 7 if the new bucket exists.
 
 If objects that the restore needs are missing or damaged, the command fails and names them. If only
 the newest objects are gone, --at latest selects an earlier time. With --allow-partial, the bucket
 gets the remaining data: items can be missing or outdated, and deleted items can reappear.`,
 		Example: `  starling restore carts --at 2026-05-04T12:03:06Z --to carts-noon
   starling restore carts --at '2026-05-04 14:03:06' --to carts-noon --prefix user:42 --apply
-  starling restore carts --at 5m --to carts-before --apply
   starling restore --all --enable-backups --apply`,
 		Args: func(cmd *cobra.Command, args []string) error { return checkRestoreArguments(cmd, args, all) },
 		RunE: func(cmd *cobra.Command, args []string) (err error) {

@@ -30,19 +30,14 @@ func undoCommand(env *cmdenv.Env) *cobra.Command {
 state at --from in the live bucket, including siblings. Values keep their original expiration time.
 An item is skipped if it was written at --to or later (written-since), has a higher fencing token
 than at --from (fenced), or is a lease. Backups must be enabled.
-
 If a value's original expiration time has passed, an item that still has the value keeps it
 (renewed), and an item that was overwritten with another value is deleted (expired).
 
 A concurrent write wins in a linearizable bucket, and becomes a sibling in a bucket with siblings.
 In a last-write-wins bucket, a concurrent write, or one on unreachable replicas, can be lost.
 
-The undo changes nothing if it would revert only part of a transaction, because it would skip one of
-its items, or because the transaction also wrote outside the bucket, keys or window. If it skips other
-items, it reverts the rest and then fails. --allow-partial accepts both results.
-
---key selects one item. With --all, it selects all items with exactly that partition key, such as a
-whole set or map.
+The undo changes nothing if it would revert only part of a transaction. If it skips other items, it
+reverts the rest and then fails. --allow-partial accepts both results.
 
 The undo runs as a task. To resume it, run the command again with the same absolute times. The table
 shows 50 items per outcome, with keys that you can paste into a shell; -o json and -o raw list all.
