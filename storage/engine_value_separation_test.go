@@ -205,7 +205,7 @@ func TestCrashWithValueSeparation(t *testing.T) {
 		for i := range items {
 			wantValues(t, s.get(t, testKey("new "+fmt.Sprint(i), "")), largeValue(i))
 		}
-		if i >= compacted && s.Indexes().NumBuilding() == 0 {
+		if i >= compacted && s.Indexes().Progress()[stringIndex] == 1 {
 			s.buildIndexStep(t) // only counts: a crash during Open looks like a run of release 0.3
 		}
 		s.checkIndex(t)

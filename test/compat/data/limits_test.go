@@ -57,16 +57,17 @@ func awaitFull(t *testing.T, c *testcluster.Cluster, bucket string) {
 	})
 }
 
-// checkIndexCounts checks that a stopped node knows the sizes of its indexes without counting them again.
-func checkIndexCounts(t *testing.T, s *storage.Store) {
+// checkIndexesAwaitCount checks that a stopped node's indexes are built, and will be counted again. That pass adds
+// the entries that releases up to 0.8 left out.
+func checkIndexesAwaitCount(t *testing.T, s *storage.Store) {
 	t.Helper()
 	indexes := s.Indexes().Progress()
 	if len(indexes) != 2 {
 		t.Errorf("%s has %d indexes, want 2", s.Identity().Name, len(indexes))
 	}
-	for id := range indexes {
-		if _, counted := s.Indexes().Counts(id); !counted {
-			t.Errorf("%s has to count index %v again", s.Identity().Name, id)
+	for id, progress := range indexes {
+		if _, counted := s.Indexes().Counts(id); counted || progress != 1 {
+			t.Errorf("%s has index %v with the progress %v, counted: %t; want 1 and false", s.Identity().Name, id, progress, counted)
 		}
 	}
 }

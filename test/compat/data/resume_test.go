@@ -87,7 +87,7 @@ func checkStore(t *testing.T, r release.Release, dir string, i int) (discarded i
 		t.Errorf("%s has to count the sizes of its buckets again", nodeName(i))
 	}
 	if r.HasRetryMarks {
-		checkIndexCounts(t, s)
+		checkIndexesAwaitCount(t, s)
 	}
 
 	var warnings strings.Builder
