@@ -9,6 +9,7 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
@@ -37,11 +38,12 @@ func Tracer(provider trace.TracerProvider) client.Tracer {
 
 // traceparent returns the traceparent header for the call's span, or "" if it is not sampled.
 func traceparent(ctx context.Context) string {
-	span := trace.SpanContextFromContext(ctx)
-	if !span.IsSampled() {
+	if !trace.SpanContextFromContext(ctx).IsSampled() {
 		return ""
 	}
-	return "00-" + span.TraceID().String() + "-" + span.SpanID().String() + "-" + span.TraceFlags().String()
+	carrier := propagation.MapCarrier{}
+	propagation.TraceContext{}.Inject(ctx, carrier)
+	return carrier.Get("traceparent")
 }
 
 // describeSpan returns the name and initial attributes of a call's span.

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
 	collector "go.opentelemetry.io/proto/slim/otlp/collector/trace/v1"
 	tracev1 "go.opentelemetry.io/proto/slim/otlp/trace/v1"
 	"golang.org/x/time/rate"
@@ -64,8 +66,8 @@ type Exporter struct {
 
 // tracedRequest is a completed request that awaits export.
 type tracedRequest struct {
-	*pb.SlowRequest            // the request's timings; also used for requests that were not slow
-	parent          parentSpan // the caller's span; zero without a valid traceparent header
+	*pb.SlowRequest                   // the request's timings; also used for requests that were not slow
+	parent          trace.SpanContext // the caller's span; zero without a valid traceparent header
 	endTime         time.Time
 }
 
@@ -91,20 +93,28 @@ func (e *Exporter) Close() error { return e.conn.Close() }
 // ShouldSample reports whether to trace a request. If header is a valid traceparent, the caller's
 // sampling decision applies, subject to a rate limit.
 func (e *Exporter) ShouldSample(header string) bool {
-	if p, valid := parseTraceparent(header); valid {
-		return p.sampled && e.parentSampledLimiter.Allow()
+	if p := parseTraceparent(header); p.IsValid() {
+		return p.IsSampled() && e.parentSampledLimiter.Allow()
 	}
 	return rand.Float64() < e.SampleRatio
 }
 
 // Add queues a sampled request for export, or drops it if the queue is full.
 func (e *Exporter) Add(r *pb.SlowRequest, header string, ended time.Time) {
-	p, _ := parseTraceparent(header)
 	select {
-	case e.queue <- tracedRequest{r, p, ended}:
+	case e.queue <- tracedRequest{r, parseTraceparent(header), ended}:
 	default:
 		e.dropped.Add(1)
 	}
+}
+
+// parseTraceparent returns the caller's span, or the zero value if header is not a valid traceparent.
+func parseTraceparent(header string) trace.SpanContext {
+	if header == "" {
+		return trace.SpanContext{} // most requests have no header, and must not allocate a carrier
+	}
+	carrier := propagation.MapCarrier{"traceparent": header}
+	return trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), carrier))
 }
 
 // Counts returns the numbers of exported and dropped requests.

@@ -30,8 +30,11 @@ func stringAttr(key, value string) *commonv1.KeyValue {
 // buildSpans returns a request's root span and the spans for its memory quota wait, its
 // coordination and each replica request. newID generates random IDs.
 func buildSpans(r tracedRequest, newID func() uint64) []*tracev1.Span {
-	trace := r.parent.traceID[:]
-	if !r.parent.sampled {
+	var trace, caller []byte
+	if r.parent.IsSampled() {
+		traceID, spanID := r.parent.TraceID(), r.parent.SpanID()
+		trace, caller = traceID[:], spanID[:]
+	} else {
 		trace = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, newID()), newID()|1)
 	}
 	start := r.endTime.Add(-durationFromMicros(r.GetDurationUs()))
@@ -45,10 +48,6 @@ func buildSpans(r tracedRequest, newID func() uint64) []*tracev1.Span {
 			StartTimeUnixNano: uint64(start.Add(durationFromMicros(from)).UnixNano()),
 			EndTimeUnixNano:   uint64(start.Add(durationFromMicros(max(from, to))).UnixNano()),
 		}
-	}
-	var caller []byte
-	if r.parent.sampled {
-		caller = r.parent.spanID[:]
 	}
 	root := span(caller, tracev1.Span_SPAN_KIND_SERVER, r.GetOp()+" "+r.GetBucket(), 0, r.GetDurationUs(),
 		stringAttr("db.system.name", "starling"), stringAttr("db.operation.name", r.GetOp()),

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
 	"go.uber.org/goleak"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -32,8 +33,8 @@ func TestParseTraceparent(t *testing.T) {
 		"00-" + strings.Repeat("0", 32) + "-b7ad6b7169203331-01": {},
 		"": {}, "nothing": {}, strings.Repeat("-", 1000): {},
 	} {
-		if p, valid := parseTraceparent(header); valid != want.valid || p.sampled != want.sampled {
-			t.Errorf("%q: %v, %v", header, valid, p.sampled)
+		if p := parseTraceparent(header); p.IsValid() != want.valid || p.IsSampled() != want.sampled {
+			t.Errorf("%q: %v, %v", header, p.IsValid(), p.IsSampled())
 		}
 	}
 }
@@ -51,13 +52,14 @@ func slowPut() *pb.SlowRequest {
 }
 
 func TestBuildSpans(t *testing.T) {
-	p, _ := parseTraceparent(sampledTraceparent)
+	p := parseTraceparent(sampledTraceparent)
+	caller := p.SpanID()
 	ended, next := time.Unix(1000, 0), uint64(0)
 	id := func() uint64 { next += 2; return next }
-	for _, from := range []parentSpan{p, {}} {
+	for _, from := range []trace.SpanContext{p, {}} {
 		spans := buildSpans(tracedRequest{slowPut(), from, ended}, id)
 		var names []string
-		ids := map[string]string{"": "caller", string(p.spanID[:]): "caller"}
+		ids := map[string]string{"": "caller", string(caller[:]): "caller"}
 		for _, s := range spans {
 			ids[string(s.SpanId)] = s.Name
 			from, to := time.Unix(0, int64(s.StartTimeUnixNano)).Sub(ended).Microseconds()+900, time.Unix(0, int64(s.EndTimeUnixNano)).Sub(ended).Microseconds()+900
@@ -73,9 +75,9 @@ coordinate,write n2,110µs,700µs,unreachable
 coordinate,write n3,110µs,800µs,`; got != want {
 			t.Errorf("%s\nwant\n%s", got, want)
 		}
-		if traceID := hex.EncodeToString(spans[0].TraceId); (traceID == sampledTraceparent[3:35]) != from.sampled ||
-			len(spans[0].ParentSpanId) > 0 != from.sampled {
-			t.Errorf("unexpected trace ID %s or parent span (parent sampled: %v)", traceID, from.sampled)
+		if traceID := hex.EncodeToString(spans[0].TraceId); (traceID == sampledTraceparent[3:35]) != from.IsSampled() ||
+			len(spans[0].ParentSpanId) > 0 != from.IsSampled() {
+			t.Errorf("unexpected trace ID %s or parent span (parent sampled: %v)", traceID, from.IsSampled())
 		}
 	}
 }
@@ -94,6 +96,9 @@ func TestShouldSample(t *testing.T) {
 	}
 	if sampled < maxParentSampledPerSecond || sampled > 2*maxParentSampledPerSecond {
 		t.Errorf("sampled %d requests with a sampled parent, want about the per-second limit", sampled)
+	}
+	if n := testing.AllocsPerRun(100, func() { never.ShouldSample("") }); n > 0 {
+		t.Errorf("a request without a traceparent caused %v allocations", n)
 	}
 }
 
