@@ -13,6 +13,9 @@ const unlimited = 1 << 62
 
 // cgroupLimit returns the lowest memory limit of the process's cgroup and its visible ancestors. It
 // checks both cgroup versions, because a host can mount both.
+//
+// The library automemlimit ignores memory.high (systemd's MemoryHigh), so a node would size its caches
+// beyond the point at which the kernel throttles it.
 func cgroupLimit(root fs.FS) Limit {
 	var lowest Limit
 	membership := readText(root, "/proc/self/cgroup")
