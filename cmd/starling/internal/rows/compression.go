@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"compress/flate"
+	"compress/gzip"
 	"errors"
 	"fmt"
 	"io"
@@ -62,7 +63,10 @@ func (d *decompressor) explain(err error) error {
 		return errors.New("the zstd file needs a dictionary: decompress it first with zstd -d -D DICTIONARY")
 	case errors.Is(err, errAfterGzip), errors.Is(err, zstd.ErrMagicMismatch):
 		return fmt.Errorf("the %s file has other data after its end: remove that data, or create the file again", d.format)
-	case errors.Is(err, errGzipHeader), errors.Is(err, errGzipChecksum), errors.Is(err, zstd.ErrCRCMismatch),
+	case errors.Is(err, gzip.ErrHeader):
+		return errors.New("the gzip file is corrupt, or has a name or comment of 512 bytes or more: " +
+			"decompress it first with gzip -d")
+	case errors.Is(err, gzip.ErrChecksum), errors.Is(err, zstd.ErrCRCMismatch),
 		errors.As(err, new(flate.CorruptInputError)):
 		return fmt.Errorf("the %s file is corrupt (%v), so the rows read so far may be wrong: "+
 			"download or create it again", d.format, err)
@@ -82,5 +86,5 @@ func openZstd(in *bufio.Reader, maxWindow uint64) (io.Reader, error) {
 }
 
 func openGzip(in *bufio.Reader) io.Reader {
-	return &decompressor{decoder: &gzipReader{in: in, inflater: flate.NewReader(in)}, format: "gzip"}
+	return &decompressor{decoder: &gzipReader{in: in}, format: "gzip"}
 }

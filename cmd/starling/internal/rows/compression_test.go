@@ -40,7 +40,7 @@ func TestCompressedFiles(t *testing.T) {
 	for name, c := range map[string]tableCase{
 		"members":          {file: gz("") + gz(text[:3]) + gz(text[3:]) + gz(""), names: names},
 		"padding":          {file: gz(text[:3]) + "\x00" + gz(text[3:]) + strings.Repeat("\x00", 512), names: names},
-		"long fields":      {file: gzipMember(t, text, gzip.Header{Name: long, Comment: long, Extra: []byte(long)}), names: names},
+		"long fields":      {file: gzipMember(t, text, gzip.Header{Name: long, Comment: long, Extra: []byte(long)}), message: "gzip -d"},
 		"header CRC":       {file: header + headerCRC + whole[10:], names: names},
 		"wrong header CRC": {file: header + "xx" + whole[10:], message: "is corrupt"},
 		"wrong CRC":        {file: whole[:len(whole)-8] + "xxxx" + whole[len(whole)-4:], names: names, message: "is corrupt"},
@@ -50,6 +50,7 @@ func TestCompressedFiles(t *testing.T) {
 		"bgzip":            {file: bgzip(text) + bgzip(""), names: names},
 		"bgzip, then gzip": {file: bgzip(text[:3]) + bgzip("") + gz(text[3:]), names: names},
 		"cut bgzip":        {file: bgzip(text + "2,par"), names: names, message: "is truncated"},
+		"cut in a member":  {file: whole + whole[:1], names: names, message: "is truncated"},
 		"empty gzip":       {file: gz("")},
 
 		"frames":         {file: skippableFrame + zst(text[:3]) + skippableFrame + zst(text[3:]) + skippableFrame, names: names},
