@@ -51,8 +51,7 @@ func WithToken(token func(context.Context) (string, error)) Option {
 // unreadable, the Client keeps its last token.
 func WithTokenFile(path string) Option {
 	read := func() (string, error) {
-		content, err := keyfile.ReadFile(path)
-		text := strings.TrimSpace(string(content))
+		text, err := keyfile.ReadToken(path)
 		if err == nil && text == "" {
 			err = fmt.Errorf("%s is empty", path)
 		}

@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+
+	"github.com/starling-db/starling/internal/base/textfile"
 )
 
 var (
@@ -31,10 +31,9 @@ var (
 // parseDocument parses a whole file and returns the root of its only nonempty document, or nil if
 // there is none. Several documents are an error, because they may describe different nodes.
 func parseDocument(path string, raw []byte) (*yaml.Node, error) {
-	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
-	replacement := []byte(string(utf8.RuneError)) // the decoder's output for invalid UTF-16
-	if err != nil || bytes.Count(text, replacement) > bytes.Count(raw, replacement) {
-		return nil, fmt.Errorf("%s: invalid UTF-16: save the file as UTF-8", path)
+	text, err := textfile.Decode(raw)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	text = yaml12Directive.ReplaceAll(text, []byte("%YAML 1.1"))
 	if json.Valid(text) && utf8.Valid(text) {

@@ -66,7 +66,7 @@ test('a client keeps its certificate until both files have changed', async (t) =
 test('a token file is read once a second, and at once after a refusal', async (t) => {
   const node = await serveTls(t);
   const running = node.bucket({ tls: { ca: OLD }, tokenFile: node.write('token', 'one\n') });
-  node.write('token', 'two\n');
+  node.write('token', '\ufefftwo\r\n');
   await running.get('k');
   await node.advance(1001);
   await running.get('k');

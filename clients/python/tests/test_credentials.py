@@ -37,6 +37,16 @@ class CredentialsTest(ClientTest):
         self.assertEqual(self.node.sent("Authorization"), ["Bearer old"] * 3 + ["Bearer new"])
         self.assertEqual(len(logs.output), 1)
 
+    async def test_token_file_may_have_a_byte_order_mark(self):
+        self.token.write_text("marked\r\n", "utf-8-sig")
+        self.connect(self.node.url, ca_file=self.ca, token_file=self.token)
+        await self.write()
+        self.assertEqual(self.node.sent("Authorization"), ["Bearer marked"])
+        self.token.write_bytes(b"hunter2\xff")
+        with self.assertRaisesRegex(ValueError, "ASCII") as caught:
+            self.connect(self.node.url, ca_file=self.ca, token_file=self.token)
+        self.assertNotIn("hunter2", repr(caught.exception))
+
     async def test_drop_that_may_be_applied_is_not_repeated_with_new_credentials(self):
         tokens = (f"token{i}" for i in range(100))
         self.connect(self.node.url, ca_file=self.ca, token=lambda: next(tokens))

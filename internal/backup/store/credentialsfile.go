@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/starling-db/starling/internal/base/textfile"
 )
 
 // fileSource loads credentials from a file in the format of ~/.aws/credentials.
@@ -65,7 +67,11 @@ func fileVersion(file string) string {
 
 // parseProfile returns the settings of one profile in an AWS credentials file. It fails if the
 // profile specifies no credentials.
-func parseProfile(text []byte, profile string) (map[string]string, error) {
+func parseProfile(raw []byte, profile string) (map[string]string, error) {
+	text, err := textfile.Decode(raw)
+	if err != nil {
+		return nil, err
+	}
 	sections, err := parseSections(string(text))
 	if err != nil {
 		return nil, err

@@ -109,7 +109,7 @@ func newWebIdentitySource(e roleEnvironment) (credentialSource, error) {
 func (s *webIdentitySource) name() string { return "STS at " + s.sts.Host }
 
 func (s *webIdentitySource) load(ctx context.Context) (credentials.Value, error) {
-	token, err := readToken(s.tokenFile)
+	token, err := keyfile.ReadToken(s.tokenFile) // the container platform rotates the token
 	if err != nil {
 		return credentials.Value{}, err
 	}
@@ -174,7 +174,7 @@ func (s *containerSource) name() string { return "the container agent at " + s.e
 func (s *containerSource) load(ctx context.Context) (_ credentials.Value, err error) {
 	token := s.env.getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN")
 	if file := s.env.getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"); file != "" {
-		if token, err = readToken(file); err != nil {
+		if token, err = keyfile.ReadToken(file); err != nil {
 			return credentials.Value{}, err
 		}
 	}
@@ -234,13 +234,6 @@ func (s *instanceSource) load(ctx context.Context) (credentials.Value, error) {
 		return credentials.Value{}, err
 	}
 	return decodeCredentials(body)
-}
-
-// readToken reads an authentication token from a file. The container platform replaces the token
-// periodically, so the file is read for every request.
-func readToken(file string) (string, error) {
-	token, err := keyfile.ReadFile(file)
-	return strings.TrimSpace(string(token)), err
 }
 
 // stsErrorCodePattern extracts the error code from an XML error response of the AWS Security Token

@@ -28,7 +28,7 @@ func parseSections(text string) (map[string]map[string]string, error) {
 	sections := make(map[string]map[string]string)
 	settings := make(map[string]string) // settings before the first section belong to no profile
 	name, nameIndent := "", 0           // the latest setting
-	for i, raw := range lineEndPattern.Split(strings.TrimPrefix(text, "\ufeff"), -1) {
+	for i, raw := range lineEndPattern.Split(text, -1) {
 		line := strings.TrimSpace(raw)
 		if line == "" || line[0] == '#' || line[0] == ';' {
 			continue

@@ -12,6 +12,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/starling-db/starling/internal/base/textfile"
 )
 
 // Key is a 256-bit key.
@@ -49,11 +51,14 @@ func (k Kind) Text(key Key) string {
 	return k.prefix() + hex.EncodeToString(append(key[:], checksum(key)...)) + "\n"
 }
 
-// Parse parses the contents of a key file. It ignores surrounding white space and a byte order mark, which editors
-// may add. Its errors never quote the text.
+// Parse parses the contents of a key file, in any encoding of package textfile. It ignores surrounding white space.
+// Its errors never quote the text.
 func (k Kind) Parse(text []byte) (key Key, _ error) {
-	line := bytes.TrimSpace(bytes.TrimPrefix(text, []byte("\ufeff")))
-	digits, ok := bytes.CutPrefix(line, []byte(k.prefix()))
+	text, err := textfile.Decode(text)
+	if err != nil {
+		return key, fmt.Errorf("%w: %w", InvalidError(k), err)
+	}
+	digits, ok := bytes.CutPrefix(bytes.TrimSpace(text), []byte(k.prefix()))
 	if !ok {
 		return key, fmt.Errorf("%w: the key file must start with %q", InvalidError(k), k.prefix())
 	}

@@ -9,10 +9,31 @@ import (
 	"testing"
 )
 
+// asUTF16 encodes ASCII as Windows PowerShell does.
+func asUTF16(ascii string) string {
+	return "\xff\xfe" + strings.Join(strings.Split(ascii, ""), "\x00") + "\x00"
+}
+
+func TestReadToken(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "token")
+	for saved, want := range map[string]string{
+		" abc\n": "abc", "\ufeffabc\r\n": "abc", asUTF16("abc\r\n"): "abc", asUTF16("ab") + "c": "",
+	} {
+		if err := os.WriteFile(path, []byte(saved), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := ReadToken(path); got != want || (err == nil) != (want != "") {
+			t.Errorf("%q: got %q and %v, want %q", saved, got, err, want)
+		}
+	}
+}
+
 func TestParse(t *testing.T) {
 	key := Key{0xab, 2, 3}
 	text := Data.Text(key)
-	for _, saved := range []string{text, strings.TrimSpace(text), "\ufeff " + strings.Replace(text, "\n", "\r\n", 1)} {
+	for _, saved := range []string{
+		text, strings.TrimSpace(text), "\ufeff " + strings.Replace(text, "\n", "\r\n", 1), asUTF16(text),
+	} {
 		if got, err := Data.Parse([]byte(saved)); got != key || err != nil {
 			t.Errorf("%q: got %x, %v", saved, got, err)
 		}

@@ -2,9 +2,12 @@ package keyfile
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
+
+	"github.com/starling-db/starling/internal/base/textfile"
 )
 
 // ErrSecretAsPath means that a secret was given where the path of its file is expected.
@@ -60,4 +63,17 @@ func ReadFile(path string) ([]byte, error) {
 		return nil, ErrSecretAsPath
 	}
 	return text, err
+}
+
+// ReadToken returns the text of a token file, without surrounding white space. It can return ErrSecretAsPath.
+func ReadToken(path string) (string, error) {
+	raw, err := ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	text, err := textfile.Decode(raw)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return strings.TrimSpace(string(text)), nil
 }

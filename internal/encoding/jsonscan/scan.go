@@ -12,7 +12,8 @@ import (
 	"unicode/utf8"
 )
 
-// TrimByteOrderMark removes the mark that some Windows programs put before UTF-8 text.
+// TrimByteOrderMark removes the mark that some Windows programs put before UTF-8 text. Requests use it
+// instead of package textfile, whose decoder copies the text and accepts UTF-16.
 func TrimByteOrderMark(text []byte) []byte { return bytes.TrimPrefix(text, []byte("\ufeff")) }
 
 // Members yields the quoted name and the value of each member of an object, and nothing for other

@@ -39,7 +39,7 @@ type scanner struct {
 
 // scan reports whether b is valid JSON, after an optional byte order mark.
 func (s *scanner) scan(b []byte) bool {
-	b = bytes.TrimPrefix(b, []byte("\ufeff"))
+	b = bytes.TrimPrefix(b, []byte("\ufeff")) // package textfile would copy b, and index values in UTF-16 too
 	end := s.scanValue(b, skipSpace(b, 0), 0, fieldSet(uint(1)<<len(s.paths)-1))
 	return end != invalidOffset && skipSpace(b, end) == len(b)
 }

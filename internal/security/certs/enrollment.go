@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"github.com/starling-db/starling/internal/base/textfile"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -108,7 +109,11 @@ func (k *Manager) redeemJoinToken(ctx context.Context, token []byte) (*enrollmen
 	if _, err := identity.ReadSecret(filepath.Join(k.opts.Dir, JoinTokenFile)); err != nil {
 		return nil, err
 	}
-	ticket, err := identity.ParseTicket(token)
+	text, err := textfile.Decode(token)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", JoinTokenFile, err)
+	}
+	ticket, err := identity.ParseTicket(text)
 	if err == nil {
 		err = k.validateTicket(ticket)
 	}

@@ -127,7 +127,7 @@ func TestEnrollment(t *testing.T) {
 		t.Errorf("when the second CA signs: changed %v, %v", changed, err)
 	}
 	next.now = d.now
-	d.write(JoinTokenFile, next.joinToken(nodeIdentity("n4"), addr))
+	d.write(JoinTokenFile, append([]byte("\ufeff"), next.joinToken(nodeIdentity("n4"), addr)...))
 	checkReload("with a token of the second CA", true)
 	authority.write(CACertFile, next.ca.Cert)
 	authority.reloadSigner()

@@ -1,7 +1,6 @@
 package oidc
 
 import (
-	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rsa"
@@ -11,6 +10,8 @@ import (
 	"io"
 
 	"github.com/go-jose/go-jose/v4"
+
+	"github.com/starling-db/starling/internal/base/textfile"
 )
 
 const (
@@ -30,8 +31,11 @@ type keySet struct {
 
 // parseKeySet skips the keys that cannot verify our algorithms, because issuers publish keys for other purposes too.
 // A set without keys is valid: it withdraws them all.
-func parseKeySet(text []byte) (keySet, error) {
-	text = bytes.TrimPrefix(text, []byte("\ufeff"))
+func parseKeySet(raw []byte) (keySet, error) {
+	text, err := textfile.Decode(raw)
+	if err != nil {
+		return keySet{}, err
+	}
 	var doc struct {
 		Issuer string            `json:"issuer"`
 		Keys   []json.RawMessage `json:"keys"`

@@ -118,7 +118,7 @@ def _valid(token: str) -> str:
 
 def _read_token(path: Path | None) -> str:
     assert path
-    return _valid(path.read_text("latin-1"))
+    return _valid(path.read_text("utf-8-sig", "replace"))  # a UnicodeDecodeError would contain the token
 
 
 def _tls_context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.SSLContext:

@@ -161,8 +161,8 @@ func detectUTF16(head []byte) (order binary.ByteOrder, isUTF16 bool) {
 
 var errNotUTF16 = errors.New("the file appears to be UTF-16 but is truncated or has an unpaired surrogate")
 
-// strictUTF16 converts UTF-16 to UTF-8. It rejects invalid input, which the decoder of x/text would
-// replace with U+FFFD.
+// strictUTF16 converts UTF-16 to UTF-8, and rejects invalid input. The decoder of x/text, which package textfile
+// uses, would replace that input with U+FFFD, and a valid row can contain U+FFFD too.
 type strictUTF16 struct {
 	transform.NopResetter
 	order binary.ByteOrder

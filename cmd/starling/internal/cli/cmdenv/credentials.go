@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/base/keyfile"
+	"github.com/starling-db/starling/internal/base/textfile"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/security/oidc"
 	"github.com/starling-db/starling/internal/security/secret"
@@ -113,6 +115,9 @@ func readToken(path string) (secret.Text, error) {
 	if err != nil {
 		return secret.Text{}, err
 	}
+	if raw, err = textfile.Decode(raw); err != nil {
+		return secret.Text{}, fmt.Errorf("%s: %w", path, err)
+	}
 	text := strings.TrimSpace(string(raw))
 	if text == "" || strings.ContainsAny(text, " \r\n\t") {
 		return secret.Text{}, fmt.Errorf("%s does not contain a token; create one with starling user token", path)
@@ -124,6 +129,6 @@ func containsJWT(path string) bool {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return false
 	}
-	raw, err := os.ReadFile(path)
-	return err == nil && oidc.IsJWT(strings.TrimSpace(string(raw)))
+	text, err := keyfile.ReadToken(path)
+	return err == nil && oidc.IsJWT(text)
 }

@@ -23,3 +23,15 @@ func TestOnlyAJWTMayBeReadableByEveryone(t *testing.T) {
 		}
 	}
 }
+
+func TestTokenFileEncodings(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "token")
+	for saved, want := range map[string]string{"\ufeffab\r\n": "ab", "\xff\xfea\x00b\x00\n\x00": "ab", "\xff\xfea\x00b": ""} {
+		if err := os.WriteFile(path, []byte(saved), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if token, err := readToken(path); token.Reveal() != want || (err == nil) != (want != "") {
+			t.Errorf("%q: got %q and %v, want %q", saved, token.Reveal(), err, want)
+		}
+	}
+}

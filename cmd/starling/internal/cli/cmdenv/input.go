@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/term"
 
+	"github.com/starling-db/starling/internal/base/textfile"
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
@@ -56,13 +57,16 @@ func (env *Env) ReadPassword(ctx context.Context, prompt string) (secret.Text, e
 		line, err = env.readTerminalPassword(ctx, int(f.Fd()), prompt)
 	} else {
 		if env.passwordReader == nil { // one command may read several passwords
-			env.passwordReader = bufio.NewReaderSize(env.In, maxPasswordBytes)
+			env.passwordReader = bufio.NewReaderSize(textfile.NewReader(env.In), maxPasswordBytes)
 		}
 		var read []byte
 		if read, err = env.passwordReader.ReadSlice('\n'); errors.Is(err, io.EOF) {
 			err = nil
 		}
 		line = strings.TrimSuffix(strings.TrimSuffix(string(read), "\n"), "\r")
+		if strings.Contains(line, textfile.Replacement) {
+			return secret.Text{}, Usagef("the password on stdin is invalid UTF-16 or contains U+FFFD: save it again as UTF-8")
+		}
 	}
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("failed to read the password: %w", err)

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/internal/base/textfile"
 	"github.com/starling-db/starling/internal/encoding/shellquote"
 )
 
@@ -51,15 +52,23 @@ func (d directory) loadPlan() (p plan, _ error) {
 	} else if err != nil {
 		return p, err
 	}
-	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(text, []byte("\ufeff"))))
-	decoder.DisallowUnknownFields()
-	if err = decoder.Decode(&p); err == nil {
-		err = p.checkLoaded()
-	}
-	if err != nil {
+	if err := p.parse(text); err != nil {
 		return p, fmt.Errorf("%s: %w; restore the file, or delete it and give all machines and options again", path, err)
 	}
 	return p, nil
+}
+
+func (p *plan) parse(raw []byte) error {
+	text, err := textfile.Decode(raw)
+	if err != nil {
+		return err
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(p); err != nil {
+		return err
+	}
+	return p.checkLoaded()
 }
 
 // checkLoaded checks a plan that may have been edited, because its names become paths and commands.
