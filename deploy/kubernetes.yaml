@@ -119,7 +119,7 @@ spec:
             - name: STARLING_JOIN # the first address is the bootstrap node
               value: starling-0.starling-nodes:7402,starling-1.starling-nodes:7402,starling-2.starling-nodes:7402
             # Lets a node that left the cluster rejoin as a new node if it gets its old volume back.
-            - name: STARLING_RENEW # alias of STARLING_WIPE_AND_REJOIN that older images also accept
+            - name: STARLING_WIPE_AND_REJOIN
               value: "on"
             - name: WAIT_FOR_OPERATOR # a node that no restart can help stays idle and unready
               value: "on"

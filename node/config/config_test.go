@@ -77,7 +77,7 @@ func TestEverySettingInEverySource(t *testing.T) {
 		"memtable-bytes":   "4MiB", "disk-reserve": "3MiB", "hint-bytes-per-target": "5MiB",
 		"hint-bytes": "6MiB", "hint-rate": "7MiB",
 		"repair-interval": "3m0s", "repair-rate": "9MiB", "repair-window": "22:00-06:00", "repair-max-slowdown": "2.5",
-		"peer-compression": "on", "auto-join": "on", "renew": "on", "wait-when-removed": "on", "transfer-rate": "11MiB",
+		"peer-compression": "on", "auto-join": "on", "wipe-and-rejoin": "on", "wait-when-removed": "on", "transfer-rate": "11MiB",
 		"transfer-min-rate": "10MiB",
 		"scrub-rate":        "1MiB", "scrub-interval": "5h0m0s", "lag-warn": "5m0s", "lag-alarm": "6m0s",
 		"archive": "s3://vault/c?endpoint=https://h3:9", "archive-key": "/key",
@@ -87,7 +87,7 @@ func TestEverySettingInEverySource(t *testing.T) {
 		"archive-credentials-source": "static", "archive-ca": "/ca",
 		"certs": "/certs", "tls": "require", "client-tls": "accept", "auth": "off", "insecure": "on",
 		"connections-per-address": "12",
-		"archive-spool":           "12MiB", "archive-lock": "7h0m0s", "base-interval": "8h0m0s", "drills": "kill",
+		"archive-spool":           "12MiB", "archive-lock": "7h0m0s", "full-backup-interval": "8h0m0s", "drills": "kill",
 		"log-level": "debug", "log-format": "json", "audit-log": "/audit", "drain-timeout": "4s",
 		"api-header-bytes": "8KiB", "api-shutdown-delay": "2s",
 	}

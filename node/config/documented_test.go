@@ -32,9 +32,8 @@ If a size or rate is too small to be meant, the node and ~starling doctor node~ 
 A repeated ~--join~ adds to the list, and ~--join=~ clears it. Any other repeated flag, including
 ~--config~, keeps its last value, and the node logs a warning with the value that it ignored.
 
-An alias is an older name for a setting and follows the same precedence rules. Giving a setting and
-its alias different values in the same source is an error. JSON output, such as the debug bundle,
-uses the older name.
+JSON output, such as the debug bundle, shows ~full-backup-interval~ as ~base-interval~, and
+~wipe-and-rejoin~ as ~renew~.
 
 ## Example file
 
@@ -108,7 +107,7 @@ func TestSettingsAreDocumented(t *testing.T) {
 	}
 }
 
-// renderReference renders the page, with a row for each setting and each alias.
+// renderReference renders the page, with a row for each setting.
 func renderReference() []byte {
 	page := []byte(strings.ReplaceAll(referenceIntro, "~", "`"))
 	defaults := Default()
@@ -117,15 +116,8 @@ func renderReference() []byte {
 		if text := s.bind(&defaults).get(); text != "" {
 			value = "`" + text + "`"
 		}
-		row := func(name, usage string) {
-			usage = codeLiteralPattern.ReplaceAllString(strings.ToUpper(usage[:1])+usage[1:], "`$0`")
-			page = fmt.Appendf(page, "| `--%s` | `%s` | %s | %s. |\n", name, envName(name), value, usage)
-		}
-		name := StandardName(s.key)
-		row(name, s.usage)
-		if name != s.key {
-			row(s.key, "alias of --"+name)
-		}
+		usage := codeLiteralPattern.ReplaceAllString(strings.ToUpper(s.usage[:1])+s.usage[1:], "`$0`")
+		page = fmt.Appendf(page, "| `--%s` | `%s` | %s | %s. |\n", s.key, envName(s.key), value, usage)
 	}
 	return page
 }

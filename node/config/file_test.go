@@ -35,7 +35,7 @@ func TestFileForms(t *testing.T) {
 		{"merge cycle", "&a {zone: a, <<: *a}", "--zone=a"},
 		{"empty values", "zone:\ndir: ~\npartitions: null\njoin: []\ncerts: ''", ""},
 		{"quoted", "partitions: '8'\npprof: 'true'\nrepair-interval: '0'", "--partitions=8 --pprof=on --repair-interval=0"},
-		{"booleans", "pprof: true\nconsole: No\nwipe-and-rejoin: yes", "--pprof=on --console=off --renew=on"},
+		{"booleans", "pprof: true\nconsole: No\nwipe-and-rejoin: yes", "--pprof=on --console=off --wipe-and-rejoin=on"},
 		{"boolean modes", "tls: false\nauth: OFF\nhedge: false\ndrills: true", "--tls=off --auth=off --hedge=off --drills=on"},
 		{"numeric names", "zone: 01\nname: 1e3\ncluster: 2026-01-02", "--zone=01 --name=1e3 --cluster=2026-01-02"},
 		{"country code", "zone: no", "--zone=no"},
@@ -108,7 +108,7 @@ func TestFileErrors(t *testing.T) {
 		{"partitions: many", ":1: partitions: .*must be an integer"},
 		{"max-siblings: 99999999999999999999", ":1: max-siblings: .*out of range"},
 		{"zone: a\npartitions: 3", ":2: partitions: .*power of two"},
-		{"zone: a\nbase-interval: 0", ":2: full-backup-interval .*must be between"},
+		{"zone: a\nfull-backup-interval: 0", ":2: full-backup-interval: .*must be between"},
 		{strings.Repeat("#", maxFileBytes+1), " is too large"},
 	} {
 		pattern := strings.ReplaceAll(regexp.QuoteMeta("starling.yaml"+c.want), `\.\*`, ".*")

@@ -14,7 +14,7 @@ import (
 var (
 	// switchKeys lists the settings that can be "off". YAML 1.1 tools rewrite off as false and on as
 	// true, so the file accepts booleans for them.
-	switchKeys = []string{"pprof", "console", "insecure", "auto-join", "renew", "tls", "client-tls", "auth",
+	switchKeys = []string{"pprof", "console", "insecure", "auto-join", "wipe-and-rejoin", "tls", "client-tls", "auth",
 		"hedge", "drills", "encrypted-volumes", "peer-compression", "wait-when-removed"}
 	// nameKeys lists the settings whose values may look like numbers or dates. Other strings must
 	// then be quoted: "audit-log: 0" is unlikely to mean a file named 0.

@@ -23,9 +23,9 @@ const EnvPrefix = "STARLING_"
 // EnvFile is the variable that names the configuration file if Load is not given a path.
 const EnvFile = EnvPrefix + "CONFIG"
 
-// apiAdvertiseEnv supplies the default of api-advertise. The Compose file sets it, because that file must
-// work with images of release 0.5, which reject unknown variables with EnvPrefix.
-const apiAdvertiseEnv = "DEFAULT_API_ADVERTISE"
+// refusedEnv lacks EnvPrefix, but must be reported as an unknown setting too. A node that ignored it would
+// advertise an address that its clients cannot reach.
+const refusedEnv = "DEFAULT_API_ADVERTISE"
 
 // nonSettingEnvVars lists the variables that have EnvPrefix but are not node settings.
 var nonSettingEnvVars = []string{EnvFile, EnvPrefix + "ADDR", EnvPrefix + "DATACENTER", EnvPrefix + "CERT_DIR",
@@ -56,8 +56,7 @@ type sourceValue struct {
 // at path (or at STARLING_CONFIG, if path is empty) and Default. An empty variable counts as unset,
 // except that an empty data-key is an error.
 //
-// The precedence is the same whether a source uses a setting's name or its alias. If one source
-// uses both, their values must be equal. The error lists every invalid setting and its source.
+// The error lists every invalid setting and its source.
 func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 	c := Default()
 	if path == "" {
@@ -78,10 +77,10 @@ func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 	for _, l := range layers {
 		errs = append(errs, l.apply(&c, positions)...)
 	}
-	c.applyHost(positions)
-	if c.APIAddr != "" && c.APIAdvertise == "" {
-		c.APIAdvertise = lookupEnv(environ, apiAdvertiseEnv)
+	if lookupEnv(environ, refusedEnv) != "" {
+		errs = append(errs, &UnknownKeyError{Key: refusedEnv, Nearest: envName("api-advertise")})
 	}
+	c.applyHost(positions)
 	if c.Name == "" {
 		if host, err := os.Hostname(); err == nil {
 			c.Name = host
@@ -94,7 +93,7 @@ func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 }
 
 // withPositions adds the file and line to the errors of Validate, each of which starts with the
-// standard name of a setting.
+// name of a setting.
 func withPositions(err error, positions map[string]string) error {
 	if err == nil {
 		return nil
@@ -112,10 +111,9 @@ func withPositions(err error, positions map[string]string) error {
 }
 
 // apply copies the source's values into c and returns an error for each invalid key. It records
-// the position of each value under the standard name of its setting.
+// the position of each value under the name of its setting.
 func (l settingSource) apply(c *Config, positions map[string]string) []error {
 	var errs []error
-	setBy := make(map[string]string) // for each setting, the name or alias that this source used
 	for _, key := range slices.Sorted(maps.Keys(l.values)) {
 		s, known := settingsByKey[key]
 		if !known {
@@ -132,23 +130,14 @@ func (l settingSource) apply(c *Config, positions map[string]string) []error {
 		case key != dataKeySetting:
 			continue
 		}
-		target := s.bind(c)
-		previous := target.get()
 		if err == nil {
-			err = target.set(text)
+			err = s.bind(c).set(text)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s%s: %w", v.position, l.formatKey(key), err))
 			continue
 		}
-		if other, dup := setBy[s.key]; dup && target.get() != previous {
-			errs = append(errs,
-				fmt.Errorf("%s%s and %s are the same setting but have different values (%s and %s): set only %s",
-					v.position, l.formatKey(other), l.formatKey(key), previous, target.get(),
-					l.formatKey(StandardName(s.key))))
-		}
-		setBy[s.key] = key
-		positions[StandardName(s.key)] = v.position
+		positions[key] = v.position
 	}
 	return errs
 }
@@ -234,7 +223,7 @@ func lookupEnv(environ []string, name string) string {
 	return ""
 }
 
-// closestSetting returns the standard name of the setting most similar to key, or "" if more than a
+// closestSetting returns the name of the setting most similar to key, or "" if more than a
 // third of the letters would have to change.
 func closestSetting(key string) string {
 	key = strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(key, EnvPrefix), "_", "-"))
@@ -243,9 +232,9 @@ func closestSetting(key string) string {
 	}
 	best, minDistance := "", len(key)/3+1
 	for _, s := range settings {
-		name := StandardName(s.key)
-		if d := min(spelling.EditDistance(key, name), spelling.EditDistance(key, s.key)); d < minDistance {
-			best, minDistance = name, d
+		jsonKey := cmp.Or(jsonKeys[s.key], s.key)
+		if d := min(spelling.EditDistance(key, s.key), spelling.EditDistance(key, jsonKey)); d < minDistance {
+			best, minDistance = s.key, d
 		}
 	}
 	return best

@@ -1,16 +1,18 @@
 package config
 
 import (
+	"cmp"
 	"net/url"
 	"strings"
 )
 
 // WithoutSecrets returns the settings in a form that is safe to share. Secrets are normally in
-// files, but a URL can contain a password.
+// files, but a URL can contain a password. The keys are those of JSON output, in which
+// full-backup-interval is base-interval and wipe-and-rejoin is renew.
 func WithoutSecrets(c Config) map[string]string {
 	out := make(map[string]string, len(settings))
 	for _, pair := range c.Text() {
-		out[pair[0]] = withoutPassword(pair[1])
+		out[cmp.Or(jsonKeys[pair[0]], pair[0])] = withoutPassword(pair[1])
 	}
 	return out
 }

@@ -26,7 +26,7 @@ func TestWithoutSecrets(t *testing.T) {
 // which cannot identify a machine or directory.
 func TestNamedListsFreeFormSettings(t *testing.T) {
 	keywordSettings := []string{"console", "pprof", "tls", "client-tls",
-		"auth", "insecure", "auto-join", "renew", "wait-when-removed", "hedge",
+		"auth", "insecure", "auto-join", "wipe-and-rejoin", "wait-when-removed", "hedge",
 		"repair-window", "drills", "log-level", "log-format", "encrypted-volumes", "peer-compression"}
 	for _, s := range settings {
 		if text := s.kind == kindText ||

@@ -244,7 +244,7 @@ func (c Config) checkDurations() error {
 		checkRange("slow-replica", c.SlowReplica, time.Millisecond, time.Minute),
 		checkRange("archive-interval", c.ArchiveInterval, 100*time.Millisecond, time.Hour),
 		checkRange("archive-lock", c.ArchiveLock, 0, 10*365*24*time.Hour),
-		checkRange("full-backup-interval (alias base-interval)", c.BaseInterval, time.Second, 365*24*time.Hour),
+		checkRange("full-backup-interval", c.BaseInterval, time.Second, 365*24*time.Hour),
 		checkRange("scrub-interval", c.ScrubInterval, time.Millisecond, 10*365*24*time.Hour),
 		checkRange("lag-warn", c.LagWarn, 0, maxLagThreshold),
 		checkRange("lag-alarm", c.LagAlarm, time.Second, maxLagThreshold),

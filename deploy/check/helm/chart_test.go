@@ -201,23 +201,25 @@ func TestZoneLabels(t *testing.T) {
 	}
 }
 
-// TestWipeAndRejoinCanBeDisabled checks that both spellings of the setting override the chart's default.
+// TestWipeAndRejoinCanBeDisabled checks that both settings and extraEnv override the chart's default.
 func TestWipeAndRejoinCanBeDisabled(t *testing.T) {
-	for _, key := range []string{"wipe-and-rejoin", "renew"} {
-		set := renderObjects(t, "settings: {"+key+`: "off"}`)["StatefulSet starling"].(*appsv1.StatefulSet)
+	for _, values := range []string{
+		`settings: {wipe-and-rejoin: "off"}`, `extraEnv: [{name: STARLING_WIPE_AND_REJOIN, value: "off"}]`,
+	} {
+		set := renderObjects(t, values)["StatefulSet starling"].(*appsv1.StatefulSet)
 		env, err := kubernetes.Environ(repoRoot, &set.Spec.Template.Spec.Containers[0],
 			kubernetes.Pod{Name: "starling-0", IP: "10.1.2.3"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if c, err := config.Load(nil, env, ""); err != nil || c.Renew {
-			t.Errorf("%s: off: the setting is %t, error %v", key, c.Renew, err)
+			t.Errorf("%s: the setting is %t, error %v", values, c.Renew, err)
 		}
 		// Server-side apply rejects a container that lists a variable twice.
 		seen := map[string]bool{}
 		for _, v := range set.Spec.Template.Spec.Containers[0].Env {
 			if seen[v.Name] {
-				t.Errorf("%s: off: %s is set twice", key, v.Name)
+				t.Errorf("%s: %s is set twice", values, v.Name)
 			}
 			seen[v.Name] = true
 		}

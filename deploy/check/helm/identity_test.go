@@ -1,6 +1,7 @@
 package helm_test
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"reflect"
@@ -147,7 +148,8 @@ func TestInvalidIdentityValues(t *testing.T) {
 }
 
 // TestReusedValuesChangeNothing renders the last release's values with its own chart, and with this chart
-// as helm upgrade --reuse-values does, which ignores the new values.yaml. All objects must be the same.
+// as helm upgrade --reuse-values does, which ignores the new values.yaml. All objects must be the same,
+// except for a renamed variable.
 func TestReusedValuesChangeNothing(t *testing.T) {
 	last := release.All[len(release.All)-1]
 	last.RequireCommit(t, repoRoot)
@@ -157,6 +159,9 @@ func TestReusedValuesChangeNothing(t *testing.T) {
 	}
 	oldChart, newChart := loadChart(t, dir), loadChart(t, repoRoot)
 	newChart.Values = oldChart.Values
+	for _, file := range oldChart.Templates {
+		file.Data = bytes.ReplaceAll(file.Data, []byte("STARLING_RENEW"), []byte("STARLING_WIPE_AND_REJOIN"))
+	}
 	for _, values := range []string{
 		`{insecure: private, settings: {insecure: "off"}}`,
 		`{tls: {enabled: true}, api: {enabled: true}, selfHealing: {enabled: true}, backup: {archive: "s3://b", secret: s}}`,

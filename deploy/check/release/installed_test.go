@@ -72,7 +72,7 @@ func TestSettingsFile(t *testing.T) {
 		t.Errorf("the file has %d keys, want %d", n, len(want.Text()))
 	}
 	for _, setting := range want.Text() {
-		if strings.Count(text, "\n"+config.StandardName(setting[0])+":") != 1 {
+		if strings.Count(text, "\n"+setting[0]+":") != 1 {
 			t.Errorf("%s must occur exactly once", setting[0])
 		}
 	}

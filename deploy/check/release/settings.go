@@ -25,9 +25,6 @@ func generateConfigFile() []byte {
 	flags.SortFlags = false
 	config.AddFlags(flags)
 	flags.VisitAll(func(f *pflag.Flag) {
-		if config.StandardName(f.Name) != f.Name {
-			return // an alias
-		}
 		fmt.Fprintf(&file, "\n# %s\n", strings.ReplaceAll(f.Usage, "--", ""))
 		if value, ok := packagedOverrides[f.Name]; ok {
 			fmt.Fprintf(&file, "%s: %s\n", f.Name, value)

@@ -13,11 +13,9 @@
   value: {{ mul (ternary $values.founders 0 (empty $region.peers)) (include "starling.sets" .root | fromYaml | len) | quote }}
 - name: STARLING_JOIN # the first address is the bootstrap node
   value: {{ include "starling.join" .root }}{{ range $region.peers }},{{ . }}:7402{{ end }}
-{{- if not (hasKey (include "starling.settings" .root | fromJson) "STARLING_WIPE_AND_REJOIN") }}
 # Lets a node that left the cluster rejoin as a new node if it gets its old volume back.
-- name: STARLING_RENEW # alias of STARLING_WIPE_AND_REJOIN that older images also accept
+- name: STARLING_WIPE_AND_REJOIN
   value: "on"
-{{- end }}
 {{- if $values.waitForOperator }}
 - name: WAIT_FOR_OPERATOR # a node that no restart can help stays idle and unready
   value: "on"

@@ -51,7 +51,7 @@ func metricsOf(t *testing.T, c *testcluster.Cluster) []string {
 
 const nodes = 3
 
-// TestEarlierMetricsStillExist checks that every metric that an earlier release exports after a few
+// TestEarlierMetricsStillExist checks that every metric that the previous release exports after a few
 // requests still exists, with the same labels.
 func TestEarlierMetricsStillExist(t *testing.T) {
 	c := testcluster.New(t, testcluster.Options{Nodes: nodes})
@@ -66,7 +66,7 @@ func TestEarlierMetricsStillExist(t *testing.T) {
 		}
 		return
 	}
-	eachGolden(t, "metrics.txt", func(t *testing.T, golden string) {
+	checkGolden(t, "metrics.txt", func(t *testing.T, golden string) {
 		for line := range strings.Lines(golden) {
 			if line = strings.TrimSpace(line); !slices.Contains(current, line) {
 				t.Errorf("metric and labels are gone: %s", line)

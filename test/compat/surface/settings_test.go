@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// TestEarlierSettingsStillLoad loads every setting of the earlier releases, from a file and from
+// TestEarlierSettingsStillLoad loads every setting of the previous release, from a file and from
 // the environment.
 func TestEarlierSettingsStillLoad(t *testing.T) {
 	if *writeFlag != "" {
@@ -20,10 +20,16 @@ func TestEarlierSettingsStillLoad(t *testing.T) {
 		}
 		return
 	}
-	eachGolden(t, "settings.txt", checkSettings)
+	checkGolden(t, "settings.txt", checkSettings)
 }
 
 func checkSettings(t *testing.T, golden string) {
+	for old, name := range renamedSettings {
+		if !strings.Contains(golden, "\n"+old+"=") {
+			t.Errorf("the release has no setting %s: remove it from renamedSettings", old)
+		}
+		golden = strings.Replace(golden, "\n"+old+"=", "\n"+name+"=", 1)
+	}
 	var yaml strings.Builder
 	var environ []string
 	for line := range strings.Lines(golden) {

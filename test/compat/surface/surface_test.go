@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	rewrite   = flag.Bool("rewrite", false, "regenerate testdata with the earlier releases")
-	writeFlag = flag.String("write", "", "file to write the list of this tree to; -rewrite passes it to each release")
+	rewrite   = flag.Bool("rewrite", false, "regenerate testdata with the previous release")
+	writeFlag = flag.String("write", "", "file to write the list of this tree to; -rewrite passes it to the release")
 )
 
 const root = "../../.."
@@ -53,7 +53,7 @@ func listAPIAndWireSchema(t *testing.T) []string {
 }
 
 // TestAPIAndWireSchemaAreCompatible checks that the Go API and the wire protocol still have every
-// entry that the earlier releases recorded. Additions are allowed.
+// entry that the previous release recorded. Additions are allowed.
 func TestAPIAndWireSchemaAreCompatible(t *testing.T) {
 	if *writeFlag != "" {
 		if err := os.WriteFile(*writeFlag,
@@ -63,7 +63,7 @@ func TestAPIAndWireSchemaAreCompatible(t *testing.T) {
 		return
 	}
 	current := listAPIAndWireSchema(t)
-	eachGolden(t, "surface.txt", func(t *testing.T, had string) {
+	checkGolden(t, "surface.txt", func(t *testing.T, had string) {
 		for line := range strings.Lines(had) {
 			line = strings.TrimSuffix(line, "\n")
 			if _, found := slices.BinarySearch(current, line); !found {
@@ -73,11 +73,11 @@ func TestAPIAndWireSchemaAreCompatible(t *testing.T) {
 	})
 }
 
-// eachGolden calls check with the content of each release's golden file. With -rewrite, the release
+// checkGolden calls check with the content of the previous release's golden file. With -rewrite, the release
 // first regenerates the file by running the calling test with -write.
-func eachGolden(t *testing.T, file string, check func(t *testing.T, golden string)) {
+func checkGolden(t *testing.T, file string, check func(t *testing.T, golden string)) {
 	test := t.Name()
-	release.Each(t, func(t *testing.T, r release.Release) {
+	release.Latest(t, func(t *testing.T, r release.Release) {
 		if *rewrite {
 			r.GenerateGolden(t, root, "surface", test, r.Testdata(file))
 		}
