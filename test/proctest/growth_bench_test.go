@@ -36,7 +36,7 @@ func secondsToLoad(b *testing.B, items int) float64 {
 		Env: []string{"GOMAXPROCS=" + strconv.Itoa(max(1, runtime.NumCPU()/nodes))},
 	})
 	defer c.Kill9(c.AllIndexes()...)
-	out, err := c.runCLI("bench", "--json", "--load-only", "--strict",
+	out, err := c.runCLI("bench", "-o", "json", "--load-only", "--strict",
 		"--value-bytes", "16", "--items", strconv.Itoa(items))
 	var report struct {
 		Load struct {

@@ -36,7 +36,7 @@ func BenchmarkTLS(b *testing.B) {
 	costs := map[*Cluster][]float64{}
 	for run := range 5 {
 		for _, c := range []*Cluster{plain, secured} {
-			args := []string{"bench", "--json", "--duration", "15s", "--warmup", "3s", "--items", "20000"}
+			args := []string{"bench", "-o", "json", "--duration", "15s", "--warmup", "3s", "--items", "20000"}
 			if run > 0 {
 				args = append(args, "--skip-load")
 			}

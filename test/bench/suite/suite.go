@@ -161,7 +161,7 @@ func (s *suite) runStarlingBench(
 		more = append(more, "--cert-dir", productionCluster{s.clusters[backingStore(name)]}.userCerts())
 	}
 	args := append([]string{
-		"bench", "--json", "--workload", workload, "--distribution", distribution,
+		"bench", "-o", "json", "--workload", workload, "--distribution", distribution,
 		"--strict", "--consistency", "quorum", "--durability", "sync",
 		"--addr", strings.Join(probe.ClientAddrs(s.clusters[backingStore(name)].Servers), ","),
 		"--items", strconv.Itoa(s.opts.items), "--value-bytes", strconv.Itoa(s.opts.valueBytes),

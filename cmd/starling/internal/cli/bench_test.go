@@ -19,10 +19,10 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// runBench runs a benchmark with --json and returns its report.
+// runBench runs a benchmark with -o json and returns its report.
 func (c cli) runBench(t *testing.T, args ...string) benchReport {
 	t.Helper()
-	out := c.mustRun(t, append([]string{"bench", "--json", "--warmup", "0s"}, args...)...)
+	out := c.mustRun(t, append([]string{"bench", "-o", "json", "--warmup", "0s"}, args...)...)
 	var r benchReport
 	if err := json.Unmarshal([]byte(out), &r); err != nil {
 		t.Fatalf("%v in %q", err, out)
@@ -200,7 +200,7 @@ func TestBenchInterrupted(t *testing.T) {
 			return nil
 		})
 		r := c.run(t, "bench", "--items", "20", "--skip-load", "--warmup", "0s", "--duration",
-			"10m", "--clients", "4", "--json")
+			"10m", "--clients", "4", "-o", "json")
 		var report benchReport
 		if err := json.Unmarshal([]byte(r.out), &report); err != nil || r.code != cmdenv.ExitFailed {
 			t.Fatalf("exit %d: %v: %s%s", r.code, err, r.out, r.stderr)

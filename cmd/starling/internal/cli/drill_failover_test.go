@@ -81,8 +81,6 @@ func TestDrillFailoverRefused(t *testing.T) {
 		wantFailure(cmdenv.ExitUsage, "--fault is required", "n1")
 		wantFailure(cmdenv.ExitUsage, "must be pause, isolate or kill", "n1", "--fault", "melt")
 		wantFailure(cmdenv.ExitUsage, "must be 1s to 5m", "n1", "--fault", "pause", "--duration", "6m")
-		wantFailure(cmdenv.ExitUsage, "invalid --duration 6m0s", "n1", "--how", "pause", "--for", "6m") // the aliases
-		wantFailure(cmdenv.ExitUsage, "conflicts with --fault pause", "n1", "--fault", "pause", "--how", "kill")
 		wantFailure(cmdenv.ExitNotFound, "n9", "n9", "--fault", "pause")
 		wantFailure(cmdenv.ExitPrecondition, "start it with --drills on", "n2", "--fault", "pause")
 		wantFailure(cmdenv.ExitPrecondition, "start it with --drills kill", "n1", "--fault", "kill")

@@ -173,11 +173,11 @@ var flagCases = map[string]flagCase{
 	"import": {args: "rows $DIR/rows.csv --partition-key id --state $NEW", flags: mergeProbes(writeProbes, flagProbes{
 		"--partition-key name": `"partitionKey":"YW5u"`, "--sort-key name": `"sortKey":"YW5u"`,
 		"--format json": "invalid character",
-	}, testedIn("import_export_test.go", "--state", "--workers", "--batch", "--patience",
+	}, testedIn("import_export_test.go", "--state", "--workers", "--batch", "--retry-timeout",
 		"--keep-siblings", "--no-create"),
 		testedIn("import_loss_test.go", "--allow-duplicate-keys", "--allow-partial", "--siblings"),
 		testedIn("import_csv_test.go", "--columns", "--escapes", "--delimiter", "--quote-char", "--null"),
-		testedIn("import_test.go", "--quotes", "--skip-rows"), testedIn("alias_test.go", "--retry-timeout"),
+		testedIn("import_test.go", "--quotes", "--skip-rows"),
 		positionalBucketProbes)},
 	"export": {args: "counts", flags: mergeProbes(positionalBucketProbes, readProbes,
 		testedIn("import_export_test.go", "--file", "--state", "--resume", "--force"),
@@ -187,7 +187,6 @@ var flagCases = map[string]flagCase{
 		testedIn("testdata/scenarios/listing.txt", "--siblings"))},
 	"bench": {args: "--items 1 --load-only", flags: mergeProbes(readProbes, writeProbes, flagProbes{
 		"--bucket other": otherBucketJSON, "--replicas 7": "choose another --bucket", "--seed 2": noVisibleEffect,
-		"--json -o raw": "cannot be combined",
 		"--read all --load-only=false --workload c --rate 10 --duration 1s --warmup 0s": `"r":` + levelAllJSON,
 		"--read all": noVisibleEffect, // a run with --load-only reads nothing
 	}, testedIn("bench_test.go", "--workload", "--distribution", "--items", "--value-bytes", "--clients",
@@ -349,7 +348,7 @@ var flagCases = map[string]flagCase{
 	"drill restore": {args: "missing", rejectedFlags: "raw",
 		flags: mergeProbes(positionalBucketProbes, testedIn("drill_test.go", "--rpo", "--rto"))},
 	"drill failover": {args: "n9 --fault pause", rejectedFlags: "raw",
-		flags: testedIn("drill_failover_test.go", "--fault", "--duration", "--how", "--for", "--region", "--accept-outage")},
+		flags: testedIn("drill_failover_test.go", "--fault", "--duration", "--region", "--accept-outage")},
 
 	"cert init": {args: "--dir $NEW", rejectedFlags: connectionFlagNames,
 		flags: flagProbes{"--dir $NEW-probe": "-probe", "--cluster shop": "--cluster shop"}},

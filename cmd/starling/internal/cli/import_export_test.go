@@ -295,7 +295,7 @@ func TestImportStopsWithoutAQuorumAndResumes(t *testing.T) {
 		}
 		args := []string{
 			"import", "unicode", path, "--partition-key", "block", "--sort-key", "code", "--batch",
-			"5", "--patience", "0s",
+			"5", "--retry-timeout", "0s",
 		}
 		var n atomic.Int32
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {

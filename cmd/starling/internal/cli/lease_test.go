@@ -71,8 +71,8 @@ func TestLeaseCommands(t *testing.T) {
 		if err := json.Unmarshal(list.Leases[0], &one); err != nil || one != shown {
 			t.Errorf("the list has %+v, %v", one, err)
 		}
-		if out := c.mustRun(t, "lease", "list"); !strings.Contains(out, token) || out != c.mustRun(t, "lease", "show") {
-			t.Errorf("lease list printed %s", out)
+		if out := c.mustRun(t, "lease", "show"); !strings.Contains(out, token) {
+			t.Errorf("lease show printed %s", out)
 		}
 		if out := c.mustRun(t, "get", "job", "-b", "leases"); !strings.Contains(out, `"label":"ann"`) ||
 			!strings.Contains(out, token) {

@@ -138,7 +138,7 @@ func (w *regionWorkload) round(t *testing.T) {
 	w.wantLine(t, "query lww --index by-color red -o json", 0, keys...)
 	w.wantLine(t, "query linear --index by-color red -o json", 0, keys...)
 	w.wantLine(t, "element list set --strict", 0, keys...)
-	w.wantLine(t, "lease list", 0, keys...)
+	w.wantLine(t, "lease show", 0, keys...)
 	for _, line := range []string{"counter get total --strict", "get a -b linear", "get b -b linear"} {
 		if got := w.mustRun(t, strings.Fields(line)...); strings.TrimSpace(got) != fmt.Sprint(len(keys)) {
 			t.Errorf("%s: got %q, want %d", line, got, len(keys))

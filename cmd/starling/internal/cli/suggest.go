@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,12 +13,14 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 )
 
-// flagSynonyms maps flag names used by other databases to their Starling equivalents.
+// flagSynonyms maps flag names that users may guess, such as those of other databases, to the flags to suggest.
 var flagSynonyms = map[string]string{
 	"data": "dir", "data-dir": "dir", "data-directory": "dir", "datadir": "dir", "path": "dir",
 	"listen": "client-addr", "port": "client-addr", "bind": "client-addr", "seed": "join",
 	"seeds": "join", "peers": "join",
-	"host": "addr", "endpoint": "addr", "endpoints": "addr", "format": "output",
+	"host": "addr", "endpoint": "addr", "endpoints": "addr", "format": "output", "json": "output",
+	"base-interval": "full-backup-interval", "renew": "wipe-and-rejoin",
+	"how": "fault", "for": "duration", "patience": "retry-timeout",
 }
 
 // commandSynonyms maps a Starling command to its names in other databases and shells.
@@ -127,6 +130,11 @@ func unknownCommandError(cmd *cobra.Command, name string) error {
 		names = append(names, sub.Name())
 	}
 	hint := didYouMean(name, "", names)
+	for _, sub := range cmd.Commands() {
+		if slices.Contains(sub.SuggestFor, name) {
+			hint = ": did you mean " + sub.Name() + "?"
+		}
+	}
 	if top, _, err := cmd.Root().Find([]string{name}); err == nil && top.Name() == name && hint == "" {
 		hint = ": did you mean " + top.CommandPath() + "?"
 	}

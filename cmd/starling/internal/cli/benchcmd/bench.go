@@ -45,7 +45,6 @@ type benchFlags struct {
 	skipLoad          bool
 	seed              uint64
 	maxErrorFraction  float64
-	json              bool
 }
 
 // New returns the bench command.
@@ -75,12 +74,6 @@ Ctrl-C prints the results so far. The exit code is 1 after Ctrl-C or if --max-er
   starling bench --workload c --skip-load --rate 2000 --clients 256`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if f.json {
-				if env.Output != "" && env.Output != cmdenv.JSON {
-					return cmdenv.Usagef("--json cannot be combined with -o %s", env.Output)
-				}
-				env.Output = cmdenv.JSON
-			}
 			b, err := newBenchRun(env, &f)
 			if err != nil {
 				return err
@@ -112,7 +105,6 @@ Ctrl-C prints the results so far. The exit code is 1 after Ctrl-C or if --max-er
 	flags.Uint64Var(&f.seed, "seed", 1, "random seed")
 	flags.Float64Var(&f.maxErrorFraction, "max-errors", 0.01,
 		"exit with code 1 if more than this fraction of operations fail (0 to 1)")
-	flags.BoolVar(&f.json, "json", false, "same as -o json")
 	f.consistency.AddReadFlags(cmd)
 	f.consistency.AddWriteFlags(cmd)
 	return cmd

@@ -30,7 +30,7 @@ Each holder receives a fencing token that is higher than those of all earlier ho
 that passes the token (starling set --fence) is rejected if a later holder has written the item. If
 the item is deleted or expires, this protection lasts only until its tombstone is purged.`,
 		Example: `  starling lease run nightly -- ./backup.sh
-  starling lease list`,
+  starling lease show`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			return cmdenv.Usagef(
@@ -200,14 +200,14 @@ The exit code is 7 if you no longer hold the lease.`,
 func leaseShowCommand(env *cmdenv.Env) *cobra.Command {
 	var f leaseFlags
 	cmd := &cobra.Command{
-		Use:     "show [NAME]",
-		Aliases: []string{"list"},
-		Short:   "Show the holder of a lease, or list all held leases (alias: list)",
+		Use:        "show [NAME]",
+		SuggestFor: []string{"list"},
+		Short:      "Show the holder of a lease, or list all held leases",
 		Long: `Show the holder of a lease, or list all held leases. EXPIRES is the time at which the lease becomes
-available to other clients, unless the holder renews it first. starling lease list is an alias.
+available to other clients, unless the holder renews it first.
 
 The exit code is 5 if NAME is given and that lease is not held.`,
-		Example: `  starling lease list
+		Example: `  starling lease show
   starling lease show nightly -o json`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
