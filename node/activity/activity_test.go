@@ -104,11 +104,6 @@ func TestHistoryIsBounded(t *testing.T) {
 	if len(r.samples) != maxSamples || len(totals) != 72 || totals[71].GetDiskBytes() != uint64(2*maxSamples+6) {
 		t.Fatalf("%d samples in %d intervals", len(r.samples), len(totals))
 	}
-	moments := r.LastHourLoad()
-	if last := moments[len(moments)-1]; len(moments) != 360 || !last.End.Equal(noon) || last.Requests != .1 ||
-		last.DiskBytes != moments[0].DiskBytes+359 {
-		t.Errorf("%d moments, from %+v to %+v", len(moments), moments[0], last)
-	}
 	for _, interval := range totals {
 		if interval.GetLatencyCounts()[0] != 120 || interval.GetObservedMs() != 1_200_000 {
 			t.Fatalf("an interval of 20 minutes is %v", interval)

@@ -52,10 +52,10 @@ func newFakeCluster(t testing.TB, nodes, partitions int) *manynodes.Cluster {
 	return c
 }
 
-func TestUnhealthyFilterAcceptsFormerName(t *testing.T) {
-	page := serveRequest(unhealthyConsole(t, 5, 16), "GET", "/nodes?state=trouble").Body.String()
-	if !strings.Contains(page, `<option value="unhealthy" selected>`) {
-		t.Error("state=trouble does not select the filter for unhealthy nodes")
+func TestUnknownStateFilterIsRefused(t *testing.T) {
+	reply := serveRequest(unhealthyConsole(t, 5, 16), "GET", "/nodes?state=trouble")
+	if reply.Code != http.StatusBadRequest || !strings.Contains(reply.Body.String(), "must be unhealthy") {
+		t.Errorf("got status %d: %s", reply.Code, reply.Body)
 	}
 }
 
