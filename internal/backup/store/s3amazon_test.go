@@ -93,6 +93,7 @@ func TestInvalidS3Parameters(t *testing.T) {
 		"sse=AES256&sse-kms-key-id=k", "sse=aws:kms&sse-kms-key-id=a%0Ab", "storage-class=GLACIER",
 		"storage-class=DEEP_ARCHIVE", "storage-class=glacier", "storage-class=EXPRESS_ONEZONE",
 		"addressing=dns", "addressing=", "addressing=path&addressing=virtual",
+		"region=a&region=b", "region=a;endpoint=http://b", "endpoint=%zz",
 	} {
 		if _, err := parseS3Params(query); err == nil {
 			t.Errorf("%s was accepted", query)
@@ -176,7 +177,6 @@ func TestExplicitEndpointIsLiteral(t *testing.T) {
 		{"oregon", "s3.eu-west-1.amazonaws.com&region=us-west-2", "s3.dualstack.us-west-2.amazonaws.com"},
 		{"oregon", "s3-accelerate.amazonaws.com", "s3.dualstack.us-west-2.amazonaws.com"},
 		{"my.vault", "s3-eu-west-1.amazonaws.com", "s3.eu-west-1.amazonaws.com"},
-		{"vault", "s3.eu-west-1.amazonaws.com&region=eu-west-1&region=eu-west-1&;", "s3.eu-west-1.amazonaws.com"},
 	} {
 		if err := send(c[0], c[1]); err != nil || host.Load() != c[0]+"."+c[2] {
 			t.Errorf("%q: the request went to %q: %v", c, host.Load(), err)

@@ -38,11 +38,8 @@ var errS3Express = errors.New("S3 Express One Zone is not supported; use a gener
 // parseS3Params parses the query of an s3:// URL. Its errors quote no values, which could be
 // misplaced secrets.
 func parseS3Params(rawQuery string) (p s3Params, err error) {
-	// Releases up to 0.5 skip malformed and repeated parameters, and their URLs must keep working.
-	isStrict := strings.Contains(rawQuery, "sse=") || strings.Contains(rawQuery, "sse-kms-key-id=") ||
-		strings.Contains(rawQuery, "storage-class=") || strings.Contains(rawQuery, "addressing=")
 	query, err := url.ParseQuery(rawQuery)
-	if err != nil && isStrict {
+	if err != nil {
 		return p, errors.New("the URL parameters must have the form NAME=VALUE&NAME=VALUE")
 	}
 	fields := map[string]*string{
@@ -54,7 +51,7 @@ func parseS3Params(rawQuery string) (p s3Params, err error) {
 		case fields[name] == nil:
 			return p, fmt.Errorf(
 				"unknown URL parameter %q: must be endpoint, region, addressing, sse, sse-kms-key-id or storage-class", name)
-		case len(values) > 1 && isStrict, values[0] == "" && name != "region":
+		case len(values) > 1, values[0] == "" && name != "region":
 			return p, fmt.Errorf("the %s must be given once, with a value", name)
 		}
 		*fields[name] = values[0]
