@@ -14,8 +14,7 @@ type persistedValues struct {
 	Level     Level
 }
 
-// Contexts, request IDs and levels round-trip through JSON, and the encodings of earlier releases
-// still decode.
+// Contexts, request IDs and levels round-trip through JSON.
 func TestPersistedValuesJSON(t *testing.T) {
 	id := RequestID{1, 2, 3, 4, 5, 6, 0x70, 8, 0x80}
 	want := persistedValues{ContextFromBytes([]byte("\x01seen\xff")), id, LocalQuorum}
@@ -31,10 +30,7 @@ func TestPersistedValuesJSON(t *testing.T) {
 		now: want,
 		`{"Context":"","RequestID":"","Level":"default"}`: {},
 		`{"Level":"5"}`: {Level: Replicas(5)},
-		// The encoding that earlier releases wrote.
-		`{"Context":{},"RequestID":[1,2,3,4,5,6,112,8,128,0,0,0,0,0,0,0],"Level":-4}`: {
-			RequestID: id, Level: LocalQuorum,
-		},
+		`{"Context":null,"RequestID":null,"Level":null}`: {},
 	} {
 		var got persistedValues
 		if err := json.Unmarshal([]byte(from), &got); err != nil || !reflect.DeepEqual(got, want) {
@@ -42,7 +38,8 @@ func TestPersistedValuesJSON(t *testing.T) {
 		}
 	}
 	for _, from := range []string{`{"Context":"*"}`, `{"Context":5}`, `{"RequestID":"x"}`, `{"RequestID":"0102"}`,
-		`{"Level":"most"}`, `{"Level":{}}`} {
+		`{"Level":"most"}`, `{"Level":{}}`,
+		`{"Context":{}}`, `{"RequestID":[1,2,3,4,5,6,112,8,128,0,0,0,0,0,0,0]}`, `{"Level":-4}`} {
 		if err := json.Unmarshal([]byte(from), &persistedValues{}); err == nil {
 			t.Errorf("invalid input %s was accepted", from)
 		}
