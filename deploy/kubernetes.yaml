@@ -7,9 +7,6 @@
 # First build an image with ./scripts/image, push it to a registry that your cluster can reach, and
 # set it below, in both places. To add nodes, see docs/operate/kubernetes.md. Volumes are retained when the
 # StatefulSet is deleted or scaled down.
-#
-# The Services, the PodDisruptionBudget and the NetworkPolicy select pods by name alone, so that this file
-# can also upgrade pods that lack the role label. See Selectors in docs/operate/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -18,7 +15,7 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # nodes must discover each other before they can become ready
-  selector: {app.kubernetes.io/name: starling}
+  selector: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
   ports:
     - {name: gossip, port: 7402}
 ---
@@ -28,7 +25,7 @@ metadata:
   name: starling # for clients: STARLING_ADDR=starling:7400
   labels: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
 spec:
-  selector: {app.kubernetes.io/name: starling}
+  selector: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
   ports:
     - {name: client, port: 7400}
     - {name: http, port: 7403}
@@ -40,7 +37,7 @@ metadata:
 spec:
   maxUnavailable: 1 # evict one node at a time
   selector:
-    matchLabels: {app.kubernetes.io/name: starling}
+    matchLabels: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -48,7 +45,7 @@ metadata:
   name: starling
 spec:
   podSelector:
-    matchLabels: {app.kubernetes.io/name: starling}
+    matchLabels: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
   policyTypes: [Ingress]
   ingress:
     - ports: # clients and monitoring
@@ -56,7 +53,7 @@ spec:
         - {port: 7403}
     - from: # other nodes
         - podSelector:
-            matchLabels: {app.kubernetes.io/name: starling}
+            matchLabels: {app.kubernetes.io/name: starling, starling-db.github.io/role: node}
       ports:
         - {port: 7401}
         - {port: 7402}

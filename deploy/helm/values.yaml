@@ -157,10 +157,9 @@ prometheusRule:
   # Labels that the ruleSelector of your Prometheus requires.
   labels: {}
 
-# Select the nodes by a label that other applications with the release's name lack. helm install and
-# helm upgrade do this by themselves once it is safe; helm template and Argo CD need this value. Before
-# you set it for an installed release, see Selectors in docs/operate/kubernetes.md.
-strictSelectors: false
+# Accepted with either value, because the chart always selects the nodes by name and role. See Selectors in
+# docs/operate/kubernetes.md.
+strictSelectors: true
 
 # Create a NetworkPolicy that allows only this release's nodes and region.networks to reach the peer and
 # gossip ports.

@@ -149,7 +149,7 @@ func TestInvalidIdentityValues(t *testing.T) {
 
 // TestReusedValuesChangeNothing renders the last release's values with its own chart, and with this chart
 // as helm upgrade --reuse-values does, which ignores the new values.yaml. All objects must be the same,
-// except for a renamed variable.
+// except for a renamed variable and for selectors, which the old chart narrows only with access to the cluster.
 func TestReusedValuesChangeNothing(t *testing.T) {
 	last := release.All[len(release.All)-1]
 	last.RequireCommit(t, repoRoot)
@@ -166,7 +166,8 @@ func TestReusedValuesChangeNothing(t *testing.T) {
 		`{insecure: private, settings: {insecure: "off"}}`,
 		`{tls: {enabled: true}, api: {enabled: true}, selfHealing: {enabled: true}, backup: {archive: "s3://b", secret: s}}`,
 	} {
-		got, want := comparableObjects(t, newChart, values), comparableObjects(t, oldChart, values)
+		got := comparableObjects(t, newChart, values)
+		want := comparableObjects(t, oldChart, "{strictSelectors: true, "+values[1:])
 		if names := slices.Sorted(maps.Keys(got)); !slices.Equal(names, slices.Sorted(maps.Keys(want))) {
 			t.Errorf("%s: the chart has the objects %q", values, names)
 		}

@@ -38,46 +38,39 @@ func clusterWith(objects ...runtime.Object) liveCluster {
 	return liveCluster{fake.NewSimpleDynamicClient(scheme.Scheme, objects...)}
 }
 
-// installedRelease returns a cluster with a StatefulSet of the image "old" and its pods, which have the
-// given labels, and with a pod of another application.
-func installedRelease(name string, template map[string]string, pods ...map[string]string) liveCluster {
-	set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}}
-	set.Spec.Template.Labels = template
-	set.Spec.Template.Spec.Containers = []corev1.Container{{Name: "starling", Image: "old"}}
-	objects := []runtime.Object{set, &corev1.Pod{
+// installedRelease returns a cluster with nodes that have the given labels, and with a pod of another application.
+func installedRelease(pods ...map[string]string) liveCluster {
+	objects := []runtime.Object{&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", Labels: nameOnly},
 	}}
 	for i, podLabels := range pods {
 		objects = append(objects, &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprint(name, "-", i), Labels: podLabels},
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprint("starling-", i), Labels: podLabels},
 			Spec:       corev1.PodSpec{Subdomain: "starling-nodes"},
 		})
 	}
 	return clusterWith(objects...)
 }
 
-// TestSelectorsNeverLoseNodes follows a release through the upgrade from a chart without the role label.
-// The selectors must exclude other applications as soon as, and only when, all nodes have the label.
+// TestSelectorsNeverLoseNodes checks that an upgrade fails if the Services would not select a running node.
 func TestSelectorsNeverLoseNodes(t *testing.T) {
-	before := installedRelease("starling", nameOnly, nameOnly, nameOnly)
-	rolling := installedRelease("starling", nameAndRole, nameOnly, nameAndRole)
+	_, err := renderFilesIn(t, installedRelease(nameAndRole, nameOnly), "")
+	if err == nil || !strings.Contains(err.Error(), "would lose the pod starling-1") {
+		t.Errorf("got error %v", err)
+	}
+}
+
+func TestSelectorsExcludeOtherApplications(t *testing.T) {
 	for _, test := range []struct {
-		name             string
-		cluster          engine.ClientProvider
-		values           string
-		labels, selector map[string]string
+		name    string
+		cluster engine.ClientProvider
+		values  string
 	}{
-		{"install", clusterWith(), "", nameAndRole, nameAndRole},
-		{"same image restarts nothing", before, "image: old", nameOnly, nameOnly},
-		{"same image, strict", before, "{image: old, strictSelectors: true}", nameAndRole, nameOnly},
-		{"new image", before, "image: new", nameAndRole, nameOnly},
-		{"during the rollout", rolling, "image: old", nameAndRole, nameOnly},
-		{"during the rollout, strict", rolling, "strictSelectors: true", nameAndRole, nameOnly},
-		{"after the rollout", installedRelease("starling", nameAndRole, nameAndRole), "image: old", nameAndRole, nameAndRole},
-		{"just rolled back", installedRelease("starling", nameOnly, nameAndRole), "image: old", nameOnly, nameOnly},
-		{"one zone lags", installedRelease("starling-b", nameAndRole, nameOnly), "zones: [a, b]", nameAndRole, nameOnly},
-		{"helm template", nil, "", nameAndRole, nameOnly},
-		{"helm template, strict", nil, "strictSelectors: true", nameAndRole, nameAndRole},
+		{"install", clusterWith(), ""},
+		{"upgrade", installedRelease(nameAndRole, nameAndRole), "strictSelectors: false"},
+		{"zones", clusterWith(), "zones: [a, b]"},
+		{"helm template", nil, "strictSelectors: false"},
+		{"helm template, strict", nil, "strictSelectors: true"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			objects := renderObjectsIn(t, test.cluster, test.values)
@@ -89,22 +82,22 @@ func TestSelectorsNeverLoseNodes(t *testing.T) {
 				"policy's targets": policy.PodSelector.MatchLabels,
 				"policy's peers":   policy.Ingress[1].From[0].PodSelector.MatchLabels,
 			} {
-				if !maps.Equal(got, test.selector) {
-					t.Errorf("%s: the selector is %v, want %v", name, got, test.selector)
+				if !maps.Equal(got, nameAndRole) {
+					t.Errorf("%s: the selector is %v, want %v", name, got, nameAndRole)
 				}
 			}
 			for _, object := range objects {
 				if set, ok := object.(*appsv1.StatefulSet); ok {
-					checkNodeLabels(t, set, test.labels)
+					checkNodeLabels(t, set)
 				}
 			}
 		})
 	}
 }
 
-// checkNodeLabels checks that a StatefulSet's pods have the wanted labels and are spread by them, and
+// checkNodeLabels checks that a StatefulSet's pods have the name and role labels and are spread by them, and
 // that its immutable selector is that of earlier charts.
-func checkNodeLabels(t *testing.T, set *appsv1.StatefulSet, want map[string]string) {
+func checkNodeLabels(t *testing.T, set *appsv1.StatefulSet) {
 	t.Helper()
 	var zone map[string]string
 	if set.Name != "starling" {
@@ -114,15 +107,15 @@ func checkNodeLabels(t *testing.T, set *appsv1.StatefulSet, want map[string]stri
 		t.Errorf("%s: the immutable selector has changed to %v", set.Name, got)
 	}
 	pod := set.Spec.Template
-	if !maps.Equal(pod.Labels, labels.Merge(want, zone)) {
-		t.Errorf("%s: the pods have the labels %v, want %v", set.Name, pod.Labels, want)
+	if !maps.Equal(pod.Labels, labels.Merge(nameAndRole, zone)) {
+		t.Errorf("%s: the pods have the labels %v, want %v", set.Name, pod.Labels, nameAndRole)
 	}
 	for _, got := range []*metav1.LabelSelector{
 		pod.Spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution[0].LabelSelector,
 		pod.Spec.TopologySpreadConstraints[0].LabelSelector,
 	} {
-		if !maps.Equal(got.MatchLabels, want) {
-			t.Errorf("%s: the pods are spread by %v, want %v", set.Name, got.MatchLabels, want)
+		if !maps.Equal(got.MatchLabels, nameAndRole) {
+			t.Errorf("%s: the pods are spread by %v, want %v", set.Name, got.MatchLabels, nameAndRole)
 		}
 	}
 }

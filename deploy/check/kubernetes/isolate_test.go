@@ -29,11 +29,14 @@ const previousImage = "registry.example/starling:previous"
 
 var previousRelease = release.All[len(release.All)-1]
 
+var buildPrevious = sync.OnceValue(func() error {
+	return errors.Join(previousRelease.ExportSources(repoRoot, buildPath("previous")),
+		proctest.Build(buildPath("previous"), "cmd/starling", buildPath("images/previous")))
+})
+
 var buildContainerImages = sync.OnceValue(func() error {
 	dir := buildPath("images")
-	if err := errors.Join(buildTools(), buildCLI(),
-		previousRelease.ExportSources(repoRoot, buildPath("previous")),
-		proctest.Build(buildPath("previous"), "cmd/starling", dir+"/previous"),
+	if err := errors.Join(buildTools(), buildCLI(), buildPrevious(),
 		exec.Command("cp", toolPath("pause"), dir).Run()); err != nil {
 		return err
 	}

@@ -39,11 +39,11 @@ const documentedImage = "registry.example/starling:0.8.0"
 
 var buildCLI = sync.OnceValue(func() error { return proctest.Build(repoRoot, "cmd/starling", buildPath("starling")) })
 
-// buildImages builds the binaries of this tree and of release 0.2. It leaves that
-// release's sources in the directory "old".
+// buildImages builds the binaries of this tree, of the last release and of release 0.2. It leaves the
+// sources of 0.2 in the directory "old".
 var buildImages = sync.OnceValue(func() error {
 	return errors.Join(
-		buildCLI(),
+		buildCLI(), buildPrevious(),
 		release.Second.ExportSources(repoRoot, buildPath("old")),
 		proctest.Build(buildPath("old"), "cmd/starling", buildPath("starling-old")))
 })
@@ -56,7 +56,7 @@ func imageBinaries(t *testing.T) map[string]string {
 	}
 	return map[string]string{
 		newImage: buildPath("starling"), oldImage: buildPath("starling-old"),
-		documentedImage: buildPath("starling"),
+		documentedImage: buildPath("starling"), previousImage: buildPath("images/previous"),
 	}
 }
 

@@ -3,7 +3,6 @@
 package kubernetes_test
 
 import (
-	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -27,19 +26,13 @@ func checkMinReady(t *testing.T, got, want int) {
 }
 
 // TestUpgradeWithZones installs the previous release in three zones, then upgrades the chart and
-// the image in turn. At most one node may be down at a time.
+// the image together. At most one node may be down at a time.
 func TestUpgradeWithZones(t *testing.T) {
 	ns := newNamespace(t)
-	ns.mustRun(helmInstallOld + threeZonesFlag + " --set settings.insecure=off") // the old image rejects "private"
-	finish, before, minReady := ns.startLoad(), ns.nodes(), ns.watchAvailability()
-	ns.mustFail(helmUpgrade+" --set controller.image="+newImage, "set insecure=private")
-	// Server-side apply cannot remove the rollingUpdate field, which the API server has defaulted.
-	ns.mustFail(helmUpgrade+insecureFlag+" --set controller.image="+newImage, "only allowed for updateStrategy 'RollingUpdate'")
-	ns.mustRun(helmUpgrade + insecureFlag + " --server-side=false --set controller.image=" + newImage)
-	if !maps.Equal(ns.nodes(), before) {
-		t.Error("a new chart with the same values restarted nodes")
-	}
-	ns.mustRun(helmUpgrade + " --set controller.image=,settings.insecure=private,image=" + newImage)
+	ns.mustRun("helm install starling " + buildPath("previous/deploy/helm") + " --wait --set image=" + previousImage + threeZonesFlag)
+	finish, minReady := ns.startLoad(), ns.watchAvailability()
+	ns.mustFail(helmUpgrade+" --set image="+newImage, "set insecure=private")
+	ns.mustRun(helmUpgrade + insecureFlag + " --set image=" + newImage)
 	ns.requireNodes(3, newImage)
 	checkMinReady(t, minReady(), 2)
 	finish()
@@ -152,7 +145,7 @@ func TestManifestWithoutHelm(t *testing.T) {
 }
 
 // TestPreviousChartIsUnsafe shows that this test environment detects the faults that the other
-// tests rule out. The chart of the previous release has all of them.
+// tests rule out. The chart of release 0.2 has all of them.
 func TestPreviousChartIsUnsafe(t *testing.T) {
 	const upgradeOld = "helm upgrade starling old/helm --reuse-values"
 	t.Run("all zones restart at once", func(t *testing.T) {

@@ -86,3 +86,12 @@ numbers as floats, which the server would reject in their default formats.
 {{- end }}
 {{- toJson $variables }}
 {{- end }}
+
+{{/*
+The labels of the nodes' pods and of the Services, and the selector for both. Other applications may have the
+release's name in app.kubernetes.io/name. A StatefulSet's own selector is immutable and needs no role, because a
+StatefulSet manages only the pods that are named after it.
+*/}}
+{{- define "starling.nodeLabels" -}}
+{app.kubernetes.io/name: {{ quote .Release.Name }}, starling-db.github.io/role: node}
+{{- end }}

@@ -108,6 +108,10 @@
 {{- /* Count the ready nodes by TLS mode. During a rollout, pods differ from their StatefulSet's template. */}}
 {{- $ready := dict "off" 0 "accept" 0 "require" 0 }}
 {{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items }}
+{{- $isNode := eq (dig "spec" "subdomain" "" $pod) (print $.Release.Name "-nodes") }}
+{{- if and $isNode (not (dig "metadata" "labels" "starling-db.github.io/role" "" $pod)) }}
+{{- fail (printf "the Services would lose the pod %s, which lacks the label starling-db.github.io/role: first upgrade to the chart and image of release 0.8, or stop all nodes" $pod.metadata.name) }}
+{{- end }}
 {{- if eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $pod) $.Release.Name }}
 {{- $podEnv := dict }}
 {{- range $pod.spec.containers }}

@@ -9,7 +9,7 @@ metadata:
   {{- end }}
 spec:
   selector:
-    matchLabels: {{ include "starling.serviceLabels" . }}
+    matchLabels: {{ include "starling.nodeLabels" . }}
   endpoints:
     - port: http # only the Service for clients has this port
       relabelings: # the alert rules select jobs by this prefix, and treat each job as one cluster

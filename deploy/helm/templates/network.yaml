@@ -1,13 +1,13 @@
-{{- $selector := (include "starling.nodeLabels" . | fromJson).selector | toJson -}}
+{{- $labels := include "starling.nodeLabels" . -}}
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}-nodes # gives each node a DNS name for discovery
-  labels: {{ include "starling.serviceLabels" . }}
+  labels: {{ $labels }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # nodes must discover each other before they can become ready
-  selector: {{ $selector }}
+  selector: {{ $labels }}
   ports:
     - {name: gossip, port: 7402}
 ---
@@ -15,12 +15,12 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }} # for clients
-  labels: {{ include "starling.serviceLabels" . }}
+  labels: {{ $labels }}
   {{- with .Values.serviceAnnotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  selector: {{ $selector }}
+  selector: {{ $labels }}
   ports:
     - {name: client, port: 7400}
     - {name: http, port: 7403}
@@ -35,7 +35,7 @@ metadata:
 spec:
   maxUnavailable: 1 # evict one node at a time across all zones
   selector:
-    matchLabels: {{ $selector }}
+    matchLabels: {{ $labels }}
 {{- if .Values.networkPolicy }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -44,7 +44,7 @@ metadata:
   name: {{ .Release.Name }}
 spec:
   podSelector:
-    matchLabels: {{ $selector }}
+    matchLabels: {{ $labels }}
   policyTypes: [Ingress]
   ingress:
     - ports: # clients and monitoring
@@ -55,7 +55,7 @@ spec:
         {{- end }}
     - from: # other nodes
         - podSelector:
-            matchLabels: {{ $selector }}
+            matchLabels: {{ $labels }}
         {{- range (default dict .Values.region).networks }}
         - ipBlock: {cidr: {{ quote . }}}
         {{- end }}

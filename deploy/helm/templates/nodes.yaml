@@ -4,7 +4,7 @@
 {{- $issuer := (default dict .Values.identity).kubernetes }}
 {{- $dataKeys := include "starling.dataKeys" . | fromJson }}
 {{- $settings := include "starling.settings" . | fromJson }}
-{{- $labels := (include "starling.nodeLabels" . | fromJson).labels }}
+{{- $labels := include "starling.nodeLabels" . | fromYaml }}
 {{- $extraNames := list }}
 {{- range .Values.extraEnv }}
 {{- $extraNames = append $extraNames .name }}
