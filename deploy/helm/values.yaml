@@ -127,8 +127,8 @@ extraVolumeMounts: []
 podAnnotations: {}
 serviceAnnotations: {}
 
-# ServiceAccount of the nodes, which need no Kubernetes permissions. Empty selects the namespace's
-# default account or, with create, the release name.
+# ServiceAccount of the nodes, such as one that is bound to an IAM role. They need no Kubernetes permissions.
+# Empty selects the namespace's default account or, with create, the release name.
 serviceAccount:
   name: ""
   create: false
@@ -193,8 +193,6 @@ backup:
   secret: ""
   # Source of S3 credentials: static (the Secret), web-identity, container or instance.
   credentialsSource: static
-  # Alternative to serviceAccount.name, for example an account that is bound to an IAM role.
-  serviceAccount: ""
   # Also trust the CA certificate that the Secret contains under the name ca.crt.
   privateCA: false
 

@@ -46,8 +46,8 @@ func cronPods(t *testing.T, objects map[string]any) map[string]*corev1.PodTempla
 func TestBackupValues(t *testing.T) {
 	objects := renderObjects(t,
 		`{tls: {secret: certs}, backup: {archive: "s3://backup/prod", secret: nodes, maintenanceSecret: deleter,
-		credentialsSource: web-identity, serviceAccount: writer, maintenanceServiceAccount: janitor, privateCA: true,
-		keep: 35d, lock: 14d, drillBucket: carts, verifySchedule: ""}}`)
+		credentialsSource: web-identity, maintenanceServiceAccount: janitor, privateCA: true,
+		keep: 35d, lock: 14d, drillBucket: carts, verifySchedule: ""}, serviceAccount: {name: writer}}`)
 	set := objects["StatefulSet starling"].(*appsv1.StatefulSet)
 	c := checkedServerConfig(t, set)
 	if c.Archive != "s3://backup/prod" || c.ArchiveKey != "/backup/key" || c.ArchiveCredentials != "" || c.ArchiveCA != "/backup/ca.crt" ||

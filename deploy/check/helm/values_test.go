@@ -181,6 +181,7 @@ func TestInvalidValues(t *testing.T) {
 		"{tls: {enabled: true}, controller: {enabled: false}}":                    "tls.enabled requires the controller",
 		"serviceAccount: {annotations: {a: b}}":                                   "requires serviceAccount.create",
 		"{settings: {pprof: on}, extraEnv: [{name: STARLING_PPROF, value: 'x'}]}": "set by both",
+		"backup: {serviceAccount: writer}":                                        "move its value to serviceAccount.name",
 		"prometheusRule: {enable: true}":                                          "enable",
 		"strictSelectors: always":                                                 "strictSelectors",
 		"api: {hosts: [a]}":                                                       "api.hosts requires api.enabled",

@@ -58,7 +58,7 @@
 {{/* The nodes' ServiceAccount, or nothing for the namespace's default one. */}}
 {{- define "starling.serviceAccount" -}}
 {{- $account := default dict .Values.serviceAccount }}
-{{- coalesce $account.name (default dict .Values.backup).serviceAccount (ternary .Release.Name "" (not (empty $account.create))) "" | default "" }}
+{{- coalesce $account.name (ternary .Release.Name "" (not (empty $account.create))) "" | default "" }}
 {{- end }}
 
 {{/*

@@ -26,8 +26,9 @@
 {{- if and $account.annotations (not $account.create) }}
 {{- fail "serviceAccount.annotations requires serviceAccount.create" }}
 {{- end }}
-{{- if and (default dict .Values.backup).serviceAccount (or $account.name $account.create) }}
-{{- fail "backup.serviceAccount cannot be combined with serviceAccount: set only one of them" }}
+{{- /* The schema allows this key, because helm upgrade --reuse-values passes its empty default from release 0.8. */}}
+{{- if (default dict .Values.backup).serviceAccount }}
+{{- fail "backup.serviceAccount is not supported: move its value to serviceAccount.name" }}
 {{- end }}
 {{- /* The chart or Kubernetes selects pods by these labels, or reads a node's zone from them. */}}
 {{- $reserved := list "app.kubernetes.io/name" "apps.kubernetes.io/pod-index" "controller-revision-hash" "controller-uid" "job-name" "pod-template-hash" }}
