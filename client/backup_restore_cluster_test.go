@@ -37,7 +37,7 @@ func TestRestoreCluster(t *testing.T) {
 		ctx := t.Context()
 		const drill = "drill-restore-20260504T120306Z"
 		_, old := startArchivingCluster(t, configure, 3,
-			client.Bucket{Name: "carts", W: 3}, client.Bucket{Name: "drill-bits", Conflict: client.ConflictLinear},
+			client.Bucket{Name: "carts", W: 3}, client.Bucket{Name: "drill-bits", Conflict: client.ConflictLinearizable},
 			client.Bucket{Name: "dropped"}, client.Bucket{Name: drill})
 		_, err := old.AlterBucket(ctx, "default", client.BucketChange{W: client.All, TTL: time.Hour})
 		noError(t, errors.Join(err, old.DropBucket(ctx, "dropped")))

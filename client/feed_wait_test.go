@@ -13,7 +13,7 @@ import (
 // createLinearizableBucket creates a linearizable bucket and returns its name.
 func createLinearizableBucket(t *testing.T, c *client.Client) string {
 	t.Helper()
-	b, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "line", Conflict: client.ConflictLinear})
+	b, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "line", Conflict: client.ConflictLinearizable})
 	if err != nil {
 		t.Fatal(err)
 	}

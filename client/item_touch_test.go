@@ -35,7 +35,7 @@ func forEachConflictPolicy(t *testing.T, f func(ttlItem)) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := startCluster(t, 3)
 		c := openClient(t, cluster)
-		for _, conflict := range []client.Conflict{client.ConflictSiblings, client.ConflictLWW, client.ConflictLinear} {
+		for _, conflict := range []client.Conflict{client.ConflictSiblings, client.ConflictLWW, client.ConflictLinearizable} {
 			name := fmt.Sprint(conflict)
 			if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: name, Conflict: conflict}); err != nil {
 				t.Fatal(err)
@@ -258,7 +258,7 @@ func TestKeepTTL(t *testing.T) {
 func TestKeepTTLCountsInAFixedWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := openClient(t, startCluster(t, 3))
-		limits, key := client.Bucket{Name: "limits", Conflict: client.ConflictLinear}, client.NewKey("k", "")
+		limits, key := client.Bucket{Name: "limits", Conflict: client.ConflictLinearizable}, client.NewKey("k", "")
 		if _, _, err := c.CreateBucket(t.Context(), limits); err != nil {
 			t.Fatal(err)
 		}

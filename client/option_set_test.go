@@ -27,7 +27,7 @@ func TestConsistencyOptionsPerCall(t *testing.T) {
 func TestBatchPutHonorsConditionsAndFences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ctx := openClient(t, startCluster(t, 1)), t.Context()
-		if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "b", Conflict: client.ConflictLinear}); err != nil {
+		if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "b", Conflict: client.ConflictLinearizable}); err != nil {
 			t.Fatal(err)
 		}
 		for name, test := range map[string]struct {

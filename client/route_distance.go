@@ -81,7 +81,7 @@ func (d *discovery) allowance(to routeTarget) time.Duration {
 	if !wan.Crosses(level, owners, isLocal) {
 		return 0
 	}
-	return wan.QuorumAllowance(level, b.conflict == ConflictLinear, owners, func(id ring.NodeID) time.Duration {
+	return wan.QuorumAllowance(level, b.conflict == ConflictLinearizable, owners, func(id ring.NodeID) time.Duration {
 		node, known := t.nodesByID[id]
 		if to.partitionKey == nil || !known || node.liveness != rankAlive {
 			return t.remoteAllowance

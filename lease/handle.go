@@ -97,7 +97,7 @@ func (s *leaseStore) holderFromConflict(err error) (i *Info, conflict bool) {
 // createBucket creates the bucket. If it already exists with incompatible settings, the next lease
 // operation reports the problem.
 func (s *leaseStore) createBucket(ctx context.Context) error {
-	_, _, err := s.client.CreateBucket(ctx, client.Bucket{Name: s.bucket, Conflict: client.ConflictLinear})
+	_, _, err := s.client.CreateBucket(ctx, client.Bucket{Name: s.bucket, Conflict: client.ConflictLinearizable})
 	if errors.Is(err, client.ErrBucketExists) {
 		return nil
 	}

@@ -176,8 +176,8 @@ func TestTokenAuthentication(t *testing.T) {
 	if err := admin.SetPassword(ctx, "ann", password); err != nil {
 		t.Fatal(err)
 	}
-	if err := admin.GrantRights(ctx, []client.Grant{{To: "ann", Right: client.Read, Bucket: "default"}, {To: "ann", Right: client.Write, Bucket: "default"},
-		{To: "ann", Right: client.View}}); err != nil {
+	if err := admin.GrantRights(ctx, []client.Grant{{To: "ann", Right: client.PermissionRead, Bucket: "default"},
+		{To: "ann", Right: client.PermissionWrite, Bucket: "default"}, {To: "ann", Right: client.PermissionView}}); err != nil {
 		t.Fatal(err)
 	}
 	var logins int
@@ -370,7 +370,7 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 	rights, err := admin.ListRights(ctx)
 	record(err)
 	record(rights)
-	if err := admin.GrantRights(ctx, []client.Grant{{To: "ann", Right: client.View}}); err != nil {
+	if err := admin.GrantRights(ctx, []client.Grant{{To: "ann", Right: client.PermissionView}}); err != nil {
 		t.Fatal(err)
 	}
 	code, metrics := g.httpGet("/metrics", token.Text())

@@ -53,7 +53,7 @@ func run(ctx context.Context, out io.Writer, addr, id string, amount int64) erro
 
 // openAccounts creates the accounts that do not exist yet, with a balance of 100.
 func openAccounts(ctx context.Context, c *client.Client) error {
-	if _, err := c.EnsureBucket(ctx, client.Bucket{Name: bucket, Conflict: client.ConflictLinear}); err != nil {
+	if _, err := c.EnsureBucket(ctx, client.Bucket{Name: bucket, Conflict: client.ConflictLinearizable}); err != nil {
 		return err
 	}
 	for _, account := range []client.ItemRef{ann, bob} {

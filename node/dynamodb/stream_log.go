@@ -111,7 +111,7 @@ func (a *api) ensureLog(ctx context.Context, t *tableInfo) error {
 		return err
 	}
 	b := client.Bucket{
-		Name: l.bucket(), Conflict: client.ConflictLinear, Schema: l.encode(),
+		Name: l.bucket(), Conflict: client.ConflictLinearizable, Schema: l.encode(),
 		N: t.bucket.N, Datacenters: client.Datacenters{},
 	}
 	for name, n := range t.bucket.ProtoWithoutSchema().GetDatacenters() {

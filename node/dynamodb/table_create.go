@@ -170,7 +170,7 @@ func (r *request) createTable(ctx context.Context, in *createTableInput) (any, e
 		return nil, err
 	}
 	s.Revision = uuid.NewString()
-	bucket := client.Bucket{Name: s.Name, Conflict: client.ConflictLinear, Schema: s.Encode()}
+	bucket := client.Bucket{Name: s.Name, Conflict: client.ConflictLinearizable, Schema: s.Encode()}
 	for _, ix := range s.Indexes {
 		bucket.Indexes = append(bucket.Indexes, client.Index{Name: ix.Name, Fields: ix.Fields()})
 	}

@@ -140,7 +140,7 @@ func TestLongTTLFreesQuota(t *testing.T) {
 func TestOverwritesCannotGrowIndexes(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		_, db := startCluster(t)
-		for _, b := range []client.Bucket{{Name: "plain"}, {Name: "linear", Conflict: client.ConflictLinear}} {
+		for _, b := range []client.Bucket{{Name: "plain"}, {Name: "linear", Conflict: client.ConflictLinearizable}} {
 			b.MaxBytes, b.Indexes = 100, []client.Index{{Name: "tags", Fields: []client.IndexField{{Pointer: "/*"}}}}
 			create(t, db, b)
 			set := func(value string) error {

@@ -203,7 +203,7 @@ func TestClientWaitsForItsQuota(t *testing.T) {
 func TestWaitChangeIsLimited(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, ctx := startSecureCluster(t), t.Context()
-		_, _, err := c.admin.CreateBucket(ctx, client.Bucket{Name: "linear", Conflict: client.ConflictLinear})
+		_, _, err := c.admin.CreateBucket(ctx, client.Bucket{Name: "linear", Conflict: client.ConflictLinearizable})
 		wantOK(t, "create", err)
 		must(c.admin.Put(ctx, "linear", key("k"), []byte("value")))
 		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 1})
@@ -247,7 +247,7 @@ func TestThrottledUserEndsItsTurn(t *testing.T) {
 func TestThrottledUserCommitsInItsTurn(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, ctx := startSecureCluster(t), t.Context()
-		create(t, c.admin, client.Bucket{Name: "linear", Conflict: client.ConflictLinear})
+		create(t, c.admin, client.Bucket{Name: "linear", Conflict: client.ConflictLinearizable})
 		first := client.ItemRef{Bucket: "linear", Key: key("a")}
 		must(c.admin.Transactions().Write(ctx, []client.Action{first.Put(nil)})) // turns need the bucket of records
 		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 1})
@@ -309,7 +309,7 @@ func TestSilentPeerLosesItsShare(t *testing.T) {
 func TestFailedDeleteIsLimited(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, ctx := startSecureCluster(t), t.Context()
-		create(t, c.admin, client.Bucket{Name: "linear", Conflict: client.ConflictLinear})
+		create(t, c.admin, client.Bucket{Name: "linear", Conflict: client.ConflictLinearizable})
 		for _, name := range []string{"a", "b", "c"} {
 			must(c.admin.Put(ctx, "linear", key(name), []byte("value")))
 		}

@@ -52,7 +52,7 @@ func Items(keys ...string) (items []client.ItemRef) {
 
 // CreateBuckets creates Bucket and the DynamoDB table.
 func (e Endpoint) CreateBuckets(ctx context.Context) error {
-	if _, _, err := e.Client.CreateBucket(ctx, client.Bucket{Name: Bucket, Conflict: client.ConflictLinear}); err != nil {
+	if _, _, err := e.Client.CreateBucket(ctx, client.Bucket{Name: Bucket, Conflict: client.ConflictLinearizable}); err != nil {
 		return err
 	}
 	return e.callDynamoDB(ctx, "CreateTable", `{"TableName":"table","BillingMode":"PAY_PER_REQUEST",`+

@@ -137,7 +137,7 @@ func TestEveryPolicy(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		f, ctx := start(t, 1), t.Context()
 		for b, policy := range map[string]client.Conflict{
-			"siblings": client.ConflictSiblings, "lww": client.ConflictLWW, "linear": client.ConflictLinear,
+			"siblings": client.ConflictSiblings, "lww": client.ConflictLWW, "linear": client.ConflictLinearizable,
 			"merge": client.ConflictMerge,
 		} {
 			f.create(b, policy)
@@ -174,7 +174,7 @@ func TestEveryPolicy(t *testing.T) {
 func TestReadOfExpiredLinearizableValueKeepsItsHistory(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		f := start(t, 1)
-		f.create("b", client.ConflictLinear)
+		f.create("b", client.ConflictLinearizable)
 		from := f.set("b", "a")
 		for _, value := range []string{"b", "c"} {
 			f.set("b", value, client.TTL(3*time.Second))
@@ -194,7 +194,7 @@ func TestDroppedRecreatedAndRestoredBucket(t *testing.T) {
 		must(0, f.db.DropBucket(ctx, "b"))
 		f.wantHistory("b", from, "state=old bucket-dropped")
 		absent := tick()
-		f.create("b", client.ConflictLinear)
+		f.create("b", client.ConflictLinearizable)
 		f.set("b", "new")
 		f.wantHistory("b", time.Unix(1, 0), "gap written=old bucket-dropped written=new")
 		for at, want := range map[time.Time]error{

@@ -214,7 +214,7 @@ func (w *archiveProxyFixture) nodeNames() []string {
 	return nil
 }
 
-var proxyBuckets = []client.Bucket{{Name: "plain"}, {Name: "single", N: 1}, {Name: "linear", Conflict: client.ConflictLinear}}
+var proxyBuckets = []client.Bucket{{Name: "plain"}, {Name: "single", N: 1}, {Name: "linear", Conflict: client.ConflictLinearizable}}
 
 func (w *archiveProxyFixture) createBuckets() {
 	for _, b := range proxyBuckets {

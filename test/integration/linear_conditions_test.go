@@ -25,7 +25,7 @@ func TestConditionalWrites(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3})
 		cl, ctx := c.Client(longCallTimeout), t.Context()
-		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "accounts", Conflict: client.ConflictLinear}); err != nil {
+		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "accounts", Conflict: client.ConflictLinearizable}); err != nil {
 			t.Fatal(err)
 		}
 		ann := client.NewKey("ann", "")
@@ -87,7 +87,7 @@ func TestConditionalWrites(t *testing.T) {
 		if _, err := cl.Put(ctx, "default", ann, nil, client.IfAbsent()); !errors.Is(err, client.ErrInvalidArgument) {
 			t.Errorf("conditional write in a non-linearizable bucket: %v", err)
 		}
-		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "quick", Conflict: client.ConflictLinear, W: client.One}); !errors.Is(err, client.ErrInvalidArgument) {
+		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "quick", Conflict: client.ConflictLinearizable, W: client.One}); !errors.Is(err, client.ErrInvalidArgument) {
 			t.Errorf("linearizable bucket with W=one: %v", err)
 		}
 	})
@@ -99,7 +99,7 @@ func TestConcurrentLinearizableUpdates(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3})
 		cl, ctx := c.Client(longCallTimeout), t.Context()
-		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "counts", Conflict: client.ConflictLinear}); err != nil {
+		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "counts", Conflict: client.ConflictLinearizable}); err != nil {
 			t.Fatal(err)
 		}
 		const callers, each = 4, 20
@@ -176,7 +176,7 @@ func TestUpdateOfAbsentItem(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3})
 		cl, ctx := c.Client(longCallTimeout), t.Context()
-		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "counts", Conflict: client.ConflictLinear}); err != nil {
+		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "counts", Conflict: client.ConflictLinearizable}); err != nil {
 			t.Fatal(err)
 		}
 		c.waitClientCoordinatedRead(cl, "counts", client.NewKey("k", ""))
@@ -216,7 +216,7 @@ func TestLinearizableBucketRejectsUnsupportedLevels(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3})
 		cl, ctx, key := c.Client(), t.Context(), client.NewKey("k", "")
-		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "line", Conflict: client.ConflictLinear}); err != nil {
+		if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "line", Conflict: client.ConflictLinearizable}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := cl.Put(ctx, "line", key, nil); err != nil {
@@ -237,7 +237,7 @@ func TestLinearizableExpiryWithOneReplica(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3})
 		cl, ctx := c.Client(longCallTimeout), t.Context()
-		bucket, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "brief", Conflict: client.ConflictLinear, N: 1})
+		bucket, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "brief", Conflict: client.ConflictLinearizable, N: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -99,7 +99,7 @@ func (c *secureCluster) grant(t *testing.T, buckets ...string) {
 	barrier := []client.Grant{{To: "unused", Right: client.PermissionView}}
 	grants := slices.Clone(barrier)
 	for _, bucket := range buckets {
-		for _, right := range []client.Right{client.PermissionRead, client.PermissionWrite, client.PermissionDelete} {
+		for _, right := range []client.Permission{client.PermissionRead, client.PermissionWrite, client.PermissionDelete} {
 			grants = append(grants, client.Grant{To: "app", Right: right, Bucket: bucket})
 		}
 	}

@@ -19,7 +19,7 @@ func TestLinearizableAddsSurviveKills(t *testing.T) {
 	long.Test(t)
 	const callers, numbers = 16, 8
 	c := New(t, Options{Nodes: 3})
-	if _, _, err := c.Client().CreateBucket(t.Context(), client.Bucket{Name: "counts", Conflict: client.ConflictLinear}); err != nil {
+	if _, _, err := c.Client().CreateBucket(t.Context(), client.Bucket{Name: "counts", Conflict: client.ConflictLinearizable}); err != nil {
 		t.Fatal(err)
 	}
 	var (

@@ -13,7 +13,7 @@ import (
 // BenchmarkTransaction compares the median latencies of a conditional put and a transaction of two
 // such puts, for one caller. A put to a recently written item skips the prepare phase of Paxos.
 func BenchmarkTransaction(b *testing.B) {
-	cl, value := startWithBuckets(b, client.ConflictLinear), make([]byte, 100)
+	cl, value := startWithBuckets(b, client.ConflictLinearizable), make([]byte, 100)
 	for _, items := range []struct {
 		name      string
 		condition client.CallOption
@@ -22,7 +22,7 @@ func BenchmarkTransaction(b *testing.B) {
 			var puts, transactions []float64
 			for i := range 1000 {
 				ref := func(name string) client.ItemRef {
-					return client.ItemRef{Bucket: client.ConflictLinear.String(), Key: client.NewKey(name+strconv.Itoa(i), "")}
+					return client.ItemRef{Bucket: client.ConflictLinearizable.String(), Key: client.NewKey(name+strconv.Itoa(i), "")}
 				}
 				measure := func(samples *[]float64, call func() (any, error)) {
 					time.Sleep(2 * time.Millisecond) // lets the previous call's background work finish

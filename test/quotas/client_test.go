@@ -148,7 +148,7 @@ func TestQueriesPassWaitingDeletes(t *testing.T) {
 func TestLeasesPassExhaustedAllowances(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, ctx, in := startSecureCluster(t), t.Context(), lease.Bucket("locks")
-		create(t, c.admin, client.Bucket{Name: "locks", Conflict: client.ConflictLinear})
+		create(t, c.admin, client.Bucket{Name: "locks", Conflict: client.ConflictLinearizable})
 		c.limitApp(client.UserQuotaChange{BytesPerSecond: 30_000})
 		app := c.Client(client.WithTLS(c.tlsFor("app")))
 		held := must(lease.Acquire(ctx, app, "held", in))
@@ -179,7 +179,7 @@ func TestLeasesPassExhaustedAllowances(t *testing.T) {
 func TestPriorityLeavesNoDebt(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, k := startSecureCluster(t), &pb.ItemKey{PartitionKey: []byte("k")}
-		create(t, c.admin, client.Bucket{Name: lease.DefaultBucket, Conflict: client.ConflictLinear})
+		create(t, c.admin, client.Bucket{Name: lease.DefaultBucket, Conflict: client.ConflictLinearizable})
 		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 10})
 		app := []pb.KVClient{c.kv("app", 0), c.kv("app", 1), c.kv("app", 2)}
 		stop := inBackground(len(app), func(i int) {

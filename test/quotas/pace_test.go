@@ -68,7 +68,7 @@ func TestCountsAreDelayed(t *testing.T) {
 func TestForwardedTouchIsCharged(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := startSecureCluster(t)
-		create(t, c.admin, client.Bucket{Name: "single", N: 1, Conflict: client.ConflictLinear})
+		create(t, c.admin, client.Bucket{Name: "single", N: 1, Conflict: client.ConflictLinearizable})
 		c.fill("single", 1, make([]byte, 10_000))
 		c.limitApp(client.UserQuotaChange{BytesPerSecond: 50_000})
 		app := []pb.KVClient{c.kv("app", 0), c.kv("app", 1), c.kv("app", 2)}
@@ -115,7 +115,7 @@ func TestLeaseSurvivesBulkWork(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, ctx := startSecureCluster(t), t.Context()
 		for _, name := range []string{lease.DefaultBucket, "locks"} {
-			create(t, c.admin, client.Bucket{Name: name, Conflict: client.ConflictLinear})
+			create(t, c.admin, client.Bucket{Name: name, Conflict: client.ConflictLinearizable})
 		}
 		c.fill("default", 50, make([]byte, 10_000))
 		c.limitApp(client.UserQuotaChange{BytesPerSecond: 10_000})
@@ -147,7 +147,7 @@ func TestLeaseSurvivesBulkWork(t *testing.T) {
 func TestLeasesShareTheQuota(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := startSecureCluster(t)
-		create(t, c.admin, client.Bucket{Name: lease.DefaultBucket, Conflict: client.ConflictLinear})
+		create(t, c.admin, client.Bucket{Name: lease.DefaultBucket, Conflict: client.ConflictLinearizable})
 		c.limitApp(client.UserQuotaChange{RequestsPerSecond: 10})
 		app := []pb.KVClient{c.kv("app", 0), c.kv("app", 1), c.kv("app", 2)}
 		// The last node sees no lease request.

@@ -165,7 +165,7 @@ func requestCosts(t *testing.T, nodes int) map[string]map[string]int {
 	key := client.Key{Partition: []byte("k")}
 	costs := map[string]map[string]int{}
 	for _, b := range []client.Bucket{
-		{Name: "lww", Conflict: client.ConflictLWW}, {Name: "linearizable", Conflict: client.ConflictLinear},
+		{Name: "lww", Conflict: client.ConflictLWW}, {Name: "linearizable", Conflict: client.ConflictLinearizable},
 	} {
 		if _, _, err := db.CreateBucket(ctx, b); err != nil {
 			t.Fatal(err)

@@ -39,8 +39,8 @@ func withLossCluster(t *testing.T, test func(lossCluster)) {
 		}, "default", "default", "default")}
 		c.client = c.open(0)
 		for _, b := range []client.Bucket{
-			{Name: "single", N: 1}, {Name: "jobs", N: 1, Conflict: client.ConflictLinear},
-			{Name: "safe", Conflict: client.ConflictLinear},
+			{Name: "single", N: 1}, {Name: "jobs", N: 1, Conflict: client.ConflictLinearizable},
+			{Name: "safe", Conflict: client.ConflictLinearizable},
 		} {
 			if _, _, err := c.client.CreateBucket(t.Context(), b); err != nil {
 				t.Fatal(err)

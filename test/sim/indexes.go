@@ -54,7 +54,7 @@ func (w *indexWorkload) randomValue(rng *rand.Rand) string {
 }
 
 func (r *run) openIndexes() error {
-	w := &indexWorkload{policy: client.ConflictLinear, values: map[string]string{}}
+	w := &indexWorkload{policy: client.ConflictLinearizable, values: map[string]string{}}
 	w.arrays = indexesArrays(r.plan)
 	if r.indexes = w; r.plan.Seed%3 == 0 {
 		w.policy = client.ConflictSiblings
@@ -133,7 +133,7 @@ func (r *run) checkIndexes() {
 		return
 	}
 	r.coverage.Excuse(indexChecker, "query failed", w.numFailedQueries)
-	if r.in.disksLost == 0 || r.in.disksLost == 1 && w.policy == client.ConflictLinear {
+	if r.in.disksLost == 0 || r.in.disksLost == 1 && w.policy == client.ConflictLinearizable {
 		r.coverage.Judge(indexChecker, w.numQueries)
 		for _, m := range w.mismatches {
 			r.addViolation("index query %s", m)

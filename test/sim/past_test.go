@@ -22,7 +22,7 @@ func TestPastReadsAcrossRecreatedBuckets(t *testing.T) {
 			contents = append(contents, b.contents(name))
 		}
 		for _, policy := range []client.Conflict{
-			client.ConflictSiblings, client.ConflictLWW, client.ConflictLinear, client.ConflictMerge, client.ConflictCounter,
+			client.ConflictSiblings, client.ConflictLWW, client.ConflictLinearizable, client.ConflictMerge, client.ConflictCounter,
 		} {
 			b.createBucket(name, policy)
 			time.Sleep(2 * time.Second)

@@ -42,7 +42,7 @@ func TestTransactionRules(t *testing.T) {
 					grpc.WithTransportCredentials(insecure.NewCredentials()))
 				s.must(nil, err)
 				defer s.conn.Close()
-				b, _, err := s.c.CreateBucket(t.Context(), client.Bucket{Name: payer.Bucket, Conflict: client.ConflictLinear})
+				b, _, err := s.c.CreateBucket(t.Context(), client.Bucket{Name: payer.Bucket, Conflict: client.ConflictLinearizable})
 				s.must(nil, err)
 				s.bucketID, s.tx = b.ID, s.c.Transactions()
 				s.must(nil, s.setPayer("100"))

@@ -144,7 +144,7 @@ func (s *suite) openAppStore(ctx context.Context, store string) (*others.Store, 
 	if err != nil {
 		return nil, err
 	}
-	if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: storeLinearizable, Conflict: client.ConflictLinear}); err != nil {
+	if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: storeLinearizable, Conflict: client.ConflictLinearizable}); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return starlingAppStore(c), nil

@@ -103,11 +103,11 @@ func (c *Cluster) ListDrills(context.Context, string, int, ...client.CallOption)
 func (c *Cluster) ListRights(context.Context, ...client.CallOption) (all []client.Grant, err error) {
 	for i := range 1000 {
 		all = append(all, client.Grant{
-			To: fmt.Sprintf("team-%03d", i), Right: client.Right(i%4 + 1), Bucket: fmt.Sprintf("team-%03d-*", i),
+			To: fmt.Sprintf("team-%03d", i), Right: client.Permission(i%4 + 1), Bucket: fmt.Sprintf("team-%03d-*", i),
 		})
 	}
 	return append(all, client.Grant{To: "grafana", Role: "monitor"},
-		client.Grant{To: "@monitor", Right: client.View}), nil
+		client.Grant{To: "@monitor", Right: client.PermissionView}), nil
 }
 
 // siblings returns the maximum number of siblings, with JSON, text and binary values.

@@ -66,7 +66,7 @@ func TestImportCopiesTable(t *testing.T) {
 	source.Tags = map[string]string{"team": "a"}
 	source.DeletionProtection = true
 	bucket := client.Bucket{
-		Conflict: client.ConflictLinear, Schema: source.Encode(),
+		Conflict: client.ConflictLinearizable, Schema: source.Encode(),
 		Indexes: []client.Index{{Name: index.Name, Fields: index.Fields()}},
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestImportCopiesIndexesAndSchema(t *testing.T) {
 func TestExportOmitsStreamRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// A table in an unknown format can be exported, and the server does not check writes to it.
-		c, admin := startWithSource(t, client.Bucket{Conflict: client.ConflictLinear, Schema: `{"Format":"dynamodb/2"}`})
+		c, admin := startWithSource(t, client.Bucket{Conflict: client.ConflictLinearizable, Schema: `{"Format":"dynamodb/2"}`})
 		for key, item := range map[string][]byte{"a": []byte(tableItem("1")), "deleted": nil} {
 			value := tableitem.Join([]byte(`{"unpublished":1}`), item)
 			for _, bucket := range []string{"source", "default"} {

@@ -40,7 +40,7 @@ func (c cli) createWithSchema(t *testing.T, name, schema string) {
 		t.Fatal(err)
 	}
 	defer admin.Close()
-	b := client.Bucket{Name: name, Conflict: client.ConflictLinear, Schema: schema}
+	b := client.Bucket{Name: name, Conflict: client.ConflictLinearizable, Schema: schema}
 	if _, _, err := admin.CreateBucket(t.Context(), b); err != nil {
 		t.Fatal(err)
 	}

@@ -81,7 +81,7 @@ func startGuardedTable(t *testing.T, configure func(*config.Config)) *guardedTab
 	t.Cleanup(func() { _ = g.native.Close() }) // never fails
 	g.bucket, _, err = g.native.CreateBucket(t.Context(), guardedSettings("tab"))
 	g.ok(nil, err)
-	_, _, err = g.adapter.CreateBucket(g.adapterCtx, client.Bucket{Name: guardedLog, N: 1, Conflict: client.ConflictLinear})
+	_, _, err = g.adapter.CreateBucket(g.adapterCtx, client.Bucket{Name: guardedLog, N: 1, Conflict: client.ConflictLinearizable})
 	g.ok(nil, err)
 	return g
 }
@@ -89,7 +89,7 @@ func startGuardedTable(t *testing.T, configure func(*config.Config)) *guardedTab
 func guardedSettings(name string) client.Bucket {
 	number := func(name string) []table.Attribute { return []table.Attribute{{Name: name, Type: attr.Number}} }
 	schema := table.Schema{Format: table.Format, Key: table.Key{Partition: number("p"), Sort: number("s")}}
-	b := client.Bucket{Name: name, N: 1, Conflict: client.ConflictLinear}
+	b := client.Bucket{Name: name, N: 1, Conflict: client.ConflictLinearizable}
 	for _, name := range []string{"local", "global"} {
 		ix := table.Index{Name: name, Local: name == "local", Key: table.Key{Partition: number("p"), Sort: number("v")}}
 		schema.Indexes = append(schema.Indexes, ix)

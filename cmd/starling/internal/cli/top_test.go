@@ -128,7 +128,7 @@ func allItemPermissions() []client.Grant {
 func TestLoadIsCountedOnce(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, ctx := startTopCluster(t), t.Context()
-		_, _, err := c.admin.CreateBucket(ctx, client.Bucket{Name: "ledger", Conflict: client.ConflictLinear})
+		_, _, err := c.admin.CreateBucket(ctx, client.Bucket{Name: "ledger", Conflict: client.ConflictLinearizable})
 		c.check(nil, err)
 		app, token := c.newUser("app", allItemPermissions()...)
 		key, value := client.NewKey("k", "1"), make([]byte, 100)

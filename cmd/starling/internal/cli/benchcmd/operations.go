@@ -32,7 +32,7 @@ func (b *benchRun) executeOp(ctx context.Context, worker int, op bench.Op) error
 			_, err := c.Put(ctx, b.bucket.Name, key, op.Value, b.writeOpts...)
 			return err
 		// In a linearizable bucket, measure a conditional write, which is its typical use.
-		case client.ConflictLinear:
+		case client.ConflictLinearizable:
 			_, err := c.Put(ctx, b.bucket.Name, key, op.Value, append(slices.Clip(b.writeOpts), client.IfPresent())...)
 			return err
 		}
@@ -49,7 +49,7 @@ func (b *benchRun) read(ctx context.Context, c *client.Client, key client.Key) (
 }
 
 func (b *benchRun) readModifyWrite(ctx context.Context, c *client.Client, key client.Key, value []byte) error {
-	if b.bucket.Conflict == client.ConflictLinear {
+	if b.bucket.Conflict == client.ConflictLinearizable {
 		_, err := c.Update(ctx, b.bucket.Name, key, func(*client.Result) ([]byte, error) {
 			return value, nil
 		}, b.updateOpts...)

@@ -39,7 +39,7 @@ const (
 // isTable reports whether b is a DynamoDB table, even one whose schema this release cannot read.
 func isTable(b *client.Bucket) bool {
 	_, err := table.ParseSchema(b.Schema)
-	return b.Conflict == client.ConflictLinear && !errors.Is(err, table.ErrNotTable)
+	return b.Conflict == client.ConflictLinearizable && !errors.Is(err, table.ErrNotTable)
 }
 
 // encodeDefinition returns nil if b has no schema, indexes or quota, and is not strict.

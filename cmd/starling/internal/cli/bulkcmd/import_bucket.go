@@ -78,7 +78,7 @@ func (i *importer) adoptDefinition(text []byte) (err error) {
 	}
 	// Revision stays empty, so that concurrent imports of an export's parts create identical tables.
 	i.flags.tableSchema.Name = i.flags.bucket
-	i.exportedPolicy = client.ConflictLinear
+	i.exportedPolicy = client.ConflictLinearizable
 	return nil
 }
 

@@ -63,7 +63,7 @@ func (b evacuatedBucket) toleratesFailure(survivors int) bool {
 		}
 		return owners > ring.RequiredResponses(level, owners)
 	}
-	if b.Conflict == client.ConflictLinear {
+	if b.Conflict == client.ConflictLinearizable {
 		return hasSpare(ring.Majority)
 	}
 	return hasSpare(ringLevel(b.R)) && hasSpare(ringLevel(b.W))
@@ -103,7 +103,7 @@ func (p *evacuation) planBuckets(s evacuationState) {
 			exposures[q] = p.assessLoss(s, q)
 		}
 		b.exposure = exposures[q]
-		if b.loss == lossWeak && b.Conflict == client.ConflictLinear {
+		if b.loss == lossWeak && b.Conflict == client.ConflictLinearizable {
 			b.loss = lossNone // consensus has neither fallbacks nor weaker levels
 		}
 		b.bound = bounds[b.Name]
@@ -140,7 +140,7 @@ func resizeRank(b client.Bucket) int {
 	switch {
 	case ring.IsPerDatacenter(ringLevel(b.R)) && ring.IsPerDatacenter(ringLevel(b.W)):
 		return 2
-	case b.Conflict == client.ConflictLinear:
+	case b.Conflict == client.ConflictLinearizable:
 		return 1
 	}
 	return 0

@@ -93,7 +93,7 @@ func (p *evacuation) warnings() (out []string) {
 		out = append(out, "weak writes are those that counted a fallback (a sloppy quorum) or used a level below the bucket's W")
 	}
 	if slices.ContainsFunc(p.buckets, func(b evacuatedBucket) bool {
-		return b.Conflict == client.ConflictLinear && b.loss != lossNone
+		return b.Conflict == client.ConflictLinearizable && b.loss != lossNone
 	}) {
 		out = append(out, "linearizable buckets may lose writes, so a lease can be granted twice and a transaction can survive in part")
 	}

@@ -13,7 +13,7 @@ import (
 // ConflictPolicyName returns the name of a conflict policy for human-readable output. JSON output uses
 // Conflict.String instead, which abbreviates "linearizable" to "linear".
 func ConflictPolicyName(c client.Conflict) string {
-	if c == client.ConflictLinear {
+	if c == client.ConflictLinearizable {
 		return "linearizable"
 	}
 	return c.String()

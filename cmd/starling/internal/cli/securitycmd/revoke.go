@@ -51,7 +51,8 @@ func grantsOverlap(held, revoked client.Grant) bool {
 	switch {
 	case held.Role != "" || revoked.Role != "":
 		return held.Role == revoked.Role
-	case held.Right == client.FullAccess, held.Right == client.Operate && revoked.Right == client.View:
+	case held.Right == client.PermissionAdmin,
+		held.Right == client.PermissionOperate && revoked.Right == client.PermissionView:
 		return true
 	}
 	// The revocation of a name also applies to the dropped buckets of that name.

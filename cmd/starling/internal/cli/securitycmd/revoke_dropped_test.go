@@ -17,8 +17,8 @@ func TestRevokeReportsRoleOnDroppedBucket(t *testing.T) {
 		{"pay#dropped-1f", "pay", false},
 		{"pay", "payroll#dropped-1f", false},
 	} {
-		err := checkFullyRevoked("ann", []client.Grant{{To: "ann", Right: client.Read, Bucket: c.revoked}},
-			[]client.Grant{{To: "ann", Role: "staff"}, {To: "@staff", Right: client.Read, Bucket: c.held}})
+		err := checkFullyRevoked("ann", []client.Grant{{To: "ann", Right: client.PermissionRead, Bucket: c.revoked}},
+			[]client.Grant{{To: "ann", Role: "staff"}, {To: "@staff", Right: client.PermissionRead, Bucket: c.held}})
 		if (err != nil) != c.remains {
 			t.Errorf("%+v: got %v", c, err)
 		}

@@ -176,7 +176,8 @@ func (f *finisher) stopForRestore(archived []string) error {
 
 func (f *finisher) createLeaseBucket(ctx context.Context) error {
 	err := f.await(ctx, func() ([]string, error) {
-		_, _, err := f.c.CreateBucket(ctx, client.Bucket{Name: leaseitem.DefaultBucket, Conflict: client.ConflictLinear})
+		bucket := client.Bucket{Name: leaseitem.DefaultBucket, Conflict: client.ConflictLinearizable}
+		_, _, err := f.c.CreateBucket(ctx, bucket)
 		return nil, err
 	})
 	if errors.Is(err, client.ErrBucketExists) { // with settings that the operator has chosen
