@@ -13,7 +13,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// maxZstdWindow limits the memory that decompressing a zstd file may require.
+// maxZstdWindow limits the memory that decompressing a zstd file may require. The zstd command has the
+// same default limit.
 const maxZstdWindow = 128 << 20
 
 // maxNestedZstdWindow applies to a zstd file inside another one. Each layer allocates the window that
@@ -56,8 +57,8 @@ func (d *decompressor) explain(err error) error {
 	case errors.Is(err, errNoBgzipEnd):
 		return errors.New("the bgzip file is truncated (it has no end-of-file block): download or create it again, " +
 			"or decompress it first with gzip -d if you know that it is complete")
-	case strings.HasPrefix(err.Error(), "match offset"): // the decoder has no type for this error
-		return fmt.Errorf("the zstd file needs a window of more than %d MiB, or is corrupt: "+
+	case errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
+		return fmt.Errorf("the zstd file declares a window of more than %d MiB, or is corrupt: "+
 			"decompress it first with zstd -d --long=31", d.maxWindow>>20)
 	case errors.Is(err, zstd.ErrUnknownDictionary):
 		return errors.New("the zstd file needs a dictionary: decompress it first with zstd -d -D DICTIONARY")
@@ -66,8 +67,9 @@ func (d *decompressor) explain(err error) error {
 	case errors.Is(err, gzip.ErrHeader):
 		return errors.New("the gzip file is corrupt, or has a name or comment of 512 bytes or more: " +
 			"decompress it first with gzip -d")
-	case errors.Is(err, gzip.ErrChecksum), errors.Is(err, zstd.ErrCRCMismatch),
-		errors.As(err, new(flate.CorruptInputError)):
+	case errors.Is(err, gzip.ErrChecksum), errors.As(err, new(flate.CorruptInputError)),
+		errors.Is(err, zstd.ErrCRCMismatch),
+		strings.HasPrefix(err.Error(), "match offset"): // the zstd decoder has no type for this error
 		return fmt.Errorf("the %s file is corrupt (%v), so the rows read so far may be wrong: "+
 			"download or create it again", d.format, err)
 	case errors.Is(err, io.EOF):
@@ -77,8 +79,7 @@ func (d *decompressor) explain(err error) error {
 }
 
 func openZstd(in *bufio.Reader, maxWindow uint64) (io.Reader, error) {
-	z, err := zstd.NewReader(&windowLimiter{in: in, maxWindow: maxWindow},
-		zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
+	z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
 	if err != nil {
 		return nil, fmt.Errorf("failed to decompress the file: %w", err)
 	}

@@ -1,17 +1,12 @@
 package rows
 
 import (
-	"bufio"
-	"bytes"
 	"compress/gzip"
 	"encoding/binary"
 	"hash/crc32"
 	"io"
-	"math/rand/v2"
 	"strings"
 	"testing"
-
-	"github.com/klauspost/compress/zstd"
 )
 
 const skippableFrame = "\x5e\x2a\x4d\x18\x02\x00\x00\x00ab"
@@ -56,7 +51,8 @@ func TestCompressedFiles(t *testing.T) {
 		"frames":         {file: skippableFrame + zst(text[:3]) + skippableFrame + zst(text[3:]) + skippableFrame, names: names},
 		"empty zstd":     {file: skippableFrame + zst("")},
 		"after zstd":     {file: zst(text) + "2,b\n", names: names, message: "other data after its end"},
-		"large window":   {file: zstdFrame("\x00\xa8", text[:3]) + skippableFrame + zstdFrame("\x00\xa8", text[3:]), names: names},
+		"large window":   {file: zstdFrame("\x00\xa8", text), message: "zstd -d --long=31"},
+		"large segment":  {file: zstdFrame("\xa0\x01\x00\x00\x08", text), message: "zstd -d --long=31"},
 		"cut in a magic": {file: zst(text) + "\x28\xb5", names: names, message: "is truncated"},
 		"dictionary":     {file: zstdFrame("\x01\x00\x07", text), message: "zstd -d -D"},
 	} {
@@ -78,37 +74,6 @@ func TestTruncatedCompressedFiles(t *testing.T) {
 					t.Errorf("%q: got the partial value %q", file[:size], names[0])
 				}
 			}
-		}
-	}
-}
-
-func TestZstdLimitAppliesToTheUsedWindow(t *testing.T) {
-	const limit = 128 << 10
-	noise := make([]byte, 1000)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
-	near := append(bytes.Repeat(noise, 2), make([]byte, 8*limit)...)
-	far := append(bytes.Clone(near), noise...)
-	for _, singleSegment := range []bool{false, true} {
-		encoder, err := zstd.NewWriter(nil, zstd.WithSingleSegment(singleSegment), zstd.WithEncoderConcurrency(1))
-		if err != nil {
-			t.Fatal(err)
-		}
-		readTwoFrames := func(content []byte) ([]byte, error) {
-			r, err := openZstd(bufio.NewReader(bytes.NewReader(bytes.Repeat(encoder.EncodeAll(content, nil), 2))), limit)
-			if err != nil {
-				return nil, err
-			}
-			return io.ReadAll(r)
-		}
-		if got, err := readTwoFrames(near); err != nil || !bytes.Equal(got, bytes.Repeat(near, 2)) {
-			t.Errorf("single segment %t, near matches: got %d bytes and %v", singleSegment, len(got), err)
-		}
-		got, err := readTwoFrames(far)
-		if err == nil || !strings.Contains(err.Error(), "zstd -d --long=31") {
-			t.Errorf("single segment %t, a far match: got %v", singleSegment, err)
-		}
-		if !bytes.HasPrefix(far, got) {
-			t.Errorf("single segment %t: got wrong data before the far match", singleSegment)
 		}
 	}
 }

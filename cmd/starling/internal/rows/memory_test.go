@@ -33,13 +33,11 @@ func TestOnlyOneZstdLayerGetsALargeWindow(t *testing.T) {
 		header := []byte{0x28, 0xb5, 0x2f, 0xfd, 0, (windowLog - 10) << 3, byte(len(content))<<3 | 1, 0, 0}
 		return append(header, content...)
 	}
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	if _, err := Open(bytes.NewReader(frame(24, frame(27, []byte("{}\n")))), Options{}); err != nil {
-		t.Fatal(err)
+	if _, err := Open(bytes.NewReader(frame(24, frame(23, []byte("{}\n")))), Options{}); err != nil {
+		t.Error(err)
 	}
-	runtime.ReadMemStats(&after)
-	if got := after.TotalAlloc - before.TotalAlloc; got >= 36<<20 {
-		t.Errorf("allocated %d bytes, want windows of 16 and 8 MiB, and some buffers", got)
+	_, err := Open(bytes.NewReader(frame(24, frame(24, []byte("{}\n")))), Options{})
+	if err == nil || !strings.Contains(err.Error(), "more than 8 MiB") {
+		t.Errorf("got %v for an inner window of 16 MiB", err)
 	}
 }
