@@ -106,7 +106,8 @@ type NodeStatus struct {
 	// client requests a few seconds after other nodes report it as ready.
 	Ready bool
 	// Reason explains why the node is not ready, or reports that it rejects writes because its disk
-	// is full. Older servers report a reason only for themselves.
+	// is full, or that it counts as dead because its release is too old. Older servers report a reason
+	// only for themselves.
 	Reason string
 	// ClientAddr, PeerAddr, GossipAddr and HTTPAddr are the node's addresses, as "host:port".
 	ClientAddr, PeerAddr, GossipAddr, HTTPAddr string

@@ -26,6 +26,9 @@ func (n *Node) explainWait(awaitsBootstrapNode bool) string {
 		}
 	}
 	var texts []string
+	if text := (releaseGuard{n}).obstacle(func(ring.NodeID) bool { return true }); text != "" && !foundCluster {
+		texts = append(texts, text)
+	}
 	if awaitsBootstrapNode && len(s.Seeds) > 0 {
 		texts = append(texts, s.Election())
 	}

@@ -79,6 +79,9 @@ func (r *eventRouter) onMetadataChange() {
 // onGossipUpdate is called whenever gossip reports a change to a node.
 func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 	r.view.RecordGossipedState(peer)
+	if peer.TooOld {
+		r.pool.RecheckRelease(transport.NodeID(peer.ID))
+	}
 	if peer.State != membership.Alive {
 		if peer.Meta.GetStorageFailed() {
 			r.log.Warn("peer stopped after a storage failure", "node", r.view.Name(peer.ID))

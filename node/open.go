@@ -108,6 +108,9 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 	if err != nil {
 		return err
 	}
+	if n.hasServed, err = (releaseGuard{n}).load(); err != nil {
+		return err
+	}
 	if err := n.metadataManager.SetSelf(ctx, n.selfAttributes(listeners)); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/starling-db/starling/internal/base/workers"
@@ -20,9 +21,9 @@ const metadataCatchUpTimeout = 5 * time.Second
 // later for them to become ready.
 const peerWaitTimeout = 2 * time.Second
 
-// becomeReady runs the startup sequence: join a cluster, update the metadata, compare clocks, check
-// for a disk rollback, wait until the wall clock has caught up with the hybrid clock, and then
-// serve peers and finally clients.
+// becomeReady runs the startup sequence: join a cluster, update the metadata, check the members'
+// releases, compare clocks, check for a disk rollback, wait until the wall clock has caught up with
+// the hybrid clock, and then serve peers and finally clients.
 func (n *Node) becomeReady(ctx context.Context) {
 	n.status.SetNotServing("waiting to join a cluster")
 	select {
@@ -31,8 +32,14 @@ func (n *Node) becomeReady(ctx context.Context) {
 	case <-n.metadataManager.Bootstrapped():
 	}
 	n.membership.TriggerRejoin() // the metadata may list nodes that gossip has not discovered yet
-	n.status.SetNotServing("updating cluster metadata")
-	n.catchUpMetadata(ctx)
+	guard := releaseGuard{n}
+	for {
+		n.status.SetNotServing("updating cluster metadata")
+		n.catchUpMetadata(ctx) // also gives gossip the time to find the running members
+		if !guard.awaitMembers(ctx) || ctx.Err() != nil {
+			break
+		}
+	}
 	n.prober.ProbeLivePeers(ctx)
 	if n.stopIfDamaged(ctx) {
 		return
@@ -51,6 +58,12 @@ func (n *Node) becomeReady(ctx context.Context) {
 		if !workers.Sleep(ctx, startupPollInterval) {
 			return
 		}
+	}
+	if err := guard.pass(ctx); err != nil {
+		if ctx.Err() == nil {
+			n.reportFatalError(fmt.Errorf("failed to record the upgrade: %w", err))
+		}
+		return
 	}
 	n.clockGuard.MarkWallClockVerified()
 	if n.clockSkew.Corroborated() && !n.clockSkew.Suspect() {

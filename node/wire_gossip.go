@@ -11,7 +11,7 @@ func (n *Node) openGossip(ctx context.Context, l *listeners, undo *cleanupStack)
 	members, err := membership.New(ctx, membership.Options{
 		ID: n.id, Local: n.status, Cluster: n.cfg.Cluster, AdvertiseAddr: l.gossipAdvertise,
 		Transport: l.gossip, TLS: n.tls.peers,
-		DropPacketsUntilKeys: true, Seeds: n.cfg.Join, Roster: n.view,
+		DropPacketsUntilKeys: true, Seeds: n.cfg.Join, Roster: n.view, TooOld: releaseGuard{n}.isTooOld,
 		Table: n.gossipTable, Detector: n.failureDetector, Logger: n.log, Now: n.opts.Now,
 	})
 	if err != nil {

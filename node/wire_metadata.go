@@ -64,14 +64,16 @@ type metadataPeers struct{ n *Node }
 
 func (p metadataPeers) Alive(id ring.NodeID) bool { return p.n.view.Alive(id) }
 
-// Candidates returns the nodes that are alive according to gossip.
+// Candidates returns the nodes that are alive according to gossip. It includes the nodes of a cluster that is too
+// old, so that no second cluster forms beside it.
 func (p metadataPeers) Candidates() []metadata.Candidate {
 	var out []metadata.Candidate
 	for _, peer := range p.n.gossipTable.Nodes() {
-		if peer.State == membership.Alive {
+		bootstrapped := len(peer.Meta.GetClusterId()) > 0
+		if peer.State == membership.Alive || peer.TooOld && bootstrapped {
 			out = append(out, metadata.Candidate{
 				NodeAttributes: metadata.NodeAttributesFromProto(peer.Meta.GetAttributes()),
-				Bootstrapped:   len(peer.Meta.GetClusterId()) > 0,
+				Bootstrapped:   bootstrapped,
 			})
 		}
 	}

@@ -24,6 +24,7 @@ func (n *Node) transportOptions() transport.Options {
 		Clock:        peerClock{clock: n.clock, guard: n.clockGuard, skew: n.clockSkew},
 		LogPositions: logPositions{store: n.store, rollback: n.rollbackDetector},
 		Removals:     fence{n},
+		Releases:     releaseGuard{n},
 		ProcessID:    n.store.ProcessID(),
 		Processes:    n.processes,
 		Compression:  n.peerCompression,

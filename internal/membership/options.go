@@ -84,6 +84,8 @@ type Options struct {
 	Seeds []string
 	// Roster lists stored peers and validates nodes. If nil, all nodes are accepted.
 	Roster Roster
+	// TooOld reports whether a peer's release is too old for this node; see Node.TooOld. It may be nil.
+	TooOld func(*pb.GossipMeta) bool
 
 	// Table receives the state of peers. If nil, a new table is used.
 	Table *Table

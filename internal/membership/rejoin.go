@@ -195,10 +195,11 @@ func (m *Membership) resolve(ctx context.Context, addr string) ([]string, error)
 	return all, nil
 }
 
+// aliveAddrs returns the addresses of the peers that take part in gossip.
 func (m *Membership) aliveAddrs() []string {
 	var alive []string
 	for _, n := range m.Nodes() {
-		if n.State == Alive {
+		if n.State == Alive || n.TooOld {
 			alive = append(alive, n.Addr)
 		}
 	}

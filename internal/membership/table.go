@@ -26,6 +26,9 @@ type Node struct {
 	// is when the node entered that state.
 	State      State
 	StateSince time.Time
+	// TooOld is true if the node is running, but its release is too old. Its State is then Dead, so that
+	// nothing relies on it. Gossip with it continues, and reveals when it stops or is upgraded.
+	TooOld bool
 }
 
 // event is a memberlist notification, queued for processing outside memberlist's lock.
@@ -97,6 +100,8 @@ func (m *Membership) dispatchLoop(ctx context.Context) {
 func (m *Membership) apply(e event) {
 	n := Node{ID: e.id, Meta: e.meta, Addr: e.addr, State: Alive, StateSince: m.opts.Now()}
 	switch {
+	case e.alive && m.opts.TooOld != nil && m.opts.TooOld(e.meta):
+		n.State, n.TooOld = Dead, true
 	case e.alive:
 	case e.meta.GetLeaving():
 		n.State = Left
@@ -106,7 +111,12 @@ func (m *Membership) apply(e event) {
 	last, known := m.Node(n.ID)
 	if known && last.State == n.State {
 		n.StateSince = last.StateSince
-	} else {
+	}
+	switch {
+	case n.TooOld && !last.TooOld:
+		m.opts.Logger.Warn("gossip: node counts as dead, because its release is too old",
+			"node", e.meta.GetAttributes().GetName(), "id", n.ID, "addr", n.Addr, "version", e.meta.GetAttributes().GetVersion())
+	case !known || last.State != n.State:
 		m.opts.Logger.Info("gossip: node is "+n.State.String(), "node", e.meta.GetAttributes().GetName(), "id", n.ID,
 			"addr", n.Addr)
 	}
@@ -165,7 +175,7 @@ func (t *Table) removeDownNodes(before time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.nodes, func(_ ring.NodeID, n Node) bool {
-		return n.State != Alive && n.StateSince.Before(before)
+		return n.State != Alive && !n.TooOld && n.StateSince.Before(before)
 	})
 }
 

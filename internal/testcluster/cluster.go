@@ -50,6 +50,8 @@ type Options struct {
 	MemoryLimit config.Bytes
 	// FeatureLevel, if set, is read at each start of a node. See node.Options.FeatureLevel.
 	FeatureLevel *uint32
+	// EarlierVersions, if set, is read at each start of a node, by its index. See node.Options.EarlierVersion.
+	EarlierVersions map[int]string
 	// Console, if set, creates each node's web console handler. See node.Options.Console.
 	Console func(node.Inside) http.Handler
 	// API is passed to each node as node.Options.API. Setting it enables the HTTP API. On

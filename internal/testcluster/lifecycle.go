@@ -37,6 +37,7 @@ func (c *Cluster) TryStart(i int) error {
 		Listen:      func(_, addr string) (net.Listener, error) { return c.sockets.listen(i, addr) },
 		Dial:        d.dial,
 	}
+	o.EarlierVersion = c.opts.EarlierVersions[i]
 	if c.opts.FeatureLevel != nil {
 		o.FeatureLevel = *c.opts.FeatureLevel
 	}

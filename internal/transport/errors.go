@@ -33,6 +33,8 @@ const (
 	// reasonReplaced means that a newer process has the sender's node ID, and that the sender did not
 	// answer a probe.
 	reasonReplaced = "REPLACED"
+	// reasonOldRelease means that Options.Releases refused one of the nodes.
+	reasonOldRelease = "OLD_RELEASE"
 )
 
 var (
@@ -108,7 +110,7 @@ func (e *RequestTooLargeError) Error() string {
 // request was not sent.
 type HelloRefusedError struct {
 	Peer Peer
-	// Reason is WRONG_CLUSTER, WRONG_NODE, WRONG_PROTOCOL, BAD_HELLO, DUPLICATE_NODE or REPLACED.
+	// Reason is WRONG_CLUSTER, WRONG_NODE, WRONG_PROTOCOL, BAD_HELLO, DUPLICATE_NODE, REPLACED or OLD_RELEASE.
 	Reason  string
 	Message string
 

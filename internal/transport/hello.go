@@ -25,12 +25,16 @@ const (
 
 // newHello builds this node's handshake message for the given peer.
 func (o *Options) newHello(self Identity, to NodeID, now time.Time) *pb.Hello {
-	return &pb.Hello{
+	h := &pb.Hello{
 		Protocol: protocolVersion, Cluster: self.Cluster, ClusterId: self.ClusterID, Incarnation: self.Incarnation,
 		NodeId: self.NodeID[:], Name: self.Name, ToNodeId: to[:], WallMs: now.UnixMilli(),
 		Process: o.ProcessID, Remembered: o.LogPositions.RecordedPeerLog(to),
 		PeerAddr: o.Processes.self.addr, UptimeMs: o.Processes.self.uptimeMillis(),
 	}
+	if o.Releases != nil {
+		h.FeatureLevel = o.Releases.FeatureLevel()
+	}
+	return h
 }
 
 // exchangeHellos sends hello on a new stream, and returns the peer's validated answer.

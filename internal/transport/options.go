@@ -86,6 +86,15 @@ type Removals interface {
 	OnRemovedBy(NodeID)
 }
 
+// Releases decides which releases may be peers.
+type Releases interface {
+	// FeatureLevel returns the level that this node reports in its handshakes.
+	FeatureLevel() uint32
+	// CheckPeer returns an error if a stream with a peer must be refused. level is the peer's feature level, or 0
+	// if its handshake has none. CheckPeer must not block.
+	CheckPeer(node NodeID, level uint32) error
+}
+
 // TLSPolicy reports whether the peer on a connection from another machine must use TLS.
 type TLSPolicy interface{ RequiresTLS(*tlsconn.Conn) bool }
 
@@ -97,6 +106,8 @@ type Options struct {
 	LogPositions LogPositions
 	// Removals may be nil, in which case removals are neither reported nor acted on.
 	Removals Removals
+	// Releases may be nil, in which case all releases are accepted.
+	Releases Releases
 	// ProcessID identifies this process to peers, so that they can tell when the node has
 	// restarted.
 	ProcessID uint64

@@ -10,8 +10,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// errProcessReplaced closes a stream to a process whose node ID another process has taken over.
-var errProcessReplaced = errors.New("another process now serves as this peer")
+// errProcessReplaced closes a stream to a process whose node ID another process has taken over, or whose
+// release has turned out to be too old.
+var errProcessReplaced = errors.New("another process now serves as this peer, or its release is too old")
 
 const (
 	// assumedUptime is the uptime of a process whose release does not report one. Such a process is
@@ -33,6 +34,8 @@ type process struct {
 	started time.Time
 	// met is the time of the handshake that described the process.
 	met time.Time
+	// featureLevel is 0 if the handshake had none.
+	featureLevel uint32
 }
 
 // processOf returns the process that has just sent h.
@@ -42,7 +45,10 @@ func processOf(h *pb.Hello, addr string) process {
 		uptime = time.Duration(min(h.UptimeMs, uint64(maxUptime.Milliseconds()))) * time.Millisecond
 	}
 	now := time.Now()
-	return process{node: NodeID(h.NodeId), name: h.Name, id: h.Process, addr: addr, started: now.Add(-uptime), met: now}
+	return process{
+		node: NodeID(h.NodeId), name: h.Name, id: h.Process, addr: addr, started: now.Add(-uptime), met: now,
+		featureLevel: h.FeatureLevel,
+	}
 }
 
 func (p process) uptimeMillis() uint64 { return uint64(max(time.Since(p.started).Milliseconds(), 1)) }
@@ -83,6 +89,13 @@ type admittedProcess struct {
 	streams map[*func()]struct{}
 }
 
+// closeStreams requires Processes.mu.
+func (p *admittedProcess) closeStreams() {
+	for closeStream := range p.streams {
+		(*closeStream)()
+	}
+}
+
 // NewProcesses returns the Processes of a node that is starting, and whose peer port is at addr.
 func NewProcesses(addr string, local ProcessObserver) *Processes {
 	return &Processes{
@@ -98,7 +111,7 @@ func (ps *Processes) LastDuplicate() (d Duplicate, found bool) {
 }
 
 // admit registers a new stream with p. The caller must call release when the stream ends.
-// closeStream is called, under a lock, if another process replaces p.
+// closeStream is called, under a lock, if another process replaces p, and by Pool.RecheckRelease.
 //
 // A process that exits closes its connections, so an ordinary restart does not wait. admit blocks for
 // a probe only if streams with another process of the node are still open.
@@ -107,12 +120,37 @@ func (o *Options) admit(ctx context.Context, p process, closeStream func()) (rel
 	for {
 		release, rival := o.Processes.register(p, closeStream, loser)
 		if release != nil {
+			// The check follows the registration, so that a concurrent RecheckRelease cannot miss the stream.
+			if refused := o.checkRelease(p); refused != nil {
+				release()
+				return nil, refused
+			}
 			return release, nil
 		}
 		if refused := o.arbitrate(ctx, p, rival); refused != nil {
 			return nil, refused
 		}
 		loser = rival
+	}
+}
+
+func (o *Options) checkRelease(p process) *HelloRefusedError {
+	if o.Releases == nil {
+		return nil
+	}
+	if err := o.Releases.CheckPeer(p.node, p.featureLevel); err != nil {
+		return &HelloRefusedError{Reason: reasonOldRelease, Message: err.Error()}
+	}
+	return nil
+}
+
+// RecheckRelease closes the streams with a node, in both directions, if Options.Releases now refuses it.
+func (p *Pool) RecheckRelease(node NodeID) {
+	ps := p.opts.Processes
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if admitted := ps.byNode[node]; admitted != nil && p.opts.checkRelease(admitted.process) != nil {
+		admitted.closeStreams()
 	}
 }
 
@@ -152,9 +190,7 @@ func (ps *Processes) register(p process, closeStream func(), loser process) (rel
 		if admitted.process != loser {
 			return nil, admitted.process
 		}
-		for closeStream := range admitted.streams {
-			(*closeStream)()
-		}
+		admitted.closeStreams()
 		admitted = nil
 	}
 	if admitted == nil {

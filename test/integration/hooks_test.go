@@ -235,6 +235,13 @@ func (n nodeHooks) AdvertiseFeatureLevel(ctx context.Context, level uint32) erro
 	return n.metadataManager.SetSelf(ctx, self)
 }
 
+// AdvertiseVersion makes the running node claim another version.
+func (n nodeHooks) AdvertiseVersion(ctx context.Context, version string) error {
+	self := n.metadataManager.Self()
+	self.Version = version
+	return n.metadataManager.SetSelf(ctx, self)
+}
+
 // AdmitsFeatureLevel reports whether a node with the given feature level could join the cluster.
 func (n nodeHooks) AdmitsFeatureLevel(level uint32) bool {
 	other := n.metadataManager.Self()

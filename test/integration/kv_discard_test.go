@@ -156,9 +156,6 @@ func TestValuesAreDiscardedOnlyWhenSafeAndNeeded(t *testing.T) {
 		c.awaitDiscarded(0, 1)
 		time.Sleep(15 * time.Second)
 		wantNoDiscards("with a fast clock", 2)
-		if hooks(c.Node(1)).AdmitsFeatureLevel(metadata.FeatureDiscardedValues - 1) {
-			t.Error("an old node can still join")
-		}
 	})
 }
 

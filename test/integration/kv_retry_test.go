@@ -11,7 +11,6 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/replica"
@@ -42,17 +41,10 @@ func TestOnlyRetriesAreMarked(t *testing.T) {
 		for i, tc := range []struct {
 			attempt  client.Attempt
 			age      time.Duration
-			oldPeer  bool
 			numMarks int
 		}{
-			{client.RetryAttempt, 0, true, 0}, {0, 0, false, 0}, {client.FirstAttempt, 5 * time.Second, false, 0},
-			{0, 100 * time.Millisecond, false, 1}, {client.RetryAttempt, 0, false, 1},
+			{0, 0, 0}, {client.FirstAttempt, 5 * time.Second, 0}, {0, 100 * time.Millisecond, 1}, {client.RetryAttempt, 0, 1},
 		} {
-			level := metadata.CurrentFeatureLevel
-			if tc.oldPeer {
-				level = metadata.FeatureRetryMarks - 1
-			}
-			must(t, hooks(c.Node(1)).AdvertiseFeatureLevel(t.Context(), level))
 			time.Sleep(5 * time.Second)
 			opts, k := attemptOptions(t, db, tc.attempt), fmt.Sprint(i)
 			time.Sleep(tc.age)

@@ -182,9 +182,6 @@ func TestWidePlacementsNeedAllNodes(t *testing.T) {
 					if err := use(t.Context(), c.ClientAt(0)); !errors.Is(err, want) {
 						t.Fatalf("got %v, want %v", err, want)
 					}
-					c.Eventually("only a success excludes release 0.5", func() bool {
-						return hooks(c.Node(0)).AdmitsFeatureLevel(old) == (want != nil)
-					})
 				}
 			})
 		})

@@ -22,6 +22,10 @@ var adviceByReason = []struct {
 	help      string
 }{
 	{
+		[]string{"beside nodes older than"},
+		"if the old nodes still serve the clients, take this node back to its previous release; otherwise, " + tooOldAdvice,
+	},
+	{
 		[]string{"in reserve"},
 		"free up space on the node's disk, enlarge the disk, or drop a bucket that you no longer need",
 	},

@@ -56,6 +56,8 @@ func checkNodes(s *clusterState) (findings []Finding) {
 			findings = append(findings, setAsideFinding(n))
 		}
 		switch {
+		case isTooOld(n):
+			findings = append(findings, tooOldFinding(n))
 		case !n.Member && s.healing != nil && slices.Contains(s.healing.UnusableSpares, n.Name):
 			findings = append(findings, unusableSpareFinding(s, n))
 		case !n.Member && n.Liveness == client.Alive:
@@ -180,10 +182,13 @@ func checkVersions(s *clusterState) (findings []Finding) {
 	}
 	slices.Sort(parts)
 	slices.Sort(nodes)
+	help := "finish the rolling upgrade by restarting the remaining nodes with the new version, one at a time"
+	if slices.ContainsFunc(s.status.Nodes, isTooOld) {
+		help = tooOldAdvice
+	}
 	return append(findings, Finding{
 		State: StateWarn, Message: "nodes run different Starling versions (" + strings.Join(parts, "; ") + ")",
-		Help:  "finish the rolling upgrade by restarting the remaining nodes with the new version, one at a time",
-		Nodes: nodes,
+		Help: help, Nodes: nodes,
 	})
 }
 

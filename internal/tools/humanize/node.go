@@ -36,9 +36,9 @@ func NodeState(n client.NodeStatus) string {
 		if !n.Ready {
 			state += ", not ready"
 		}
-		if n.Reason != "" {
-			state += ": " + n.Reason
-		}
+	}
+	if n.Reason != "" && (n.Liveness == client.Alive || n.Liveness == client.Dead) {
+		state += ": " + n.Reason
 	}
 	return state
 }

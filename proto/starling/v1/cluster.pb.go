@@ -3188,7 +3188,7 @@ type NodeStatus struct {
 	// The recent round-trip time from the responding node to this node, in microseconds.
 	LatencyUs int64 `protobuf:"varint,18,opt,name=latency_us,json=latencyUs,proto3" json:"latency_us,omitempty"`
 	// The reason why the node is not ready, as reported by the node itself. Also set if the node is
-	// rejecting writes because its disk is full.
+	// rejecting writes because its disk is full, or counts as dead because its release is too old.
 	Reason string `protobuf:"bytes,19,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The repair lag that the node reports. Unset if the node did not respond or runs a release
 	// that does not report lag.
