@@ -1,6 +1,6 @@
-// Package compat tests the current version (this source tree) against earlier releases. Programs
-// that use a release must work with every later one, its data directories and archives must remain
-// readable, and its nodes must support a rolling upgrade.
+// Package compat tests the current version (this source tree) against earlier releases. The data
+// directories and archives of every release must remain readable. The programs of the latest release must
+// keep working, and its nodes must support a rolling upgrade.
 //
 // A release is a commit of this repository, which package release extracts from the git history.
 // The tests here run its server and CLI together with the current ones, and build the workload

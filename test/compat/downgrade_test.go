@@ -15,20 +15,12 @@ import (
 )
 
 // TestDowngradeAndUpgrade downgrades a node to the latest release and upgrades it again. That
-// release must accept writes and read all values, including those in blob files (value separation),
-// even if it never creates such files itself. Its writes must not leave a stale bucket size behind,
-// although releases before 0.5 do not count sizes. From 0.6, retries must not prevent the downgrade.
-// Encryption must prevent it only for releases before 0.8.
+// release must accept writes and read all values, including those in blob files (value separation).
+// Its writes must not leave a stale bucket size behind. Neither retries nor encryption may prevent the downgrade.
 func TestDowngradeAndUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	release.Latest(t, downgradeAndUpgrade)
-}
-
-func TestDowngradeAndUpgradeOlderReleases(t *testing.T) {
-	long.Test(t)
-	t.Parallel()
-	release.EachOlder(t, downgradeAndUpgrade)
 }
 
 func downgradeAndUpgrade(t *testing.T, r release.Release) {
@@ -90,11 +82,7 @@ func downgradeAndUpgrade(t *testing.T, r release.Release) {
 	}
 	checkCrashIsLogged(t, c)
 
-	if r.HasEncryption {
-		downgradeEncrypted(t, c, earlier.starling)
-	} else {
-		checkEncryptionEndsDowngrades(t, c, earlier.starling)
-	}
+	downgradeEncrypted(t, c, earlier.starling)
 	read(c.Client(), "after the encryption")
 }
 
@@ -115,5 +103,27 @@ func checkCrashIsLogged(t *testing.T, c *proctest.Cluster) {
 	c.WaitReady()
 	if got := strings.Count(node.ReadLog(), line); got != 1 {
 		t.Errorf("the crash was logged %d times", got)
+	}
+}
+
+// hasStoredMarks reports whether a node's directory has the format that its first mark sets.
+func hasStoredMarks(t *testing.T, n *proctest.Node) bool {
+	return strings.Contains(readFile(t, filepath.Join(n.Dir, "STARLING")), "format: 7")
+}
+
+func checkRetryOfReplacedWrite(t *testing.T, db *client.Client, bucket string, key client.Key) {
+	id, err := db.NewRequestID()
+	must(t, err)
+	retry := []client.CallOption{client.WithRequestID(id), client.WithAttempt(client.RetryAttempt)}
+	_, err = db.Put(t.Context(), bucket, key, []byte("old"), retry...)
+	must(t, err)
+	_, err = db.Set(t.Context(), bucket, key, []byte("new"))
+	must(t, err)
+	_, err = db.Put(t.Context(), bucket, key, []byte("old"), retry...)
+	must(t, err)
+	got, err := db.Get(t.Context(), bucket, key)
+	must(t, err)
+	if value, err := got.Value(); string(value) != "new" {
+		t.Errorf("%s/%v is %q (%v), want the newer write", bucket, key, value, err)
 	}
 }

@@ -4,7 +4,6 @@ package compat
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
@@ -17,56 +16,12 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/base/keyfile"
-	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/lines"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 	"github.com/starling-db/starling/test/workload"
 )
-
-// checkEncryptionEndsDowngrades encrypts the only node of c, with an interruption. From then on, the earlier
-// release must refuse the directory without changing it. The node runs with its key afterward.
-func checkEncryptionEndsDowngrades(t *testing.T, c *proctest.Cluster, earlier string) {
-	t.Helper()
-	node, current := c.Node(0), c.Node(0).Process.Binary
-	c.Terminate(proctest.WaitTimeout, 0)
-	if isFormat8(t, node) {
-		t.Fatal("the directory has format 8, although the node never had a key")
-	}
-	checkRefusal := func(state string) {
-		before, logged := describeFiles(t, node.Dir), len(node.ReadLog())
-		if !isFormat8(t, node) {
-			t.Fatalf("the %s directory does not have format 8", state)
-		}
-		node.Process.Binary = earlier
-		c.Restart(0)
-		code, err := node.Wait(proctest.WaitTimeout)
-		if log := node.ReadLog()[logged:]; err != nil || code == 0 || !strings.Contains(log, "format 8") {
-			t.Fatalf("the earlier release has not refused the format of the %s directory: exit %d, %v\n%s", state, code, err, log)
-		}
-		if after := describeFiles(t, node.Dir); after != before {
-			t.Errorf("the earlier release has changed the %s directory from\n%s\nto\n%s", state, before, after)
-		}
-	}
-
-	keyFile := newDataKey(t, current)
-	interruptConversion(t, node.Dir, keyFile)
-	checkRefusal("partly encrypted")
-
-	args := node.Process.Args
-	startWithKey := func() {
-		node.Process.Binary, node.Process.Args = current, slices.Concat(args, []string{"--data-key", keyFile})
-		c.Restart(0)
-		c.WaitReady()
-	}
-	startWithKey()
-	c.Terminate(proctest.WaitTimeout, 0)
-	node.Process.Args = args
-	checkRefusal("encrypted")
-	startWithKey()
-}
 
 // downgradeEncrypted encrypts the only node of c, and then starts it with the earlier release.
 func downgradeEncrypted(t *testing.T, c *proctest.Cluster, earlier string) {
@@ -107,26 +62,6 @@ func isFormat8(t *testing.T, n *proctest.Node) bool {
 	return bytes.Contains(identity, []byte("\nformat: 8\n"))
 }
 
-// interruptConversion starts to encrypt a directory, and stops halfway.
-func interruptConversion(t *testing.T, dir, keyFile string) {
-	t.Helper()
-	key, err := keyfile.Data.Read(keyFile)
-	must(t, err)
-	halfway := errors.New("halfway")
-	_, err = storage.Open(storage.Options{
-		Dir: dir, DataKey: (*storage.DataKey)(&key),
-		OnConversionProgress: func(done, total int64) error {
-			if done > total/2 {
-				return halfway
-			}
-			return nil
-		},
-	})
-	if !errors.Is(err, halfway) {
-		t.Fatalf("the conversion ended with %v", err)
-	}
-}
-
 // describeFiles lists the name, size and checksum of each file in and below dir.
 func describeFiles(t *testing.T, dir string) string {
 	t.Helper()
@@ -143,12 +78,12 @@ func describeFiles(t *testing.T, dir string) string {
 	return b.String()
 }
 
-// TestUpgradeEncryptAndRestore follows docs/operate/encryption.md under load. It upgrades five nodes of the last
-// release without encryption, encrypts them and changes their keys. It then loses all nodes and keys, and restores
+// TestUpgradeEncryptAndRestore follows docs/operate/encryption.md under load. It upgrades five nodes of release 0.8
+// that have no data key, encrypts them and changes their keys. It then loses all nodes and keys, and restores
 // the archive into a new cluster.
 func TestUpgradeEncryptAndRestore(t *testing.T) {
 	long.Test(t)
-	earlier := earlierRelease(t, release.Seventh)
+	earlier := earlierRelease(t, release.Eighth)
 	current, err := proctest.Binary()
 	must(t, err)
 	// The workloads connect without TLS, and the commands with it.

@@ -3,7 +3,6 @@
 package compat
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
@@ -40,13 +39,6 @@ func (c indexUpgrade) via(node int) *client.Client {
 	c.must(nil, err)
 	c.t.Cleanup(func() { _ = conn.Close() })
 	return client.Through(conn)
-}
-
-func (c indexUpgrade) restartAs(node int, binary string) {
-	c.Terminate(proctest.WaitTimeout, node)
-	c.Node(node).Process.Binary = binary
-	c.Restart(node)
-	c.WaitReady()
 }
 
 func (c indexUpgrade) set(key, value string) {
@@ -89,21 +81,7 @@ func (c indexUpgrade) wantLegacyCounts(skipped int64) {
 	})
 }
 
-func (c indexUpgrade) wantNewIndexesRefused(node int) {
-	cl := c.via(node)
-	ctx := c.t.Context()
-	for i, fields := range [][]client.IndexField{tagsField, doneField} {
-		_, err := cl.Indexes("default").Create(ctx, "early", fields)
-		if !errors.Is(err, client.ErrUnsupported) {
-			c.t.Errorf("index %d on node %d: %v", i, node, err)
-		}
-	}
-	_, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "b", Indexes: []client.Index{{Name: "tags", Fields: tagsField}}})
-	if !errors.Is(err, client.ErrUnsupported) {
-		c.t.Errorf("creating a bucket with an array index on node %d: %v", node, err)
-	}
-}
-
+// TestIndexesKeepTheirMeaning creates indexes with release 0.3, stops all nodes and upgrades them.
 func TestIndexesKeepTheirMeaning(t *testing.T) {
 	long.Test(t)
 	earlier := earlierRelease(t, release.Third).starling
@@ -112,32 +90,24 @@ func TestIndexesKeepTheirMeaning(t *testing.T) {
 	c.must(nil, err)
 	c.set("old", `{"rate":1,"tags":{"*":"z"}}`)
 	c.set("new", `{"rate":".5","tags":["a","b"],"done":true}`)
-	if got := runCommand(t, earlier, c.Node(0).Client, "index", "create", "default", "literal", "/tags/*"); got.code != 0 {
-		t.Fatalf("%+v", got)
+	mustRun(t, earlier, c.Node(0).Client, "index", "create", "default", "literal", "/tags/*")
+	mustRun(t, earlier, c.Node(0).Client, "index", "create", "default", "strict", "/rate:number")
+
+	c.Terminate(proctest.WaitTimeout, c.AllIndexes()...)
+	for i, n := range c.Servers {
+		n.Process.Binary = current
+		c.Restart(i)
 	}
+	c.WaitReady()
 	wantOldMeaning := func() {
 		c.wantIndex("literal", tagsField, "old")
 		c.wantIndex("strict", rateField, "old")
 	}
-
-	c.restartAs(0, current)
-	c.wantNewIndexesRefused(0)
-	c.wantNewIndexesRefused(1)
 	wantOldMeaning()
 	c.wantLegacyCounts(1)
 
-	c.restartAs(0, earlier)
-	c.set("uncounted", "not JSON")
-	c.restartAs(0, current)
-	c.wantLegacyCounts(2)
-
-	c.restartAs(1, current)
 	c.wantIndex("tags", tagsField, "new old")
 	c.wantIndex("rate", rateField, "new old")
 	c.wantIndex("done", doneField, "new")
 	wantOldMeaning()
-	c.Terminate(proctest.WaitTimeout, c.AllIndexes()...)
-	if got := runCommand(t, earlier, "", c.Node(0).Process.Args...); got.code != 1 || !strings.Contains(got.stderr, "format") {
-		t.Errorf("the earlier release did not refuse to start: %+v", got)
-	}
 }

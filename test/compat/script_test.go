@@ -104,6 +104,13 @@ var quotaPhases = []scriptPhase{
 }
 
 // rangePhases runs the commands and flags that the fourth release added.
+var transactionPhases = []scriptPhase{
+	{"one node", func(*scriptCluster) {}, []string{
+		"bucket create accounts --conflict linear", "txn write testdata/deposit.json --token t",
+		"txn get testdata/accounts.json", "txn status t", "txn status unused",
+	}},
+}
+
 var rangePhases = []scriptPhase{
 	{"one node", func(*scriptCluster) {}, []string{
 		"bucket defaults -n 1 -r one",

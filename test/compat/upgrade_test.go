@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -19,92 +18,44 @@ import (
 )
 
 // TestRollingUpgrade upgrades the nodes of the latest release one by one, while programs built with
-// that release's client library keep running. If the release supports backups, they stay enabled
-// throughout.
+// that release's client library keep running. Backups stay enabled throughout.
 func TestRollingUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
-	release.Latest(t, func(t *testing.T, r release.Release) { rollingUpgrade(t, r, false) })
+	release.Latest(t, rollingUpgrade)
 }
 
-func TestRollingUpgradeOlderReleases(t *testing.T) {
-	long.Test(t)
-	t.Parallel()
-	release.EachOlder(t, func(t *testing.T, r release.Release) { rollingUpgrade(t, r, false) })
-}
-
-// TestUpgradeThenEnableTLS enables TLS after a rolling upgrade from the only release whose clients
-// do not support it.
-func TestUpgradeThenEnableTLS(t *testing.T) {
-	long.Test(t)
-	rollingUpgrade(t, release.First, true)
-}
-
-func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
+func rollingUpgrade(t *testing.T, r release.Release) {
 	earlier := earlierRelease(t, r)
 	current, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Configure the archive from the start if the release supports it, and otherwise on upgrade.
-	var args, upgradeArgs []string
-	if r.HasBackups {
-		args = newArchive(t, earlier.starling)
-	} else {
-		upgradeArgs = newArchive(t, current)
-	}
 	// With four nodes, every key has a node that forwards its requests and serves as a fallback.
-	nodes := 4
-	if r == release.First {
-		nodes = 5
-	}
-	c := proctest.New(t, proctest.Options{Name: "upgraded", Nodes: nodes, Binary: earlier.starling, Args: args})
-	if r.HasBackups {
-		enableBackups(t, c, earlier.starling)
-	}
+	c := proctest.New(t, proctest.Options{
+		Name: "upgraded", Nodes: 4, Binary: earlier.starling, Args: newArchive(t, earlier.starling),
+	})
+	enableBackups(t, c, earlier.starling)
 	l := startLoads(t, c, earlier)
 	l.awaitProgress(t)
-	checkSetCommand(t, c, current, r != release.First)
+	checkSetCommand(t, c, current)
 	for i := range c.Size() {
 		c.Terminate(proctest.WaitTimeout, i)
-		c.Node(i).Process.Args = append(c.Node(i).Process.Args, upgradeArgs...)
 		startUpgraded(t, c, i, current)
 		c.WaitReady()
 		// Run the old CLI against the upgraded node, and the current CLI against a node that is
 		// still old, if one remains.
-		next := (i + 1) % c.Size()
-		earlierVia, currentVia := []int{i}, []int{next}
-		if r == release.First {
-			earlierVia, currentVia = []int{i, next}, []int{i, next}
-		}
-		smokeTestCLI(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), earlierVia...)
-		smokeTestCLI(t, c, r, current, fmt.Sprintf("present-%d", i), currentVia...)
-		checkSetCommand(t, c, current, true)
+		smokeTestCLI(t, c, earlier.starling, fmt.Sprintf("earlier-%d", i), i)
+		smokeTestCLI(t, c, current, fmt.Sprintf("present-%d", i), (i+1)%c.Size())
+		checkSetCommand(t, c, current)
 		checkBatches(t, c, fmt.Sprintf("batch-%d", i))
-		if last := i == c.Size()-1; !last && !r.HasBackups {
-			if got := runCommand(t, current, c.Node(i).Client, "backup", "enable"); got.code != 7 ||
-				!strings.Contains(got.stderr, "version") {
-				t.Errorf("backup enable with %d of %d nodes upgraded: exit %d: %s", i+1, c.Size(), got.code, got.stderr)
-			}
-		}
 		l.awaitProgress(t)
 		t.Logf("%s is upgraded", c.Node(i).Name)
-	}
-	if !r.HasBackups {
-		enableBackups(t, c, current)
-		l.awaitProgress(t)
-	}
-	if enableTLS {
-		migrateToTLS(t, c, current, func() { l.awaitProgress(t) })
 	}
 	l.stopAndCheck(t)
 	// A restore drill restores a bucket from the archive and compares it with the live bucket. That
 	// includes the items that the earlier release wrote.
-	buckets := []string{workload.SiblingsBucket, workload.LWWBucket}
-	if r.HasLinearizable {
-		buckets = append(buckets, lines.Bucket)
-	}
-	for _, bucket := range buckets {
+	for _, bucket := range []string{workload.SiblingsBucket, workload.LWWBucket, lines.Bucket} {
 		if got := runCommand(t, current, c.Node(0).Client, "drill", "restore", bucket); got.code != 0 {
 			t.Errorf("drill restore %s: exit %d: %s%s", bucket, got.code, got.stdout, got.stderr)
 		}
@@ -165,24 +116,15 @@ func TestNewClientsOnOldNodes(t *testing.T) {
 	release.Latest(t, newClientsOnOldNodes)
 }
 
-func TestNewClientsOnOldNodesOlderReleases(t *testing.T) {
-	long.Test(t)
-	t.Parallel()
-	release.EachOlder(t, newClientsOnOldNodes)
-}
-
 func newClientsOnOldNodes(t *testing.T, r release.Release) {
 	earlier := earlierRelease(t, r)
 	current, err := buildCurrent()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !r.HasLinearizable {
-		current.linearLoad = ""
-	}
 	c := proctest.New(t, proctest.Options{Name: "old", Nodes: 3, Binary: earlier.starling})
 	l := startLoads(t, c, current)
-	smokeTestCLI(t, c, r, current.starling, "present", 0)
+	smokeTestCLI(t, c, current.starling, "present", 0)
 	checkBatches(t, c, "batch")
 	l.awaitProgress(t)
 	l.stopAndCheck(t)
@@ -209,33 +151,6 @@ func enableBackups(t *testing.T, c *proctest.Cluster, binary string) {
 	})
 }
 
-// migrateToTLS enables TLS between the upgraded nodes with rolling restarts, while clients of the
-// earlier release keep using plaintext. It runs the callback after each restart.
-func migrateToTLS(t *testing.T, c *proctest.Cluster, starling string, afterRestart func()) {
-	t.Helper()
-	certs := filepath.Join(t.TempDir(), "certs")
-	if got := runCommand(t, starling, "", "cert", "init", "--cluster", c.Name, "--dir", certs); got.code != 0 {
-		t.Fatalf("cert init: %s", got.stderr)
-	}
-	cl := c.Client()
-	for _, mode := range []string{"--tls", "--client-tls"} {
-		for i := range c.Size() {
-			c.Terminate(proctest.WaitTimeout, i)
-			args := &c.Node(i).Process.Args
-			if at := slices.Index(*args, "--certs"); at >= 0 {
-				*args = (*args)[:at]
-			}
-			*args = append(*args, "--certs", certs, mode, "accept")
-			c.Restart(i)
-			c.WaitReady()
-			if _, err := workload.WaitForHandoff(t.Context(), cl, proctest.WaitTimeout); err != nil {
-				t.Fatal(err)
-			}
-			afterRestart()
-		}
-	}
-}
-
 // newArchive initializes an archive, and returns the server flags for writing to it.
 func newArchive(t *testing.T, binary string) []string {
 	t.Helper()
@@ -246,63 +161,48 @@ func newArchive(t *testing.T, binary string) []string {
 	return []string{"--archive", archiveDir, "--archive-key", key}
 }
 
-// checkSetCommand overwrites a value with `starling set`. The last argument reports whether at
-// least one node supports set, in which case it must work through any node. Otherwise it must fail
-// and leave the item unchanged.
-func checkSetCommand(t *testing.T, c *proctest.Cluster, binary string, supported bool) {
+// checkSetCommand overwrites a value with `starling set`, through the node that is upgraded last.
+func checkSetCommand(t *testing.T, c *proctest.Cluster, binary string) {
 	t.Helper()
-	node, want, code := c.Node(c.Size()-1).Client, "before", 7
-	if supported {
-		want, code = "after", 0
-	}
-	c.Within(proctest.WaitTimeout, "starling set exits with code "+fmt.Sprint(code), func() bool {
+	node := c.Node(c.Size() - 1).Client
+	c.Within(proctest.WaitTimeout, "starling set succeeds", func() bool {
 		return runCommand(t, binary, node, "delete", "item-to-set", "-w", "all", "--strict").code == 0 &&
 			runCommand(t, binary, node, "put", "item-to-set", "before", "-w", "all", "--strict").code == 0 &&
-			runCommand(t, binary, node, "set", "item-to-set", "after", "-w", "all", "--strict").code == code
+			runCommand(t, binary, node, "set", "item-to-set", "after", "-w", "all", "--strict").code == 0
 	})
-	if got := runCommand(t, binary, node, "get", "item-to-set", "-r", "all"); got.stdout != want {
-		t.Errorf("after set: %q %s, want %q", got.stdout, got.stderr, want)
+	if got := runCommand(t, binary, node, "get", "item-to-set", "-r", "all"); got.stdout != "after" {
+		t.Errorf("after set: %q %s, want the new value", got.stdout, got.stderr)
 	}
 }
 
-// smokeTestCLI runs commands that involve the whole cluster through each of the given nodes. They
-// create a bucket, write and read items on all their owners, and list all nodes. If release r has
-// linearizable buckets, their commands run too.
-func smokeTestCLI(t *testing.T, c *proctest.Cluster, r release.Release, cliPath, bucketPrefix string, viaNodes ...int) {
+// smokeTestCLI runs commands that involve the whole cluster through one node. They create a bucket, write and
+// read items on all their owners, list all nodes, and use a linearizable bucket.
+func smokeTestCLI(t *testing.T, c *proctest.Cluster, cliPath, bucketPrefix string, via int) {
 	t.Helper()
 	const items = 30 // enough that any two of five nodes share an item
 	var rows strings.Builder
 	for i := range items {
 		fmt.Fprintf(&rows, "{\"id\": \"%d\"}\n", i)
 	}
-	for _, i := range viaNodes {
-		bucket := fmt.Sprintf("%s-%s", bucketPrefix, c.Node(i).Name)
-		file := filepath.Join(t.TempDir(), "items")
-		if err := os.WriteFile(file, []byte(rows.String()), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		type attempt struct {
-			line string
-			want int // lines of output
-		}
-		attempts := []attempt{
-			{"bucket create -n 3 -o json " + bucket, 1},
-			{"import --partition-key id -w all --strict " + bucket + " " + file, 0},
-			{"scan -r all --strict -o raw " + bucket, items},
-			{"query -r all --strict -o raw " + bucket + " 7", 1},
-			{"status -o raw", c.Size()},
-		}
-		if r.HasLinearizable {
-			attempts = append(attempts,
-				attempt{"number add -o json -b " + lines.Bucket + " " + bucket + " 1", 1},
-				attempt{"lease acquire -o json --ttl 10s " + bucket, 1})
-		}
-		for _, try := range attempts {
-			var got commandResult
-			c.Within(proctest.WaitTimeout, "starling "+try.line, func() bool {
-				got = runCommand(t, cliPath, c.Node(i).Client, strings.Fields(try.line)...)
-				return got.code == 0 && strings.Count(got.stdout, "\n") == try.want
-			}, func() string { return fmt.Sprintf("exit %d\n%s%s", got.code, got.stdout, got.stderr) })
-		}
+	bucket := fmt.Sprintf("%s-%s", bucketPrefix, c.Node(via).Name)
+	file := filepath.Join(t.TempDir(), "items")
+	must(t, os.WriteFile(file, []byte(rows.String()), 0o600))
+	for _, try := range []struct {
+		line string
+		want int // lines of output
+	}{
+		{"bucket create -n 3 -o json " + bucket, 1},
+		{"import --partition-key id -w all --strict " + bucket + " " + file, 0},
+		{"scan -r all --strict -o raw " + bucket, items},
+		{"query -r all --strict -o raw " + bucket + " 7", 1},
+		{"status -o raw", c.Size()},
+		{"number add -o json -b " + lines.Bucket + " " + bucket + " 1", 1},
+		{"lease acquire -o json --ttl 10s " + bucket, 1},
+	} {
+		var got commandResult
+		c.Within(proctest.WaitTimeout, "starling "+try.line, func() bool {
+			got = runCommand(t, cliPath, c.Node(via).Client, strings.Fields(try.line)...)
+			return got.code == 0 && strings.Count(got.stdout, "\n") == try.want
+		}, func() string { return fmt.Sprintf("exit %d\n%s%s", got.code, got.stdout, got.stderr) })
 	}
 }

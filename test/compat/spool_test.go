@@ -3,17 +3,12 @@
 package compat
 
 import (
-	"bufio"
 	"bytes"
-	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,56 +17,35 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/internal/tools/spawn"
 	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// valueSizes maps each bucket of TestEarlierReleaseReadsIndexedArchive to its value size in bytes.
+// valueSizes maps each bucket of TestUploadsEarlierSpool to its value size in bytes.
 var valueSizes = map[string]int{"large": 20_000, "medium": 5000, "small": 100}
 
-// TestEarlierReleaseReadsIndexedArchive checks that the earlier release can use a backup archive in the
-// current layout, whose log objects are indexed and grouped (striped) by bucket. Each version must
-// also upload the log segments that the other left in the node's spool directory.
-func TestEarlierReleaseReadsIndexedArchive(t *testing.T) {
+// TestUploadsEarlierSpool checks that an upgraded node uploads the log segments that release 0.2 left in its
+// spool directory, and continues that release's archive.
+func TestUploadsEarlierSpool(t *testing.T) {
 	long.Test(t)
 	earlier := earlierRelease(t, release.Second).starling
+	current, err := proctest.Binary()
+	must(t, err)
 	args := newArchive(t, earlier)
-	c := proctest.New(t, proctest.Options{Name: "index", Nodes: 1, Args: args})
-	currentBinary := c.Node(0).Process.Binary
+	c := proctest.New(t, proctest.Options{Name: "spool", Nodes: 1, Binary: earlier, Args: args})
 	n := &archivingNode{t: t, c: c, archiveDir: args[1], keyFile: args[3], want: make(map[string]map[string][]byte)}
 	for bucket := range valueSizes {
-		n.run(currentBinary, "bucket", "create", bucket)
+		n.run(earlier, "bucket", "create", bucket)
 		n.want[bucket] = make(map[string][]byte)
 	}
 	n.write("before") // only the full backup has these items
-	enableBackups(t, c, currentBinary)
+	enableBackups(t, c, earlier)
 	c.Within(2*proctest.WaitTimeout, "a full backup exists", func() bool { return len(n.archiveObjects("base")) > 0 })
 
-	// Build up a backlog of log segments. The node uploads them as one object, with the same
-	// striped layout as a pack (an object that merges several log objects).
-	from := time.Now().Add(-time.Second)
-	reconnect := n.spoolBacklog(12)
-	reconnect()
-	n.awaitUpload()
-	if !n.hasStripedLogObject() {
-		t.Fatal("no log object has stripes")
-	}
-
-	n.restartWithBinary(earlier)
-	n.checkChangeFeed(earlier, "small", from)
-	copied := t.TempDir()
-	n.run(earlier, "backup", "copy", n.archiveDir, copied, "--key", n.keyFile)
-	n.run(earlier, "backup", "verify", copied, "--key", n.keyFile, "--data", "100%")
-	n.run(earlier, "backup", "prune", n.archiveDir, "--key", n.keyFile, "--apply")
-	n.checkRestore(earlier, "-earlier")
-
-	n.restartWithBinary(currentBinary)
-	n.checkRestore(currentBinary, "-present")
-	for _, binary := range []string{earlier, currentBinary} {
-		n.run(binary, "backup", "verify", n.archiveDir, "--key", n.keyFile, "--data", "100%")
-	}
+	n.restartWithBinary(current)
+	n.checkRestore(current, "-restored")
+	n.run(current, "backup", "verify", n.archiveDir, "--key", n.keyFile, "--data", "100%")
 }
 
 // archivingNode is a cluster of one node with an archive in a directory.
@@ -165,31 +139,11 @@ func (n *archivingNode) archiveStore() *store.Store {
 	return s.Sub(filepath.Base(filepath.Dir(n.glob(n.archiveDir, "*", "log")[0])))
 }
 
-// hasStripedLogObject reports whether any log object is striped, which is the case if its header lists
-// segments out of time order.
-func (n *archivingNode) hasStripedLogObject() bool {
-	for entry, err := range n.archiveStore().List(n.t.Context(), "log/", "") {
-		n.must(err)
-		o, err := history.Open(n.t.Context(), n.archiveStore(), n.archiveKey(), entry.Name)
-		n.must(err)
-		log, err := o.LogHeader()
-		n.must(err)
-		if !slices.IsSortedFunc(log.Segments, func(a, b archive.Segment) int { return int(int64(a.End - b.End)) }) {
-			return true
-		}
-	}
-	return false
-}
-
-// restartWithBinary restarts the node with another binary while log segments wait in its spool. It removes
-// the uploaded segments, so that the change feed must read them from the archive.
+// restartWithBinary restarts the node with another binary while log segments wait in its spool.
 func (n *archivingNode) restartWithBinary(binary string) {
 	reconnect := n.spoolBacklog(3)
 	n.c.Terminate(proctest.WaitTimeout, 0)
 	reconnect()
-	for _, name := range n.spoolFiles(".done") {
-		n.must(os.Remove(name))
-	}
 	waiting := n.spoolFiles(".slice")
 	n.c.Node(0).Process.Binary = binary
 	n.c.Restart(0)
@@ -199,26 +153,6 @@ func (n *archivingNode) restartWithBinary(binary string) {
 		if _, err := os.Stat(strings.TrimSuffix(name, ".slice") + ".done"); err != nil {
 			n.t.Errorf("%s did not upload a spooled log segment: %v", binary, err)
 		}
-	}
-}
-
-// checkChangeFeed checks that a bucket's change feed delivers every item that spoolBacklog wrote.
-func (n *archivingNode) checkChangeFeed(binary, bucket string, from time.Time) {
-	ctx, cancel := context.WithTimeout(n.t.Context(), proctest.WaitTimeout)
-	cmd := exec.CommandContext(ctx, binary, "watch", bucket, "--from", from.Format(time.RFC3339), "-o", "json")
-	cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+n.c.Node(0).Client)
-	out, err := cmd.StdoutPipe()
-	n.must(err)
-	n.must(spawn.Start(cmd))
-	missing := maps.Clone(n.want[bucket])
-	maps.DeleteFunc(missing, func(key string, _ []byte) bool { return !strings.HasPrefix(key, "logged") })
-	for lines := bufio.NewScanner(out); len(missing) > 0 && lines.Scan(); {
-		maps.DeleteFunc(missing, func(key string, _ []byte) bool { return strings.Contains(lines.Text(), key) })
-	}
-	cancel()
-	_ = cmd.Wait() // it was killed
-	if len(missing) > 0 {
-		n.t.Errorf("the change feed lacks %d items", len(missing))
 	}
 }
 
