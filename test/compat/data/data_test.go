@@ -96,6 +96,10 @@ func TestRegeneratedData(t *testing.T) {
 			generateWideGolden(t, r, golden)
 			resumeWideCluster(t, golden)
 		}
+		if r == release.Sixth {
+			generateUnfinishedGolden(t, golden)
+			resumeUnfinishedWork(t, golden)
+		}
 		if r.HasStrictBuckets {
 			generateOutageGolden(t, r, golden)
 			resumeOutage(t, golden)
