@@ -56,7 +56,14 @@ func flagsByCommand(t *testing.T, binary string) map[string][]string {
 	return all
 }
 
-// TestEarlierFlagsStillExist checks that every command and flag of the earlier releases still
+// deletedFlags lists the lines of the golden files that were deleted on purpose. The changelog must give an upgrade
+// step for each.
+var deletedFlags = []string{
+	"bench --json", "doctor node --base-interval", "doctor node --renew", "drill failover --for", "drill failover --how",
+	"import --patience", "server --base-interval", "server --renew",
+}
+
+// TestEarlierFlagsStillExist checks that every other command and flag of the earlier releases still
 // exists. This also covers the server's settings, which have the same names in the environment and
 // the config file.
 func TestEarlierFlagsStillExist(t *testing.T) {
@@ -78,7 +85,7 @@ func TestEarlierFlagsStillExist(t *testing.T) {
 			name, option, _ := strings.Cut(strings.TrimSpace(line), " --")
 			// An option may gain a short name, but must not lose or change one.
 			kept := func(o string) bool { return o == "--"+option || strings.HasPrefix(o, "--"+option+" -") }
-			if !slices.ContainsFunc(currentFlags[name], kept) {
+			if !slices.ContainsFunc(currentFlags[name], kept) && !slices.Contains(deletedFlags, name+" --"+option) {
 				t.Errorf("starling %s has no option --%s any more", name, option)
 			}
 		}
