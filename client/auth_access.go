@@ -10,56 +10,42 @@ import (
 )
 
 // Permission is a class of operations that a user or role may perform. See [Client.GrantRights].
-type Permission = Right
+type Permission uint8
 
 // Permissions. The first four apply to buckets, and the others to the whole cluster.
 const (
+	_ Permission = iota
 	// PermissionRead allows reading the items of a bucket.
-	PermissionRead = Read
+	PermissionRead
 	// PermissionWrite allows writing items, including overwriting values that the user has not
 	// read.
-	PermissionWrite = Write
+	PermissionWrite
 	// PermissionDelete allows deleting items.
-	PermissionDelete = Delete
+	PermissionDelete
 	// PermissionManage allows creating, altering and dropping a bucket.
-	PermissionManage = Manage
+	PermissionManage
 	// PermissionView allows viewing the status of the cluster.
-	PermissionView = View
+	PermissionView
 	// PermissionOperate allows running repairs, tasks, backups and drills. It includes
 	// [PermissionView].
-	PermissionOperate = Operate
+	PermissionOperate
 	// PermissionAdmin allows every operation, including changing the permissions of other users.
-	PermissionAdmin = FullAccess
-)
-
-// Right is the original name of [Permission]. The two types are identical.
-type Right uint8
-
-// Original names of the [Permission] constants.
-const (
-	_          Right = iota
-	Read             // same as [PermissionRead]
-	Write            // same as [PermissionWrite]
-	Delete           // same as [PermissionDelete]
-	Manage           // same as [PermissionManage]
-	View             // same as [PermissionView]
-	Operate          // same as [PermissionOperate]
-	FullAccess       // same as [PermissionAdmin]
+	PermissionAdmin
 )
 
 var permissionNames = []string{"unknown", "read", "write", "delete", "manage", "view", "operate", "admin"}
 
 // String returns the permission's name as used on the command line, such as "read" or "admin".
-func (r Right) String() string { return enumName(r, permissionNames...) }
+func (p Permission) String() string { return enumName(p, permissionNames...) }
 
 // MarshalText implements [encoding.TextMarshaler]. It returns the same text as String.
-func (r Right) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
+func (p Permission) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
 // ParseRight parses a permission name: "read", "write", "delete", "manage", "view", "operate" or
 // "admin". Any other name returns an error that matches [ErrInvalidArgument].
-func ParseRight(name string) (Right, error) {
+func ParseRight(name string) (Permission, error) {
 	if i := slices.Index(permissionNames, name); i > 0 {
-		return Right(i), nil
+		return Permission(i), nil
 	}
 	return 0, fmt.Errorf(
 		"unknown permission %q: must be read, write, delete, manage, view, operate or admin: %w", name,
@@ -70,8 +56,8 @@ func ParseRight(name string) (Right, error) {
 type Grant struct {
 	// To is the grantee, either a user name or a role name prefixed with '@'.
 	To string
-	// Right is the [Permission] granted. It is 0 if Role is set.
-	Right Right
+	// Right is the permission granted. It is 0 if Role is set.
+	Right Permission
 	// Role is the name of a role, without '@', whose permissions the grantee inherits.
 	Role string
 	// Bucket is a bucket name, or a pattern that ends in '*'. A name refers to the existing bucket
@@ -159,6 +145,6 @@ func (c *Client) ListRights(ctx context.Context, opts ...CallOption) ([]Grant, e
 	}
 	return mapSlice(reply.Grants, func(g *pb.Grant) Grant {
 		prefix := append([]byte(nil), g.Prefix...) // nil if empty, so that GrantRights accepts the grant
-		return Grant{To: g.To, Right: Right(g.Right), Role: g.Role, Bucket: g.Bucket, Prefix: prefix}
+		return Grant{To: g.To, Right: Permission(g.Right), Role: g.Role, Bucket: g.Bucket, Prefix: prefix}
 	}), nil
 }

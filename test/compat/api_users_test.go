@@ -34,7 +34,7 @@ func createUsers(t *testing.T, r release.Release, addr, snapshotDir string, vars
 	admin, err := client.Open(ctx, []string{addr}, client.WithTLS(tlsConfig))
 	must(t, err)
 	defer admin.Close()
-	must(t, admin.GrantRights(ctx, []client.Grant{{To: "@readers", Right: client.Read, Bucket: "*"}}))
+	must(t, admin.GrantRights(ctx, []client.Grant{{To: "@readers", Right: client.PermissionRead, Bucket: "*"}}))
 	must(t, admin.GrantRights(ctx, []client.Grant{{To: userName, Role: "readers"}}))
 	must(t, admin.SetPassword(ctx, userName, userPassword))
 	issue := func(opts ...client.CallOption) client.Token {

@@ -96,7 +96,7 @@ func TestDiagnose(t *testing.T) {
 		{func(s *clusterState) { s.status.Nodes[0].Troubles.StuckRecords = 1 }, "data", StateWarn, "1 stuck record"},
 		{func(s *clusterState) { s.status.Nodes[0].Troubles.StreamLag = time.Minute }, "data", StateWarn, "publishing the stream"},
 		{func(s *clusterState) {
-			s.buckets[0].Conflict = client.ConflictLinear
+			s.buckets[0].Conflict = client.ConflictLinearizable
 			s.buckets = append(s.buckets, client.Bucket{Name: "_transactions", N: 2, Internal: true})
 			s.place()
 		}, "replicas", StateWarn, "fewer carts cluster replicas _transactions 3"},
@@ -259,7 +259,7 @@ func TestRejectedGossipIsReportedOnlyWhileItLasts(t *testing.T) {
 func TestAdviceForRecordsOfWideBucket(t *testing.T) {
 	findings := txnRecordReplicationFindings([]client.Bucket{
 		{Name: "_transactions", N: 7, Internal: true},
-		{Name: "accounts", N: 8, Datacenters: client.Datacenters{"eu": 4, "us": 4}, Conflict: client.ConflictLinear},
+		{Name: "accounts", N: 8, Datacenters: client.Datacenters{"eu": 4, "us": 4}, Conflict: client.ConflictLinearizable},
 	})
 	if len(findings) != 1 || !strings.Contains(findings[0].Help, "eu=4,us=4") {
 		t.Errorf("got %+v, want advice with the placement", findings)

@@ -124,7 +124,7 @@ func txnRecordPlacementFindings(groups []*placedBuckets) (findings []Finding) {
 	for _, g := range groups {
 		var linearizable, required []string
 		for _, b := range g.buckets {
-			if b.Conflict == client.ConflictLinear {
+			if b.Conflict == client.ConflictLinearizable {
 				linearizable = append(linearizable, b.Name)
 			}
 		}

@@ -31,7 +31,7 @@ func TestPlacementFindings(t *testing.T) {
 			"look ap=1,eu=2,us=2 (bucket b)",
 		}},
 		{"eu eu us us ap", []client.Bucket{
-			{Name: "a", N: 5, Datacenters: spread, Conflict: client.ConflictLinear},
+			{Name: "a", N: 5, Datacenters: spread, Conflict: client.ConflictLinearizable},
 			{Name: "_transactions", N: 2, Datacenters: client.Datacenters{"eu": 2}, Internal: true},
 		}, []string{
 			"ok ap=1,eu=2,us=2 (bucket a)",

@@ -44,7 +44,7 @@ func txnRecordReplicationFindings(buckets []client.Bucket) []Finding {
 	}
 	records, largest := buckets[at], buckets[at]
 	for _, b := range buckets {
-		if b.Conflict == client.ConflictLinear && b.N > largest.N {
+		if b.Conflict == client.ConflictLinearizable && b.N > largest.N {
 			largest = b
 		}
 	}

@@ -61,7 +61,7 @@ func restoreArchive(t *testing.T, r release.Release, golden string) {
 	})
 	cl := c.Client()
 	policies := map[string]client.Conflict{
-		"grown": client.ConflictSiblings, "last": client.ConflictLWW, linearBucket: client.ConflictLinear,
+		"grown": client.ConflictSiblings, "last": client.ConflictLWW, linearBucket: client.ConflictLinearizable,
 	}
 	if r.HasPlacements {
 		policies[placedBucket] = client.ConflictSiblings
@@ -69,7 +69,7 @@ func restoreArchive(t *testing.T, r release.Release, golden string) {
 	if r.HasQuotas {
 		policies[fullBucket] = client.ConflictSiblings
 		policies[expiredBucket] = client.ConflictSiblings
-		policies[expiredLinearBucket] = client.ConflictLinear
+		policies[expiredLinearBucket] = client.ConflictLinearizable
 	}
 	if r.HasRetryMarks {
 		policies[indexedBucket] = client.ConflictSiblings

@@ -5,3 +5,22 @@ package surface
 
 // renamedSettings maps the key of a setting in settings.txt to its name.
 var renamedSettings = map[string]string{"base-interval": "full-backup-interval", "renew": "wipe-and-rejoin"}
+
+// deletedAPI maps a line of surface.txt to the line that a program must use instead.
+var deletedAPI = map[string]string{
+	"client.ConflictLinear": "client.ConflictLinearizable",
+	"client.Delete":         "client.PermissionDelete",
+	"client.FullAccess":     "client.PermissionAdmin",
+	"client.Manage":         "client.PermissionManage",
+	"client.Operate":        "client.PermissionOperate",
+	"client.Read":           "client.PermissionRead",
+	"client.View":           "client.PermissionView",
+	"client.Write":          "client.PermissionWrite",
+
+	"client.Right uint8":                              "client.Permission uint8",
+	"client.Permission Right":                         "client.Permission uint8",
+	"client.Right.MarshalText func() ([]byte, error)": "client.Permission.MarshalText func() ([]byte, error)",
+	"client.Right.String func() string":               "client.Permission.String func() string",
+	"client.Grant.Right Right":                        "client.Grant.Right Permission",
+	"client.ParseRight func(string) (Right, error)":   "client.ParseRight func(string) (Permission, error)",
+}

@@ -98,7 +98,7 @@ func (w *writer) discardValues() {
 	w.t.Helper()
 	const value = "discarded"
 	w.create(client.Bucket{Name: "expired"})
-	w.create(client.Bucket{Name: "expired-linear", Conflict: client.ConflictLinear})
+	w.create(client.Bucket{Name: "expired-linear", Conflict: client.ConflictLinearizable})
 	ttl := client.TTL(10 * time.Minute)
 	w.put("expired", "alone", "", value, ttl, client.W(client.All))
 	w.put("expired", "with a sibling", "", "kept", client.W(client.All))

@@ -20,7 +20,11 @@ const (
 // earlier writes end up in the full backup, and the later ones in log segments.
 func (w *writer) writeLinearAndArchive() []client.Bucket {
 	w.t.Helper()
-	ctx, b := w.t.Context(), client.Bucket{Name: linearBucket, N: 3, Conflict: client.ConflictLinear}
+	policy, parseErr := client.ParseConflict("linear") // release 0.2 has another name for the constant
+	if parseErr != nil {
+		w.t.Fatal(parseErr)
+	}
+	ctx, b := w.t.Context(), client.Bucket{Name: linearBucket, N: 3, Conflict: policy}
 	if _, _, err := w.cl.CreateBucket(ctx, b); err != nil {
 		w.t.Fatal(err)
 	}

@@ -56,7 +56,7 @@ func (w *writer) wideBuckets() {
 	for _, b := range []client.Bucket{
 		{Name: "carts", Datacenters: nine, Durability: client.DurabilityMemory},
 		{Name: "last", Datacenters: nine, Conflict: client.ConflictLWW, W: client.Replicas(8)},
-		{Name: linearBucket, Datacenters: nine, Conflict: client.ConflictLinear},
+		{Name: linearBucket, Datacenters: nine, Conflict: client.ConflictLinearizable},
 	} {
 		w.create(b)
 		w.put(b.Name, "plain", "", "value")
