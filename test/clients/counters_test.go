@@ -51,7 +51,7 @@ func testFullCounterConcurrently(s scenario) {
 	u := s.withoutFailover()
 	// The libraries of release 0.7 do not take the second total's success for that of the first.
 	unknownIfApplied := 0
-	if s.driver.release != (release.Release{}) {
+	if s.driver.release == release.Seventh {
 		unknownIfApplied = 1
 	}
 	for name, test := range map[string]struct {
