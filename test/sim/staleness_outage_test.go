@@ -20,7 +20,7 @@ func (s *stalenessChecker) runOutage(rng *rand.Rand) {
 	s.createEUBucket()
 	dead := pick(rng, 1, 3)
 	survivors := nodesExcept(len(s.regions), []int{dead})
-	partner := pick(rng, survivors...)
+	partner := pick(rng, s.writePartners(dead)...)
 	others := nodesExcept(len(s.regions), []int{dead, partner})
 	isolatePair := func(cut bool) {
 		for _, other := range others {
@@ -30,7 +30,10 @@ func (s *stalenessChecker) runOutage(rng *rand.Rand) {
 		time.Sleep(15 * time.Second) // the failure detectors notice
 	}
 	isolatePair(true)
-	hidden := s.writeMany("plain", 2, []int{dead, partner})
+	var hidden []*lagWrite
+	for i := 0; i < 3 && len(hidden) == 0; i++ { // the pair may share only one partition
+		hidden = s.writeMany("plain", 2, []int{dead, partner})
+	}
 	s.blockWrites(func(m message) bool { return m.from == hostID(dead) })
 	weak := s.writeMany("plain", 1, []int{dead})
 	s.c.crash(dead, 0)
@@ -67,6 +70,21 @@ func (s *stalenessChecker) runOutage(rng *rand.Rand) {
 	stopReaders()
 	time.Sleep(30 * time.Second)
 	check("after a restart")
+}
+
+// writePartners returns the nodes that can acknowledge a write together with the given one, once for each partition in
+// which both are owners or fallbacks. After a change of weights, some pairs share none.
+func (s *stalenessChecker) writePartners(node int) (partners []int) {
+	e := s.currentEpoch()
+	for p := range e.Partitions() {
+		guardians := e.Guardians(p, replicationGroup(e, s.buckets["plain"]))
+		for i, m := range s.c.members {
+			if i != node && slices.Contains(guardians, m.id) && slices.Contains(guardians, s.c.members[node].id) {
+				partners = append(partners, i)
+			}
+		}
+	}
+	return partners
 }
 
 // createEUBucket creates euBucket, which changes the ring, and waits until watermark rounds have passed that change.
