@@ -64,7 +64,7 @@ func TestWithoutIPv6(t *testing.T) {
 	// Advertise the loopback addresses. Otherwise the node would advertise another network
 	// interface, and the client would connect to that.
 	n.Process.Args = append(n.Process.Args,
-		"--client-advertise", n.Client, "--peer-advertise", n.Peer, "--gossip-advertise", n.Gossip)
+		"--client-advertise", n.Client, "--peer-advertise", n.Peer, "--gossip-advertise", n.Gossip, "--insecure", "private")
 	n.Process.Binary = self
 	n.Process.Env = append(n.Process.Env, withoutIPv6Env+"=1")
 	c.Restart(0)
