@@ -52,7 +52,7 @@ it and never overwrites it. The exit code is 7 if the archive was created with a
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), cmp.Or(env.Timeout, initTimeout))
 			defer cancel()
-			setup, err := InitArchive(ctx, args[0], keyFile, access.options())
+			setup, err := InitArchive(ctx, args[0], keyFile, access.options(), 0o750)
 			if err != nil {
 				return err
 			}
@@ -82,8 +82,10 @@ type ArchiveSetup struct {
 }
 
 // InitArchive creates an archive at address and its key file. An existing archive or key is left
-// unchanged.
-func InitArchive(ctx context.Context, address, keyFile string, access store.Options) (setup ArchiveSetup, err error) {
+// unchanged. A new directory gets the given mode, from which its objects inherit theirs.
+func InitArchive(
+	ctx context.Context, address, keyFile string, access store.Options, mode fs.FileMode,
+) (setup ArchiveSetup, err error) {
 	objectStore, err := store.Open(address, access)
 	if err != nil {
 		return setup, &cmdenv.UsageError{Err: err}
@@ -95,7 +97,7 @@ func InitArchive(ctx context.Context, address, keyFile string, access store.Opti
 	}
 	if dir, ok := strings.CutPrefix(objectStore.Location, "file://"); ok {
 		setup.Location = filepath.FromSlash(dir)
-		switch err := os.Mkdir(setup.Location, 0o750); {
+		switch err := os.Mkdir(setup.Location, mode); {
 		case errors.Is(err, fs.ErrNotExist):
 			return setup, fmt.Errorf("%s does not exist: check that the path is correct and that the volume is mounted",
 				filepath.Dir(setup.Location))

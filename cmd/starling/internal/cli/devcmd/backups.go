@@ -42,7 +42,7 @@ func initDevArchive(ctx context.Context, f devFlags) (backupcmd.ArchiveSetup, er
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return backupcmd.ArchiveSetup{}, err
 	}
-	return backupcmd.InitArchive(ctx, filepath.Join(dir, "objects"), filepath.Join(dir, "key"), store.Options{})
+	return backupcmd.InitArchive(ctx, filepath.Join(dir, "objects"), filepath.Join(dir, "key"), store.Options{}, 0o750)
 }
 
 // configureBackups enables backups to archive, or disables backups if archive.Archive is empty.

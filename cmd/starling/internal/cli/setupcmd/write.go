@@ -195,7 +195,8 @@ func (d directory) initArchive(ctx context.Context, a archivePlan, r request) er
 	access.CAFile = cmp.Or(r.archiveCAFile, access.CAFile)
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(d.env.Timeout, archiveTimeout))
 	defer cancel()
-	result, err := backupcmd.InitArchive(ctx, a.Location, d.path(adminDir, archiveKeyFile), access)
+	// The operator must read what the nodes write on other machines, and has no group in common with them.
+	result, err := backupcmd.InitArchive(ctx, a.Location, d.path(adminDir, archiveKeyFile), access, 0o755)
 	if errors.Is(err, backup.ErrExists) {
 		return fmt.Errorf("%w; to use the archive's key, copy it to %s", err, d.path(adminDir, archiveKeyFile))
 	} else if err != nil {
