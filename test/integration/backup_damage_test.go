@@ -120,6 +120,19 @@ func (f *damageFixture) damageSpool(suffix string, damage func(d *rottingDisk, p
 	return 0
 }
 
+// spoolBytes returns the size of the files in the spool of the node with the given index.
+func (f *damageFixture) spoolBytes(node int) (total int64) {
+	disk := f.disks[f.cluster.Nodes[node].Name]
+	names, err := disk.List("/data/spool")
+	must(f, err)
+	for _, name := range names {
+		if info, err := disk.Stat("/data/spool/" + name); err == nil {
+			total += info.Size()
+		}
+	}
+	return total
+}
+
 func damageData(d *rottingDisk, path string, size int64) error   { return d.flipBit(path, size/2) }
 func damageFooter(d *rottingDisk, path string, size int64) error { return d.flipBit(path, size-12) }
 func deleteFile(d *rottingDisk, path string, _ int64) error      { return d.Remove(path) }
@@ -272,7 +285,8 @@ func TestReplacementAdmitsWhatItLacks(t *testing.T) {
 // After a restart, the peers' takeover lets the frontier pass the files in the spool, before the node has found the
 // damage in them. The replacement has the deletes only if their tombstones have not been purged.
 func TestReplacementAfterRestartHasDeletes(t *testing.T) {
-	withDamageFixture(t, 3, nil, func(f *damageFixture) {
+	configure := func(c *config.Config) { c.RepairInterval, c.ArchiveSpool = 20*time.Second, 1<<20 }
+	withDamageFixture(t, 3, configure, func(f *damageFixture) {
 		const numKeys = 30
 		for i := range numKeys {
 			f.write("carts", numberedName("deleted", i), "v")
@@ -289,13 +303,17 @@ func TestReplacementAfterRestartHasDeletes(t *testing.T) {
 			f.write("carts", key, want[key])
 		}
 		time.Sleep(2 * time.Second)
+		// The replacement waits while the spool is more than half full.
+		for i := 0; f.spoolBytes(0) < 750<<10; i++ {
+			want[numberedName("filler", i)] = f.writeLarge(numberedName("filler", i), largeFileBytes)
+		}
 		damaged := f.damageSpool(".slice", damageData)
 		f.cluster.Nodes[damaged].Stop()
 		f.setArchiveLinks(linkHealthy)
 		time.Sleep(time.Minute)
 		f.setArchiveLinks(linkDenied)
 		f.cluster.Restart(f, damaged)
-		time.Sleep(10 * time.Minute)
+		time.Sleep(3 * time.Minute)
 		f.setArchiveLinks(linkHealthy)
 		f.keepWriting(30)
 		f.wantRestore(time.Time{}, want)
