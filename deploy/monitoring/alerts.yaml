@@ -11,7 +11,7 @@ groups:
       - alert: StarlingRequestsFail
         # Every error counts unless it is the caller's fault. Callers' faults are left out of the total
         # too, so that a flood of them cannot hide an outage. Digest reads, watches and long polls are
-        # left out because clients routinely cancel them, which releases before 0.5 count as INTERNAL.
+        # left out because clients routinely cancel them.
         expr: |
           sum by (job) (rate(starling_requests_total{
             verb!~"digest|watch|wait_change|history",
@@ -128,16 +128,15 @@ groups:
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskfull
       - alert: StarlingDiskFullSoon
         # Free space reaches the reserve within an hour, or within a day if growth has lasted for two
-        # hours or has stopped and resumed. A finished import meets neither condition. Releases up to
-        # 0.4 do not report their reserve, so it counts as zero.
+        # hours or has stopped and resumed. A finished import meets neither condition.
         expr: |
           (
-            predict_linear(starling_disk_free_bytes[30m], 3600) < (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes)
-              or predict_linear(starling_disk_free_bytes[6h], 86400) < (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes) and (
-                count_over_time((predict_linear(starling_disk_free_bytes[1h], 86400) < (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes))[2h:10m]) >= 12
-                  or changes((predict_linear(starling_disk_free_bytes[1h], 86400) < bool (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes))[12h:10m]) >= 3
+            predict_linear(starling_disk_free_bytes[30m], 3600) < starling_disk_reserve_bytes
+              or predict_linear(starling_disk_free_bytes[6h], 86400) < starling_disk_reserve_bytes and (
+                count_over_time((predict_linear(starling_disk_free_bytes[1h], 86400) < starling_disk_reserve_bytes)[2h:10m]) >= 12
+                  or changes((predict_linear(starling_disk_free_bytes[1h], 86400) < bool starling_disk_reserve_bytes)[12h:10m]) >= 3
               )
-          ) and starling_disk_free_bytes > (starling_disk_reserve_bytes or 0 * starling_disk_free_bytes)
+          ) and starling_disk_free_bytes > starling_disk_reserve_bytes
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -149,13 +148,11 @@ groups:
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskfullsoon
       - alert: StarlingStorageFailed
         # The node usually exits before it is scraped. Its peers report the failure, and so does the
-        # node after a restart. Older releases report only starling_storage_failed.
-        expr: |
-          min by (job, member) (starling_storage_failure_age_seconds) < 600
-            or max_over_time(starling_storage_failed[10m]) == 1
+        # node after a restart.
+        expr: min by (job, member) (starling_storage_failure_age_seconds) < 600
         labels: {severity: ticket}
         annotations:
-          summary: 'Node {{ or $labels.member $labels.instance }} stopped after a disk error'
+          summary: 'Node {{ $labels.member }} stopped after a disk error'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingstoragefailed
       - alert: StarlingDiskStalled
         expr: starling_disk_stall_seconds > 30

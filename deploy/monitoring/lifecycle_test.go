@@ -38,6 +38,9 @@ type signal struct {
 
 type pattern = []float64
 
+// noReserve is the disk reserve of a node that accepts writes until its disk is empty.
+var noReserve = signal{"starling_disk_reserve_bytes", patternOf(0), patternOf(0), nil}
+
 func patternOf(values ...float64) pattern { return values }
 
 // ramp returns n values that start at first and change by step.
@@ -140,19 +143,19 @@ var lifeCycles = []lifeCycle{
 		{`starling_build_info{instance="b",version="3"}`, patternOf(absent), patternOf(absent), patternOf(1)},
 	}},
 	{"StarlingDiskFull", minute, 20, singleSignal("starling_disk_full", withRestarts(0), patternOf(1))},
-	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // an import fills a fifth of a new disk in half an hour
+	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{noReserve, { // an import fills a fifth of a new disk in half an hour
 		"starling_disk_free_bytes", concat(ramp(1000, -33, 6), ramp(800, -0.01, 114)),
 		ramp(798, -3, 120), patternOf(2000),
 	}}},
-	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // an import on an idle disk; later, a burst every 150 minutes
+	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{noReserve, { // an import on an idle disk; later, a burst every 150 minutes
 		"starling_disk_free_bytes", concat(constant(1200, 30), ramp(1200, -33, 6), constant(1000, 84)),
 		concat(constant(880, 30), constant(760, 30), constant(640, 30), constant(520, 30)), patternOf(2000),
 	}}},
-	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // compactions reclaim all growth; later, only part of it
+	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{noReserve, { // compactions reclaim all growth; later, only part of it
 		"starling_disk_free_bytes", sawtooth(1000, -4, 0), sawtooth(1000, -10, -60), patternOf(2000),
 	}}},
 	// Free space starts falling fast enough to run out in 100 minutes.
-	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{
+	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{noReserve, {
 		"starling_disk_free_bytes", patternOf(1000), concat(constant(1000, 108), ramp(1000, -50, 12)), patternOf(2000),
 	}}},
 	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{ // the reserve is reached long before the disk is empty
@@ -160,14 +163,10 @@ var lifeCycles = []lifeCycle{
 		{"starling_disk_reserve_bytes", patternOf(800), patternOf(800), nil},
 	}},
 	{"StarlingStorageFailed", minute, 20, []signal{ // the node is never scraped while its storage has failed
-		{"starling_storage_failed", withRestarts(0), concat(constant(0, 15), constant(absent, 5)), nil},
 		{
 			`starling_storage_failure_age_seconds{instance="b",member="a"}`,
 			patternOf(absent), concat(constant(absent, 15), ramp(20, 60, 5)), ramp(320, 60, 20),
 		},
-	}},
-	{"StarlingStorageFailed", minute, 20, []signal{ // an older release is scraped while it drains
-		{"starling_storage_failed", withRestarts(0), concat(constant(0, 15), patternOf(1), constant(absent, 4)), nil},
 	}},
 	{"StarlingDiskStalled", minute, 20,
 		singleSignal("starling_disk_stall_seconds", patternOf(absent, 0, 2, 12, 0), patternOf(45))},
@@ -329,20 +328,6 @@ func TestAlertsFire(t *testing.T) {
 	runReplays(t, replays...)
 }
 
-// TestStorageFailuresInMixedCluster checks that the failure of a current node does not hide that of
-// a node with an older release.
-func TestStorageFailuresInMixedCluster(t *testing.T) {
-	long.Test(t)
-	runReplays(t, &replay{
-		name: "mixed", alert: "StarlingStorageFailed", step: minute,
-		samples: map[string][]float64{
-			`starling_storage_failure_age_seconds{job="starling",instance="b",member="a"}`: ramp(20, 60, 3),
-			`starling_storage_failed{job="starling",instance="old"}`:                       patternOf(0, 1, absent),
-		},
-		expectations: []string{"  - {expr: count(ALERTS), eval_time: 2m, exp_samples: [{labels: '{}', value: 2}]}\n"},
-	})
-}
-
 // TestNodeDownAlertsSelectJobs checks that the alerts on failed scrapes cover the jobs of the Helm
 // chart, keep clusters apart, notice a cluster that vanishes, and ignore other jobs.
 func TestNodeDownAlertsSelectJobs(t *testing.T) {
@@ -413,6 +398,7 @@ tests:
 - interval: 1m
   input_series:
   - {series: 'starling_disk_free_bytes{job="j",instance="a"}', values: 1000-20x20}
+  - {series: 'starling_disk_reserve_bytes{job="j",instance="a"}', values: 0+0x20}
   - {series: 'starling_bucket_bytes{job="j",instance="a",bucket="events"}', values: 0+1024x20}
   - {series: 'starling_bucket_bytes{job="j",instance="a",bucket="constant"}', values: 900000+0x20}
   - {series: 'starling_bucket_bytes{job="j",instance="b",bucket="elsewhere"}', values: 0+9000x20}
