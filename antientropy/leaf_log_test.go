@@ -187,10 +187,10 @@ func TestLargeLeaf(t *testing.T) {
 				t.Errorf("%+v", report)
 			}
 		},
-		"release 0.3 receives no ranges": func(t *testing.T, p *replicaPair) {
+		"a responder with other buckets receives no ranges": func(t *testing.T, p *replicaPair) {
 			p.opts.Peer = hookedPeer{p, func(req *pb.PeerRequest, reply *pb.PeerReply) {
 				if roots := reply.GetCompareRoots(); roots != nil {
-					roots.LeafLogBucketsHash = 0
+					roots.LeafLogBucketsHash++
 				}
 				if req.GetCompareRanges() != nil {
 					t.Error("sent CompareRanges")
@@ -198,16 +198,6 @@ func TestLargeLeaf(t *testing.T) {
 			}}
 			p.put(wideKey(5), p.newState("v"), 1)
 			p.sync()
-			p.requireEqual()
-		},
-		"release 0.6 receives no requests for logs": func(t *testing.T, p *replicaPair) {
-			p.opts.Peer = hookedPeer{p, func(req *pb.PeerRequest, reply *pb.PeerReply) {
-				if roots := reply.GetCompareRoots(); roots != nil {
-					roots.BucketsHash, roots.LeafLogBucketsHash = roots.LeafLogBucketsHash, 0
-				}
-			}}
-			p.put(wideKey(5), p.newState("v"), 1)
-			p.syncWithFallbacks(1)
 			p.requireEqual()
 		},
 		"a logged difference does not hide an unlogged one": func(t *testing.T, p *replicaPair) {
@@ -329,7 +319,7 @@ func TestLargeLeaf(t *testing.T) {
 		},
 		"invalid messages are rejected": func(t *testing.T, p *replicaPair) {
 			for _, ranges := range [][]*pb.ComparedRange{
-				{{Leaf: storage.LeafCount - 1}}, {{After: []byte("b"), Through: []byte("a")}},
+				{{Leaf: storage.LeafCount - 1}},
 				make([]*pb.ComparedRange, MaxRangesPerRequest+1),
 			} {
 				_, err := Responder{Plan: p.plan}.CompareRanges(t.Context(), &pb.CompareRanges{N: 3, Ranges: ranges})

@@ -92,7 +92,7 @@ func testRebuildReads(t *testing.T, load rebuildLoad, behind int, hasOldVersions
 	p.requireEqual()
 }
 
-// Release 0.4 returns at most 32 items per reply. The initiator's pages shrink to match.
+// The responder returns at most 32 items per reply. The initiator's pages shrink to match.
 func TestPagesFollowSmallReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const items, replyItems = 2000, 32

@@ -71,7 +71,6 @@ func (a Responder) CompareRoots(req *pb.CompareRoots) (*pb.CompareRootsReply, er
 		}
 	}
 	if len(reply.Differ) > 0 {
-		// Without BucketsHash, releases 0.4 to 0.6 compare whole leaves instead of asking for key ranges.
 		reply.LeafLogBucketsHash = shared.bucketsHash()
 	}
 	return reply, nil

@@ -13,8 +13,7 @@ import (
 //
 // History compaction is unrelated to LSM compaction. It stores its state as extra version vector
 // entries, under reserved actors (writer IDs) that never create a version. Joining two vectors
-// keeps the maximum of each entry, which is also the correct way to merge this state. Older
-// releases preserve the extra entries like any others.
+// keeps the maximum of each entry, which is also the correct way to merge this state.
 const (
 	// evictionHorizonActor is a reserved writer ID. A full causal history evicts its oldest request
 	// IDs, and can then no longer recognize retries of those requests. This writer's version vector

@@ -59,8 +59,10 @@ func TestHorizonEndsWithRetryWindow(t *testing.T) {
 
 func TestLargeHistoryShrinks(t *testing.T) {
 	var it hotItem
-	for range 1000 {
-		it.write(1, Write{Context: it.Context(), KeepFullHistory: true})
+	for range 1000 { // releases 0.1 and 0.2 stored the whole context as the history
+		context := it.Context()
+		it.write(1, Write{Context: context})
+		it.Versions[0].Past = context
 	}
 	old := it.Context()
 	if n := len(old.Replaced()); n != 1000 {

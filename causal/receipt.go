@@ -13,11 +13,11 @@ const receiptWriterBytes = 11
 // the first [Tally] that includes the increment, so a retry can look for that tally instead of adding
 // the increment again.
 //
-// A Receipt is a UUIDv8. [ParseRequestID] rejects it in every release, so no node can mistake it for
+// A Receipt is a UUIDv8. [ParseRequestID] rejects it, so no node can mistake it for
 // the ID of a new write.
 //
-// Releases 0.1 to 0.4 know nothing of receipts, and would apply a UUIDv7 as a new increment. A Receipt has
-// no room for the total, so only the node that issued it can complete an increment that reached no replica.
+// A Receipt has no room for the total, so only the node that issued it can complete an increment that
+// reached no replica.
 type Receipt [16]byte
 
 // NewReceipt returns a receipt for an increment that t includes. The index distinguishes the

@@ -64,8 +64,7 @@ func Touch(s State, only []Dot, h HLC, ttl time.Duration) (State, *Version) {
 //
 // If a write was retried, a client may touch the first attempt before the second exists. The second attempt
 // wins the merge and inherits a touch that is older than its own dot. Such a touch is stored with this
-// substitute timestamp. Its true time goes into the version vector under inheritedTouchActor, an entry that
-// release 0.6 preserves without understanding it.
+// substitute timestamp. Its true time goes into the version vector under inheritedTouchActor.
 func (v *Version) earlyTouchStamp() HLC { return v.Dot.HLC + 1 }
 
 // touchTime returns the time at which v's touch was made. Without the true times, two early touches would tie, and

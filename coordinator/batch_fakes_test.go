@@ -16,8 +16,6 @@ type fakeBatches struct {
 	single *fakeReplicas
 }
 
-func (fakeBatches) SupportsBatches() bool { return true }
-
 func (b fakeBatches) CreateVersions(ctx context.Context, s BatchSettings, writes []*BatchWrite) (CreatedBatch, error) {
 	states := make([]BatchItemState, len(writes))
 	var syncs []func(func(error))

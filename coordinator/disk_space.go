@@ -23,8 +23,8 @@ var ErrReplicasFull = errors.New(
 // quorum without the full replicas. Fallbacks may replace only a minority of full owners: otherwise all
 // of those owners would fall behind, and too few could complete the rebalance that relieves them.
 //
-// The check relies on the owners' pings. A put that races with such a ping, or whose full owners run release
-// 0.4, can still be stored on too few replicas. Its outcome is then reported as unknown.
+// The check relies on the owners' pings. A put that races with such a ping can still be stored on too
+// few replicas. Its outcome is then reported as unknown.
 func (pl *placement) lacksSpace(w int, strict bool) bool {
 	if pl.full == 0 {
 		return false

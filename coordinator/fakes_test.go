@@ -182,5 +182,3 @@ func (noopMetrics) RecordWriteGroup(int)         {}
 func (noopMetrics) RecordUngroupedWrite(string)  {}
 func (noopMetrics) RecordPaxosRound(bool)        {}
 func (noopMetrics) RecordQueryLeafHash(bool)     {}
-
-func (r *fakeReplicas) SupportsRelayedProposals() bool { return true }

@@ -21,7 +21,7 @@ type leafSupport int
 const (
 	givesLeafHash   leafSupport = iota
 	hasHotItem                  // returns its state without a hash
-	givesNoLeafHash             // runs release 0.4, or has damaged leaves
+	givesNoLeafHash             // has damaged leaves
 )
 
 // leafOwner describes one owner of the item in a leafScenario.

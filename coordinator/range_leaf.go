@@ -16,9 +16,8 @@ import (
 //
 // Any concurrent write to the partition key changes the leaf and costs a query a second round, so queries
 // miss more often than gets and have a breaker of their own. The request is only a hint: an owner without a
-// usable hash, or with a release up to 0.6, returns its page in the first round. A page without records
-// comes without a hash, so that the other owners cannot confirm the answer of a replica that has lost those
-// records.
+// usable hash returns its page in the first round. A page without records comes without a hash, so that the
+// other owners cannot confirm the answer of a replica that has lost those records.
 func (r *inflightRange) mayUseLeafHashes(actions []quorum.Action) bool {
 	const tokenBytes = 8
 	req := &r.req

@@ -22,9 +22,7 @@ const (
 // items, it repeats the read so that they return those items, which are then merged as usual.
 //
 // The coordinator supplies the time against which expiration is checked, so that all replicas agree on
-// which items are dead. Releases up to 0.3 skip nothing. Their replies look like those of a replica that
-// returns items within another's span, which the repeated read resolves, so skipping needs no feature
-// level.
+// which items are dead.
 func (r *inflightRange) readMerged(ctx context.Context) (mergedPage, error) {
 	now := r.c.clock.Peek()
 	r.skip = &deadspan.Options{AsOf: now}

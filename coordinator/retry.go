@@ -173,7 +173,7 @@ func (r *inflightGet) combineLookups() (out lookupResult) {
 	case slices.Contains(answers, causal.LookupApplied):
 		out.lookup = causal.LookupApplied
 	case slices.Contains(answers, causal.LookupNone):
-		out.lookup = causal.LookupInconclusive // release 0.5 returns only its state, so the local replica decides
+		out.lookup = causal.LookupInconclusive // a reply without an answer proves nothing
 	case len(answers) > 0:
 		out.lookup = causal.LookupUnseen
 	}

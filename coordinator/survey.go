@@ -11,7 +11,7 @@ import (
 )
 
 // SurveyIndex is the ID of a virtual index, with an entry for each partition in which a node holds
-// records of the bucket. No secondary index has this ID, so releases before 0.4 report it as not built.
+// records of the bucket. No secondary index has this ID.
 const SurveyIndex = 0
 
 // OccupiedPartition is the token range of a partition that may hold items.

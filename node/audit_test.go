@@ -125,18 +125,6 @@ func TestRevokeToken(t *testing.T) {
 	if _, err := admin.RevokeToken(ctx, stolen.Text()+"A"); !errors.Is(err, client.ErrInvalidArgument) {
 		t.Errorf("a damaged token is revoked: %v", err)
 	}
-	current := g.metadataManager.Self()
-	older := current
-	older.FeatureLevel = 6
-	if err := g.metadataManager.SetSelf(ctx, older); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ann.RevokeToken(ctx, stolen.Text()); err == nil || !strings.Contains(err.Error(), "nodes first: n1") {
-		t.Errorf("with a member that would ignore the revocation: %v", err)
-	}
-	if err := g.metadataManager.SetSelf(ctx, current); err != nil {
-		t.Fatal(err)
-	}
 	if code, err := open.get("default"); code != codes.OK || err != nil {
 		t.Fatalf("a session before the revocation: %v, %v", code, err)
 	}
@@ -151,9 +139,6 @@ func TestRevokeToken(t *testing.T) {
 		if _, err := c.ListBuckets(ctx); !errors.Is(err, want) {
 			t.Errorf("after the revocation: got %v, want %v", err, want)
 		}
-	}
-	if g.metadataManager.Snapshot().CheckCompatible(older) == nil {
-		t.Error("a node that would ignore the revocation can still join")
 	}
 	if g.countLogLines("event=CreateToken", " token_id="+child.ID, "caller_token_id="+stolen.ID) != 1 ||
 		g.countLogLines("event=RevokeToken", "user=ann", "outcome=done", " token_id="+stolen.ID) != 1 ||

@@ -78,10 +78,7 @@ func (f fence) OnDuplicate(originalAddr string) {
 const rivalProbeInterval = time.Second
 
 // probeRivals contacts the processes that gossip lists under this node's ID. Peers refuse a duplicate
-// too, but a cluster may have no other member, or only members whose release does not check.
-//
-// Releases before 0.5 do not check. A copy that itself runs such a release is refused by newer peers, but
-// does not stop.
+// too, but a cluster may have no other member.
 func (f fence) probeRivals(ctx context.Context) {
 	for {
 		select {

@@ -17,7 +17,7 @@ func (n *Node) jobs() []job {
 		n.metadataFetcher.Run,
 		func(ctx context.Context) { n.prober.Run(ctx, n.membership) },
 		func(ctx context.Context) { n.view.VerifyReadinessLoop(ctx, n.prober) },
-		n.hintReplayer.Run,
+		n.afterFormatUpgrade(n.hintReplayer.Run),
 		n.replicationLag.Run,
 		n.backup.Run,
 		func(ctx context.Context) { n.transactions.Run(ctx, n.status.Ready()) },
@@ -51,13 +51,13 @@ func (n *Node) jobs() []job {
 
 		// Maintenance that needs only local state.
 		n.backgroundBudget.RunThrottle,
-		n.tombstonePurger.Run,
+		n.afterFormatUpgrade(n.tombstonePurger.Run),
 		n.store.Disk().RunReclaimer,
 		n.store.Disk().RunLeafLogTrimmer,
 		n.prober.AnnounceDiskSpace,
 		n.locateHintBacklogs,
 		n.diskGrowth.Run,
-		n.indexes.Run,
+		n.afterFormatUpgrade(n.indexes.Run),
 		func(ctx context.Context) { n.bucketReaper.RunDataDeletion(ctx, n.metadataManager) },
 		func(ctx context.Context) { n.bucketReaper.RunMetadataPurge(ctx, n.metadataManager, n.view) },
 		n.rollbackDetector.RunClockBoundSaver,
@@ -105,4 +105,13 @@ func (n *Node) afterReady(j job) job {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// afterFormatUpgrade delays j, which writes items or indexes, if the data directory has an old format. The
+// release that wrote the directory must be able to read it until releaseGuard.pass has raised the format.
+func (n *Node) afterFormatUpgrade(j job) job {
+	if n.store.HasOldFormat() {
+		return n.afterReady(j)
+	}
+	return j
 }

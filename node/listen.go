@@ -129,7 +129,7 @@ func (n *Node) selfAttributes(l *listeners) metadata.NodeAttributes {
 		ID: n.id, Name: n.cfg.Name, Zone: n.cfg.Zone, ClientAddr: l.clientAdvertise,
 		PeerAddr: l.peerAdvertise, GossipAddr: l.gossipAdvertise,
 		HTTPAddr: l.httpAdvertise, Version: cmp.Or(n.opts.EarlierVersion, Version),
-		FeatureLevel: cmp.Or(n.opts.FeatureLevel, metadata.CurrentFeatureLevel),
+		FeatureLevel: metadata.CurrentFeatureLevel,
 	}
 }
 

@@ -114,16 +114,18 @@ func (g releaseGuard) awaitMembers(ctx context.Context) (waited bool) {
 	return waited
 }
 
-// pass waits like awaitMembers, and then commits the node and its cluster to this release.
+// pass waits like awaitMembers, and then commits the node, its data directory and its cluster to this release.
+// Until then, the node stores no items: it refuses requests for data, and afterFormatUpgrade holds its jobs back.
 func (g releaseGuard) pass(ctx context.Context) error {
 	g.awaitMembers(ctx)
-	if err := ctx.Err(); err != nil || g.disabled() {
+	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if g.n.metadataManager.Self().FeatureLevel >= metadata.BaseFeatureLevel { // see Options.FeatureLevel
-		if err := g.n.metadataManager.RequireBaseFeatureLevel(ctx); err != nil {
-			return err
-		}
+	if err := g.n.store.UpgradeFormat(); err != nil || g.disabled() {
+		return err
+	}
+	if err := g.n.metadataManager.RequireBaseFeatureLevel(ctx); err != nil {
+		return err
 	}
 	if g.n.hasServed {
 		return nil

@@ -31,7 +31,7 @@ import (
 // Format 2 adds "dedicated": the replication groups of buckets whose replication was changed. At
 // least one group must be present. Format 3 also adds "centers": replica counts per datacenter,
 // which at least one group must have. Format 4 allows an N above MaxReplicas. An epoch uses the lowest
-// format that can represent it, so that older releases can read it.
+// format that can represent it, so that it has only one encoding.
 const (
 	epochFormat              = 1 // the basic format: layouts and ownership history
 	dedicatedGroupsFormat    = 2 // adds the buckets whose replication was changed

@@ -14,7 +14,7 @@ import (
 // A backup log segment stores an item's last chosen Paxos proposal, followed by a commit record. It
 // also stores a later undecided proposal, but omits one that no owner stored.
 func TestSegmentRecordsProposalOutcomes(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 	s.finishSegment(t)
 	ballot := func(n uint64) causal.Ballot { return causal.Ballot{Number: uint64(s.clock.Peek()) + 2*n, Actor: 1} }
@@ -58,7 +58,7 @@ func TestSegmentRecordsProposalOutcomes(t *testing.T) {
 // A rejection keeps the item's dot. Its ballot can be in the next second if a peer's clock is ahead.
 func TestSegmentEndsAfterItsBallots(t *testing.T) {
 	for _, isStored := range []bool{true, false} {
-		s := openLinearizable(t, vfs.NewMem())
+		s := openTestStore(t, vfs.NewMem())
 		must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 		s.finishSegment(t)
 		state := proposedState(causal.Ballot{Number: uint64(s.clock.Peek()), Actor: 1}, "x")

@@ -133,3 +133,37 @@ func must(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
+
+func TestOnlyUpgradeFormatRaisesTheFormat(t *testing.T) {
+	needsPlainStore(t)
+	for format := uint64(1); format < plainDirFormat; format++ {
+		fs, k := vfs.NewCrashableMem(), testKey("a", "")
+		s := openTestStore(t, fs)
+		s.put(t, k, s.newWrite("x"))
+		must(t, s.engine.dir.updateIdentity(func(r *identityRecord) error { r.Format = format; return nil }))
+		mustClose(t, s)
+
+		s = openTestStore(t, fs)
+		if got := s.Identity().Format; got != format || !s.HasOldFormat() {
+			t.Fatalf("Open changed format %d to %d", format, got)
+		}
+		must(t, s.UpgradeFormat())
+		s = openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
+		if got := s.Identity().Format; got != 7 || s.HasOldFormat() {
+			t.Errorf("format %d was upgraded to %d, want 7", format, got)
+		}
+		wantValues(t, s.get(t, k), "x")
+	}
+}
+
+// The format does not tell whether a directory has linearizable items, so a drop must expect them.
+func TestOnlyANewDirectoryHasNoBallots(t *testing.T) {
+	fs := vfs.NewMem()
+	for _, isNew := range []bool{true, false} {
+		s := openTestStore(t, fs)
+		if _, promised := s.engine.lastWrites.of(0); (promised == 0) != isNew {
+			t.Errorf("the bound on promises is %v; the directory is new: %t", promised, isNew)
+		}
+		mustClose(t, s)
+	}
+}

@@ -16,8 +16,7 @@ import (
 
 func TestStallIsDetectedInEveryFile(t *testing.T) {
 	for file, block := range map[string]func(*testing.T, *testStore){
-		".log":       func(t *testing.T, s *testStore) { must(t, s.SetMeta("a", nil)) },
-		identityFile: func(t *testing.T, s *testStore) { must(t, s.engine.upgradeFormat(s.Identity().Format+1)) },
+		".log": func(t *testing.T, s *testStore) { must(t, s.SetMeta("a", nil)) },
 		".sst": func(t *testing.T, s *testStore) {
 			value := strings.Repeat("v", int(s.engine.opts.MemTableBytes/8))
 			for i := range 64 {

@@ -229,7 +229,7 @@ func TestInspectionKeepsEncryption(t *testing.T) {
 	fs, inspect := newPlainDirectory(t), func(o *Options) { o.KeepEncryption = true }
 	checkOpensWhole(t, fs, withKeys(testDataKey, nil), inspect)
 	s := openTestStore(t, fs)
-	if format := s.Identity().Format; format != initialDirFormat {
+	if format := s.Identity().Format; format != plainDirFormat {
 		t.Errorf("a plain directory has the format %d", format)
 	}
 	mustClose(t, s)

@@ -46,14 +46,6 @@ func testHeaderBytes() int {
 	return 0
 }
 
-// testFormat returns the directory format of a test store whose content needs the given one.
-func testFormat(format uint64) uint64 {
-	if *encrypt {
-		return max(format, encryptedDirFormat)
-	}
-	return format
-}
-
 // contentFS returns a view of fs in which the store's files are decrypted.
 func (s *testStore) contentFS(fs vfs.FS) vfs.FS { return withEncryption(fs, s.engine.dir.key) }
 

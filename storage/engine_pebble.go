@@ -14,9 +14,6 @@ import (
 
 // pebbleFormat is pinned so that upgrading Pebble cannot make a directory unreadable to the
 // previous release. Raising it requires raising MaxDirFormat.
-//
-// Blob files do not prevent a downgrade. Even release 0.1 reads and compacts them, although it panics on a
-// damaged one.
 const pebbleFormat = pebble.FormatValueSeparation
 
 // bloomBitsPerKey is the number of Bloom filter bits per key. The false positive rate is about 1%,

@@ -177,10 +177,6 @@ func TestOverflowHint(t *testing.T) {
 		})
 		must(t, err)
 		must(t, c.Wait(t.Context()))
-		overflowed := len(s.hints(t, target)) <= i
-		if format := s.Identity().Format; !*encrypt && (format == overflowHintDirFormat) != overflowed {
-			t.Fatalf("format %d after write %d", format, i)
-		}
 	}
 	skip := func() error { return s.HintStore().AddWithinQuota(t.Context(), testKey("19", ""), target, 4) }
 	must(t, skip())

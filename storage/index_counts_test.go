@@ -37,7 +37,7 @@ func TestIndexCountsFollowWrites(t *testing.T) {
 	s.delete(t, testKey("deleted", ""))
 	checkAfterCrash(t, fs, func(t *testing.T, s *testStore) {
 		s.wantIndexCounts(t, index.Counts{index.Indexed: 100, index.WrongType: 1})
-		if !s.Indexes().Definition(stringIndex).HasWildcard() || s.Identity().Format != testFormat(extendedIndexDirFormat) {
+		if !s.Indexes().Definition(stringIndex).HasWildcard() {
 			t.Error("the version of the index was not stored")
 		}
 	})

@@ -31,8 +31,8 @@ func TestIndexEqualsRecordsAfterCrashAndScrub(t *testing.T) {
 		}
 		slices.SortFunc(want, bytes.Compare)
 		got, _, err := s.Indexes().Entries(t.Context(), id, index.Range{}, 1000)
-		if len(want) != 200 || !slices.EqualFunc(got, want, bytes.Equal) || s.Identity().Format != testFormat(indexAndLockDirFormat) {
-			t.Fatalf("%d entries, want %d; format %d: %v", len(got), len(want), s.Identity().Format, err)
+		if len(want) != 200 || !slices.EqualFunc(got, want, bytes.Equal) {
+			t.Fatalf("%d entries, want %d: %v", len(got), len(want), err)
 		}
 	}
 	for i := range 300 {

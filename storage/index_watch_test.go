@@ -18,7 +18,7 @@ import (
 // TestTokenEvidenceIsComplete compares TokenEntries with the records after random batches. It must list
 // each unvoted item, and each item that has changed since a state in the history.
 func TestTokenEvidenceIsComplete(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	rng := rand.New(rand.NewPCG(1, 1))
 	key := func(i int) Key { return testKey("p", fmt.Sprintf("%040d", i)) }
 	id := IndexID{key(0).Bucket, 1}

@@ -21,7 +21,6 @@ import (
 //
 // Only large leaves are logged, so most stores have no log: an evenly spread bucket has no large leaves
 // below about 64 GiB and 268 million items. Range streaming, restores and range drops are not logged either.
-// Releases up to 0.6 ignore the log, so after a downgrade it keeps its space until the next upgrade.
 
 const (
 	defaultMaxChunkItems = 4096

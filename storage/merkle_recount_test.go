@@ -62,7 +62,7 @@ func (s *testStore) countRecordsPerHold(job func()) (total, most uint64) {
 
 func TestJobsReadFewRecordsPerLatchHold(t *testing.T) {
 	const items, maxPerHold = 1000, 300
-	s, ctx, id := openLinearizable(t, vfs.NewMem(), func(o *Options) { o.MaxChunkItems = 128 }), t.Context(), IndexID{7, 1}
+	s, ctx, id := openTestStore(t, vfs.NewMem(), func(o *Options) { o.MaxChunkItems = 128 }), t.Context(), IndexID{7, 1}
 	check := func(name string, job func()) {
 		total, most := s.countRecordsPerHold(job)
 		t.Logf("%s: %d records, at most %d per hold", name, total, most)
@@ -217,7 +217,7 @@ func TestCorruptRecordsOfALeafShareItsReads(t *testing.T) {
 
 // A purge has listed a bucket's promises when the bucket is dropped. Only one of them may uncount each.
 func TestBucketDropDuringPromisePurge(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	for i := range 10 {
 		s.vote(t, testLeafKey(i), register.Message[causal.State]{Kind: register.Prepare, Ballot: ballot(1, 1)})
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestLockIndex(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	want := func(want ...string) {
 		t.Helper()
 		var got []string
@@ -23,11 +23,7 @@ func TestLockIndex(t *testing.T) {
 	b := ballot(1, 1)
 	locked := causal.AcquireLock(proposedState(b, "v"), causal.Dot{HLC: causal.HLC(b.Number)}, &causal.Lock{})
 	s.accept(t, testKey("p", "plain"), b, "v")
-	before := s.Identity().Format
 	s.vote(t, testKey("p", "voted"), register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: locked})
-	if after := s.Identity().Format; before != testFormat(linearizableDirFormat) || after != testFormat(indexAndLockDirFormat) {
-		t.Errorf("the first lock changed the directory format from %d to %d", before, after)
-	}
 	s.merge(t, MergeRequest{Key: testKey("p", "repaired"), Policy: causal.Linear, Group: 3, State: locked})
 	want("repaired", "voted")
 	s.accept(t, testKey("p", "voted"), ballot(2, 1), "w")

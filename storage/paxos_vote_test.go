@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -18,14 +17,6 @@ import (
 	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/test/long"
 )
-
-// openLinearizable opens a store whose directory format supports linearizable buckets.
-func openLinearizable(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
-	t.Helper()
-	s := openTestStore(t, fs, change...)
-	must(t, s.engine.upgradeFormatForLinearizable())
-	return s
-}
 
 // ballot returns a ballot issued ms milliseconds after the fake clock's start time.
 func ballot(ms int64, actor uint64) causal.Ballot {
@@ -113,7 +104,7 @@ func (s *testStore) countStoredPromises(t testing.TB) (n int) {
 // both absent and existing items.
 func TestVotesSurviveCrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := openLinearizable(t, fs)
+	s := openTestStore(t, fs)
 	absent, written, learned := testKey("never", ""), testKey("written", ""), testKey("learned", "")
 	if !s.prepare(t, absent, ballot(5, 2)) || !s.accept(t, written, ballot(3, 1), "x") ||
 		!s.prepare(t, written, ballot(6, 1)) {
@@ -166,7 +157,7 @@ func TestAcceptorReplyIsDurable(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()
-			s := openLinearizable(t, fs)
+			s := openTestStore(t, fs)
 			if c.merged {
 				s.mergeAtBallot(t, k, b, "x")
 			}
@@ -188,7 +179,7 @@ func TestAcceptorReplyIsDurable(t *testing.T) {
 
 // A promise does not create an item: it adds no record, leaf entry or scan result.
 func TestPromiseCreatesNoItem(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	k := testKey("a", "")
 	s.prepare(t, k, ballot(5, 1))
 	if s.MerkleTrees().HasItems([]uint64{k.Bucket}, 0, LeafCount-1) {
@@ -216,7 +207,7 @@ func TestPromiseCreatesNoItem(t *testing.T) {
 // a vote and does not change the promise.
 func TestMergeBelowAPromise(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openLinearizable(t, fs)
+	s := openTestStore(t, fs)
 	prepared, overtaken := testKey("asked", ""), testKey("overtaken", "")
 	s.prepare(t, prepared, ballot(5, 1))
 	s.mergeAtBallot(t, prepared, ballot(4, 1), "x")
@@ -249,7 +240,7 @@ func TestMergeBelowAPromise(t *testing.T) {
 // Anti-entropy treats owners with the same version as equal, regardless of their promises and
 // votes.
 func TestMerkleHashIgnoresVotes(t *testing.T) {
-	a, b := openLinearizable(t, vfs.NewMem()), openLinearizable(t, vfs.NewMem())
+	a, b := openTestStore(t, vfs.NewMem()), openTestStore(t, vfs.NewMem())
 	k := testKey("a", "")
 	a.accept(t, k, ballot(4, 1), "x")
 	b.prepare(t, k, ballot(7, 1))
@@ -271,7 +262,7 @@ func TestMerkleHashIgnoresVotes(t *testing.T) {
 // and are purged.
 func TestClosedTimestampPurgesPromises(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openLinearizable(t, fs)
+	s := openTestStore(t, fs)
 	ctx := context.Background()
 	for i := range 3 * dropItemBatchSize {
 		_, _, err := s.Acceptor().StartVote(ctx, VoteRequest{Key: testKey("many", string(rune('a'+i))),
@@ -308,7 +299,7 @@ func TestClosedTimestampPurgesPromises(t *testing.T) {
 // A tombstone is purged only when both its timestamp and its ballot are below the GC threshold.
 // Afterward, the node still rejects the ballots that it promised to reject.
 func TestPurgedRecordKeepsItsPromise(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	k := testKey("a", "")
 	deleted := proposedState(ballot(1, 1), "")
 	deleted.Versions[0].Tombstone, deleted.Versions[0].Value = true, nil
@@ -336,7 +327,7 @@ func TestPurgedRecordKeepsItsPromise(t *testing.T) {
 // Promises below a closed timestamp are kept until that timestamp is durable.
 func TestPromisesSurviveFailedCloseTimestamp(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := openLinearizable(t, fs)
+	s := openTestStore(t, fs)
 	k := testKey("a", "")
 	s.prepare(t, k, ballot(5, 1))
 	canceledCtx, cancel := context.WithCancel(context.Background())
@@ -357,7 +348,7 @@ func TestPromisesSurviveFailedCloseTimestamp(t *testing.T) {
 // A record that was stored without a vote is not corrupt: backups, anti-entropy, hints and
 // corruption checks all treat it as a normal record.
 func TestStoredWithoutVoteIsNotCorrupt(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
 	must(t, s.BackupChangeLog().Start(ctx, s.clock.Latest()))
 	k := testKey("a", "")
@@ -401,7 +392,7 @@ func TestStoredWithoutVoteIsNotCorrupt(t *testing.T) {
 // The segment log attributes each accepted proposal to its coordinator's process. A SenderProcessID
 // of zero means the local process.
 func TestVotesAreArchived(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	must(t, s.BackupChangeLog().Start(context.Background(), s.clock.Latest()))
 	s.finishSegment(t) // skip the first segment, which includes changes from all nodes
 	for name, from := range map[string]uint64{"own": 0, "theirs": 9} {
@@ -425,7 +416,7 @@ func TestVotesAreArchived(t *testing.T) {
 // hold even if the segment overflowed and must find its changes by scanning.
 func TestProposalsAreArchived(t *testing.T) {
 	for _, needsScan := range []bool{false, true} {
-		s := openLinearizable(t, vfs.NewMem())
+		s := openTestStore(t, vfs.NewMem())
 		if needsScan {
 			s.segments.maxEntries = 0
 		}
@@ -447,7 +438,7 @@ func TestProposalsAreArchived(t *testing.T) {
 
 // Among concurrent coordinators, the one with the highest ballot wins.
 func TestConcurrentVotes(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	k := testKey("a", "")
 	var all sync.WaitGroup
 	for i := range int64(32) {
@@ -490,7 +481,7 @@ func FuzzDecodePromise(f *testing.F) {
 // A merge can replace a version with one that has a lower ballot, if the sender has purged the
 // former. The merged version must not count as a vote, and the node must keep its promise.
 func TestRemotePurgeKeepsPromise(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	k := testKey("a", "")
 	s.accept(t, k, ballot(9, 1), "gone")
 	older := proposedState(ballot(8, 1), "x")
@@ -518,7 +509,7 @@ func wantExcludedFromQuorum(t *testing.T, s *testStore, k Key) {
 // repaired. Afterward, the node rejects every ballot that could have been issued before the repair.
 func TestCorruptItemIsExcludedFromQuorum(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openLinearizable(t, fs)
+	s := openTestStore(t, fs)
 	ctx := context.Background()
 	k := testKey("a", "")
 	s.accept(t, k, ballot(5, 1), "x")
@@ -549,7 +540,7 @@ func TestCorruptItemIsExcludedFromQuorum(t *testing.T) {
 }
 
 func TestRebuildingReplicaIsExcludedFromQuorum(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	k := testKey("a", "")
 	s.setWatermarks(t, k, 0, 0, true)
 	wantExcludedFromQuorum(t, s, k)
@@ -592,7 +583,7 @@ func TestCorruptPromise(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := openLinearizable(t, vfs.NewMem())
+			s := openTestStore(t, vfs.NewMem())
 			k := testKey("a", "")
 			s.prepare(t, k, ballot(5, 1))
 			s.setRaw(t, promiseKey(AppendKey(nil, k)), []byte("x"))
@@ -612,7 +603,7 @@ func TestCorruptPromise(t *testing.T) {
 
 // Invalid requests are rejected and leave the register unchanged.
 func TestVoteRejectsInvalidMessages(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
 	b := ballot(5, 1)
 	bare := proposedState(b, "x")
@@ -645,54 +636,6 @@ func TestVoteRejectsInvalidMessages(t *testing.T) {
 	s.wantRegister(t, testKey("a", ""), causal.Ballot{}, causal.Ballot{}, false, "")
 }
 
-func identityText(t *testing.T, fs vfs.FS) []byte {
-	t.Helper()
-	f, err := fs.Open("/data/node/" + identityFile)
-	must(t, err)
-	b, err := io.ReadAll(f)
-	must(t, errors.Join(err, f.Close()))
-	return b
-}
-
-// The directory format stays compatible with older releases until the first write to a linearizable
-// bucket. From then on, they refuse to open it.
-func TestLinearizableDirFormat(t *testing.T) {
-	needsPlainStore(t)
-	for name, first := range map[string]func(*testStore) error{
-		"a vote": func(s *testStore) error {
-			_, _, err := s.Acceptor().StartVote(context.Background(), VoteRequest{Key: testKey("b", ""),
-				Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: ballot(5, 1)}})
-			return err
-		},
-		"a repair": func(s *testStore) error {
-			return s.Merge(context.Background(), []MergeRequest{{Key: testKey("b", ""), Policy: causal.Linear,
-				State: proposedState(ballot(5, 1), "x"), Sync: true}})[0]
-		},
-	} {
-		fs := vfs.NewCrashableMem()
-		s := openTestStore(t, fs)
-		k := testKey("a", "")
-		s.put(t, k, s.newWrite("x"))
-		mustClose(t, s)
-		s = openTestStore(t, fs)
-		text := identityText(t, fs)
-		if !bytes.HasPrefix(text, []byte(identityFileHeader+"format: 1\n")) || s.Identity().Format != 1 {
-			t.Fatalf("%s: want format 1, got\n%s", name, text)
-		}
-		must(t, first(s))
-		must(t, first(s))
-		if text = identityText(t, fs); !bytes.HasPrefix(text, []byte(identityFileHeader+"format: 2\n")) {
-			t.Fatalf("%s: want format 2, got\n%s", name, text)
-		}
-		checkAfterCrash(t, fs, func(t *testing.T, s *testStore) {
-			wantValues(t, s.get(t, k), "x")
-			if s.Identity().Format != 2 {
-				t.Errorf("%s: the format is %d after a crash", name, s.Identity().Format)
-			}
-		})
-	}
-}
-
 // The store behaves like the in-memory register.Register under random operations, restarts and
 // crashes.
 func TestAcceptorMatchesRegisterModel(t *testing.T) {
@@ -708,7 +651,7 @@ func TestAcceptorMatchesRegisterModel(t *testing.T) {
 func runRegisterModel(t *testing.T, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	fs := vfs.NewCrashableMem()
-	s := openLinearizable(t, fs)
+	s := openTestStore(t, fs)
 	keys := []Key{testKey("a", ""), testKey("a", "1"), testKey("b", "")}
 	registers := make([]register.Register[causal.State], len(keys))
 	closedTS := uint64(0)
@@ -772,7 +715,7 @@ func runRegisterModel(t *testing.T, seed uint64) {
 
 // Reads flag a version that was stored without a vote, whether it is cached or has been evicted.
 func TestStoredWithoutVoteIsReported(t *testing.T) {
-	s, k := openLinearizable(t, vfs.NewMem()), testKey("p", "")
+	s, k := openTestStore(t, vfs.NewMem()), testKey("p", "")
 	want := func(withoutVote bool) {
 		t.Helper()
 		for range 2 { // from the disk, and from memory

@@ -34,8 +34,8 @@ type DiscardRule struct {
 	// from causal.DiscardBefore. The store retains the map.
 	UrgentCutoff causal.HLC
 	Urgent       map[uint64]bool
-	// Enabled must be set only if every node, now and in the future, can read a version without its
-	// value.
+	// Enabled lets Discard remove values. Without it, a caller can find out whether there are any before it
+	// commits the node to its clock.
 	Enabled bool
 	// Policy returns a bucket's conflict policy, or false if the bucket must keep its values. It must
 	// be safe for concurrent use, and is called under item latches.

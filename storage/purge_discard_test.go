@@ -128,12 +128,12 @@ func TestDiscardWaitsToBeEnabled(t *testing.T) {
 	if _, err := s.Purger().Discard(t.Context(), rule, noThrottle); !errors.Is(err, ErrDiscardNotEnabled) {
 		t.Fatalf("got %v", err)
 	}
-	if s.get(t, k).HasDiscardedValue() || s.Identity().Format != testFormat(initialDirFormat) {
-		t.Fatalf("the store has changed; its format is %d", s.Identity().Format)
+	if s.get(t, k).HasDiscardedValue() {
+		t.Fatal("the value was discarded")
 	}
 	s.discardAfter(t, 0)
-	if !s.get(t, k).HasDiscardedValue() || s.Identity().Format != testFormat(discardedValueDirFormat) {
-		t.Errorf("the value is %q, and the format %d", joinedValues(s.get(t, k)), s.Identity().Format)
+	if !s.get(t, k).HasDiscardedValue() {
+		t.Errorf("the value is %q", joinedValues(s.get(t, k)))
 	}
 }
 

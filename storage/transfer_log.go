@@ -67,7 +67,7 @@ const (
 	transferFormat = 1
 	// The second byte of a transfer key identifies the kind of record.
 	transferCompleteKind = 'c'
-	transferCoveringKind = 'd' // a completion record with CoversDatacenters; release 0.6 ignores it and streams again
+	transferCoveringKind = 'd' // a completion record with CoversDatacenters
 	transferProgressKind = 'p'
 	transferKeySize      = 1 + 1 + 1 + 8 + 8 + 8
 	maxCursorSize        = 8 + maxRangeKeySize

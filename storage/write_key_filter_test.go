@@ -56,7 +56,7 @@ func TestKeyFilterScansExistingKeys(t *testing.T) {
 }
 
 func TestKeyFilterIncludesEveryKindOfWrite(t *testing.T) {
-	s := openLinearizable(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	s.mergeBatch(t, s.newPuts("batched merge", minItemsForIterator, "v"))
 	if !s.isKeyScanComplete() {
 		t.Fatal("a batched merge did not build the filter")

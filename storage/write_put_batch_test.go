@@ -309,8 +309,9 @@ func TestPutBatchSkipsDurableActors(t *testing.T) {
 	var state causal.State
 	for i := range vectorLenToUseDurableActor + 1 {
 		w := s.newWrite("old")
-		w.Context, w.KeepFullHistory = state.Context(), true
+		w.Context = state.Context()
 		state, _ = causal.Mint(causal.Siblings, state, causal.Actor(1000+i), s.advanceClock(t, time.Millisecond), w)
+		state.Versions[0].Past = w.Context // without compaction, as releases 0.1 and 0.2 stored it
 	}
 	s.merge(t, MergeRequest{Key: puts[1].Key, State: state})
 	if results := s.putBatchAndCheckRecords(t, puts); countWritten(results) != 2 || results[1].Written {

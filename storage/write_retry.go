@@ -12,7 +12,7 @@ type LookupRequest struct {
 	Policy  causal.Policy
 	ID      causal.RequestID
 	Attempt causal.Attempt
-	// MayMark lets the store mark the ID. It requires that all members can read marks.
+	// MayMark lets the store mark the ID.
 	MayMark bool
 }
 

@@ -85,7 +85,7 @@ func isStaleTTLUpdate(state causal.State, id causal.RequestID, h causal.HLC) boo
 //
 // Outside linearizable buckets, a touch stores no request ID, so no lookup can recognize its late attempts.
 // The store compares times instead. The timestamp in w's request ID comes from the client's clock, so a
-// change counts as later only beyond the maximum clock offset. Release 0.6 lacks this check.
+// change counts as later only beyond the maximum clock offset.
 func isOvertakenTouch(state causal.State, w *causal.Write, maxClockOffset time.Duration) bool {
 	return slices.ContainsFunc(state.Versions, func(v causal.Version) bool {
 		changedMillis, ttlMillis := max(v.Dot.HLC, v.Touched).Millis(), int64(0)

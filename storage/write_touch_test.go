@@ -23,16 +23,12 @@ func (s *testStore) putWithTTLUpdate(t *testing.T, k Key, ttl time.Duration, r c
 }
 
 // A coordinator that missed a write can still touch it, using the version read from other replicas.
-// The touch survives a crash, and upgrades the directory format so that older releases refuse to
-// open it.
+// The touch survives a crash.
 func TestTouchIsDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, k := openTestStore(t, fs), testKey("a", "")
 	if _, err := s.putWithTTLUpdate(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true}); !errors.Is(err, ErrNothingToTouch) {
 		t.Fatalf("touch of an absent item: %v", err)
-	}
-	if got := s.engine.dir.identity.Load().Format; got != testFormat(initialDirFormat) {
-		t.Fatalf("format %d before the first touch", got)
 	}
 	res, err := s.putWithTTLUpdate(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true, ReadState: s.remoteState(t, "v")})
 	must(t, err)
@@ -41,9 +37,6 @@ func TestTouchIsDurable(t *testing.T) {
 	wantValues(t, got, "v")
 	if v := got.Versions[0]; v.Touched != res.Version.Touched || v.ExpiresAt.Time().Sub(v.Touched.Time()) != time.Hour {
 		t.Errorf("after the crash: %+v", v)
-	}
-	if got := s.engine.dir.identity.Load().Format; got != testFormat(ttlUpdateDirFormat) {
-		t.Errorf("format %d after a touch", got)
 	}
 	s.checkMerkleLeaves(t)
 }

@@ -155,8 +155,6 @@ func (d *Detector) OnClockReport(reported causal.HLC) {
 // CheckClockRollback reports whether there is a disk rollback that has not been handled yet. If so,
 // the caller must call HandleRollback. The argument is this node's clock bound (its persisted
 // timestamp limit) as a member recorded it before this node restarted.
-//
-// Release 0.1 reports no log positions, so it relies on this check of the clock bound.
 func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -181,7 +179,7 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 // later instead.
 func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.RememberedLog) {
 	if _, known := d.peerLogPositions.get(id); process == 0 || !known && !d.isMember(id) {
-		return // the peer is not a member, or runs an older release that reports no log positions
+		return // the peer is not a member, or has not identified its process
 	}
 	// The transport admits a process only if no other process of that node answers.
 	d.peerLogPositions.reinstate(id, process)

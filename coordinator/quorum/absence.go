@@ -7,8 +7,6 @@ var emptyDigest causal.Digest
 
 // MarkStillStreaming marks a replica as an owner that is still receiving its data and may lack any
 // item, however old. It must be called before RecordReply.
-//
-// Release 0.1 neither reports this state nor checks for it.
 func (g *Get) MarkStillStreaming(replica int) {
 	if p := g.replica(replica); p != nil {
 		p.stillStreaming = true

@@ -77,7 +77,7 @@ func (u *Uploader) probe(ctx context.Context, member ring.NodeID) error {
 	if err == nil {
 		isSeparate, err = u.collectProbe(ctx, name)
 	}
-	if err != nil { // releases up to 0.7 refuse to write a probe
+	if err != nil { // for example, the probe has timed out
 		u.opts.Log.Info("could not confirm that a node shares the archive; comparing archive IDs instead",
 			"peer", u.opts.Members.Name(member), "error", err)
 		isSeparate = u.usesOtherArchive(member)

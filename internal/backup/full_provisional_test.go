@@ -200,10 +200,6 @@ func TestProvisionalBackupNeedsASilentParticipantAndAMajority(t *testing.T) {
 		"no participant silent":  {func(o *outage) { o.silent = o.distant[:1] }, false},
 		"ring of the assignment": {func(o *outage) { o.changeRing(16); o.assignedEpoch = o.snapshot().Epoch.Number }, true},
 		"newer ring":             {func(o *outage) { o.changeRing(16) }, false},
-		"member of release 0.6": {func(o *outage) {
-			o.doc.Nodes[hex.EncodeToString(o.distant[0][:])].Knows = metadata.FeatureProvisionalBackups - 1
-			o.publish()
-		}, false},
 	} {
 		o := newOutage(t)
 		o.addPlainBucket("b", 2)

@@ -10,8 +10,7 @@ import "github.com/starling-db/starling/causal"
 // restarts, and holds back the archive frontier and the checkpoints of change feeds until it is done.
 //
 // A member that has too little space for the result has an overflow of its own. One with less than a quarter
-// of its disk reserve free spools nothing, and so delays the rescan until it has space. A member that runs a
-// release before 0.5 ignores the request if the period is shorter than about 20 seconds.
+// of its disk reserve free spools nothing, and so delays the rescan until it has space.
 
 const (
 	// The process ID of a rescan is rescanIDPrefix followed by rescanIDBits bits.

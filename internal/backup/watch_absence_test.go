@@ -65,18 +65,17 @@ func TestCheckpointWaitsForSavedAbsences(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		own, peer, want int
-		peerDead, mixed bool
+		peerDead        bool
 	}{
-		"saved by all":    {own: 9, peer: 9, want: 9},
-		"this node lags":  {own: 4, peer: 9, want: 4},
-		"the peer lags":   {own: 9, peer: 5, want: 5},
-		"no majority":     {own: 9, peer: 9, peerDead: true},
-		"the peer is 0.5": {own: 9, mixed: true, want: 9},
+		"saved by all":   {own: 9, peer: 9, want: 9},
+		"this node lags": {own: 4, peer: 9, want: 4},
+		"the peer lags":  {own: 9, peer: 5, want: 5},
+		"no majority":    {own: 9, peer: 9, peerDead: true},
 	} {
 		l := newProgressLedger(members[0], 1)
 		l.absences, l.savedAbsences = until(9), until(c.own)
 		l.members[members[1]] = &memberProgress{savedAbsences: until(c.peer), dead: c.peerDead}
-		if got := l.limitToSavedAbsences(atSecond(9), members, !c.mixed); got != atSecond(c.want) {
+		if got := l.limitToSavedAbsences(atSecond(9), members); got != atSecond(c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, atSecond(c.want))
 		}
 	}

@@ -158,8 +158,7 @@ func (e *MetaTooLongError) Error() string {
 // the HTTP address. If that is not enough, it also drops the supported feature level (the Knows field).
 // Peers can find the last two in the cluster metadata.
 //
-// Older releases gossiped no feature level, and at most an HTTP listen address. Dropping the newer
-// data ensures that a node that fit the limit before an upgrade still starts afterward.
+// Dropping these fields lets a node start whenever its name, zone and other addresses fit.
 func fitMetaToSizeLimit(id ring.NodeID, meta *pb.GossipMeta) (*pb.GossipMeta, error) {
 	err := checkMeta(id, meta)
 	if _, long := errors.AsType[*MetaTooLongError](err); long && meta.GetApiAddr() != "" {

@@ -9,25 +9,12 @@ import (
 
 func TestRequestFullBackup(t *testing.T) {
 	c := bootstrapCluster(t, 3)
-	announce := func(featureLevel uint32) {
-		a := c.attributes(nodeID(1))
-		a.FeatureLevel = featureLevel
-		if err := c.node(1).SetSelf(t.Context(), a); err != nil {
-			t.Fatal(err)
-		}
-		c.converge(t)
-	}
-	announce(FeatureTouch)
 	if _, err := c.node(0).RequestFullBackup(t.Context()); !errors.Is(err, ErrNotArchiving) {
 		t.Fatalf("while backups are disabled: %v", err)
 	}
 	if err := c.node(0).SetArchiving(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.node(0).RequestFullBackup(t.Context()); !errors.As(err, new(*UnsupportedFeatureError)) {
-		t.Fatalf("with an older member: %v", err)
-	}
-	announce(FeatureCheckedRestore)
 	want := c.node(0).Snapshot().Archiving
 	var err error
 	if want.FullBackupRequestedAt, err = c.node(0).RequestFullBackup(t.Context()); err != nil {

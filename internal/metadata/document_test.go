@@ -85,7 +85,7 @@ func (u *documentGenerator) generate(t testing.TB) *Document {
 		if u.r.IntN(3) == 0 {
 			// Keep the purge threshold consistent with the entries. Generation 2 is created at HLC
 			// 20, so a document that still has a generation 1 entry must have a lower threshold.
-			d.ForgottenHlc, d.ForgottenGeneration, d.Needs = 20, 1+u.r.Uint64N(2), FeatureBucketPurge
+			d.ForgottenHlc, d.ForgottenGeneration, d.Needs = 20, 1+u.r.Uint64N(2), BaseFeatureLevel
 			for _, e := range d.Buckets {
 				if e.Generation == 1 {
 					d.ForgottenHlc = 10

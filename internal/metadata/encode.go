@@ -121,7 +121,7 @@ func shallowCopy(d *pb.ClusterDocument) *pb.ClusterDocument {
 }
 
 // compareEncodings orders two encodings of the same logical value by length, then by content. The
-// longer one wins a merge, so a copy from an older release that dropped unknown fields never
+// longer one wins a merge, so a copy from a node that dropped unknown fields never
 // replaces the complete value.
 func compareEncodings[B ~[]byte](x, y B) int {
 	return cmp.Or(cmp.Compare(len(x), len(y)), bytes.Compare(x, y))

@@ -1,7 +1,6 @@
 package metadata
 
 import (
-	"errors"
 	"maps"
 	"slices"
 	"testing"
@@ -41,25 +40,12 @@ func TestExpendableMarksMerge(t *testing.T) {
 	if len(snap.expendable) != 1 {
 		t.Errorf("got the marks %v, want only that of the default bucket", snap.expendable)
 	}
-	if snap.requiredFeatureLevel != FeatureExpendableBuckets {
-		t.Errorf("the cluster requires feature level %d", snap.requiredFeatureLevel)
-	}
 }
 
-func TestExpendableInMixedCluster(t *testing.T) {
+func TestConfirmingTheDefaultLeavesNoMark(t *testing.T) {
 	c := lossCluster(t, 3)
-	old := c.node(1).Self()
-	old.FeatureLevel = FeatureSelfHealing
-	if err := c.node(1).SetSelf(t.Context(), old); err != nil {
-		t.Fatal(err)
-	}
-	c.converge(t)
 	before := c.node(0).Fingerprint()
 	setMarks(t, c.node(0), nil, []string{"single"})
-	err := c.node(0).SetSelfHealing(t.Context(), &pb.SetSelfHealingRequest{ExpendableBuckets: []string{"single"}})
-	if _, tooOld := errors.AsType[*UnsupportedFeatureError](err); !tooOld {
-		t.Errorf("got %v, want an UnsupportedFeatureError", err)
-	}
 	if c.node(0).Fingerprint() != before {
 		t.Error("the metadata has changed")
 	}

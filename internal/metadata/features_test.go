@@ -89,9 +89,7 @@ func TestOldReleaseCannotJoin(t *testing.T) {
 	}
 }
 
-// Setting recovery objectives raises the required feature level, which excludes older releases that
-// would drop them.
-func TestObjectivesRequireFeatureLevel(t *testing.T) {
+func TestRecoveryObjectives(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	if b, _, err := c.node(0).Catalog().Create(t.Context(), &pb.Bucket{Name: "b", RpoMs: 5000}); err != nil || b.RPO != 5*time.Second || b.RTO != 0 {
 		t.Fatalf("created %+v, %v", b, err)
@@ -103,7 +101,69 @@ func TestObjectivesRequireFeatureLevel(t *testing.T) {
 		&pb.AlterBucketRequest{Name: "b", RtoMs: proto.Int64(-1)}); !errors.As(err, new(*InvalidSettingError)) {
 		t.Errorf("a negative time: %v", err)
 	}
-	if needs := c.node(0).current.Load().doc.wire.GetNeeds(); needs < FeatureArchive {
-		t.Errorf("members without recovery objectives can still join: feature level %d", needs)
+}
+
+func TestFeatureNeedsAllNodes(t *testing.T) {
+	const feature = CurrentFeatureLevel
+	c := bootstrapCluster(t, 3)
+	announce := func(node int, level uint32) *Snapshot {
+		t.Helper()
+		a := c.attributes(nodeID(node))
+		a.FeatureLevel = level
+		if err := c.node(node).SetSelf(t.Context(), a); err != nil {
+			t.Fatal(err)
+		}
+		c.converge(t)
+		return c.node(0).Snapshot()
+	}
+	announce(2, feature-1)
+	snap := announce(1, feature-1)
+	const want = "this feature requires a newer Starling version; upgrade the following nodes first: n1, n2"
+	if err := snap.CheckFeature(feature); err == nil || err.Error() != want || snap.MembersSupport(feature) {
+		t.Errorf("with two members below the level: got %v; supported: %t", err, snap.MembersSupport(feature))
+	}
+	if err := snap.CheckFeature(feature - 1); err != nil || !snap.MembersSupport(feature-1) {
+		t.Errorf("the level below is not supported: %v", err)
+	}
+	announce(1, feature)
+	snap = announce(2, feature)
+	if err := snap.CheckFeature(feature); err != nil || !snap.MembersSupport(feature) {
+		t.Errorf("the level is not supported after the upgrade: %v", err)
+	}
+}
+
+func TestRequiredLevelExcludesNodes(t *testing.T) {
+	const feature = CurrentFeatureLevel
+	c := bootstrapCluster(t, 2)
+	joiner := NodeAttributes{Name: "joiner", FeatureLevel: feature - 1}
+	if err := c.node(1).Snapshot().CheckCompatible(joiner); err != nil {
+		t.Fatalf("before the feature is used: %v", err)
+	}
+	for _, level := range []uint32{feature, feature - 1} { // the level never decreases
+		if err := c.node(0).raiseRequiredLevel(t.Context(), level); err != nil {
+			t.Fatal(err)
+		}
+		c.converge(t)
+		const want = "node joiner runs an old Starling version that lacks features used by the cluster; upgrade the node"
+		if err := c.node(1).Snapshot().CheckCompatible(joiner); err == nil || err.Error() != want {
+			t.Errorf("after a request for level %d: got %v, want %q", level, err, want)
+		}
+	}
+	joiner.FeatureLevel = feature
+	if err := c.node(1).Snapshot().CheckCompatible(joiner); err != nil {
+		t.Errorf("after the upgrade: %v", err)
+	}
+}
+
+// storeOldState changes the metadata of node 0 in a way that only an earlier release does.
+func (c *cluster) storeOldState(t *testing.T, change func(*pb.ClusterDocument)) {
+	t.Helper()
+	_, err := c.node(0).update(t.Context(), func(cur *Document) (*Document, error) {
+		w := proto.CloneOf(cur.wire)
+		change(w)
+		return newDocument(w)
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

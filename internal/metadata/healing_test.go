@@ -41,45 +41,33 @@ func TestHealingSettings(t *testing.T) {
 	want.Disks = pb.DiskKind_DISK_KIND_PERSISTENT
 	c.converge(t)
 	snap := c.node(0).Snapshot()
-	if snap.SelfHealing != want || want.SuspendedUntil.UnixMilli() == 0 || snap.requiredFeatureLevel != FeatureDiskKinds {
-		t.Errorf("got %+v at feature level %d, want %+v", snap.SelfHealing, snap.requiredFeatureLevel, want)
+	if snap.SelfHealing != want || want.SuspendedUntil.UnixMilli() == 0 {
+		t.Errorf("got %+v, want %+v", snap.SelfHealing, want)
 	}
 }
 
-// A cluster that healed itself before the upgrade keeps its behavior, and can be downgraded, until an operator chooses.
+// A cluster that healed itself before release 0.7 keeps its behavior until an operator chooses.
 func TestDiskKindAcrossUpgrade(t *testing.T) {
 	c := bootstrapCluster(t, 3)
-	announce := func(featureLevel uint32) {
-		a := c.node(1).Self()
-		a.FeatureLevel = featureLevel
-		if err := c.node(1).SetSelf(t.Context(), a); err != nil {
-			t.Fatal(err)
-		}
-		c.converge(t)
-	}
-	set := func(req *pb.SetSelfHealingRequest, want pb.DiskKind, level uint32) {
+	c.storeOldState(t, func(w *pb.ClusterDocument) {
+		w.SelfHealing = &pb.SelfHealing{Settings: &pb.SelfHealingSettings{On: true, ChangedHlc: 1}}
+	})
+	set := func(req *pb.SetSelfHealingRequest, want pb.DiskKind) {
 		t.Helper()
 		if err := c.node(0).SetSelfHealing(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
 		c.converge(t)
-		if snap := c.node(2).Snapshot(); snap.SelfHealing.Disks != want || snap.requiredFeatureLevel != level {
-			t.Errorf("after %v: got %v at level %d, want %v at level %d",
-				req, snap.SelfHealing.Disks, snap.requiredFeatureLevel, want, level)
+		if got := c.node(2).Snapshot().SelfHealing.Disks; got != want {
+			t.Errorf("after %v: got %v, want %v", req, got, want)
 		}
 	}
-	const unspecified, ephemeral = pb.DiskKind_DISK_KIND_UNSPECIFIED, pb.DiskKind_DISK_KIND_EPHEMERAL
-	on, choice := &pb.SetSelfHealingRequest{On: new(true)}, &pb.SetSelfHealingRequest{Disks: ephemeral}
-	announce(FeatureDiskKinds - 1)
-	if err := c.node(0).SetSelfHealing(t.Context(), choice); !errors.As(err, new(*UnsupportedFeatureError)) {
-		t.Errorf("got %v, want an UnsupportedFeatureError", err)
-	}
-	set(on, unspecified, FeatureSelfHealing)
-	announce(FeatureDiskKinds)
-	set(on, unspecified, FeatureSelfHealing)
-	set(choice, ephemeral, FeatureDiskKinds)
-	set(&pb.SetSelfHealingRequest{On: new(false)}, ephemeral, FeatureDiskKinds)
-	set(on, ephemeral, FeatureDiskKinds)
+	const ephemeral = pb.DiskKind_DISK_KIND_EPHEMERAL
+	on := &pb.SetSelfHealingRequest{On: new(true)}
+	set(on, pb.DiskKind_DISK_KIND_UNSPECIFIED)
+	set(&pb.SetSelfHealingRequest{Disks: ephemeral}, ephemeral)
+	set(&pb.SetSelfHealingRequest{On: new(false)}, ephemeral)
+	set(on, ephemeral)
 }
 
 // A removal counts as automatic only if self-healing announced it for that epoch and no operator is involved.

@@ -80,8 +80,7 @@ func indexFields(w *pb.Index) (fields []index.Field) {
 
 // IsLegacyIndex reports whether a new index on the fields of w could accept more values than w does.
 func (b *Bucket) IsLegacyIndex(w *pb.Index) bool {
-	_, preferred := index.VersionsFor(b.Schema, indexFields(w)...)
-	return index.Version(w.GetVersion()) < preferred
+	return index.Version(w.GetVersion()) < index.VersionFor(b.Schema, indexFields(w)...)
 }
 
 // compileIndexes validates and returns the indexes of a bucket.

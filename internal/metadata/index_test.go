@@ -35,66 +35,42 @@ func TestIndexesSurviveConcurrentChanges(t *testing.T) {
 	}
 }
 
-func TestIndexesRequireFeatureLevel(t *testing.T) {
-	c := bootstrapCluster(t, 1)
-	old := c.attributes(nodeID(0))
-	old.FeatureLevel = FeatureIndexes - 1
-	if err := c.node(0).SetSelf(t.Context(), old); err != nil {
-		t.Fatal(err)
-	}
-	_, err := c.node(0).Catalog().CreateIndex(t.Context(), DefaultBucket, "email", emailField)
-	if !errors.As(err, new(*UnsupportedFeatureError)) {
-		t.Errorf("got %v, want an unsupported feature", err)
-	}
-}
-
-func TestIndexVersionsDuringUpgrade(t *testing.T) {
-	const rejected = -1
+func TestIndexVersions(t *testing.T) {
 	const table = `{"Format":"dynamodb/1"}`
 	for _, test := range []struct {
 		schema, pointer string
 		kind            index.Type
-		during, after   int // the version of a new index
+		want            index.Version
 	}{
-		{"", "/a*", index.String, 0, 0},
-		{"", "/n", index.Number, 0, 1},
-		{"", "/b", index.Boolean, rejected, 1},
-		{"", "/*/S", index.String, rejected, 1},
-		{table, "/*/N", index.Number, 0, 0},
-		{table, "/tags/SS/*", index.String, rejected, 1},
+		{"", "/a*", index.String, index.Original},
+		{"", "/n", index.Number, index.Extended},
+		{"", "/b", index.Boolean, index.Extended},
+		{"", "/*/S", index.String, index.Extended},
+		{table, "/*/N", index.Number, index.Original},
+		{table, "/tags/SS/*", index.String, index.Extended},
 	} {
 		c := bootstrapCluster(t, 1)
 		m := c.node(0)
 		fields := []*pb.IndexField{{Pointer: test.pointer, Type: pb.IndexFieldType(test.kind)}}
-		check := func(level uint32, name string, want int) {
+		ensure := func(want index.Version) {
 			t.Helper()
-			self := c.attributes(nodeID(0))
-			self.FeatureLevel = level
-			if err := m.SetSelf(t.Context(), self); err != nil {
-				t.Fatal(err)
-			}
 			_, _, err := m.Catalog().Create(t.Context(), &pb.Bucket{
-				Name: name, Schema: []byte(test.schema), Indexes: []*pb.Index{{Name: "i", Fields: fields}},
+				Name: "b", Schema: []byte(test.schema), Indexes: []*pb.Index{{Name: "i", Fields: fields}},
 			})
-			if want == rejected && errors.As(err, new(*UnsupportedFeatureError)) {
-				return
-			}
-			created, repeatErr := m.Catalog().CreateIndex(t.Context(), name, "i", fields)
+			created, repeatErr := m.Catalog().CreateIndex(t.Context(), "b", "i", fields)
 			if err := errors.Join(err, repeatErr); err != nil || created {
 				t.Fatalf("%+v: created again: %t, %v", test, created, err)
 			}
-			b, _ := m.Snapshot().Bucket(name)
-			got := int(b.Indexes[0].Definition.Version())
-			raised := m.Snapshot().requiredFeatureLevel >= FeatureExtendedIndexes
-			legacy := b.IsLegacyIndex(b.Proto().Indexes[0])
-			if got != want || raised != (want == 1) || legacy != (want < test.after) {
-				t.Errorf("%+v: version %d, want %d; raised the level: %t; legacy: %t", test, got, want, raised, legacy)
+			b, _ := m.Snapshot().Bucket("b")
+			got, legacy := b.Indexes[0].Definition.Version(), b.IsLegacyIndex(b.Proto().Indexes[0])
+			if got != want || legacy != (want < test.want) {
+				t.Errorf("%+v: version %d, want %d; legacy: %t", test, got, want, legacy)
 			}
 		}
-		check(FeatureExtendedIndexes-1, "during", test.during)
-		if test.during != rejected {
-			check(FeatureExtendedIndexes, "during", test.during)
+		ensure(test.want)
+		if test.kind == index.Number { // an index of release 0.3 keeps its version
+			c.storeOldState(t, func(w *pb.ClusterDocument) { w.Buckets["b"].Bucket.Indexes[0].Version = 0 })
+			ensure(index.Original)
 		}
-		check(FeatureExtendedIndexes, "after", test.after)
 	}
 }

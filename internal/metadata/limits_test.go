@@ -45,33 +45,18 @@ func TestLimitsMergeAndMatch(t *testing.T) {
 }
 
 func TestQuotaKeepsItsMeaningUntilSetAgain(t *testing.T) {
-	c, ctx := bootstrapCluster(t, 3), t.Context()
-	announce := func(featureLevel uint32) NodeAttributes {
-		a := c.attributes(nodeID(1))
-		a.FeatureLevel = featureLevel
-		if err := c.node(1).SetSelf(ctx, a); err != nil {
-			t.Fatal(err)
-		}
-		c.converge(t)
-		return a
-	}
-	old, catalog := announce(FeatureQuotas), c.node(0).Catalog()
+	c, ctx := bootstrapCluster(t, 1), t.Context()
+	catalog := c.node(0).Catalog()
 	check := func(step string, b *Bucket, err error, want bool) {
 		t.Helper()
 		if err != nil || b.MaxBytesCoversAll != want {
 			t.Fatalf("%s: %+v, %v", step, b, err)
 		}
-		if excluded := c.node(0).Snapshot().CheckCompatible(old) != nil; excluded != want {
-			t.Fatalf("%s: release 0.5 is excluded: %v", step, excluded)
-		}
-	}
-	_, err := c.node(0).SetBucketLimit(ctx, &pb.SetBucketLimitRequest{Pattern: "*", MaxBytes: new(uint64(1))})
-	if !errors.As(err, new(*UnsupportedFeatureError)) {
-		t.Errorf("a limit in a mixed cluster: %v", err)
 	}
 	b, _, err := catalog.Create(ctx, &pb.Bucket{Name: "team", MaxBytes: 1000})
-	check("mixed cluster", b, err, false)
-	announce(FeatureBucketLimits)
+	check("a new bucket", b, err, true)
+	// A quota of release 0.5 covers only items.
+	c.storeOldState(t, func(w *pb.ClusterDocument) { w.Buckets["team"].Bucket.MaxBytesCoversAll = false })
 	b, _, err = catalog.Create(ctx, &pb.Bucket{Name: "team", MaxBytes: 1000})
 	check("a program's next start", b, err, false)
 	b, err = catalog.Alter(ctx, &pb.AlterBucketRequest{Name: "team", RpoMs: new(int64(5000))})

@@ -113,26 +113,6 @@ func TestRecoveryCarriesItsLoss(t *testing.T) {
 	}
 }
 
-// Only the releases of the survivors decide whether a loss is recorded. It is accepted in any case.
-func TestLossInMixedCluster(t *testing.T) {
-	for old, wantRecord := range map[int]bool{1: false, 2: true} {
-		c := lossCluster(t, 3)
-		self := c.node(old).Self()
-		self.FeatureLevel = FeatureHandover
-		if err := c.node(old).SetSelf(t.Context(), self); err != nil {
-			t.Fatal(err)
-		}
-		c.converge(t)
-		loss := acceptLoss(t, c.node(0), LossContext{}, nodeID(2))
-		snap := c.node(0).Snapshot()
-		excludesOld := snap.CheckCompatible(self) != nil
-		if (loss != nil) != wantRecord || excludesOld != wantRecord || !snap.Departed[nodeID(2)].DataLost {
-			t.Errorf("node %d runs 0.4: record %v, departure %+v, 0.4 excluded: %v",
-				old, loss, snap.Departed[nodeID(2)], excludesOld)
-		}
-	}
-}
-
 // Two nodes accept more losses than the metadata retains. A bucket that only the first loss affected
 // keeps its number until it is dropped.
 func TestLossesAreBoundedAndMerge(t *testing.T) {

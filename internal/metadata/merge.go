@@ -177,7 +177,7 @@ func compareNodes(x, y *pb.NodeAttributes) int {
 }
 
 // compareMessages is the final tiebreaker for merges, and prefers the longer encoding. Ties arise
-// when an older release forwards an entry without its unknown fields, or after a disk rollback.
+// when a node forwards an entry without the fields that it does not know, or after a disk rollback.
 func compareMessages(x, y proto.Message) int {
 	xb, xerr := marshalDeterministic(x)
 	yb, yerr := marshalDeterministic(y)

@@ -72,7 +72,6 @@ func TestDroppedBucketsArePurged(t *testing.T) {
 }
 
 func TestPurgeNeedsAllNodes(t *testing.T) {
-	tooOld := false
 	c := bootstrapCluster(t, 3)
 	ctx := t.Context()
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b"}); err != nil {
@@ -83,34 +82,11 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.converge(t)
-	announce := func() {
-		a := c.attributes(nodeID(1))
-		if tooOld {
-			a.FeatureLevel = 0
-		}
-		if err := c.node(1).SetSelf(ctx, a); err != nil {
-			t.Fatal(err)
-		}
-		c.converge(t)
+	c.setDead(nodeID(2), true)
+	if n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now()); n != 0 || err == nil {
+		t.Errorf("while a member is down: purged %d names: %v", n, err)
 	}
-	for _, step := range []struct {
-		what       string
-		begin, end func()
-	}{
-		{"a member is down", func() { c.setDead(nodeID(2), true) }, func() { c.setDead(nodeID(2), false) }},
-		{"a member is too old", func() { tooOld = true; announce() }, func() { tooOld = false; announce() }},
-	} {
-		step.begin()
-		n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now())
-		if n != 0 || err == nil {
-			t.Errorf("%s: purged %d names: %v", step.what, n, err)
-		}
-		if old, ok := errors.AsType[*UnsupportedFeatureError](err); ok != tooOld || ok &&
-			!slices.Equal(old.Nodes, []string{"n1"}) {
-			t.Errorf("%s: %v", step.what, err)
-		}
-		step.end()
-	}
+	c.setDead(nodeID(2), false)
 	if n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now()); n != 1 || err != nil {
 		t.Errorf("at last: purged %d names: %v", n, err)
 	}
@@ -339,9 +315,10 @@ func TestUnboundedCreateAndDrop(t *testing.T) {
 	if n := len(m.current.Load().doc.buckets); n > 1+purgeBatchSize {
 		t.Errorf("the document has %d names", n)
 	}
+	const uses = 1 << 16
 	old := proto.CloneOf(m.current.Load().doc.wire)
-	old.Buckets["often"] = &pb.BucketEntry{Generation: legacyMaxGeneration, Dropped: true, DroppedHlc: 3, Bucket: &pb.Bucket{
-		Name: "often", Id: BucketID("often", legacyMaxGeneration), N: 1, R: levelOrQuorum(nil), W: levelOrQuorum(nil), Conflict: 1, Durability: 1, CreatedHlc: old.ForgottenHlc + 1, AlteredHlc: old.ForgottenHlc + 1,
+	old.Buckets["often"] = &pb.BucketEntry{Generation: uses, Dropped: true, DroppedHlc: 3, Bucket: &pb.Bucket{
+		Name: "often", Id: BucketID("often", uses), N: 1, R: levelOrQuorum(nil), W: levelOrQuorum(nil), Conflict: 1, Durability: 1, CreatedHlc: old.ForgottenHlc + 1, AlteredHlc: old.ForgottenHlc + 1,
 	}}
 	raw, err := proto.Marshal(old)
 	if err != nil {
@@ -350,8 +327,8 @@ func TestUnboundedCreateAndDrop(t *testing.T) {
 	if _, err := m.MergeRemote(t.Context(), raw); err != nil {
 		t.Fatal(err)
 	}
-	if b, _, err := m.Catalog().Create(t.Context(), &pb.Bucket{Name: "often"}); err != nil || b.Generation != legacyMaxGeneration+1 {
-		t.Errorf("a name that was used %d times: %+v, %v", legacyMaxGeneration, b, err)
+	if b, _, err := m.Catalog().Create(t.Context(), &pb.Bucket{Name: "often"}); err != nil || b.Generation != uses+1 {
+		t.Errorf("a name that was used %d times: %+v, %v", uses, b, err)
 	}
 }
 

@@ -3,8 +3,6 @@ package metadata
 import (
 	"context"
 	"fmt"
-
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 const (
@@ -12,8 +10,6 @@ const (
 	// number.
 	OldestPeerRelease = "0.8"
 	oldestPeerMinor   = 8
-	// BaseFeatureLevel is the feature level of that release.
-	BaseFeatureLevel uint32 = 14
 )
 
 // TooOld reports whether the node runs a release before OldestPeerRelease.
@@ -36,14 +32,4 @@ func (n NodeAttributes) TooOld() bool {
 // Release 0.8 supports this level, and infers from it which records the other members can read.
 func (m *Manager) RequireBaseFeatureLevel(ctx context.Context) error {
 	return m.raiseRequiredLevel(ctx, BaseFeatureLevel)
-}
-
-func (m *Manager) raiseRequiredLevel(ctx context.Context, level uint32) error {
-	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
-		if cur.wire.GetNeeds() >= level || !cur.Bootstrapped() {
-			return cur, nil
-		}
-		return cur.withChange(func(w *pb.ClusterDocument) { w.Needs = level })
-	})
-	return err
 }

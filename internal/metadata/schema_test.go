@@ -85,35 +85,6 @@ func TestSchemaChangeThroughStaleNode(t *testing.T) {
 	}
 }
 
-func TestSchemasNeedAllNodes(t *testing.T) {
-	c := bootstrapCluster(t, 3)
-	old := c.attributes(nodeID(1))
-	old.FeatureLevel = FeatureSchemas - 1
-	for _, a := range []NodeAttributes{old, c.attributes(nodeID(1))} {
-		if err := c.node(1).SetSelf(t.Context(), a); err != nil {
-			t.Fatal(err)
-		}
-		c.converge(t)
-		m, ctx := c.node(0), t.Context()
-		target, _ := m.Snapshot().Bucket(DefaultBucket)
-		archived := target.Proto()
-		archived.Name, archived.Schema = "restored", []byte("s")
-		errs := map[string]error{"alter": swapSchema(t, m, "", "s")}
-		_, _, errs["create"] = m.Catalog().Create(ctx, &pb.Bucket{Name: "b", Schema: []byte("s")})
-		_, errs["index of dots"] = m.Catalog().CreateIndex(ctx, DefaultBucket, "...", emailField)
-		_, errs["restore"] = m.Catalog().CreateForRestore(ctx, archived, &pb.Restore{})
-		_, errs["restore into"] = m.Catalog().BeginRestoreInto(ctx, target, archived, &pb.Restore{})
-		for op, err := range errs {
-			if a == old && !errors.As(err, new(*UnsupportedFeatureError)) || a != old && err != nil {
-				t.Errorf("%s at level %d: %v", op, a.FeatureLevel, err)
-			}
-		}
-		if err := m.Snapshot().CheckCompatible(old); (err == nil) != (a == old) {
-			t.Errorf("level %d: admitting an older node: %v", a.FeatureLevel, err)
-		}
-	}
-}
-
 func TestSchemasCountAgainstMetadataSize(t *testing.T) {
 	long.Test(t)
 	m, schema := bootstrapCluster(t, 1).node(0), make([]byte, MaxSchemaBytes)
@@ -135,24 +106,5 @@ func TestSchemasCountAgainstMetadataSize(t *testing.T) {
 	}
 	if err := swapSchema(t, m, "", string(schema)); err != nil {
 		t.Errorf("after a drop: %v", err)
-	}
-}
-
-// Release 0.3 rejects a table's schema that has any of these settings.
-func TestNewTableSettingsNeedAllNodes(t *testing.T) {
-	c := bootstrapCluster(t, 3)
-	old := c.attributes(nodeID(1))
-	old.FeatureLevel = FeatureTableSettings - 1
-	if err := c.node(1).SetSelf(t.Context(), old); err != nil {
-		t.Fatal(err)
-	}
-	c.converge(t)
-	for setting, isNew := range map[string]bool{
-		`"Stream":{"ID":1}`: true, `"PointInTimeRecovery":false`: true, `"Encryption":{}`: true, `"Tags":{}`: false,
-	} {
-		err := swapSchema(t, c.node(0), "", `{"Format":"dynamodb/1",`+setting+`}`)
-		if errors.As(err, new(*UnsupportedFeatureError)) != isNew || !isNew && err != nil {
-			t.Errorf("%s: %v", setting, err)
-		}
 	}
 }

@@ -13,17 +13,12 @@ import (
 
 func TestFaultsListNodesToUpgrade(t *testing.T) {
 	tooOld := fmt.Errorf("wrapped: %w", &metadata.UnsupportedFeatureError{Nodes: []string{"n2", "n3"}})
-	fromPeer := func(message string) *Fault {
-		return NameOldPeer(FromPeer(&pb.PeerError{Reason: "INVALID_ARGUMENT", Message: message}), "n4")
-	}
 	for _, c := range []struct {
 		fault *Fault
 		want  string
 	}{
 		{FromBucketError(tooOld), "n2,n3"},
-		{FromPeer(ToPeer(Unimplemented(tooOld))), "n2,n3"},
-		{fromPeer("this node's version does not know this kind of request: upgrade the older node"), "n4"},
-		{fromPeer("the request has no deadline"), ""},
+		{FromPeer(ToPeer(FromBucketError(tooOld))), "n2,n3"},
 		{Rejected(codes.FailedPrecondition, pb.Reason_REASON_ARCHIVE, errors.New("backups are disabled")), ""},
 	} {
 		if got := c.fault.Metadata["upgrade-nodes"]; got != c.want {

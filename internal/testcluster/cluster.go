@@ -48,8 +48,6 @@ type Options struct {
 	ManualRebalance bool
 	// MemoryLimit is the memory limit of each node. See node.Options.MemoryLimit.
 	MemoryLimit config.Bytes
-	// FeatureLevel, if set, is read at each start of a node. See node.Options.FeatureLevel.
-	FeatureLevel *uint32
 	// EarlierVersions, if set, is read at each start of a node, by its index. See node.Options.EarlierVersion.
 	EarlierVersions map[int]string
 	// Console, if set, creates each node's web console handler. See node.Options.Console.

@@ -9,8 +9,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -38,9 +41,6 @@ func (c *Cluster) TryStart(i int) error {
 		Dial:        d.dial,
 	}
 	o.EarlierVersion = c.opts.EarlierVersions[i]
-	if c.opts.FeatureLevel != nil {
-		o.FeatureLevel = *c.opts.FeatureLevel
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.node != nil {
@@ -161,6 +161,25 @@ func (c *Cluster) Storage(i int) *storage.Store {
 		c.t.Fatalf("failed to open the storage of %s: %v", c.Name(i), err)
 	}
 	return s
+}
+
+// RewriteMetadata restarts node i with a change to its stored cluster metadata. This creates the states that
+// only an earlier release writes. The cluster must have no other node, whose copy could undo the change.
+func (c *Cluster) RewriteMetadata(i int, change func(*pb.ClusterDocument)) {
+	c.t.Helper()
+	c.Stop(i)
+	s, doc := c.Storage(i), new(pb.ClusterDocument)
+	stored, readErr := s.Meta(metadata.DocumentMetaKey)
+	if err := errors.Join(readErr, proto.Unmarshal(stored, doc)); err != nil {
+		c.t.Fatalf("failed to read the metadata of %s: %v", c.Name(i), errors.Join(err, s.Close()))
+	}
+	change(doc)
+	changed, encodeErr := proto.Marshal(doc)
+	if err := errors.Join(encodeErr, s.SetMeta(metadata.DocumentMetaKey, changed), s.Close()); err != nil {
+		c.t.Fatalf("failed to rewrite the metadata of %s: %v", c.Name(i), err)
+	}
+	c.Start(i)
+	c.WaitReady()
 }
 
 // Node returns node i, or nil if it is not running.

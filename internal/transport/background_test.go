@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -36,22 +35,7 @@ type thinLink struct {
 	out, back *memnet.Bottleneck
 }
 
-// unpacedServer is a server of release 0.4, which does not know Hello.Paced.
-type unpacedServer struct{ *Server }
-
-func (s unpacedServer) Bulk(st serverStream) error { return s.Server.Bulk(unpacedStream{st}) }
-
-type unpacedStream struct{ serverStream }
-
-func (s unpacedStream) RecvMsg(m any) error {
-	err := s.serverStream.RecvMsg(m)
-	if in, ok := m.(*incomingFrame); ok && err == nil && in.frame.Hello != nil {
-		in.frame.Hello.Paced = false
-	}
-	return err
-}
-
-func newThinLink(t *testing.T, bytesPerSecond int64, paced bool, h Handler) *thinLink {
+func newThinLink(t *testing.T, bytesPerSecond int64, h Handler) *thinLink {
 	t.Helper()
 	near, far := []string{"10.0.0.1"}, []string{"10.0.0.2"}
 	l := &thinLink{network: memnet.New(memnet.Options{}), peer: Peer{ID: NodeID{2}, Addr: far[0] + ":1"}}
@@ -66,11 +50,7 @@ func newThinLink(t *testing.T, bytesPerSecond int64, paced bool, h Handler) *thi
 		Server:     NewServer(testOptions(nil, testIdentity(2)), func(*Request) bool { return false }, h),
 		grpcServer: grpc.NewServer(ServerOptions(nil)...),
 	}
-	if paced {
-		pb.RegisterReplicaServer(s.grpcServer, s.Server)
-	} else {
-		pb.RegisterReplicaServer(s.grpcServer, unpacedServer{s.Server})
-	}
+	pb.RegisterReplicaServer(s.grpcServer, s.Server)
 	go func() { _ = s.grpcServer.Serve(listener) }()
 	o := testOptions(nil, testIdentity(1))
 	o.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return l.network.DialTCP(ctx, near[0], addr) }
@@ -90,42 +70,38 @@ func (l *thinLink) background(ctx context.Context, req *pb.PeerRequest) error {
 
 // A value takes minutes in each direction. It crosses once, and other calls do not wait for it.
 func TestBackgroundCallOutlastsItsTimeouts(t *testing.T) {
-	for _, paced := range []bool{true, false} {
-		t.Run(fmt.Sprint("paced=", paced), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				const size, rate = 8 << 20, megabit / 2
-				l := newThinLink(t, rate, paced, echoHandler)
-				value := make([]byte, size)
-				_, _ = rand.Read(value)
-				start := time.Now()
-				var call sync.WaitGroup
-				call.Go(func() {
-					reply, err := l.CallBackground(t.Context(), l.peer, readRequest(string(value)), testWorkTimeout)
-					if err != nil || !bytes.Equal(reply.GetRead().GetState(), value) {
-						t.Errorf("the value did not come back: %v", err)
-					}
-				})
-				time.Sleep(time.Minute)
-				if _, err := l.CallBulk(timeoutContext(t, time.Second), l.peer, pingRequest()); err != nil {
-					t.Errorf("a bulk call waited for the background call: %v", err)
-				}
-				call.Wait()
-				ideal := 2 * size / rate * time.Second
-				if took := time.Since(start); took > ideal*12/10 {
-					t.Errorf("took %v; the link needs %v", took, ideal)
-				}
-				if sent := l.out.BytesSent() + l.back.BytesSent(); sent > 2*size*105/100 {
-					t.Errorf("sent %d bytes for %d", sent, 2*size)
-				}
-			})
+	synctest.Test(t, func(t *testing.T) {
+		const size, rate = 8 << 20, megabit / 2
+		l := newThinLink(t, rate, echoHandler)
+		value := make([]byte, size)
+		_, _ = rand.Read(value)
+		start := time.Now()
+		var call sync.WaitGroup
+		call.Go(func() {
+			reply, err := l.CallBackground(t.Context(), l.peer, readRequest(string(value)), testWorkTimeout)
+			if err != nil || !bytes.Equal(reply.GetRead().GetState(), value) {
+				t.Errorf("the value did not come back: %v", err)
+			}
 		})
-	}
+		time.Sleep(time.Minute)
+		if _, err := l.CallBulk(timeoutContext(t, time.Second), l.peer, pingRequest()); err != nil {
+			t.Errorf("a bulk call waited for the background call: %v", err)
+		}
+		call.Wait()
+		ideal := 2 * size / rate * time.Second
+		if took := time.Since(start); took > ideal*12/10 {
+			t.Errorf("took %v; the link needs %v", took, ideal)
+		}
+		if sent := l.out.BytesSent() + l.back.BytesSent(); sent > 2*size*105/100 {
+			t.Errorf("sent %d bytes for %d", sent, 2*size)
+		}
+	})
 }
 
 func TestBackgroundCallsFillAFatLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		took := func(call func(*thinLink, *pb.PeerRequest) error) time.Duration {
-			l := newThinLink(t, 1000*megabit, true, echoHandler)
+			l := newThinLink(t, 1000*megabit, echoHandler)
 			start := time.Now()
 			for range 32 {
 				if err := call(l, writeRequest(1<<20)); err != nil {
@@ -147,7 +123,7 @@ func TestBackgroundCallsFillAFatLink(t *testing.T) {
 
 func TestBackgroundCallFailsWhenBytesStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newThinLink(t, megabit, true, echoHandler)
+		l := newThinLink(t, megabit, echoHandler)
 		const cutAfter = 30 * time.Second
 		time.AfterFunc(cutAfter, func() {
 			l.network.UpdateLink("10.0.0.1", "10.0.0.2", func(s *memnet.LinkState) { s.Cut = true })
@@ -163,42 +139,38 @@ func TestBackgroundCallFailsWhenBytesStop(t *testing.T) {
 
 // The peer never answers one request, while the replies to others keep the link busy.
 func TestBackgroundCallExpiresIfNeverAnswered(t *testing.T) {
-	for _, paced := range []bool{true, false} {
-		t.Run(fmt.Sprint("paced=", paced), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				l := newThinLink(t, megabit, paced, func(_ context.Context, _ Peer, batch []*Request) {
-					for _, r := range batch {
-						if r.Message.GetWrite() == nil {
-							r.Reply(replyTo(r.Message))
-						}
-					}
-				})
-				var done atomic.Bool
-				var others sync.WaitGroup
-				others.Go(func() {
-					for !done.Load() {
-						if err := l.background(t.Context(), readRequest(string(make([]byte, 32<<10)))); err != nil {
-							t.Error(err)
-							return
-						}
-					}
-				})
-				start := time.Now()
-				err := l.background(t.Context(), writeRequest(1))
-				took := time.Since(start)
-				done.Store(true)
-				others.Wait()
-				if !errors.Is(err, context.DeadlineExceeded) || took < testWorkTimeout || took > testWorkTimeout+6*time.Second {
-					t.Errorf("after %v: %v", took, err)
+	synctest.Test(t, func(t *testing.T) {
+		l := newThinLink(t, megabit, func(_ context.Context, _ Peer, batch []*Request) {
+			for _, r := range batch {
+				if r.Message.GetWrite() == nil {
+					r.Reply(replyTo(r.Message))
 				}
-			})
+			}
 		})
-	}
+		var done atomic.Bool
+		var others sync.WaitGroup
+		others.Go(func() {
+			for !done.Load() {
+				if err := l.background(t.Context(), readRequest(string(make([]byte, 32<<10)))); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+		start := time.Now()
+		err := l.background(t.Context(), writeRequest(1))
+		took := time.Since(start)
+		done.Store(true)
+		others.Wait()
+		if !errors.Is(err, context.DeadlineExceeded) || took < testWorkTimeout || took > testWorkTimeout+6*time.Second {
+			t.Errorf("after %v: %v", took, err)
+		}
+	})
 }
 
 func TestAbandonedBackgroundCallsLeaveTheLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newThinLink(t, megabit, true, echoHandler)
+		l := newThinLink(t, megabit, echoHandler)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(5*time.Second, cancel)
 		var calls sync.WaitGroup
@@ -224,7 +196,7 @@ func TestAbandonedBackgroundCallsLeaveTheLink(t *testing.T) {
 func TestAwaitExpiredWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var arrived atomic.Bool
-		l := newThinLink(t, megabit, true, func(ctx context.Context, from Peer, batch []*Request) {
+		l := newThinLink(t, megabit, func(ctx context.Context, from Peer, batch []*Request) {
 			if batch[0].Message.GetWrite() != nil {
 				arrived.Store(true)
 			}

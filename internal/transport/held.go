@@ -13,8 +13,7 @@ import (
 // bulk stream with that ticket, and the server answers without reading again. To the caller, the reply is
 // the same as one that the network has delayed.
 //
-// A held reply is only an optimization. If it is gone, or if either node runs release 0.4 or earlier, the
-// server executes the repeated request.
+// A held reply is only an optimization. If it is gone, the server executes the repeated request.
 
 // maxHoldTime is how long a reply waits for its caller, who may have given up. It allows for opening
 // the bulk connection from a distant datacenter.

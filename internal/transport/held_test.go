@@ -95,7 +95,7 @@ func TestRepeatedRequestWithoutHeldReply(t *testing.T) {
 				}
 			}
 		}},
-		"caller of release 0.4": {wantReads: 1, change: func(_ *testing.T, f *fixture) { f.retry.Ticket = 0 }},
+		"caller without a ticket": {wantReads: 1, change: func(_ *testing.T, f *fixture) { f.retry.Ticket = 0 }},
 		"another caller": {wantReads: 1, change: func(t *testing.T, f *fixture) {
 			f.pool = NewPool(testOptions(f.net, testIdentity(3)))
 			t.Cleanup(f.pool.Close)
@@ -132,7 +132,7 @@ func TestRepeatedRequestWithoutHeldReply(t *testing.T) {
 
 func TestBulkRetryWithoutTicket(t *testing.T) {
 	refusal := bulkRetryError(1<<20, 7)
-	delete(refusal.Metadata, errorMetadataKeyTicket) // as release 0.4 sends it
+	delete(refusal.Metadata, errorMetadataKeyTicket)
 	if retry := bulkRetryRequest(readRequest("a"), &PeerError{Err: refusal}); retry.GetRead() == nil || retry.Ticket != 0 {
 		t.Errorf("a read is repeated as %v", retry)
 	}

@@ -33,6 +33,10 @@ func (s *stream) expire(c *call, cause error) *ExpiredError {
 	return &ExpiredError{Peer: s.peer, Sent: c.sent, Bulk: bulk, Err: cause}
 }
 
+// maxExpiredWritesWait limits AwaitExpiredWrites. It is long, because the bulk stream shows no progress within
+// a frame. gRPC's keepalive detects a peer that is dead or paused.
+const maxExpiredWritesWait = 30 * time.Minute
+
 // AwaitExpiredWrites waits until the large requests that expired on their way to a peer have arrived.
 // The peer still applies them, so a caller that is about to send the same data again may not have to.
 // The result is false if there were none, or if the connection broke or ctx was done first.
@@ -48,7 +52,7 @@ func (p *Pool) AwaitExpiredWrites(ctx context.Context, peer Peer) bool {
 		return false
 	}
 	// The stream is FIFO, so a ping arrives after them.
-	ping := newCall(newPing(), time.Now().Add(unpacedStallTimeout), nil)
+	ping := newCall(newPing(), time.Now().Add(maxExpiredWritesWait), nil)
 	if _, err := p.submitAndWait(ctx, peer, bulkClass, ping); err != nil {
 		return false
 	}

@@ -203,7 +203,7 @@ func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 	// To estimate the clock offset, assume that the peer read its clock halfway through the round
 	// trip.
 	s.peerLogPosition = s.opts.recordHello(h, sentAt.Add(receivedAt.Sub(sentAt)/2))
-	if hello.Paced && h.Paced {
+	if hello.Paced {
 		pacer := newPacer(s.ctx, st)
 		s.pacer.Store(pacer)
 		st = pacedClientStream{st, pacer}

@@ -35,7 +35,7 @@ func (s *topologyHandler) addPlacement(ctx context.Context, b *pb.Bucket) error 
 	if len(centers) == 0 {
 		return nil
 	}
-	if err := s.metadataManager.Catalog().PreparePlacement(ctx, b); err != nil {
+	if err := s.metadataManager.Catalog().CheckPlacement(b); err != nil {
 		return rpcerr.FromBucketError(err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, sharedGroupTimeout)

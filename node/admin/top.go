@@ -47,7 +47,6 @@ func (s *topHandler) Top(ctx context.Context, req *pb.TopRequest) (*pb.TopRespon
 	}
 	merger := top.NewMerger()
 	merger.Add(local)
-	// Releases up to 0.4 reject the request, so they count as missing.
 	missing := s.peers.Broadcast(ctx, s.view, &pb.PeerRequest{Body: &pb.PeerRequest_Top{Top: req}},
 		func(_ ring.NodeID, reply *pb.PeerReply) { merger.Add(reply.GetTop()) })
 	out := merger.Response(limit, s.admission.ReadPermission(ctx))

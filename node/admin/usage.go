@@ -87,8 +87,7 @@ func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*p
 }
 
 // collectUsage asks all nodes for the usage of one bucket, or of allBuckets, and returns their reports
-// by bucket ID. partitions is 0 if totals suffice. Release 0.1 reports nothing. Releases 0.2 and 0.3
-// always report every bucket, so only the requested reports are complete.
+// by bucket ID. partitions is 0 if totals suffice.
 func (s *bucketHandler) collectUsage(ctx context.Context, bucketID uint64, partitions int) map[uint64]usageReports {
 	reports := map[uint64]usageReports{}
 	add := func(id ring.NodeID, usage []*pb.BucketUsage) {

@@ -107,8 +107,8 @@ func upperMedian(values []uint64) uint64 {
 	return values[len(values)/2]
 }
 
-// sizeFromTotals is like size for reports without partitions, which releases up to 0.4 send. It divides
-// their sum by the number of copies that the nodes own.
+// sizeFromTotals is like size for reports without partitions. It divides their sum
+// by the number of copies that the nodes own.
 func (r usageReports) sizeFromTotals(owners [][]ring.NodeID) (size bucketSize, known bool) {
 	replicas, coversAll := 0, true
 	for p := range owners {

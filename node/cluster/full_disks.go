@@ -22,8 +22,7 @@ type DiskReport struct {
 	Process, Number uint64
 }
 
-// IsDiskFull reports whether a node's latest report said that its disk is full. Releases up to 0.4 send
-// no such reports.
+// IsDiskFull reports whether a node's latest report said that its disk is full.
 func (v *View) IsDiskFull(id ring.NodeID) bool {
 	nodes := v.fullDisks.nodes.Load()
 	if nodes == nil {

@@ -138,7 +138,7 @@ func TestLastFullRepairOfRealNodes(t *testing.T) {
 }
 
 // renamedCluster is a cluster whose nodes are named n1, n2 and so on, and are listed in lexical order. Node
-// n2 runs an older release, and an event contains markup.
+// n2 reports no activity, and an event contains markup.
 type renamedCluster struct{ *manynodes.Cluster }
 
 func (c renamedCluster) Status(ctx context.Context, opts ...client.CallOption) (*client.Status, error) {
@@ -186,8 +186,8 @@ func TestNodesAreSortedByName(t *testing.T) {
 	}
 }
 
-func TestOlderNodeShowsNoActivity(t *testing.T) {
-	checkPageText(t, newRenamedConsole(t), "/nodes/n2", "No data from n2 (no response, or an older release)",
+func TestSilentNodeShowsNoActivity(t *testing.T) {
+	checkPageText(t, newRenamedConsole(t), "/nodes/n2", "No data from n2 (no response)",
 		"repair lag 3s", "The list may be incomplete: no data from n2",
 		"! ago", "!0.00 cores", "!no TLS")
 }

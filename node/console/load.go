@@ -90,8 +90,6 @@ func describeMissingNodes(names []string, s *client.Status) string {
 		reason := "no response"
 		if n := findNode(s, name); n != nil && n.Liveness != client.Alive {
 			reason = humanize.Liveness(n.Liveness)
-		} else if n != nil && n.Version != s.Version {
-			reason = "no response, or an older release"
 		}
 		out[i] = name + " (" + reason + ")"
 	}

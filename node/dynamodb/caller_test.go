@@ -57,14 +57,9 @@ type apiCaller struct {
 
 // startCluster starts nodes that use TLS and permissions if certDir is not empty.
 func startCluster(t *testing.T, nodes int, certDir string) apiCaller {
-	return startClusterAtLevel(t, nodes, certDir, nil)
-}
-
-// startClusterAtLevel is like startCluster; see testcluster.Options.FeatureLevel.
-func startClusterAtLevel(t *testing.T, nodes int, certDir string, featureLevel *uint32) apiCaller {
 	c := apiCaller{T: t, interceptor: new(atomic.Pointer[interceptor])}
 	c.cluster = testcluster.New(t, testcluster.Options{
-		Nodes: nodes, SkipWaitReady: certDir != "", FeatureLevel: featureLevel,
+		Nodes: nodes, SkipWaitReady: certDir != "",
 		Configure: func(_ int, cfg *config.Config) {
 			cfg.Certs, cfg.Partitions, cfg.RequestTimeout = certDir, 16, 20*time.Second
 			cfg.ItemCacheBytes = 16 << 20 // large enough for an item with its request IDs

@@ -210,9 +210,9 @@ func (l *localQuery) endsBy(entry []byte) bool {
 //
 // It is the fallback for three cases. No majority of the owners shares a recent leaf hash, as after an
 // outage or while they purge many tombstones. Or no majority supplies its leaf history within
-// maxCandidateWait: an owner has none if its list of unvoted items overflows, if it is streaming or
-// recounting its leaves, or if it runs a release before 0.4. Or the index entries run out before the
-// page is full, for example because more than extraCandidates of them are stale.
+// maxCandidateWait: an owner has none if its list of unvoted items overflows, or if it is streaming or
+// recounting its leaves. Or the index entries run out before the page is full, for example because more
+// than extraCandidates of them are stale.
 func (l *localQuery) readPartitionKey(ctx context.Context) error {
 	l.matches = nil
 	for native, err := range l.client.Query(ctx, l.table.Name, l.partitionKey, client.Range{}) {

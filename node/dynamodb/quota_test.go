@@ -8,8 +8,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/base/workers"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 func TestFullTable(t *testing.T) {
@@ -38,16 +38,22 @@ func TestFullTable(t *testing.T) {
 	})
 }
 
+// storeItemsOnlyQuota restarts the only node with the quota that release 0.5 would give a table.
+func (c apiCaller) storeItemsOnlyQuota(table string, maxBytes uint64) {
+	c.transport.CloseIdleConnections()
+	c.cluster.RewriteMetadata(0, func(d *pb.ClusterDocument) { d.Buckets[table].Bucket.MaxBytes = maxBytes })
+	time.Sleep(10 * time.Second)
+}
+
 // Under a quota of release 0.5, the stream record that is stored with a write does not count as added data.
 func TestFullTableAllowsOverwrites(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
-		c := startClusterAtLevel(t, 1, "", new(metadata.FeatureQuotas))
+		c := startCluster(t, 1, "")
 		table, arn := c.createStreamedTable("full", bothImages)
 		c.putValue(table, "a", "xx").wantOK()
 		c.putValue(table, "kept", "x").wantOK()
 		c.awaitPlainItems("full")
-		must(c.cluster.Client().AlterBucket(t.Context(), "full", client.BucketChange{MaxBytes: 1}))
-		time.Sleep(3 * time.Second)
+		c.storeItemsOnlyQuota("full", 1)
 
 		c.putValue(table, "a", "yy").wantOK()
 		c.putValue(table, "a", "yyy").wantError(validationError)
@@ -62,22 +68,15 @@ func TestFullTableAllowsOverwrites(t *testing.T) {
 
 func TestUpgradedQuotaIgnoresStreamUntilSetAgain(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
-		level := metadata.FeatureQuotas
-		c := startClusterAtLevel(t, 1, "", &level)
+		c := startCluster(t, 1, "")
 		table, _ := c.createStreamedTable("team", bothImages)
 		c.putValue(table, "a", "x").wantOK()
 		c.awaitPlainItems("team")
-		quota := client.BucketChange{MaxBytes: 150} // more than the items, but less than the stream
-		must(c.cluster.Client().AlterBucket(t.Context(), "team", quota))
-
-		c.transport.CloseIdleConnections()
-		c.cluster.Stop(0)
-		level = metadata.CurrentFeatureLevel
-		c.cluster.Start(0)
-		time.Sleep(10 * time.Second)
+		const quota = 150 // more than the items, but less than the stream
+		c.storeItemsOnlyQuota("team", quota)
 		c.putValue(table, "b", "x").wantOK()
 		c.awaitPlainItems("team")
-		must(c.cluster.Client().AlterBucket(t.Context(), "team", quota))
+		must(c.cluster.Client().AlterBucket(t.Context(), "team", client.BucketChange{MaxBytes: quota}))
 		time.Sleep(3 * time.Second)
 		c.putValue(table, "b", "y").wantError(validationError)
 	})

@@ -162,9 +162,10 @@ func (in *createTableInput) schema() (s *table.Schema, err error) {
 }
 
 func (r *request) createTable(ctx context.Context, in *createTableInput) (any, error) {
-	if err := cmp.Or(in.SSESpecification.check(r.node.Config.EncryptedVolumes), r.chooseShards(in.StreamSpecification)); err != nil {
+	if err := in.SSESpecification.check(r.node.Config.EncryptedVolumes); err != nil {
 		return nil, err
 	}
+	r.chooseShards(in.StreamSpecification)
 	s, err := in.schema()
 	if err != nil {
 		return nil, err

@@ -92,7 +92,7 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string, st
 	if b.Restoring {
 		d.TableStatus = "CREATING"
 	}
-	if s.BillingMode == billingOnDemand { // release 0.3 could not read a schema with the time of a later switch
+	if s.BillingMode == billingOnDemand { // the schema does not record the time of a later switch
 		d.BillingModeSummary["LastUpdateToPayPerRequestDateTime"] = d.CreationDateTime
 	}
 	if s.TableClass != "" {

@@ -10,9 +10,8 @@ import (
 
 // sweepOwnItems deletes the expired items whose first owner is this node, until ctx is canceled.
 //
-// Every node derives the expiry index from the table's schema, and reads only its own copy. A node that
-// is downgraded to a release before 0.4 drops the index. If a first owner is down, sweepOverdueItems
-// deletes its items.
+// Every node derives the expiry index from the table's schema, and reads only its own copy. If a first
+// owner is down, sweepOverdueItems deletes its items.
 func (a *api) sweepOwnItems(ctx context.Context) {
 	for workers.Sleep(ctx, ttlPollInterval) {
 		if a.node.MayRunJobs() {

@@ -91,9 +91,8 @@ type connections struct {
 type peerConnection struct {
 	name string
 	// answers is true if this node reaches the member, and pings if the member reaches this node.
-	answers, pings bool
-	ready          bool
-	// reachesMajority is false for releases up to 0.7, which do not report it.
+	answers, pings  bool
+	ready           bool
 	reachesMajority bool
 	// holdsHints is true if the member has writes that this node missed before it started.
 	holdsHints bool

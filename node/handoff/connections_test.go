@@ -12,7 +12,7 @@ func TestEvaluateConnections(t *testing.T) {
 		"old":      {answers: true, pings: true, ready: true},
 		"dead":     {},
 		"blocked":  {answers: true, ready: true, reachesMajority: true},
-		"isolated": {answers: true, ready: true}, // or blocked, and of release 0.7
+		"isolated": {answers: true, ready: true},
 		"starting": {answers: true, reachesMajority: true},
 		"hints":    {answers: true, pings: true, ready: true, holdsHints: true},
 	}

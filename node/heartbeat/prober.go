@@ -144,12 +144,10 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	}
 }
 
-// PingedBy reports whether a member's pings arrive. Every release pings the members that it considers
-// alive, over the connection that also carries its requests.
+// PingedBy reports whether a member's pings arrive. A node pings the members that it considers alive, over
+// the connection that also carries its requests.
 func (p *Prober) PingedBy(id ring.NodeID) bool {
-	// Releases up to 0.4 ping one member after another, so their cycle grows with the cluster.
-	const timePerMember = 200 * time.Millisecond
-	maxAge := minFailures*(pingInterval+probeTimeout) + time.Duration(len(p.view.Snapshot().Members()))*timePerMember
+	const maxAge = minFailures * (pingInterval + probeTimeout)
 	last, found := p.lastPingFrom.Load(id)
 	return found && p.view.MonotonicNow()-last.(time.Duration) <= maxAge
 }

@@ -56,7 +56,7 @@ func (r *request) fitHeaders() {
 			h.Set(step.name, step.reduce(r, value, len(value)-excess))
 		}
 	}
-	// A context that fitted in release 0.5, which sent no version, must still fit.
+	// The version is only informative, so it gives way to the context and the session.
 	if headerBytes(h) > limit {
 		h.Del("Starling-Version")
 	}

@@ -38,8 +38,8 @@ func WithContendedItem(ctx context.Context) context.Context {
 // Change performs a conditional write in a linearizable bucket. It validates the request, then
 // coordinates it locally or forwards it to an owner of the item.
 //
-// Conditional writes have their own RPC because release 0.1 would ignore a condition on a Put. An unmet
-// condition is reported in a normal response, because an error cannot carry the item's current value.
+// An unmet condition is reported in a normal response, because an error cannot carry the item's current
+// value.
 func (s *Service) Change(ctx context.Context, req *pb.ChangeRequest) (*pb.ChangeResponse, error) {
 	return workers.Await(func(done func(*pb.ChangeResponse, error)) { s.startConditionalWrite(ctx, req, done) })
 }

@@ -14,8 +14,6 @@ import (
 
 // This file protects DynamoDB tables and stream logs from native requests. Only the node that receives
 // a request checks it, because a forwarded write does not say whether the DynamoDB adapter sent it.
-// Checking again on the coordinator would need a flag in the peer protocol, and the adapter of release 0.3
-// would not set it.
 
 var (
 	errTableStream = errors.New("its stream would miss the write; use the DynamoDB API, or disable the stream")

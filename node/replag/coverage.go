@@ -56,7 +56,7 @@ func combine(e *ring.Epoch, answers []answer, silent []string) coverage {
 	for _, a := range answers {
 		switch {
 		case a.report == nil:
-			return coverage{reason: a.name + " does not report its writes; it may run a release before 0.4"}
+			return coverage{reason: a.name + " does not report its writes, because its ring has only one datacenter"}
 		case e.Joint() || a.report.Epoch != e.Number:
 			return coverage{reason: "the ring is changing"}
 		case causal.HLC(a.report.Gap) == endOfTime:

@@ -23,7 +23,7 @@ func TestCombine(t *testing.T) {
 		"poller is ahead": {&pb.DeliveryReport{WallMs: 50_201, PendingMs: 1}, 49_990},
 		"other epoch":     {&pb.DeliveryReport{WallMs: 100_201, Epoch: 1}, 0},
 		"undated gap":     {&pb.DeliveryReport{WallMs: 100_201, Gap: uint64(endOfTime)}, 0},
-		"release 0.3":     {nil, 0},
+		"no report":       {nil, 0},
 	} {
 		peer := answer{name: "b", report: tc.peer, asked: start, received: start.Add(200 * time.Millisecond)}
 		got := combine(&ring.Epoch{}, []answer{own, peer}, nil)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -247,20 +246,6 @@ func TestProvisionalBackupOmitsUncoveredBuckets(t *testing.T) {
 		c.applyRingChanges(0, &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, Node: c.Name(3)})
 		c.awaitComplete()
 		c.wantRestore("after", false)
-	})
-}
-
-func TestProvisionalBackupNeedsFeatureLevel(t *testing.T) {
-	long.Test(t)
-	level := metadata.FeatureProvisionalBackups - 1
-	testBackupOutage(t, testcluster.Options{Nodes: 3, FeatureLevel: &level}, func(t *testing.T, c *backupOutage) {
-		c.Crash(2)
-		time.Sleep(10 * time.Second)
-		c.setArchiving(true)
-		time.Sleep(90 * time.Second)
-		if objects := c.provisionalObjects(); len(objects) > 0 {
-			t.Errorf("the nodes wrote %q", objects)
-		}
 	})
 }
 

@@ -228,13 +228,6 @@ func (n nodeHooks) CallPeer(ctx context.Context, to ring.NodeID, req *pb.PeerReq
 // LatestHLC returns the highest timestamp that the node has issued or observed.
 func (n nodeHooks) LatestHLC() causal.HLC { return n.clock.Latest() }
 
-// AdvertiseFeatureLevel makes the node claim the feature level of another release.
-func (n nodeHooks) AdvertiseFeatureLevel(ctx context.Context, level uint32) error {
-	self := n.metadataManager.Self()
-	self.FeatureLevel = level
-	return n.metadataManager.SetSelf(ctx, self)
-}
-
 // AdvertiseVersion makes the running node claim another version.
 func (n nodeHooks) AdvertiseVersion(ctx context.Context, version string) error {
 	self := n.metadataManager.Self()

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -164,16 +163,6 @@ func TestWrittenAtOptions(t *testing.T) {
 			if _, err := pb.NewGuaranteesClient(c.Conn(0)).GetWrittenAt(t.Context(), req); status.Code(err) != codes.InvalidArgument {
 				t.Errorf("{%v}: got %v, want InvalidArgument", req, err)
 			}
-		}
-	})
-}
-
-func TestWrittenAtNeedsFeature(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		db := newCluster(t, testcluster.Options{Nodes: 1, FeatureLevel: new(metadata.FeatureWrittenAt - 1)}).Client()
-		_, err := db.Get(t.Context(), "default", boundedKey, client.MaxStaleness(time.Minute), client.WrittenAt(client.All))
-		if !errors.Is(err, client.ErrUnsupported) {
-			t.Errorf("got %v, want ErrUnsupported", err)
 		}
 	})
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/internal/tools/doctor"
@@ -108,8 +107,6 @@ func TestFullCounterStaysWritable(t *testing.T) {
 			t.Errorf("a client's forwarded writer got %v, want a rejection", err)
 		}
 
-		must(t, hooks(c.Node(others[0])).AdvertiseFeatureLevel(ctx, metadata.FeatureNodeWriters-1))
-		add("a new writer beside release 0.6", forwarded, client.ErrTooManySiblings, client.W(client.One))
 		wantCount(t, views, writers+23)
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -125,16 +124,16 @@ func TestDiscardedValueIsAbsent(t *testing.T) {
 	})
 }
 
-// A healthy cluster purges its expired values, and so stays able to downgrade. A node whose clock is in
-// doubt discards nothing, and no node does while a member could not read the result.
+// A healthy cluster purges its expired values instead of discarding them. A node whose clock is in
+// doubt discards nothing.
 func TestValuesAreDiscardedOnlyWhenSafeAndNeeded(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3, Configure: withRepairInterval(10 * time.Second)})
 		wantNoDiscards := func(when string, nodes ...int) {
 			t.Helper()
 			for _, at := range nodes {
-				if format := c.Node(at).Store().Identity().Format; format != 1 || c.metricValue(at, discardedBytesMetric) > 0 {
-					t.Fatalf("%s, %s discarded a value; its directory has the format %d", when, c.Name(at), format)
+				if c.metricValue(at, discardedBytesMetric) > 0 {
+					t.Fatalf("%s, %s discarded a value", when, c.Name(at))
 				}
 			}
 		}
@@ -147,12 +146,8 @@ func TestValuesAreDiscardedOnlyWhenSafeAndNeeded(t *testing.T) {
 		wantNoDiscards("in a healthy cluster", 0, 1, 2)
 
 		c.putWithTTL(0, time.Second, &pb.PutRequest{Key: key("discarded", ""), Value: []byte("v")})
-		must(t, hooks(c.Node(1)).AdvertiseFeatureLevel(t.Context(), metadata.FeatureDiscardedValues-1))
 		c.SetClockOffset(2, time.Hour) // this also stops the rounds
 		time.Sleep(longerThanDiscardDelay)
-		wantNoDiscards("with an old member", 0, 1, 2)
-
-		must(t, hooks(c.Node(1)).AdvertiseFeatureLevel(t.Context(), metadata.CurrentFeatureLevel))
 		c.awaitDiscarded(0, 1)
 		time.Sleep(15 * time.Second)
 		wantNoDiscards("with a fast clock", 2)

@@ -61,8 +61,8 @@ func TestForwardAfterBucketIsRecreated(t *testing.T) {
 				t.Errorf("a %s for the dropped bucket returned %v", name, err)
 			}
 			must(t, forward(hooks(c.Node(0)).BucketID(name), "current"))
-			must(t, forward(0, "older release"))
-			checkMapsEqual(t, name, c.bucketContents(0, name), map[string][]string{"current": {"v"}, "older release": {"v"}})
+			must(t, forward(0, "unspecified"))
+			checkMapsEqual(t, name, c.bucketContents(0, name), map[string][]string{"current": {"v"}, "unspecified": {"v"}})
 		}
 	})
 }

@@ -33,7 +33,7 @@ func (c *cluster) numMarks(bucket, k string) (most int) {
 	return most
 }
 
-// A slow first attempt gets no mark if it says what it is, and so keeps the directory readable by release 0.5.
+// A slow first attempt gets no mark if it says what it is.
 func TestOnlyRetriesAreMarked(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3})
@@ -52,9 +52,6 @@ func TestOnlyRetriesAreMarked(t *testing.T) {
 			must(t, err)
 			if got := c.numMarks("default", k); got != tc.numMarks {
 				t.Errorf("%+v: the item has %d marks", tc, got)
-			}
-			if format := c.Node(0).Store().Identity().Format; (format == 7) != (tc.numMarks > 0) {
-				t.Errorf("%+v: the directory has format %d", tc, format)
 			}
 		}
 	})

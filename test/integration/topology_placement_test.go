@@ -46,7 +46,7 @@ func TestSharedPlacement(t *testing.T) {
 			t.Errorf("%d groups were added, want 2", got)
 		}
 		if moved, _ := e.Resized(e.Columns()); moved.Made > ring.MaxReplicas {
-			t.Errorf("clients of release 0.3 cannot decode the initial replication factor %d", moved.Made)
+			t.Errorf("clients get the initial replication factor %d, which is a shared group", moved.Made)
 		}
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
@@ -22,7 +21,7 @@ func TestValuesCrossOnce(t *testing.T) {
 		c.createBucket(&pb.Bucket{Name: "linear", Datacenters: nineReplicas, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
 		dc0, dc1, dc2 := []int{0, 1, 2}, []int{3, 4, 5}, []int{6, 7, 8}
 		meters := []func() int{c.meterLink(dc0, dc1), c.meterLink(dc0, dc2), c.meterLink(dc1, dc2)}
-		check := func(kind string, size, copies, overhead int) {
+		check := func(kind string, size, overhead int) {
 			t.Helper()
 			const count = 20
 			got := math.MaxInt
@@ -35,22 +34,15 @@ func TestValuesCrossOnce(t *testing.T) {
 				got = min(got, (meters[0]()+meters[1]()+meters[2]())/(2*count))
 			}
 			t.Logf("%s of %d bytes: %d bytes for each remote datacenter", kind, size, got)
-			if got < copies*size || got > copies*size+overhead {
-				t.Errorf("want %d copies and at most %d more bytes", copies, overhead)
+			if got < size || got > size+overhead {
+				t.Errorf("want one copy and at most %d more bytes", overhead)
 			}
 		}
 		for _, size := range []int{100, 1 << 10, 16 << 10} {
-			check("put", size, 1, 600)
-			check("batch", size, 1, 600)
-			check("linear", size, 1, 1400)
+			check("put", size, 600)
+			check("batch", size, 600)
+			check("linear", size, 1400)
 		}
-		must(t, hooks(c.Node(8)).AdvertiseFeatureLevel(t.Context(), metadata.FeatureRelayedProposals-1))
-		time.Sleep(5 * time.Second)
-		for _, size := range []int{100, 1 << 10, 16 << 10} {
-			check("linear", size, 3, 2500)
-		}
-		must(t, hooks(c.Node(8)).AdvertiseFeatureLevel(t.Context(), metadata.FeatureRelayedProposals))
-		time.Sleep(5 * time.Second)
 
 		// All five remaining owners are needed, even if the proposer has picked dead ones as relays.
 		for _, i := range []int{3, 4, 6, 7} {

@@ -3,7 +3,6 @@ package integration
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"maps"
 	"sync"
@@ -11,7 +10,6 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -151,41 +149,17 @@ func (c *cluster) resizeUnderLoad(bucket string, change *pb.RingChange) {
 	c.applyRingChanges(0, change)
 }
 
-func TestWidePlacementsNeedAllNodes(t *testing.T) {
+func TestWidePlacementAsDefault(t *testing.T) {
 	long.Test(t)
-	wide := client.Datacenters{"dc0": 4, "dc1": 4}
-	for name, use := range map[string]func(context.Context, *client.Client) error{
-		"create": func(ctx context.Context, db *client.Client) error {
-			_, _, err := db.CreateBucket(ctx, client.Bucket{Name: "b", Datacenters: wide})
-			return err
-		},
-		"stage": func(ctx context.Context, db *client.Client) error {
-			change := client.RingChange{Kind: client.ResizeBucket, Bucket: "default", Datacenters: wide}
-			_, err := db.StageChanges(ctx, client.Staging{Changes: []client.RingChange{change}})
-			return err
-		},
-		"defaults": func(ctx context.Context, db *client.Client) error {
-			err := db.SetBucketDefaults(ctx, client.BucketDefaults{Datacenters: wide, W: client.Replicas(8)})
-			for i := 0; i < 2 && err == nil; i++ { // programs create their buckets at every start
-				_, _, err = db.CreateBucket(ctx, client.Bucket{Name: "b"})
-			}
-			return err
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			testcluster.Test(t, func(t *testing.T) {
-				c := newCluster(t, testcluster.Options{Nodes: 8, Configure: inDatacentersOf(4)})
-				const old = metadata.FeatureWidePlacements - 1
-				for i, want := range []error{client.ErrUnsupported, nil} {
-					must(t, hooks(c.Node(1)).AdvertiseFeatureLevel(t.Context(), old+uint32(i)))
-					time.Sleep(5 * time.Second)
-					if err := use(t.Context(), c.ClientAt(0)); !errors.Is(err, want) {
-						t.Fatalf("got %v, want %v", err, want)
-					}
-				}
-			})
-		})
-	}
+	testcluster.Test(t, func(t *testing.T) {
+		db := newCluster(t, testcluster.Options{Nodes: 8, Configure: inDatacentersOf(4)}).ClientAt(0)
+		wide := client.Datacenters{"dc0": 4, "dc1": 4}
+		must(t, db.SetBucketDefaults(t.Context(), client.BucketDefaults{Datacenters: wide, W: client.Replicas(8)}))
+		for range 2 { // programs create their buckets at every start
+			_, _, err := db.CreateBucket(t.Context(), client.Bucket{Name: "b"})
+			must(t, err)
+		}
+	})
 }
 
 // A move of 15 replicas to other datacenters has the most owners that a request can have.

@@ -38,7 +38,7 @@ type Name struct {
 	NumEarlierMerged uint64
 	// Provisional marks a full backup that was taken while nodes were silent. Like any other, it has all writes
 	// up to its ranges' low watermarks. It also has those up to From that were acknowledged at their bucket's
-	// default W, so a restore can do without the log before From. Releases up to 0.6 ignore such an object.
+	// default W, so a restore can do without the log before From.
 	Provisional bool
 }
 

@@ -35,7 +35,7 @@ func (s *inventory) findRequiredObjects(
 		if usesByBucket[b] == nil {
 			usesByBucket[b] = findRestoreStartingPoints(s.fullBackups, headers, b)
 			if !slices.Equal(complete, headers) {
-				// Only a complete backup replaces an older one, which releases up to 0.6 still need.
+				// Only a complete backup replaces an older one, because a provisional one can lack writes.
 				usesByBucket[b] = append(usesByBucket[b], findRestoreStartingPoints(s.fullBackups, complete, b)...)
 			}
 		}

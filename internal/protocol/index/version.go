@@ -20,21 +20,19 @@ const (
 // keyAttributeSyntax matches the pointers to the key attributes of a DynamoDB index.
 var keyAttributeSyntax = regexp.MustCompile(`^/[^/]*/[SNB]$`)
 
-// VersionsFor returns the oldest version in which a new index on fields works, and the oldest in which it
-// accepts as many values as in the latest. schema is the schema of the bucket.
-func VersionsFor(schema string, fields ...Field) (required, preferred Version) {
+// VersionFor returns the oldest version in which a new index on fields accepts as many values as in the
+// latest. schema is the schema of the bucket.
+func VersionFor(schema string, fields ...Field) Version {
 	isTable := strings.Contains(schema, `"dynamodb/1"`)
 	for _, f := range fields {
 		switch {
 		case f.Type == Boolean:
-			return Extended, Extended
+			return Extended
 		case isTable && keyAttributeSyntax.MatchString(f.Pointer):
 			// An item of a table is an object, and its numbers are normalized.
-		case f.HasWildcard():
-			return Extended, Extended
-		case f.Type == Number:
-			preferred = Extended
+		case f.HasWildcard(), f.Type == Number:
+			return Extended
 		}
 	}
-	return Original, preferred
+	return Original
 }

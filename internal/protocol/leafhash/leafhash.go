@@ -6,9 +6,6 @@
 // for the digest in a second round. See docs/internals/read-path.md.
 //
 // The package uses no I/O, clock or goroutines.
-//
-// Releases before 0.5 ignore the request for a leaf hash and answer with a digest, so it needs no feature
-// level.
 package leafhash
 
 import "sync/atomic"

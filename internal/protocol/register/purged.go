@@ -15,8 +15,6 @@ package register
 //
 // A quorum always detects the delete, because it includes an owner that has finished streaming the
 // item's range. That owner has either the tombstone or a GC threshold that covers the tombstone.
-//
-// Release 0.2 does not perform this check.
 func withoutPurgedValue[V any](a Reply[V], answers map[int]Reply[V]) Reply[V] {
 	for _, other := range answers {
 		lacks := other.Accepted.Compare(a.Accepted) < 0

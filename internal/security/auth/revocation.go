@@ -137,8 +137,7 @@ func (m *Manager) ResolveTokenID(text string, byAdmin bool, now time.Time) (stri
 
 // RevokeToken invalidates the bearer token whose ID is text, and all tokens that were created with
 // it, directly or indirectly. It is idempotent. byAdmin raises the limit on stored revocations (see
-// maxRevokedTokens). The caller must check that all members support token revocation, because nodes
-// on older releases discard the list of revoked tokens.
+// maxRevokedTokens).
 func (m *Manager) RevokeToken(text string, byAdmin bool) error {
 	id, ok := parseTokenID(text)
 	if !ok {

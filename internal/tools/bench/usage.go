@@ -110,7 +110,7 @@ func (u *ClusterUsage) addDeltas(names []string, before, after NodeSample) {
 }
 
 // Cost is the average cluster-wide cost of one operation, excluding CPU time. A field is nil if it
-// is unknown, since older releases lack some metrics.
+// is unknown, because a node did not report its metric.
 type Cost struct {
 	// Allocations counts heap objects, and AllocatedBytes is their size in bytes.
 	Allocations    *float64 `json:"allocations"`

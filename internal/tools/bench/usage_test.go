@@ -158,7 +158,7 @@ func TestCostPerOp(t *testing.T) {
 		return out
 	}
 	approxEqual := func(got *float64, want float64) bool { return got != nil && math.Abs(*got-want) < 1e-9 }
-	// The second and third nodes lack the flushed bytes metric, as older releases do.
+	// The second and third nodes lack the flushed bytes metric.
 	u := NewClusterUsage(
 		samples(Metrics{metricFsyncs: 5, metricFlushedBytes: 7, metricWALBytes: 0},
 			Metrics{metricFsyncs: 6, metricWALBytes: 0}, Metrics{metricFsyncs: 0, metricWALBytes: 0}),

@@ -15,8 +15,6 @@ func downNodeAdvice(name string) string {
 
 // adviceByReason holds advice for a node that is not ready or fails to start. An entry applies if
 // the node's reported reason contains one of the entry's fragments, and the first such entry wins.
-// The fragments include the wording of both current and older releases, because the node may run
-// either.
 var adviceByReason = []struct {
 	fragments []string
 	help      string
@@ -42,12 +40,12 @@ var adviceByReason = []struct {
 	{[]string{"its clock"}, "correct the clock on the node's machine; the node then recovers automatically"},
 	{[]string{"stopping"}, "wait for the node to stop, then start it again"},
 	{
-		[]string{"waiting for more nodes", "waits for nodes: sees"},
+		[]string{"waiting for more nodes"},
 		"start the other nodes; if they are running, check --join and --cluster, " +
 			"and make sure that their gossip ports are reachable over TCP and UDP",
 	},
 	{
-		[]string{"waiting for the bootstrap node", "waits for the founder"}, "start the bootstrap node, " +
+		[]string{"waiting for the bootstrap node"}, "start the bootstrap node, " +
 			"and check that its advertised address exactly matches the first address in --join",
 	},
 	{[]string{"two nodes have the name"}, "give each node a unique --name"},
@@ -63,12 +61,12 @@ var adviceByReason = []struct {
 			"run starling cluster join NAME, or starling cluster replace NAME if the node has lost its data",
 	},
 	{
-		[]string{"found no node of this cluster", "finds no node of its cluster"},
+		[]string{"found no node of this cluster"},
 		"set --join to the address of a running node, and check that both nodes have the same --cluster name",
 	},
 	{[]string{"not in a cluster yet"}, "start the node with --join, or bootstrap a cluster first"},
 	{
-		[]string{"waiting to reach another member", "waits until it finds another member"},
+		[]string{"waiting to reach another member"},
 		"start the other members, or add the address of a running member to --join",
 	},
 	{

@@ -18,7 +18,7 @@ const MaxBackupLag = 30 * time.Second
 func ArchiveUncheckedReason(check *client.ArchiveCheck) string {
 	switch {
 	case check == nil:
-		return "the connected node runs an older version that cannot check the archive"
+		return "the connected node has not checked the archive"
 	case check.Error != "":
 		return "the connected node cannot check the archive: " + check.Error
 	case check.Time.IsZero():

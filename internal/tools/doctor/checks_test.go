@@ -229,20 +229,6 @@ func TestDiagnoseDuringRebalance(t *testing.T) {
 	}
 }
 
-// Nodes of older releases word their reasons differently, and must get the same advice.
-func TestAdviceForOlderReleases(t *testing.T) {
-	for old, current := range map[string]string{
-		"waits for nodes: sees 1 of the 3":                    "waiting for more nodes: found 1 of the 3",
-		"waits for the founder":                               "waiting for the bootstrap node",
-		"not in a cluster yet: finds no node of its cluster":  "not in a cluster yet: found no node of this cluster",
-		"waits until it finds another member of that cluster": "waiting to reach another member",
-	} {
-		if help := adviceFor(old); help == defaultAdvice || help != adviceFor(current) {
-			t.Errorf("%q: got %q, want %q", old, help, adviceFor(current))
-		}
-	}
-}
-
 func TestRejectedGossipIsReportedOnlyWhileItLasts(t *testing.T) {
 	for ago, want := range map[time.Duration]int{gossipWindow - time.Second: 2, gossipWindow: 0} {
 		s := healthyState()

@@ -10,14 +10,12 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/internal/tools/doctor"
-	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
-	"github.com/starling-db/starling/test/memcluster"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 func must[T any](value T, err error) T {
@@ -116,10 +114,10 @@ func TestExpiringTokenIsNamedOnlyToItsUserAndAdmins(t *testing.T) {
 
 func TestIndexWithTheRulesOfRelease03IsNamed(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
-		cluster := memcluster.StartWithOptions(t, func(o *node.Options) { o.FeatureLevel = metadata.FeatureSchemas }, "default")
-		c := must(client.Open(t.Context(), cluster.Addrs(), client.DialWith(cluster.Dial)))
-		defer c.Close()
-		must(c.Indexes("default").Create(t.Context(), "n", []client.IndexField{{Type: client.IndexNumber}}))
+		cluster := testcluster.New(t, testcluster.Options{Nodes: 1})
+		must(cluster.Client().Indexes("default").Create(t.Context(), "n", []client.IndexField{{Type: client.IndexNumber}}))
+		cluster.RewriteMetadata(0, func(d *pb.ClusterDocument) { d.Buckets["default"].Bucket.Indexes[0].Version = 0 })
+		c := cluster.Client()
 		time.Sleep(time.Second)
 		must(c.Set(t.Context(), "default", client.NewKey("k", ""), []byte(`".5"`)))
 		if got := problems(t, c, "indexes"); !strings.HasPrefix(got, "index n of bucket default keeps the rules of release 0.3") {

@@ -39,7 +39,7 @@ func checkSelfHealing(s *clusterState) (findings []Finding) {
 		findings = append(findings, Finding{
 			State:   StateWarn,
 			Message: "self-healing replaces one empty node after another, so a rollout with a wrong --dir or mount can lose all data",
-			Help: "once all members have release 0.7 or later, run starling cluster self-healing on --disks persistent; " +
+			Help: "run starling cluster self-healing on --disks persistent; " +
 				"if you routinely replace machines with local disks, run starling cluster self-healing on --disks ephemeral",
 		})
 	}

@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 
 	"github.com/starling-db/starling/client"
@@ -39,11 +38,8 @@ func forecastWarnings(h *client.SelfHealing, f *client.HealingForecast) (finding
 
 // forecastGap says what the forecast leaves open, or returns "".
 func forecastGap(f *client.HealingForecast, err error) string {
-	if err != nil && !errors.Is(err, client.ErrUnsupported) {
+	if err != nil {
 		return "whether it could act is not known, because the forecast failed: " + humanize.Printable([]byte(err.Error()))
-	}
-	if f == nil {
-		return "the responding node's release cannot tell whether it could act"
 	}
 	isOpen := func(o client.HealingOutcome) bool { return o.State == client.SelfHealingWaiting }
 	if i := slices.IndexFunc(f.Outcomes, isOpen); i >= 0 {

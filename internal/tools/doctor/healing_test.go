@@ -9,8 +9,7 @@ import (
 
 func TestSelfHealingSaysWhatItCannotKnow(t *testing.T) {
 	for want, forecast := range map[string]*client.HealingForecast{
-		"release cannot tell whether it could act": nil,
-		"not checked for 4 members":                {Unexamined: 4},
+		"not checked for 4 members": {Unexamined: 4},
 		"not known yet, because b is streaming": {
 			Outcomes: []client.HealingOutcome{{State: client.SelfHealingWaiting, Detail: "b is streaming"}},
 		},
@@ -24,7 +23,7 @@ func TestSelfHealingSaysWhatItCannotKnow(t *testing.T) {
 	}
 }
 
-func TestPossibleSpareOfOldReleaseIsNoWarning(t *testing.T) {
+func TestPossibleSpareWithoutForecastIsNoWarning(t *testing.T) {
 	s := healthyState()
 	s.status.SelfHealing = &client.SelfHealing{On: true, State: client.SelfHealingIdle, Disks: client.DisksPersistent}
 	s.status.Nodes = append(s.status.Nodes, client.NodeStatus{Name: "d", Zone: "x", Liveness: client.Alive})

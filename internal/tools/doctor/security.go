@@ -160,7 +160,7 @@ func checkCertificates(s *clusterState) []Finding {
 	if len(unchecked) > 0 {
 		findings = append(findings, Finding{
 			State:   StateWarn,
-			Message: "the certificates of " + joinNames(unchecked) + " were not checked (older release or no response)",
+			Message: "the certificates of " + joinNames(unchecked) + " were not checked (no response)",
 			Help:    "if the cluster uses TLS, run starling cert show on each of those nodes",
 			Nodes:   unchecked,
 		})

@@ -20,7 +20,7 @@ func TestRebalanceProgress(t *testing.T) {
 		fetched, left string
 	}{
 		"idle":        {client.MoveProgress{}, "-", "-"},
-		"release 0.4": {streaming(0, ""), "2 of 8 ranges, 1.0 GiB", "about 3.0 GiB in 3m0s"},
+		"no rate yet": {streaming(0, ""), "2 of 8 ranges, 1.0 GiB", "about 3.0 GiB in 3m0s"},
 		"streaming": {streaming(17<<20, "client_latency"), "2 of 8 ranges, 1.0 GiB",
 			"about 3.0 GiB in 3m0s at 17.0 MiB/s, limited by client latency"},
 		"a later release": {streaming(0, "quota"), "2 of 8 ranges, 1.0 GiB", "about 3.0 GiB in 3m0s, limited by quota"},

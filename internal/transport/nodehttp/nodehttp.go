@@ -7,8 +7,7 @@ import (
 	"net/netip"
 )
 
-// IDHeader is the HTTP response header that holds the ID of the responding node. Older releases do
-// not send it.
+// IDHeader is the HTTP response header that holds the ID of the responding node.
 const IDHeader = "Starling-Node-Id"
 
 // DialAddr returns a dialable address for a node's HTTP port. httpAddr is the node's HTTP listen

@@ -20,10 +20,9 @@ type Stream struct {
 	tableitem.Stream
 	ViewType string
 	// Shards is the number of shards of an ordered stream, which keeps the records of a partition key in one
-	// shard, in the order of their writes. It is 0 for a stream that release 0.4 can read.
+	// shard, in the order of their writes. It is 0 for a stream in the layout of release 0.4.
 	Shards int `json:",omitempty"`
 	// PriorLoss is the time of the table's last accepted loss before this stream, in Unix milliseconds, or 0.
-	// Release 0.4 cannot read the field, but cannot be a member of a cluster that has recorded a loss.
 	PriorLoss int64 `json:",omitempty"`
 }
 

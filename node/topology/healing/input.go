@@ -33,8 +33,6 @@ type Report struct {
 	Abstains         bool
 	// Streaming is true if the node has ranges to stream, and PausedForSpace if some of them do not fit.
 	Streaming, PausedForSpace bool
-	// HoldsData is true if the node has hints, or ranges that it does not own.
-	HoldsData bool
 	// Idle holds the time without progress for each kind of work that the node has yet to finish.
 	Idle map[string]time.Duration
 	// Waited holds the node's WaitTimers.

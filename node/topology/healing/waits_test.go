@@ -111,12 +111,10 @@ func TestWaitsBecomeBlocked(t *testing.T) {
 		"loss":                        {removal(false, needs(planner.RemedyAcceptLoss)), ReasonNodeDown, "start n1; or run starling cluster skip n1 --accept-loss"},
 		"no automatic loss":           {removal(true, needs(planner.RemedyAcceptLoss)), ReasonNodeDown, "start n1" + orAbort},
 		"stuck stream":                {other(Report{Streaming: true, Idle: stuck(WorkStreaming)}), ReasonStreaming, "restart n9"},
-		"stream of 0.5":               {other(Report{Streaming: true}), "", ""},
 		"paused stream":               {other(paused), ReasonDiskSpace, "free disk space on n9"},
 		"paused beside a slow stream": {other(paused, Report{Streaming: true, Idle: moving(WorkStreaming)}), "", ""},
 		"stuck handoff":               {other(Report{Idle: stuck(WorkHandoff)}), ReasonHandoff, "restart n9"},
 		"slow handoff":                {other(Report{Idle: moving(WorkHandoff)}), "", ""},
-		"handoff of 0.5":              {other(Report{HoldsData: true}), "", ""},
 		"archive":                     {other(Report{Idle: stuck(WorkArchive)}), ReasonArchive, "make the archive writable for n9 (starling backup status)"},
 		"silent returned node":        {other(), ReasonNodeNotReady, "restart n9"},
 	} {

@@ -172,19 +172,3 @@ func TestReplicasByDatacenter(t *testing.T) {
 		}
 	}
 }
-
-func TestRenameWaitsUntilDefaultsCanFollow(t *testing.T) {
-	v := newTestView(t)
-	v.Defaults = ring.Centers{"": 2}
-	for i := 1; i <= 4; i++ {
-		id := nodeID(i)
-		v.StagedChanges = append(v.StagedChanges, &pb.RingChange{Kind: pb.RingChange_KIND_ZONE, NodeId: id[:], Zone: "eu/a"})
-	}
-	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "upgrade") {
-		t.Errorf("a rename during an upgrade: %v", err)
-	}
-	v.DefaultsFollowRenames = true
-	if _, err := v.PlanRebalance(); err != nil {
-		t.Error(err)
-	}
-}

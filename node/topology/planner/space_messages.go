@@ -76,8 +76,7 @@ func (s Space) Warnings() (warnings []string) {
 	}
 	if len(unknown) > 0 {
 		warnings = append(warnings, "it is unknown whether the data fits in the disk space of "+
-			strings.Join(unknown, ", ")+", because some nodes did not respond, run a release before 0.5 or "+
-			"cannot measure their disks")
+			strings.Join(unknown, ", ")+", because some nodes did not respond or cannot measure their disks")
 	}
 	return warnings
 }

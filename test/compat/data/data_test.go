@@ -33,8 +33,16 @@ func newCluster(
 	t *testing.T, r release.Release, dir string, now time.Time, change ...func(*config.Config),
 ) *testcluster.Cluster {
 	t.Helper()
+	return newClusterWithVersions(t, r, dir, now, nil, change...)
+}
+
+// newClusterWithVersions is like newCluster; see testcluster.Options.EarlierVersions.
+func newClusterWithVersions(
+	t *testing.T, r release.Release, dir string, now time.Time, versions map[int]string, change ...func(*config.Config),
+) *testcluster.Cluster {
+	t.Helper()
 	c := testcluster.New(t, testcluster.Options{
-		Nodes: numNodes, RealDisk: true, SkipWaitReady: true,
+		Nodes: numNodes, RealDisk: true, SkipWaitReady: true, EarlierVersions: versions,
 		UnstartedNodes: []int{0, 1, 2, 3}, IgnoreUnrelatedGoroutines: true,
 		Configure: func(i int, o *config.Config) {
 			o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
@@ -138,6 +146,11 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 		c.Start(i)
 	}
 	c.WaitReady()
+	for i := range numNodes {
+		if got := c.Node(i).Store().Identity().Format; got != currentFormat {
+			t.Errorf("%s serves with a directory of format %d, want %d", nodeName(i), got, currentFormat)
+		}
+	}
 	checkScrub(t, c)
 	cl := c.Client()
 	c.Eventually("no hints are left", func() bool {
@@ -176,8 +189,8 @@ func checkScrub(t *testing.T, c *testcluster.Cluster) {
 	}
 }
 
-// checkFormat checks the highest format version of the data directories. A directory gets a format with the
-// first record that needs it, and a node may own none of those records.
+// checkFormat checks the highest format version of the data directories. Up to release 0.8, a directory got a
+// format with the first record that needed it, and a node may own none of those records.
 func checkFormat(t *testing.T, dir string, format uint64) {
 	t.Helper()
 	var formats []uint64

@@ -3,7 +3,6 @@ package ring
 import (
 	"bytes"
 	"math/rand/v2"
-	"slices"
 	"testing"
 )
 
@@ -16,18 +15,6 @@ func TestPlacementLimits(t *testing.T) {
 	} {
 		if c.Fault(c.Replicas()) == "" {
 			t.Errorf("%v is valid", c)
-		}
-	}
-}
-
-func TestNarrowedPlacement(t *testing.T) {
-	for want, c := range map[string]Centers{
-		"a=2,b=2,c=3":         {"a": 3, "b": 3, "c": 3},
-		"a=4,b=1,c=2":         {"a": 5, "b": 2, "c": 2},
-		"a=3,b=1,c=1,d=1,e=1": {"a": 7, "b": 1, "c": 1, "d": 1, "e": 1},
-	} {
-		if got := c.narrowed().String(); got != want {
-			t.Errorf("%v is narrowed to %s, want %s", c, got, want)
 		}
 	}
 }
@@ -61,24 +48,10 @@ func TestWideGroups(t *testing.T) {
 	}
 }
 
-// checkWideEncodings checks what nodes and narrow clients decode for e's last group.
+// checkWideEncodings checks that e has exactly one encoding.
 func checkWideEncodings(t *testing.T, e *Epoch) {
 	t.Helper()
-	group, encoded := e.Columns(), AppendEpoch(nil, e)
-	narrow, err := DecodeEpoch(AppendEpoch(nil, e.ForNarrowClients()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if narrow.format() != datacenterReplicasFormat {
-		t.Fatalf("release 0.5 cannot decode format %d", narrow.format())
-	}
-	for p := range e.Partitions() {
-		for _, id := range narrow.ActiveOwners(p, group) {
-			if !slices.Contains(e.ActiveOwners(p, group), id) {
-				t.Fatalf("narrow clients take %v for an owner of partition %d", id, p)
-			}
-		}
-	}
+	encoded := AppendEpoch(nil, e)
 	decoded, err := DecodeEpoch(encoded)
 	if err != nil || !bytes.Equal(AppendEpoch(nil, decoded), AppendEpoch(nil, e)) {
 		t.Fatalf("the epoch has changed: %v", err)
