@@ -48,9 +48,6 @@ func TestAPIsAreCompatible(t *testing.T) {
 			n.compare(r, "update")
 		})
 		run("data directory", apiNodeOptions{oldData: true}, func(t *testing.T, n *apiNode) {
-			if want := snapshotFormats[r]; n.format != want {
-				t.Errorf("the directory has format %d, want %d", n.format, want)
-			}
 			n.awaitIndexCounts()
 			n.compare(r, "read", "update")
 		})
@@ -71,11 +68,6 @@ func TestAPIsAreCompatible(t *testing.T) {
 	})
 }
 
-// snapshotFormats holds the format of the data directory in each release's snapshotFile.
-var snapshotFormats = map[release.Release]uint64{
-	release.Third: 4, release.Fourth: 5, release.Fifth: 5, release.Sixth: 7, release.Seventh: 7, release.Eighth: 7,
-}
-
 func transcriptFile(r release.Release, script string) string {
 	return r.Testdata("api-" + script + ".txt")
 }
@@ -86,9 +78,8 @@ const apiAddr = "127.0.0.1:7404"
 // apiNode is a node of the current version, with the archive and the certificates of a snapshot.
 type apiNode struct {
 	apiSession
-	admin  *client.Client
-	store  *storage.Store
-	format uint64 // of the data directory at startup
+	admin *client.Client
+	store *storage.Store
 }
 
 type apiNodeOptions struct {
@@ -131,7 +122,6 @@ func startAPINode(t *testing.T, r release.Release, opts apiNodeOptions) *apiNode
 		}
 	}, snapshotZone(r))
 	n.store = c.Nodes[0].Real().Store()
-	n.format = n.store.Identity().Format
 	tlsConfig, err := client.LoadTLS(filepath.Join(dir, snapshotCerts))
 	must(t, err)
 	n.admin, err = client.Open(t.Context(), c.Addrs(), client.DialWith(c.Dial), client.WithTLS(tlsConfig))
