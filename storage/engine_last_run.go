@@ -6,7 +6,7 @@ import (
 	"errors"
 )
 
-// Releases 0.1 to 0.3 can open the directory. They do not maintain the purge queue, the backup journal
+// Releases 0.1 to 0.3 may have used the directory. They do not maintain the purge queue, the backup journal
 // or the counts of indexes, and their crashes can leave wrong Merkle leaves. The store detects that one
 // of them has run as it does for summaries: it records the number of Pebble's OPTIONS file, which changes
 // whenever the database is opened.

@@ -159,9 +159,8 @@ func (r *indexReader) readItem(key []byte) (rangeKey []byte, _ record, _ error) 
 // hasExpired reports whether all values of an entry's item have expired. It returns false for a record
 // that it cannot read, which leaves the decision to the coordinator's read of the item.
 //
-// It must read the record because entries hold no expiration time: release 0.3 would not update such a
-// time after a downgrade. If this replica has missed a touch, it omits a live item, but another replica
-// in the query's quorum supplies the entry.
+// It must read the record because entries hold no expiration time. If this replica has missed a touch,
+// it omits a live item, but another replica in the query's quorum supplies the entry.
 func (r *indexReader) hasExpired(key []byte) bool {
 	_, record, err := r.readItem(key)
 	size := max(record.state.Size(), minExpiryCheckBytes)

@@ -37,10 +37,6 @@ func (l sizedLeaf) minus(o sizedLeaf) sizedLeaf {
 
 // A stored leaf ends with an optional trailer of 64 bits. If its top bit is clear, the trailer is the
 // modification time. Otherwise it holds that time, rounded up to about nine minutes, and the size.
-//
-// The size has no field of its own because releases up to 0.4 would discard a longer leaf, and act as if
-// they had no data until a recount. They read a trailer with a size as a time in the far future, which
-// at worst makes continuous backup read the leaf's items needlessly.
 const (
 	trailerHasSize  = 1 << 63
 	trailerSizeBits = 40

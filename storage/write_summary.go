@@ -23,8 +23,8 @@ import (
 // The batch that writes such a record also writes or deletes its summary. A summary left beside a
 // smaller record is never read.
 //
-// Older releases can open the directory, but do not maintain summaries, so the store must detect
-// that one has run. Pebble writes a newly numbered OPTIONS file whenever it opens a database. The
+// Older releases do not maintain summaries, so the store must detect that one has used the
+// directory. Pebble writes a newly numbered OPTIONS file whenever it opens a database. The
 // store records that number, together with Options.minSummarizedBytes, under summaryMarkerKey. If
 // either value differs at the next Open, the store deletes all summaries. A summary is recreated
 // when its item is next written.

@@ -36,8 +36,8 @@ type Segment struct {
 	// ProcessID identifies the server process (one run of a node) that made the changes. If it exited
 	// before archiving them, a different process uploads the segment.
 	ProcessID uint64
-	// BlockCounts holds the segment's number of blocks, split into NumSections counters for
-	// compatibility with older releases. Only the sum matters.
+	// BlockCounts holds the segment's number of blocks, split into NumSections counters. Only the sum
+	// matters.
 	BlockCounts [NumSections]int
 }
 

@@ -8,9 +8,8 @@ import (
 )
 
 // The encoding of a log header has no fields for MembersTruncated and Metadata. They are stored as
-// extra entries (pseudo-members) in the member list. Older releases treat these entries as real
-// members, so the entries must not change the result of the function Frontier, which takes the
-// minimum ArchivedUntil of all members.
+// extra entries (pseudo-members) in the member list. The entries must not change the result of the
+// function Frontier, which takes the minimum ArchivedUntil of all members.
 //
 // MembersTruncated is an entry with the zero node ID and ArchivedUntil 0. The minimum is then 0, so
 // only the headers' Frontier fields count, as with an empty list.

@@ -5,8 +5,7 @@ import "math"
 // OverflowProcessID is a reserved value of Segment.ProcessID that marks an overflow segment. When a
 // node's spool (its local queue of segments that await upload) is full, the node discards new
 // segments. It later writes an overflow segment to replace them. That segment can be incomplete: it
-// lacks any items that the node handed off or dropped in the meantime. Older releases treat the
-// value as the ID of a process without log objects.
+// lacks any items that the node handed off or dropped in the meantime.
 const OverflowProcessID uint64 = math.MaxUint64
 
 // IsOverflow reports whether the segment replaces segments that the node discarded because its

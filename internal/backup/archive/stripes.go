@@ -10,8 +10,7 @@ import (
 // need a request per segment. A pack therefore stores its blocks in stripes. A stripe is a
 // contiguous part of the object that holds all blocks of one or more lanes, in time order.
 //
-// The header lists a segment once for each stripe in which the segment has blocks. Older releases
-// accept the repeated entries, because large segments have always been written in several parts.
+// The header lists a segment once for each stripe in which the segment has blocks.
 const (
 	// minStripedSegments is the number of segments that a merged log object needs before its blocks
 	// are grouped into stripes. With fewer segments, the grouping saves too few read requests.

@@ -176,7 +176,7 @@ func TestDiagnose(t *testing.T) {
 			func(s *clusterState) { s.archive.Check.Problem = "a log is missing" }, "backups",
 			StateFail, "a log is missing backup now",
 		},
-		{func(s *clusterState) { s.archive.Check = nil }, "backups", StateWarn, "unknown older version backup verify"},
+		{func(s *clusterState) { s.archive.Check = nil }, "backups", StateWarn, "unknown not checked backup verify"},
 		{func(s *clusterState) { s.archive.Loss = time.Minute }, "backups", StateFail, "the last 1m0s backup status"},
 		{
 			func(s *clusterState) { s.archive.Wishes = []client.RecoveryWish{{Bucket: "carts", RPO: 1, Loss: 2}} },

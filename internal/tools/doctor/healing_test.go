@@ -38,6 +38,7 @@ func TestWarnsUntilDisksAreChosen(t *testing.T) {
 	} {
 		s := healthyState()
 		s.status.SelfHealing = &client.SelfHealing{On: true, State: client.SelfHealingIdle, Disks: disks}
+		s.healing = new(client.HealingForecast)
 		worst := diagnose(s)[0]
 		if worst.State != want {
 			t.Errorf("%v: the most severe finding is %+v, want the state %s", disks, worst, want)
