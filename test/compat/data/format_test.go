@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/test/compat/release"
+	"github.com/starling-db/starling/test/long"
 )
 
 // currentFormat is the format of a plain directory with which this release has served.
@@ -14,6 +15,7 @@ const currentFormat = 7
 // A node that waits beside an old member must be able to return to its release. It therefore neither raises
 // its format nor stores an index, although the members that serve tell it about one.
 func TestWaitingNodeKeepsItsFormat(t *testing.T) {
+	long.Test(t)
 	r, versions := release.Second, map[int]string{}
 	c := newClusterWithVersions(t, r, unpackGolden(t, r.Testdata("")), openTime, versions)
 	for i := 1; i < numNodes; i++ {
@@ -25,6 +27,10 @@ func TestWaitingNodeKeepsItsFormat(t *testing.T) {
 	c.Stop(3)
 	versions[3] = "0.7.0"
 	c.Start(3)
+	c.Eventually("gossip has spread the version of n4", func() bool {
+		const message = "counts as dead, because its release is too old"
+		return strings.Contains(c.Log(1), message) && strings.Contains(c.Log(2), message)
+	})
 
 	c.Start(0)
 	store := c.Node(0).Store()
