@@ -70,13 +70,13 @@ type Status struct {
 	// data through the responding node without authenticating. It is empty if no remote client can.
 	OpenTo string
 	// Replication holds the replication lag for each datacenter and bucket, sorted in that order. It
-	// is empty if the cluster has one datacenter or the node runs a release before 0.4.
+	// is empty if the cluster has one datacenter.
 	Replication []ReplicationLag
 	// SilentDatacenters lists the datacenters in which no node reports its writes. The bounds in Replication
 	// do not advance meanwhile, and hold even if these datacenters are lost too.
 	SilentDatacenters []string
 	// PartitionHealth counts the partitions that lack replicas. It is nil if the cluster is not
-	// bootstrapped or the node runs a release before 0.5.
+	// bootstrapped.
 	PartitionHealth *PartitionHealth `json:",omitempty"`
 	// Links holds the responding members' reports about the links that do not work well.
 	Links []LinkTrouble `json:",omitempty"`
@@ -86,7 +86,7 @@ type Status struct {
 	// ThrottledUsers lists, for each node, the users whose requests it has recently rejected for their quotas.
 	ThrottledUsers []ThrottledUser `json:",omitempty"`
 	// SelfHealing holds the settings and the state of self-healing. It is nil if the node is not in a
-	// cluster or runs a release before 0.5.
+	// cluster.
 	SelfHealing *SelfHealing `json:",omitempty"`
 	// BlockedRebalance is set if a rebalance is blocked, even if self-healing is off. It is nil with [LocalOnly].
 	BlockedRebalance *BlockedRebalance `json:",omitempty"`
@@ -106,8 +106,7 @@ type NodeStatus struct {
 	// client requests a few seconds after other nodes report it as ready.
 	Ready bool
 	// Reason explains why the node is not ready, or reports that it rejects writes because its disk
-	// is full, or that it counts as dead because its release is too old. Older servers report a reason
-	// only for themselves.
+	// is full, or that it counts as dead because its release is too old.
 	Reason string
 	// ClientAddr, PeerAddr, GossipAddr and HTTPAddr are the node's addresses, as "host:port".
 	ClientAddr, PeerAddr, GossipAddr, HTTPAddr string
@@ -193,7 +192,7 @@ type NodeTroubles struct {
 	// the number of gossip messages about nodes that were refused admission.
 	ForeignGossip, RejectedNodes uint64
 	// ForeignGossipAgo and RejectedNodesAgo are the times since the last such messages. They are zero
-	// if there were none, or if the node's release does not report them.
+	// if there were none.
 	ForeignGossipAgo, RejectedNodesAgo time.Duration `json:",omitempty"`
 	// StuckLocks and StuckRecords count the item locks and the transaction records that unfinished
 	// transactions left behind. The node periodically tries to clean these up, and the counts
@@ -220,7 +219,7 @@ type NodeTroubles struct {
 	// sufficient value for --cache-bytes.
 	WantedCacheBytes uint64 `json:",omitempty"`
 	// CorruptItems is true if the node has corrupt items that it has yet to repair, and RepairOff if its
-	// --repair-interval is 0. Releases up to 0.7 report neither.
+	// --repair-interval is 0.
 	CorruptItems, RepairOff bool `json:",omitempty"`
 }
 
@@ -237,8 +236,7 @@ type Ring struct {
 	Buckets []Bucket
 	// Time is the current time on the responding node.
 	Time time.Time
-	// ClusterID is the 16-byte cluster ID. It is empty if the responding node is too old to report
-	// it.
+	// ClusterID is the 16-byte cluster ID.
 	ClusterID []byte
 	// BucketDefaults holds the cluster's defaults for new buckets.
 	BucketDefaults BucketDefaults `json:",omitzero"`

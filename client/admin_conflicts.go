@@ -22,11 +22,9 @@ type ConflictReport struct {
 	// Samples holds up to 20 recent conflicts in [ConflictQuery.SampleBucket], newest first and at
 	// most one per item.
 	Samples []ConflictSample
-	// Missing lists the names of the nodes that did not respond, or whose release does not report
-	// conflicts.
+	// Missing lists the names of the nodes that did not respond.
 	Missing []string
-	// Siblings describes the reads that returned siblings. It is nil if the responding node runs
-	// release 0.7 or earlier.
+	// Siblings describes the reads that returned siblings.
 	Siblings *SiblingReport
 }
 
@@ -37,8 +35,7 @@ type SiblingReport struct {
 	// Samples holds up to 20 recent reads in [ConflictQuery.SampleBucket], newest first and at most
 	// one per item.
 	Samples []SiblingSample
-	// Missing lists the names of the nodes that did not respond, or whose release does not count
-	// these reads.
+	// Missing lists the names of the nodes that did not respond.
 	Missing []string
 }
 

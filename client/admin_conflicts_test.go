@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,7 +12,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/starling-db/starling/client"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 func TestHealthyClusterReportsNoConflicts(t *testing.T) {
@@ -62,14 +60,8 @@ func TestHealthyClusterReportsNoConflicts(t *testing.T) {
 		if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "locks", Conflict: client.ConflictLinearizable}); err != nil {
 			t.Fatal(err)
 		}
-		cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
-			if r, ok := reply.(*pb.GetActivityResponse); ok {
-				r.Conflicts = nil // as in an older release
-			}
-			return nil
-		})
 		for bucket, want := range map[string]error{
-			"locks": client.ErrInvalidArgument, "absent": client.ErrUnknownBucket, "lww": client.ErrUnsupported,
+			"locks": client.ErrInvalidArgument, "absent": client.ErrUnknownBucket,
 		} {
 			if _, err := report(bucket); !errors.Is(err, want) {
 				t.Errorf("bucket %s: got %v, want %v", bucket, err, want)

@@ -101,7 +101,6 @@ type DatacenterFault struct {
 func (c *Client) DisturbDatacenter(
 	ctx context.Context, f DatacenterFault, opts ...CallOption,
 ) (unavailable []string, err error) {
-	// The request names no node, so releases 0.1 to 0.3 reject it instead of ignoring DryRun.
 	request := &pb.DisturbRequest{
 		How: pb.Disturbance(f.How), Ms: f.Length.Milliseconds(),
 		Datacenter: &pb.DatacenterFault{Name: f.Datacenter, DryRun: f.DryRun, AcceptOutage: f.AcceptOutage},

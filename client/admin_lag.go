@@ -58,7 +58,7 @@ type Lag struct {
 	// SetbackPartitions is the number of partitions whose verification fails for the reason in
 	// Setback.
 	SetbackPartitions int
-	// GC is the state of garbage collection. It is nil if the node runs a release before 0.4.
+	// GC is the state of garbage collection.
 	GC *GCStatus
 }
 

@@ -101,9 +101,8 @@ func Evacuating(datacenter string) CallOption {
 	return func(o *callOptions) { o.evacuatedDatacenter = datacenter }
 }
 
-// AcceptLoss is like [Client.SkipNodes] with acceptLoss, and returns the record of the loss. The
-// record is nil if a surviving node runs a release before 0.5, in which case the loss is accepted but
-// not recorded. A repeated call returns the same record.
+// AcceptLoss is like [Client.SkipNodes] with acceptLoss, and returns the record of the loss. A repeated
+// call returns the same record, or nil if the cluster no longer has it.
 //
 // Supported options: [Timeout], [Evacuating].
 func (c *Client) AcceptLoss(ctx context.Context, nodes []string, force bool, opts ...CallOption) (*AcceptedLoss, error) {

@@ -12,8 +12,7 @@ const missedNodesKey = "missed-nodes"
 
 // OnMissedNodes sets a callback that receives the sorted names of the nodes that have not confirmed a
 // change. A node that is cut off acts on the old state until it reconnects.
-// The callback runs before the call returns. It does not run if all nodes have confirmed the change, or if
-// the responding node runs release 0.6 or earlier.
+// The callback runs before the call returns. It does not run if all nodes have confirmed the change.
 //
 // [Client.AlterBucket] (except for a change of the schema) and [Client.DropBucket] call it and succeed.
 // [Client.RevokeRights], [Client.RevokeToken], [Client.SetPassword] and [Client.ChangePassword] call it and

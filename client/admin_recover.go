@@ -31,7 +31,8 @@ type Recovery struct {
 	// Incarnation is a number that identifies this recovery of the cluster. The recovery is
 	// complete when all survivors report the same number.
 	Incarnation uint64
-	// Loss is the record of the loss. It is nil if a surviving node runs a release before 0.5.
+	// Loss is the record of the loss. It is nil if the loss was accepted earlier, and the cluster
+	// no longer has its record.
 	Loss *AcceptedLoss
 }
 

@@ -122,10 +122,9 @@ type RingPlan struct {
 	// Warnings lists possibly unwanted effects of the plan, one line each.
 	Warnings []string
 	// FaultTolerance describes the losses of nodes and datacenters that each placement survives after
-	// the rebalance, one line each. Nodes before release 0.4 do not report it.
+	// the rebalance, one line each.
 	FaultTolerance []string `json:",omitempty"`
-	// Space describes the disk of each node that gains partitions, sorted by name. Nodes before
-	// release 0.5 do not report it.
+	// Space describes the disk of each node that gains partitions, sorted by name.
 	Space []PlannedSpace `json:",omitempty"`
 }
 

@@ -74,9 +74,9 @@ type MoveProgress struct {
 	BytesPerSecond uint64 `json:",omitempty"`
 	// Limit names what limits that rate: "transfer_rate", "slow_start", "client_latency",
 	// "transfer_min_rate", "requests", "source", "local", "disk_space" or "stalled". Later releases may add
-	// values. It is empty if the node has nothing to stream, or runs a release before 0.5.
+	// values. It is empty if the node has nothing to stream.
 	Limit string `json:",omitempty"`
-	// Rebuild is nil if the node rebuilds no replica, or runs a release before 0.5.
+	// Rebuild is nil if the node rebuilds no replica.
 	Rebuild *RebuildProgress `json:",omitempty"`
 }
 

@@ -36,7 +36,7 @@ type Top struct {
 	Buckets, Users, Keys []TopEntry
 	// Largest lists the largest partition keys, largest first. The sizes may be 30 seconds old.
 	Largest []LargePartitionKey
-	// Missing lists the nodes that did not respond, or that run a release before 0.5.
+	// Missing lists the nodes that did not respond.
 	Missing []string
 }
 

@@ -8,8 +8,7 @@ import (
 )
 
 // AsAccessKey makes [Client.CreateToken] issue an access key for the DynamoDB API instead of a bearer
-// token. [Token.AccessKey] returns the key, and [Token.Text] is empty. The call fails with
-// [ErrUnsupported] if the responding node is too old to issue access keys.
+// token. [Token.AccessKey] returns the key, and [Token.Text] is empty.
 func AsAccessKey() CallOption { return func(o *callOptions) { o.asAccessKey = true } }
 
 // AccessKey returns the credentials for an AWS SDK. Both are empty unless the token was created with

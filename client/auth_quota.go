@@ -44,7 +44,7 @@ type ThrottledUser struct {
 }
 
 // SetUserQuota changes a user's maximum rates and returns the result. It requires [PermissionAdmin] and
-// TLS between the nodes. It returns [ErrUnsupported] until all nodes support quotas.
+// TLS between the nodes.
 //
 // Supported options: [Timeout].
 func (c *Client) SetUserQuota(

@@ -138,8 +138,8 @@ func (c *Client) GetAt(ctx context.Context, bucket string, key Key, at time.Time
 // neither the value nor the expiration time is omitted. If an error occurs, the iterator yields it and stops.
 //
 // The caller needs the read and manage permissions. A node reads the bucket's log since the last full backup
-// before the period, and charges those bytes to the caller's rate quota. Possible errors include [ErrArchive],
-// [ErrUnknownBucket] and [ErrUnsupported].
+// before the period, and charges those bytes to the caller's rate quota. Possible errors include [ErrArchive]
+// and [ErrUnknownBucket].
 //
 // Supported options: [ArchiveProgress], [DecimalKeys], and [Timeout], which limits the whole call. By default,
 // the Client's timeout applies only until a node responds.

@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"context"
 	"crypto/rand"
 	"errors"
 	"os"
@@ -12,12 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/config"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
@@ -112,22 +107,6 @@ func TestRestoreCluster(t *testing.T) {
 		r.Cluster, r.At = first.ClusterID, first.At.Add(time.Second)
 		if _, err := c.RestoreCluster(ctx, r); !errors.Is(err, client.ErrBucketExists) {
 			t.Errorf("a call for another time returned %v", err)
-		}
-	})
-}
-
-func TestRestoreClusterOnAnOlderNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := memcluster.Start(t, 1)
-		cluster.Intercept(func(_ context.Context, _ string, request any) error {
-			if _, is := request.(*pb.RestoreClusterRequest); is {
-				return status.Error(codes.Unimplemented, "unknown method RestoreCluster")
-			}
-			return nil
-		})
-		if _, err := openClient(t, cluster).RestoreCluster(t.Context(),
-			client.ClusterRestoreRequest{Apply: true}); !errors.Is(err, client.ErrUnsupported) {
-			t.Errorf("got %v", err)
 		}
 	})
 }

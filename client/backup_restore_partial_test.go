@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/config"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // archivedLogSize returns the size of a node's log objects.
@@ -35,7 +33,7 @@ func TestRestoreWithAllowPartial(t *testing.T) {
 	var settings config.Config
 	configure(&settings)
 	synctest.Test(t, func(t *testing.T) {
-		cluster, c := startArchivingCluster(t, configure, 3)
+		_, c := startArchivingCluster(t, configure, 3)
 		for i := range 60 {
 			_, err := c.Set(t.Context(), "default", client.NewKey(fmt.Sprint(i), ""), []byte("v"))
 			noError(t, err)
@@ -56,20 +54,6 @@ func TestRestoreWithAllowPartial(t *testing.T) {
 		}
 
 		request.AllowPartial = true
-		cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
-			if r, ok := reply.(*pb.RestoreBucketResponse); ok {
-				r.AllowPartial = false // as an older node responds
-			}
-			return nil
-		})
-		if _, err := c.RestoreBucket(t.Context(), request); !errors.Is(err, client.ErrUnsupported) {
-			t.Fatalf("through an older node: %v", err)
-		}
-		if buckets, err := c.ListBuckets(t.Context()); err != nil || len(buckets) != 1 {
-			t.Fatalf("the rejected restore has started: %v, %v", buckets, err)
-		}
-		cluster.InterceptReplies(nil)
-
 		plan, err := c.RestoreBucket(t.Context(), request)
 		if noError(t, err); !strings.Contains(fmt.Sprint(plan.Missing), lost) {
 			t.Errorf("missing: %v", plan.Missing)

@@ -1,22 +1,18 @@
 package client_test
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"testing"
 	"testing/synctest"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
 // checkBatchDelete writes and deletes more keys than fit in one chunk, along with an invalid key.
-// It checks the outcomes and the client's statistics, and returns the number of keys.
-func checkBatchDelete(t *testing.T, cluster *memcluster.Cluster) int {
+// It checks the outcomes and the client's statistics.
+func checkBatchDelete(t *testing.T, cluster *memcluster.Cluster) {
 	const numValid = 260
 	c := openClient(t, cluster)
 	var keys []client.Key
@@ -44,7 +40,6 @@ func checkBatchDelete(t *testing.T, cluster *memcluster.Cluster) int {
 			t.Fatalf("key %d after its delete: %+v, error %v", i, o.Result, o.Err)
 		}
 	}
-	return numValid + 1
 }
 
 func TestBatchDeleteSendsBatches(t *testing.T) {
@@ -53,21 +48,6 @@ func TestBatchDeleteSendsBatches(t *testing.T) {
 		checkBatchDelete(t, cluster)
 		if n := cluster.Nodes[0]; n.Calls("BatchDelete") != 2 || n.Calls("Delete") != 0 {
 			t.Errorf("got %d batches and %d single deletes, want 2 and 0", n.Calls("BatchDelete"), n.Calls("Delete"))
-		}
-	})
-}
-
-func TestBatchDeleteFallsBackForOldNodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := startCluster(t, 1)
-		cluster.Intercept(func(_ context.Context, method string, _ any) error {
-			if method == "BatchDelete" {
-				return status.Error(codes.Unimplemented, "unknown method BatchDelete")
-			}
-			return nil
-		})
-		if want, got := checkBatchDelete(t, cluster), cluster.Nodes[0].Calls("Delete"); got != want {
-			t.Errorf("got %d single deletes, want %d", got, want)
 		}
 	})
 }

@@ -1,13 +1,11 @@
 package client_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
 
 	"github.com/starling-db/starling/client"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 func TestBatchSet(t *testing.T) {
@@ -31,7 +29,7 @@ func TestBatchSet(t *testing.T) {
 				t.Errorf("%v: got %v and error %v, want %d versions", items[i].Key, got, outcomes[i].Err, want)
 			}
 		}
-		if err := outcomes[3].Err; err == nil || errors.Is(err, client.ErrUnsupported) {
+		if err := outcomes[3].Err; !errors.Is(err, client.ErrInvalidContext) {
 			t.Errorf("got %v for the context of another item, want an invalid context", err)
 		}
 		if !items[0].Context.IsZero() {
@@ -49,17 +47,6 @@ func TestBatchSet(t *testing.T) {
 			if err := c.BatchSet(t.Context(), linear.Name, items[:1], opts...)[0].Err; (err != nil) != (i == 2) {
 				t.Errorf("linearizable write %d: got error %v", i, err)
 			}
-		}
-
-		// Simulate a node that predates Set, which rejects Set's wildcard context as corrupt.
-		cluster.Intercept(func(_ context.Context, _ string, request any) error {
-			if r, ok := request.(*pb.BatchPutRequest); ok {
-				r.Items[0].Context = []byte("?")
-			}
-			return nil
-		})
-		if err := c.BatchSet(t.Context(), bucket, items[:1])[0].Err; !errors.Is(err, client.ErrUnsupported) {
-			t.Errorf("got %v from an old node, want ErrUnsupported", err)
 		}
 	})
 }

@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"context"
 	"errors"
 	"reflect"
 	"slices"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/config"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -89,30 +87,6 @@ func TestAlterSchema(t *testing.T) {
 			_, err := c.AlterBucket(t.Context(), bucket, step.change)
 			if got := listedBucket(t, c, bucket).Schema; !errors.Is(err, step.err) || got != step.schema {
 				t.Errorf("%+v: got %q, %v", step, got, err)
-			}
-		}
-	})
-}
-
-func TestSchemaOnOlderNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := startCluster(t, 1)
-		ctx, c := t.Context(), openClient(t, cluster)
-		cluster.Intercept(func(_ context.Context, _ string, request any) error {
-			switch r := request.(type) {
-			case *pb.CreateBucketRequest:
-				r.Bucket.Schema, r.Bucket.Indexes = nil, nil
-			case *pb.AlterBucketRequest:
-				r.Schema, r.IfSchema = nil, nil
-			}
-			return nil
-		})
-		_, _, schemaErr := c.CreateBucket(ctx, client.Bucket{Name: "a", Schema: "s"})
-		_, _, indexErr := c.CreateBucket(ctx, client.Bucket{Name: "b", Indexes: numberIndexes("n")})
-		_, alterErr := c.AlterBucket(ctx, bucket, client.BucketChange{Schema: "s"})
-		for _, err := range []error{schemaErr, indexErr, alterErr} {
-			if !errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrOutcomeUnknown) {
-				t.Errorf("got %v, want a definite ErrUnsupported", err)
 			}
 		}
 	})

@@ -1,13 +1,11 @@
 package client_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
 
 	"github.com/starling-db/starling/client"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 func TestStrictBucketIsNeverSilentlySloppy(t *testing.T) {
@@ -24,23 +22,6 @@ func TestStrictBucketIsNeverSilentlySloppy(t *testing.T) {
 		}
 		if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "sloppy", Strict: true}); !errors.Is(err, client.ErrBucketExists) {
 			t.Errorf("creating a strict bucket that exists as a sloppy one returned %v, want ErrBucketExists", err)
-		}
-
-		cluster.Intercept(func(_ context.Context, _ string, request any) error { // release 0.6 ignores the setting
-			switch r := request.(type) {
-			case *pb.CreateBucketRequest:
-				r.Bucket.Strict = false
-			case *pb.AlterBucketRequest:
-				r.Strict = nil
-			}
-			return nil
-		})
-		_, _, createErr := c.CreateBucket(ctx, client.Bucket{Name: "new", Strict: true})
-		_, alterErr := c.AlterBucket(ctx, "sloppy", client.BucketChange{Mode: client.ModeStrict})
-		for _, err := range []error{createErr, alterErr} {
-			if !errors.Is(err, client.ErrUnsupported) {
-				t.Errorf("with a node of release 0.6: got %v, want ErrUnsupported", err)
-			}
 		}
 	})
 }

@@ -44,14 +44,5 @@ func TestListOnlyBucket(t *testing.T) {
 		check("missing", 0, 0)
 		check("logs\xff", 0, 0)
 		check("", 2, 2)
-
-		cluster.Intercept(func(_ context.Context, _ string, request any) error {
-			if r, ok := request.(*pb.ListBucketsRequest); ok {
-				r.Name = "" // release 0.3 ignores the field
-			}
-			return nil
-		})
-		check("logs", 1, 2)
-		check("missing", 0, 2)
 	})
 }

@@ -23,15 +23,6 @@ func TestDeclareRetryLeavesTheFirstRequestAlone(t *testing.T) {
 	}
 }
 
-// A newer node may be executing the attempt that an old node's refusal would end.
-func TestRefusalByAnOldNodeIsNotFinal(t *testing.T) {
-	for _, isOldNode := range []bool{false, true} {
-		if got := (failedAttempt{err: &Error{Reason: reasonInvalidArgument, tryNextNode: isOldNode}}).isFinal(); got == isOldNode {
-			t.Errorf("with an old node = %t, the refusal is final: %t", isOldNode, got)
-		}
-	}
-}
-
 func TestRejectedHedgeLeavesTheFirstAttemptOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		op := hedgedGet

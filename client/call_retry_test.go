@@ -122,7 +122,6 @@ func TestRefusingNodeFailsNoCall(t *testing.T) {
 		"isolated":  refusal(pb.Reason_REASON_QUORUM_UNAVAILABLE),
 		"full":      refusal(pb.Reason_REASON_DISK_FULL),
 		"not ready": refusal(pb.Reason_REASON_NOT_READY),
-		"old":       memcluster.ServerError(codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT, "corrupt"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto/tls"
-	"math"
 	"time"
 
 	"google.golang.org/grpc"
@@ -29,7 +28,7 @@ func Through(conn grpc.ClientConnInterface) *Client {
 	e.transactions = pb.NewTransactionsClient(conn)
 	e.indexes = pb.NewIndexesClient(conn)
 	e.mux.goroutines = &c.pool.sessionGoroutines
-	e.mux.useUnaryUntilNanos.Store(math.MaxInt64)
+	e.mux.disabled = true
 	c.pool.endpoints[localAddr] = e
 	return c
 }

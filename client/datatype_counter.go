@@ -99,7 +99,7 @@ func (n Counter) addThroughNode(ctx context.Context, op callSpec, delta int64, o
 	if err != nil {
 		return nil, withRequestID(err, receiptOf(err))
 	}
-	receipt, _ := causal.ParseReceipt(reply.GetReceipt()) // zero before release 0.5
+	receipt, _ := causal.ParseReceipt(reply.GetReceipt()) // zero if the reply has none
 	return n.observeReply(RequestID(receipt), reply), nil
 }
 

@@ -105,8 +105,6 @@ func TestCounterDeduplicatesRetries(t *testing.T) {
 		d.cluster.Intercept(interceptIncrement(0,
 			memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "starting")))
 		d.add(100, client.ErrUnavailable)
-		d.cluster.Intercept(interceptIncrement(0, status.Error(codes.Unimplemented, "unknown method")))
-		d.add(100, client.ErrUnsupported)
 		d.cluster.Intercept(nil)
 		d.add(1000, nil)
 		d.requireCounter(1011)

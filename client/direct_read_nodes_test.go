@@ -52,6 +52,7 @@ func startDirectReadCluster(t *testing.T) *directReadCluster {
 	c := &directReadCluster{}
 	var members []ring.Member
 	view := &pb.RingResponse{
+		ClusterId: make([]byte, 16),
 		Buckets: []*pb.Bucket{{
 			Name: bucket, Id: 7, N: 3,
 			R: &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}},

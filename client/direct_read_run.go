@@ -173,8 +173,6 @@ func (c *directReadCall) replyOrStartCooldown(r *directRead) *pb.OwnReply {
 			c.endpoint.directReadCooldown.start(now, rejectionCooldown)
 			r.client.discovery.requestRefresh()
 		}
-	case err == nil, failure.Code == codes.InvalidArgument: // the node is too old for these reads
-		c.endpoint.directReadCooldown.start(now, unaryFallbackDuration)
 	case failure.Reason == reasonOverloaded: // other owners may be less loaded
 		c.endpoint.directReadCooldown.start(now, rejectionCooldown)
 		r.limiterOutcome = adaptive.Shed

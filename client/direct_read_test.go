@@ -70,7 +70,7 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 			reply.Digest = reply.Digest[:8]
 			return reply, nil
 		},
-		"an unsupported-call error": func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
+		"an invalid argument": func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 			return nil, memcluster.ServerError(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT, "unknown")
 		},
 	} {
@@ -184,45 +184,37 @@ func TestDirectReadUsesSameOwners(t *testing.T) {
 	})
 }
 
-// The client temporarily avoids an owner that rejects or does not support client-coordinated reads,
-// and uses the other owners instead.
+// The client temporarily avoids an owner that rejects client-coordinated reads, and uses
+// the other owners instead.
 func TestDirectReadAvoidsRejectingOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		unknown := func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
-			return nil, memcluster.ServerError(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT, "unknown")
-		}
-		for _, test := range []struct {
-			handler  func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error)
-			avoidFor time.Duration
-		}{{rejectDirectRead, time.Second}, {unknown, time.Minute}} {
-			nodes := startDirectReadCluster(t)
-			c := nodes.openClient(t)
-			getValue(t, c)
-			copyOwner := slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool { return n.fullReads.Load() > 0 })
-			nodes.setHandler(test.handler, copyOwner)
-			countDirectReads := func(reads int) (n int) {
-				for range reads {
-					if getValue(t, c) == clientCoordinated {
-						n++
-					}
+		nodes := startDirectReadCluster(t)
+		c := nodes.openClient(t)
+		getValue(t, c)
+		copyOwner := slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool { return n.fullReads.Load() > 0 })
+		nodes.setHandler(rejectDirectRead, copyOwner)
+		countDirectReads := func(reads int) (n int) {
+			for range reads {
+				if getValue(t, c) == clientCoordinated {
+					n++
 				}
-				return n
 			}
-			countDirectReads(3)
-			nodes.resetCounts()
-			if n := countDirectReads(6); n != 6 {
-				t.Errorf("%d of 6 reads went directly to the other two owners", n)
-			}
-			if requestCount := nodes.nodes[copyOwner].fullReads.Load() +
-				nodes.nodes[copyOwner].digestReads.Load(); requestCount != 0 {
-				t.Errorf("the rejecting owner got %d more requests", requestCount)
-			}
-			time.Sleep(test.avoidFor)
-			countDirectReads(3)
-			if requestCount := nodes.nodes[copyOwner].fullReads.Load() +
-				nodes.nodes[copyOwner].digestReads.Load(); requestCount == 0 {
-				t.Errorf("after %v the node is still not asked", test.avoidFor)
-			}
+			return n
+		}
+		countDirectReads(3)
+		nodes.resetCounts()
+		if n := countDirectReads(6); n != 6 {
+			t.Errorf("%d of 6 reads went directly to the other two owners", n)
+		}
+		if requestCount := nodes.nodes[copyOwner].fullReads.Load() +
+			nodes.nodes[copyOwner].digestReads.Load(); requestCount != 0 {
+			t.Errorf("the rejecting owner got %d more requests", requestCount)
+		}
+		time.Sleep(time.Second)
+		countDirectReads(3)
+		if requestCount := nodes.nodes[copyOwner].fullReads.Load() +
+			nodes.nodes[copyOwner].digestReads.Load(); requestCount == 0 {
+			t.Error("after a second the node is still not asked")
 		}
 	})
 }

@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"cmp"
-	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -16,7 +15,6 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
 
@@ -328,19 +326,10 @@ func TestIndexQueryKeysOnly(t *testing.T) {
 		x := c.Indexes(bucket)
 		mustPut(t, c, client.NewKey("a", ""), "1")
 		buildIndex(t, x, "n", rootNumberField)
-		// Invert the option on its way, to observe the node and the client separately.
-		cluster.Intercept(func(_ context.Context, _ string, req any) error {
-			if query, ok := req.(*pb.QueryIndexRequest); ok {
-				query.KeysOnly = !query.KeysOnly
-			}
-			return nil
-		})
-		for _, keysOnly := range []bool{false, true} {
-			items, err := queryIndex(t, x, "n", client.IndexRange{KeysOnly: keysOnly})
-			noError(t, err)
-			if len(items) != 1 || len(items[0].Versions[0].Value) > 0 || !items[0].Context.IsZero() {
-				t.Errorf("KeysOnly=%t: got %+v, want one item without a value or context", keysOnly, items)
-			}
+		items, err := queryIndex(t, x, "n", client.IndexRange{KeysOnly: true})
+		noError(t, err)
+		if len(items) != 1 || len(items[0].Versions[0].Value) > 0 || !items[0].Context.IsZero() {
+			t.Errorf("got %+v, want one item without a value or context", items)
 		}
 	})
 }

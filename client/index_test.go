@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,8 +10,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/protocol/index"
@@ -21,24 +18,6 @@ import (
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/memcluster"
 )
-
-func TestIndexCallsOnOlderNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := startCluster(t, 1)
-		ctx, x := t.Context(), openClient(t, cluster).Indexes(bucket)
-		cluster.Intercept(func(context.Context, string, any) error {
-			return status.Error(codes.Unimplemented, "unknown service")
-		})
-		_, createErr := x.Create(ctx, "n", []client.IndexField{rootNumberField})
-		_, listErr := x.List(ctx)
-		_, queryErr := queryIndex(t, x, "n", client.IndexRange{})
-		for _, err := range []error{createErr, listErr, queryErr, x.Drop(ctx, "n")} {
-			if !errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrOutcomeUnknown) {
-				t.Errorf("got %v, want a definite ErrUnsupported", err)
-			}
-		}
-	})
-}
 
 // A restore recreates the indexes that the bucket had at the restore time.
 func TestIndexesAreRestored(t *testing.T) {

@@ -216,14 +216,5 @@ func TestKeysOnlyAndCountTransferNoValues(t *testing.T) {
 			return nil
 		})
 		f.want(client.Range{Prefix: []byte("a"), KeysOnly: true}, "a=", "aa=")
-
-		cluster.InterceptReplies(nil)
-		cluster.Intercept(func(_ context.Context, _ string, m any) error {
-			if q, ok := m.(*pb.QueryRequest); ok { // release 0.3 ignores these fields
-				q.Prefix, q.KeysOnly, q.CountOnly = nil, false, false
-			}
-			return nil
-		})
-		f.want(client.Range{Prefix: []byte("a"), KeysOnly: true}, "a=", "aa=")
 	})
 }

@@ -13,8 +13,6 @@ import (
 // limiting:
 //
 //	c.Add(ctx, "limits", key, 1, client.TTL(time.Minute), client.KeepTTL())
-//
-// If the node does not support KeepTTL, nothing is written and the error matches [ErrUnsupported].
 func KeepTTL() CallOption {
 	return func(o *callOptions) {
 		if o.ttl.GetKeep() == nil {
@@ -43,7 +41,6 @@ func keepTTLProto(initial *pb.TimeToLive) *pb.TimeToLive {
 	case *pb.TimeToLive_None:
 		keep.Initial = &pb.KeepTimeToLive_None{None: k.None}
 	}
-	// Older nodes do not know the Keep field. Also send None: false, which they reject as invalid,
-	// so that they fail the write instead of silently ignoring Keep.
+	// The protocol requires None to be explicitly false beside Keep.
 	return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: false}, Keep: keep}
 }

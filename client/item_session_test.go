@@ -8,9 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/protocol/sessiontoken"
@@ -82,9 +79,5 @@ func TestSessionTokens(t *testing.T) {
 			return nil
 		})
 		expect("reply without a token", putWith(""), client.ErrOutcomeUnknown)
-		cluster.Intercept(func(context.Context, string, any) error {
-			return status.Error(codes.Unimplemented, "unknown")
-		})
-		expect("older node", putWith(""), client.ErrUnsupported)
 	})
 }

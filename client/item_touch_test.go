@@ -13,7 +13,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
@@ -80,11 +79,10 @@ func (i ttlItem) checkValue(value string, expires time.Time) {
 	}
 }
 
-// beforeNextWrite runs f after a Touch has read the item, and before a node sees its write. It
-// matches a put, too, which is how Touch writes to older nodes.
+// beforeNextWrite runs f after a Touch has read the item, and before a node sees its write.
 func (i ttlItem) beforeNextWrite(f func()) {
 	i.cluster.Intercept(func(_ context.Context, method string, _ any) error {
-		if strings.HasSuffix(method, "Touch") || strings.HasSuffix(method, "Put") {
+		if strings.HasSuffix(method, "Touch") {
 			i.cluster.Intercept(nil)
 			f()
 		}
@@ -269,38 +267,6 @@ func TestKeepTTLCountsInAFixedWindow(t *testing.T) {
 			}
 			time.Sleep(400 * time.Millisecond)
 		}
-	})
-}
-
-// Older nodes lack the Touch RPC and ignore a TTL's Keep field. Touch must fall back to a put, and
-// KeepTTL must fail with ErrUnsupported.
-func TestTTLOnOlderNodes(t *testing.T) {
-	forEachConflictPolicy(t, func(i ttlItem) {
-		var lost sync.Once
-		i.cluster.Intercept(func(_ context.Context, _ string, m any) (err error) {
-			switch m := m.(type) {
-			case *pb.TouchRequest:
-				err = status.Error(codes.Unimplemented, "unknown method Touch")
-				lost.Do(func() { err = status.Error(codes.Unavailable, "the node is restarting") })
-			case *pb.PutRequest:
-				if m.Ttl != nil {
-					m.Ttl = proto.CloneOf(m.Ttl)
-					m.Ttl.Keep = nil
-				}
-			}
-			return err
-		})
-		defer i.cluster.Intercept(nil)
-		i.set("v")
-		u, err := i.touch(time.Hour)
-		if err != nil || u.Written.Expires.IsZero() {
-			i.t.Fatal(u, err)
-		}
-		_, err = i.c.Set(i.t.Context(), i.bucket, i.key, []byte("w"), client.KeepTTL(), client.TTL(time.Minute))
-		if !errors.Is(err, client.ErrUnsupported) {
-			i.t.Errorf("KeepTTL: %v", err)
-		}
-		i.checkValue("v", u.Written.Expires)
 	})
 }
 

@@ -30,12 +30,8 @@ const (
 	// maxSessionRequestBytes is the size limit for a request on the shared stream. Larger requests
 	// use unary RPCs, because they would cause head-of-line blocking.
 	maxSessionRequestBytes = 256 << 10
-	// unaryFallbackDuration is how long to use unary RPCs for a node that does not support
-	// KV.Session streams.
-	//
 	// largeValuesUnaryDuration is how long to use unary Get RPCs for a bucket after one of its
 	// values was too large for the shared stream. Values in a bucket tend to have similar sizes.
-	unaryFallbackDuration    = time.Minute
 	largeValuesUnaryDuration = 10 * time.Second
 )
 
@@ -49,16 +45,15 @@ const (
 //
 // Only gets, puts, deletes and conditional writes use the stream. All other calls use unary RPCs, including
 // touches, counter increments and calls with a session token. So does a call whose request exceeds
-// maxSessionRequestBytes or whose reply exceeds 1 MiB, and every call to a node that lacks KV.Session.
+// maxSessionRequestBytes or whose reply exceeds 1 MiB.
 type sessionMux struct {
 	openStream func(ctx context.Context) (sessionStream, error)
 	// goroutines tracks the stream's goroutines. All of a Client's streams share this WaitGroup.
 	goroutines *sync.WaitGroup
 	// received counts the bytes and replies of the connection, including those of unary RPCs.
 	received trafficMeter
-	// useUnaryUntilNanos is the time, in Unix nanoseconds, until which calls use unary RPCs, because the
-	// node does not support KV.Session streams.
-	useUnaryUntilNanos atomic.Int64
+	// disabled is true if all calls use unary RPCs, because the Client runs inside a node.
+	disabled bool
 	// credential supplies the bearer token. tokenGeneration identifies the token with which the
 	// stream was opened; see credential.generation.
 	credential      *credential
@@ -82,12 +77,11 @@ type sessionMux struct {
 
 type sessionStream = grpc.BidiStreamingClient[pb.SessionRequests, pb.SessionReplies]
 
-// These errors make the caller fall back to a unary RPC. errUseUnary means that the node does not
-// support KV.Session streams, or that the request could not be encoded. errRetryAsUnaryGet means
-// that the node asked for a unary Get instead, because the reply is too large for the stream or the
-// node cannot serve a client-coordinated read.
+// These errors make the caller fall back to a unary RPC. errUseUnary means that the stream cannot
+// carry the request. errRetryAsUnaryGet means that the node asked for a unary Get instead, because
+// the reply is too large for the stream or the node cannot serve a client-coordinated read.
 var (
-	errUseUnary        = errors.New("the node does not support sessions")
+	errUseUnary        = errors.New("the request cannot be sent on a session")
 	errRetryAsUnaryGet = errors.New("the reply is too large for a session")
 )
 
@@ -188,8 +182,7 @@ func sendOnStreamOrUnary[Q proto.Message, R any](ctx context.Context, e *endpoin
 // canSend reports whether a request of the given size in bytes can be sent on the KV.Session
 // stream.
 func (s *sessionMux) canSend(size int) bool {
-	until := s.useUnaryUntilNanos.Load()
-	return size <= maxSessionRequestBytes && (until == 0 || time.Now().UnixNano() >= until) && s.checkBearerTokenOrDrain()
+	return size <= maxSessionRequestBytes && !s.disabled && s.checkBearerTokenOrDrain()
 }
 
 // checkBearerTokenOrDrain reports whether s can accept a new call. It returns false while the open

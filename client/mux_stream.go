@@ -72,10 +72,7 @@ func (s *sessionMux) wakeWriter() {
 // calls. A node that is shutting down reports NOT_READY, which guarantees that it has not executed
 // any unanswered call. After any other failure, the outcome of a sent call is unknown.
 func callErrorFromStreamStatus(end *status.Status, sent bool) error {
-	if end.Code() == codes.Unimplemented { // gRPC reports this before any request is read
-		return errUseUnary
-	}
-	if cause := newError("", "", end); sent && cause.Reason != reasonNotReady && !cause.fromOtherCluster() {
+	if cause := newError("", "", end); sent && cause.Reason != reasonNotReady && !cause.fromUnusableNode() {
 		// Drop the stream's error reason. The retry logic could take it as proof that this call had
 		// no effect.
 		end = status.New(end.Code(), end.Message())
@@ -87,9 +84,6 @@ func callErrorFromStreamStatus(end *status.Status, sent bool) error {
 func (s *sessionMux) run(ctx context.Context, cancel context.CancelFunc) {
 	defer cancel()
 	end := s.runStream(ctx, cancel)
-	if end.Code() == codes.Unimplemented {
-		s.useUnaryUntilNanos.Store(time.Now().Add(unaryFallbackDuration).UnixNano())
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {

@@ -257,21 +257,10 @@ func TestSessionOpenFailure(t *testing.T) {
 	r.checkGet("k")
 }
 
-// If a node does not support sessions, the client uses unary RPCs for a while before it tries a
-// session again.
-func TestSessionUnsupportedByNode(t *testing.T) {
-	r := newSessionFixture(t, func(*serverSession) error {
-		return status.Error(codes.Unimplemented, "unknown method Session")
-	})
-	if _, err := r.get(t.Context(), "k"); !errors.Is(err, errUseUnary) {
-		t.Error(err)
-	}
-	if r.canSend(1) {
-		t.Error("the next call tries a session again")
-	}
-	r.useUnaryUntilNanos.Store(time.Now().UnixNano())
+func TestSessionLimitsRequestSize(t *testing.T) {
+	r := newSessionFixture(t)
 	if !r.canSend(1) || !r.canSend(maxSessionRequestBytes) || r.canSend(maxSessionRequestBytes+1) {
-		t.Error("canCarry must accept exactly the sizes up to maxSessionRequestBytes")
+		t.Error("canSend must accept exactly the sizes up to maxSessionRequestBytes")
 	}
 }
 

@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -13,7 +12,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // numStoredItems is an item count that exceeds the server's default page size.
@@ -177,52 +175,6 @@ func TestScanEarlyBreak(t *testing.T) {
 		fillPartition(t, c)
 		for range c.Scan(t.Context(), bucket, client.ScanOptions{}) {
 			break
-		}
-	})
-}
-
-// Older nodes ignore the prefix of a scan, and count the other items toward its limit.
-func TestScanPrefixOnOlderNodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := startCluster(t, 1)
-		c := openClient(t, cluster)
-		for i := range 40 {
-			if _, err := c.Put(t.Context(), bucket, client.NewKey(fmt.Sprint(i%4, ":", i), ""), nil); err != nil {
-				t.Fatal(err)
-			}
-		}
-		var streams atomic.Int32
-		cluster.Intercept(func(_ context.Context, _ string, request any) error {
-			if scan, ok := request.(*pb.ScanRequest); ok {
-				scan.Prefix = nil
-				streams.Add(1)
-			}
-			return nil
-		})
-		for _, limit := range []int{0, 1, 2, 7, 15} {
-			// Each scan resumes the previous one, so together they must return every match once.
-			options, seen := client.ScanOptions{Prefix: []byte("1:"), Limit: limit}, map[string]bool{}
-			for len(seen) < 10 {
-				got, want := 0, min(cmp.Or(limit, 10), 10-len(seen))
-				streams.Store(0)
-				for page, err := range c.Scan(t.Context(), bucket, options) {
-					if err != nil {
-						t.Fatal(err)
-					}
-					for _, item := range page.Items {
-						key := string(item.Key.Partition)
-						if seen[key] || !bytes.HasPrefix(item.Key.Partition, options.Prefix) {
-							t.Fatalf("limit %d: unexpected item %s", limit, key)
-						}
-						seen[key] = true
-					}
-					got, options.Resume = got+len(page.Items), page.Resume
-				}
-				if got != want || streams.Load() > 3 {
-					t.Fatalf("limit %d: got %d items in %d streams, want %d in at most 3",
-						limit, got, streams.Load(), want)
-				}
-			}
 		}
 	})
 }

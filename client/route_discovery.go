@@ -131,9 +131,7 @@ func (d *discovery) refreshRing(ctx context.Context) error {
 		}
 		t, err := d.fetchRingAtAnyIP(ctx, addr)
 		if err != nil {
-			if last == nil || isServerError(err) {
-				last = err
-			}
+			last = preferredError(last, err)
 			continue
 		}
 		if best == nil {
@@ -174,7 +172,7 @@ func (d *discovery) fetchRing(ctx context.Context, addr string) (*topology, erro
 	reply, err := e.clusterVerifier.fetchRingAndVerify(ctx, previous.knownEpoch())
 	if err != nil {
 		failure := newError("open", addr, status.Convert(err))
-		if failure.fromOtherCluster() {
+		if failure.fromUnusableNode() {
 			e.markFailed(time.Now())
 		}
 		if !isServerError(failure) {
@@ -208,6 +206,15 @@ func (d *discovery) addresses(t *topology) map[string]bool {
 		addrs[addr] = true
 	}
 	return addrs
+}
+
+// preferredError returns the one of two failed ring requests that Open should act on. Any answer beats a connection
+// error. The refusal of an old node does not beat the answer of a node that may serve later. earlier can be nil.
+func preferredError(earlier, later error) error {
+	if earlier == nil || isServerError(later) && !(errors.Is(later, ErrUnsupported) && isServerError(earlier)) {
+		return later
+	}
+	return earlier
 }
 
 // isServerError reports whether err came from a Starling server.

@@ -27,21 +27,11 @@ import (
 
 type dialFunc = func(context.Context, string) (net.Conn, error)
 
-// startNamedCluster starts a cluster and returns a dial function for it. If old is true, the nodes act
-// like earlier releases: they ignore a call's cluster ID and omit theirs from Ring responses.
-func startNamedCluster(t *testing.T, name string, n int, old bool) (*memcluster.Cluster, dialFunc) {
+// startNamedCluster starts a cluster and returns a dial function for it.
+func startNamedCluster(t *testing.T, name string, n int) (*memcluster.Cluster, dialFunc) {
 	t.Helper()
 	cluster := memcluster.StartWith(t, func(c *config.Config) { c.Cluster = name }, strings.Split("a b c", " ")[:n]...)
-	if !old {
-		return cluster, cluster.DialDirect
-	}
-	cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
-		if r, ok := reply.(*pb.RingResponse); ok {
-			r.ClusterId = nil
-		}
-		return nil
-	})
-	return cluster, cluster.Dial
+	return cluster, cluster.DialDirect
 }
 
 // fakeNetwork is a fake network in which an address can be reassigned to another node.
@@ -129,20 +119,10 @@ func checkClientUsesCluster(t *testing.T, c *client.Client, name string, from, t
 	}
 }
 
-func forEachReleasePair(t *testing.T, test func(t *testing.T, ownOld, otherOld bool)) {
-	for _, own := range []bool{false, true} {
-		for _, other := range []bool{false, true} {
-			t.Run(fmt.Sprintf("own old=%v, other old=%v", own, other), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { test(t, own, other) })
-			})
-		}
-	}
-}
-
 func TestClientStaysInItsCluster(t *testing.T) {
-	forEachReleasePair(t, func(t *testing.T, ownOld, otherOld bool) {
-		shop, dialShop := startNamedCluster(t, "shop", 3, ownOld)
-		staging, dialStaging := startNamedCluster(t, "staging", 1, otherOld)
+	synctest.Test(t, func(t *testing.T) {
+		shop, dialShop := startNamedCluster(t, "shop", 3)
+		staging, dialStaging := startNamedCluster(t, "staging", 1)
 		network := newFakeNetwork(dialShop)
 		network.reassign("stray:7400", dialStaging) // a seed that never was in the cluster
 		c := openWithDialer(t, network.dial, shop.Addrs()[0], "stray:7400")
@@ -156,9 +136,9 @@ func TestClientStaysInItsCluster(t *testing.T) {
 }
 
 func TestClientWithOnlyForeignNodes(t *testing.T) {
-	forEachReleasePair(t, func(t *testing.T, ownOld, otherOld bool) {
-		shop, dialShop := startNamedCluster(t, "shop", 1, ownOld)
-		_, dialStaging := startNamedCluster(t, "staging", 1, otherOld)
+	synctest.Test(t, func(t *testing.T) {
+		shop, dialShop := startNamedCluster(t, "shop", 1)
+		_, dialStaging := startNamedCluster(t, "staging", 1)
 		network, addr := newFakeNetwork(dialShop), shop.Addrs()[0]
 		c, key := openWithDialer(t, network.dial, addr), client.NewKey("k", "")
 		mustPut(t, c, key, "before")
@@ -187,8 +167,8 @@ func TestClientWithOnlyForeignNodes(t *testing.T) {
 // ErrConnect, even if a seed that belongs to another cluster rejects the call.
 func TestForeignNodeDoesNotMaskAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		shop, dialShop := startNamedCluster(t, "shop", 1, false)
-		_, dialStaging := startNamedCluster(t, "staging", 1, false)
+		shop, dialShop := startNamedCluster(t, "shop", 1)
+		_, dialStaging := startNamedCluster(t, "staging", 1)
 		network := newFakeNetwork(dialShop)
 		network.reassign("stray:7400", dialStaging)
 		c := openWithDialer(t, network.dial, shop.Addrs()[0], "stray:7400")
@@ -219,7 +199,7 @@ func TestNodeRejectsCallsForAnotherCluster(t *testing.T) {
 		}
 		key := &pb.ItemKey{PartitionKey: []byte("k")}
 		for id, want := range map[string]codes.Code{
-			"":                                      codes.OK, // clients of earlier releases
+			"":                                      codes.OK, // the ID is optional
 			hex.EncodeToString(ring.GetClusterId()): codes.OK,
 			strings.Repeat("ab", 16):                codes.PermissionDenied,
 			"abab":                                  codes.InvalidArgument,

@@ -141,8 +141,6 @@ func (d *discovery) fetchRingAtAnyIP(ctx context.Context, addr string) (*topolog
 		if err == nil {
 			return t, nil
 		}
-		if failure == nil || isServerError(err) {
-			failure = err
-		}
+		failure = preferredError(failure, err)
 	}
 }

@@ -77,7 +77,7 @@ type Commit struct {
 }
 
 // Number returns the value that the [ItemRef.Add] action at the given position produced, also if the
-// commit is repeated. ok is false for other actions, and until all nodes run release 0.4.
+// commit is repeated. ok is false for other actions.
 func (c *Commit) Number(action int) (n int64, ok bool) {
 	if c.numbers != nil {
 		n, ok = (*c.numbers)[uint32(action)]
