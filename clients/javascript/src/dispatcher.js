@@ -105,7 +105,7 @@ class Dispatcher {
       await new Call(this, DISCOVERY, scope, work).run().catch((caught) => {
         const error = outcome.finalError(expected(caught));
         if (error.reason !== 'UNKNOWN_ROUTE') throw withCallerStack(error);
-        throw new StarlingError(error.reason, 'the nodes run Starling 0.5 or earlier; upgrade the cluster');
+        throw new StarlingError(error.reason, 'the nodes run a Starling release before 0.8; upgrade the cluster');
       });
       this.cluster.learn(work.result);
     } finally {

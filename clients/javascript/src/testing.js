@@ -87,7 +87,7 @@ class Server {
     }
     const status = this.#child.signalCode ?? `code ${this.#child.exitCode}`;
     let problem = `exited with ${status} without printing its addresses`;
-    if (this.#log.includes('unknown flag')) problem = 'is too old: install release 0.7 or later';
+    if (this.#log.includes('unknown flag')) problem = 'is too old: install release 0.8 or later';
     if (timedOut) problem = `was not ready after ${this.#timeout} ms`;
     return new Error(`${this.#binary} ${problem}. Its log:\n${this.#log}`);
   }

@@ -36,6 +36,16 @@ test('the median covers the last 16 durations', () => {
   assert.equal(durations.median, 8);
 });
 
+test('a node without discovery is refused as too old, unless another node answers', async (t) => {
+  const old = `http://${await listen(t, (_, response) => problem(404, 'UNKNOWN_ROUTE')(response))}`;
+  const address = await listen(t, (request, response) =>
+    (request.url.startsWith('/v1/cluster') ? members({ address }) : value)(response));
+  const get = (origins) => connect(t, origins).bucket('b', { codec: 'json' }).get('k');
+  await assert.rejects(get(old), { reason: 'UNKNOWN_ROUTE', message: /before 0\.8; upgrade the cluster/ });
+  await get([old, `http://${address}`]);
+  await get([`http://${address}`, old]);
+});
+
 test('a frozen node behind one address is overtaken on a new connection', async (t) => {
   const { bucket, next, hedge } = await serveByHand(t, { proxy: true });
   const warm = [bucket.get('a'), bucket.get('b')];

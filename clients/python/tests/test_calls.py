@@ -181,8 +181,16 @@ class CommonTests:
 
     async def test_old_node_is_named(self):
         self.node.discovery = problem("UNKNOWN_ROUTE")
-        with self.assertRaisesRegex(starling.StarlingError, "upgrade"):
+        with self.assertRaisesRegex(starling.StarlingError, "before 0.8; upgrade") as caught:
             await done(self.bucket.get("k"))
+        self.assertEqual(caught.exception.reason, "UNSUPPORTED")
+
+    async def test_old_node_among_current_ones_is_skipped(self):
+        old = self.start_node()
+        old.discovery = problem("UNKNOWN_ROUTE")
+        self.node.script = [written]
+        self.db = importlib.import_module(self.module).Client([old.url, self.node.url], timeout=PATIENCE)
+        await done(self.db.bucket("b", codec=starling.JSON).set("k", 1))
 
     async def test_unknown_option_is_rejected(self):
         with self.assertRaises(TypeError):

@@ -29,7 +29,7 @@ class _Discovery(Call):
     def check(self, response: Response, part: Any, overlap: Overlap) -> Failure | None:
         failed = super().check(response, part, overlap)
         if failed and failed.error.reason == "UNKNOWN_ROUTE":
-            return failure("UNSUPPORTED", "the node runs release 0.5 or earlier; upgrade the cluster")
+            return failure("UNSUPPORTED", "the node runs a Starling release before 0.8; upgrade the cluster")
         return failed
 
 

@@ -116,7 +116,7 @@ class Cluster:
         if isinstance(cause, queue.Empty):
             problem = f"was not ready after {self._timeout:g} seconds"
         elif "unknown flag" in log:
-            problem = "is too old: install release 0.7 or later"
+            problem = "is too old: install release 0.8 or later"
         else:
             problem = f"exited with code {self._server.returncode} without printing its addresses"
         return StartError(f"{self._binary} {problem}. Its log:\n{log}")
