@@ -205,13 +205,20 @@ func readCommandFlags(t *testing.T) map[string][]string {
 		t.Fatal(err)
 	}
 	commands := map[string][]string{}
-	command := ""
+	command, inSharedFlags := "", false
 	for line := range strings.Lines(string(text)) {
+		inSharedFlags = strings.HasPrefix(line, "Shared flags: ") || inSharedFlags && line[0] == ' '
+		if inSharedFlags {
+			for _, name := range strings.Split(line, "--")[1:] {
+				commands[command] = append(commands[command], strings.TrimSuffix(strings.Fields(name)[0], ","))
+			}
+			continue
+		}
 		if _, name, ok := strings.Cut(line, "# starling "); ok && line[0] == '#' {
 			command = strings.TrimSpace(name)
 			commands[command] = nil
 		}
-		if indent, flag, ok := strings.Cut(line, "--"); ok && len(indent) == len("  -b, ") && line[0] == ' ' {
+		if indent, flag, ok := strings.Cut(line, "--"); ok && len(indent) == len("  -b, ") && line[0] == ' ' && command != "" {
 			commands[command] = append(commands[command], strings.Fields(flag)[0])
 		}
 	}

@@ -11,12 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -168,16 +164,6 @@ func TestBackupNowPreconditions(t *testing.T) {
 		if r := c.run(t, "backup", "now"); r.code != cmdenv.ExitPrecondition ||
 			!strings.Contains(r.stderr, "backup enable") {
 			t.Errorf("backups are disabled: exit %d: %s", r.code, r.stderr)
-		}
-		c.cluster.Intercept(func(_ context.Context, _ string, request any) error {
-			if _, is := request.(*pb.StartFullBackupRequest); is {
-				return status.Error(codes.Unimplemented, "unknown method StartFullBackup")
-			}
-			return nil
-		})
-		if r := c.run(t, "backup", "now"); r.code != cmdenv.ExitPrecondition ||
-			!strings.Contains(r.stderr, "upgrade all nodes") {
-			t.Errorf("older node: exit %d: %s", r.code, r.stderr)
 		}
 	})
 }

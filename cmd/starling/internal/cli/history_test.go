@@ -1,14 +1,10 @@
 package cli
 
 import (
-	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 )
@@ -52,15 +48,6 @@ func TestHistoryLeadsToUndo(t *testing.T) {
 		g.run(advice("history n -b hits"), "5")
 		g.ok(nil, g.adapter.DropBucket(g.adapterCtx, "tab"))
 		g.run(advice("history 7 --sort 1 -b tab"), guardedItem(7, 1))
-
-		// Release 0.5 must neither return the present value nor revert the whole bucket.
-		g.cli.cluster.Intercept(func(_ context.Context, method string, _ any) error {
-			if method == "History" || method == "StartItemUndo" {
-				return status.Error(codes.Unimplemented, "unknown method "+method)
-			}
-			return nil
-		})
-		g.refusesLines("upgrade all nodes", "get k --at 1s", "history k", "undo default --key k --from 9s --to 1s")
 	})
 }
 

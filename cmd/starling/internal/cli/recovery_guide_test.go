@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -14,8 +13,6 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
-	"github.com/starling-db/starling/internal/rpcerr"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // operator recovers data as a person would: it pastes printed text into a shell.
@@ -229,16 +226,6 @@ func TestUndoOfOnePartitionKey(t *testing.T) {
 		o.refuses("prefix")(o.native.StartUndo(o.Context(), r))
 		r.Prefix, r.Key = nil, &client.Key{Partition: r.Partition}
 		o.refuses("both")(o.native.StartUndo(o.Context(), r))
-
-		// Release 0.6 sees a request without a key.
-		o.cli.cluster.Intercept(func(_ context.Context, method string, _ any) error {
-			if method != "StartItemUndo" {
-				return nil
-			}
-			return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-				"the undo of one item needs a partition key, and cannot have a prefix")
-		})
-		o.refusesLines("upgrade all nodes", undo+"--key k --all")
 	})
 }
 

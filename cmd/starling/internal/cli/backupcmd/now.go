@@ -29,8 +29,8 @@ While nodes are down, the backup is provisional: it has every write that was ack
 bucket's default W, and is taken again when they return or are removed. It waits if those nodes
 could have acknowledged such a write by themselves.
 
-The exit code is 7 if backups are disabled or a node runs an older version, and 9 if starling backup
-status would report a problem afterward.`,
+The exit code is 7 if backups are disabled, and 9 if starling backup status would report a problem
+afterward.`,
 		Example: `  starling backup now`,
 		Args:    cobra.NoArgs,
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {

@@ -33,7 +33,7 @@ func newMetricsScraper(ctx context.Context, c *client.Client, env *cmdenv.Env) *
 		b.err = err
 		return b
 	}
-	if b.http, b.err = env.NewHTTPClient(s.Cluster, s.Nodes, scrapeTimeout); b.err != nil {
+	if b.http, b.err = env.NewHTTPClient(scrapeTimeout); b.err != nil {
 		return b
 	}
 	for _, n := range s.Nodes {

@@ -50,7 +50,7 @@ func TestBenchReport(t *testing.T) {
 			CPUSeconds: 0.3, CoversAllNodes: true,
 		},
 	}
-	// Nodes of older releases do not report the bytes that compactions write.
+	// The report must tolerate a missing metric, here the bytes that compactions write.
 	r.ServerUsage.Deltas = bench.Metrics{
 		"go_memstats_mallocs_total": 99_900, "go_memstats_alloc_bytes_total": 9_990_000,
 		"starling_storage_fsyncs_total": 250, "starling_peer_requests_sent_total": 1998,

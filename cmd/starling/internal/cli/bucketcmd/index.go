@@ -142,7 +142,7 @@ func showIndexes(env *cmdenv.Env, asJSON any, indexes ...client.Index) error {
 	for _, ix := range indexes {
 		if ix.Legacy && ix.Counts != nil && ix.Counts.Skipped > 0 {
 			env.Notef("Index %s keeps the rules of release 0.3, which skip array elements and numbers such as .5. "+
-				"To include them, create a new index after all nodes are upgraded.", ix.Name)
+				"To include them, create a new index.", ix.Name)
 		}
 	}
 	return nil

@@ -194,7 +194,7 @@ func clusterReplicasCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Stage a topology change that sets the replication factor (N) of a bucket. N must be 1 to 7 and
 cannot exceed the number of nodes. Reads and writes keep their guarantees while the new owners
 stream the data. Numeric R and W settings of the bucket stay the same, whereas consistency levels
-such as quorum adapt to the new N. All nodes must run a version that supports this command.
+such as quorum adapt to the new N.
 
 If a bucket has a low N only because the cluster had too few nodes, a join raises it. To keep the
 low N instead, give it as N. That takes effect at once, and stages nothing.

@@ -127,7 +127,7 @@ func lossesOfDatacenter(r *client.RingDescription, datacenter string) (removal c
 	return removal, losses
 }
 
-// unrecordedLoss stands in for the record that a cluster with nodes of release 0.4 lacks.
+// unrecordedLoss stands in for a record that the cluster lacks.
 func (p *evacuation) unrecordedLoss(at time.Time) client.AcceptedLoss {
 	loss := client.AcceptedLoss{Time: at}
 	for _, b := range p.buckets {

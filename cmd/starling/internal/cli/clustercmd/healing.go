@@ -55,12 +55,12 @@ func selfHealingOnCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "on",
 		Short: "Turn self-healing on, or change its settings",
 		Long: `Turn self-healing on, or change its settings. Settings that you omit keep their values, and a
-suspension continues. All members must run release 0.5 or later, and cannot be downgraded afterward.
+suspension continues.
 
 With --disks persistent, self-healing does not replace a second member that comes back with an empty
 data directory within 24 hours, because the cause is probably a wrong --dir or mount. Choose ephemeral
-if you routinely replace machines with local disks. The flag requires release 0.7. A cluster whose
-self-healing has been on since an earlier release acts as with ephemeral until you choose.`,
+if you routinely replace machines with local disks. If self-healing is already on and no kind of disks
+is stored, the cluster acts as with ephemeral until you choose.`,
 		Example: `  starling cluster self-healing on
   starling cluster self-healing on --delay 1h --max-per-day 2`,
 		Args: cobra.NoArgs,

@@ -15,8 +15,7 @@ func selfHealingExpendableCommand(env *cmdenv.Env) *cobra.Command {
 members. The bucket can then lose the writes that only those members hold. With one replica, it loses all
 of their items. starling cluster history lists each such loss.
 
-The command requires the admin permission. A linearizable bucket cannot be expendable. Afterward, the
-members cannot be downgraded to release 0.5.`,
+The command requires the admin permission. A linearizable bucket cannot be expendable.`,
 		Example: `  starling cluster self-healing expendable cache`,
 		Args:    cobra.ExactArgs(1),
 		RunE:    setExpendableRunE(env, true),

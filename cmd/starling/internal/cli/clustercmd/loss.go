@@ -12,8 +12,9 @@ import (
 	"github.com/starling-db/starling/internal/tools/humanize"
 )
 
-// unrecordedLossWarning explains why an accepted loss has no record.
-const unrecordedLossWarning = "the loss is not recorded, because a surviving node runs a release before 0.5; " +
+// unrecordedLossWarning describes a loss that was accepted earlier, and whose record the cluster lacks.
+// The cluster keeps only its latest records.
+const unrecordedLossWarning = "the cluster has no record of the loss; " +
 	"restores will not warn of it, and consumers of DynamoDB streams can skip records"
 
 // noteLoss tells the operator whether an accepted loss was recorded. loss is nil if it was not.

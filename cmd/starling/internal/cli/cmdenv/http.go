@@ -2,7 +2,6 @@ package cmdenv
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,25 +18,15 @@ type HTTPClient struct {
 	client      *http.Client
 	scheme      string
 	accessToken string
-	clusterName string
-	// nodeCountByAddr maps an HTTP address to the number of nodes that may be listening on it (see
-	// httpAddrs). A count above 1 means that the address alone does not identify a node.
-	nodeCountByAddr map[string]int
 }
 
-// NewHTTPClient returns an HTTP client for the nodes of the named cluster, with the given time limit
-// for each request. Call it after Connect, which loads the token.
-func (env *Env) NewHTTPClient(cluster string, nodes []client.NodeStatus, timeout time.Duration) (*HTTPClient, error) {
+// NewHTTPClient returns an HTTP client for the nodes, with the given time limit for each request.
+// Call it after Connect, which loads the token.
+func (env *Env) NewHTTPClient(timeout time.Duration) (*HTTPClient, error) {
 	// Keep-alives are disabled because each node receives only a few requests.
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true}
 	p := &HTTPClient{
 		client: &http.Client{Timeout: timeout, Transport: transport}, scheme: "http", accessToken: env.token.Reveal(),
-		clusterName: cluster, nodeCountByAddr: make(map[string]int),
-	}
-	for _, n := range nodes {
-		for _, addr := range httpAddrs(n) {
-			p.nodeCountByAddr[addr]++
-		}
 	}
 	if env.CertDir == "" {
 		return p, nil
@@ -61,7 +50,7 @@ func (p *HTTPClient) Get(ctx context.Context, n client.NodeStatus, path string, 
 	for _, addr := range httpAddrs(n) {
 		header, body, err := p.fetch(ctx, addr, path, maxBytes)
 		if header != nil {
-			if p.isResponseFrom(ctx, n, addr, header.Get(nodehttp.IDHeader)) {
+			if header.Get(nodehttp.IDHeader) == n.ID.String() {
 				return body, err
 			}
 			err = fmt.Errorf("the server at %s did not identify itself as this node; "+
@@ -83,35 +72,6 @@ func httpAddrs(n client.NodeStatus) []string {
 		return []string{addr}
 	}
 	return []string{addr, net.JoinHostPort(peerHost, port)}
-}
-
-// maxNodeReportBytes limits the size of the /debug/node page.
-const maxNodeReportBytes = 1 << 20
-
-// isResponseFrom reports whether n is the node that responded at addr. id is the node ID in the
-// response's header, or "" if there was none.
-func (p *HTTPClient) isResponseFrom(ctx context.Context, n client.NodeStatus, addr, id string) bool {
-	if id != "" {
-		return id == n.ID.String()
-	}
-	// Older Starling releases send no node ID header. Compare the node and cluster names on the
-	// /debug/node page instead.
-	header, body, err := p.fetch(ctx, addr, "/debug/node", maxNodeReportBytes)
-	if header == nil {
-		return false
-	}
-	if err == nil {
-		var report struct {
-			Name     string
-			Settings struct{ Cluster string }
-		}
-		return json.Unmarshal(body, &report) == nil && report.Name == n.Name && report.Settings.Cluster == p.clusterName
-	}
-	// The node is too old to serve /debug/node, or the user may not read it. Trust the address if n
-	// is alive and no other node shares the address. Trust a loopback address only if n's peer
-	// address is also loopback; otherwise n may be on another machine.
-	return n.Liveness == client.Alive && p.nodeCountByAddr[addr] <= 1 &&
-		(!nodehttp.IsLoopback(addr) || nodehttp.IsLoopback(n.PeerAddr))
 }
 
 // fetch sends one request. header is nil if there was no response.

@@ -63,7 +63,7 @@ func writeBundle(
 	if err != nil {
 		return 0, err
 	}
-	httpClient, err := env.NewHTTPClient(status.Cluster, status.Nodes, bundleNodeTimeout)
+	httpClient, err := env.NewHTTPClient(bundleNodeTimeout)
 	if err != nil {
 		return 0, err
 	}

@@ -30,7 +30,7 @@ func TestBundleAnonymizesHostsOfOtherNodes(t *testing.T) {
 		defer server.Close()
 		nodes[i].HTTPAddr = server.Listener.Addr().String()
 	}
-	httpClient, err := new(cmdenv.Env).NewHTTPClient("", nodes, bundleNodeTimeout)
+	httpClient, err := new(cmdenv.Env).NewHTTPClient(bundleNodeTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,6 @@
 package diagcmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -43,17 +42,19 @@ bucket. Keys are truncated to 256 bytes.`,
 }
 
 func showConflicts(env *cmdenv.Env, r *client.ConflictReport, bucket string) error {
-	siblings := cmp.Or(r.Siblings, new(client.SiblingReport))
+	siblings := r.Siblings
 	if bucket != "" {
 		r.Buckets = slices.DeleteFunc(r.Buckets, func(b client.BucketConflicts) bool { return b.Bucket != bucket })
 		siblings.Buckets = slices.DeleteFunc(siblings.Buckets, func(b client.BucketSiblings) bool { return b.Bucket != bucket })
 	}
-	noteMissingConflicts(env, r)
+	if len(r.Missing) > 0 {
+		env.Notef("No data from %s: conflicts recorded there are not shown.", strings.Join(r.Missing, ", "))
+	}
 	if env.Output == cmdenv.JSON {
 		return env.WriteJSON(render.NewConflictReport(r))
 	}
 	switch {
-	case bucket != "" && len(r.Buckets) > 0, r.Siblings == nil:
+	case bucket != "" && len(r.Buckets) > 0:
 		writeDiscardedWrites(env, r)
 	case bucket != "":
 		writeSiblingReads(env, siblings)
@@ -63,20 +64,6 @@ func showConflicts(env *cmdenv.Env, r *client.ConflictReport, bucket string) err
 		writeSiblingReads(env, siblings)
 	}
 	return nil
-}
-
-func noteMissingConflicts(env *cmdenv.Env, r *client.ConflictReport) {
-	if len(r.Missing) > 0 {
-		env.Notef("No data from %s: conflicts recorded there are not shown.", strings.Join(r.Missing, ", "))
-	}
-	if r.Siblings == nil {
-		env.Notef("The release of the responding node does not count reads that return siblings.")
-		return
-	}
-	older := slices.DeleteFunc(slices.Clone(r.Siblings.Missing), func(n string) bool { return slices.Contains(r.Missing, n) })
-	if len(older) > 0 {
-		env.Notef("The release of %s does not count reads that return siblings.", strings.Join(older, ", "))
-	}
 }
 
 func writeDiscardedWrites(env *cmdenv.Env, r *client.ConflictReport) {

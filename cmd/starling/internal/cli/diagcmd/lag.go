@@ -47,8 +47,7 @@ func showPartitionLags(env *cmdenv.Env, s *client.Status) error {
 		}
 	}
 	if len(s.Lags) == 0 {
-		fmt.Fprintf(env.Stdout, "%s reported no partitions: either the node owns none, "+
-			"or its Starling release is too old to support --partitions\n", name)
+		fmt.Fprintf(env.Stdout, "%s owns no partitions\n", name)
 		return nil
 	}
 	showClusterHeader(env, s)

@@ -201,8 +201,7 @@ func userRevokeTokenCommand(env *cmdenv.Env) *cobra.Command {
 valid. A token's ID is printed when the token is created, and appears in the audit log. If ID is -,
 the command reads the token itself from stdin. To revoke an access key, pass its access key ID.
 
-Revoking a token by its ID requires the admin permission. The command fails until all
-nodes run release 0.3 or later, and afterward releases 0.1 and 0.2 can no longer join the cluster.`,
+Revoking a token by its ID requires the admin permission.`,
 		Example: `  starling user revoke-token 01a3185c50001f0e6b52c7d9a4e3b7c1@prometheus
   starling user revoke-token - < prometheus.token`,
 		Args: cobra.ExactArgs(1),
