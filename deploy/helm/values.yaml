@@ -33,8 +33,7 @@ zoneLabels: false
 # For a cluster with one release in each of several Kubernetes clusters. See Several regions in
 # docs/operate/kubernetes.md.
 region:
-  # The datacenter of this release's nodes, also with zones or zoneLabels. If image is release 0.5 or
-  # earlier, set controller.image to this chart's release.
+  # The datacenter of this release's nodes, also with zones or zoneLabels.
   name: ""
   # Host names, without ports, of the other regions' nodes, such as [starling-eu-nodes.db.svc.eu.local].
   # A release with peers joins their cluster. It never bootstraps a cluster or creates a CA.

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -29,7 +28,6 @@ func asFullCounter(next interceptor) interceptor {
 func increment(k key, delta int) fields { return fields{"key": k, "delta": fmt.Sprint(delta)} }
 
 func testFullCounter(s scenario) {
-	s.skipUpTo(release.Sixth)
 	u := s.withoutFailover()
 	s.intercept(afterLostReply(asFullCounter(attempt.forward)))
 	s.equal("outcome of a rejected retry", u.fail("counter_add", increment(ann, 1)).Outcome, "unknown")
@@ -47,19 +45,13 @@ func testFullCounter(s scenario) {
 
 // The first total is rejected while the second, which includes its increment, is in flight.
 func testFullCounterConcurrently(s scenario) {
-	s.skipUpTo(release.Sixth)
 	u := s.withoutFailover()
-	// The libraries of release 0.7 do not take the second total's success for that of the first.
-	unknownIfApplied := 0
-	if s.driver.release == release.Seventh {
-		unknownIfApplied = 1
-	}
 	for name, test := range map[string]struct {
 		second      interceptor
 		wantUnknown int
 	}{
 		"rejected":   {rejectWriter, 0},
-		"applied":    {attempt.forward, unknownIfApplied},
+		"applied":    {attempt.forward, 0},
 		"reply lost": {afterLostReply(rejectWriter), 2},
 	} {
 		overlap := make(chan struct{})

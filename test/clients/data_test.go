@@ -28,7 +28,6 @@ func testBuckets(s scenario) {
 }
 
 func testExistingBucket(s scenario) {
-	s.skipUpTo(release.Sixth)
 	u := s.withoutFailover().in(s.bucket + "-tuned")
 	u.do("create_bucket", fields{"options": fields{"conflict": "lww", "r": "one", "ttl_ms": 3_600_000}})
 	create := func(options fields) fields {
@@ -65,7 +64,6 @@ func testLevels(s scenario) {
 }
 
 func testStrictBucket(s scenario) {
-	s.skipUpTo(release.Sixth)
 	strict := fields{"options": fields{"strict": true, "exist_ok": true}}
 	s.withoutFailover().rejected("BUCKET_EXISTS", "create_bucket", strict)
 	other := s.in(s.bucket + "-strict")
@@ -79,7 +77,6 @@ func testStrictBucket(s scenario) {
 }
 
 func testBoundedReads(s scenario) {
-	s.skipUpTo(release.Sixth)
 	get := fields{"key": ann, "options": fields{"max_staleness_ms": 5000, "written_at": "quorum"}}
 	sent := s.during(func() { s.do("get", get) })
 	s.equal("written_at", sent[0].URL.Query().Get("written_at"), "quorum")
@@ -111,7 +108,6 @@ func testSiblings(s scenario) {
 }
 
 func testEqualSiblings(s scenario) {
-	s.skipUpTo(release.Sixth)
 	s.do("put", write(ann, "a", nil))
 	s.do("put", write(ann, "a", nil))
 	s.wantValues(ann, "a", "a")

@@ -10,22 +10,18 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestReleasedLibraries runs the scenarios with the libraries of each release, against current nodes.
+// TestReleasedLibraries runs the scenarios with the libraries of the latest release, against current nodes.
 func TestReleasedLibraries(t *testing.T) {
 	long.Test(t)
 	t.Parallel() // with TestScenarios, because both mostly wait
-	for _, r := range release.All {
-		if r.HasLibraries {
-			t.Run(r.Name, func(t *testing.T) {
-				r.RequireCommit(t, root)
-				sources := filepath.Join(t.TempDir(), "sources")
-				must(t, r.Export(root, sources, "clients"))
-				c := startCluster(t)
-				eachLibraryIn(t, sources, func(t *testing.T, d *driver) {
-					d.release = r
-					c.runScenarios(t, d)
-				})
-			})
-		}
-	}
+	release.Latest(t, func(t *testing.T, r release.Release) {
+		r.RequireCommit(t, root)
+		sources := filepath.Join(t.TempDir(), "sources")
+		must(t, r.Export(root, sources, "clients"))
+		c := startCluster(t)
+		eachLibraryIn(t, sources, func(t *testing.T, d *driver) {
+			d.release = r
+			c.runScenarios(t, d)
+		})
+	})
 }

@@ -7,8 +7,6 @@ import (
 	"net/http"
 	"sync"
 	"time"
-
-	"github.com/starling-db/starling/test/compat/release"
 )
 
 // rejection answers like a node that rejects a request. Real overload would disturb other tests.
@@ -183,7 +181,6 @@ func testConnectionReuse(s scenario) {
 }
 
 func testAttemptHook(s scenario) {
-	s.skipUpTo(release.Sixth)
 	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	s.intercept(afterLostReply(attempt.forward))
 	s.driver.open(s.T, fields{"traceparent": parent}, s.urls[0]).in(s.bucket).do("set", write(ann, "a", nil))

@@ -4,14 +4,11 @@ package clients
 
 import (
 	"fmt"
-
-	"github.com/starling-db/starling/test/compat/release"
 )
 
 // The tokens of concurrent calls are joined. If a proxy refused the result, no later call could shorten it.
 func testLongSession(s scenario) {
 	const nginxHeaderBytes, numListedVersions = 8 << 10, 64
-	s.skipUpTo(release.Seventh)
 	longest := 0
 	for _, a := range s.during(func() {
 		s.concurrently(numListedVersions+16, "set", func(i int) fields {

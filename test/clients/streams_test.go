@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/proctest"
 )
 
@@ -64,7 +63,6 @@ func testLease(s scenario) {
 
 // testCanceledAcquire cancels a call after the cluster has granted its lease, but before the reply arrives.
 func testCanceledAcquire(s scenario) {
-	s.skipUpTo(release.Sixth)
 	if s.driver.library == "python" {
 		s.Skip("a blocking call cannot be canceled")
 	}
@@ -96,7 +94,6 @@ func testCanceledAcquire(s scenario) {
 }
 
 func testHistory(s scenario) {
-	s.skipUpTo(release.Sixth)
 	type change struct {
 		Time string
 		item

@@ -15,7 +15,7 @@ import (
 // embedderPackage is a program that runs a node through the packages node and node/config.
 const embedderPackage = "./test/compat/testdata/embedder"
 
-// TestEmbedderCompiles checks that a program that embeds a node, written against release 29c39ac,
+// TestEmbedderCompiles checks that a program that embeds a node, written against release 0.8,
 // compiles against the current sources.
 func TestEmbedderCompiles(t *testing.T) {
 	if err := proctest.StatSources(); err != nil {
@@ -28,9 +28,9 @@ func TestEmbedderCompiles(t *testing.T) {
 // release. Otherwise, an edit to the program could hide an incompatible API change.
 func TestEmbedderCompilesInRelease(t *testing.T) {
 	long.Test(t)
-	release.Second.RequireCommit(t, moduleRoot)
+	release.Eighth.RequireCommit(t, moduleRoot)
 	sources := filepath.Join(t.TempDir(), "sources")
-	if err := release.Second.ExportSources(moduleRoot, sources, embedderPackage); err != nil {
+	if err := release.Eighth.ExportSources(moduleRoot, sources, embedderPackage); err != nil {
 		t.Fatal(err)
 	}
 	compileEmbedder(t, sources)

@@ -28,34 +28,25 @@ const (
 	minLinearOpsPerStage = 100
 )
 
-// workloadSet holds the running workloads of one version. linear is nil if linearizable buckets are not
-// supported.
+// workloadSet holds the running workloads of one version.
 type workloadSet struct{ nonLinearizable, linear *workloadProcess }
 
 func startLoads(t *testing.T, c *proctest.Cluster, p binaries) workloadSet {
 	t.Helper()
-	l := workloadSet{nonLinearizable: startLoad(t, c, p.load)}
-	if p.linearLoad != "" {
-		l.linear = startLoad(t, c, p.linearLoad)
-	}
-	return l
+	return workloadSet{nonLinearizable: startLoad(t, c, p.load), linear: startLoad(t, c, p.linearLoad)}
 }
 
 // awaitProgress waits until every workload has made progress.
 func (l workloadSet) awaitProgress(t *testing.T) {
 	t.Helper()
 	l.nonLinearizable.awaitMoreOps(t, minOpsPerStage)
-	if l.linear != nil {
-		l.linear.awaitMoreOps(t, minLinearOpsPerStage)
-	}
+	l.linear.awaitMoreOps(t, minLinearOpsPerStage)
 }
 
 // stopAndCheck stops the workloads and runs all checkers on their histories.
 func (l workloadSet) stopAndCheck(t *testing.T) {
 	t.Helper()
-	if l.linear != nil {
-		l.linear.stopAndCheck(t, client.R(client.Quorum))
-	}
+	l.linear.stopAndCheck(t, client.R(client.Quorum))
 	l.nonLinearizable.stopAndCheck(t)
 }
 

@@ -21,31 +21,18 @@ const moduleRoot = "../.."
 type binaries struct {
 	starling string
 	// load and linearLoad are the paths of the workload programs, built with this version's client
-	// library. linearLoad is empty if the version has no linearizable buckets.
+	// library. They are empty for the releases before the latest one.
 	load, linearLoad string
 }
 
 // buildDir holds all programs and sources. TestMain removes it.
 var buildDir string
 
-// releaseBuilder has functions that build the programs of a release once and cache the result.
-type releaseBuilder struct {
-	loads, all func() (binaries, error)
-}
-
-var releaseBuilders = func() map[release.Release]releaseBuilder {
-	builders := make(map[release.Release]releaseBuilder)
+// releaseBuilders holds a function for each release that builds its programs once and caches the result.
+var releaseBuilders = func() map[release.Release]func() (binaries, error) {
+	builders := make(map[release.Release]func() (binaries, error))
 	for _, r := range release.All {
-		loads := sync.OnceValues(func() (binaries, error) { return buildReleaseLoads(r) })
-		all := sync.OnceValues(func() (binaries, error) {
-			p, err := loads()
-			if err != nil {
-				return p, err
-			}
-			p.starling = filepath.Join(buildDir, r.Name, "starling")
-			return p, proctest.Build(sourcesDir(r), "cmd/starling", p.starling)
-		})
-		builders[r] = releaseBuilder{loads: loads, all: all}
+		builders[r] = sync.OnceValues(func() (binaries, error) { return buildRelease(r) })
 	}
 	return builders
 }()
@@ -55,44 +42,36 @@ var buildCurrent = sync.OnceValues(func() (binaries, error) {
 	if err != nil {
 		return binaries{}, err
 	}
-	return buildLoads(binaries{starling: starling}, "", buildDir, true)
+	return buildLoads(binaries{starling: starling}, "", buildDir)
 })
 
 // earlierRelease returns the programs of a release.
 func earlierRelease(t *testing.T, r release.Release) binaries {
 	t.Helper()
-	return mustBuild(t, r, releaseBuilders[r].all)
-}
-
-// earlierLoads returns only the workload programs of a release, which build much faster than its server.
-func earlierLoads(t *testing.T, r release.Release) binaries {
-	t.Helper()
-	return mustBuild(t, r, releaseBuilders[r].loads)
-}
-
-func mustBuild(t *testing.T, r release.Release, build func() (binaries, error)) binaries {
-	t.Helper()
 	r.RequireCommit(t, moduleRoot)
-	p, err := build()
+	p, err := releaseBuilders[r]()
 	if err != nil {
 		t.Fatalf("release %s: %v", r.Name, err)
 	}
 	return p
 }
 
-func sourcesDir(r release.Release) string { return filepath.Join(buildDir, r.Name, "sources") }
-
-// buildReleaseLoads exports the sources of a release, and builds the workloads with its client library.
-func buildReleaseLoads(r release.Release) (binaries, error) {
+// buildRelease builds the server of a release. For the latest release, it also builds the workloads with its client
+// library. The servers of the others only write data.
+func buildRelease(r release.Release) (binaries, error) {
 	if err := proctest.StatSources(); err != nil {
 		return binaries{}, err
 	}
+	dir := filepath.Join(buildDir, r.Name)
+	sources, p := filepath.Join(dir, "sources"), binaries{starling: filepath.Join(dir, "starling")}
 	// Use this tree's workload sources, because this tree must parse the histories that they write.
-	if err := r.ExportSources(moduleRoot, sourcesDir(r), "test/history",
-		"test/workload", "test/lines", "test/compat"); err != nil {
-		return binaries{}, err
+	if err := r.ExportSources(moduleRoot, sources, "test/history", "test/workload", "test/lines", "test/compat"); err != nil {
+		return p, err
 	}
-	p, err := buildLoads(binaries{}, sourcesDir(r), filepath.Join(buildDir, r.Name), r.HasLinearizable)
+	if err := proctest.Build(sources, "cmd/starling", p.starling); err != nil || r != release.All[len(release.All)-1] {
+		return p, err
+	}
+	p, err := buildLoads(p, sources, dir)
 	if err != nil {
 		return p, fmt.Errorf("a load may use only the API of the release: %w", err)
 	}
@@ -100,13 +79,10 @@ func buildReleaseLoads(r release.Release) (binaries, error) {
 }
 
 // buildLoads builds the workload commands from sources into dir, and adds them to p.
-func buildLoads(p binaries, sources, dir string, linear bool) (binaries, error) {
-	p.load = filepath.Join(dir, "load")
-	if err := proctest.Build(sources, "test/compat/load", p.load); err != nil || !linear {
-		return p, err
-	}
-	p.linearLoad = filepath.Join(dir, "linearload")
-	return p, proctest.Build(sources, "test/compat/linearload", p.linearLoad)
+func buildLoads(p binaries, sources, dir string) (binaries, error) {
+	p.load, p.linearLoad = filepath.Join(dir, "load"), filepath.Join(dir, "linearload")
+	return p, errors.Join(
+		proctest.Build(sources, "test/compat/load", p.load), proctest.Build(sources, "test/compat/linearload", p.linearLoad))
 }
 
 func TestMain(m *testing.M) {

@@ -130,20 +130,6 @@ func newClientsOnOldNodes(t *testing.T, r release.Release) {
 	l.stopAndCheck(t)
 }
 
-// TestOldClientsOnNewNodes runs programs built with the client library of each older release against
-// a current cluster. It builds no old server. TestRollingUpgrade covers the latest release.
-func TestOldClientsOnNewNodes(t *testing.T) {
-	long.Test(t)
-	t.Parallel()
-	release.EachOlder(t, func(t *testing.T, r release.Release) {
-		loads := earlierLoads(t, r)
-		c := proctest.New(t, proctest.Options{Name: "new", Nodes: 3})
-		l := startLoads(t, c, loads)
-		l.awaitProgress(t)
-		l.stopAndCheck(t)
-	})
-}
-
 func enableBackups(t *testing.T, c *proctest.Cluster, binary string) {
 	t.Helper()
 	c.Within(proctest.WaitTimeout, "starling backup enable", func() bool {

@@ -46,17 +46,12 @@ type Load struct {
 
 // Start creates the bucket, opens a client for each session and starts the workload.
 func Start(ctx context.Context, addrs []string, o Options) (*Load, error) {
-	// The compatibility tests compile this package against release 0.2, whose constant has another name.
-	policy, err := client.ParseConflict("linear")
-	if err != nil {
-		return nil, err
-	}
 	l := &Load{opts: o}
 	for i := range o.Sessions {
 		cl, err := client.Open(ctx, addrs)
 		if err == nil {
 			l.clients = append(l.clients, cl)
-			_, _, err = cl.CreateBucket(ctx, client.Bucket{Name: Bucket, N: 3, Conflict: policy})
+			_, _, err = cl.CreateBucket(ctx, client.Bucket{Name: Bucket, N: 3, Conflict: client.ConflictLinearizable})
 		}
 		if err != nil {
 			l.close()

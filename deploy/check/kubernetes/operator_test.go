@@ -18,7 +18,6 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/test/check"
-	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/proctest"
 	"github.com/starling-db/starling/test/workload"
@@ -31,32 +30,25 @@ type operator struct {
 	serviceIP string // of the Service for clients
 }
 
-// newImage is built from this tree and is the chart's default. oldImage is release 0.2.
-const newImage, oldImage = "registry.example/starling:dev", "registry.example/starling:old"
+// newImage is built from this tree and is the chart's default.
+const newImage = "registry.example/starling:dev"
 
 // documentedImage is the name of newImage in the manual.
 const documentedImage = "registry.example/starling:0.8.0"
 
 var buildCLI = sync.OnceValue(func() error { return proctest.Build(repoRoot, "cmd/starling", buildPath("starling")) })
 
-// buildImages builds the binaries of this tree, of the last release and of release 0.2. It leaves the
-// sources of 0.2 in the directory "old".
-var buildImages = sync.OnceValue(func() error {
-	return errors.Join(
-		buildCLI(), buildPrevious(),
-		release.Second.ExportSources(repoRoot, buildPath("old")),
-		proctest.Build(buildPath("old"), "cmd/starling", buildPath("starling-old")))
-})
+// buildImages builds the binaries of this tree and of the last release.
+var buildImages = sync.OnceValue(func() error { return errors.Join(buildCLI(), buildPrevious()) })
 
 func imageBinaries(t *testing.T) map[string]string {
 	t.Helper()
-	release.Second.RequireCommit(t, repoRoot)
+	previousRelease.RequireCommit(t, repoRoot)
 	if err := buildImages(); err != nil {
 		t.Fatal(err)
 	}
 	return map[string]string{
-		newImage: buildPath("starling"), oldImage: buildPath("starling-old"),
-		documentedImage: buildPath("starling"), previousImage: buildPath("images/previous"),
+		newImage: buildPath("starling"), documentedImage: buildPath("starling"), previousImage: buildPath("images/previous"),
 	}
 }
 
@@ -68,13 +60,13 @@ func (o *operator) useContexts(namespace string, planes ...*controlPlane) {
 }
 
 // shell runs a script with helm, kubectl and starling in its PATH. In its working directory,
-// "deploy" links to this tree's deploy directory and "old" to that of release 0.2.
+// "deploy" links to this tree's deploy directory.
 func (o *operator) shell(script string) (string, error) {
 	work := filepath.Join(o.dir, "work")
 	if err := os.Mkdir(work, 0o700); err == nil {
 		deploy, _ := filepath.Abs(repoRoot + "/deploy")
 		if err := errors.Join(
-			os.Symlink(deploy, work+"/deploy"), os.Symlink(buildPath("old/deploy"), work+"/old"),
+			os.Symlink(deploy, work+"/deploy"),
 			os.Symlink(toolPath("helm"), work+"/helm"),
 			os.Symlink(toolPath("kubectl"), work+"/kubectl"),
 			os.Symlink(buildPath("starling"), work+"/starling")); err != nil {

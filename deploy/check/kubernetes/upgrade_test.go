@@ -3,7 +3,6 @@
 package kubernetes_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 )
@@ -13,7 +12,6 @@ const (
 	insecureFlag   = " --set insecure=private"
 	helmInstall    = "helm install starling deploy/helm --wait" + insecureFlag
 	helmUpgrade    = "helm upgrade starling deploy/helm --reuse-values --wait"
-	helmInstallOld = "helm install starling old/helm --wait --set image=" + oldImage
 	// brokenSetting makes the server exit at startup.
 	brokenSetting = " --set settings.cache-bytes=lots"
 )
@@ -142,39 +140,4 @@ func TestManifestWithoutHelm(t *testing.T) {
 	ns.mustRun("starling cluster scale starling=3 && kubectl scale statefulset starling --replicas 3")
 	ns.requireNodes(3, newImage)
 	finish()
-}
-
-// TestPreviousChartIsUnsafe shows that this test environment detects the faults that the other
-// tests rule out. The chart of release 0.2 has all of them.
-func TestPreviousChartIsUnsafe(t *testing.T) {
-	const upgradeOld = "helm upgrade starling old/helm --reuse-values"
-	t.Run("all zones restart at once", func(t *testing.T) {
-		ns := newNamespace(t)
-		ns.mustRun(helmInstallOld + threeZonesFlag)
-		minReady := ns.watchAvailability()
-		ns.mustRun(upgradeOld + " --wait --set settings.max-siblings=50")
-		checkMinReady(t, minReady(), 0)
-	})
-	t.Run("a pod is replaced while another is down", func(t *testing.T) {
-		ns := newNamespace(t)
-		ns.mustRun(helmInstallOld)
-		ns.blockPodStart("starling-0")
-		ns.mustRun("kubectl delete pod starling-0")
-		minReady := ns.watchAvailability()
-		ns.mustRun(upgradeOld + " --set settings.max-siblings=50")
-		ns.await("only one node is ready", func() bool { return minReady() == 1 })
-	})
-	t.Run("a rollback deletes a member", func(t *testing.T) {
-		ns := newNamespace(t)
-		ns.mustRun(helmInstallOld + ";" + upgradeOld + " --wait --set replicas=4; helm rollback starling --wait")
-		ns.await("the pod is deleted", func() bool { return len(ns.nodes()) == 3 })
-		if members := ns.ringMembers(); !strings.Contains(members, "starling-3") {
-			t.Errorf("the members are %s, want starling-3 among them", members)
-		}
-	})
-	t.Run("the hook blocks a repair", func(t *testing.T) {
-		ns := newNamespace(t)
-		ns.mustRun("helm install starling old/helm --set image=" + oldImage + brokenSetting)
-		ns.mustFail(upgradeOld+" --timeout 20s --set settings.cache-bytes=16MiB", "pre-upgrade hooks failed")
-	})
 }

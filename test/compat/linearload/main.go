@@ -1,6 +1,5 @@
 // Command linearload runs a workload on a linearizable bucket and a lease during an upgrade. The
-// tests in test/compat build it with the client library of each release that supports those
-// features.
+// tests in test/compat build it with the client library of the latest release.
 //
 // It prints "done" for every operation whose outcome is known; any other line reports a failure.
 // When stdin is closed, it stops and writes its history.

@@ -35,8 +35,6 @@ type Release struct {
 	// HasRetryMarks reports whether the release supports marks of retried writes, bucket limits, expendable
 	// buckets, placements of more than seven replicas, item history and PartiQL.
 	HasRetryMarks bool
-	// HasLibraries reports whether the release includes the Python and JavaScript libraries.
-	HasLibraries bool
 	// HasStrictBuckets reports whether the release supports strict buckets, provisional full backups, the kind
 	// of disks for self-healing, and the leaf log.
 	HasStrictBuckets bool
@@ -70,19 +68,18 @@ var (
 	Sixth = Release{
 		Name: "114fb7af", Commit: "114fb7af3a1eea79996577b24e7dce30709a7191", HasLinearizable: true, HasBackups: true,
 		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true, HasRetryMarks: true,
-		HasLibraries: true,
 	}
 	// Seventh adds provisional full backups to the archive, and the leaf log to the data directory.
 	Seventh = Release{
 		Name: "6bdf28473", Commit: "6bdf284731a2c23cb69126f6c25bb9664abb9665", HasLinearizable: true, HasBackups: true,
 		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true, HasRetryMarks: true,
-		HasLibraries: true, HasStrictBuckets: true,
+		HasStrictBuckets: true,
 	}
 	// Eighth adds data directory format 8, which is encrypted.
 	Eighth = Release{
 		Name: "f958c1904", Commit: "f958c19040d6403ce9796296c929e09dd3a1a5ab", HasLinearizable: true, HasBackups: true,
 		HasDataTypes: true, HasAPIPort: true, HasPlacements: true, HasQuotas: true, HasRetryMarks: true,
-		HasLibraries: true, HasStrictBuckets: true, HasEncryption: true,
+		HasStrictBuckets: true, HasEncryption: true,
 	}
 	// All lists the releases, oldest first.
 	All = []Release{First, Second, Third, Fourth, Fifth, Sixth, Seventh, Eighth}
@@ -98,12 +95,6 @@ func Each(t *testing.T, test func(*testing.T, Release)) {
 func Latest(t *testing.T, test func(*testing.T, Release)) {
 	t.Helper()
 	each(t, All[len(All)-1:], test)
-}
-
-// EachOlder runs test as a subtest for each release except the latest.
-func EachOlder(t *testing.T, test func(*testing.T, Release)) {
-	t.Helper()
-	each(t, All[:len(All)-1], test)
 }
 
 func each(t *testing.T, releases []Release, test func(*testing.T, Release)) {
