@@ -241,7 +241,7 @@ func (x *ChangeRightsRequest) GetRevoke() bool {
 type ChangeRightsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sorted names of the nodes that have not confirmed the revocation. Empty for a grant.
-	// Only releases 0.7 and 0.8 fill the list. Later ones fail with `REASON_OUTCOME_UNKNOWN` instead.
+	// Only release 0.8 fills the list. Later ones fail with `REASON_OUTCOME_UNKNOWN` instead.
 	MissedNodes   []string `protobuf:"bytes,1,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -736,7 +736,7 @@ type UserDemand struct {
 	// Bytes per second, including an estimate for the rejected requests.
 	ByteRate float64 `protobuf:"fixed64,3,opt,name=byte_rate,json=byteRate,proto3" json:"byte_rate,omitempty"`
 	// The demand for the user's further allowances, without `user`: leases, paced bulk requests and
-	// other paced requests. It is empty in releases up to 0.5.
+	// other paced requests.
 	Allowances    []*UserDemand `protobuf:"bytes,4,rep,name=allowances,proto3" json:"allowances,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -108,11 +108,11 @@ type GetActivityResponse struct {
 	Nodes []*NodeResources `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// Up to 100 events, newest first. Each node retains its last 100 events in memory.
 	Events []*NodeEvent `protobuf:"bytes,4,rep,name=events,proto3" json:"events,omitempty"`
-	// The names of the nodes that did not respond, or whose release does not report activity.
+	// The names of the nodes that did not respond.
 	Missing []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
-	// Unset if the request did not ask for conflicts, or if the node's release does not report them.
+	// Unset if the request did not ask for conflicts.
 	Conflicts *ConflictReport `protobuf:"bytes,6,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
-	// Unset if the request did not ask for these events, and in releases up to 0.7.
+	// Unset if the request did not ask for these events.
 	BucketEvents  *BucketEvents `protobuf:"bytes,7,opt,name=bucket_events,json=bucketEvents,proto3" json:"bucket_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -201,8 +201,7 @@ func (x *GetActivityResponse) GetBucketEvents() *BucketEvents {
 type ConflictQuery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the `lww` or `siblings` bucket whose sampled keys to return, which requires the
-	// `read` permission on the whole bucket. If empty, the report contains no keys. Releases up to 0.7
-	// accept only an `lww` bucket.
+	// `read` permission on the whole bucket. If empty, the report contains no keys.
 	SampleBucket  string `protobuf:"bytes,1,opt,name=sample_bucket,json=sampleBucket,proto3" json:"sample_bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -254,9 +253,9 @@ type ConflictReport struct {
 	Buckets []*BucketConflicts `protobuf:"bytes,1,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	// Up to 20 recent conflicts in the requested bucket, newest first and at most one per item.
 	Samples []*ConflictSample `protobuf:"bytes,2,rep,name=samples,proto3" json:"samples,omitempty"`
-	// The names of the nodes that did not respond, or whose release does not report conflicts.
+	// The names of the nodes that did not respond.
 	Missing []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
-	// The reads that returned siblings. Unset in releases up to 0.7.
+	// The reads that returned siblings.
 	Siblings      *SiblingReport `protobuf:"bytes,4,opt,name=siblings,proto3" json:"siblings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -327,7 +326,7 @@ type SiblingReport struct {
 	Buckets []*BucketSiblings `protobuf:"bytes,1,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	// Up to 20 recent reads in the requested bucket, newest first and at most one per item.
 	Samples []*SiblingSample `protobuf:"bytes,2,rep,name=samples,proto3" json:"samples,omitempty"`
-	// The names of the nodes that did not respond, or whose release does not count these reads.
+	// The names of the nodes that did not respond.
 	Missing       []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -995,7 +994,7 @@ type BucketEvents struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 100 events, newest first. Each node retains its last 100 in memory.
 	Events []*BucketEvent `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
-	// The names of the nodes that did not respond, or whose release does not record these events.
+	// The names of the nodes that did not respond.
 	Missing       []string `protobuf:"bytes,2,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1227,9 +1226,9 @@ type ReadActivityReply struct {
 	Resources *NodeResources `protobuf:"bytes,2,opt,name=resources,proto3" json:"resources,omitempty"`
 	// The events that concern the node itself.
 	Events []*NodeEvent `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
-	// Unset if the request did not ask for conflicts, or if the node's release does not report them.
+	// Unset if the request did not ask for conflicts.
 	Conflicts *ConflictReport `protobuf:"bytes,4,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
-	// Unset if the request did not ask for these events, and in releases up to 0.7.
+	// Unset if the request did not ask for these events.
 	BucketEvents  *BucketEvents `protobuf:"bytes,5,opt,name=bucket_events,json=bucketEvents,proto3" json:"bucket_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

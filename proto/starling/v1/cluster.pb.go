@@ -426,10 +426,10 @@ type DescribeArchiveResponse struct {
 	Wishes []*RecoveryWish `protobuf:"bytes,9,rep,name=wishes,proto3" json:"wishes,omitempty"`
 	// The most recent restore drill known to the responding node, if any.
 	LastDrill *Drill `protobuf:"bytes,10,opt,name=last_drill,json=lastDrill,proto3" json:"last_drill,omitempty"`
-	// What the node found in the archive. Unset if no check was requested, if archiving is disabled,
-	// or if the node runs release 0.2. A check also narrows `from_ms` and `until_ms`.
+	// What the node found in the archive. Unset if no check was requested or if archiving is disabled.
+	// A check also narrows `from_ms` and `until_ms`.
 	Check *ArchiveCheck `protobuf:"bytes,15,opt,name=check,proto3" json:"check,omitempty"`
-	// The last requested full backup. Unset if archiving is disabled or a member runs release 0.2.
+	// The last requested full backup. Unset if archiving is disabled.
 	FullBackup *FullBackupProgress `protobuf:"bytes,16,opt,name=full_backup,json=fullBackup,proto3" json:"full_backup,omitempty"`
 	// Unset unless `find_recovery` was requested, or if the node runs release 0.8.
 	PendingRecovery *PendingRecovery `protobuf:"bytes,17,opt,name=pending_recovery,json=pendingRecovery,proto3" json:"pending_recovery,omitempty"`
@@ -1217,8 +1217,7 @@ type RestoreBucketRequest struct {
 	// available with the data restored so far.
 	Cancel bool `protobuf:"varint,7,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	// If true, missing or damaged parts of the archive are not an error. The bucket gets the data that
-	// remains, and the response says what is missing. Release 0.2 ignores this field, so check
-	// `allow_partial` in the response to a dry run first.
+	// remains, and the response says what is missing.
 	AllowPartial bool `protobuf:"varint,8,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	// If true, a dry run does not estimate `node_bytes`, and so reads less of the archive.
 	SkipEstimate bool `protobuf:"varint,21,opt,name=skip_estimate,json=skipEstimate,proto3" json:"skip_estimate,omitempty"`
@@ -2824,22 +2823,20 @@ type StatusResponse struct {
 	// without authentication. Empty if unauthenticated access from other machines is not possible.
 	OpenTo string `protobuf:"bytes,10,opt,name=open_to,json=openTo,proto3" json:"open_to,omitempty"`
 	// The replication lag for each datacenter and bucket, sorted in that order. Empty if the cluster
-	// has one datacenter or the responding node runs a release before 0.4.
+	// has one datacenter.
 	Replication []*ReplicationLag `protobuf:"bytes,11,rep,name=replication,proto3" json:"replication,omitempty"`
-	// The partitions that lack replicas. Unset if the responding node runs a release before 0.5.
+	// The partitions that lack replicas.
 	PartitionHealth *PartitionHealth `protobuf:"bytes,12,opt,name=partition_health,json=partitionHealth,proto3" json:"partition_health,omitempty"`
-	// The status of self-healing. Unset if the responding node is not in a cluster or runs a release
-	// before 0.5.
+	// The status of self-healing. Unset if the responding node is not in a cluster.
 	SelfHealing *SelfHealingStatus `protobuf:"bytes,13,opt,name=self_healing,json=selfHealing,proto3" json:"self_healing,omitempty"`
 	// Set if a rebalance is blocked, even if self-healing is off. Unset if the request asked for the
-	// local view only, or if the responding node runs release 0.5 or earlier.
+	// local view only.
 	BlockedRebalance *BlockedRebalance `protobuf:"bytes,14,opt,name=blocked_rebalance,json=blockedRebalance,proto3" json:"blocked_rebalance,omitempty"`
 	// The datacenters in which no node has answered the latest poll for `replication`, sorted. The bounds
-	// do not advance meanwhile, and hold even if these datacenters are lost too. Releases up to 0.5 do
-	// not set this field.
+	// do not advance meanwhile, and hold even if these datacenters are lost too.
 	SilentDatacenters []string `protobuf:"bytes,15,rep,name=silent_datacenters,json=silentDatacenters,proto3" json:"silent_datacenters,omitempty"`
 	// What self-healing could do about a failure, if requested. Unset if the responding node is not in a
-	// cluster, or runs release 0.7 or earlier.
+	// cluster.
 	HealingForecast *HealingForecast `protobuf:"bytes,20,opt,name=healing_forecast,json=healingForecast,proto3" json:"healing_forecast,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -3190,16 +3187,14 @@ type NodeStatus struct {
 	// The reason why the node is not ready, as reported by the node itself. Also set if the node is
 	// rejecting writes because its disk is full, or counts as dead because its release is too old.
 	Reason string `protobuf:"bytes,19,opt,name=reason,proto3" json:"reason,omitempty"`
-	// The repair lag that the node reports. Unset if the node did not respond or runs a release
-	// that does not report lag.
+	// The repair lag that the node reports. Unset if the node did not respond.
 	Lag *NodeLag `protobuf:"bytes,20,opt,name=lag,proto3" json:"lag,omitempty"`
 	// The node's health counters. Unset under the same conditions as `lag`.
 	Troubles *NodeTroubles `protobuf:"bytes,21,opt,name=troubles,proto3" json:"troubles,omitempty"`
 	// The number of token ranges that the node owns, or gains in the current rebalance, and has not
-	// finished streaming. 0 if the node did not respond or runs a release that does not report it.
+	// finished streaming. 0 if the node did not respond.
 	MissingRanges uint32 `protobuf:"varint,22,opt,name=missing_ranges,json=missingRanges,proto3" json:"missing_ranges,omitempty"`
-	// The node's security settings and certificate lifetimes. Unset if the node did not respond or
-	// runs a release that does not report them.
+	// The node's security settings and certificate lifetimes. Unset if the node did not respond.
 	Security *NodeSecurity `protobuf:"bytes,23,opt,name=security,proto3" json:"security,omitempty"`
 	// The length of the node's current series of crashes and storage failures, as seen by its peers.
 	RecentFailures uint32 `protobuf:"varint,24,opt,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"`
@@ -3624,9 +3619,9 @@ type NodeTroubles struct {
 	DataSetAside bool `protobuf:"varint,27,opt,name=data_set_aside,json=dataSetAside,proto3" json:"data_set_aside,omitempty"`
 	// If the node's block cache is too small for its Bloom filters, a sufficient `--cache-bytes`; otherwise 0.
 	WantedCacheBytes uint64 `protobuf:"varint,28,opt,name=wanted_cache_bytes,json=wantedCacheBytes,proto3" json:"wanted_cache_bytes,omitempty"`
-	// True if the node has corrupt items that it has yet to repair. Releases up to 0.7 do not set it.
+	// True if the node has corrupt items that it has yet to repair.
 	CorruptItems bool `protobuf:"varint,50,opt,name=corrupt_items,json=corruptItems,proto3" json:"corrupt_items,omitempty"`
-	// True if the node's `--repair-interval` is 0. Releases up to 0.7 do not set it.
+	// True if the node's `--repair-interval` is 0.
 	RepairOff     bool `protobuf:"varint,51,opt,name=repair_off,json=repairOff,proto3" json:"repair_off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4302,7 +4297,7 @@ type NodeLag struct {
 	Setback string `protobuf:"bytes,9,opt,name=setback,proto3" json:"setback,omitempty"`
 	// The number of partitions whose rounds fail for the reason in `setback`.
 	SetbackPartitions uint32 `protobuf:"varint,10,opt,name=setback_partitions,json=setbackPartitions,proto3" json:"setback_partitions,omitempty"`
-	// The state of garbage collection. Unset if the node runs a release before 0.4.
+	// The state of garbage collection.
 	Gc            *GarbageCollection `protobuf:"bytes,11,opt,name=gc,proto3" json:"gc,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4728,8 +4723,9 @@ type RingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The epoch that the caller already has. If it is still current, the response omits the layout.
 	KnownEpoch *uint64 `protobuf:"varint,1,opt,name=known_epoch,json=knownEpoch,proto3,oneof" json:"known_epoch,omitempty"`
-	// True if the caller can decode placements of more than seven replicas. Otherwise the epoch lists
-	// only seven of their owners, which is enough to route requests but not to count a quorum.
+	// True if the caller can decode placements of more than seven replicas. Release 0.8 requires it:
+	// otherwise its epoch lists only seven of their owners, which is enough to route requests but not
+	// to count a quorum.
 	WidePlacements bool `protobuf:"varint,2,opt,name=wide_placements,json=widePlacements,proto3" json:"wide_placements,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -4793,9 +4789,8 @@ type RingResponse struct {
 	Buckets []*Bucket `protobuf:"bytes,4,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	// The responding node's clock, in Unix milliseconds.
 	ServerTimeMs int64 `protobuf:"varint,5,opt,name=server_time_ms,json=serverTimeMs,proto3" json:"server_time_ms,omitempty"`
-	// The cluster ID (16 bytes). Releases 0.1 and 0.2 leave it empty. Clients should send it in
-	// hexadecimal as the `starling-cluster-id` metadata of later calls, so that nodes of other
-	// clusters reject those calls with WRONG_CLUSTER.
+	// The cluster ID (16 bytes). Clients should send it in hexadecimal as the `starling-cluster-id`
+	// metadata of later calls, so that nodes of other clusters reject those calls with WRONG_CLUSTER.
 	ClusterId []byte `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The defaults for new buckets, if they were ever set.
 	BucketDefaults *BucketDefaults `protobuf:"bytes,7,opt,name=bucket_defaults,json=bucketDefaults,proto3" json:"bucket_defaults,omitempty"`
@@ -5442,8 +5437,7 @@ type Bucket struct {
 	// change this bucket's replication.
 	NextN uint32 `protobuf:"varint,11,opt,name=next_n,json=nextN,proto3" json:"next_n,omitempty"`
 	// The number of replicas in each datacenter. If empty, replicas are spread evenly across
-	// datacenters. Setting it at creation needs feature level 11. Changing it requires a topology
-	// change.
+	// datacenters. Changing it requires a topology change.
 	Datacenters map[string]uint32 `protobuf:"bytes,12,rep,name=datacenters,proto3" json:"datacenters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Output only. The value of `datacenters` after the current rebalance, if `next_n` is set.
 	NextDatacenters map[string]uint32 `protobuf:"bytes,13,rep,name=next_datacenters,json=nextDatacenters,proto3" json:"next_datacenters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
@@ -5471,13 +5465,11 @@ type Bucket struct {
 	// Output only. True for the bucket of transaction records, which `Cluster.ListBuckets` omits.
 	Internal bool `protobuf:"varint,20,opt,name=internal,proto3" json:"internal,omitempty"`
 	// The secondary indexes, sorted by name. `Cluster.CreateBucket` creates them with the bucket and
-	// assigns their IDs. Releases 0.1 and 0.2 ignore them in a request, so check the response. See also
-	// `Indexes.CreateIndex`.
+	// assigns their IDs. See also `Indexes.CreateIndex`.
 	Indexes []*Index `protobuf:"bytes,21,rep,name=indexes,proto3" json:"indexes,omitempty"`
 	// Output only. When an index was last created or dropped, or 0.
 	IndexesChangedHlc uint64 `protobuf:"fixed64,22,opt,name=indexes_changed_hlc,json=indexesChangedHlc,proto3" json:"indexes_changed_hlc,omitempty"`
-	// Up to 32 KiB of opaque data that describes the bucket's items. `Cluster.Ring` omits it. It
-	// requires feature level 10. Releases 0.1 and 0.2 ignore it in a request, so check the response.
+	// Up to 32 KiB of opaque data that describes the bucket's items. `Cluster.Ring` omits it.
 	Schema []byte `protobuf:"bytes,23,opt,name=schema,proto3" json:"schema,omitempty"`
 	// Output only. When the schema last changed after the bucket's creation, or 0.
 	SchemaChangedHlc uint64 `protobuf:"fixed64,24,opt,name=schema_changed_hlc,json=schemaChangedHlc,proto3" json:"schema_changed_hlc,omitempty"`
@@ -5485,10 +5477,11 @@ type Bucket struct {
 	// `datacenters`. Otherwise 0.
 	SharedGroup uint32 `protobuf:"varint,25,opt,name=shared_group,json=sharedGroup,proto3" json:"shared_group,omitempty"`
 	// The size quota: the size at which the bucket rejects writes that add data. Zero means
-	// no quota. It needs feature level 12.
+	// no quota.
 	MaxBytes uint64 `protobuf:"varint,27,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
-	// Output only. True if `max_bytes` covers `index_bytes` and `stream_bytes` as well as `bytes`. That
-	// is so if it was set when all nodes supported feature level 13.
+	// Output only. True if `max_bytes` covers `index_bytes` and `stream_bytes` as well as `bytes`. It
+	// is false for a quota that was stored while a member ran release 0.5, until the quota is set
+	// again.
 	MaxBytesCoversAll bool `protobuf:"varint,28,opt,name=max_bytes_covers_all,json=maxBytesCoversAll,proto3" json:"max_bytes_covers_all,omitempty"`
 	// Output only. The uncompressed size of the index entries, for one replica. Set together with `items`.
 	IndexBytes uint64 `protobuf:"varint,29,opt,name=index_bytes,json=indexBytes,proto3" json:"index_bytes,omitempty"`
@@ -5498,8 +5491,7 @@ type Bucket struct {
 	// Output only. The quota or limit that is closest to being reached, if any applies. Set together
 	// with `items`.
 	Quota *QuotaUse `protobuf:"bytes,31,opt,name=quota,proto3" json:"quota,omitempty"`
-	// If true, requests that do not specify a `QuorumMode` use a strict quorum. It needs feature level 14.
-	// Releases up to 0.6 ignore it in a request, so check the response. If it is false,
+	// If true, requests that do not specify a `QuorumMode` use a strict quorum. If it is false,
 	// `Cluster.CreateBucket` also accepts an existing bucket that is strict.
 	Strict bool `protobuf:"varint,32,opt,name=strict,proto3" json:"strict,omitempty"`
 	// Output only. If it is above `n`, the cluster had too few members for this replication factor, and
@@ -6448,7 +6440,7 @@ type AlterBucketResponse struct {
 	// The bucket with its updated settings.
 	Bucket *Bucket `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
 	// The sorted names of the nodes that have not confirmed the change, and may use the old settings.
-	// The list is empty for a change of the schema, and in releases up to 0.6.
+	// The list is empty for a change of the schema.
 	MissedNodes   []string `protobuf:"bytes,2,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6505,7 +6497,6 @@ type ListBucketsRequest struct {
 	// size.
 	Usage bool `protobuf:"varint,1,opt,name=usage,proto3" json:"usage,omitempty"`
 	// If not empty, the response lists only the bucket with this name, or no bucket if there is none.
-	// Releases up to 0.3 ignore this field and list all buckets.
 	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6651,7 +6642,6 @@ func (x *DropBucketRequest) GetName() string {
 type DropBucketResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sorted names of the nodes that have not confirmed the drop, and may still serve the bucket.
-	// Releases up to 0.6 leave the list empty.
 	MissedNodes   []string `protobuf:"bytes,1,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -91,10 +91,10 @@ type ClusterClient interface {
 	// AlterBucket changes a bucket's default R and W, durability, TTL or recovery objectives.
 	AlterBucket(ctx context.Context, in *AlterBucketRequest, opts ...grpc.CallOption) (*AlterBucketResponse, error)
 	// SetBucketDefaults replaces the settings that new buckets get if their creators omit them. `Ring`
-	// reports the current ones. It needs feature level 11.
+	// reports the current ones.
 	SetBucketDefaults(ctx context.Context, in *SetBucketDefaultsRequest, opts ...grpc.CallOption) (*SetBucketDefaultsResponse, error)
 	// SetBucketLimit sets or removes the size limits for a pattern of bucket names. `Ring` returns the
-	// limits. It needs feature level 13.
+	// limits.
 	SetBucketLimit(ctx context.Context, in *SetBucketLimitRequest, opts ...grpc.CallOption) (*SetBucketLimitResponse, error)
 	// ListBuckets lists the buckets and their settings.
 	ListBuckets(ctx context.Context, in *ListBucketsRequest, opts ...grpc.CallOption) (*ListBucketsResponse, error)
@@ -137,8 +137,8 @@ type ClusterClient interface {
 	// Data that was stored only on the lost members is lost. If those members return, they form a
 	// separate cluster that rejects connections from this one.
 	Recover(ctx context.Context, in *RecoverRequest, opts ...grpc.CallOption) (*RecoverResponse, error)
-	// SetSelfHealing configures, suspends or resumes self-healing. It needs feature level 12, and
-	// returns once a majority of the members have stored the change.
+	// SetSelfHealing configures, suspends or resumes self-healing. It returns once a majority of the
+	// members have stored the change.
 	SetSelfHealing(ctx context.Context, in *SetSelfHealingRequest, opts ...grpc.CallOption) (*SetSelfHealingResponse, error)
 	// SetArchiving enables or disables continuous archiving to the archive location configured on the
 	// nodes. The call is idempotent.
@@ -159,8 +159,7 @@ type ClusterClient interface {
 	// StartUndo starts a task that reverts the changes that a bucket received during a time window,
 	// or only lists them. If the same undo is already running, the call returns that task.
 	StartUndo(ctx context.Context, in *StartUndoRequest, opts ...grpc.CallOption) (*StartUndoResponse, error)
-	// StartItemUndo is like StartUndo for one item or one partition key. It is a separate call because
-	// release 0.5 would ignore the key, and revert the whole bucket.
+	// StartItemUndo is like StartUndo for one item or one partition key.
 	StartItemUndo(ctx context.Context, in *StartItemUndoRequest, opts ...grpc.CallOption) (*StartUndoResponse, error)
 	// ListUndoItems lists the items that an undo task processed. Each node retains the lists of its
 	// last 8 undo tasks until it restarts.
@@ -188,8 +187,7 @@ type ClusterClient interface {
 	Login(ctx context.Context, in *LoginRequest, opts ...grpc.CallOption) (*LoginResponse, error)
 	// CreateToken creates a bearer token for an application.
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*CreateTokenResponse, error)
-	// RevokeToken invalidates one bearer token and the tokens that were created with it. It requires
-	// feature level 7.
+	// RevokeToken invalidates one bearer token and the tokens that were created with it.
 	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenResponse, error)
 	// SetPassword sets or removes a user's password, and invalidates all of that user's tokens.
 	SetPassword(ctx context.Context, in *SetPasswordRequest, opts ...grpc.CallOption) (*SetPasswordResponse, error)
@@ -204,7 +202,7 @@ type ClusterClient interface {
 	// Top returns the busiest buckets, users and keys of the cluster, and its largest partition keys.
 	// Nodes sample keys only while the call is repeated, so the first call may return none.
 	Top(ctx context.Context, in *TopRequest, opts ...grpc.CallOption) (*TopResponse, error)
-	// SetUserQuota sets or removes a user's maximum rates. It needs feature level 12.
+	// SetUserQuota sets or removes a user's maximum rates.
 	SetUserQuota(ctx context.Context, in *SetUserQuotaRequest, opts ...grpc.CallOption) (*SetUserQuotaResponse, error)
 	// ListUserQuotas returns the maximum rates of all users that have any.
 	ListUserQuotas(ctx context.Context, in *ListUserQuotasRequest, opts ...grpc.CallOption) (*ListUserQuotasResponse, error)
@@ -709,10 +707,10 @@ type ClusterServer interface {
 	// AlterBucket changes a bucket's default R and W, durability, TTL or recovery objectives.
 	AlterBucket(context.Context, *AlterBucketRequest) (*AlterBucketResponse, error)
 	// SetBucketDefaults replaces the settings that new buckets get if their creators omit them. `Ring`
-	// reports the current ones. It needs feature level 11.
+	// reports the current ones.
 	SetBucketDefaults(context.Context, *SetBucketDefaultsRequest) (*SetBucketDefaultsResponse, error)
 	// SetBucketLimit sets or removes the size limits for a pattern of bucket names. `Ring` returns the
-	// limits. It needs feature level 13.
+	// limits.
 	SetBucketLimit(context.Context, *SetBucketLimitRequest) (*SetBucketLimitResponse, error)
 	// ListBuckets lists the buckets and their settings.
 	ListBuckets(context.Context, *ListBucketsRequest) (*ListBucketsResponse, error)
@@ -755,8 +753,8 @@ type ClusterServer interface {
 	// Data that was stored only on the lost members is lost. If those members return, they form a
 	// separate cluster that rejects connections from this one.
 	Recover(context.Context, *RecoverRequest) (*RecoverResponse, error)
-	// SetSelfHealing configures, suspends or resumes self-healing. It needs feature level 12, and
-	// returns once a majority of the members have stored the change.
+	// SetSelfHealing configures, suspends or resumes self-healing. It returns once a majority of the
+	// members have stored the change.
 	SetSelfHealing(context.Context, *SetSelfHealingRequest) (*SetSelfHealingResponse, error)
 	// SetArchiving enables or disables continuous archiving to the archive location configured on the
 	// nodes. The call is idempotent.
@@ -777,8 +775,7 @@ type ClusterServer interface {
 	// StartUndo starts a task that reverts the changes that a bucket received during a time window,
 	// or only lists them. If the same undo is already running, the call returns that task.
 	StartUndo(context.Context, *StartUndoRequest) (*StartUndoResponse, error)
-	// StartItemUndo is like StartUndo for one item or one partition key. It is a separate call because
-	// release 0.5 would ignore the key, and revert the whole bucket.
+	// StartItemUndo is like StartUndo for one item or one partition key.
 	StartItemUndo(context.Context, *StartItemUndoRequest) (*StartUndoResponse, error)
 	// ListUndoItems lists the items that an undo task processed. Each node retains the lists of its
 	// last 8 undo tasks until it restarts.
@@ -806,8 +803,7 @@ type ClusterServer interface {
 	Login(context.Context, *LoginRequest) (*LoginResponse, error)
 	// CreateToken creates a bearer token for an application.
 	CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error)
-	// RevokeToken invalidates one bearer token and the tokens that were created with it. It requires
-	// feature level 7.
+	// RevokeToken invalidates one bearer token and the tokens that were created with it.
 	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error)
 	// SetPassword sets or removes a user's password, and invalidates all of that user's tokens.
 	SetPassword(context.Context, *SetPasswordRequest) (*SetPasswordResponse, error)
@@ -822,7 +818,7 @@ type ClusterServer interface {
 	// Top returns the busiest buckets, users and keys of the cluster, and its largest partition keys.
 	// Nodes sample keys only while the call is repeated, so the first call may return none.
 	Top(context.Context, *TopRequest) (*TopResponse, error)
-	// SetUserQuota sets or removes a user's maximum rates. It needs feature level 12.
+	// SetUserQuota sets or removes a user's maximum rates.
 	SetUserQuota(context.Context, *SetUserQuotaRequest) (*SetUserQuotaResponse, error)
 	// ListUserQuotas returns the maximum rates of all users that have any.
 	ListUserQuotas(context.Context, *ListUserQuotasRequest) (*ListUserQuotasResponse, error)

@@ -35,16 +35,15 @@ const (
 // the `KV.Session` stream.
 type GuaranteesClient interface {
 	// Call executes one KV request, with the permissions, limits and errors of the corresponding KV
-	// method. It can also fail with INVALID_SESSION or SESSION_BEHIND. It fails with the gRPC code
-	// UNIMPLEMENTED until all nodes run a release that supports it.
+	// method. It can also fail with INVALID_SESSION or SESSION_BEHIND.
 	Call(ctx context.Context, in *GuaranteedRequest, opts ...grpc.CallOption) (*GuaranteedResponse, error)
 	// GetBounded is like `KV.Get`, and has its permissions and limits. The result reflects every write that
 	// was acknowledged more than `max_staleness_ms` before the call. It fails with QUORUM_UNAVAILABLE if the
-	// nodes cannot prove that, and with the gRPC code UNIMPLEMENTED until all nodes run release 0.6 or later.
+	// nodes cannot prove that.
 	GetBounded(ctx context.Context, in *BoundedGetRequest, opts ...grpc.CallOption) (*GetResponse, error)
 	// GetWrittenAt is like `GetBounded`, but the bound covers only the writes that were acknowledged at a given
 	// consistency level with `sync` durability. It succeeds without nodes that could not have acknowledged such
-	// a write by themselves. It fails with the gRPC code UNIMPLEMENTED while a node runs release 0.6 or earlier.
+	// a write by themselves.
 	GetWrittenAt(ctx context.Context, in *WrittenAtGetRequest, opts ...grpc.CallOption) (*GetResponse, error)
 }
 
@@ -95,16 +94,15 @@ func (c *guaranteesClient) GetWrittenAt(ctx context.Context, in *WrittenAtGetReq
 // the `KV.Session` stream.
 type GuaranteesServer interface {
 	// Call executes one KV request, with the permissions, limits and errors of the corresponding KV
-	// method. It can also fail with INVALID_SESSION or SESSION_BEHIND. It fails with the gRPC code
-	// UNIMPLEMENTED until all nodes run a release that supports it.
+	// method. It can also fail with INVALID_SESSION or SESSION_BEHIND.
 	Call(context.Context, *GuaranteedRequest) (*GuaranteedResponse, error)
 	// GetBounded is like `KV.Get`, and has its permissions and limits. The result reflects every write that
 	// was acknowledged more than `max_staleness_ms` before the call. It fails with QUORUM_UNAVAILABLE if the
-	// nodes cannot prove that, and with the gRPC code UNIMPLEMENTED until all nodes run release 0.6 or later.
+	// nodes cannot prove that.
 	GetBounded(context.Context, *BoundedGetRequest) (*GetResponse, error)
 	// GetWrittenAt is like `GetBounded`, but the bound covers only the writes that were acknowledged at a given
 	// consistency level with `sync` durability. It succeeds without nodes that could not have acknowledged such
-	// a write by themselves. It fails with the gRPC code UNIMPLEMENTED while a node runs release 0.6 or earlier.
+	// a write by themselves.
 	GetWrittenAt(context.Context, *WrittenAtGetRequest) (*GetResponse, error)
 	mustEmbedUnimplementedGuaranteesServer()
 }

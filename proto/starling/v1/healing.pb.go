@@ -161,8 +161,8 @@ type SetSelfHealingRequest struct {
 	ExpendableBuckets []string `protobuf:"bytes,5,rep,name=expendable_buckets,json=expendableBuckets,proto3" json:"expendable_buckets,omitempty"`
 	// Removes the mark from these buckets. A rebalance that has begun continues.
 	ProtectedBuckets []string `protobuf:"bytes,6,rep,name=protected_buckets,json=protectedBuckets,proto3" json:"protected_buckets,omitempty"`
-	// Whether the nodes are expected to lose their disks. All members must run release 0.7 or later. If
-	// they do, and no choice was made yet, turning self-healing from off to on chooses DISK_KIND_PERSISTENT.
+	// Whether the nodes are expected to lose their disks. If no choice was made yet, turning
+	// self-healing from off to on chooses DISK_KIND_PERSISTENT.
 	Disks         DiskKind `protobuf:"varint,7,opt,name=disks,proto3,enum=starling.v1.DiskKind" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -316,11 +316,11 @@ type SelfHealingStatus struct {
 	BlockingBuckets []string `protobuf:"bytes,8,rep,name=blocking_buckets,json=blockingBuckets,proto3" json:"blocking_buckets,omitempty"`
 	// The buckets that are marked as expendable, sorted.
 	ExpendableBuckets []string `protobuf:"bytes,9,rep,name=expendable_buckets,json=expendableBuckets,proto3" json:"expendable_buckets,omitempty"`
-	// In STATE_BLOCKED, the kind of obstacle; see `BlockedRebalance.reason`. Release 0.5 does not set it.
+	// In STATE_BLOCKED, the kind of obstacle; see `BlockedRebalance.reason`.
 	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
-	// In STATE_BLOCKED, what an operator can do about it. Release 0.5 does not set it.
+	// In STATE_BLOCKED, what an operator can do about it.
 	Remedy string `protobuf:"bytes,11,opt,name=remedy,proto3" json:"remedy,omitempty"`
-	// Whether the nodes are expected to lose their disks. Releases before 0.7 do not set it.
+	// Whether the nodes are expected to lose their disks.
 	Disks         DiskKind `protobuf:"varint,12,opt,name=disks,proto3,enum=starling.v1.DiskKind" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -726,7 +726,7 @@ type QueryIndexRequest struct {
 	PageToken []byte `protobuf:"bytes,9,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Options for the read. A sloppy quorum and `explain` are rejected.
 	Options *ReadOptions `protobuf:"bytes,10,opt,name=options,proto3" json:"options,omitempty"`
-	// If true, values and causal contexts are omitted. Release 0.3 returns them anyway.
+	// If true, values and causal contexts are omitted.
 	KeysOnly      bool `protobuf:"varint,11,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -954,7 +954,6 @@ type ReadIndex struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	BucketId uint64                 `protobuf:"fixed64,1,opt,name=bucket_id,json=bucketId,proto3" json:"bucket_id,omitempty"`
 	// The ID 0 selects the list of the partitions in which the node holds records of the bucket.
-	// Releases before 0.4 report that index as not built.
 	IndexId uint64 `protobuf:"fixed64,2,opt,name=index_id,json=indexId,proto3" json:"index_id,omitempty"`
 	// The bucket's replication group.
 	Group uint32 `protobuf:"varint,3,opt,name=group,proto3" json:"group,omitempty"`
@@ -1079,7 +1078,7 @@ type ReadIndexReply struct {
 	Incomplete []uint32 `protobuf:"varint,4,rep,packed,name=incomplete,proto3" json:"incomplete,omitempty"`
 	// The recent states of the Merkle leaf of `ReadIndex.token`, oldest first, up to the state in which
 	// the entries were read. Each is a hash, followed by the range key of the item that changed next if
-	// it has that token. The list is empty if `unvoted` is unknown, and in releases before 0.4.
+	// it has that token. The list is empty if `unvoted` is unknown.
 	LeafHistory [][]byte `protobuf:"bytes,5,rep,name=leaf_history,json=leafHistory,proto3" json:"leaf_history,omitempty"`
 	// The range keys of the items with that token for whose version the node may not have voted.
 	Unvoted       [][]byte `protobuf:"bytes,6,rep,name=unvoted,proto3" json:"unvoted,omitempty"`

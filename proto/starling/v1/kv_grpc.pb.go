@@ -82,8 +82,7 @@ type KVClient interface {
 	// every conflict policy, never undoes a concurrent put or delete, and never creates a sibling.
 	//
 	// Touch fails with PRECONDITION_FAILED if the item has no value or has none of the versions
-	// listed in the request. It fails with the gRPC code UNIMPLEMENTED until all nodes run a release
-	// that supports it.
+	// listed in the request.
 	Touch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*PutResponse, error)
 	// Increment adds to a counter in a bucket with CONFLICT_POLICY_COUNTER. A request with a
 	// `request_id` or a `writer` can be repeated on any node, and counts once. Increment fails with
@@ -98,7 +97,7 @@ type KVClient interface {
 	// and has its own result.
 	BatchPut(ctx context.Context, in *BatchPutRequest, opts ...grpc.CallOption) (*BatchPutResponse, error)
 	// BatchDelete deletes up to 1,000 items. The batch is not atomic: each item is deleted
-	// independently and has its own result. Releases 0.1 and 0.2 return UNIMPLEMENTED.
+	// independently and has its own result.
 	BatchDelete(ctx context.Context, in *BatchDeleteRequest, opts ...grpc.CallOption) (*BatchDeleteResponse, error)
 	// DeleteRange deletes one page of the items of a partition key. Repeat the request with each
 	// response's `resume_token`, on any node, until a response has none. The first call deletes nothing.
@@ -121,7 +120,7 @@ type KVClient interface {
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 	// History reads an item's past from the backup archive: its changes during a period, or its state at
 	// one time. It requires the read and manage permissions. The node sends a response at least once a
-	// second. Release 0.5 and its predecessors return UNIMPLEMENTED.
+	// second.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HistoryResponse], error)
 	// Session multiplexes Get, Put, Delete and Change calls over one stream, which is much cheaper
 	// for both the client and the server than one RPC per call. It also carries client-coordinated
@@ -382,8 +381,7 @@ type KVServer interface {
 	// every conflict policy, never undoes a concurrent put or delete, and never creates a sibling.
 	//
 	// Touch fails with PRECONDITION_FAILED if the item has no value or has none of the versions
-	// listed in the request. It fails with the gRPC code UNIMPLEMENTED until all nodes run a release
-	// that supports it.
+	// listed in the request.
 	Touch(context.Context, *TouchRequest) (*PutResponse, error)
 	// Increment adds to a counter in a bucket with CONFLICT_POLICY_COUNTER. A request with a
 	// `request_id` or a `writer` can be repeated on any node, and counts once. Increment fails with
@@ -398,7 +396,7 @@ type KVServer interface {
 	// and has its own result.
 	BatchPut(context.Context, *BatchPutRequest) (*BatchPutResponse, error)
 	// BatchDelete deletes up to 1,000 items. The batch is not atomic: each item is deleted
-	// independently and has its own result. Releases 0.1 and 0.2 return UNIMPLEMENTED.
+	// independently and has its own result.
 	BatchDelete(context.Context, *BatchDeleteRequest) (*BatchDeleteResponse, error)
 	// DeleteRange deletes one page of the items of a partition key. Repeat the request with each
 	// response's `resume_token`, on any node, until a response has none. The first call deletes nothing.
@@ -421,7 +419,7 @@ type KVServer interface {
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	// History reads an item's past from the backup archive: its changes during a period, or its state at
 	// one time. It requires the read and manage permissions. The node sends a response at least once a
-	// second. Release 0.5 and its predecessors return UNIMPLEMENTED.
+	// second.
 	History(*HistoryRequest, grpc.ServerStreamingServer[HistoryResponse]) error
 	// Session multiplexes Get, Put, Delete and Change calls over one stream, which is much cheaper
 	// for both the client and the server than one RPC per call. It also carries client-coordinated

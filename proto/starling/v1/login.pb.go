@@ -86,7 +86,7 @@ type LoginResponse struct {
 	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	// When the token expires, in Unix milliseconds.
 	ExpiresMs int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	// The token's ID, which is not secret. Release 0.2 leaves it empty.
+	// The token's ID, which is not secret.
 	Id            string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -152,8 +152,7 @@ type CreateTokenRequest struct {
 	// The lifetime of the token in milliseconds, from one second to 366 days. If the caller
 	// authenticates with a token, the new token must not outlive it.
 	TtlMs int64 `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// If true, the call returns a Signature Version 4 access key instead of a bearer token. Release
-	// 0.2 ignores this field, so check `access_key_id` in the response.
+	// If true, the call returns a Signature Version 4 access key instead of a bearer token.
 	AccessKey     bool `protobuf:"varint,3,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -217,7 +216,7 @@ type CreateTokenResponse struct {
 	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	// When the token expires, in Unix milliseconds.
 	ExpiresMs int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	// The token's ID, which is not secret. Release 0.2 leaves it empty.
+	// The token's ID, which is not secret.
 	Id string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
 	// The ID of the access key, if `access_key` was set in the request.
 	AccessKeyId string `protobuf:"bytes,3,opt,name=access_key_id,json=accessKeyId,proto3" json:"access_key_id,omitempty"`
@@ -345,7 +344,7 @@ type RevokeTokenResponse struct {
 	// The ID of the revoked token.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The sorted names of the nodes that have not confirmed the revocation.
-	// Only releases 0.7 and 0.8 fill the list. Later ones fail with `REASON_OUTCOME_UNKNOWN` instead.
+	// Only release 0.8 fills the list. Later ones fail with `REASON_OUTCOME_UNKNOWN` instead.
 	MissedNodes   []string `protobuf:"bytes,2,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -465,7 +464,7 @@ func (x *SetPasswordRequest) GetPresent() string {
 type SetPasswordResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sorted names of the nodes that have not confirmed the change.
-	// Only releases 0.7 and 0.8 fill the list. Later ones fail with `REASON_OUTCOME_UNKNOWN` instead.
+	// Only release 0.8 fills the list. Later ones fail with `REASON_OUTCOME_UNKNOWN` instead.
 	MissedNodes   []string `protobuf:"bytes,1,rep,name=missed_nodes,json=missedNodes,proto3" json:"missed_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

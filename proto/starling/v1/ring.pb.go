@@ -1362,8 +1362,7 @@ func (x *SkipNodesRequest) GetEvacuatedDatacenter() string {
 // The response message for `Cluster.SkipNodes`.
 type SkipNodesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With `accept_loss`, the record of the loss. Unset if a surviving node runs a release before 0.5,
-	// in which case the loss is accepted but not recorded.
+	// With `accept_loss`, the record of the loss.
 	Loss          *AcceptedLoss `protobuf:"bytes,1,opt,name=loss,proto3" json:"loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1480,8 +1479,7 @@ type RecoverResponse struct {
 	// The cluster incarnation. Recovery is complete when all survivors report the same value. If the
 	// values differ, send the metadata with the highest incarnation to every survivor.
 	Incarnation uint64 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// The record of the loss. Unset if a surviving node runs a release before 0.5, in which case the
-	// loss is accepted but not recorded.
+	// The record of the loss.
 	Loss          *AcceptedLoss `protobuf:"bytes,4,opt,name=loss,proto3" json:"loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2119,10 +2117,9 @@ type MoveProgress struct {
 	BytesPerSecond uint64 `protobuf:"varint,12,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	// What limits that rate: "transfer_rate", "slow_start", "client_latency", "transfer_min_rate",
 	// "requests", "source", "local", "disk_space" or "stalled". Later releases may add values. Empty if
-	// the node has nothing to stream, or runs a release before 0.5.
+	// the node has nothing to stream.
 	Limit string `protobuf:"bytes,13,opt,name=limit,proto3" json:"limit,omitempty"`
-	// The progress of the node's rebuild. Unset if the node rebuilds no replica, or runs a release
-	// before 0.5.
+	// The progress of the node's rebuild. Unset if the node rebuilds no replica.
 	Rebuild       *RebuildProgress `protobuf:"bytes,14,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -438,7 +438,7 @@ type SelfHealingSettings struct {
 	DelayMs    int64                  `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
 	MaxPerDay  uint32                 `protobuf:"varint,3,opt,name=max_per_day,json=maxPerDay,proto3" json:"max_per_day,omitempty"`
 	ChangedHlc uint64                 `protobuf:"fixed64,4,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
-	// Requires feature level 14.
+	// Whether the nodes are expected to lose their disks. Stored settings may lack it.
 	Disks         DiskKind `protobuf:"varint,5,opt,name=disks,proto3,enum=starling.v1.DiskKind" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -784,7 +784,7 @@ type Departure struct {
 	// With `automatic`, the node's last zone and weight.
 	Zone   string `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`
 	Weight uint32 `protobuf:"varint,9,opt,name=weight,proto3" json:"weight,omitempty"`
-	// With `automatic`, true once the node has come back with its data directory. Requires feature level 14.
+	// With `automatic`, true once the node has come back with its data directory.
 	Returned      bool `protobuf:"varint,10,opt,name=returned,proto3" json:"returned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1169,7 +1169,8 @@ type Restore struct {
 	SourceRestoredHlc uint64 `protobuf:"fixed64,10,opt,name=source_restored_hlc,json=sourceRestoredHlc,proto3" json:"source_restored_hlc,omitempty"`
 	// True if `Cluster.RestoreCluster` started the restore.
 	WholeCluster bool `protobuf:"varint,20,opt,name=whole_cluster,json=wholeCluster,proto3" json:"whole_cluster,omitempty"`
-	// When the restore ended. Zero while it runs, and if a member ran release 0.2 when it ended.
+	// When the restore ended. Zero while it runs, and in an entry that was stored while a member ran
+	// release 0.2.
 	EndedHlc uint64 `protobuf:"fixed64,21,opt,name=ended_hlc,json=endedHlc,proto3" json:"ended_hlc,omitempty"`
 	// True if the restore was canceled, so that the bucket may lack data. If `done` is false, the
 	// bucket must stay closed until it is dropped.
@@ -1452,7 +1453,7 @@ type GossipMeta struct {
 	AutoJoin bool `protobuf:"varint,7,opt,name=auto_join,json=autoJoin,proto3" json:"auto_join,omitempty"`
 	// True if the node is stopping because its storage has failed. Never set together with `ready`.
 	StorageFailed bool `protobuf:"varint,8,opt,name=storage_failed,json=storageFailed,proto3" json:"storage_failed,omitempty"`
-	// The advertised address of the HTTP API. It is empty if the API is off, and up to release 0.5.
+	// The advertised address of the HTTP API. It is empty if the API is off.
 	ApiAddr string `protobuf:"bytes,9,opt,name=api_addr,json=apiAddr,proto3" json:"api_addr,omitempty"`
 	// A name in the node's certificate, if the certificate does not cover the host of `api_addr`.
 	ApiTlsName    string `protobuf:"bytes,10,opt,name=api_tls_name,json=apiTlsName,proto3" json:"api_tls_name,omitempty"`

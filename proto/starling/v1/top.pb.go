@@ -101,7 +101,7 @@ type TopResponse struct {
 	Keys []*TopEntry `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`
 	// The largest partition keys, largest first.
 	Largest []*LargePartitionKey `protobuf:"bytes,5,rep,name=largest,proto3" json:"largest,omitempty"`
-	// The names of the nodes that did not respond, or whose release does not report their load.
+	// The names of the nodes that did not respond.
 	Missing []string `protobuf:"bytes,6,rep,name=missing,proto3" json:"missing,omitempty"`
 	// The load of all requests that the response covers.
 	Total         *TopEntry `protobuf:"bytes,7,opt,name=total,proto3" json:"total,omitempty"`

@@ -465,8 +465,7 @@ type TransactResponse struct {
 	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	// An HLC timestamp at or after the commit.
 	Hlc uint64 `protobuf:"fixed64,6,opt,name=hlc,proto3" json:"hlc,omitempty"`
-	// The result of each `add` action, keyed by the action's position, also in a repeated response. It
-	// is empty until all nodes run release 0.4.
+	// The result of each `add` action, keyed by the action's position, also in a repeated response.
 	Numbers       map[uint32]int64 `protobuf:"bytes,7,rep,name=numbers,proto3" json:"numbers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"zigzag64,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -742,7 +741,7 @@ type TransactionRecord struct {
 	Items []*TransactionRecord_Item `protobuf:"bytes,4,rep,name=items,proto3" json:"items,omitempty"`
 	// The rejected requests that may still be retried.
 	Rejections []*TransactionRecord_Rejection `protobuf:"bytes,5,rep,name=rejections,proto3" json:"rejections,omitempty"`
-	// After the commit, the result of each `add` action, keyed by its position. It needs feature level 11.
+	// After the commit, the result of each `add` action, keyed by its position.
 	Numbers       map[uint32]int64 `protobuf:"bytes,6,rep,name=numbers,proto3" json:"numbers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"zigzag64,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1011,7 +1010,7 @@ type TransactionStepReply struct {
 	BlockingRecord []byte `protobuf:"bytes,2,opt,name=blocking_record,json=blockingRecord,proto3" json:"blocking_record,omitempty"`
 	// The attempt ID of that lock.
 	BlockingAttempt []byte `protobuf:"bytes,3,opt,name=blocking_attempt,json=blockingAttempt,proto3" json:"blocking_attempt,omitempty"`
-	// The result of an `add` action, if the step locked its item. Releases before 0.4 do not set it.
+	// The result of an `add` action, if the step locked its item.
 	Number        *int64 `protobuf:"zigzag64,4,opt,name=number,proto3,oneof" json:"number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1075,7 +1074,7 @@ func (x *TransactionStepReply) GetNumber() int64 {
 	return 0
 }
 
-// Turn orders contending transactions. It affects only liveness. Requires feature level 11.
+// Turn orders contending transactions. It affects only liveness.
 type Turn struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The operation.

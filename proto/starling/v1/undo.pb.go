@@ -133,7 +133,7 @@ type StartItemUndoRequest struct {
 	// The key of the only item to consider.
 	Key *ItemKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	// If set instead of `key`, all items with exactly this partition key are considered, such as a whole
-	// set or map. Release 0.6 rejects such a request, because it has no `key`.
+	// set or map.
 	PartitionKey  []byte `protobuf:"bytes,3,opt,name=partition_key,json=partitionKey,proto3" json:"partition_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
