@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -133,7 +133,7 @@ func TestResponderReportsCorruptItem(t *testing.T) {
 	p.put(other, p.newState("v"), 1)
 	p.must(p.stores[1].FaultInjector().InjectCorruption(t.Context(), k))
 	leaf := uint32(storage.LeafOf(k.Token))
-	answer, err := Responder{Store: p.stores[1], Plan: p.plan}.CompareItems(t.Context(), &pb.CompareItems{
+	answer, err := Responder{Store: p.stores[1], Plan: p.plan}.CompareItems(t.Context(), &peerpb.CompareItems{
 		N: 3, Partition: uint32(k.Token >> (64 - partitionBits)), FirstLeaf: leaf, LastLeaf: leaf,
 	})
 	if err != nil || len(answer.Items) != 1 || len(answer.Lacks) != 0 || !answer.Damaged {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -21,7 +22,9 @@ type distantPair struct {
 
 func (distantPair) IsDistant(ring.NodeID) bool { return true }
 
-func (p distantPair) Call(ctx context.Context, _ ring.NodeID, _ uint64, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (p distantPair) Call(
+	ctx context.Context, _ ring.NodeID, _ uint64, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	time.Sleep(time.Second)
 	return respond(ctx, Responder{Store: p.stores[1], Plan: p.plan, StaleHandler: p}, req)
 }

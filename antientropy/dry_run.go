@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
@@ -51,9 +52,9 @@ func (a Responder) matchesAfterPurge(
 // reportPage records the differences that the peer found in a page of local items. If a differing
 // item holds garbage, it first repeats the comparison without the garbage. It returns the last reply.
 func (sess *session) reportPage(
-	ctx context.Context, shared SharedReplicationGroup, page *pb.CompareItems, local []storage.LeafItem,
-	resp *pb.CompareItemsReply, items []remoteItem,
-) (_ *pb.CompareItemsReply, err error) {
+	ctx context.Context, shared SharedReplicationGroup, page *peerpb.CompareItems, local []storage.LeafItem,
+	resp *peerpb.CompareItemsReply, items []remoteItem,
+) (_ *peerpb.CompareItemsReply, err error) {
 	differs := make(map[uint64]bool, len(resp.GetLacks()))
 	for _, h := range resp.GetLacks() {
 		differs[h] = true
@@ -86,7 +87,7 @@ func (sess *session) reportPage(
 
 // recordDifferences counts a page's differing items for a dry run and records up to MaxDryRunKeys
 // keys.
-func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.CompareItemsReply, items []remoteItem) {
+func (sess *session) recordDifferences(local []storage.LeafItem, resp *peerpb.CompareItemsReply, items []remoteItem) {
 	seen := make(map[string]bool, len(items))
 	record := func(key []byte) {
 		if seen[string(key)] {

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/merkle"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -41,7 +41,9 @@ type logBin struct {
 type logBins map[uint32]logBin
 
 // readBins sums the changes that req selects, and returns the leaf's base.
-func readBins(ctx context.Context, view *storage.LeafLogView, req *pb.CompareLeafLog) (logBins, merkle.Hash, error) {
+func readBins(
+	ctx context.Context, view *storage.LeafLogView, req *peerpb.CompareLeafLog,
+) (logBins, merkle.Hash, error) {
 	bins := make(logBins)
 	base, err := view.Changes(ctx, req.GetSinceMs(), int(req.GetMaxBytes()), func(key []byte, change merkle.Hash) error {
 		number, keyHash := binOf(key)
@@ -57,7 +59,7 @@ func readBins(ctx context.Context, view *storage.LeafLogView, req *pb.CompareLea
 	return bins, base, err
 }
 
-func (bins logBins) encodeInto(reply *pb.CompareLeafLogReply) {
+func (bins logBins) encodeInto(reply *peerpb.CompareLeafLogReply) {
 	reply.Bins = slices.Sorted(maps.Keys(bins))
 	for _, number := range reply.Bins {
 		reply.BinSums = append(reply.BinSums, bins[number].sum)
@@ -65,7 +67,7 @@ func (bins logBins) encodeInto(reply *pb.CompareLeafLogReply) {
 	}
 }
 
-func decodeBins(reply *pb.CompareLeafLogReply) (logBins, error) {
+func decodeBins(reply *peerpb.CompareLeafLogReply) (logBins, error) {
 	if n := len(reply.GetBins()); len(reply.GetBinSums()) != n || len(reply.GetBinBytes()) != n {
 		return nil, fmt.Errorf("%w: got %d sums and %d sizes for %d bins",
 			ErrInvalidMessage, len(reply.GetBinSums()), len(reply.GetBinBytes()), n)
@@ -112,7 +114,7 @@ type netChanges map[string]merkle.Hash
 
 // readNetChanges returns the net changes in req.Bins, and the leaf's base.
 func readNetChanges(
-	ctx context.Context, view *storage.LeafLogView, req *pb.CompareLeafLog,
+	ctx context.Context, view *storage.LeafLogView, req *peerpb.CompareLeafLog,
 ) (netChanges, merkle.Hash, error) {
 	changes, size := make(netChanges), 0
 	base, err := view.Changes(ctx, req.GetSinceMs(), int(req.GetMaxBytes()), func(key []byte, change merkle.Hash) error {

@@ -5,19 +5,19 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/merkle"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
 // compareLog answers one request of a logSearch from one snapshot.
-func (a Responder) compareLog(ctx context.Context, l bucketLeaf, req *pb.CompareLeafLog) (*pb.CompareRangesReply, error) {
+func (a Responder) compareLog(ctx context.Context, l bucketLeaf, req *peerpb.CompareLeafLog) (*peerpb.CompareRangesReply, error) {
 	peerChanges, err := decodeLogRequest(l, req)
 	if err != nil {
 		return nil, err
 	}
 	trees := a.Store.MerkleTrees()
-	reply := &pb.CompareRangesReply{Log: &pb.CompareLeafLogReply{StartMs: trees.LogStartMillis()}}
+	reply := &peerpb.CompareRangesReply{Log: &peerpb.CompareLeafLogReply{StartMs: trees.LogStartMillis()}}
 	err = trees.ViewLog(ctx, l.bucket, l.leaf, func(view *storage.LeafLogView) error {
 		defer func() { reply.BytesRead = uint64(view.BytesRead) }()
 		if len(req.GetBins()) == 0 {
@@ -36,7 +36,7 @@ func (a Responder) compareLog(ctx context.Context, l bucketLeaf, req *pb.Compare
 		return err
 	})
 	if errors.Is(err, storage.ErrLeafLogUnusable) {
-		reply.Log = &pb.CompareLeafLogReply{Unusable: true}
+		reply.Log = &peerpb.CompareLeafLogReply{Unusable: true}
 	} else if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (a Responder) compareLog(ctx context.Context, l bucketLeaf, req *pb.Compare
 }
 
 // decodeLogRequest validates req and returns the initiator's net changes.
-func decodeLogRequest(l bucketLeaf, req *pb.CompareLeafLog) (netChanges, error) {
+func decodeLogRequest(l bucketLeaf, req *peerpb.CompareLeafLog) (netChanges, error) {
 	if req.GetMaxBytes() > maxLogBytesPerRequest {
 		return nil, fmt.Errorf("%w: asked to read %d bytes of a leaf log (maximum %d)",
 			ErrInvalidMessage, req.GetMaxBytes(), maxLogBytesPerRequest)

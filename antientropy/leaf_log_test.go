@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -96,10 +97,10 @@ func (p *replicaPair) measuredSync() (*pb.CompareResponse, int64) {
 // hookedPeer calls a function between each request and the delivery of its reply.
 type hookedPeer struct {
 	Peer
-	hook func(*pb.PeerRequest, *pb.PeerReply)
+	hook func(*peerpb.PeerRequest, *peerpb.PeerReply)
 }
 
-func (h hookedPeer) Call(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (h hookedPeer) Call(ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	reply, err := h.Peer.Call(ctx, id, epoch, req)
 	h.hook(req, reply)
 	return reply, err
@@ -151,7 +152,7 @@ func TestLogSearchIsPaged(t *testing.T) {
 			p.put(key(i*5), p.newState(string(make([]byte, 10_000))), i%2)
 		}
 		pages := 0
-		p.opts.Peer = hookedPeer{p, func(req *pb.PeerRequest, _ *pb.PeerReply) {
+		p.opts.Peer = hookedPeer{p, func(req *peerpb.PeerRequest, _ *peerpb.PeerReply) {
 			pages += min(len(req.GetCompareRanges().GetLog().GetBins()), 1)
 		}}
 		if p.syncWithFallbacks(0); pages != 2 {
@@ -188,7 +189,7 @@ func TestLargeLeaf(t *testing.T) {
 			}
 		},
 		"a responder with other buckets receives no ranges": func(t *testing.T, p *replicaPair) {
-			p.opts.Peer = hookedPeer{p, func(req *pb.PeerRequest, reply *pb.PeerReply) {
+			p.opts.Peer = hookedPeer{p, func(req *peerpb.PeerRequest, reply *peerpb.PeerReply) {
 				if roots := reply.GetCompareRoots(); roots != nil {
 					roots.LeafLogBucketsHash++
 				}
@@ -216,7 +217,7 @@ func TestLargeLeaf(t *testing.T) {
 		},
 		"a trim between two requests hides no difference": func(t *testing.T, p *replicaPair) {
 			p.put(wideKey(5), p.newState("v"), 1)
-			p.opts.Peer = hookedPeer{p, func(req *pb.PeerRequest, _ *pb.PeerReply) {
+			p.opts.Peer = hookedPeer{p, func(req *peerpb.PeerRequest, _ *peerpb.PeerReply) {
 				if req.GetCompareRanges().GetLog() != nil {
 					ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 					defer cancel()
@@ -247,22 +248,22 @@ func TestLargeLeaf(t *testing.T) {
 			}
 		},
 		"invalid messages about logs are rejected": func(t *testing.T, p *replicaPair) {
-			for _, log := range []*pb.CompareLeafLog{
+			for _, log := range []*peerpb.CompareLeafLog{
 				{MaxBytes: maxLogBytesPerRequest + 1}, {Bins: []uint32{numLogBins}}, {Bins: []uint32{2, 1}},
 				{Changes: make([]byte, 16)}, {Keys: [][]byte{{1}}, Changes: make([]byte, 16)},
 			} {
-				req := &pb.CompareRanges{N: 3, Ranges: []*pb.ComparedRange{{}}, Log: log}
+				req := &peerpb.CompareRanges{N: 3, Ranges: []*peerpb.ComparedRange{{}}, Log: log}
 				if _, err := (Responder{Plan: p.plan}).CompareRanges(t.Context(), req); !errors.Is(err, ErrInvalidMessage) {
 					t.Errorf("request %v: %v", log, err)
 				}
 			}
 			p.put(wideKey(5), p.newState("v"), 1)
-			for i, mutate := range []func(*pb.CompareRangesReply){
-				func(r *pb.CompareRangesReply) { r.Log = nil },
-				func(r *pb.CompareRangesReply) { r.Log.BinSums = nil },
-				func(r *pb.CompareRangesReply) { r.Log.DifferingKeys = slices.Repeat(r.Log.DifferingKeys, 2) },
+			for i, mutate := range []func(*peerpb.CompareRangesReply){
+				func(r *peerpb.CompareRangesReply) { r.Log = nil },
+				func(r *peerpb.CompareRangesReply) { r.Log.BinSums = nil },
+				func(r *peerpb.CompareRangesReply) { r.Log.DifferingKeys = slices.Repeat(r.Log.DifferingKeys, 2) },
 			} {
-				p.opts.Peer = hookedPeer{p, func(_ *pb.PeerRequest, reply *pb.PeerReply) {
+				p.opts.Peer = hookedPeer{p, func(_ *peerpb.PeerRequest, reply *peerpb.PeerReply) {
 					if r := reply.GetCompareRanges(); r.GetLog() != nil {
 						mutate(r)
 					}
@@ -290,7 +291,7 @@ func TestLargeLeaf(t *testing.T) {
 		"writes in flight cause no reads": func(t *testing.T, p *replicaPair) {
 			k, state := wideKey(0), p.newState("v")
 			p.put(k, state, 1)
-			p.opts.Peer = hookedPeer{p, func(req *pb.PeerRequest, _ *pb.PeerReply) {
+			p.opts.Peer = hookedPeer{p, func(req *peerpb.PeerRequest, _ *peerpb.PeerReply) {
 				if req.GetCompareRanges() != nil {
 					p.put(k, state, 0)
 				}
@@ -318,16 +319,17 @@ func TestLargeLeaf(t *testing.T) {
 			}
 		},
 		"invalid messages are rejected": func(t *testing.T, p *replicaPair) {
-			for _, ranges := range [][]*pb.ComparedRange{
+			for _, ranges := range [][]*peerpb.ComparedRange{
 				{{Leaf: storage.LeafCount - 1}},
-				make([]*pb.ComparedRange, MaxRangesPerRequest+1),
+				make([]*peerpb.ComparedRange, MaxRangesPerRequest+1),
 			} {
-				_, err := Responder{Plan: p.plan}.CompareRanges(t.Context(), &pb.CompareRanges{N: 3, Ranges: ranges})
+				_, err := Responder{Plan: p.plan}.CompareRanges(t.Context(),
+					&peerpb.CompareRanges{N: 3, Ranges: ranges})
 				if !errors.Is(err, ErrInvalidMessage) {
 					t.Errorf("%v: %v", ranges[0], err)
 				}
 			}
-			p.opts.Peer = hookedPeer{p, func(_ *pb.PeerRequest, reply *pb.PeerReply) {
+			p.opts.Peer = hookedPeer{p, func(_ *peerpb.PeerRequest, reply *peerpb.PeerReply) {
 				if sums := reply.GetCompareRanges(); sums != nil {
 					sums.Items = nil
 				}
@@ -351,7 +353,7 @@ type hotItemPeer struct {
 	verified bool
 }
 
-func (h *hotItemPeer) Call(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (h *hotItemPeer) Call(ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	h.verified = h.verified || req.GetCompareRanges().GetVerify()
 	if req.GetCompareItems() == nil {
 		h.put(wideKey(0), h.newState("v"), 0, 1)

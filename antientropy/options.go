@@ -31,7 +31,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -82,7 +82,7 @@ type SyncPlan struct {
 type Peer interface {
 	// Call sends req to a node and returns the reply. epoch is the ring epoch that the caller used
 	// to build the request.
-	Call(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PeerRequest) (*pb.PeerReply, error)
+	Call(ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PeerRequest) (*peerpb.PeerReply, error)
 	// Push sends items to a node and returns one error per item: nil once the item is merged and
 	// fsynced, or ErrItemRejected if the node refuses that particular item.
 	Push(ctx context.Context, id ring.NodeID, items []storage.MergeRequest) []error

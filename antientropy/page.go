@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -62,7 +62,7 @@ func (sess *session) listPage(
 // loadDiffering adds their records to those differing items of a page that scan has listed from summaries.
 // It returns the bytes that it read.
 func (sess *session) loadDiffering(
-	ctx context.Context, scan storage.LeafScan, page []storage.LeafItem, resp *pb.CompareItemsReply,
+	ctx context.Context, scan storage.LeafScan, page []storage.LeafItem, resp *peerpb.CompareItemsReply,
 ) (read int, err error) {
 	scan.Keys, scan.UseSummaries = nil, false
 	for _, item := range itemsMissingOnPeer(page, resp) {
@@ -89,7 +89,7 @@ func (sess *session) loadDiffering(
 }
 
 // coveredBy returns the items of a page that a reply covers. The next page lists the others again.
-func coveredBy(resp *pb.CompareItemsReply, page []storage.LeafItem) []storage.LeafItem {
+func coveredBy(resp *peerpb.CompareItemsReply, page []storage.LeafItem) []storage.LeafItem {
 	for resp.Through != nil && len(page) > 0 && bytes.Compare(page[len(page)-1].Key, resp.Through) > 0 {
 		page = page[:len(page)-1]
 	}
@@ -98,7 +98,7 @@ func coveredBy(resp *pb.CompareItemsReply, page []storage.LeafItem) []storage.Le
 
 // nextPageItems returns the limit on the items of the next page, given the last limit, page and reply.
 // A page should be no longer than one reply covers, or its end is read twice.
-func nextPageItems(limit int, page []storage.LeafItem, resp *pb.CompareItemsReply) int {
+func nextPageItems(limit int, page []storage.LeafItem, resp *peerpb.CompareItemsReply) int {
 	if covered := len(coveredBy(resp, page)); covered < len(page) {
 		return max(covered, 1)
 	}

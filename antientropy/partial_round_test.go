@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -16,7 +16,7 @@ type numberedWatermarks struct{ *fakeRoundCluster }
 
 func (c numberedWatermarks) CloseTimestamp(
 	ctx context.Context, id ring.NodeID, epoch uint64, at, through causal.HLC, parts []GroupPartition,
-) (*pb.AttestReply, error) {
+) (*peerpb.AttestReply, error) {
 	reply, err := c.fakeRoundCluster.CloseTimestamp(ctx, id, epoch, at, through, parts)
 	for i := range reply.Floors {
 		reply.Floors[i] = uint64(id[0])

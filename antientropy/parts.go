@@ -1,17 +1,18 @@
 package antientropy
 
 import (
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
 // PartitionsToProto converts partitions to their wire form, preserving their order.
-func PartitionsToProto(parts []GroupPartition) []*pb.Parts {
-	var out []*pb.Parts
+func PartitionsToProto(parts []GroupPartition) []*peerpb.Parts {
+	var out []*peerpb.Parts
 	for _, p := range parts {
 		if len(out) == 0 || int(out[len(out)-1].GetN()) != p.Group {
-			out = append(out, &pb.Parts{N: uint32(p.Group)})
+			out = append(out, &peerpb.Parts{N: uint32(p.Group)})
 		}
 		last := out[len(out)-1]
 		last.Partitions = append(last.Partitions, uint32(p.Partition))
@@ -22,7 +23,7 @@ func PartitionsToProto(parts []GroupPartition) []*pb.Parts {
 // PartitionsFromProto decodes and validates the partitions listed in a peer's request. To bound memory use,
 // it rejects a list that has more than about twice as many entries as the ring has pairs of
 // replication group and partition.
-func PartitionsFromProto(epoch *ring.Epoch, in []*pb.Parts) ([]GroupPartition, error) {
+func PartitionsFromProto(epoch *ring.Epoch, in []*peerpb.Parts) ([]GroupPartition, error) {
 	var out []GroupPartition
 	for _, parts := range in {
 		if parts.GetN() < 1 || int64(parts.GetN()) > int64(epoch.Columns()) {

@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -17,7 +17,7 @@ func TestParsePartsChecksRange(t *testing.T) {
 		t.Fatal(err)
 	}
 	for partition, valid := range map[uint32]bool{3: true, 4: false, 1 << 31: false, math.MaxUint32: false} {
-		_, err := PartitionsFromProto(ring.Genesis(layout), []*pb.Parts{{N: 1, Partitions: []uint32{partition}}})
+		_, err := PartitionsFromProto(ring.Genesis(layout), []*peerpb.Parts{{N: 1, Partitions: []uint32{partition}}})
 		if (err == nil) != valid {
 			t.Errorf("partition %d: got error %v, want valid = %t", partition, err, valid)
 		}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -72,7 +72,7 @@ func testRebuildReads(t *testing.T, load rebuildLoad, behind int, hasOldVersions
 	if hasOldVersions {
 		p.must(p.stores[behind].Merge(t.Context(), old)...)
 	}
-	p.mutateReply = func(reply *pb.CompareItemsReply) {
+	p.mutateReply = func(reply *peerpb.CompareItemsReply) {
 		if n := len(reply.Items); n > maxBatchItems || (n-1)*load.valueBytes > maxBatchBytes {
 			t.Errorf("a reply has %d items", n)
 		}
@@ -100,7 +100,7 @@ func TestPagesFollowSmallReplies(t *testing.T) {
 		old, current := p.newVersions(rebuildLoad{items, 16, 1}, true)
 		p.must(p.stores[0].Merge(t.Context(), old)...)
 		p.must(p.stores[1].Merge(t.Context(), current)...)
-		p.mutateReply = func(reply *pb.CompareItemsReply) {
+		p.mutateReply = func(reply *peerpb.CompareItemsReply) {
 			if len(reply.Items) > replyItems {
 				reply.Items, reply.Through = reply.Items[:replyItems], reply.Items[replyItems-1].Key
 			}
@@ -117,7 +117,9 @@ func TestPagesFollowSmallReplies(t *testing.T) {
 // nearPair is a replicaPair whose messages take a millisecond, so that concurrent sessions interleave.
 type nearPair struct{ *replicaPair }
 
-func (p nearPair) Call(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (p nearPair) Call(
+	ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	time.Sleep(time.Millisecond)
 	return p.replicaPair.Call(ctx, id, epoch, req)
 }
@@ -170,7 +172,7 @@ func TestWriteAfterListingSurvives(t *testing.T) {
 		p.must(p.stores[behind].Merge(t.Context(), old)...)
 		p.must(p.stores[1-behind].Merge(t.Context(), current)...)
 		k := old[7].Key
-		p.mutateReply = func(*pb.CompareItemsReply) {
+		p.mutateReply = func(*peerpb.CompareItemsReply) {
 			p.mutateReply = nil
 			sibling := storage.MergeRequest{Key: k, State: p.newState("sibling"), BypassCache: true}
 			p.must(p.stores[behind].Merge(t.Context(), []storage.MergeRequest{sibling})...)

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -41,8 +41,8 @@ type rebuildPeer struct {
 }
 
 func (p rebuildPeer) Call(
-	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PeerRequest,
-) (*pb.PeerReply, error) {
+	ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	defer p.limiter.TrackFetch()()
 	reply, err := p.Peer.Call(ctx, id, epoch, req)
 	// The replies do not say whether the peer has clients, so a rebuild always begins with slow start.

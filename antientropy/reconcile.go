@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -24,7 +24,7 @@ type differingItem struct {
 
 // itemsMissingOnPeer returns the local items that are missing or different on the peer. It omits
 // items after resp.Through, because a later page will compare them.
-func itemsMissingOnPeer(local []storage.LeafItem, resp *pb.CompareItemsReply) (items []storage.LeafItem) {
+func itemsMissingOnPeer(local []storage.LeafItem, resp *peerpb.CompareItemsReply) (items []storage.LeafItem) {
 	missing := make(map[uint64]bool, len(resp.GetLacks()))
 	for _, h := range resp.GetLacks() {
 		missing[h] = true
@@ -69,7 +69,7 @@ func (sess *session) newMerge(shared SharedReplicationGroup, key []byte, s causa
 // are the local ones from before the page was listed.
 func (sess *session) reconcile(
 	ctx context.Context, shared SharedReplicationGroup, watermarks storage.Watermarks, local []storage.LeafItem,
-	resp *pb.CompareItemsReply, fetched []remoteItem,
+	resp *peerpb.CompareItemsReply, fetched []remoteItem,
 ) error {
 	items, peerWatermarks := pairItems(itemsMissingOnPeer(local, resp), fetched), decodeWatermarks(resp)
 	isStale := peerWatermarks.PurgeLevel > watermarks.LowWatermark

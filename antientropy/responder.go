@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/merkle"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -49,7 +49,7 @@ func (a Responder) findGroup(req interface {
 
 // CompareRoots returns the requested partitions whose local Merkle root differs from the
 // initiator's.
-func (a Responder) CompareRoots(req *pb.CompareRoots) (*pb.CompareRootsReply, error) {
+func (a Responder) CompareRoots(req *peerpb.CompareRoots) (*peerpb.CompareRootsReply, error) {
 	partitions := req.GetPartitions()
 	shared, err := a.findGroup(req, partitions...)
 	if err != nil {
@@ -61,7 +61,7 @@ func (a Responder) CompareRoots(req *pb.CompareRoots) (*pb.CompareRootsReply, er
 			"%w: got %d partitions and %d Merkle hashes, expected one hash per partition and at most %d partitions",
 			ErrInvalidMessage, len(partitions), len(hashes), MaxRootsPerRequest)
 	}
-	reply := new(pb.CompareRootsReply)
+	reply := new(peerpb.CompareRootsReply)
 	for i, p := range partitions {
 		if i > 0 && partitions[i-1] >= p {
 			return nil, fmt.Errorf("%w: partitions are not sorted", ErrInvalidMessage)
@@ -77,7 +77,7 @@ func (a Responder) CompareRoots(req *pb.CompareRoots) (*pb.CompareRootsReply, er
 }
 
 // DescendantHashes returns the hashes below the requested nodes of a partition's Merkle tree.
-func (a Responder) DescendantHashes(req *pb.CompareNodes) (*pb.CompareNodesReply, error) {
+func (a Responder) DescendantHashes(req *peerpb.CompareNodes) (*peerpb.CompareNodesReply, error) {
 	shared, err := a.findGroup(req, req.GetPartition())
 	if err != nil {
 		return nil, err
@@ -92,14 +92,14 @@ func (a Responder) DescendantHashes(req *pb.CompareNodes) (*pb.CompareNodesReply
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalidMessage, err)
 	}
-	return &pb.CompareNodesReply{Sums: merkle.AppendHashes(nil, hashes...)}, nil
+	return &peerpb.CompareNodesReply{Sums: merkle.AppendHashes(nil, hashes...)}, nil
 }
 
 // CompareItems compares one page of the initiator's item hashes with the local items in a range of
 // Merkle tree leaves. The reply lists the differences in both directions: local items that the
 // initiator lacks, and hashes that match no local item. If req.Recount is set, CompareItems only
 // recomputes the leaf hashes.
-func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.CompareItemsReply, error) {
+func (a Responder) CompareItems(ctx context.Context, req *peerpb.CompareItems) (*peerpb.CompareItemsReply, error) {
 	shared, err := a.findGroup(req, req.GetPartition())
 	if err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 	first, last := int(req.GetFirstLeaf()), int(req.GetLastLeaf())
 	if req.GetRecount() {
 		_, _, err := rehashLeaves(ctx, a.Store, shared, first, last)
-		return new(pb.CompareItemsReply), err
+		return new(peerpb.CompareItemsReply), err
 	}
 	part := GroupPartition{shared.Group, int(req.GetPartition())}
 	local := a.Store.WatermarksFor(part.Group, firstToken(a.Plan, part.Partition))
@@ -124,7 +124,7 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 	for _, h := range req.GetHashes() {
 		peerHashes[h] = false
 	}
-	reply := &pb.CompareItemsReply{
+	reply := &peerpb.CompareItemsReply{
 		Floor: uint64(outgoingWatermarks(local).Floor), PurgeLevel: uint64(outgoingWatermarks(local).PurgeLevel),
 	}
 	if reply.Damaged, err = a.Store.MerkleTrees().HasQuarantinedItems(shared.Buckets, first, last); err != nil {
@@ -140,8 +140,8 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 // addDifferingItems scans the requested items until the reply is full. It adds those to the reply whose
 // hashes are not in peerHashes, and marks the hashes of the others. watermarks predate the call.
 func (a Responder) addDifferingItems(
-	ctx context.Context, shared SharedReplicationGroup, req *pb.CompareItems, watermarks storage.Watermarks,
-	peerHashes map[uint64]bool, reply *pb.CompareItemsReply,
+	ctx context.Context, shared SharedReplicationGroup, req *peerpb.CompareItems, watermarks storage.Watermarks,
+	peerHashes map[uint64]bool, reply *peerpb.CompareItemsReply,
 ) error {
 	maxItems := maxBatchItems
 	if req.GetKeysOnly() {
@@ -177,7 +177,7 @@ func (a Responder) addDifferingItems(
 		if keepRecord {
 			sent = append(sent, clone.Record)
 		}
-		compared := &pb.ComparedItem{Key: clone.Key}
+		compared := &peerpb.ComparedItem{Key: clone.Key}
 		if !req.GetKeysOnly() {
 			state := storage.WithWatermarks(watermarks, a.Store.WatermarksFor(shared.Group, item.Token()), item.State())
 			compared.State = causal.AppendState(make([]byte, 0, state.Size()), state)
@@ -209,7 +209,7 @@ func missingHashes(hashes []uint64, found map[uint64]bool) []uint64 {
 }
 
 // validateItemsRequest checks the Merkle leaf range, the number of item hashes and the key range of req.
-func validateItemsRequest(plan SyncPlan, req *pb.CompareItems) error {
+func validateItemsRequest(plan SyncPlan, req *peerpb.CompareItems) error {
 	first, count := leafRange(plan, int(req.GetPartition()))
 	from, to := int(req.GetFirstLeaf()), int(req.GetLastLeaf())
 	switch {

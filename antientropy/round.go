@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -157,7 +157,7 @@ func (p *partitionState) failWithCause(cause WaitCause, format string, args ...a
 // OnTimestampClosed records a coordinator's reply to the round's first step, in which the
 // coordinator promises to reject new writes at or below r.LowWatermark. name is the node's display
 // name, used in failure reasons.
-func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestReply, err error) {
+func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *peerpb.AttestReply, err error) {
 	parts := r.partitionsToCloseByNode[id]
 	if err != nil {
 		parts = r.partitionsCoordinatedBy(id)

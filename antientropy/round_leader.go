@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -34,7 +34,7 @@ type RoundPeer interface {
 	// parameter at is the leader's current time; the node advances its clock to that time.
 	CloseTimestamp(
 		ctx context.Context, id ring.NodeID, epoch uint64, at, lowWatermark causal.HLC, parts []GroupPartition,
-	) (*pb.AttestReply, error)
+	) (*peerpb.AttestReply, error)
 	// ProcessID returns a node's process ID, which changes on every restart.
 	ProcessID(ctx context.Context, id ring.NodeID) (uint64, error)
 	// SyncPair runs anti-entropy between a pair of owners. It returns the partitions in which an item

@@ -14,7 +14,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -63,7 +63,7 @@ func TestRoundSkipsFailedPartitions(t *testing.T) {
 				failPartitionsOf(id) // the round gets no reply from this node
 				continue
 			}
-			a := &pb.AttestReply{Process: uint64(id[0])}
+			a := &peerpb.AttestReply{Process: uint64(id[0])}
 			var err error
 			if oneIn(20) {
 				err = errors.New("away")
@@ -225,11 +225,11 @@ func (c *fakeRoundCluster) recordStep(step string, id ring.NodeID) error {
 
 func (c *fakeRoundCluster) CloseTimestamp(
 	_ context.Context, id ring.NodeID, _ uint64, at, through causal.HLC, parts []GroupPartition,
-) (*pb.AttestReply, error) {
+) (*peerpb.AttestReply, error) {
 	if through >= at || through == 0 {
 		c.t.Errorf("a round at %v through %v", at, through)
 	}
-	return &pb.AttestReply{Process: 7, Floors: make([]uint64, len(parts))}, c.recordStep("attest", id)
+	return &peerpb.AttestReply{Process: 7, Floors: make([]uint64, len(parts))}, c.recordStep("attest", id)
 }
 
 func (c *fakeRoundCluster) ProcessID(_ context.Context, id ring.NodeID) (uint64, error) {

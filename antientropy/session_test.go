@@ -19,6 +19,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/merkle"
 	"github.com/starling-db/starling/internal/testcluster/memdisk"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -46,7 +47,7 @@ type replicaPair struct {
 	messageCount     int   // messages sent by the initiator
 	overheadBytes    int64 // request and reply bytes, excluding item states
 	// mutateReply, if set, modifies a reply before it is delivered.
-	mutateReply func(*pb.CompareItemsReply)
+	mutateReply func(*peerpb.CompareItemsReply)
 	// injectError, if set, returns the error to inject for each message. It may be replaced while
 	// sessions are running.
 	injectError atomic.Pointer[func() error]
@@ -116,8 +117,8 @@ func (p *replicaPair) recordMessage(bytes int) error {
 }
 
 func (p *replicaPair) Call(
-	ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.PeerRequest,
-) (*pb.PeerReply, error) {
+	ctx context.Context, _ ring.NodeID, epoch uint64, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	if err := p.recordMessage(proto.Size(req)); err != nil {
 		return nil, err
 	}
@@ -143,20 +144,20 @@ func (p *replicaPair) Push(ctx context.Context, _ ring.NodeID, items []storage.M
 }
 
 // respond dispatches a request to the responder.
-func respond(ctx context.Context, a Responder, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func respond(ctx context.Context, a Responder, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	switch body := req.GetBody().(type) {
-	case *pb.PeerRequest_CompareRoots:
+	case *peerpb.PeerRequest_CompareRoots:
 		reply, err := a.CompareRoots(body.CompareRoots)
-		return &pb.PeerReply{Body: &pb.PeerReply_CompareRoots{CompareRoots: reply}}, err
-	case *pb.PeerRequest_CompareNodes:
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_CompareRoots{CompareRoots: reply}}, err
+	case *peerpb.PeerRequest_CompareNodes:
 		reply, err := a.DescendantHashes(body.CompareNodes)
-		return &pb.PeerReply{Body: &pb.PeerReply_CompareNodes{CompareNodes: reply}}, err
-	case *pb.PeerRequest_CompareRanges:
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_CompareNodes{CompareNodes: reply}}, err
+	case *peerpb.PeerRequest_CompareRanges:
 		reply, err := a.CompareRanges(ctx, body.CompareRanges)
-		return &pb.PeerReply{Body: &pb.PeerReply_CompareRanges{CompareRanges: reply}}, err
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_CompareRanges{CompareRanges: reply}}, err
 	default:
 		reply, err := a.CompareItems(ctx, req.GetCompareItems())
-		return &pb.PeerReply{Body: &pb.PeerReply_CompareItems{CompareItems: reply}}, err
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_CompareItems{CompareItems: reply}}, err
 	}
 }
 
@@ -386,16 +387,16 @@ func TestInterruptedSession(t *testing.T) {
 // The initiator rejects malformed replies.
 func TestInvalidReplies(t *testing.T) {
 	foreign := itemKey(bucketA, "elsewhere", "")
-	for name, mutate := range map[string]func(*pb.CompareItemsReply){
-		"an item of another leaf": func(a *pb.CompareItemsReply) { a.Items[0].Key = storage.AppendKey(nil, foreign)[1:] },
-		"a token that does not match the key": func(a *pb.CompareItemsReply) {
+	for name, mutate := range map[string]func(*peerpb.CompareItemsReply){
+		"an item of another leaf": func(a *peerpb.CompareItemsReply) { a.Items[0].Key = storage.AppendKey(nil, foreign)[1:] },
+		"a token that does not match the key": func(a *peerpb.CompareItemsReply) {
 			k, _ := decodeKey(a.Items[0].Key)
 			k.Token ^= 1
 			a.Items[0].Key = storage.AppendKey(nil, k)[1:]
 		},
-		"a malformed key":       func(a *pb.CompareItemsReply) { a.Items[0].Key = []byte("x") },
-		"an item twice":         func(a *pb.CompareItemsReply) { a.Items = append(a.Items, a.Items[0]) },
-		"an empty page end key": func(a *pb.CompareItemsReply) { a.Through = []byte{} },
+		"a malformed key":       func(a *peerpb.CompareItemsReply) { a.Items[0].Key = []byte("x") },
+		"an item twice":         func(a *peerpb.CompareItemsReply) { a.Items = append(a.Items, a.Items[0]) },
+		"an empty page end key": func(a *peerpb.CompareItemsReply) { a.Through = []byte{} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newReplicaPair(t)
@@ -436,17 +437,17 @@ func TestInvalidRequests(t *testing.T) {
 	p := newReplicaPair(t)
 	a := Responder{Store: p.stores[1], Plan: p.plan}
 	sum := make([]byte, merkle.HashSize)
-	_, column := a.CompareRoots(&pb.CompareRoots{N: 2})
-	_, bucket := a.CompareRoots(&pb.CompareRoots{N: 3, BucketId: 99})
-	_, roots := a.CompareRoots(&pb.CompareRoots{N: 3, Partitions: []uint32{1 << partitionBits}, Sums: sum})
-	_, uneven := a.CompareRoots(&pb.CompareRoots{N: 3, Partitions: []uint32{1, 2}, Sums: sum})
-	_, half := a.CompareRoots(&pb.CompareRoots{N: 3, Partitions: []uint32{1}, Sums: sum[1:]})
-	_, twice := a.CompareRoots(&pb.CompareRoots{N: 3, Partitions: []uint32{1, 1}, Sums: slices.Concat(sum, sum)})
-	_, depth := a.DescendantHashes(&pb.CompareNodes{N: 3, Depth: 99, Nodes: []uint32{0}})
-	_, many := a.DescendantHashes(&pb.CompareNodes{N: 3, Nodes: make([]uint32, MaxTreeNodesPerRequest+1)})
-	_, leaf := a.CompareItems(t.Context(), &pb.CompareItems{N: 3, Partition: 1, FirstLeaf: 1, LastLeaf: 1})
-	_, hashes := a.CompareItems(t.Context(), &pb.CompareItems{N: 3, Hashes: make([]uint64, MaxHashesPerPage+1)})
-	_, page := a.CompareItems(t.Context(), &pb.CompareItems{N: 3, After: []byte("b"), Through: []byte("a")})
+	_, column := a.CompareRoots(&peerpb.CompareRoots{N: 2})
+	_, bucket := a.CompareRoots(&peerpb.CompareRoots{N: 3, BucketId: 99})
+	_, roots := a.CompareRoots(&peerpb.CompareRoots{N: 3, Partitions: []uint32{1 << partitionBits}, Sums: sum})
+	_, uneven := a.CompareRoots(&peerpb.CompareRoots{N: 3, Partitions: []uint32{1, 2}, Sums: sum})
+	_, half := a.CompareRoots(&peerpb.CompareRoots{N: 3, Partitions: []uint32{1}, Sums: sum[1:]})
+	_, twice := a.CompareRoots(&peerpb.CompareRoots{N: 3, Partitions: []uint32{1, 1}, Sums: slices.Concat(sum, sum)})
+	_, depth := a.DescendantHashes(&peerpb.CompareNodes{N: 3, Depth: 99, Nodes: []uint32{0}})
+	_, many := a.DescendantHashes(&peerpb.CompareNodes{N: 3, Nodes: make([]uint32, MaxTreeNodesPerRequest+1)})
+	_, leaf := a.CompareItems(t.Context(), &peerpb.CompareItems{N: 3, Partition: 1, FirstLeaf: 1, LastLeaf: 1})
+	_, hashes := a.CompareItems(t.Context(), &peerpb.CompareItems{N: 3, Hashes: make([]uint64, MaxHashesPerPage+1)})
+	_, page := a.CompareItems(t.Context(), &peerpb.CompareItems{N: 3, After: []byte("b"), Through: []byte("a")})
 	for i, err := range []error{column, bucket, roots, uneven, half, twice, depth, many, leaf, hashes, page} {
 		if !errors.Is(err, ErrInvalidMessage) {
 			t.Errorf("%d: %v", i, err)
@@ -509,8 +510,8 @@ func TestDryRun(t *testing.T) {
 // emptyReplyPeer is a Peer whose replies have no body.
 type emptyReplyPeer struct{ Peer }
 
-func (emptyReplyPeer) Call(context.Context, ring.NodeID, uint64, *pb.PeerRequest) (*pb.PeerReply, error) {
-	return new(pb.PeerReply), nil
+func (emptyReplyPeer) Call(context.Context, ring.NodeID, uint64, *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
+	return new(peerpb.PeerReply), nil
 }
 
 func TestFullPeerReceivesOnlyDeletes(t *testing.T) {
@@ -582,7 +583,7 @@ func TestSessionReleasesFetchedStateBeforePush(t *testing.T) {
 		p.put(k, p.newState(string(make([]byte, 4<<20))), store)
 	}
 	var fetched weak.Pointer[byte]
-	p.mutateReply = func(reply *pb.CompareItemsReply) {
+	p.mutateReply = func(reply *peerpb.CompareItemsReply) {
 		for _, item := range reply.GetItems() {
 			fetched = weak.Make(&item.State[0])
 		}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -24,7 +24,7 @@ func TestRoundFailureCauses(t *testing.T) {
 		nodes := []ring.NodeID{{1}}
 		r := NewRound(1, []RoundParticipants{{Owners: nodes, Coordinators: nodes}})
 		parts := r.PartitionsToClose(nodes[0])
-		r.OnTimestampClosed(nodes[0], "n1", &pb.AttestReply{
+		r.OnTimestampClosed(nodes[0], "n1", &peerpb.AttestReply{
 			Process: 1, Floors: []uint64{0}, Hinted: test.hinted, HandingOver: test.handingOver, Rebuilding: test.rebuilding,
 		}, test.err)
 		if got := r.failureCauses()[parts[0]]; got != want {

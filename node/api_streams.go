@@ -7,10 +7,10 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/node/telemetry"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -70,7 +70,7 @@ func (b *APIBackend) homeOwners(epoch *ring.Epoch, owners []ring.NodeID) []ring.
 // StreamPublishers is the part of an API handler that publishes DynamoDB streams.
 type StreamPublishers interface {
 	// WakePublisher serves another node's request. It must not block.
-	WakePublisher(*pb.WakePublisher) *pb.WakePublisherReply
+	WakePublisher(*peerpb.WakePublisher) *peerpb.WakePublisherReply
 	// DrainStream publishes the last changes of a table that a native request is about to drop. The caller
 	// must have checked the permission to drop it.
 	DrainStream(ctx context.Context, table string) error
@@ -79,12 +79,14 @@ type StreamPublishers interface {
 // SetStreamPublishers makes p serve the node's WakePublisher requests, and drain the streams of dropped tables.
 func (b *APIBackend) SetStreamPublishers(p StreamPublishers) { b.node.publishers.Store(&p) }
 
-func (n *Node) serveWakePublisher(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply := new(pb.WakePublisherReply)
+func (n *Node) serveWakePublisher(
+	_ context.Context, _ ring.NodeID, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
+	reply := new(peerpb.WakePublisherReply)
 	if p := n.publishers.Load(); p != nil {
 		reply = (*p).WakePublisher(req.GetWakePublisher())
 	}
-	return &pb.PeerReply{Body: &pb.PeerReply_WakePublisher{WakePublisher: reply}}, nil
+	return &peerpb.PeerReply{Body: &peerpb.PeerReply_WakePublisher{WakePublisher: reply}}, nil
 }
 
 // drainStream calls StreamPublishers.DrainStream if the bucket is a table with a stream.
@@ -102,15 +104,16 @@ const wakeTimeout = time.Second
 // WakeFirstLiveOwner sends req to the node for which IsFirstLiveOwner is true, as this node sees it. It
 // returns nil if that is this node, or if it gets no reply.
 func (b *APIBackend) WakeFirstLiveOwner(
-	ctx context.Context, bucketName string, partitionKey []byte, req *pb.WakePublisher,
-) *pb.WakePublisherReply {
+	ctx context.Context, bucketName string, partitionKey []byte, req *peerpb.WakePublisher,
+) *peerpb.WakePublisherReply {
 	first, ok := b.firstLiveOwner(bucketName, partitionKey)
 	if !ok || first == b.node.id {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, wakeTimeout+b.node.view.NodeAllowance(first))
 	defer cancel()
-	reply, _ := b.node.peers.Call(ctx, first, &pb.PeerRequest{Body: &pb.PeerRequest_WakePublisher{WakePublisher: req}})
+	reply, _ := b.node.peers.Call(ctx, first,
+		&peerpb.PeerRequest{Body: &peerpb.PeerRequest_WakePublisher{WakePublisher: req}})
 	return reply.GetWakePublisher()
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/telemetry"
 	"github.com/starling-db/starling/node/topology/healing"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -36,9 +37,9 @@ func countHealingActions(history []metadata.EpochChange, since time.Time) []tele
 	for _, c := range history {
 		switch {
 		case !c.Automatic || causal.HLC(c.InstalledAt).Millis() <= since.UnixMilli():
-		case c.Kind == pb.EpochChange_KIND_ABORTED:
+		case c.Kind == peerpb.EpochChange_KIND_ABORTED:
 			aborted++
-		case c.Kind != pb.EpochChange_KIND_BEGUN:
+		case c.Kind != peerpb.EpochChange_KIND_BEGUN:
 		case len(c.Removed) > len(c.Added):
 			removed++
 		case len(c.Removed) > 0:

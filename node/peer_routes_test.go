@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 func TestEveryPeerRequestHasOneRoute(t *testing.T) {
@@ -16,9 +16,9 @@ func TestEveryPeerRequestHasOneRoute(t *testing.T) {
 	for _, route := range peerRoutes(&Node{}, nil) {
 		routes[route.bodyType]++
 	}
-	fields := new(pb.PeerRequest).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields()
+	fields := new(peerpb.PeerRequest).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields()
 	for i := range fields.Len() {
-		var req pb.PeerRequest
+		var req peerpb.PeerRequest
 		req.ProtoReflect().Mutable(fields.Get(i))
 		if n := routes[reflect.TypeOf(req.GetBody())]; n != 1 {
 			t.Errorf("request %s has %d routes, want 1", fields.Get(i).Name(), n)
@@ -41,7 +41,7 @@ func TestEveryPeerRequestIsClassifiedAsTraffic(t *testing.T) {
 		pull_state push_state propose decide propose_epoch tell_move read_claims upload_object read_object pull_access
 		list_hints index_progress list_tasks list_slow_requests read_activity top get_task list_undo_items cancel_task`)
 	check := func(text string, want bool) {
-		var req pb.PeerRequest
+		var req peerpb.PeerRequest
 		if err := prototext.Unmarshal([]byte(text), &req); err != nil {
 			t.Fatal(err)
 		}
@@ -49,7 +49,7 @@ func TestEveryPeerRequestIsClassifiedAsTraffic(t *testing.T) {
 			t.Errorf("%s counts as %d items", text, items)
 		}
 	}
-	fields := new(pb.PeerRequest).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields()
+	fields := new(peerpb.PeerRequest).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields()
 	for i := range fields.Len() {
 		name := string(fields.Get(i).Name())
 		body, counts := forClients[name]

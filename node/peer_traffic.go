@@ -1,34 +1,34 @@
 package node
 
-import pb "github.com/starling-db/starling/proto/starling/v1"
+import "github.com/starling-db/starling/internal/peerpb"
 
 // clientTrafficOf returns the items and bytes that a peer's request carries on behalf of clients. Both are
 // zero for background work.
-func clientTrafficOf(req *pb.PeerRequest) (items, bytes int) {
+func clientTrafficOf(req *peerpb.PeerRequest) (items, bytes int) {
 	if req.GetBackground() {
 		return 0, 0
 	}
 	switch body := req.GetBody().(type) {
-	case *pb.PeerRequest_Write:
+	case *peerpb.PeerRequest_Write:
 		if body.Write.GetFresh() != 0 { // repairs and hints write no new version
 			return 1, len(body.Write.GetState())
 		}
-	case *pb.PeerRequest_WriteBatch:
+	case *peerpb.PeerRequest_WriteBatch:
 		if fresh := body.WriteBatch.GetTimestamps(); len(fresh) > 0 && fresh[0] != 0 {
 			for _, state := range body.WriteBatch.GetStates() {
 				bytes += len(state)
 			}
 			return len(fresh), bytes
 		}
-	case *pb.PeerRequest_Vote:
+	case *peerpb.PeerRequest_Vote:
 		return 1, len(body.Vote.GetState())
-	case *pb.PeerRequest_Forward:
+	case *peerpb.PeerRequest_Forward:
 		if !body.Forward.GetPriority() {
 			return 1, len(body.Forward.GetPut().GetValue()) + len(body.Forward.GetChange().GetPut())
 		}
-	case *pb.PeerRequest_ReadDigests:
+	case *peerpb.PeerRequest_ReadDigests:
 		return len(body.ReadDigests.GetPartitionKeys()), 0
-	case *pb.PeerRequest_Read, *pb.PeerRequest_Range, *pb.PeerRequest_ReadIndex:
+	case *peerpb.PeerRequest_Read, *peerpb.PeerRequest_Range, *peerpb.PeerRequest_ReadIndex:
 		return 1, 0
 	}
 	return 0, 0

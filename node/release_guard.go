@@ -8,8 +8,8 @@ import (
 
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -31,7 +31,7 @@ type releaseGuard struct{ n *Node }
 func (g releaseGuard) disabled() bool { return g.n.opts.EarlierVersion != "" }
 
 // isTooOld implements membership.Options.TooOld.
-func (g releaseGuard) isTooOld(meta *pb.GossipMeta) bool {
+func (g releaseGuard) isTooOld(meta *peerpb.GossipMeta) bool {
 	return !g.disabled() && metadata.NodeAttributesFromProto(meta.GetAttributes()).TooOld()
 }
 

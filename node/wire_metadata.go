@@ -10,9 +10,9 @@ import (
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/metadata/propagation"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/security"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -80,14 +80,16 @@ func (p metadataPeers) Candidates() []metadata.Candidate {
 	return out
 }
 
-func (p metadataPeers) PushState(ctx context.Context, to ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
-	reply, err := p.n.peers.Call(ctx, to, &pb.PeerRequest{Body: &pb.PeerRequest_PushState{PushState: req}})
+func (p metadataPeers) PushState(
+	ctx context.Context, to ring.NodeID, req *peerpb.PushState,
+) (*peerpb.PushStateReply, error) {
+	reply, err := p.n.peers.Call(ctx, to, &peerpb.PeerRequest{Body: &peerpb.PeerRequest_PushState{PushState: req}})
 	return reply.GetPushState(), err
 }
 
 // Propose sends a step of the vote by which nodes form a new cluster.
-func (p metadataPeers) Propose(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error) {
-	reply, err := p.n.peers.Call(ctx, to, &pb.PeerRequest{Body: &pb.PeerRequest_Propose{Propose: req}})
+func (p metadataPeers) Propose(ctx context.Context, to ring.NodeID, req *peerpb.Propose) (*peerpb.ProposeReply, error) {
+	reply, err := p.n.peers.Call(ctx, to, &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Propose{Propose: req}})
 	return reply.GetPropose(), err
 }
 

@@ -6,9 +6,9 @@ import (
 	"github.com/starling-db/starling/antientropy/rollback"
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/clockguard"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -93,12 +93,12 @@ func (l logPositions) OnPeerPosition(id transport.NodeID, process, position uint
 }
 
 // RecordedPeerLog returns the log position that this node has recorded for a peer.
-func (l logPositions) RecordedPeerLog(id transport.NodeID) *pb.RememberedLog {
+func (l logPositions) RecordedPeerLog(id transport.NodeID) *peerpb.RememberedLog {
 	return l.rollback.PeerLogPosition(id)
 }
 
 // OnHello is called during the handshake of a peer connection. r is the log position that the peer
 // has recorded for this node, which can reveal that this node's disk was rolled back.
-func (l logPositions) OnHello(id transport.NodeID, process uint64, r *pb.RememberedLog) {
+func (l logPositions) OnHello(id transport.NodeID, process uint64, r *peerpb.RememberedLog) {
 	l.rollback.CheckLogRollback(id, process, r)
 }

@@ -8,7 +8,7 @@ trap 'rm -rf "$scratch"' EXIT
 GOFLAGS="$(go env GOFLAGS) -trimpath '-toolexec=env GOGC=400' '-gcflags=all=-dwarf=false -l'"
 # Inlining takes a third of the compile time, so -l disables it. It stays enabled for the packages
 # in which tests spend most of their time or count allocations.
-for pattern in std github.com/klauspost/... github.com/starling-db/starling/{causal,ring,client,internal/transport/wire}; do
+for pattern in std github.com/klauspost/... github.com/starling-db/starling/{causal,ring,client,internal/transport/{wire,peerwire}}; do
   GOFLAGS+=" -gcflags=$pattern=-dwarf=false"
 done
 # The tag enables the checks of internal/base/invariants, also in the servers that tests build.

@@ -21,7 +21,7 @@ import (
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -44,10 +44,10 @@ type Peers interface {
 	// CallBackground sends a request of bulk work and returns the reply. workTimeout limits the peer's
 	// work on the request, but not the time on the network.
 	CallBackground(
-		ctx context.Context, id ring.NodeID, req *pb.PeerRequest, workTimeout time.Duration,
-	) (*pb.PeerReply, error)
+		ctx context.Context, id ring.NodeID, req *peerpb.PeerRequest, workTimeout time.Duration,
+	) (*peerpb.PeerReply, error)
 	// SendState sends req, a Handoff of the given state, as bulk work.
-	SendState(ctx context.Context, id ring.NodeID, state causal.State, req *pb.PeerRequest) error
+	SendState(ctx context.Context, id ring.NodeID, state causal.State, req *peerpb.PeerRequest) error
 	// EpochNumber returns this node's epoch, or 0 before bootstrap.
 	EpochNumber() uint64
 	// RequireSameEpoch returns an error if a request's epoch, reqEpoch, is not the current epoch.

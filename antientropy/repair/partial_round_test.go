@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/fake/metadatatest"
@@ -49,8 +49,10 @@ func TestPartialRoundWaitsUntilItCanCloseALaterSecond(t *testing.T) {
 // peersWithoutHints report no hints for one partition.
 type peersWithoutHints struct{ Peers }
 
-func (peersWithoutHints) CallBackground(context.Context, ring.NodeID, *pb.PeerRequest, time.Duration) (*pb.PeerReply, error) {
-	return &pb.PeerReply{Body: &pb.PeerReply_Attest{Attest: &pb.AttestReply{Process: 7, Floors: []uint64{0}}}}, nil
+func (peersWithoutHints) CallBackground(context.Context, ring.NodeID, *peerpb.PeerRequest, time.Duration) (*peerpb.PeerReply, error) {
+	return &peerpb.PeerReply{
+		Body: &peerpb.PeerReply_Attest{Attest: &peerpb.AttestReply{Process: 7, Floors: []uint64{0}}},
+	}, nil
 }
 
 // A former coordinator may hold hints for a silent node, which it does not report in a partial round. If later rounds

@@ -7,6 +7,7 @@ import (
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/transport"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -19,8 +20,8 @@ import (
 type sessionPeer struct{ opts *Options }
 
 func (p sessionPeer) Call(
-	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PeerRequest,
-) (*pb.PeerReply, error) {
+	ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	req.Epoch = epoch
 	return p.opts.Peers.CallBackground(ctx, id, req, p.opts.RequestTimeout)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/antientropy/watermark"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -22,8 +23,8 @@ import (
 // watermark, whether the replica is rebuilding, and whether this node holds hints at or below
 // m.Through. If m.Through is zero, the reply holds only the process ID, which the leader uses to
 // detect restarts.
-func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest) (*pb.AttestReply, error) {
-	out := &pb.AttestReply{Process: r.opts.Store.ProcessID()}
+func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *peerpb.Attest) (*peerpb.AttestReply, error) {
+	out := &peerpb.AttestReply{Process: r.opts.Store.ProcessID()}
 	if m.GetExpedite() {
 		return out, r.scheduleUrgent(epoch, m)
 	}
@@ -168,7 +169,7 @@ func backlogMayCover(e *ring.Epoch, b storage.HintBacklog, p antientropy.GroupPa
 //
 // A new ring may have other fallbacks and other partition numbers, and a restart may have lost writes, so
 // either one invalidates what the round has proved.
-func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.RaiseFloors) error {
+func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *peerpb.RaiseFloors) error {
 	current := r.opts.Metadata.Epoch()
 	if err := r.opts.Peers.RequireSameEpoch(current, epoch); err != nil {
 		return err

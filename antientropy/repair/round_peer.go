@@ -5,6 +5,7 @@ import (
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -20,22 +21,22 @@ type roundPeer struct {
 // sendCloseTimestamp sends m to node id, which may be this node. The receiver handles the request in
 // Rounds.CloseTimestamp, the first step of a watermark round.
 func (p roundPeer) sendCloseTimestamp(
-	ctx context.Context, id ring.NodeID, epoch uint64, m *pb.Attest,
-) (*pb.AttestReply, error) {
+	ctx context.Context, id ring.NodeID, epoch uint64, m *peerpb.Attest,
+) (*peerpb.AttestReply, error) {
 	r := p.rounds
 	if id == r.opts.Self {
 		return r.CloseTimestamp(ctx, epoch, m)
 	}
-	reply, err := r.sessions.peer.Call(ctx, id, epoch, &pb.PeerRequest{Body: &pb.PeerRequest_Attest{Attest: m}})
+	reply, err := r.sessions.peer.Call(ctx, id, epoch, &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Attest{Attest: m}})
 	return reply.GetAttest(), err
 }
 
 // CloseTimestamp asks node id to reject new writes with timestamps up to lowWatermark.
 func (p roundPeer) CloseTimestamp(
 	ctx context.Context, id ring.NodeID, epoch uint64, at, lowWatermark causal.HLC, parts []antientropy.GroupPartition,
-) (*pb.AttestReply, error) {
+) (*peerpb.AttestReply, error) {
 	r := p.rounds
-	reply, err := p.sendCloseTimestamp(ctx, id, epoch, &pb.Attest{
+	reply, err := p.sendCloseTimestamp(ctx, id, epoch, &peerpb.Attest{
 		At: uint64(at), Through: uint64(lowWatermark), Parts: antientropy.PartitionsToProto(parts), Silent: p.silent,
 	})
 	// Record the partitions for which the node has no old hints, but only if the reply is well
@@ -51,7 +52,7 @@ func (p roundPeer) CloseTimestamp(
 // request returns only that ID.
 func (p roundPeer) ProcessID(ctx context.Context, id ring.NodeID) (uint64, error) {
 	r := p.rounds
-	reply, err := p.sendCloseTimestamp(ctx, id, r.opts.Metadata.Epoch().Number, &pb.Attest{})
+	reply, err := p.sendCloseTimestamp(ctx, id, r.opts.Metadata.Epoch().Number, &peerpb.Attest{})
 	return reply.GetProcess(), err
 }
 
@@ -65,7 +66,7 @@ func (p roundPeer) SyncPair(ctx context.Context, pair antientropy.OwnerPair) ([]
 		return report.GetDoubtful(), err
 	}
 	reply, err := r.opts.Peers.CallBackground(ctx, pair.A,
-		&pb.PeerRequest{Epoch: r.opts.Metadata.Epoch().Number, Body: &pb.PeerRequest_Compare{
+		&peerpb.PeerRequest{Epoch: r.opts.Metadata.Epoch().Number, Body: &peerpb.PeerRequest_Compare{
 			Compare: &pb.CompareRequest{
 				NodeId: pair.A[:], WithId: pair.B[:],
 				Partitions: antientropy.ToUint32s(pair.Partitions), N: uint32(pair.Group),
@@ -82,7 +83,7 @@ func (p roundPeer) AdvanceWatermarks(
 	ctx context.Context, epoch uint64, lowWatermark causal.HLC, update antientropy.WatermarkUpdate,
 ) error {
 	r := p.rounds
-	m := &pb.RaiseFloors{
+	m := &peerpb.RaiseFloors{
 		Process: update.ProcessID, Floor: uint64(lowWatermark), Parts: antientropy.PartitionsToProto(update.Partitions),
 	}
 	for _, l := range update.GCThresholds {
@@ -91,8 +92,8 @@ func (p roundPeer) AdvanceWatermarks(
 	if update.Node == r.opts.Self {
 		return r.AdvanceWatermarks(ctx, epoch, m)
 	}
-	_, err := r.sessions.peer.Call(ctx, update.Node, epoch, &pb.PeerRequest{
-		Body: &pb.PeerRequest_RaiseFloors{RaiseFloors: m},
+	_, err := r.sessions.peer.Call(ctx, update.Node, epoch, &peerpb.PeerRequest{
+		Body: &peerpb.PeerRequest_RaiseFloors{RaiseFloors: m},
 	})
 	return err
 }

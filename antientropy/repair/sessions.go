@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/membership"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/transport"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -112,7 +113,7 @@ func (s *Sessions) CompareOnNode(
 		return nil, rpcerr.NotReady("node %s is dead", s.opts.Members.Name(initiator))
 	}
 	reply, err := s.opts.Peers.CallBackground(ctx, initiator,
-		&pb.PeerRequest{Body: &pb.PeerRequest_Compare{Compare: req}}, sessionTimeout)
+		&peerpb.PeerRequest{Body: &peerpb.PeerRequest_Compare{Compare: req}}, sessionTimeout)
 	return reply.GetCompare(), toCompareError(s.opts.Members.Name(initiator), err)
 }
 
@@ -178,8 +179,8 @@ func (s *Sessions) Compare(ctx context.Context, req *pb.CompareRequest) (*pb.Com
 // must be at the same epoch, because a partition number can denote a different range in another
 // epoch.
 func (s *Sessions) HandleSessionRequest(
-	ctx context.Context, from ring.NodeID, m *pb.PeerRequest,
-) (*pb.PeerReply, error) {
+	ctx context.Context, from ring.NodeID, m *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	if err := s.opts.Peers.RequireSameEpoch(s.opts.Metadata.Epoch(), m.GetEpoch()); err != nil {
 		return nil, err
 	}
@@ -191,31 +192,31 @@ func (s *Sessions) HandleSessionRequest(
 }
 
 // respond answers a peer's request to compare Merkle roots, inner tree nodes, leaves or items.
-func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from), StaleHandler: s.opts.Watermarks}
 	switch body := m.GetBody().(type) {
-	case *pb.PeerRequest_CompareRoots:
+	case *peerpb.PeerRequest_CompareRoots:
 		reply, err := responder.CompareRoots(body.CompareRoots)
 		if err == nil {
 			group, differ := int(body.CompareRoots.GetN()), antientropy.ToInts(reply.Differ)
 			rebuilt := s.runner.LeftToRebuild(responder.Plan, group, differ)
 			reply.Streaming = antientropy.ToUint32s(append(rebuilt, s.opts.Streams.BeingStreamed(group, differ)...))
 		}
-		return &pb.PeerReply{Body: &pb.PeerReply_CompareRoots{CompareRoots: reply}}, err
-	case *pb.PeerRequest_CompareNodes:
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_CompareRoots{CompareRoots: reply}}, err
+	case *peerpb.PeerRequest_CompareNodes:
 		reply, err := responder.DescendantHashes(body.CompareNodes)
-		return &pb.PeerReply{Body: &pb.PeerReply_CompareNodes{CompareNodes: reply}}, err
-	case *pb.PeerRequest_CompareRanges:
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_CompareNodes{CompareNodes: reply}}, err
+	case *peerpb.PeerRequest_CompareRanges:
 		reply, err := responder.CompareRanges(ctx, body.CompareRanges)
 		if err == nil {
 			reply.Slow = s.opts.Budget.RecordPeerRepairRead().Slow
 		}
-		return &pb.PeerReply{Body: &pb.PeerReply_CompareRanges{CompareRanges: reply}}, err
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_CompareRanges{CompareRanges: reply}}, err
 	default:
 		reply, err := responder.CompareItems(ctx, m.GetCompareItems())
 		if err == nil {
 			reply.Slow = s.opts.Budget.RecordPeerRepairRead().Slow
 		}
-		return &pb.PeerReply{Body: &pb.PeerReply_CompareItems{CompareItems: reply}}, err
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_CompareItems{CompareItems: reply}}, err
 	}
 }

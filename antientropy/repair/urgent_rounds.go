@@ -7,7 +7,7 @@ import (
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // urgentRequestInterval is the pause between a node's requests for urgent rounds, and their timeout.
@@ -39,7 +39,7 @@ func (r *Rounds) sendUrgentRequests(ctx context.Context) {
 // sendUrgentRequest sends a request to all owners of p, because any of them may lead its rounds.
 func (r *Rounds) sendUrgentRequest(ctx context.Context, p antientropy.GroupPartition) {
 	epoch := r.opts.Metadata.Epoch()
-	m := &pb.Attest{Expedite: true, Parts: antientropy.PartitionsToProto([]antientropy.GroupPartition{p})}
+	m := &peerpb.Attest{Expedite: true, Parts: antientropy.PartitionsToProto([]antientropy.GroupPartition{p})}
 	if _, err := antientropy.PartitionsFromProto(epoch, m.Parts); err != nil {
 		return // the ring has changed
 	}
@@ -55,7 +55,7 @@ func (r *Rounds) sendUrgentRequest(ctx context.Context, p antientropy.GroupParti
 }
 
 // scheduleUrgent handles a request that sendUrgentRequest sent in the given epoch.
-func (r *Rounds) scheduleUrgent(epoch uint64, m *pb.Attest) error {
+func (r *Rounds) scheduleUrgent(epoch uint64, m *peerpb.Attest) error {
 	current := r.opts.Metadata.Epoch()
 	if err := r.opts.Peers.RequireSameEpoch(current, epoch); err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -19,7 +19,9 @@ import (
 // The request also carries the peer's clock bound, the persisted upper limit on its timestamps.
 // ReadWatermarks records that bound, and replies with the highest bound that the peer reported
 // before its last restart. The peer uses the reply to detect a rollback of its disk.
-func (s *Sessions) ReadWatermarks(from ring.NodeID, epoch uint64, m *pb.ReadClaims) (*pb.ReadClaimsReply, error) {
+func (s *Sessions) ReadWatermarks(
+	from ring.NodeID, epoch uint64, m *peerpb.ReadClaims,
+) (*peerpb.ReadClaimsReply, error) {
 	if !s.opts.Metadata.Snapshot().Bootstrapped() {
 		return nil, rpcerr.NotReady("this node is not in a cluster yet")
 	}
@@ -32,7 +34,7 @@ func (s *Sessions) ReadWatermarks(from ring.NodeID, epoch uint64, m *pb.ReadClai
 	if err != nil {
 		return nil, err
 	}
-	out := &pb.ReadClaimsReply{
+	out := &peerpb.ReadClaimsReply{
 		Process: s.opts.Store.ProcessID(), Attested: uint64(s.opts.Store.WatermarkStore().ClosedTimestamp()),
 		TreesSuspect: s.opts.Store.MerkleTrees().NeedsRecount(),
 		Remembered:   uint64(s.opts.RollbackDetector.RecordClockBound(from, m.GetProcess(), m.GetHlcBound())),
@@ -51,9 +53,9 @@ func (s *Sessions) ReadWatermarks(from ring.NodeID, epoch uint64, m *pb.ReadClai
 // fetchWatermarks requests a peer's replica watermarks and returns them in the order of parts.
 func (s *Sessions) fetchWatermarks(
 	ctx context.Context, id ring.NodeID, parts []antientropy.GroupPartition,
-) (*pb.ReadClaimsReply, []storage.Watermarks, error) {
+) (*peerpb.ReadClaimsReply, []storage.Watermarks, error) {
 	reply, err := s.peer.Call(ctx, id, s.opts.Metadata.Epoch().Number,
-		&pb.PeerRequest{Body: &pb.PeerRequest_ReadClaims{ReadClaims: &pb.ReadClaims{
+		&peerpb.PeerRequest{Body: &peerpb.PeerRequest_ReadClaims{ReadClaims: &peerpb.ReadClaims{
 			Parts: antientropy.PartitionsToProto(parts), Process: s.opts.Store.ProcessID(),
 			HlcBound: uint64(s.opts.Store.HLCBound()),
 		}}})
@@ -88,7 +90,7 @@ func (s *Sessions) fetchWatermarks(
 // implements rollback.WatermarkFetcher.
 func (s *Sessions) FetchSharedWatermarks(
 	ctx context.Context, id ring.NodeID,
-) (*pb.ReadClaimsReply, []storage.Watermarks, error) {
+) (*peerpb.ReadClaimsReply, []storage.Watermarks, error) {
 	reply, watermarks, err := s.fetchWatermarks(ctx, id, s.sharedPartitions(id))
 	if stale, ok := errors.AsType[*coordinator.StaleEpochError](err); ok &&
 		s.opts.Peers.FetchEpoch(ctx, id, stale.Epoch) == nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -42,7 +42,7 @@ type Members interface {
 type WatermarkFetcher interface {
 	// FetchSharedWatermarks asks a peer for its watermarks of the partitions that both nodes own.
 	// It returns the raw reply and the decoded watermarks.
-	FetchSharedWatermarks(ctx context.Context, id ring.NodeID) (*pb.ReadClaimsReply, []storage.Watermarks, error)
+	FetchSharedWatermarks(ctx context.Context, id ring.NodeID) (*peerpb.ReadClaimsReply, []storage.Watermarks, error)
 }
 
 // Options holds the dependencies of a Detector.
@@ -135,7 +135,7 @@ func (d *Detector) RecordLogPosition(id ring.NodeID, process, position uint64) {
 
 // PeerLogPosition returns this node's record of the write-ahead log positions that a member has
 // reported.
-func (d *Detector) PeerLogPosition(id ring.NodeID) *pb.RememberedLog {
+func (d *Detector) PeerLogPosition(id ring.NodeID) *peerpb.RememberedLog {
 	return d.peerLogPositions.lastKnownPeerWALPosition(id)
 }
 
@@ -177,7 +177,7 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 // After a rollback, CheckLogRollback blocks until the local replicas are durably excluded from
 // quorums. If the node does not yet know which partitions it owns, CheckWithPeers excludes them
 // later instead.
-func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.RememberedLog) {
+func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *peerpb.RememberedLog) {
 	if _, known := d.peerLogPositions.get(id); process == 0 || !known && !d.isMember(id) {
 		return // the peer is not a member, or has not identified its process
 	}

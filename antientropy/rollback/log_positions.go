@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -50,9 +50,11 @@ func (l *logPositions) markAllUnconfirmed(startPosition uint64, members []ring.N
 
 // lastKnownPeerWALPosition returns this node's record of a member's log position. The connection handshake
 // sends the record back to that member.
-func (l *logPositions) lastKnownPeerWALPosition(peer ring.NodeID) *pb.RememberedLog {
+func (l *logPositions) lastKnownPeerWALPosition(peer ring.NodeID) *peerpb.RememberedLog {
 	pos, _ := l.get(peer)
-	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.maxSinceRestart, Earlier: pos.maxBeforeRestart}
+	return &peerpb.RememberedLog{
+		Process: pos.processID, Acknowledged: pos.maxSinceRestart, Earlier: pos.maxBeforeRestart,
+	}
 }
 
 // confirmOrDetectRollback checks r, a member's record of this node's log position. It considers
@@ -65,7 +67,7 @@ func (l *logPositions) lastKnownPeerWALPosition(peer ring.NodeID) *pb.Remembered
 // since then have advanced the log and could hide a rollback, so the check uses the lower of the
 // two startup positions.
 func (l *logPositions) confirmOrDetectRollback(
-	id ring.NodeID, r *pb.RememberedLog, process, startPosition uint64,
+	id ring.NodeID, r *peerpb.RememberedLog, process, startPosition uint64,
 ) uint64 {
 	recorded := r.GetEarlier()
 	if r.GetProcess() != process {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -103,7 +103,7 @@ func TestLogPositionsEncoding(t *testing.T) {
 	for range 1000 {
 		id := ring.NodeID{byte(1 + rng.IntN(9))}
 		l.record(id, rng.Uint64N(9), rng.Uint64N(1000), noMembers)
-		l.confirmOrDetectRollback(id, &pb.RememberedLog{Earlier: rng.Uint64N(10)}, 1, rng.Uint64N(10))
+		l.confirmOrDetectRollback(id, &peerpb.RememberedLog{Earlier: rng.Uint64N(10)}, 1, rng.Uint64N(10))
 		if again, err := newLogPositions().decode(encodePositions(l)); err != nil || !maps.Equal(again, l.byNode) {
 			t.Fatalf("%v became %v, %v", l.byNode, again, err)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -94,8 +95,8 @@ func (u *Uploader) requestProbe(ctx context.Context, member ring.NodeID, name st
 	if member == u.opts.Self {
 		return u.writeProbe(ctx, name)
 	}
-	_, err := u.opts.Peers.CallBackground(ctx, member, &pb.PeerRequest{
-		Body: &pb.PeerRequest_UploadObject{UploadObject: &pb.UploadObject{Name: name}},
+	_, err := u.opts.Peers.CallBackground(ctx, member, &peerpb.PeerRequest{
+		Body: &peerpb.PeerRequest_UploadObject{UploadObject: &peerpb.UploadObject{Name: name}},
 	}, probeTimeout)
 	return err
 }

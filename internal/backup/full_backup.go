@@ -25,7 +25,7 @@ import (
 	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -446,7 +446,7 @@ func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
 	if err != nil {
 		return nil, err
 	}
-	var m pb.ArchiveBases
+	var m peerpb.ArchiveBases
 	if err := proto.Unmarshal(b, &m); err != nil {
 		return nil, fmt.Errorf("failed to decode metadata record %s: %w", fullBackupRecordsKey, err)
 	}
@@ -460,13 +460,13 @@ func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
 // saveRecords stores when this node last backed up each partition. It does not sync: losing the
 // update only causes an extra full backup.
 func (f *fullBackupRunner) saveRecords(records backupRecords) error {
-	var m pb.ArchiveBases
+	var m peerpb.ArchiveBases
 	numPartitions := f.opts.Metadata.Snapshot().Epoch.Partitions()
 	for p, r := range records {
 		if r.numPartitions != numPartitions {
 			continue
 		}
-		m.Bases = append(m.Bases, &pb.ArchiveBase{
+		m.Bases = append(m.Bases, &peerpb.ArchiveBase{
 			N: uint32(p.Group), Partition: uint32(p.Partition), End: uint64(r.end), Floor: uint64(r.lowWatermark),
 		})
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -32,7 +33,7 @@ type outage struct {
 	Rounds
 	Status
 	t    *testing.T
-	doc  *pb.ClusterDocument
+	doc  *peerpb.ClusterDocument
 	full *fullBackupRunner
 
 	part                       antientropy.GroupPartition
@@ -55,10 +56,10 @@ func newOutage(t *testing.T) *outage {
 	}
 	t.Cleanup(func() { _ = store.Close() })
 	store.UseClock(clock)
-	o := &outage{t: t, part: antientropy.GroupPartition{Group: 3}, doc: &pb.ClusterDocument{
-		Name: "test", ClusterId: []byte("0123456789abcdef"), Nodes: map[string]*pb.NodeAttributes{},
-		Buckets:   map[string]*pb.BucketEntry{},
-		Archiving: &pb.Archiving{On: true, ChangedHlc: uint64(hlcAt(100)), FromHlc: uint64(hlcAt(100))},
+	o := &outage{t: t, part: antientropy.GroupPartition{Group: 3}, doc: &peerpb.ClusterDocument{
+		Name: "test", ClusterId: []byte("0123456789abcdef"), Nodes: map[string]*peerpb.NodeAttributes{},
+		Buckets:   map[string]*peerpb.BucketEntry{},
+		Archiving: &peerpb.Archiving{On: true, ChangedHlc: uint64(hlcAt(100)), FromHlc: uint64(hlcAt(100))},
 	}}
 	in := ring.PlanInput{Partitions: 16, Replicas: 5, Version: 1}
 	for i := range byte(12) {
@@ -136,12 +137,12 @@ func (o *outage) requestBackup(at causal.HLC) {
 	o.publish()
 }
 
-func (o *outage) addBucket(name string, n, w uint32, conflict pb.ConflictPolicy) *pb.BucketEntry {
+func (o *outage) addBucket(name string, n, w uint32, conflict pb.ConflictPolicy) *peerpb.BucketEntry {
 	level := &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: w}}
 	if conflict == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
 		level.Kind = &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}
 	}
-	e := &pb.BucketEntry{Generation: 1, Bucket: &pb.Bucket{
+	e := &peerpb.BucketEntry{Generation: 1, Bucket: &pb.Bucket{
 		Name: name, Id: metadata.BucketID(name, 1), N: n, R: level, W: level, Conflict: conflict,
 		Durability: pb.Durability_DURABILITY_SYNC, CreatedHlc: 1, AlteredHlc: 1,
 	}}
@@ -150,7 +151,7 @@ func (o *outage) addBucket(name string, n, w uint32, conflict pb.ConflictPolicy)
 	return e
 }
 
-func (o *outage) addPlainBucket(name string, w uint32) *pb.BucketEntry {
+func (o *outage) addPlainBucket(name string, w uint32) *peerpb.BucketEntry {
 	return o.addBucket(name, 3, w, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
 }
 
@@ -221,7 +222,7 @@ func TestProvisionalBackupOmitsBucketsWhoseOnlyCopiesMayBeSilent(t *testing.T) {
 	} {
 		o := newOutage(t)
 		o.silent = slices.Concat(o.owners[1:1+tc.numOwners], o.fallbacks[:tc.numFallbacks])
-		o.addPlainBucket("restored", 3).Restore = &pb.Restore{BegunHlc: 2, Done: true}
+		o.addPlainBucket("restored", 3).Restore = &peerpb.Restore{BegunHlc: 2, Done: true}
 		o.addPlainBucket("w1", 1)
 		o.addPlainBucket("w2", 2)
 		o.addPlainBucket("w3", 3)

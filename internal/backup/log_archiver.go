@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/spool"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -90,7 +90,7 @@ type Archiver struct {
 	problems            map[string]error // current errors, keyed by a description of the failing activity
 
 	// These wake-up channels have capacity 1. A report is the message in which a node tells its
-	// peers how far it has archived (pb.ArchiveReport). The frontier is the time up to which the
+	// peers how far it has archived (peerpb.ArchiveReport). The frontier is the time up to which the
 	// writes of all members are archived.
 	//
 	// spooledCh wakes uploadLoop after a tick. tickCh triggers an early tick when a peer fails, or
@@ -101,7 +101,7 @@ type Archiver struct {
 
 	lastBackupRequest causal.HLC // time of the newest full backup request that tick has handled
 	// fullBackupReport is this node's full backup progress, which Report sends to peers.
-	fullBackupReport atomic.Pointer[pb.FullBackupReport]
+	fullBackupReport atomic.Pointer[peerpb.FullBackupReport]
 	fullBackupCh     chan struct{} // wakes fullBackupRunner.run
 
 	metadataUpload metadataUpload // accessed only by uploadLoop
@@ -184,7 +184,7 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 // resumeFromSavedState loads into l the archiving progress that this node saved before it
 // restarted. It returns the time from which to resume recording changes, which is normally the end
 // of the last spooled segment.
-func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemory, s *spool.Spool) causal.HLC {
+func (a *Archiver) resumeFromSavedState(l *progressLedger, state *peerpb.ArchiveMemory, s *spool.Spool) causal.HLC {
 	l.archivedUntil, l.takenOverProcesses = causal.HLC(state.GetArchived()), state.GetCovered()
 	from := l.archivedUntil
 	for _, f := range s.FilesSince(from) {
@@ -232,12 +232,12 @@ func archiveStartTime(snap *metadata.Snapshot, id ring.NodeID) causal.HLC {
 }
 
 // loadState returns the state that saveState persisted, or nil if there is none.
-func (a *Archiver) loadState() (*pb.ArchiveMemory, error) {
+func (a *Archiver) loadState() (*peerpb.ArchiveMemory, error) {
 	b, err := a.opts.Store.Meta(archiverStateKey)
 	if err != nil || b == nil {
 		return nil, err
 	}
-	state := new(pb.ArchiveMemory)
+	state := new(peerpb.ArchiveMemory)
 	return state, proto.Unmarshal(b, state)
 }
 
@@ -247,18 +247,18 @@ func (a *Archiver) loadState() (*pb.ArchiveMemory, error) {
 func (a *Archiver) saveState(complete bool, write func(string, []byte) error) error {
 	a.mu.Lock()
 	identity := a.conn.currentIdentity()
-	state := &pb.ArchiveMemory{
+	state := &peerpb.ArchiveMemory{
 		Process: a.ledger.processID, Complete: complete, Archived: uint64(a.ledger.archivedUntil),
 		Covered:   a.ledger.takenOverProcesses,
 		ArchiveId: []byte(identity.id), ArchiveAddress: []byte(identity.address),
 	}
 	for process, e := range a.ledger.endedProcesses {
 		if e.node == a.opts.Self {
-			state.Ended = append(state.Ended, &pb.EndedProcess{Process: process, Archived: uint64(e.archivedUntil)})
+			state.Ended = append(state.Ended, &peerpb.EndedProcess{Process: process, Archived: uint64(e.archivedUntil)})
 		}
 	}
 	for id, m := range a.ledger.members {
-		state.Told = append(state.Told, &pb.ArchiveTold{
+		state.Told = append(state.Told, &peerpb.ArchiveTold{
 			NodeId: id[:], Process: m.processID, Archived: uint64(m.archivedUntil),
 		})
 	}
@@ -457,10 +457,10 @@ func (a *Archiver) firstProblem() string {
 }
 
 // Report returns this node's archiving status, which is sent to peers with each ping.
-func (a *Archiver) Report() *pb.ArchiveReport {
+func (a *Archiver) Report() *peerpb.ArchiveReport {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	r := new(pb.ArchiveReport)
+	r := new(peerpb.ArchiveReport)
 	if a.started {
 		// A node that is not serving yet has written nothing, so it reports that it was idle up to
 		// the current HLC time. Read the HLC before calling HasStartedServing, so that any later
@@ -479,7 +479,7 @@ func (a *Archiver) Report() *pb.ArchiveReport {
 
 // OnPeerReport records the archiving progress that member id has reported. process identifies the
 // member's current server process. r may be nil.
-func (a *Archiver) OnPeerReport(id ring.NodeID, process uint64, r *pb.ArchiveReport) {
+func (a *Archiver) OnPeerReport(id ring.NodeID, process uint64, r *peerpb.ArchiveReport) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if r == nil || process == 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/spool"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -47,7 +47,7 @@ func TestResumeAsksPeersToArchiveSpool(t *testing.T) {
 			o := &Options{Self: testNodeID(1), Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 			a := &Archiver{opts: o, conn: &archiveConn{opts: o}}
 			l := newProgressLedger(testNodeID(1), 8)
-			from := a.resumeFromSavedState(l, &pb.ArchiveMemory{Process: 7, Complete: c.complete,
+			from := a.resumeFromSavedState(l, &peerpb.ArchiveMemory{Process: 7, Complete: c.complete,
 				Archived: uint64(second(c.archived))}, s)
 			if from != second(c.beginsFrom) {
 				t.Errorf("log segments begin at %v, want %v", from, second(c.beginsFrom))
@@ -77,7 +77,7 @@ func TestResumeRepeatsUnfinishedSegment(t *testing.T) {
 	}
 	o := &Options{Self: testNodeID(1), Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 	a := &Archiver{opts: o, conn: &archiveConn{opts: o}}
-	state := &pb.ArchiveMemory{Process: 7, Archived: uint64(segment.From)}
+	state := &peerpb.ArchiveMemory{Process: 7, Archived: uint64(segment.From)}
 	if from := a.resumeFromSavedState(newProgressLedger(o.Self, 8), state, s); from != segment.From {
 		t.Errorf("log segments begin at %d, want %d", from, segment.From)
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/spool"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -179,8 +179,10 @@ func TestOverflowIsNotDrained(t *testing.T) {
 func TestStaleProgressArchivesNothingAgain(t *testing.T) {
 	const process, successor = 7, 8
 	peer := testNodeID(2)
-	ended := func(process uint64, archived causal.HLC, own bool) *pb.ArchiveReport {
-		return &pb.ArchiveReport{Ended: []*pb.EndedProcess{{Process: process, Archived: uint64(archived), Own: own}}}
+	ended := func(process uint64, archived causal.HLC, own bool) *peerpb.ArchiveReport {
+		return &peerpb.ArchiveReport{
+			Ended: []*peerpb.EndedProcess{{Process: process, Archived: uint64(archived), Own: own}},
+		}
 	}
 	takeOver := func(r *spoolingRig) {
 		r.ledger.endedProcesses[process] = &endedProcess{node: peer, archivedUntil: r.spooledUntil}
@@ -190,21 +192,21 @@ func TestStaleProgressArchivesNothingAgain(t *testing.T) {
 	for name, news := range map[string]func(r *spoolingRig, old causal.HLC){
 		"the peer returns just before a tick": func(r *spoolingRig, _ causal.HLC) {
 			takeOver(r)
-			r.OnPeerReport(peer, process, new(pb.ArchiveReport))
+			r.OnPeerReport(peer, process, new(peerpb.ArchiveReport))
 		},
 		"the peer took this node for dead": func(r *spoolingRig, old causal.HLC) {
 			r.OnPeerReport(peer, process, ended(r.ledger.processID, old, false))
 		},
 		"a third node took the peer for dead": func(r *spoolingRig, old causal.HLC) {
 			r.OnPeerReport(testNodeID(3), 9, ended(process, old, false))
-			r.OnPeerReport(peer, process, new(pb.ArchiveReport))
+			r.OnPeerReport(peer, process, new(peerpb.ArchiveReport))
 		},
 		"the peer restarts after the takeover": func(r *spoolingRig, old causal.HLC) {
 			takeOver(r)
 			r.OnPeerReport(peer, successor, ended(process, old, true))
 		},
 		"the peer restarts unnoticed": func(r *spoolingRig, old causal.HLC) {
-			r.OnPeerReport(peer, process, &pb.ArchiveReport{Archived: uint64(r.spooledUntil)})
+			r.OnPeerReport(peer, process, &peerpb.ArchiveReport{Archived: uint64(r.spooledUntil)})
 			r.OnPeerReport(peer, successor, ended(process, old, true))
 		},
 		"this node has restarted": func(r *spoolingRig, old causal.HLC) {

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/auth"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -80,10 +80,10 @@ type Peers interface {
 	// CallBackground sends a request of bulk work and returns the reply. workTimeout limits the peer's
 	// work on the request, but not the time on the network.
 	CallBackground(
-		ctx context.Context, id ring.NodeID, req *pb.PeerRequest, workTimeout time.Duration,
-	) (*pb.PeerReply, error)
+		ctx context.Context, id ring.NodeID, req *peerpb.PeerRequest, workTimeout time.Duration,
+	) (*peerpb.PeerReply, error)
 	// CallBulk sends a request without delaying client traffic.
-	CallBulk(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error)
+	CallBulk(context.Context, ring.NodeID, *peerpb.PeerRequest) (*peerpb.PeerReply, error)
 }
 
 // Prober pings other nodes. Each ping and each reply carries its sender's archiving progress.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -70,7 +70,7 @@ func TestFrontierFollowsSlowestMember(t *testing.T) {
 	k.tick()
 	k.checkFrontier(1, 30, 2)
 	k.checkFrontier(2, 30, 0)
-	k.ledgers[testNodeID(1)].applyReport(testNodeID(2), 2, &pb.ArchiveReport{Archived: 20}, k.now) // a stale report
+	k.ledgers[testNodeID(1)].applyReport(testNodeID(2), 2, &peerpb.ArchiveReport{Archived: 20}, k.now) // a stale report
 	k.checkFrontier(1, 30, 2)
 }
 
@@ -241,7 +241,7 @@ func TestStartingNodeWaitsForPeers(t *testing.T) {
 	first := k.ledgers[testNodeID(1)]
 	first.archivedUntil = 90
 	first.markTakenOver(3)
-	first.applyReport(testNodeID(2), 2, &pb.ArchiveReport{Archived: 80, Covered: []uint64{3}}, k.now)
+	first.applyReport(testNodeID(2), 2, &peerpb.ArchiveReport{Archived: 80, Covered: []uint64{3}}, k.now)
 	healthOf := func(other ring.NodeID) peerHealth {
 		return peerHealth{responsive: other == testNodeID(2), gossipDead: other == testNodeID(3)}
 	}
@@ -307,7 +307,7 @@ func TestPeerRestartIsNotAPartialPartition(t *testing.T) {
 		peer.lastHeader = peer.nextLogHeader(k.members, causal.NewHLC(k.now.UnixMilli(), 0))
 		k.tick()
 		_, _, found := k.ledgers[testNodeID(1)].findPartialPartition(
-			map[ring.NodeID]*pb.ArchiveReport{testNodeID(2): peer.report()},
+			map[ring.NodeID]*peerpb.ArchiveReport{testNodeID(2): peer.report()},
 			func(id ring.NodeID) bool { return k.health(id).responsive }, k.now)
 		return found
 	}
@@ -324,7 +324,7 @@ func TestPeerRestartIsNotAPartialPartition(t *testing.T) {
 			t.Fatalf("found a partial network partition after %d s", second)
 		}
 	}
-	k.ledgers[testNodeID(2)].applyReport(testNodeID(3), 33, &pb.ArchiveReport{}, k.now)
+	k.ledgers[testNodeID(2)].applyReport(testNodeID(3), 33, &peerpb.ArchiveReport{}, k.now)
 	if !partitioned() {
 		t.Error("missed that the member restarted and reaches only the peer")
 	}

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -13,17 +13,17 @@ import (
 // must not modify the reports.
 type peerReports struct {
 	mu               sync.Mutex
-	reports          map[ring.NodeID]*pb.ArchiveReport
+	reports          map[ring.NodeID]*peerpb.ArchiveReport
 	lastContactTimes map[ring.NodeID]time.Time // when each peer last contacted this node
 }
 
 func newPeerReports() *peerReports {
-	return &peerReports{reports: make(map[ring.NodeID]*pb.ArchiveReport),
+	return &peerReports{reports: make(map[ring.NodeID]*peerpb.ArchiveReport),
 		lastContactTimes: make(map[ring.NodeID]time.Time)}
 }
 
 // record stores r as the peer's latest report, and notes the time of contact.
-func (p *peerReports) record(id ring.NodeID, r *pb.ArchiveReport, now time.Time) {
+func (p *peerReports) record(id ring.NodeID, r *peerpb.ArchiveReport, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.reports[id], p.lastContactTimes[id] = r, now
@@ -37,13 +37,13 @@ func (p *peerReports) recordContact(id ring.NodeID, now time.Time) {
 }
 
 // report returns a peer's latest report, or nil if it has sent none.
-func (p *peerReports) report(id ring.NodeID) *pb.ArchiveReport {
+func (p *peerReports) report(id ring.NodeID) *peerpb.ArchiveReport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.reports[id]
 }
 
-func (p *peerReports) all() map[ring.NodeID]*pb.ArchiveReport {
+func (p *peerReports) all() map[ring.NodeID]*peerpb.ArchiveReport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return maps.Clone(p.reports)

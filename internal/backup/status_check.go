@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -190,7 +191,7 @@ func (mon *Monitor) runCheck(ctx context.Context, subject checkedBackupState) *c
 
 // findStrayUploads describes the live members whose latest upload has succeeded, but is not in this node's archive.
 // They may use a copy that has the archive's ID, and a full backup would then be divided too.
-func (mon *Monitor) findStrayUploads(reports map[ring.NodeID]*pb.ArchiveReport, found *maintenance.Report) map[string]string {
+func (mon *Monitor) findStrayUploads(reports map[ring.NodeID]*peerpb.ArchiveReport, found *maintenance.Report) map[string]string {
 	isMissing := func(id ring.NodeID) bool { return causal.HLC(reports[id].GetUploaded()) > found.LogEnds[id] }
 	if isMissing(mon.opts.Self) {
 		return nil // the archive has lost objects

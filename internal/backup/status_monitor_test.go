@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // A status that reports a finished full backup must name a time that the backup can restore, even
@@ -26,7 +26,7 @@ func TestDescribeUsesOneRestorableTime(t *testing.T) {
 	uploadLog := func(h causal.HLC) { a.ledger.lastHeader.ArchivedUntil, a.ledger.lastHeader.Frontier = h, h }
 	uploadLog(before)
 	a.advanceLastWrite(end)
-	a.fullBackupReport.Store(&pb.FullBackupReport{
+	a.fullBackupReport.Store(&peerpb.FullBackupReport{
 		RequiredHlc: uint64(fullBackupRequiredAt(state.Snapshot().Archiving)), Written: math.MaxUint32,
 		EndHlc: uint64(end),
 	})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -78,12 +79,14 @@ func (t *proxyTransfers) find(id transferID) (plaintextObject, bool) {
 func (u *Uploader) putViaProxy(ctx context.Context, proxy ring.NodeID, o plaintextObject) error {
 	number, remove := u.transfers.add(proxy, u.opts.Store.ProcessID(), o)
 	defer remove()
-	req := &pb.UploadObject{Name: o.name, About: o.header, Transfer: number, ArchiveId: []byte(u.expectedArchiveID())}
+	req := &peerpb.UploadObject{
+		Name: o.name, About: o.header, Transfer: number, ArchiveId: []byte(u.expectedArchiveID()),
+	}
 	for _, n := range o.blockSizes {
 		req.BlockSizes = append(req.BlockSizes, uint32(n))
 	}
-	reply, err := u.opts.Peers.CallBackground(ctx, proxy, &pb.PeerRequest{
-		Body: &pb.PeerRequest_UploadObject{UploadObject: req},
+	reply, err := u.opts.Peers.CallBackground(ctx, proxy, &peerpb.PeerRequest{
+		Body: &peerpb.PeerRequest_UploadObject{UploadObject: req},
 	}, proxyUploadTimeout)
 	if f, ok := errors.AsType[*rpcerr.Fault](err); ok && f.Code == codes.AlreadyExists {
 		return fmt.Errorf("node %s failed to write %s: %w", u.opts.Members.Name(proxy), o.name, history.ErrNameTaken)
@@ -95,7 +98,7 @@ func (u *Uploader) putViaProxy(ctx context.Context, proxy ring.NodeID, o plainte
 }
 
 // ReadObject returns the next chunk of an object that this node has asked the caller to upload.
-func (u *Uploader) ReadObject(from ring.NodeID, req *pb.ReadObject) (*pb.ReadObjectReply, error) {
+func (u *Uploader) ReadObject(from ring.NodeID, req *peerpb.ReadObject) (*peerpb.ReadObjectReply, error) {
 	o, ok := u.transfers.find(transferID{from, req.GetTransfer()})
 	if !ok {
 		return nil, rpcerr.NotReady("node %s has canceled the upload", u.opts.Config.NodeName)
@@ -109,13 +112,13 @@ func (u *Uploader) ReadObject(from ring.NodeID, req *pb.ReadObject) (*pb.ReadObj
 	if n, err := o.blocks.ReadAt(data, int64(req.GetOffset())); n < len(data) {
 		return nil, fmt.Errorf("failed to read %s: %w", o.name, err)
 	}
-	return &pb.ReadObjectReply{Data: data}, nil
+	return &peerpb.ReadObjectReply{Data: data}, nil
 }
 
 // UploadObject uploads an object for another node. It never passes the object on to a third node.
 // It refuses at once if this node's own uploads are failing or stalled, or if the two nodes use
 // different archives. A probe is exempt, because its purpose is to find that out (see checkArchiveShared).
-func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.UploadObject) error {
+func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *peerpb.UploadObject) error {
 	if isProbeName(req.GetName()) {
 		return u.writeProbe(ctx, req.GetName())
 	}
@@ -149,7 +152,7 @@ func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.U
 
 // proxiedObject validates an upload request. A node may use a proxy only for the cluster metadata
 // and for its own log objects and full backups.
-func proxiedObject(from ring.NodeID, req *pb.UploadObject) (plaintextObject, error) {
+func proxiedObject(from ring.NodeID, req *peerpb.UploadObject) (plaintextObject, error) {
 	o := plaintextObject{name: req.GetName(), header: req.GetAbout()}
 	name, ok := archive.ParseName(o.name)
 	if _, document := archive.ParseMetadataName(o.name); !document && (!ok || name.Node != from) {
@@ -195,8 +198,8 @@ func (r *remoteBlockReader) ReadAt(p []byte, offset int64) (n int, err error) {
 
 // fetch requests the chunk that starts at offset.
 func (r *remoteBlockReader) fetch(offset int64) ([]byte, error) {
-	read := &pb.ReadObject{Transfer: r.transferNumber, Offset: uint64(offset)}
+	read := &peerpb.ReadObject{Transfer: r.transferNumber, Offset: uint64(offset)}
 	reply, err := r.peers.CallBackground(r.ctx, r.sender,
-		&pb.PeerRequest{Body: &pb.PeerRequest_ReadObject{ReadObject: read}}, proxyChunkTimeout)
+		&peerpb.PeerRequest{Body: &peerpb.PeerRequest_ReadObject{ReadObject: read}}, proxyChunkTimeout)
 	return reply.GetReadObject().GetData(), err
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -153,11 +153,12 @@ func TestProxiedObjectNames(t *testing.T) {
 		"note/keep-x":                         false,
 		"":                                    false,
 	} {
-		if _, err := proxiedObject(sender, &pb.UploadObject{Name: name}); (err == nil) != valid {
+		if _, err := proxiedObject(sender, &peerpb.UploadObject{Name: name}); (err == nil) != valid {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
-	if _, err := proxiedObject(sender, &pb.UploadObject{Name: own, BlockSizes: []uint32{math.MaxUint32}}); err == nil {
+	if _, err := proxiedObject(sender,
+		&peerpb.UploadObject{Name: own, BlockSizes: []uint32{math.MaxUint32}}); err == nil {
 		t.Error("a block of 4 GiB was accepted")
 	}
 }
@@ -172,12 +173,14 @@ func TestProxyReadsObjectInChunks(t *testing.T) {
 		blockSizes: []int{5, 2 * maxProxyChunkBytes}, blocks: bytes.NewReader(data),
 	})
 	read := func(from ring.NodeID, size int) ([]byte, error) {
-		peers := peersFunc(func(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+		peers := peersFunc(func(
+			_ context.Context, _ ring.NodeID, req *peerpb.PeerRequest,
+		) (*peerpb.PeerReply, error) {
 			reply, err := sender.ReadObject(from, req.GetReadObject())
 			if len(reply.GetData()) > maxProxyChunkBytes {
 				t.Errorf("a reply has %d bytes", len(reply.GetData()))
 			}
-			return &pb.PeerReply{Body: &pb.PeerReply_ReadObject{ReadObject: reply}}, err
+			return &peerpb.PeerReply{Body: &peerpb.PeerReply_ReadObject{ReadObject: reply}}, err
 		})
 		blocks := &remoteBlockReader{ctx: t.Context(), peers: peers, transferNumber: number}
 		return io.ReadAll(io.NewSectionReader(blocks, 0, int64(size)))

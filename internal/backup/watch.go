@@ -11,7 +11,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -65,7 +65,7 @@ type Consumer interface {
 	// the item, passes it to Send, and calls release.
 	Reserve(size int) (release func(), err error)
 	// Send delivers changed items, and takes ownership of them.
-	Send([]*pb.RangeItem) error
+	Send([]*peerpb.RangeItem) error
 }
 
 // Watch returns a change feed that starts after the given time, which must be the last HLC
@@ -106,7 +106,8 @@ func mayHaveWrittenAfter(history []metadata.EpochChange, d metadata.Departure, s
 		// d.Epoch on. But a forcibly removed node may still be a member in:
 		//   - an epoch that only begins a rebalance (KIND_BEGUN);
 		//   - d.Epoch itself, if an operator declared the node's data lost (d.DataLost).
-		excluded := c.Kind != pb.EpochChange_KIND_BEGUN && (c.Number > d.Epoch || c.Number == d.Epoch && !d.DataLost)
+		excluded := c.Kind != peerpb.EpochChange_KIND_BEGUN &&
+			(c.Number > d.Epoch || c.Number == d.Epoch && !d.DataLost)
 		return excluded && !causal.HLC(c.InstalledAt).Time().Add(time.Minute).After(since.Time())
 	})
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -14,11 +14,11 @@ import (
 // before the watch starts.
 func TestWatchReadsDepartedNodes(t *testing.T) {
 	since := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
-	epoch := func(number uint64, kind pb.EpochChange_Kind, offset time.Duration) []metadata.EpochChange {
+	epoch := func(number uint64, kind peerpb.EpochChange_Kind, offset time.Duration) []metadata.EpochChange {
 		at := causal.NewHLC(since.Add(offset).UnixMilli(), 0)
 		return []metadata.EpochChange{{Number: number, Kind: kind, InstalledAt: uint64(at)}}
 	}
-	const begun, committed = pb.EpochChange_KIND_BEGUN, pb.EpochChange_KIND_COMMITTED
+	const begun, committed = peerpb.EpochChange_KIND_BEGUN, peerpb.EpochChange_KIND_COMMITTED
 	for name, c := range map[string]struct {
 		history []metadata.EpochChange
 		lost    bool

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -57,7 +57,7 @@ func (l *progressLedger) countReachable(members []ring.NodeID, alive func(ring.N
 // hidden is the member, which has not responded to this node for failureGracePeriod. The result via
 // is the live peer, whose latest report does not treat the member as failed.
 func (l *progressLedger) findPartialPartition(
-	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
+	reports map[ring.NodeID]*peerpb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
 ) (hidden, via ring.NodeID, found bool) {
 	for _, s := range l.peerSightings(alive) {
 		// If a member is really down, all nodes drop it from their log headers at about the same
@@ -79,7 +79,7 @@ func (l *progressLedger) findPartialPartition(
 			now.Sub(m.lastSeen) < failureGracePeriod {
 			continue
 		}
-		same := func(p *pb.EndedProcess) bool { return p.GetProcess() == process }
+		same := func(p *peerpb.EndedProcess) bool { return p.GetProcess() == process }
 		for id, peer := range l.members {
 			r := reports[id]
 			if r == nil || !alive(id) || slices.Contains(peer.takenOverProcesses, process) {

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/spool"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -31,18 +31,18 @@ const (
 // (its on-disk log segments). It reads the files in the order in which they were written. That is
 // not always time order, because a node spools older writes when it takes over from a failed server
 // process.
-func (f *ChangeFeed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.ReadChangesReply, error) {
+func (f *ChangeFeed) ReadChanges(ctx context.Context, req *peerpb.ReadChanges) (*peerpb.ReadChangesReply, error) {
 	s, started := f.archiver.currentSpool()
 	if !started {
 		return nil, rpcerr.NotReady("node %s has not started recording changes yet", f.opts.Config.NodeName)
 	}
 	next := req.GetNext()
 	r := &spoolReader{
-		spool: s, itemFilter: itemFilter{req.GetBucketId(), req.GetPrefix()}, reply: &pb.ReadChangesReply{},
+		spool: s, itemFilter: itemFilter{req.GetBucketId(), req.GetPrefix()}, reply: &peerpb.ReadChangesReply{},
 		maxItemBytes: req.GetMaxItemBytes(),
 	}
 	r.reply.End = s.NextFileNumber()
-	r.reply.Next = &pb.SpoolPosition{Process: f.opts.Store.ProcessID(), File: r.reply.End}
+	r.reply.Next = &peerpb.SpoolPosition{Process: f.opts.Store.ProcessID(), File: r.reply.End}
 	var files []spool.File
 	var complete bool
 	if next.GetProcess() == f.opts.Store.ProcessID() {
@@ -75,7 +75,7 @@ type spoolReader struct {
 	itemFilter
 	spool        *spool.Spool
 	blockDecoder archive.BlockDecoder
-	reply        *pb.ReadChangesReply
+	reply        *peerpb.ReadChangesReply
 	maxItemBytes uint64 // 0 means no limit
 	numBlocks    int    // blocks read so far
 	numBytes     int    // size of the items in the reply
@@ -83,7 +83,7 @@ type spoolReader struct {
 
 // read adds the matching items in files to the reply until the reply is full. If from is not nil,
 // reading resumes at that position.
-func (r *spoolReader) read(ctx context.Context, files []spool.File, from *pb.SpoolPosition) error {
+func (r *spoolReader) read(ctx context.Context, files []spool.File, from *peerpb.SpoolPosition) error {
 	defer r.blockDecoder.Close()
 	pos := r.reply.Next
 	for _, f := range files {
@@ -151,7 +151,8 @@ func (r *spoolReader) readBlock(f spool.File) (full bool, err error) {
 			return true, nil
 		}
 		r.numBytes += size
-		r.reply.Items = append(r.reply.Items, &pb.RangeItem{Key: bytes.Clone(item.Key), State: bytes.Clone(item.State)})
+		r.reply.Items = append(r.reply.Items,
+			&peerpb.RangeItem{Key: bytes.Clone(item.Key), State: bytes.Clone(item.State)})
 	}
 	return false, nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -37,8 +38,8 @@ const (
 
 // watchSource is the read position and health of one node in a change feed.
 type watchSource struct {
-	emittedUntil causal.HLC        // the checkpoint that this node permits
-	nextPosition *pb.SpoolPosition // the next position to read in the node's spool
+	emittedUntil causal.HLC            // the checkpoint that this node permits
+	nextPosition *peerpb.SpoolPosition // the next position to read in the node's spool
 	// spoolReadFrom is the time after which the watch began to read the spool.
 	spoolReadFrom causal.HLC
 	// spoolHasGap is set if the node deleted log segments from its disk before the watch read them.
@@ -184,9 +185,9 @@ func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) e
 // large item that the previous reply withheld, or 0.
 func (w *Watch) emitPage(
 	ctx context.Context, id ring.NodeID, s *watchSource, nextItemBytes uint64,
-) (reply *pb.ReadChangesReply, err error) {
-	err = w.emitItems(ctx, int(nextItemBytes), func() ([]*pb.RangeItem, error) {
-		reply, err = w.requestChanges(ctx, id, &pb.ReadChanges{
+) (reply *peerpb.ReadChangesReply, err error) {
+	err = w.emitItems(ctx, int(nextItemBytes), func() ([]*peerpb.RangeItem, error) {
+		reply, err = w.requestChanges(ctx, id, &peerpb.ReadChanges{
 			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(w.absences.rewind(id, s.emittedUntil)),
 			Next: s.nextPosition, MaxItemBytes: max(nextItemBytes, maxUnreservedItemBytes),
 		})
@@ -211,14 +212,16 @@ func (w *Watch) reportSkipped(bytes int) error {
 
 // requestChanges fetches one page of changes from the spool of the given node, which may be this
 // node.
-func (w *Watch) requestChanges(ctx context.Context, id ring.NodeID, req *pb.ReadChanges) (*pb.ReadChangesReply, error) {
+func (w *Watch) requestChanges(
+	ctx context.Context, id ring.NodeID, req *peerpb.ReadChanges,
+) (*peerpb.ReadChangesReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	if id == w.feed.opts.Self {
 		return w.feed.ReadChanges(ctx, req)
 	}
-	reply, err := w.feed.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{
-		Body: &pb.PeerRequest_ReadChanges{ReadChanges: req},
+	reply, err := w.feed.opts.Peers.CallBulk(ctx, id, &peerpb.PeerRequest{
+		Body: &peerpb.PeerRequest_ReadChanges{ReadChanges: req},
 	})
 	if err == nil && reply.GetReadChanges().GetNext() == nil {
 		err = rpcerr.MalformedReply(w.feed.opts.Members.Name(id), "changes")
@@ -229,8 +232,8 @@ func (w *Watch) requestChanges(ctx context.Context, id ring.NodeID, req *pb.Read
 // emitItems calls read and delivers its items to the client. size is their size in bytes, or 0 if they
 // are small. Large items are read one at a time, and only when they have a memory quota. All errors
 // except those of read are wrapped in an emitError.
-func (w *Watch) emitItems(ctx context.Context, size int, read func() ([]*pb.RangeItem, error)) (err error) {
-	var items []*pb.RangeItem
+func (w *Watch) emitItems(ctx context.Context, size int, read func() ([]*peerpb.RangeItem, error)) (err error) {
+	var items []*peerpb.RangeItem
 	large := size > maxUnreservedItemBytes
 	if !large {
 		items, err = read()
@@ -277,10 +280,10 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource,
 	if err := w.checkNotSwitched(ctx, st, key, id, since); err != nil {
 		return err
 	}
-	var page []*pb.RangeItem
+	var page []*peerpb.RangeItem
 	size, skipped := 0, 0
 	flush := func() error {
-		err := w.emitItems(ctx, size, func() ([]*pb.RangeItem, error) { return page, nil })
+		err := w.emitItems(ctx, size, func() ([]*peerpb.RangeItem, error) { return page, nil })
 		if err == nil {
 			err = w.reportSkipped(skipped)
 		}
@@ -301,9 +304,11 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource,
 					return err
 				}
 			}
-			clone := func() *pb.RangeItem { return &pb.RangeItem{Key: bytes.Clone(i.Key), State: bytes.Clone(i.State)} }
+			clone := func() *peerpb.RangeItem {
+				return &peerpb.RangeItem{Key: bytes.Clone(i.Key), State: bytes.Clone(i.State)}
+			}
 			if itemSize > maxUnreservedItemBytes {
-				return w.emitItems(ctx, itemSize, func() ([]*pb.RangeItem, error) { return []*pb.RangeItem{clone()}, nil })
+				return w.emitItems(ctx, itemSize, func() ([]*peerpb.RangeItem, error) { return []*peerpb.RangeItem{clone()}, nil })
 			}
 			size += itemSize
 			page = append(page, clone())

@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -30,15 +31,15 @@ func (liveMembers) IsFirstLiveMember() bool     { return true }
 func (liveMembers) Name(ring.NodeID) string     { return "n2" }
 
 // peersFunc implements Peers.
-type peersFunc func(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error)
+type peersFunc func(context.Context, ring.NodeID, *peerpb.PeerRequest) (*peerpb.PeerReply, error)
 
-func (f peersFunc) CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (f peersFunc) CallBulk(ctx context.Context, id ring.NodeID, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	return f(ctx, id, req)
 }
 
 func (f peersFunc) CallBackground(
-	ctx context.Context, id ring.NodeID, req *pb.PeerRequest, _ time.Duration,
-) (*pb.PeerReply, error) {
+	ctx context.Context, id ring.NodeID, req *peerpb.PeerRequest, _ time.Duration,
+) (*peerpb.PeerReply, error) {
 	return f(ctx, id, req)
 }
 
@@ -91,13 +92,15 @@ func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 			start := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 			now, calls := start, 0
 			feed := serviceWithoutArchive(t, &now).Feed
-			feed.opts.Peers = peersFunc(func(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
+			feed.opts.Peers = peersFunc(func(
+				context.Context, ring.NodeID, *peerpb.PeerRequest,
+			) (*peerpb.PeerReply, error) {
 				calls++
 				if err := c.fails(calls); err != nil {
 					return nil, err
 				}
-				reply := &pb.ReadChangesReply{Next: &pb.SpoolPosition{Block: uint32(calls)}, End: 1, More: true}
-				return &pb.PeerReply{Body: &pb.PeerReply_ReadChanges{ReadChanges: reply}}, nil
+				reply := &peerpb.ReadChangesReply{Next: &peerpb.SpoolPosition{Block: uint32(calls)}, End: 1, More: true}
+				return &peerpb.PeerReply{Body: &peerpb.PeerReply_ReadChanges{ReadChanges: reply}}, nil
 			})
 			s := &watchSource{emittedUntil: archive.BoundaryBefore(start)}
 			w := feed.Watch(1, nil, s.emittedUntil, nil)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // ScheduleMetaUpdate asks a background goroutine to fetch this node's metadata from
@@ -32,7 +32,7 @@ func (m *Membership) publishedReady() bool {
 	if published == nil {
 		return false
 	}
-	var meta pb.GossipMeta
+	var meta peerpb.GossipMeta
 	err := proto.Unmarshal(*published, &meta)
 	return err == nil && meta.GetReady()
 }

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -90,17 +90,17 @@ func startPeer(t *testing.T, n *memnet.Network, i int, o peerOptions) *peer {
 	return p
 }
 
-func (p *peer) GossipMeta() *pb.GossipMeta {
-	return &pb.GossipMeta{
-		Attributes: &pb.NodeAttributes{Id: p.id[:], Name: "node-" + p.ip, GossipAddr: p.addr},
+func (p *peer) GossipMeta() *peerpb.GossipMeta {
+	return &peerpb.GossipMeta{
+		Attributes: &peerpb.NodeAttributes{Id: p.id[:], Name: "node-" + p.ip, GossipAddr: p.addr},
 		ClusterId:  *p.clusterID.Load(),
 		Ready:      p.ready.Load(),
 	}
 }
 
-type fixedMeta struct{ meta *pb.GossipMeta }
+type fixedMeta struct{ meta *peerpb.GossipMeta }
 
-func (f fixedMeta) GossipMeta() *pb.GossipMeta { return f.meta }
+func (f fixedMeta) GossipMeta() *peerpb.GossipMeta { return f.meta }
 
 // testRoster rejects the nodes of other clusters.
 type testRoster struct {
@@ -110,7 +110,7 @@ type testRoster struct {
 
 func (r testRoster) StoredGossipAddrs() []string { return r.storedAddrs }
 
-func (p *peer) ValidatePeer(meta *pb.GossipMeta) error {
+func (p *peer) ValidatePeer(meta *peerpb.GossipMeta) error {
 	ours, theirs := *p.clusterID.Load(), meta.GetClusterId()
 	if len(ours) > 0 && len(theirs) > 0 && string(ours) != string(theirs) {
 		return errOtherCluster

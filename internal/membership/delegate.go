@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -81,7 +81,7 @@ func (d *delegate) NotifyMerge(peers []*memberlist.Node) error {
 }
 
 // validateNode decodes a node's metadata and checks it with Roster.ValidatePeer.
-func (d *delegate) validateNode(n *memberlist.Node) (*pb.GossipMeta, error) {
+func (d *delegate) validateNode(n *memberlist.Node) (*peerpb.GossipMeta, error) {
 	_, meta, err := decodeNode(n)
 	if err != nil {
 		return nil, err
@@ -95,12 +95,12 @@ func (d *delegate) validateNode(n *memberlist.Node) (*pb.GossipMeta, error) {
 var errMalformedMeta = errors.New("metadata is malformed")
 
 // decodeNode parses a node's ID and metadata, and checks that the metadata carries the same ID.
-func decodeNode(n *memberlist.Node) (ring.NodeID, *pb.GossipMeta, error) {
+func decodeNode(n *memberlist.Node) (ring.NodeID, *peerpb.GossipMeta, error) {
 	id, err := ring.ParseNodeID(n.Name)
 	if err != nil {
 		return ring.NodeID{}, nil, err
 	}
-	meta := &pb.GossipMeta{}
+	meta := &peerpb.GossipMeta{}
 	if len(n.Meta) > memberlist.MetaMaxSize || proto.Unmarshal(n.Meta, meta) != nil {
 		return ring.NodeID{}, nil, fmt.Errorf("node %s at %s: %w", id, n.Address(), errMalformedMeta)
 	}

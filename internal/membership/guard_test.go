@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/starling-db/starling/internal/base/retrylog"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -39,7 +39,7 @@ func startLoopbackNode(t *testing.T, i int, cluster string, join ...string) *Mem
 		ID:      id,
 		Cluster: cluster,
 		Seeds:   join, Transport: listenAt(t, "localhost:0"),
-		Local: fixedMeta{&pb.GossipMeta{Attributes: &pb.NodeAttributes{Id: id[:], Name: "n"}}},
+		Local: fixedMeta{&peerpb.GossipMeta{Attributes: &peerpb.NodeAttributes{Id: id[:], Name: "n"}}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -166,7 +166,7 @@ func TestUnspecifiedAddressIsNotAdvertised(t *testing.T) {
 	id := nodeID(1)
 	_, err := New(t.Context(), Options{
 		ID: id, Cluster: "c", Transport: listenAt(t, ":0"),
-		Local: fixedMeta{&pb.GossipMeta{Attributes: &pb.NodeAttributes{Id: id[:]}}},
+		Local: fixedMeta{&peerpb.GossipMeta{Attributes: &peerpb.NodeAttributes{Id: id[:]}}},
 	})
 	if err == nil || !strings.Contains(err.Error(), "advertise") {
 		t.Errorf("got %v", err)
@@ -199,7 +199,7 @@ func TestLogAdapterLowersLevels(t *testing.T) {
 
 func TestLogAdapterNamesNodesAndLimitsRepeats(t *testing.T) {
 	var out strings.Builder
-	n2 := Node{ID: ring.NodeID{2}, Addr: "10.0.0.2:7402", Meta: &pb.GossipMeta{Attributes: &pb.NodeAttributes{Name: "n2"}}}
+	n2 := Node{ID: ring.NodeID{2}, Addr: "10.0.0.2:7402", Meta: &peerpb.GossipMeta{Attributes: &peerpb.NodeAttributes{Name: "n2"}}}
 	other := Node{ID: ring.NodeID{3}, Addr: "10.0.0.3:7402"}
 	l := newLogAdapter(retrylog.New(slog.New(slog.NewTextHandler(&out, nil))), func() []Node { return []Node{n2, other} })
 	for i := range 3 {

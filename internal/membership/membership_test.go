@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -210,7 +210,7 @@ func TestSubscribersSeeDeathBeforeRestart(t *testing.T) {
 
 func TestLongNamesAreRefusedAtStart(t *testing.T) {
 	id := nodeID(1)
-	meta := &pb.GossipMeta{Attributes: &pb.NodeAttributes{Id: id[:], Name: strings.Repeat("n", 450)}}
+	meta := &peerpb.GossipMeta{Attributes: &peerpb.NodeAttributes{Id: id[:], Name: strings.Repeat("n", 450)}}
 	_, err := New(t.Context(), Options{ID: id, Cluster: "c", Local: fixedMeta{meta}})
 	var long *MetaTooLongError
 	if !errors.As(err, &long) || long.Size <= long.Limit {
@@ -226,9 +226,9 @@ func TestLongNamesAreRefusedAtStart(t *testing.T) {
 // feature level instead of failing to start.
 func TestFeatureLevelOmittedIfMetaTooLong(t *testing.T) {
 	id := nodeID(1)
-	full := func(name int, featureLevel uint32) *pb.GossipMeta {
-		return &pb.GossipMeta{
-			Attributes: &pb.NodeAttributes{Id: id[:], Name: strings.Repeat("n", name), Knows: featureLevel},
+	full := func(name int, featureLevel uint32) *peerpb.GossipMeta {
+		return &peerpb.GossipMeta{
+			Attributes: &peerpb.NodeAttributes{Id: id[:], Name: strings.Repeat("n", name), Knows: featureLevel},
 		}
 	}
 	longest := 0
@@ -261,7 +261,7 @@ func TestHTTPHostOmittedIfMetaTooLong(t *testing.T) {
 	id := nodeID(1)
 	for length, omitted := range map[int]bool{60: false, 120: true} {
 		host := strings.Repeat("h", length)
-		meta := &pb.GossipMeta{Attributes: &pb.NodeAttributes{
+		meta := &peerpb.GossipMeta{Attributes: &peerpb.NodeAttributes{
 			Id: id[:], ClientAddr: host + ":7400", PeerAddr: host + ":7401", GossipAddr: host + ":7402",
 			HttpAddr: host + ":7403", Knows: 1,
 		}}

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/tlsconn"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -37,7 +37,7 @@ const (
 type LocalNode interface {
 	// GossipMeta is called at startup and after ScheduleMetaUpdate. The result must contain the
 	// node's ID and encode to at most 512 bytes.
-	GossipMeta() *pb.GossipMeta
+	GossipMeta() *peerpb.GossipMeta
 }
 
 // Roster is the local node's record of its cluster's members.
@@ -47,14 +47,14 @@ type Roster interface {
 	// ValidatePeer returns an error if a node must be rejected, for example because it has another
 	// cluster's ID or uses another node's name. ValidatePeer runs under memberlist's lock, so it
 	// must not block or call Membership.
-	ValidatePeer(*pb.GossipMeta) error
+	ValidatePeer(*peerpb.GossipMeta) error
 }
 
 // acceptAllRoster knows no peers and accepts all nodes.
 type acceptAllRoster struct{}
 
-func (acceptAllRoster) StoredGossipAddrs() []string       { return nil }
-func (acceptAllRoster) ValidatePeer(*pb.GossipMeta) error { return nil }
+func (acceptAllRoster) StoredGossipAddrs() []string           { return nil }
+func (acceptAllRoster) ValidatePeer(*peerpb.GossipMeta) error { return nil }
 
 // Options configure a Membership.
 type Options struct {
@@ -85,7 +85,7 @@ type Options struct {
 	// Roster lists stored peers and validates nodes. If nil, all nodes are accepted.
 	Roster Roster
 	// TooOld reports whether a peer's release is too old for this node; see Node.TooOld. It may be nil.
-	TooOld func(*pb.GossipMeta) bool
+	TooOld func(*peerpb.GossipMeta) bool
 
 	// Table receives the state of peers. If nil, a new table is used.
 	Table *Table
@@ -159,7 +159,7 @@ func (e *MetaTooLongError) Error() string {
 // Peers can find the last two in the cluster metadata.
 //
 // Dropping these fields lets a node start whenever its name, zone and other addresses fit.
-func fitMetaToSizeLimit(id ring.NodeID, meta *pb.GossipMeta) (*pb.GossipMeta, error) {
+func fitMetaToSizeLimit(id ring.NodeID, meta *peerpb.GossipMeta) (*peerpb.GossipMeta, error) {
 	err := checkMeta(id, meta)
 	if _, long := errors.AsType[*MetaTooLongError](err); long && meta.GetApiAddr() != "" {
 		meta = proto.CloneOf(meta)
@@ -184,7 +184,7 @@ func fitMetaToSizeLimit(id ring.NodeID, meta *pb.GossipMeta) (*pb.GossipMeta, er
 // checkMeta checks that meta belongs to node id and can never outgrow memberlist's size limit. It
 // measures the worst case, in which the cluster ID is set and all counters have their maximum
 // values. Oversized metadata is thus rejected at startup, not while the node is running.
-func checkMeta(id ring.NodeID, meta *pb.GossipMeta) error {
+func checkMeta(id ring.NodeID, meta *peerpb.GossipMeta) error {
 	if string(meta.GetAttributes().GetId()) != string(id[:]) {
 		return fmt.Errorf("membership: the metadata is for node %x instead of node %s",
 			meta.GetAttributes().GetId(), id)

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/keyring"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // Gossip packets are sealed (encrypted and authenticated) with XChaCha20-Poly1305 under the
@@ -91,7 +91,7 @@ func (s *keyManager) setKeys(own keyring.Ring, policy KeyPolicy) {
 // addPeerKeys records keys received from a peer. Keys from this node's own cluster metadata take
 // precedence.
 func (s *keyManager) addPeerKeys(encodedKeys []byte) {
-	wire := &pb.AccessDocument{}
+	wire := &peerpb.AccessDocument{}
 	if len(encodedKeys) == 0 || proto.Unmarshal(encodedKeys, wire) != nil {
 		return
 	}
@@ -124,7 +124,7 @@ func (s *keyManager) rebuildLocked() {
 		next.encryptionKey = newPacketKey(k)
 	}
 	if s.policy.SendKeysToPeers {
-		next.encodedKeys, _ = proto.Marshal(&pb.AccessDocument{Keys: keys.Proto()}) // cannot fail
+		next.encodedKeys, _ = proto.Marshal(&peerpb.AccessDocument{Keys: keys.Proto()}) // cannot fail
 	}
 	s.current.Store(next)
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -19,7 +19,7 @@ const downNodeRetention = 24 * time.Hour
 type Node struct {
 	ID ring.NodeID
 	// Meta is the node's latest metadata. It is shared and must not be modified.
-	Meta *pb.GossipMeta
+	Meta *peerpb.GossipMeta
 	// Addr is its gossip address, IP and port.
 	Addr string
 	// State is Alive, Dead or Left according to gossip alone; see Detector for Suspect. StateSince
@@ -34,7 +34,7 @@ type Node struct {
 // event is a memberlist notification, queued for processing outside memberlist's lock.
 type event struct {
 	id    ring.NodeID
-	meta  *pb.GossipMeta
+	meta  *peerpb.GossipMeta
 	addr  string
 	alive bool
 	// wasDown is set if the node went down and came back before the first event was processed. The

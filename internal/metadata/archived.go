@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -11,8 +12,8 @@ type ArchivedDocument struct {
 	Cluster   string         // the cluster name
 	Archiving ArchivingState // the backup settings
 	buckets   []encodedBucket
-	epoch     *ring.Epoch         // the ring epoch when the metadata was archived
-	wire      *pb.ClusterDocument // the whole metadata in protobuf form
+	epoch     *ring.Epoch             // the ring epoch when the metadata was archived
+	wire      *peerpb.ClusterDocument // the whole metadata in protobuf form
 }
 
 // DecodeArchivedDocument decodes cluster metadata from an archive. All errors wrap ErrMalformed.

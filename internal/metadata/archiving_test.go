@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 func TestRequestFullBackup(t *testing.T) {
@@ -29,7 +29,7 @@ func TestRequestFullBackup(t *testing.T) {
 func TestMergeKeepsLaterFullBackupRequest(t *testing.T) {
 	// The entries are in increasing order of precedence. In little-endian encoding, 0xff sorts
 	// after 0x100, so a merge that compared the encoded bytes would fail.
-	ascending := []*pb.Archiving{
+	ascending := []*peerpb.Archiving{
 		{On: true, ChangedHlc: 1, FullBackupHlc: 0xff},
 		{On: true, ChangedHlc: 1, FullBackupHlc: 0x100},
 		{ChangedHlc: 2},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/retrylog"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -129,7 +130,7 @@ func (b *bootstrapper) propose(ctx context.Context, members []Candidate) error {
 		b.setBootstrapStatus("cannot bootstrap the cluster: " + err.Error())
 		return nil
 	}
-	p := &pb.Vote{ProposalId: id, FounderId: b.meta.opts.ID[:], Document: doc.Bytes()}
+	p := &peerpb.Vote{ProposalId: id, FounderId: b.meta.opts.ID[:], Document: doc.Bytes()}
 	if err := b.meta.saveMessage(bootstrapProposalMetaKey, p); err != nil {
 		return err
 	}
@@ -143,8 +144,9 @@ const tlsRequiredClusterIDSuffix = "\x00grd"
 
 // newCluster builds the initial metadata of a cluster with the given members and a new ID.
 func (b *bootstrapper) newCluster(members []Candidate) (*Document, error) {
-	wire := &pb.ClusterDocument{
-		Name: b.meta.opts.Cluster, ClusterId: make([]byte, clusterIDLen), Nodes: make(map[string]*pb.NodeAttributes),
+	wire := &peerpb.ClusterDocument{
+		Name: b.meta.opts.Cluster, ClusterId: make([]byte, clusterIDLen),
+		Nodes: make(map[string]*peerpb.NodeAttributes),
 	}
 	if _, err := io.ReadFull(b.meta.opts.Rand, wire.ClusterId); err != nil {
 		return nil, fmt.Errorf("failed to generate a cluster id: %w", err)
@@ -169,6 +171,6 @@ func (b *bootstrapper) newCluster(members []Candidate) (*Document, error) {
 		return nil, err
 	}
 	bucket.Id, bucket.CreatedHlc, bucket.AlteredHlc = BucketID(DefaultBucket, 1), uint64(h), uint64(h)
-	wire.Buckets = map[string]*pb.BucketEntry{DefaultBucket: {Bucket: bucket, Generation: 1}}
+	wire.Buckets = map[string]*peerpb.BucketEntry{DefaultBucket: {Bucket: bucket, Generation: 1}}
 	return newDocument(wire)
 }

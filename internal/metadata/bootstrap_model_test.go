@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -52,7 +52,7 @@ type plantedBugs struct {
 type bootstrapModel struct {
 	t          *testing.T
 	nodes      int
-	proposals  map[int8]*pb.Propose // templates with Step unset
+	proposals  map[int8]*peerpb.Propose // templates with Step unset
 	docs       map[int8]*Document
 	bugs       plantedBugs
 	replyCache map[modelRequest]modelReply // memoized, because requests recur in many states
@@ -60,7 +60,7 @@ type bootstrapModel struct {
 
 type modelRequest struct {
 	node          int
-	step          pb.Propose_Step
+	step          peerpb.Propose_Step
 	proposal      int8
 	vote, decided int8
 }
@@ -72,7 +72,7 @@ type modelReply struct {
 
 func newModel(t *testing.T, nodes int, rules plantedBugs) *bootstrapModel {
 	m := &bootstrapModel{
-		t: t, nodes: nodes, proposals: make(map[int8]*pb.Propose), docs: make(map[int8]*Document),
+		t: t, nodes: nodes, proposals: make(map[int8]*peerpb.Propose), docs: make(map[int8]*Document),
 		bugs: rules, replyCache: make(map[modelRequest]modelReply),
 	}
 	c := newCluster(t, nodes, func(o *Options) { o.ExpectedMembers = nodes })
@@ -90,7 +90,7 @@ func newModel(t *testing.T, nodes int, rules plantedBugs) *bootstrapModel {
 			proposer, id := nodeID(f), make([]byte, proposalIDLen)
 			id[0] = byte(p)
 			m.docs[p] = d
-			m.proposals[p] = &pb.Propose{ProposalId: id, FounderId: proposer[:], Document: d.Bytes()}
+			m.proposals[p] = &peerpb.Propose{ProposalId: id, FounderId: proposer[:], Document: d.Bytes()}
 		}
 	}
 	return m
@@ -98,7 +98,7 @@ func newModel(t *testing.T, nodes int, rules plantedBugs) *bootstrapModel {
 
 // cachedReply returns the real voter's reply when node i receives a message about a proposal. It memoizes
 // the result.
-func (m *bootstrapModel) cachedReply(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
+func (m *bootstrapModel) cachedReply(w modelState, i int, step peerpb.Propose_Step, proposal int8) (voteResult, error) {
 	q := modelRequest{i, step, proposal, w.votes[i], w.decided[i]}
 	a, known := m.replyCache[q]
 	if !known {
@@ -108,7 +108,7 @@ func (m *bootstrapModel) cachedReply(w modelState, i int, step pb.Propose_Step, 
 	return a.voteResult, a.err
 }
 
-func (m *bootstrapModel) callVoter(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
+func (m *bootstrapModel) callVoter(w modelState, i int, step peerpb.Propose_Step, proposal int8) (voteResult, error) {
 	id := nodeID(i)
 	own, err := emptyDocument("test")
 	if err != nil {
@@ -118,19 +118,19 @@ func (m *bootstrapModel) callVoter(w modelState, i int, step pb.Propose_Step, pr
 	if d := w.decided[i]; d > 0 {
 		v.doc = m.docs[d]
 	}
-	if p := w.votes[i]; p > 0 && !(m.bugs.allowRevote && step == pb.Propose_STEP_VOTE) {
+	if p := w.votes[i]; p > 0 && !(m.bugs.allowRevote && step == peerpb.Propose_STEP_VOTE) {
 		q := m.proposals[p]
-		v.vote = &pb.Vote{ProposalId: q.GetProposalId(), FounderId: q.GetFounderId(), Document: q.GetDocument()}
+		v.vote = &peerpb.Vote{ProposalId: q.GetProposalId(), FounderId: q.GetFounderId(), Document: q.GetDocument()}
 	}
 	q := m.proposals[proposal]
-	return v.handle(ring.NodeID(q.GetFounderId()), &pb.Propose{
+	return v.handle(ring.NodeID(q.GetFounderId()), &peerpb.Propose{
 		Step: step, ProposalId: q.GetProposalId(), FounderId: q.GetFounderId(), Document: q.GetDocument(),
 	})
 }
 
 // deliver applies one message to node i. It returns the successor states for both a lost and a
 // delivered reply.
-func (m *bootstrapModel) deliver(w modelState, i int, step pb.Propose_Step, proposal int8) []modelState {
+func (m *bootstrapModel) deliver(w modelState, i int, step peerpb.Propose_Step, proposal int8) []modelState {
 	r, err := m.cachedReply(w, i, step, proposal)
 	if err != nil {
 		return nil
@@ -144,7 +144,7 @@ func (m *bootstrapModel) deliver(w modelState, i int, step pb.Propose_Step, prop
 		w.decided[i] = proposal
 	}
 	out := []modelState{w}
-	if f := int(proposal-1) / proposalsPerProposer; step == pb.Propose_STEP_VOTE && r.granted {
+	if f := int(proposal-1) / proposalsPerProposer; step == peerpb.Propose_STEP_VOTE && r.granted {
 		if w.activeProposal(f) == proposal || m.bugs.commitAbandoned {
 			w.grantedVotes[f] |= 1 << i
 			out = append(out, w)
@@ -193,13 +193,13 @@ func (m *bootstrapModel) successors(w modelState) (out []modelState) {
 	for p := int8(1); p <= 2*proposalsPerProposer; p++ {
 		for i := range m.nodes {
 			if w.voteSent&(1<<p) != 0 {
-				out = append(out, m.deliver(w, i, pb.Propose_STEP_VOTE, p)...)
+				out = append(out, m.deliver(w, i, peerpb.Propose_STEP_VOTE, p)...)
 			}
 			if w.cancelSent&(1<<p) != 0 {
-				out = append(out, m.deliver(w, i, pb.Propose_STEP_CANCEL, p)...)
+				out = append(out, m.deliver(w, i, peerpb.Propose_STEP_CANCEL, p)...)
 			}
 			if w.decideSent&(1<<p) != 0 {
-				out = append(out, m.deliver(w, i, pb.Propose_STEP_DECIDE, p)...)
+				out = append(out, m.deliver(w, i, peerpb.Propose_STEP_DECIDE, p)...)
 			}
 		}
 	}

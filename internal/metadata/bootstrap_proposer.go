@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -33,9 +33,9 @@ type bootstrapper struct {
 
 	isFirstSeed bool // DNS has shown that this node is the first --join address
 
-	proposal     *pb.Vote  // this node's latest proposal, even if abandoned; nil if none
-	proposedDoc  *Document // the initial cluster metadata in proposal, decoded
-	abandonedIDs [][]byte  // IDs of the proposals that this node has abandoned
+	proposal     *peerpb.Vote // this node's latest proposal, even if abandoned; nil if none
+	proposedDoc  *Document    // the initial cluster metadata in proposal, decoded
+	abandonedIDs [][]byte     // IDs of the proposals that this node has abandoned
 
 	proposalCommitted bool                 // this node has committed the proposal since it started
 	votesGranted      map[ring.NodeID]bool // nodes that voted for the active proposal
@@ -55,7 +55,7 @@ func (b *bootstrapper) load(s Store) error {
 	for id := range slices.Chunk(raw, proposalIDLen) {
 		b.abandonedIDs = append(b.abandonedIDs, id)
 	}
-	if b.proposal, err = loadMessage[pb.Vote](s, bootstrapProposalMetaKey); err != nil || b.proposal == nil {
+	if b.proposal, err = loadMessage[peerpb.Vote](s, bootstrapProposalMetaKey); err != nil || b.proposal == nil {
 		return err
 	}
 	b.proposedDoc, err = DecodeDocument(b.proposal.GetDocument())
@@ -117,7 +117,7 @@ func (b *bootstrapper) releaseVotes(ctx context.Context, candidates []Candidate)
 		done[i] = true
 		for _, id := range b.abandonedIDs {
 			reply, err := b.sendBootstrapRequest(ctx, to[i],
-				&pb.Propose{Step: pb.Propose_STEP_CANCEL, ProposalId: id, FounderId: b.meta.opts.ID[:]})
+				&peerpb.Propose{Step: peerpb.Propose_STEP_CANCEL, ProposalId: id, FounderId: b.meta.opts.ID[:]})
 			done[i] = done[i] && err == nil && reply.GetGranted()
 		}
 	})

@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -27,22 +27,22 @@ type bootstrapVoter struct {
 	// hasClusterID is true if the data directory belongs to a cluster, even if the metadata is
 	// lost.
 	hasClusterID bool
-	vote         *pb.Vote // the proposal that this node has voted for, or nil
+	vote         *peerpb.Vote // the proposal that this node has voted for, or nil
 }
 
 // voteResult is a node's decision on a bootstrap request. Before replying, the caller must persist
 // the vote field if it has changed, and merge docToAdopt if it is not nil.
 type voteResult struct {
-	granted    bool        // whether the voter agrees to the request
-	votedFor   ring.NodeID // the competing proposer that holds this node's vote, or zero
-	vote       *pb.Vote    // the node's vote after the request, or nil if it has none
-	docToAdopt *Document   // the new cluster's metadata, if the proposal was committed
+	granted    bool         // whether the voter agrees to the request
+	votedFor   ring.NodeID  // the competing proposer that holds this node's vote, or zero
+	vote       *peerpb.Vote // the node's vote after the request, or nil if it has none
+	docToAdopt *Document    // the new cluster's metadata, if the proposal was committed
 }
 
 // handle computes the reply to one bootstrap request (vote, decide or cancel). Once a node has
 // voted for a proposal, it cannot vote for another until the proposer cancels that proposal. If two
 // proposers compete, at most one can therefore collect all votes.
-func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, error) {
+func (v bootstrapVoter) handle(from ring.NodeID, p *peerpb.Propose) (voteResult, error) {
 	result := voteResult{vote: v.vote}
 	if len(p.GetProposalId()) != proposalIDLen {
 		return result, fmt.Errorf("%w: the proposal id is %d bytes long, but must be %d bytes",
@@ -56,13 +56,13 @@ func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, err
 	hasOurVote := v.vote != nil && bytes.Equal(v.vote.GetProposalId(), p.GetProposalId()) &&
 		bytes.Equal(v.vote.GetFounderId(), from[:])
 	switch p.GetStep() {
-	case pb.Propose_STEP_CANCEL:
+	case peerpb.Propose_STEP_CANCEL:
 		if hasOurVote && !v.doc.Bootstrapped() {
 			result.vote = nil
 		}
 		result.granted = true // canceling succeeds even if this node never voted for the proposal
 		return result, nil
-	case pb.Propose_STEP_VOTE, pb.Propose_STEP_DECIDE:
+	case peerpb.Propose_STEP_VOTE, peerpb.Propose_STEP_DECIDE:
 	default:
 		return result, fmt.Errorf("%w: unknown step %d", ErrBootstrapRejected, p.GetStep())
 	}
@@ -77,7 +77,7 @@ func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, err
 		}
 		result.granted = true
 		return result, nil
-	case p.GetStep() == pb.Propose_STEP_VOTE:
+	case p.GetStep() == peerpb.Propose_STEP_VOTE:
 		return v.onVote(result, hasOurVote, p, d)
 	}
 	return v.onDecide(result, hasOurVote, p, d)
@@ -85,7 +85,7 @@ func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, err
 
 // onVote handles a request to vote for proposal p, which carries the initial cluster metadata d.
 // hasOurVote is true if this node has already voted for p.
-func (v bootstrapVoter) onVote(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
+func (v bootstrapVoter) onVote(result voteResult, hasOurVote bool, p *peerpb.Propose, d *Document) (voteResult, error) {
 	switch {
 	case v.hasClusterID:
 		return result, fmt.Errorf("%w: this node's data directory already belongs to a cluster", ErrBootstrapRejected)
@@ -98,14 +98,18 @@ func (v bootstrapVoter) onVote(result voteResult, hasOurVote bool, p *pb.Propose
 		result.votedFor = toNodeID(v.vote.GetFounderId())
 	case v.expectedMembers == len(d.epoch.Base.Members()):
 		result.granted = true
-		result.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
+		result.vote = &peerpb.Vote{
+			ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument(),
+		}
 	}
 	return result, nil
 }
 
 // onDecide handles the announcement that proposal p was committed. This node adopts the proposed
 // cluster metadata d only if it voted for p (hasOurVote).
-func (v bootstrapVoter) onDecide(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
+func (v bootstrapVoter) onDecide(
+	result voteResult, hasOurVote bool, p *peerpb.Propose, d *Document,
+) (voteResult, error) {
 	switch {
 	case !hasOurVote:
 		return result, fmt.Errorf("%w: this node did not vote for the committed proposal", ErrBootstrapRejected)
@@ -119,7 +123,7 @@ func (v bootstrapVoter) onDecide(result voteResult, hasOurVote bool, p *pb.Propo
 
 // decodeProposal decodes the proposed cluster metadata. It checks that the metadata has the
 // configured cluster name, is at epoch 0 and lists this node as a member.
-func (v bootstrapVoter) decodeProposal(p *pb.Propose) (*Document, error) {
+func (v bootstrapVoter) decodeProposal(p *peerpb.Propose) (*Document, error) {
 	d, err := DecodeDocument(p.GetDocument())
 	switch {
 	case err != nil:
@@ -137,8 +141,8 @@ func (v bootstrapVoter) decodeProposal(p *pb.Propose) (*Document, error) {
 // HandleBootstrapRequest handles a bootstrap request from a peer or from this node. It persists a
 // vote before reporting it as granted.
 func (m *Manager) HandleBootstrapRequest(
-	ctx context.Context, from ring.NodeID, p *pb.Propose,
-) (*pb.ProposeReply, error) {
+	ctx context.Context, from ring.NodeID, p *peerpb.Propose,
+) (*peerpb.ProposeReply, error) {
 	release, err := workers.Acquire(ctx, m.stateLock)
 	if err != nil {
 		return nil, err
@@ -161,7 +165,7 @@ func (m *Manager) HandleBootstrapRequest(
 	if err != nil {
 		return nil, err
 	}
-	reply := &pb.ProposeReply{Granted: r.granted}
+	reply := &peerpb.ProposeReply{Granted: r.granted}
 	if !r.votedFor.IsZero() {
 		reply.VotedFor = r.votedFor[:]
 	}

@@ -9,13 +9,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
 // newTestVoter returns the voter of node 2 in a three-node cluster, and a valid vote request from
 // node 0.
-func newTestVoter(t *testing.T) (bootstrapVoter, *pb.Propose) {
+func newTestVoter(t *testing.T) (bootstrapVoter, *peerpb.Propose) {
 	t.Helper()
 	c := newCluster(t, 3, func(o *Options) { o.ExpectedMembers = 3 })
 	var members []Candidate
@@ -31,16 +31,16 @@ func newTestVoter(t *testing.T) (bootstrapVoter, *pb.Propose) {
 		t.Fatal(err)
 	}
 	proposer := nodeID(0)
-	return bootstrapVoter{self: nodeID(2), cluster: "test", expectedMembers: 3, doc: own}, &pb.Propose{
-		Step: pb.Propose_STEP_VOTE, ProposalId: bytes.Repeat([]byte{1}, proposalIDLen),
+	return bootstrapVoter{self: nodeID(2), cluster: "test", expectedMembers: 3, doc: own}, &peerpb.Propose{
+		Step: peerpb.Propose_STEP_VOTE, ProposalId: bytes.Repeat([]byte{1}, proposalIDLen),
 		FounderId: proposer[:], Document: d.Bytes(),
 	}
 }
 
 // editProposal applies f to the cluster metadata in a proposal.
-func editProposal(t *testing.T, p *pb.Propose, f func(*pb.ClusterDocument)) {
+func editProposal(t *testing.T, p *peerpb.Propose, f func(*peerpb.ClusterDocument)) {
 	t.Helper()
-	d := new(pb.ClusterDocument)
+	d := new(peerpb.ClusterDocument)
 	if err := proto.Unmarshal(p.GetDocument(), d); err != nil {
 		t.Fatal(err)
 	}
@@ -68,19 +68,19 @@ func TestAVoterVotesOnce(t *testing.T) {
 	if r, err := v.handle(id, rival); err != nil || r.granted || r.votedFor != nodeID(0) || r.vote != v.vote {
 		t.Errorf("a rival: %+v, %v", r, err)
 	}
-	rival.Step = pb.Propose_STEP_CANCEL
+	rival.Step = peerpb.Propose_STEP_CANCEL
 	if r, err := v.handle(id, rival); err != nil || !r.granted || r.vote != v.vote {
 		t.Errorf("the rival cancels its own: %+v, %v", r, err)
 	}
-	rival.Step = pb.Propose_STEP_DECIDE
+	rival.Step = peerpb.Propose_STEP_DECIDE
 	if r, err := v.handle(id, rival); !errors.Is(err, ErrBootstrapRejected) || r.docToAdopt != nil {
 		t.Errorf("DECIDE from the rival: %+v, %v", r, err)
 	}
-	p.Step = pb.Propose_STEP_DECIDE
+	p.Step = peerpb.Propose_STEP_DECIDE
 	if r, err := v.handle(nodeID(0), p); err != nil || r.docToAdopt == nil {
 		t.Errorf("the decision: %+v, %v", r, err)
 	}
-	p.Step = pb.Propose_STEP_CANCEL
+	p.Step = peerpb.Propose_STEP_CANCEL
 	if r, err := v.handle(nodeID(0), p); err != nil || !r.granted || r.vote != nil {
 		t.Errorf("the proposer cancels: %+v, %v", r, err)
 	}
@@ -88,37 +88,41 @@ func TestAVoterVotesOnce(t *testing.T) {
 
 func TestVoterValidatesProposal(t *testing.T) {
 	for what, c := range map[string]struct {
-		mutate func(t *testing.T, v *bootstrapVoter, p *pb.Propose)
+		mutate func(t *testing.T, v *bootstrapVoter, p *peerpb.Propose)
 		want   error // nil: no error and no grant
 	}{
-		"a short proposal id": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.ProposalId = p.ProposalId[1:] }, ErrBootstrapRejected},
-		"another's proposal":  {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.FounderId = bytes.Repeat([]byte{9}, 16) }, ErrBootstrapRejected},
-		"no step":             {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Step = 0 }, ErrBootstrapRejected},
-		"garbage":             {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Document = []byte("garbage") }, ErrMalformed},
-		"no document":         {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Document = nil }, ErrMalformed},
-		"another cluster's": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
-			editProposal(t, p, func(d *pb.ClusterDocument) { d.Name = "another" })
+		"a short proposal id": {func(_ *testing.T, _ *bootstrapVoter, p *peerpb.Propose) { p.ProposalId = p.ProposalId[1:] }, ErrBootstrapRejected},
+		"another's proposal":  {func(_ *testing.T, _ *bootstrapVoter, p *peerpb.Propose) { p.FounderId = bytes.Repeat([]byte{9}, 16) }, ErrBootstrapRejected},
+		"no step":             {func(_ *testing.T, _ *bootstrapVoter, p *peerpb.Propose) { p.Step = 0 }, ErrBootstrapRejected},
+		"garbage":             {func(_ *testing.T, _ *bootstrapVoter, p *peerpb.Propose) { p.Document = []byte("garbage") }, ErrMalformed},
+		"no document":         {func(_ *testing.T, _ *bootstrapVoter, p *peerpb.Propose) { p.Document = nil }, ErrMalformed},
+		"another cluster's": {func(t *testing.T, _ *bootstrapVoter, p *peerpb.Propose) {
+			editProposal(t, p, func(d *peerpb.ClusterDocument) { d.Name = "another" })
 		}, ErrConflict},
-		"no cluster ID": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
-			editProposal(t, p, func(d *pb.ClusterDocument) { d.ClusterId, d.Epochs, d.Buckets = nil, nil, nil })
+		"no cluster ID": {func(t *testing.T, _ *bootstrapVoter, p *peerpb.Propose) {
+			editProposal(t, p, func(d *peerpb.ClusterDocument) { d.ClusterId, d.Epochs, d.Buckets = nil, nil, nil })
 		}, ErrBootstrapRejected},
-		"without this node":     {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.self = ring.NodeID{77} }, ErrNotMember},
-		"already bootstrapped":  {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) { v.doc = bootstrappedDocument(t) }, ErrBootstrapRejected},
-		"to one with data":      {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.hasClusterID = true }, ErrBootstrapRejected},
-		"of another size":       {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 5 }, nil},
-		"no --bootstrap-expect": {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 0 }, nil},
-		"changed under its id": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
-			v.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
-			editProposal(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
+		"without this node":    {func(_ *testing.T, v *bootstrapVoter, _ *peerpb.Propose) { v.self = ring.NodeID{77} }, ErrNotMember},
+		"already bootstrapped": {func(t *testing.T, v *bootstrapVoter, p *peerpb.Propose) { v.doc = bootstrappedDocument(t) }, ErrBootstrapRejected},
+		"to one with data":     {func(_ *testing.T, v *bootstrapVoter, _ *peerpb.Propose) { v.hasClusterID = true }, ErrBootstrapRejected},
+		"of another size": {
+			func(_ *testing.T, v *bootstrapVoter, _ *peerpb.Propose) { v.expectedMembers = 5 }, nil,
+		},
+		"no --bootstrap-expect": {
+			func(_ *testing.T, v *bootstrapVoter, _ *peerpb.Propose) { v.expectedMembers = 0 }, nil,
+		},
+		"changed under its id": {func(t *testing.T, v *bootstrapVoter, p *peerpb.Propose) {
+			v.vote = &peerpb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
+			editProposal(t, p, func(d *peerpb.ClusterDocument) { d.ClusterId[0]++ })
 		}, ErrBootstrapRejected},
-		"decided, not voted for": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Step = pb.Propose_STEP_DECIDE }, ErrBootstrapRejected},
-		"decided, but changed": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
-			v.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
-			p.Step = pb.Propose_STEP_DECIDE
-			editProposal(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
+		"decided, not voted for": {func(_ *testing.T, _ *bootstrapVoter, p *peerpb.Propose) { p.Step = peerpb.Propose_STEP_DECIDE }, ErrBootstrapRejected},
+		"decided, but changed": {func(t *testing.T, v *bootstrapVoter, p *peerpb.Propose) {
+			v.vote = &peerpb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
+			p.Step = peerpb.Propose_STEP_DECIDE
+			editProposal(t, p, func(d *peerpb.ClusterDocument) { d.ClusterId[0]++ })
 		}, ErrBootstrapRejected},
-		"decided for another cluster": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
-			v.doc, p.Step = bootstrappedDocument(t), pb.Propose_STEP_DECIDE
+		"decided for another cluster": {func(t *testing.T, v *bootstrapVoter, p *peerpb.Propose) {
+			v.doc, p.Step = bootstrappedDocument(t), peerpb.Propose_STEP_DECIDE
 		}, ErrBootstrapRejected},
 	} {
 		v, p := newTestVoter(t)

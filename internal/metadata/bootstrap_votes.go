@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"sync"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -21,7 +21,7 @@ func (b *bootstrapper) collectVotes(ctx context.Context) error {
 			to = append(to, n.ID)
 		}
 	}
-	replies, errs := b.broadcastStep(ctx, to, pb.Propose_STEP_VOTE)
+	replies, errs := b.broadcastStep(ctx, to, peerpb.Propose_STEP_VOTE)
 	for i, id := range to {
 		b.recordVote(ctx, id, replies[i], errs[i])
 	}
@@ -43,7 +43,7 @@ func (b *bootstrapper) collectVotes(ctx context.Context) error {
 }
 
 // recordVote processes one node's reply to a vote request.
-func (b *bootstrapper) recordVote(ctx context.Context, id ring.NodeID, reply *pb.ProposeReply, err error) {
+func (b *bootstrapper) recordVote(ctx context.Context, id ring.NodeID, reply *peerpb.ProposeReply, err error) {
 	switch votedFor := toNodeID(reply.GetVotedFor()); {
 	case err != nil:
 		b.setBootstrapStatus(fmt.Sprintf("collecting bootstrap votes: no vote from node %s: %v; "+
@@ -89,7 +89,7 @@ func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 			to = append(to, n.ID)
 		}
 	}
-	replies, errs := b.broadcastStep(ctx, to, pb.Propose_STEP_DECIDE)
+	replies, errs := b.broadcastStep(ctx, to, peerpb.Propose_STEP_DECIDE)
 	remaining := len(to)
 	for i, id := range to {
 		if errs[i] == nil && replies[i].GetGranted() {
@@ -103,13 +103,13 @@ func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 // broadcastStep sends the current bootstrap proposal to each node and waits for all replies. step
 // selects whether the message requests a vote or announces the commit.
 func (b *bootstrapper) broadcastStep(
-	ctx context.Context, to []ring.NodeID, step pb.Propose_Step,
-) ([]*pb.ProposeReply, []error) {
+	ctx context.Context, to []ring.NodeID, step peerpb.Propose_Step,
+) ([]*peerpb.ProposeReply, []error) {
 	p := b.proposal
-	req := &pb.Propose{
+	req := &peerpb.Propose{
 		Step: step, ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument(),
 	}
-	replies, errs := make([]*pb.ProposeReply, len(to)), make([]error, len(to))
+	replies, errs := make([]*peerpb.ProposeReply, len(to)), make([]error, len(to))
 	b.forEachNode(ctx, to, func(ctx context.Context, i int) {
 		replies[i], errs[i] = b.sendBootstrapRequest(ctx, to[i], req)
 	})
@@ -130,8 +130,8 @@ func (b *bootstrapper) forEachNode(ctx context.Context, to []ring.NodeID, f func
 
 // sendBootstrapRequest sends req to a peer, or handles it locally if the target is this node.
 func (b *bootstrapper) sendBootstrapRequest(
-	ctx context.Context, to ring.NodeID, req *pb.Propose,
-) (*pb.ProposeReply, error) {
+	ctx context.Context, to ring.NodeID, req *peerpb.Propose,
+) (*peerpb.ProposeReply, error) {
 	if to == b.meta.opts.ID {
 		return b.meta.HandleBootstrapRequest(ctx, to, req)
 	}

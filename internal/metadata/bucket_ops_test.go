@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -261,7 +262,7 @@ func TestConflictingCreatesBackOff(t *testing.T) {
 func TestReservationsAreBindingAndDurable(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	ctx := t.Context()
-	reserve := func(i int, n uint32) *pb.BucketEntry {
+	reserve := func(i int, n uint32) *peerpb.BucketEntry {
 		t.Helper()
 		w, err := normalizeBucket(&pb.Bucket{Name: "b", N: n}, 3)
 		if err != nil {
@@ -324,8 +325,8 @@ func TestNextCreateCompletesWinningReservation(t *testing.T) {
 
 func FuzzDecodeEntry(f *testing.F) {
 	u := newDocumentGenerator(f, 1)
-	d, err := proto.Marshal(&pb.ClusterDocument{
-		Name: "test", ClusterId: u.clusterID, Buckets: map[string]*pb.BucketEntry{"a": u.bucketEntry("a")},
+	d, err := proto.Marshal(&peerpb.ClusterDocument{
+		Name: "test", ClusterId: u.clusterID, Buckets: map[string]*peerpb.BucketEntry{"a": u.bucketEntry("a")},
 	})
 	if err != nil {
 		f.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -37,7 +38,7 @@ func TestBucketSettingsFromProto(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := newBucket(&pb.BucketEntry{Bucket: w, Generation: 3}, nil)
+	b := newBucket(&peerpb.BucketEntry{Bucket: w, Generation: 3}, nil)
 	if b.N != 5 || b.R != 1 || b.W != ring.Majority || b.Policy != causal.LastWriteWins || b.Sync || b.Generation != 3 || b.TTL != 1500*time.Millisecond {
 		t.Errorf("resolved to %+v", b)
 	}
@@ -56,7 +57,7 @@ func TestLevelsByDatacenterAreResolved(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if b := newBucket(&pb.BucketEntry{Bucket: w, Generation: 1}, nil); b.R != want || b.W != want || !proto.Equal(b.Proto().GetW(), namedLevel(wire)) {
+		if b := newBucket(&peerpb.BucketEntry{Bucket: w, Generation: 1}, nil); b.R != want || b.W != want || !proto.Equal(b.Proto().GetW(), namedLevel(wire)) {
 			t.Errorf("%v is resolved to %+v", wire, b)
 		}
 	}

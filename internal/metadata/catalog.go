@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // Catalog creates, alters, restores and drops buckets. Unlike other changes to the metadata, which
@@ -18,7 +18,7 @@ type Catalog struct {
 	opLock chan struct{}
 	// reservations records this node's votes on bucket creations. It maps a bucket name to the
 	// proposed entry that the node voted for (see reservation.go). It is guarded by meta.stateLock.
-	reservations map[string]*pb.BucketEntry
+	reservations map[string]*peerpb.BucketEntry
 	// blockedUntilEpoch keeps bucket creation from racing with a ring change. It is set when this
 	// node is about to accept a ring epoch in Paxos (see BlockBucketChanges). Until the node has
 	// installed an epoch with that number, it does not vote to create buckets. It is written under

@@ -8,7 +8,7 @@ import (
 	"github.com/spaolacci/murmur3"
 
 	"github.com/starling-db/starling/internal/encoding/protolimit"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -28,8 +28,8 @@ const (
 
 // Document is a validated, immutable version of the cluster metadata.
 type Document struct {
-	wire  *pb.ClusterDocument // protobuf form; immutable, because Documents share its parts
-	epoch *ring.Epoch         // the decoded epoch of wire; nil before bootstrap
+	wire  *peerpb.ClusterDocument // protobuf form; immutable, because Documents share its parts
+	epoch *ring.Epoch             // the decoded epoch of wire; nil before bootstrap
 	// encoded is the deterministic encoding of wire, and fingerprint is its hash. buckets caches
 	// the encoding of each bucket entry, sorted by name.
 	encoded     []byte
@@ -39,7 +39,7 @@ type Document struct {
 
 // emptyDocument returns a new node's initial cluster metadata, which holds only the cluster name.
 func emptyDocument(cluster string) (*Document, error) {
-	return newDocument(&pb.ClusterDocument{Name: cluster})
+	return newDocument(&peerpb.ClusterDocument{Name: cluster})
 }
 
 // DecodeDocument decodes and validates a document. All errors wrap ErrMalformed. Unknown fields are
@@ -53,11 +53,11 @@ func DecodeDocument(b []byte) (*Document, error) {
 }
 
 // decodeWire unmarshals cluster metadata and validates only its size.
-func decodeWire(b []byte) (*pb.ClusterDocument, error) {
+func decodeWire(b []byte) (*peerpb.ClusterDocument, error) {
 	if len(b) > MaxDocumentBytes {
 		return nil, malformedErrorf("size is %d bytes (maximum %d)", len(b), MaxDocumentBytes)
 	}
-	wire := new(pb.ClusterDocument)
+	wire := new(peerpb.ClusterDocument)
 	if err := protolimit.Unmarshal(b, wire); err != nil {
 		return nil, malformedErrorf("invalid protobuf message: %w", err)
 	}
@@ -65,7 +65,7 @@ func decodeWire(b []byte) (*pb.ClusterDocument, error) {
 }
 
 // newDocument validates wire and takes ownership of it.
-func newDocument(wire *pb.ClusterDocument) (*Document, error) {
+func newDocument(wire *peerpb.ClusterDocument) (*Document, error) {
 	d := &Document{wire: wire}
 	if n := len(wire.GetEpochs()); n > maxEpochs {
 		return nil, malformedErrorf("too many ring epochs: %d (maximum %d)", n, maxEpochs)
@@ -133,7 +133,7 @@ func isMember(l *ring.Layout, id ring.NodeID) bool {
 
 // checkDocument validates everything except the content of epochs. checked holds bucket entries
 // that are known to be valid; they are not validated again.
-func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) error {
+func checkDocument(d *peerpb.ClusterDocument, checked map[string]*peerpb.BucketEntry) error {
 	if n := len(d.GetName()); n == 0 || n > maxNameBytes {
 		return malformedErrorf("the cluster name is %d bytes long, but must be 1 to %d bytes", n, maxNameBytes)
 	}
@@ -183,7 +183,7 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 }
 
 // checkNode validates a node's attributes. key is their map key, which must be the node ID in hex.
-func checkNode(key string, n *pb.NodeAttributes) error {
+func checkNode(key string, n *peerpb.NodeAttributes) error {
 	id := n.GetId()
 	if len(id) != len(ring.NodeID{}) || hex.EncodeToString(id) != key || (ring.NodeID)(id).IsZero() {
 		return malformedErrorf("node %q has the invalid id %x", key, id)
@@ -199,7 +199,7 @@ func checkNode(key string, n *pb.NodeAttributes) error {
 
 // checkEntry validates a bucket entry. It does not check the modification time, so it also accepts
 // bucket name reservations, which are entries with a modification time of zero.
-func checkEntry(name string, e *pb.BucketEntry) error {
+func checkEntry(name string, e *peerpb.BucketEntry) error {
 	b := e.GetBucket()
 	if b.GetName() != name {
 		return malformedErrorf("the entry stored under bucket name %q describes a bucket with a different name", name)

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -61,7 +62,7 @@ func testLayout(t testing.TB, nodes int, version uint64) *ring.Layout {
 
 func (u *documentGenerator) generate(t testing.TB) *Document {
 	t.Helper()
-	d := &pb.ClusterDocument{Name: "test", Nodes: make(map[string]*pb.NodeAttributes)}
+	d := &peerpb.ClusterDocument{Name: "test", Nodes: make(map[string]*peerpb.NodeAttributes)}
 	for i := range 3 {
 		if u.r.IntN(2) == 0 {
 			a := NodeAttributes{ID: nodeID(i), Name: fmt.Sprint("n", i), Generation: u.r.Uint64N(3), PeerAddr: fmt.Sprint(u.r.IntN(3))}
@@ -70,11 +71,11 @@ func (u *documentGenerator) generate(t testing.TB) *Document {
 	}
 	if u.r.IntN(5) > 0 {
 		d.ClusterId, d.Incarnation = u.clusterID, 0
-		d.Epochs, d.Buckets = make(map[uint64][]byte), make(map[string]*pb.BucketEntry)
+		d.Epochs, d.Buckets = make(map[uint64][]byte), make(map[string]*peerpb.BucketEntry)
 		for n := range 1 + u.r.Uint64N(3) {
 			d.Epochs[n] = u.epochs[n]
 			if n > 0 && u.r.IntN(2) == 0 {
-				d.History = mergeHistory(d.History, map[uint64]*pb.EpochChange{n: u.historyEntry(n)})
+				d.History = mergeHistory(d.History, map[uint64]*peerpb.EpochChange{n: u.historyEntry(n)})
 			}
 		}
 		for _, name := range []string{"default", "a", "b"} {
@@ -102,16 +103,16 @@ func (u *documentGenerator) generate(t testing.TB) *Document {
 
 // historyEntry returns a history entry for epoch n. Its install time is random, as it differs
 // between nodes.
-func (u *documentGenerator) historyEntry(n uint64) *pb.EpochChange {
-	return &pb.EpochChange{Kind: pb.EpochChange_KIND_BEGUN, ToVersion: n, AtHlc: 1 + u.r.Uint64N(3)}
+func (u *documentGenerator) historyEntry(n uint64) *peerpb.EpochChange {
+	return &peerpb.EpochChange{Kind: peerpb.EpochChange_KIND_BEGUN, ToVersion: n, AtHlc: 1 + u.r.Uint64N(3)}
 }
 
-func (u *documentGenerator) bucketEntry(name string) *pb.BucketEntry {
+func (u *documentGenerator) bucketEntry(name string) *peerpb.BucketEntry {
 	b, err := normalizeBucket(&pb.Bucket{Name: name, N: 1 + u.r.Uint32N(3), Durability: pb.Durability(1 + u.r.IntN(2))}, 3)
 	if err != nil {
 		panic(err)
 	}
-	e := &pb.BucketEntry{Bucket: b, Generation: 1 + u.r.Uint64N(2)}
+	e := &peerpb.BucketEntry{Bucket: b, Generation: 1 + u.r.Uint64N(2)}
 	b.Id = BucketID(name, e.Generation)
 	b.CreatedHlc = 10 * e.Generation
 	b.AlteredHlc = b.CreatedHlc + u.r.Uint64N(2)
@@ -162,13 +163,13 @@ func TestMergeIsSemilatticeJoin(t *testing.T) {
 
 func TestDecidedFieldsAreNeverOverwritten(t *testing.T) {
 	u := newDocumentGenerator(t, 1)
-	base := &pb.ClusterDocument{Name: "test", ClusterId: u.clusterID, Epochs: map[uint64][]byte{0: u.epochs[0]}}
+	base := &peerpb.ClusterDocument{Name: "test", ClusterId: u.clusterID, Epochs: map[uint64][]byte{0: u.epochs[0]}}
 	other := ring.Genesis(testLayout(t, 5, 0))
-	for field, mutate := range map[string]func(*pb.ClusterDocument){
-		"cluster name": func(d *pb.ClusterDocument) { d.Name = "another" },
-		"cluster id":   func(d *pb.ClusterDocument) { d.ClusterId = bytes.Repeat([]byte{9}, clusterIDLen) },
-		"incarnation":  func(d *pb.ClusterDocument) { d.Incarnation = 4 },
-		"epoch 0": func(d *pb.ClusterDocument) {
+	for field, mutate := range map[string]func(*peerpb.ClusterDocument){
+		"cluster name": func(d *peerpb.ClusterDocument) { d.Name = "another" },
+		"cluster id":   func(d *peerpb.ClusterDocument) { d.ClusterId = bytes.Repeat([]byte{9}, clusterIDLen) },
+		"incarnation":  func(d *peerpb.ClusterDocument) { d.Incarnation = 4 },
+		"epoch 0": func(d *peerpb.ClusterDocument) {
 			d.Epochs = map[uint64][]byte{0: ring.AppendEpoch(nil, other)}
 		},
 	} {
@@ -194,7 +195,7 @@ func TestDecidedFieldsAreNeverOverwritten(t *testing.T) {
 
 func TestBucketEntryMergeOrder(t *testing.T) {
 	b := func(altered uint64) *pb.Bucket { return &pb.Bucket{AlteredHlc: altered} }
-	order := []*pb.BucketEntry{
+	order := []*peerpb.BucketEntry{
 		{Generation: 1, Bucket: b(5)},
 		{Generation: 1, Bucket: b(9)},
 		{Generation: 1, Bucket: b(5), Dropped: true, DroppedHlc: 6},
@@ -211,44 +212,46 @@ func TestBucketEntryMergeOrder(t *testing.T) {
 
 func TestMalformedDocumentsAreRefused(t *testing.T) {
 	u := newDocumentGenerator(t, 1)
-	valid := func() *pb.ClusterDocument {
+	valid := func() *peerpb.ClusterDocument {
 		h := nodeID(0)
 		e := u.bucketEntry("b")
-		return &pb.ClusterDocument{
+		return &peerpb.ClusterDocument{
 			Name: "test", ClusterId: bytes.Clone(u.clusterID), Epochs: maps.Clone(u.epochs),
-			Nodes:   map[string]*pb.NodeAttributes{hex.EncodeToString(h[:]): {Id: h[:], Name: "n"}},
-			Buckets: map[string]*pb.BucketEntry{"b": e},
+			Nodes:   map[string]*peerpb.NodeAttributes{hex.EncodeToString(h[:]): {Id: h[:], Name: "n"}},
+			Buckets: map[string]*peerpb.BucketEntry{"b": e},
 		}
 	}
 	if _, err := newDocument(valid()); err != nil {
 		t.Fatal(err)
 	}
-	for what, mutate := range map[string]func(*pb.ClusterDocument){
-		"no name":                    func(d *pb.ClusterDocument) { d.Name = "" },
-		"a long name":                func(d *pb.ClusterDocument) { d.Name = strings.Repeat("x", 256) },
-		"a short id":                 func(d *pb.ClusterDocument) { d.ClusterId = d.ClusterId[:15] },
-		"an id of zeroes":            func(d *pb.ClusterDocument) { d.ClusterId = make([]byte, 16) },
-		"epochs without an id":       func(d *pb.ClusterDocument) { d.ClusterId = nil },
-		"an id without epochs":       func(d *pb.ClusterDocument) { d.Epochs = nil },
-		"a torn epoch":               func(d *pb.ClusterDocument) { d.Epochs[0] = d.Epochs[0][:9] },
-		"an epoch of another number": func(d *pb.ClusterDocument) { d.Epochs[7] = d.Epochs[0] },
-		"a node under another's key": func(d *pb.ClusterDocument) {
+	for what, mutate := range map[string]func(*peerpb.ClusterDocument){
+		"no name":                    func(d *peerpb.ClusterDocument) { d.Name = "" },
+		"a long name":                func(d *peerpb.ClusterDocument) { d.Name = strings.Repeat("x", 256) },
+		"a short id":                 func(d *peerpb.ClusterDocument) { d.ClusterId = d.ClusterId[:15] },
+		"an id of zeroes":            func(d *peerpb.ClusterDocument) { d.ClusterId = make([]byte, 16) },
+		"epochs without an id":       func(d *peerpb.ClusterDocument) { d.ClusterId = nil },
+		"an id without epochs":       func(d *peerpb.ClusterDocument) { d.Epochs = nil },
+		"a torn epoch":               func(d *peerpb.ClusterDocument) { d.Epochs[0] = d.Epochs[0][:9] },
+		"an epoch of another number": func(d *peerpb.ClusterDocument) { d.Epochs[7] = d.Epochs[0] },
+		"a node under another's key": func(d *peerpb.ClusterDocument) {
 			d.Nodes[strings.Repeat("ab", 16)] = anyValue(d.Nodes)
 		},
-		"a node without an id": func(d *pb.ClusterDocument) { d.Nodes[""] = &pb.NodeAttributes{} },
-		"a node with a long name": func(d *pb.ClusterDocument) {
+		"a node without an id": func(d *peerpb.ClusterDocument) { d.Nodes[""] = &peerpb.NodeAttributes{} },
+		"a node with a long name": func(d *peerpb.ClusterDocument) {
 			anyValue(d.Nodes).Name = strings.Repeat("x", 256)
 		},
-		"an entry without a bucket":   func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket = nil },
-		"a bucket under another name": func(d *pb.ClusterDocument) { d.Buckets["c"] = d.Buckets["b"] },
-		"n of 8":                      func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.N = 8 },
-		"another id":                  func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.Id++ },
-		"generation 0":                func(d *pb.ClusterDocument) { d.Buckets["b"].Generation = 0 },
-		"a reservation":               func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.AlteredHlc = 0 },
-		"a history of the future":     func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{3: u.historyEntry(3)} },
-		"an empty history entry":      func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{1: {}} },
-		"a history entry for epoch 0": func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{0: u.historyEntry(1)} },
-		"a drop without its time":     func(d *pb.ClusterDocument) { d.Buckets["b"].Dropped, d.Buckets["b"].DroppedHlc = true, 0 },
+		"an entry without a bucket":   func(d *peerpb.ClusterDocument) { d.Buckets["b"].Bucket = nil },
+		"a bucket under another name": func(d *peerpb.ClusterDocument) { d.Buckets["c"] = d.Buckets["b"] },
+		"n of 8":                      func(d *peerpb.ClusterDocument) { d.Buckets["b"].Bucket.N = 8 },
+		"another id":                  func(d *peerpb.ClusterDocument) { d.Buckets["b"].Bucket.Id++ },
+		"generation 0":                func(d *peerpb.ClusterDocument) { d.Buckets["b"].Generation = 0 },
+		"a reservation":               func(d *peerpb.ClusterDocument) { d.Buckets["b"].Bucket.AlteredHlc = 0 },
+		"a history of the future":     func(d *peerpb.ClusterDocument) { d.History = map[uint64]*peerpb.EpochChange{3: u.historyEntry(3)} },
+		"an empty history entry": func(d *peerpb.ClusterDocument) {
+			d.History = map[uint64]*peerpb.EpochChange{1: {}}
+		},
+		"a history entry for epoch 0": func(d *peerpb.ClusterDocument) { d.History = map[uint64]*peerpb.EpochChange{0: u.historyEntry(1)} },
+		"a drop without its time":     func(d *peerpb.ClusterDocument) { d.Buckets["b"].Dropped, d.Buckets["b"].DroppedHlc = true, 0 },
 	} {
 		d := valid()
 		mutate(d)
@@ -309,7 +312,7 @@ func FuzzPropose(f *testing.F) {
 	f.Fuzz(func(t *testing.T, step int32, id, doc []byte) {
 		from := nodeID(0)
 		v := bootstrapVoter{self: nodeID(1), cluster: "test", expectedMembers: 2, doc: own}
-		r, err := v.handle(from, &pb.Propose{Step: pb.Propose_Step(step), ProposalId: id, FounderId: from[:], Document: doc})
+		r, err := v.handle(from, &peerpb.Propose{Step: peerpb.Propose_Step(step), ProposalId: id, FounderId: from[:], Document: doc})
 		if err == nil && r.vote != nil && !(r.granted && len(id) == proposalIDLen) {
 			t.Fatal("a vote without a grant, or for a malformed proposal")
 		}

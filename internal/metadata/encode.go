@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // encodedBucket caches the encoding of one bucket entry. A cluster can have thousands of buckets
@@ -17,7 +17,7 @@ import (
 // encodings.
 type encodedBucket struct {
 	name  string
-	entry *pb.BucketEntry
+	entry *peerpb.BucketEntry
 	raw   []byte // name and entry, encoded as one element of the protobuf map
 }
 
@@ -26,7 +26,7 @@ const bucketsFieldNumber = 5
 
 // encodeBuckets returns the encoded entries, sorted by name. It reuses the encodings of entries
 // that are unchanged from prev, which may be nil.
-func encodeBuckets(entries map[string]*pb.BucketEntry, prev *Document) ([]encodedBucket, error) {
+func encodeBuckets(entries map[string]*peerpb.BucketEntry, prev *Document) ([]encodedBucket, error) {
 	if prev == nil {
 		prev = &Document{}
 	}
@@ -75,8 +75,8 @@ func appendBucket(b []byte, name string, entry []byte) []byte {
 }
 
 // encode returns the deterministic encoding of d, using the already encoded bucket entries.
-func encode(d *pb.ClusterDocument, buckets []encodedBucket) ([]byte, error) {
-	headFields := &pb.ClusterDocument{
+func encode(d *peerpb.ClusterDocument, buckets []encodedBucket) ([]byte, error) {
+	headFields := &peerpb.ClusterDocument{
 		Name: d.GetName(), ClusterId: d.GetClusterId(), Incarnation: d.GetIncarnation(), Epochs: d.GetEpochs(),
 	}
 	tailFields := shallowCopy(d)
@@ -109,8 +109,8 @@ func marshalDeterministic(m proto.Message) ([]byte, error) {
 }
 
 // shallowCopy returns a copy of d that shares its maps and preserves unknown fields.
-func shallowCopy(d *pb.ClusterDocument) *pb.ClusterDocument {
-	out := new(pb.ClusterDocument)
+func shallowCopy(d *peerpb.ClusterDocument) *peerpb.ClusterDocument {
+	out := new(peerpb.ClusterDocument)
 	from, to := d.ProtoReflect(), out.ProtoReflect()
 	from.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		to.Set(f, v)

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -19,7 +20,7 @@ const maxHistoryEntries = 64
 type EpochChange struct {
 	Number uint64 // the number of the new epoch
 	// Kind indicates whether the epoch began, committed or aborted a rebalance.
-	Kind pb.EpochChange_Kind
+	Kind peerpb.EpochChange_Kind
 	// FromLayoutVersion and ToLayoutVersion are the versions of the ring layout before and after
 	// the rebalance.
 	FromLayoutVersion, ToLayoutVersion uint64
@@ -71,7 +72,7 @@ func (m *Manager) InstallEpoch(ctx context.Context, e *ring.Epoch) error {
 func (d *Document) withEpoch(e *ring.Epoch, at uint64) (*Document, error) {
 	out := &Document{wire: shallowCopy(d.wire)}
 	next := &Document{
-		epoch: e, wire: &pb.ClusterDocument{Epochs: map[uint64][]byte{e.Number: ring.AppendEpoch(nil, e)}},
+		epoch: e, wire: &peerpb.ClusterDocument{Epochs: map[uint64][]byte{e.Number: ring.AppendEpoch(nil, e)}},
 	}
 	if err := mergeEpochs(out, d, next); err != nil {
 		return nil, err
@@ -81,7 +82,7 @@ func (d *Document) withEpoch(e *ring.Epoch, at uint64) (*Document, error) {
 	}
 	if change := newEpochChange(d.epoch, e, at); change != nil {
 		change.Automatic = d.isAutomaticStep(e, change.GetKind())
-		out.wire.History = mergeHistory(d.wire.GetHistory(), map[uint64]*pb.EpochChange{e.Number: change})
+		out.wire.History = mergeHistory(d.wire.GetHistory(), map[uint64]*peerpb.EpochChange{e.Number: change})
 	}
 	out.wire.BucketDefaults = d.defaultsAfter(e)
 	out.wire.Departed = mergeDepartures(d.wire.GetDeparted(), d.departuresAt(e))
@@ -144,26 +145,26 @@ func (d *Document) dropOldEpochs() {
 
 // newEpochChange returns the history entry for the transition from prev to e. It returns nil if
 // prev is not e's direct predecessor or the timestamp is unknown.
-func newEpochChange(prev, e *ring.Epoch, at uint64) *pb.EpochChange {
+func newEpochChange(prev, e *ring.Epoch, at uint64) *peerpb.EpochChange {
 	if prev == nil || at == 0 || e.Number != prev.Number+1 {
 		return nil
 	}
-	c := &pb.EpochChange{Kind: pb.EpochChange_KIND_BEGUN, FromVersion: prev.Base.Version(), AtHlc: at}
+	c := &peerpb.EpochChange{Kind: peerpb.EpochChange_KIND_BEGUN, FromVersion: prev.Base.Version(), AtHlc: at}
 	if e.Joint() {
 		c.ToVersion = e.Next.Version()
 		fillRebalanceDiff(c, e)
 		return c
 	}
 	c.ToVersion = prev.Next.Version()
-	if c.Kind = pb.EpochChange_KIND_COMMITTED; e.Base.Equal(prev.Base) {
-		c.Kind = pb.EpochChange_KIND_ABORTED
+	if c.Kind = peerpb.EpochChange_KIND_COMMITTED; e.Base.Equal(prev.Base) {
+		c.Kind = peerpb.EpochChange_KIND_ABORTED
 	}
 	return c
 }
 
 // fillRebalanceDiff records in c the node, partition and bucket changes of the rebalance that epoch
 // e begins.
-func fillRebalanceDiff(c *pb.EpochChange, e *ring.Epoch) {
+func fillRebalanceDiff(c *peerpb.EpochChange, e *ring.Epoch) {
 	for _, m := range e.Next.Members() {
 		switch old, ok := e.Base.Member(m.ID); {
 		case !ok:
@@ -198,26 +199,26 @@ func fillRebalanceDiff(c *pb.EpochChange, e *ring.Epoch) {
 // mergeHistory returns the union of two ring histories, limited to the newest maxHistoryEntries
 // epochs. An entry is dropped only when that many newer entries exist, so the result does not
 // depend on the merge order.
-func mergeHistory(a, b map[uint64]*pb.EpochChange) map[uint64]*pb.EpochChange {
-	out := mergeMaps(a, b, func(x, y *pb.EpochChange) int {
+func mergeHistory(a, b map[uint64]*peerpb.EpochChange) map[uint64]*peerpb.EpochChange {
+	out := mergeMaps(a, b, func(x, y *peerpb.EpochChange) int {
 		return cmp.Or(cmp.Compare(y.GetAtHlc(), x.GetAtHlc()), compareMessages(x, y))
 	})
 	if excess := len(out) - maxHistoryEntries; excess > 0 {
 		first := slices.Sorted(maps.Keys(out))[excess]
-		maps.DeleteFunc(out, func(n uint64, _ *pb.EpochChange) bool { return n < first })
+		maps.DeleteFunc(out, func(n uint64, _ *peerpb.EpochChange) bool { return n < first })
 	}
 	return out
 }
 
 // checkHistory validates the document's ring history.
-func checkHistory(d *pb.ClusterDocument) error {
+func checkHistory(d *peerpb.ClusterDocument) error {
 	if n := len(d.GetHistory()); n > maxHistoryEntries {
 		return malformedErrorf("too many ring history entries: %d (maximum %d)", n, maxHistoryEntries)
 	}
 	for n, c := range d.GetHistory() {
 		kind := c.GetKind()
-		known := kind == pb.EpochChange_KIND_BEGUN || kind == pb.EpochChange_KIND_COMMITTED ||
-			kind == pb.EpochChange_KIND_ABORTED
+		known := kind == peerpb.EpochChange_KIND_BEGUN || kind == peerpb.EpochChange_KIND_COMMITTED ||
+			kind == peerpb.EpochChange_KIND_ABORTED
 		tooLarge := len(c.GetAdded())+len(c.GetRemoved())+len(c.GetChanged()) > 2*maxNodes ||
 			len(c.GetBuckets()) > MaxBuckets || len(c.GetRemovedDatacenters()) > maxNodes
 		if n == 0 || !known || tooLarge || c.GetToVersion() <= c.GetFromVersion() || c.GetAtHlc() == 0 {

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -86,10 +87,13 @@ func TestInstallEpoch(t *testing.T) {
 	none := []ring.NodeID{}
 	want := []EpochChange{
 		{
-			Number: 1, Kind: pb.EpochChange_KIND_BEGUN, ToLayoutVersion: 1,
+			Number: 1, Kind: peerpb.EpochChange_KIND_BEGUN, ToLayoutVersion: 1,
 			Added: none, Removed: []ring.NodeID{nodeID(2)}, Changed: none,
 		},
-		{Number: 2, Kind: pb.EpochChange_KIND_ABORTED, ToLayoutVersion: 1, Added: none, Removed: none, Changed: none},
+		{
+			Number: 2, Kind: peerpb.EpochChange_KIND_ABORTED, ToLayoutVersion: 1,
+			Added: none, Removed: none, Changed: none,
+		},
 	}
 	for i := range snap.History {
 		if snap.History[i].InstalledAt == 0 {
@@ -155,16 +159,16 @@ func TestIncompatibleEpochHistories(t *testing.T) {
 // maxHistoryEntries.
 func TestHistoryMergeIsSemilatticeJoin(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
-	randomHistory := func() map[uint64]*pb.EpochChange {
-		var h map[uint64]*pb.EpochChange
+	randomHistory := func() map[uint64]*peerpb.EpochChange {
+		var h map[uint64]*peerpb.EpochChange
 		for range rng.IntN(3 * maxHistoryEntries) {
 			n := 1 + rng.Uint64N(2*maxHistoryEntries)
-			h = mergeHistory(h, map[uint64]*pb.EpochChange{n: {Kind: pb.EpochChange_KIND_BEGUN, ToVersion: n, AtHlc: 1 + rng.Uint64N(5)}})
+			h = mergeHistory(h, map[uint64]*peerpb.EpochChange{n: {Kind: peerpb.EpochChange_KIND_BEGUN, ToVersion: n, AtHlc: 1 + rng.Uint64N(5)}})
 		}
 		return h
 	}
-	equal := func(a, b map[uint64]*pb.EpochChange) bool {
-		return maps.EqualFunc(a, b, func(x, y *pb.EpochChange) bool { return proto.Equal(x, y) })
+	equal := func(a, b map[uint64]*peerpb.EpochChange) bool {
+		return maps.EqualFunc(a, b, func(x, y *peerpb.EpochChange) bool { return proto.Equal(x, y) })
 	}
 	full := 0
 	for range 200 {
@@ -275,7 +279,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 func TestUnresolvableReservations(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	ctx := t.Context()
-	var reservations []*pb.BucketEntry
+	var reservations []*peerpb.BucketEntry
 	for i := range 2 {
 		want, err := normalizeBucket(&pb.Bucket{Name: "open", N: uint32(i + 1)}, 3)
 		if err != nil {
@@ -291,8 +295,8 @@ func TestUnresolvableReservations(t *testing.T) {
 		reservations = append(reservations, e)
 	}
 	c.setDead(nodeID(2), true)
-	raw, err := proto.Marshal(&pb.ClusterDocument{
-		Name: "test", Buckets: map[string]*pb.BucketEntry{"open": reservations[0]},
+	raw, err := proto.Marshal(&peerpb.ClusterDocument{
+		Name: "test", Buckets: map[string]*peerpb.BucketEntry{"open": reservations[0]},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -57,8 +58,8 @@ func TestFieldsOfLaterVersionsAreKept(t *testing.T) {
 // must never replace the complete ones.
 func TestFieldsDroppedByOlderReleaseSurviveMerge(t *testing.T) {
 	for n := 1; n <= 255; n++ {
-		entry := func(ttl int64) *pb.BucketEntry {
-			return &pb.BucketEntry{Generation: 1, Bucket: &pb.Bucket{
+		entry := func(ttl int64) *peerpb.BucketEntry {
+			return &peerpb.BucketEntry{Generation: 1, Bucket: &pb.Bucket{
 				Name: strings.Repeat("x", n), Id: 7, N: 3, R: levelOrQuorum(nil), W: levelOrQuorum(nil), Conflict: 1, Durability: 1, CreatedHlc: 5, AlteredHlc: 9, TtlMs: ttl,
 			}}
 		}
@@ -156,7 +157,7 @@ func TestRequiredLevelExcludesNodes(t *testing.T) {
 }
 
 // storeOldState changes the metadata of node 0 in a way that only an earlier release does.
-func (c *cluster) storeOldState(t *testing.T, change func(*pb.ClusterDocument)) {
+func (c *cluster) storeOldState(t *testing.T, change func(*peerpb.ClusterDocument)) {
 	t.Helper()
 	_, err := c.node(0).update(t.Context(), func(cur *Document) (*Document, error) {
 		w := proto.CloneOf(cur.wire)

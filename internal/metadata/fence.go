@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -124,8 +124,8 @@ func (c *Catalog) PendingReservations(ctx context.Context) ([]byte, error) {
 
 // encodeReservations encodes the entries of unfinished bucket creations, keyed by bucket name, in
 // the format that ResolveReservations accepts.
-func (c *Catalog) encodeReservations(pending map[string]*pb.BucketEntry) ([]byte, error) {
-	raw, err := proto.Marshal(&pb.ClusterDocument{Name: c.meta.opts.Cluster, Buckets: pending})
+func (c *Catalog) encodeReservations(pending map[string]*peerpb.BucketEntry) ([]byte, error) {
+	raw, err := proto.Marshal(&peerpb.ClusterDocument{Name: c.meta.opts.Cluster, Buckets: pending})
 	if err != nil {
 		return nil, fmt.Errorf("failed to encode pending bucket reservations: %w", err)
 	}
@@ -135,10 +135,10 @@ func (c *Catalog) encodeReservations(pending map[string]*pb.BucketEntry) ([]byte
 // pendingReservationsLocked returns the unfinished bucket creations that this node has voted for,
 // keyed by bucket name. A creation is finished once the cluster metadata shows its outcome. The
 // caller must hold stateLock.
-func (c *Catalog) pendingReservationsLocked() map[string]*pb.BucketEntry {
+func (c *Catalog) pendingReservationsLocked() map[string]*peerpb.BucketEntry {
 	pending := maps.Clone(c.reservations)
 	doc := c.meta.current.Load().doc
-	maps.DeleteFunc(pending, func(name string, e *pb.BucketEntry) bool {
+	maps.DeleteFunc(pending, func(name string, e *peerpb.BucketEntry) bool {
 		return doc.resolvesReservation(name, e) || doc.supersedesReservation(name, e)
 	})
 	return pending
@@ -160,7 +160,7 @@ func (c *Catalog) ResolveReservations(ctx context.Context, reservations []byte) 
 
 // resolveReservationEntries completes unfinished bucket creations. The map holds the proposed entry
 // for each bucket name.
-func (c *Catalog) resolveReservationEntries(ctx context.Context, reservations map[string]*pb.BucketEntry) error {
+func (c *Catalog) resolveReservationEntries(ctx context.Context, reservations map[string]*peerpb.BucketEntry) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(reservations)) {
 		e := reservations[name]
@@ -175,7 +175,7 @@ func (c *Catalog) resolveReservationEntries(ctx context.Context, reservations ma
 }
 
 // resolveReservation completes one unfinished bucket creation.
-func (c *Catalog) resolveReservation(ctx context.Context, name string, requested *pb.BucketEntry) error {
+func (c *Catalog) resolveReservation(ctx context.Context, name string, requested *peerpb.BucketEntry) error {
 	release, err := c.beginBucketOp(ctx, opCreate, name)
 	if err != nil {
 		return err
@@ -196,8 +196,8 @@ func (c *Catalog) resolveReservation(ctx context.Context, name string, requested
 // argument is the proposed bucket entry (the reservation). The result is the entry to propose next,
 // or nil if no further attempt is needed.
 func (c *Catalog) tryResolveReservation(
-	ctx context.Context, name string, requested *pb.BucketEntry,
-) (next *pb.BucketEntry, err error) {
+	ctx context.Context, name string, requested *peerpb.BucketEntry,
+) (next *peerpb.BucketEntry, err error) {
 	state, epoch := c.meta.current.Load(), c.meta.Snapshot().Epoch
 	existing := state.entry(name)
 	if existing.GetGeneration() < requested.GetGeneration() &&

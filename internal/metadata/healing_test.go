@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -49,8 +50,8 @@ func TestHealingSettings(t *testing.T) {
 // A cluster that healed itself before release 0.7 keeps its behavior until an operator chooses.
 func TestDiskKindAcrossUpgrade(t *testing.T) {
 	c := bootstrapCluster(t, 3)
-	c.storeOldState(t, func(w *pb.ClusterDocument) {
-		w.SelfHealing = &pb.SelfHealing{Settings: &pb.SelfHealingSettings{On: true, ChangedHlc: 1}}
+	c.storeOldState(t, func(w *peerpb.ClusterDocument) {
+		w.SelfHealing = &peerpb.SelfHealing{Settings: &peerpb.SelfHealingSettings{On: true, ChangedHlc: 1}}
 	})
 	set := func(req *pb.SetSelfHealingRequest, want pb.DiskKind) {
 		t.Helper()

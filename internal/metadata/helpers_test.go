@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -201,11 +201,13 @@ type clusterPeers struct {
 func (p clusterPeers) Alive(id ring.NodeID) bool { return p.c.alive(id) }
 func (p clusterPeers) Candidates() []Candidate   { return p.c.candidates(p.self) }
 
-func (p clusterPeers) PushState(ctx context.Context, to ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
+func (p clusterPeers) PushState(
+	ctx context.Context, to ring.NodeID, req *peerpb.PushState,
+) (*peerpb.PushStateReply, error) {
 	return simulateRPC(ctx, p.c, p.self, to, req, (*Manager).HandlePushState)
 }
 
-func (p clusterPeers) Propose(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error) {
+func (p clusterPeers) Propose(ctx context.Context, to ring.NodeID, req *peerpb.Propose) (*peerpb.ProposeReply, error) {
 	return simulateRPC(ctx, p.c, p.self, to, req, (*Manager).HandleBootstrapRequest)
 }
 

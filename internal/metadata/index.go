@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/index"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -96,12 +97,12 @@ func compileIndexes(b *pb.Bucket) (out []*Index, err error) {
 }
 
 // hasIndexState reports whether the bucket has any indexes, live or dropped.
-func hasIndexState(e *pb.BucketEntry) bool {
+func hasIndexState(e *peerpb.BucketEntry) bool {
 	return len(e.GetBucket().GetIndexes()) > 0 || len(e.GetDroppedIndexes()) > 0
 }
 
 // withoutIndexes returns bucket entry e without its live and dropped indexes. It does not modify e.
-func withoutIndexes(e *pb.BucketEntry) *pb.BucketEntry {
+func withoutIndexes(e *peerpb.BucketEntry) *peerpb.BucketEntry {
 	if hasIndexState(e) && e.GetBucket() != nil {
 		e = proto.CloneOf(e)
 		e.Bucket.Indexes, e.Bucket.IndexesChangedHlc, e.DroppedIndexes = nil, 0, nil
@@ -111,7 +112,7 @@ func withoutIndexes(e *pb.BucketEntry) *pb.BucketEntry {
 
 // withIndexesOf returns a copy of bucket entry e that includes the created and dropped indexes of
 // the other entry. It returns e itself if other is nil or adds nothing.
-func withIndexesOf(e, other *pb.BucketEntry) *pb.BucketEntry {
+func withIndexesOf(e, other *peerpb.BucketEntry) *peerpb.BucketEntry {
 	if e == other || !hasIndexState(other) || e.GetGeneration() != other.GetGeneration() {
 		return e
 	}
@@ -127,7 +128,7 @@ func withIndexesOf(e, other *pb.BucketEntry) *pb.BucketEntry {
 
 // normalizeIndexes sorts and deduplicates e.Bucket.Indexes and e.DroppedIndexes. It also removes
 // dropped indexes from e.Bucket.Indexes.
-func normalizeIndexes(e *pb.BucketEntry) {
+func normalizeIndexes(e *peerpb.BucketEntry) {
 	slices.Sort(e.DroppedIndexes)
 	e.DroppedIndexes = slices.Compact(e.DroppedIndexes)
 	live := slices.DeleteFunc(e.Bucket.Indexes, func(ix *pb.Index) bool { return isIndexDropped(e, ix.GetId()) })
@@ -137,7 +138,7 @@ func normalizeIndexes(e *pb.BucketEntry) {
 	e.Bucket.Indexes = slices.CompactFunc(live, func(x, y *pb.Index) bool { return x.GetId() == y.GetId() })
 }
 
-func isIndexDropped(e *pb.BucketEntry, id uint64) bool {
+func isIndexDropped(e *peerpb.BucketEntry, id uint64) bool {
 	_, dropped := slices.BinarySearch(e.GetDroppedIndexes(), id)
 	return dropped
 }

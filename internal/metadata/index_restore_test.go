@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -19,7 +20,7 @@ func TestRestoreSkipsAmbiguousAndExcessIndexes(t *testing.T) {
 	for i := range MaxIndexes + 1 {
 		archived.Indexes = append(archived.Indexes, &pb.Index{Name: fmt.Sprint(i), Fields: emailField})
 	}
-	b, err := m.Catalog().BeginRestoreInto(t.Context(), target, archived, &pb.Restore{})
+	b, err := m.Catalog().BeginRestoreInto(t.Context(), target, archived, &peerpb.Restore{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +28,7 @@ func TestRestoreSkipsAmbiguousAndExcessIndexes(t *testing.T) {
 		t.Errorf("got %d indexes, want %d; ambiguous index: %v", len(b.Indexes), MaxIndexes, err)
 	}
 	archived.Indexes[2].Fields = other
-	if _, err := m.Catalog().BeginRestoreInto(t.Context(), b, archived, &pb.Restore{}); !errors.Is(err, ErrIndexExists) {
+	if _, err := m.Catalog().BeginRestoreInto(t.Context(), b, archived, &peerpb.Restore{}); !errors.Is(err, ErrIndexExists) {
 		t.Errorf("conflict with an index of the target: got %v", err)
 	}
 }
@@ -38,7 +39,7 @@ func TestRestoreKeepsIndexVersions(t *testing.T) {
 	tags := []*pb.IndexField{{Pointer: "/tags/*", Type: pb.IndexFieldType_INDEX_FIELD_TYPE_STRING}}
 	archived := proto.CloneOf(target.Proto())
 	archived.Indexes = []*pb.Index{{Name: "a", Fields: tags}, {Name: "b", Fields: tags, Version: 1}}
-	into, err := m.Catalog().BeginRestoreInto(t.Context(), target, archived, &pb.Restore{})
+	into, err := m.Catalog().BeginRestoreInto(t.Context(), target, archived, &peerpb.Restore{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/index"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -69,7 +70,7 @@ func TestIndexVersions(t *testing.T) {
 		}
 		ensure(test.want)
 		if test.kind == index.Number { // an index of release 0.3 keeps its version
-			c.storeOldState(t, func(w *pb.ClusterDocument) { w.Buckets["b"].Bucket.Indexes[0].Version = 0 })
+			c.storeOldState(t, func(w *peerpb.ClusterDocument) { w.Buckets["b"].Bucket.Indexes[0].Version = 0 })
 			ensure(index.Original)
 		}
 	}

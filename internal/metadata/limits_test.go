@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -56,7 +57,7 @@ func TestQuotaKeepsItsMeaningUntilSetAgain(t *testing.T) {
 	b, _, err := catalog.Create(ctx, &pb.Bucket{Name: "team", MaxBytes: 1000})
 	check("a new bucket", b, err, true)
 	// A quota of release 0.5 covers only items.
-	c.storeOldState(t, func(w *pb.ClusterDocument) { w.Buckets["team"].Bucket.MaxBytesCoversAll = false })
+	c.storeOldState(t, func(w *peerpb.ClusterDocument) { w.Buckets["team"].Bucket.MaxBytesCoversAll = false })
 	b, _, err = catalog.Create(ctx, &pb.Bucket{Name: "team", MaxBytes: 1000})
 	check("a program's next start", b, err, false)
 	b, err = catalog.Alter(ctx, &pb.AlterBucketRequest{Name: "team", RpoMs: new(int64(5000))})

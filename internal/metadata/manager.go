@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -37,7 +37,7 @@ type Manager struct {
 	// rather than a mutex so that waiting can be canceled through a context.
 	stateLock     chan struct{}
 	self          NodeAttributes // guarded by stateLock
-	bootstrapVote *pb.Vote       // this node's bootstrap vote, or nil; guarded by stateLock
+	bootstrapVote *peerpb.Vote   // this node's bootstrap vote, or nil; guarded by stateLock
 	// orphanBucketIDs lists dropped buckets that were purged from the metadata but still have data
 	// on this node. It is copy-on-write and guarded by stateLock.
 	orphanBucketIDs []uint64
@@ -87,7 +87,7 @@ func (m *Manager) load() error {
 	if err != nil {
 		return err
 	}
-	if m.bootstrapVote, err = loadMessage[pb.Vote](m.opts.Store, bootstrapVoteMetaKey); err != nil {
+	if m.bootstrapVote, err = loadMessage[peerpb.Vote](m.opts.Store, bootstrapVoteMetaKey); err != nil {
 		return err
 	}
 	if err := m.bootstrap.load(m.opts.Store); err != nil {
@@ -137,7 +137,7 @@ func (m *Manager) withConfiguredName(stored *Document) (*Document, error) {
 		return nil, fmt.Errorf("%w: the data directory belongs to cluster %q, not %q; "+
 			"use a different directory (--dir) or the matching cluster name (--cluster)", ErrConflict, name, m.opts.Cluster)
 	}
-	renamed, err := stored.withChange(func(w *pb.ClusterDocument) { w.Name = m.opts.Cluster })
+	renamed, err := stored.withChange(func(w *peerpb.ClusterDocument) { w.Name = m.opts.Cluster })
 	if err != nil {
 		return nil, err
 	}

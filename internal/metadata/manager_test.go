@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -63,7 +63,7 @@ func TestClusterNameCanChangeUntilTheNodeVotes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	if err := m.saveMessage(bootstrapVoteMetaKey, &pb.Vote{ProposalId: []byte("promised")}); err != nil {
+	if err := m.saveMessage(bootstrapVoteMetaKey, &peerpb.Vote{ProposalId: []byte("promised")}); err != nil {
 		t.Fatal(err)
 	}
 	o.Cluster = "third"

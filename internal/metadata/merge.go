@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // Merge combines two versions of the cluster metadata. It is commutative, associative and
@@ -27,7 +27,7 @@ func Merge(a, b *Document) (*Document, error) {
 		return nil, &ConflictError{"cluster name",
 			fmt.Sprintf("%q", a.wire.GetName()), fmt.Sprintf("%q", b.wire.GetName())}
 	}
-	out := &Document{wire: &pb.ClusterDocument{Name: a.wire.GetName()}}
+	out := &Document{wire: &peerpb.ClusterDocument{Name: a.wire.GetName()}}
 	out.wire.ProtoReflect().SetUnknown(
 		slices.MaxFunc([]protoreflect.RawFields{a.unknownFields(), b.unknownFields()}, compareEncodings))
 	if err := mergeIdentity(out.wire, a.wire, b.wire); err != nil {
@@ -63,7 +63,7 @@ func Merge(a, b *Document) (*Document, error) {
 // mergeIdentity sets out's cluster ID and incarnation number from whichever input is bootstrapped.
 // If both inputs are bootstrapped, their values must match. The incarnation changes only when an
 // operator forces recovery from a lost majority (see Manager.UnsafeRecover).
-func mergeIdentity(out, a, b *pb.ClusterDocument) error {
+func mergeIdentity(out, a, b *peerpb.ClusterDocument) error {
 	switch {
 	case len(a.GetClusterId()) == 0:
 		a = b
@@ -81,7 +81,7 @@ func mergeIdentity(out, a, b *pb.ClusterDocument) error {
 // in the ring. Neither condition is ever reversed, so the result does not depend on the merge
 // order.
 func (d *Document) pruneGoneNodes() {
-	d.wire.Nodes = filterOut(d.wire.GetNodes(), func(key string, n *pb.NodeAttributes) bool {
+	d.wire.Nodes = filterOut(d.wire.GetNodes(), func(key string, n *peerpb.NodeAttributes) bool {
 		dep := d.wire.GetDeparted()[key]
 		return dep.GetGone() && !dep.GetCandidate() && !d.HasMember(toNodeID(n.GetId()))
 	})
@@ -143,7 +143,7 @@ func filterOut[K comparable, V any](m map[K]V, remove func(K, V) bool) map[K]V {
 
 // mergeEntries merges two maps of bucket entries, keyed by bucket name. It modifies neither map,
 // but may return the first one rather than a copy.
-func mergeEntries(a, b map[string]*pb.BucketEntry) map[string]*pb.BucketEntry {
+func mergeEntries(a, b map[string]*peerpb.BucketEntry) map[string]*peerpb.BucketEntry {
 	out := mergeMaps(a, b, compareEntries)
 	for name, e := range b {
 		out[name] = withIndexesAndSchemaOf(withIndexesAndSchemaOf(out[name], a[name]), e)
@@ -153,7 +153,7 @@ func mergeEntries(a, b map[string]*pb.BucketEntry) map[string]*pb.BucketEntry {
 
 // withIndexesAndSchemaOf returns bucket entry e, merged with the other entry's indexes and schema.
 // Indexes and schemas have their own merge rules, whereas all other settings use last-write-wins.
-func withIndexesAndSchemaOf(e, other *pb.BucketEntry) *pb.BucketEntry {
+func withIndexesAndSchemaOf(e, other *peerpb.BucketEntry) *peerpb.BucketEntry {
 	return withSchemaOf(withIndexesOf(e, other), other)
 }
 
@@ -161,7 +161,7 @@ func withIndexesAndSchemaOf(e, other *pb.BucketEntry) *pb.BucketEntry {
 // recreated bucket (higher Bucket.Generation) beats its predecessor. Within a generation, a dropped
 // entry beats a live one, and otherwise the later modification wins. Indexes and the schema are
 // merged separately.
-func compareEntries(x, y *pb.BucketEntry) int {
+func compareEntries(x, y *peerpb.BucketEntry) int {
 	return cmp.Or(
 		cmp.Compare(x.GetGeneration(), y.GetGeneration()),
 		compareBool(x.GetDropped(), y.GetDropped()),
@@ -172,7 +172,7 @@ func compareEntries(x, y *pb.BucketEntry) int {
 }
 
 // compareNodes orders two versions of one node's attributes. The greater one wins a merge.
-func compareNodes(x, y *pb.NodeAttributes) int {
+func compareNodes(x, y *peerpb.NodeAttributes) int {
 	return cmp.Or(cmp.Compare(x.GetGeneration(), y.GetGeneration()), compareMessages(x, y))
 }
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -37,8 +37,8 @@ type Peers interface {
 	Candidates() []Candidate
 	// PushState sends cluster metadata or a bucket change to a peer, and Propose sends a bootstrap
 	// request. Both return the peer's reply and respect ctx.
-	PushState(ctx context.Context, to ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error)
-	Propose(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error)
+	PushState(ctx context.Context, to ring.NodeID, req *peerpb.PushState) (*peerpb.PushStateReply, error)
+	Propose(ctx context.Context, to ring.NodeID, req *peerpb.Propose) (*peerpb.ProposeReply, error)
 }
 
 // LocalData is the bucket data that the node stores. Its methods are called with the Manager's

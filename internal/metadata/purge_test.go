@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -317,7 +318,7 @@ func TestUnboundedCreateAndDrop(t *testing.T) {
 	}
 	const uses = 1 << 16
 	old := proto.CloneOf(m.current.Load().doc.wire)
-	old.Buckets["often"] = &pb.BucketEntry{Generation: uses, Dropped: true, DroppedHlc: 3, Bucket: &pb.Bucket{
+	old.Buckets["often"] = &peerpb.BucketEntry{Generation: uses, Dropped: true, DroppedHlc: 3, Bucket: &pb.Bucket{
 		Name: "often", Id: BucketID("often", uses), N: 1, R: levelOrQuorum(nil), W: levelOrQuorum(nil), Conflict: 1, Durability: 1, CreatedHlc: old.ForgottenHlc + 1, AlteredHlc: old.ForgottenHlc + 1,
 	}}
 	raw, err := proto.Marshal(old)

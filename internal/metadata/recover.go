@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -94,7 +95,7 @@ func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID, facts LossCo
 		return nil, err
 	}
 	loss := m.newLoss(pb.AcceptedLoss_KIND_RECOVER, at, lost, facts)
-	return cur.withChange(func(w *pb.ClusterDocument) {
+	return cur.withChange(func(w *peerpb.ClusterDocument) {
 		if loss != nil {
 			addLoss(w, loss)
 		}
@@ -106,7 +107,7 @@ func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID, facts LossCo
 				Kind: pb.RingChange_KIND_REMOVE, NodeId: id[:],
 				Node: w.GetNodes()[hex.EncodeToString(id[:])].GetName(), Gone: true, Forced: true,
 			}
-			w.Staged[StagedChangeKey(c)] = &pb.StagedChange{
+			w.Staged[StagedChangeKey(c)] = &peerpb.StagedChange{
 				Change: c, BaseVersion: cur.epoch.Base.Version(), StagedHlc: uint64(at),
 			}
 		}
@@ -157,5 +158,5 @@ func (d *Document) withIncarnation(incarnation uint64) (*Document, error) {
 	if d.wire.GetIncarnation() == incarnation {
 		return d, nil
 	}
-	return d.withChange(func(w *pb.ClusterDocument) { w.Incarnation = incarnation })
+	return d.withChange(func(w *peerpb.ClusterDocument) { w.Incarnation = incarnation })
 }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -13,7 +14,7 @@ import (
 // bucket, which may have accepted writes since.
 func TestDropRestoringOnAStaleNode(t *testing.T) {
 	c, ctx := bootstrapCluster(t, 3), t.Context()
-	b, _, err := c.node(0).catalog.createBucket(ctx, &pb.Bucket{Name: "carts"}, &pb.Restore{BucketId: 1, AtHlc: 1})
+	b, _, err := c.node(0).catalog.createBucket(ctx, &pb.Bucket{Name: "carts"}, &peerpb.Restore{BucketId: 1, AtHlc: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +111,7 @@ func TestInterruptedDropRestoringKeepsTheBucketClosed(t *testing.T) {
 func restoringCluster(t *testing.T) (*cluster, *Bucket) {
 	c := bootstrapCluster(t, 3)
 	b, _, err := c.node(0).catalog.createBucket(t.Context(),
-		&pb.Bucket{Name: "carts"}, &pb.Restore{BucketId: 1, AtHlc: 1})
+		&pb.Bucket{Name: "carts"}, &peerpb.Restore{BucketId: 1, AtHlc: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -43,7 +43,7 @@ func (e *UnconfirmedDropError) Error() string {
 // confirmDrop sends a dropped entry to the other nodes, and returns nil as soon as its name may be reused.
 // The nodes named in stopped need not respond. It returns errSuperseded if the entry turns out to have been
 // replaced or purged, and an *UnconfirmedDropError if too many nodes are silent.
-func (c *Catalog) confirmDrop(ctx context.Context, dropped *pb.BucketEntry, stopped []string) error {
+func (c *Catalog) confirmDrop(ctx context.Context, dropped *peerpb.BucketEntry, stopped []string) error {
 	snap, name := c.meta.Snapshot(), dropped.GetBucket().GetName()
 	silent := slices.DeleteFunc(snap.ServingPeers(c.meta.opts.ID),
 		func(id ring.NodeID) bool { return slices.Contains(stopped, snap.NodeName(id)) })
@@ -74,7 +74,7 @@ func (c *Catalog) confirmDrop(ctx context.Context, dropped *pb.BucketEntry, stop
 }
 
 // mergeReply merges the entry or the cluster metadata with which a node has answered a pushed entry.
-func (c *Catalog) mergeReply(ctx context.Context, reply *pb.PushStateReply) error {
+func (c *Catalog) mergeReply(ctx context.Context, reply *peerpb.PushStateReply) error {
 	if e := reply.GetEntry(); e != nil {
 		if compareEntries(e, c.entry(e.GetBucket().GetName())) <= 0 {
 			return nil

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -52,7 +53,7 @@ func TestReuseNeedsAllNodesButOne(t *testing.T) {
 				c.dropMissing("n3", "n4")
 				wantSilentNodes(t, c.createAt(1, "b"), "n3", "n4")
 				wantSilentNodes(t, c.createAt(1, "b", "n2"), "n3", "n4")
-				_, err := c.node(2).Catalog().CreateForRestore(t.Context(), &pb.Bucket{Name: "b"}, &pb.Restore{})
+				_, err := c.node(2).Catalog().CreateForRestore(t.Context(), &pb.Bucket{Name: "b"}, &peerpb.Restore{})
 				wantSilentNodes(t, err, "n3", "n4")
 				if err := c.createAt(1, "b", "n3", "typo"); !errors.Is(err, ErrInvalidBucketSettings) {
 					t.Errorf("with an unknown stopped node: %v", err)

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -103,25 +104,25 @@ func TestStagedChangesMergeInAnyOrder(t *testing.T) {
 	}
 	randomDocument := func() *Document {
 		e := epochs[rng.IntN(len(epochs))]
-		w := &pb.ClusterDocument{
+		w := &peerpb.ClusterDocument{
 			Name: "c", ClusterId: []byte(strings.Repeat("i", clusterIDLen)), Epochs: map[uint64][]byte{e.Number: ring.AppendEpoch(nil, e)},
-			Staged: map[string]*pb.StagedChange{}, Departed: map[string]*pb.Departure{}, Nodes: map[string]*pb.NodeAttributes{},
+			Staged: map[string]*peerpb.StagedChange{}, Departed: map[string]*peerpb.Departure{}, Nodes: map[string]*peerpb.NodeAttributes{},
 		}
 		for i := range 3 {
 			id := nodeID(i)
 			key := hex.EncodeToString(id[:])
 			if at := rng.Uint64N(4); at > 0 {
-				w.Staged[key] = &pb.StagedChange{
+				w.Staged[key] = &peerpb.StagedChange{
 					Change: removeNodeChange(i, rng.IntN(2) == 0), BaseVersion: 5 + rng.Uint64N(e.Base.Version()-4),
 					StagedHlc: at, Withdrawn: rng.IntN(3) == 0,
 				}
 			}
 			if rng.IntN(2) == 0 {
-				w.Departed[key] = &pb.Departure{Epoch: uint64(1 + rng.IntN(3)), Gone: rng.IntN(2) == 0, Candidate: rng.IntN(2) == 0}
+				w.Departed[key] = &peerpb.Departure{Epoch: uint64(1 + rng.IntN(3)), Gone: rng.IntN(2) == 0, Candidate: rng.IntN(2) == 0}
 			}
 			if far := nodeID(10 + i); rng.IntN(2) == 0 { // a node outside the ring
-				w.Nodes[hex.EncodeToString(far[:])] = &pb.NodeAttributes{Id: far[:], Generation: rng.Uint64N(3)}
-				w.Departed[hex.EncodeToString(far[:])] = &pb.Departure{Epoch: 1, Gone: rng.IntN(2) == 0, Candidate: rng.IntN(2) == 0}
+				w.Nodes[hex.EncodeToString(far[:])] = &peerpb.NodeAttributes{Id: far[:], Generation: rng.Uint64N(3)}
+				w.Departed[hex.EncodeToString(far[:])] = &peerpb.Departure{Epoch: 1, Gone: rng.IntN(2) == 0, Candidate: rng.IntN(2) == 0}
 			}
 		}
 		d, err := newDocument(w)
@@ -151,16 +152,20 @@ func TestInvalidStagedChanges(t *testing.T) {
 	c := bootstrapCluster(t, 2)
 	base := c.node(0).current.Load().doc
 	good := removeNodeChange(0, false)
-	for what, change := range map[string]func(*pb.ClusterDocument){
-		"another key": func(w *pb.ClusterDocument) { w.Staged = map[string]*pb.StagedChange{"x": {Change: good, StagedHlc: 1}} },
-		"no time": func(w *pb.ClusterDocument) {
-			w.Staged = map[string]*pb.StagedChange{StagedChangeKey(good): {Change: good}}
+	for what, change := range map[string]func(*peerpb.ClusterDocument){
+		"another key": func(w *peerpb.ClusterDocument) {
+			w.Staged = map[string]*peerpb.StagedChange{"x": {Change: good, StagedHlc: 1}}
 		},
-		"an unknown kind":      func(w *pb.ClusterDocument) { w.Staged = map[string]*pb.StagedChange{"": {StagedHlc: 1}} },
-		"a departed name":      func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{"n1": {Epoch: 1}} },
-		"departure at epoch 0": func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{StagedChangeKey(good): {}} },
-		"too many partitions": func(w *pb.ClusterDocument) {
-			w.Staged = map[string]*pb.StagedChange{
+		"no time": func(w *peerpb.ClusterDocument) {
+			w.Staged = map[string]*peerpb.StagedChange{StagedChangeKey(good): {Change: good}}
+		},
+		"an unknown kind": func(w *peerpb.ClusterDocument) { w.Staged = map[string]*peerpb.StagedChange{"": {StagedHlc: 1}} },
+		"a departed name": func(w *peerpb.ClusterDocument) {
+			w.Departed = map[string]*peerpb.Departure{"n1": {Epoch: 1}}
+		},
+		"departure at epoch 0": func(w *peerpb.ClusterDocument) { w.Departed = map[string]*peerpb.Departure{StagedChangeKey(good): {}} },
+		"too many partitions": func(w *peerpb.ClusterDocument) {
+			w.Staged = map[string]*peerpb.StagedChange{
 				stagedPartitionsKey: {
 					StagedHlc: 1, Change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 1 << 30},
 				},

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -21,8 +22,8 @@ func TestAlterQuorumMode(t *testing.T) {
 
 // Of two concurrent creations that differ in the quorum mode, only one may be told that it has succeeded.
 func TestReservationHasAQuorumMode(t *testing.T) {
-	entry := func(strict bool) *pb.BucketEntry {
-		return &pb.BucketEntry{Generation: 1, Bucket: &pb.Bucket{Name: "b", N: 3, Strict: strict}}
+	entry := func(strict bool) *peerpb.BucketEntry {
+		return &peerpb.BucketEntry{Generation: 1, Bucket: &pb.Bucket{Name: "b", N: 3, Strict: strict}}
 	}
 	for _, requested := range []bool{false, true} {
 		if got := matchesReservation(entry(false), entry(requested)); got == requested {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -16,7 +17,7 @@ func ProtectsFromDeletion(schema, name string) bool {
 
 // guardDrop refuses to drop a protected table, whichever API asks. A restore that has created its table can still be
 // stopped that way, because the table has nothing but the archive's items.
-func guardDrop(e *pb.BucketEntry) error {
+func guardDrop(e *peerpb.BucketEntry) error {
 	b := e.GetBucket()
 	if r := activeRestore(e); r != nil && r.GetBegunHlc() == b.GetCreatedHlc() {
 		return nil

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -79,14 +80,14 @@ func TestRestoredTablesThatCanBeDropped(t *testing.T) {
 	c, ctx := bootstrapCluster(t, 1), t.Context()
 	catalog, renamed := c.node(0).Catalog(), tableWithProtection("t", true)
 	renamed.Name = "copy"
-	b, err := catalog.CreateForRestore(ctx, renamed, &pb.Restore{})
+	b, err := catalog.CreateForRestore(ctx, renamed, &peerpb.Restore{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(catalog.FinishRestore(ctx, b), errorOf(catalog.Drop(ctx, "copy"))); err != nil {
 		t.Errorf("a copy with another name: %v", err)
 	}
-	_, err = catalog.CreateForRestore(ctx, tableWithProtection("t", true), &pb.Restore{})
+	_, err = catalog.CreateForRestore(ctx, tableWithProtection("t", true), &peerpb.Restore{})
 	if err := errors.Join(err, errorOf(catalog.Drop(ctx, "t"))); err != nil {
 		t.Errorf("an unfinished restore: %v", err)
 	}

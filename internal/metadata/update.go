@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // MergeRemote merges encoded cluster metadata received from a peer or through gossip, and reports
@@ -139,7 +139,7 @@ func (m *Manager) withOwnAttributes(d *Document) (*Document, error) {
 		return d, nil
 	}
 	want.Generation++
-	return d.withChange(func(w *pb.ClusterDocument) {
+	return d.withChange(func(w *peerpb.ClusterDocument) {
 		w.Nodes = cloneMap(w.Nodes)
 		w.Nodes[key] = want.Proto()
 	})
@@ -148,7 +148,7 @@ func (m *Manager) withOwnAttributes(d *Document) (*Document, error) {
 // withChange returns a modified and validated copy of d. The change callback receives a shallow
 // copy of d.wire, so it must replace maps rather than write to them. It must not modify the epoch;
 // use withEpoch for that.
-func (d *Document) withChange(change func(*pb.ClusterDocument)) (*Document, error) {
+func (d *Document) withChange(change func(*peerpb.ClusterDocument)) (*Document, error) {
 	w := shallowCopy(d.wire)
 	change(w)
 	if err := checkDocument(w, d.wire.GetBuckets()); err != nil {
@@ -159,10 +159,10 @@ func (d *Document) withChange(change func(*pb.ClusterDocument)) (*Document, erro
 }
 
 // withEntry returns a copy of the cluster metadata with bucket entry e merged in.
-func (d *Document) withEntry(e *pb.BucketEntry) (*Document, error) {
-	return d.withChange(func(w *pb.ClusterDocument) {
+func (d *Document) withEntry(e *peerpb.BucketEntry) (*Document, error) {
+	return d.withChange(func(w *peerpb.ClusterDocument) {
 		name := e.GetBucket().GetName()
-		w.Buckets = mergeEntries(w.GetBuckets(), map[string]*pb.BucketEntry{name: e})
+		w.Buckets = mergeEntries(w.GetBuckets(), map[string]*peerpb.BucketEntry{name: e})
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/coordinator/quorum"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -92,7 +93,7 @@ func TestWithNodeNames(t *testing.T) {
 // whether its outcome is unknown.
 func TestClassifyCoordinatorError(t *testing.T) {
 	refusal := func(reason string, code codes.Code) error {
-		return FromPeer(&pb.PeerError{Reason: reason, Code: uint32(code)})
+		return FromPeer(&peerpb.PeerError{Reason: reason, Code: uint32(code)})
 	}
 	for _, test := range []struct {
 		err                       error

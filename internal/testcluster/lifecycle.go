@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -165,10 +165,10 @@ func (c *Cluster) Storage(i int) *storage.Store {
 
 // RewriteMetadata restarts node i with a change to its stored cluster metadata. This creates the states that
 // only an earlier release writes. The cluster must have no other node, whose copy could undo the change.
-func (c *Cluster) RewriteMetadata(i int, change func(*pb.ClusterDocument)) {
+func (c *Cluster) RewriteMetadata(i int, change func(*peerpb.ClusterDocument)) {
 	c.t.Helper()
 	c.Stop(i)
-	s, doc := c.Storage(i), new(pb.ClusterDocument)
+	s, doc := c.Storage(i), new(peerpb.ClusterDocument)
 	stored, readErr := s.Meta(metadata.DocumentMetaKey)
 	if err := errors.Join(readErr, proto.Unmarshal(stored, doc)); err != nil {
 		c.t.Fatalf("failed to read the metadata of %s: %v", c.Name(i), errors.Join(err, s.Close()))

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -22,7 +22,7 @@ func TestRetriesDoNotCountAsMoving(t *testing.T) {
 		"sources behind": func(r *streamFixture) { r.setWatermarks(r.store, 0, r.hlc) },
 		"distant sources refuse": func(r *streamFixture) {
 			r.opts.Members = distantMembers{r}
-			r.interceptReply = func(_ ring.NodeID, _ *pb.PullRangeReply, err *error) {
+			r.interceptReply = func(_ ring.NodeID, _ *peerpb.PullRangeReply, err *error) {
 				time.Sleep(time.Second)
 				*err = ErrRebuilding
 			}

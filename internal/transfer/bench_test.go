@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -38,8 +38,8 @@ func BenchmarkStreamRanges(b *testing.B) {
 		}
 	}
 	r.opts.Fetcher = fetcherFunc(func(
-		ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
-	) (*pb.PullRangeReply, error) {
+		ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PullRange,
+	) (*peerpb.PullRangeReply, error) {
 		source := PageServer{Store: r.sources[id], Catalog: r}
 		part, err := ParseRange(req)
 		if err != nil {

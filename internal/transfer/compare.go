@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/starling-db/starling/internal/limit/budget"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/merkle"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -198,7 +198,7 @@ func (c *comparison) compare(ctx context.Context, rng storage.Transfer) error {
 func (c *comparison) fetchHashes(ctx context.Context, rng storage.Transfer) ([]merkle.Hash, error) {
 	sr := c.reader
 	sr.subrange = rng
-	page, watermarks, err := sr.fetch(ctx, &pb.PullRange{Compare: true})
+	page, watermarks, err := sr.fetch(ctx, &peerpb.PullRange{Compare: true})
 	if err != nil {
 		return nil, err
 	}

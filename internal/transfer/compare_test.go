@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -70,7 +70,7 @@ func TestCoalesceDiffering(t *testing.T) {
 // The streamer skips subranges whose Merkle hashes match its own, both as an existing owner and
 // when it reads a second source. If either side's hashes are unverified, it reads the whole range.
 func TestMatchingSubrangesAreSkipped(t *testing.T) {
-	countItemPages := func(requests []*pb.PullRange) (pages int) {
+	countItemPages := func(requests []*peerpb.PullRange) (pages int) {
 		for _, req := range requests {
 			if !req.Compare {
 				pages++
@@ -117,7 +117,7 @@ func TestMatchingSubrangesAreSkipped(t *testing.T) {
 		}
 		verifyTrees(t, r.store)
 		// Simulate a source whose hashes are unverified.
-		r.interceptReply = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) { p.Sums = nil }
+		r.interceptReply = func(_ ring.NodeID, p *peerpb.PullRangeReply, _ *error) { p.Sums = nil }
 		r.streamTask.OriginEpoch, r.requests = 9, nil
 		if r.streamToEnd(); countItemPages(r.requests) != 1 || !r.isFullRange(r.requests[1]) {
 			t.Errorf("requests to a source with unverified hashes: %+v", r.requests)
@@ -126,7 +126,7 @@ func TestMatchingSubrangesAreSkipped(t *testing.T) {
 }
 
 func TestCompareRequestRejectsItemHashes(t *testing.T) {
-	req := &pb.PullRange{LastToken: math.MaxUint64, N: 3, Compare: true, Have: []uint64{1}}
+	req := &peerpb.PullRange{LastToken: math.MaxUint64, N: 3, Compare: true, Have: []uint64{1}}
 	if _, err := ParseRange(req); err == nil {
 		t.Error("ParseRange accepted a request with both Compare and Have")
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -63,7 +64,7 @@ func (mv *Mover) queryNodeCompletion(
 	for first := true; first || len(ranges) > 0; first = false {
 		batch := ranges[:min(len(ranges), maxRangesPerQuery)]
 		ranges = ranges[len(batch):]
-		reply, err := mv.queryCompletedRanges(ctx, id, &pb.ReadMoves{Moves: rangesToProto(batch)})
+		reply, err := mv.queryCompletedRanges(ctx, id, &peerpb.ReadMoves{Moves: rangesToProto(batch)})
 		if err != nil {
 			return err
 		}
@@ -77,23 +78,23 @@ func (mv *Mover) queryNodeCompletion(
 
 // queryCompletedRanges asks a node, which may be this one, which ranges it has finished streaming.
 func (mv *Mover) queryCompletedRanges(
-	ctx context.Context, id ring.NodeID, req *pb.ReadMoves,
-) (*pb.ReadMovesReply, error) {
+	ctx context.Context, id ring.NodeID, req *peerpb.ReadMoves,
+) (*peerpb.ReadMovesReply, error) {
 	if id == mv.opts.Self {
 		return mv.HandleReadMoves(req)
 	}
 	ctx, cancel := context.WithTimeout(ctx, mv.opts.RequestTimeout)
 	defer cancel()
-	reply, err := mv.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{
-		Epoch: mv.opts.Metadata.Epoch().Number, Body: &pb.PeerRequest_ReadMoves{ReadMoves: req},
+	reply, err := mv.opts.Peers.CallBulk(ctx, id, &peerpb.PeerRequest{
+		Epoch: mv.opts.Metadata.Epoch().Number, Body: &peerpb.PeerRequest_ReadMoves{ReadMoves: req},
 	})
 	return reply.GetReadMoves(), err
 }
 
-func rangesToProto(moves []RangeQuery) []*pb.RangeMove {
-	out := make([]*pb.RangeMove, len(moves))
+func rangesToProto(moves []RangeQuery) []*peerpb.RangeMove {
+	out := make([]*peerpb.RangeMove, len(moves))
 	for i, c := range moves {
-		out[i] = &pb.RangeMove{
+		out[i] = &peerpb.RangeMove{
 			N: uint32(c.Group), FirstToken: c.FirstToken, LastToken: c.LastToken, Origin: c.OriginEpoch,
 			Sources: uint32(c.Need.Any), CoveringSources: uint32(c.Need.Covering),
 		}
@@ -102,7 +103,7 @@ func rangesToProto(moves []RangeQuery) []*pb.RangeMove {
 }
 
 // HandleReadMoves reports which of the requested ranges this node has finished streaming.
-func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) {
+func (mv *Mover) HandleReadMoves(req *peerpb.ReadMoves) (*peerpb.ReadMovesReply, error) {
 	if len(req.GetMoves()) > maxRangesPerQuery {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"too many range transfers in the request: %d (maximum %d)", len(req.GetMoves()), maxRangesPerQuery)
@@ -124,7 +125,7 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ReadMovesReply{
+	return &peerpb.ReadMovesReply{
 		Epoch: epoch, Complete: CompletedRangeIndexes(markers, queried),
 		WaitsForSpace: mv.streamer.stats.missingSpace() > 0,
 	}, nil

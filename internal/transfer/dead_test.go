@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -146,7 +146,7 @@ func TestRestartBesideSilentSourceAsksAllOthers(t *testing.T) {
 		r.streamTask.NumRequiredSources = 3
 		r.streamTask.mayOmit = func(silent []ring.NodeID, _ bool) bool { return !slices.Contains(silent, nodeID(1)) }
 		hasRefused := false
-		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+		r.interceptReply = func(from ring.NodeID, _ *peerpb.PullRangeReply, err *error) {
 			if from == nodeID(2) && !hasRefused {
 				hasRefused, *err = true, ErrRebuilding
 			}

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -41,10 +42,10 @@ func toStreamError(err error) error {
 // FetchPage requests a page of items from node id, a current owner of the range. It uses the peer
 // stream for background work, so that it does not delay client requests.
 func (mv *Mover) FetchPage(
-	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
-) (*pb.PullRangeReply, error) {
-	reply, err := mv.opts.Peers.CallBackground(ctx, id, &pb.PeerRequest{
-		Epoch: epoch, Body: &pb.PeerRequest_PullRange{PullRange: req},
+	ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PullRange,
+) (*peerpb.PullRangeReply, error) {
+	reply, err := mv.opts.Peers.CallBackground(ctx, id, &peerpb.PeerRequest{
+		Epoch: epoch, Body: &peerpb.PeerRequest_PullRange{PullRange: req},
 	}, pageTimeout)
 	if f, ok := errors.AsType[*rpcerr.Fault](err); ok {
 		err = mv.opts.Peers.ConvertStaleEpochError(id, err)
@@ -60,8 +61,8 @@ func (mv *Mover) FetchPage(
 // routed with the old ring, which would bypass the new owners. Every such write that it has
 // acknowledged is therefore already stored and will be streamed.
 func (mv *Mover) HandlePullRange(
-	ctx context.Context, from ring.NodeID, epoch uint64, req *pb.PullRange,
-) (*pb.PullRangeReply, error) {
+	ctx context.Context, from ring.NodeID, epoch uint64, req *peerpb.PullRange,
+) (*peerpb.PullRangeReply, error) {
 	r, err := ParseRange(req)
 	if err != nil {
 		return nil, toStreamError(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -25,10 +26,10 @@ type Peers interface {
 	// CallBackground sends a request of bulk work and returns the reply. workTimeout limits the peer's
 	// work on the request, but not the time on the network.
 	CallBackground(
-		ctx context.Context, id ring.NodeID, req *pb.PeerRequest, workTimeout time.Duration,
-	) (*pb.PeerReply, error)
+		ctx context.Context, id ring.NodeID, req *peerpb.PeerRequest, workTimeout time.Duration,
+	) (*peerpb.PeerReply, error)
 	// CallBulk sends a request on the peer stream for large messages and waits for the reply.
-	CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
+	CallBulk(ctx context.Context, id ring.NodeID, req *peerpb.PeerRequest) (*peerpb.PeerReply, error)
 	// ConvertStaleEpochError handles an error from peer id. If the peer rejected the request
 	// because its ring epoch was outdated, it converts the error to its local form. Other errors
 	// are returned unchanged.

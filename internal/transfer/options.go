@@ -20,7 +20,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -54,7 +54,8 @@ type WatermarkUpdate struct {
 type Fetcher interface {
 	// FetchPage requests one page from a source, for a task planned at the given epoch. It returns
 	// promptly once ctx is done, and fails if the source stops making progress.
-	FetchPage(ctx context.Context, source ring.NodeID, epoch uint64, m *pb.PullRange) (*pb.PullRangeReply, error)
+	FetchPage(ctx context.Context, source ring.NodeID, epoch uint64,
+		m *peerpb.PullRange) (*peerpb.PullRangeReply, error)
 }
 
 // Members describes the other nodes.

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -29,7 +29,7 @@ func ItemHash(key []byte, state causal.Digest) uint64 {
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Checksum returns the CRC-32C of the items' keys, states and lengths.
-func Checksum(items []*pb.ComparedItem) uint32 {
+func Checksum(items []*peerpb.ComparedItem) uint32 {
 	var sum uint32
 	var sizes [8]byte
 	for _, item := range items {
@@ -42,7 +42,7 @@ func Checksum(items []*pb.ComparedItem) uint32 {
 	return sum
 }
 
-func totalItemBytes(items []*pb.ComparedItem) (n int) {
+func totalItemBytes(items []*peerpb.ComparedItem) (n int) {
 	for _, item := range items {
 		n += len(item.GetKey()) + len(item.GetState())
 	}
@@ -57,7 +57,7 @@ var ErrInvalidPage = errors.New("transfer: invalid page")
 // subrange, and have the token that its key hashes to. Only the items in sr.window, whose hashes this
 // node sent in the request, may arrive without a state.
 func (sr *sourceReader) decodePage(
-	merges []storage.MergeRequest, page *pb.PullRangeReply, watermarks causal.State,
+	merges []storage.MergeRequest, page *peerpb.PullRangeReply, watermarks causal.State,
 ) ([]storage.MergeRequest, error) {
 	items, size := page.GetItems(), totalItemBytes(page.GetItems())
 	switch {

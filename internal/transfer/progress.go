@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -86,7 +86,7 @@ func (t *progressStats) setSourceActive(id ring.NodeID, active bool) {
 }
 
 // recordPage counts a fetched page. size is the total size of its keys and states in bytes.
-func (t *progressStats) recordPage(task Task, page *pb.PullRangeReply, size int64) {
+func (t *progressStats) recordPage(task Task, page *peerpb.PullRangeReply, size int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.progress.Pages++

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -43,8 +43,8 @@ func TestPurgeDuringStreaming(t *testing.T) {
 		purged := false
 		page := r.opts.Fetcher.FetchPage
 		r.opts.Fetcher = fetcherFunc(func(
-			ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
-		) (*pb.PullRangeReply, error) {
+			ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PullRange,
+		) (*peerpb.PullRangeReply, error) {
 			if !purged && r.isVisible("deleted") { // streamed from the first source
 				r.putOnSources("later", 10, 1, 2, 3)
 				r.purgeItem("deleted", 1, 2, 3)
@@ -99,7 +99,7 @@ func TestRequiresSourceAtGCThreshold(t *testing.T) {
 		r.fillSources()
 		r.setWatermarks(r.sources[nodeID(3)], r.hlc, r.hlc)
 		r.streamTask.Sources = []ring.NodeID{nodeID(3), nodeID(1), nodeID(2)}
-		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+		r.interceptReply = func(from ring.NodeID, _ *peerpb.PullRangeReply, err *error) {
 			if from == nodeID(3) && len(r.requests) > 1 {
 				r.down[nodeID(3)] = true
 				*err = errors.New("connection lost")
@@ -133,7 +133,7 @@ func TestGCThresholdReset(t *testing.T) {
 		for i := 1; i <= 3; i++ {
 			r.setWatermarks(r.sources[nodeID(i)], r.hlc+1, r.hlc)
 		}
-		r.interceptReply = func(ring.NodeID, *pb.PullRangeReply, *error) {
+		r.interceptReply = func(ring.NodeID, *peerpb.PullRangeReply, *error) {
 			if len(r.requests) == 8 { // while reading the second source
 				r.setWatermarks(r.store, 0, 0)
 				r.merge(r.store, early, old)
@@ -174,7 +174,7 @@ func TestSourceDiskRollback(t *testing.T) {
 	runWithFixture(t, func(t *testing.T, r *streamFixture) {
 		r.fillSources()
 		r.setWatermarks(r.sources[nodeID(1)], 50, 0)
-		r.interceptReply = func(from ring.NodeID, p *pb.PullRangeReply, _ *error) {
+		r.interceptReply = func(from ring.NodeID, p *peerpb.PullRangeReply, _ *error) {
 			if from == nodeID(1) && len(r.requests) == 3 {
 				p.Floor = 49
 			}

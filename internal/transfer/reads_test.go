@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -114,7 +114,7 @@ func (r *streamFixture) crashAfterRequests(n int) {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	defer cancel()
 	r.streamTask.Sources = []ring.NodeID{nodeID(1)}
-	r.interceptReply = func(_ ring.NodeID, _ *pb.PullRangeReply, _ *error) {
+	r.interceptReply = func(_ ring.NodeID, _ *peerpb.PullRangeReply, _ *error) {
 		if len(r.requests) == n {
 			cancel()
 		}
@@ -137,7 +137,7 @@ func TestLargeLeafIsReadOnce(t *testing.T) {
 		storeSome(t, r.sources[nodeID(1)], items, func(int) bool { return true })
 		storeSome(t, r.store, items, func(i int) bool { return i%1000 != 0 })
 		numStates := 0
-		r.interceptReply = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) {
+		r.interceptReply = func(_ ring.NodeID, page *peerpb.PullRangeReply, _ *error) {
 			for _, item := range page.Items {
 				numStates += min(len(item.State), 1)
 			}

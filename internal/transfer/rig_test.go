@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -35,10 +35,10 @@ type streamFixture struct {
 	opts           Options
 	streamTask     Task
 	hlc            causal.HLC
-	requests       []*pb.PullRange
+	requests       []*peerpb.PullRange
 	requestSources []ring.NodeID // the source of each request
 	// interceptReply, if set, can modify each reply before the streamer sees it.
-	interceptReply   func(id ring.NodeID, page *pb.PullRangeReply, err *error)
+	interceptReply   func(id ring.NodeID, page *peerpb.PullRangeReply, err *error)
 	down             map[ring.NodeID]bool
 	seenGCThresholds []causal.HLC
 	// checkpointThreshold is copied to Streamer.checkpointBytes.
@@ -133,11 +133,11 @@ func (r *streamFixture) AdvanceStreamedWatermarks(ctx context.Context, updates [
 }
 
 // fetcherFunc is a Fetcher for tests that intercept requests.
-type fetcherFunc func(context.Context, ring.NodeID, uint64, *pb.PullRange) (*pb.PullRangeReply, error)
+type fetcherFunc func(context.Context, ring.NodeID, uint64, *peerpb.PullRange) (*peerpb.PullRangeReply, error)
 
 func (f fetcherFunc) FetchPage(
-	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
-) (*pb.PullRangeReply, error) {
+	ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PullRange,
+) (*peerpb.PullRangeReply, error) {
 	return f(ctx, id, epoch, req)
 }
 
@@ -152,8 +152,8 @@ func (h watermarksWithHook) AdvanceStreamedWatermarks(ctx context.Context, updat
 }
 
 func (r *streamFixture) FetchPage(
-	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
-) (*pb.PullRangeReply, error) {
+	ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PullRange,
+) (*peerpb.PullRangeReply, error) {
 	r.requests, r.requestSources = append(r.requests, req), append(r.requestSources, id)
 	source := PageServer{Store: r.sources[id], Catalog: r}
 	part, err := ParseRange(req)
@@ -162,7 +162,7 @@ func (r *streamFixture) FetchPage(
 	}
 	page, err := source.ReadPage(ctx, part, req)
 	if page == nil {
-		page = new(pb.PullRangeReply)
+		page = new(peerpb.PullRangeReply)
 	}
 	if r.interceptReply != nil {
 		r.interceptReply(id, page, &err)
@@ -171,7 +171,7 @@ func (r *streamFixture) FetchPage(
 }
 
 // isFullRange reports whether the request covers the task's entire range.
-func (r *streamFixture) isFullRange(req *pb.PullRange) bool {
+func (r *streamFixture) isFullRange(req *peerpb.PullRange) bool {
 	return req.FirstToken == r.streamTask.FirstToken && req.LastToken == r.streamTask.LastToken
 }
 

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/merkle"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -35,7 +35,9 @@ type PageServer struct {
 // ReadPage returns the next page of range r, which must come from ParseRange(req). It fails rather
 // than omit an item, because a node that reads to the end must receive every write that this owner
 // acknowledged.
-func (s PageServer) ReadPage(ctx context.Context, r storage.Transfer, req *pb.PullRange) (*pb.PullRangeReply, error) {
+func (s PageServer) ReadPage(
+	ctx context.Context, r storage.Transfer, req *peerpb.PullRange,
+) (*peerpb.PullRangeReply, error) {
 	first, last := storage.LeafOf(r.FirstToken), storage.LeafOf(r.LastToken)
 	buckets := s.Catalog.BucketsInGroup(r.Group)
 	// Check for items of unknown buckets only on the first page. By then this node rejects writes
@@ -53,7 +55,7 @@ func (s PageServer) ReadPage(ctx context.Context, r storage.Transfer, req *pb.Pu
 		return nil, ErrCorruptRange
 	}
 	before := s.Store.WatermarksFor(r.Group, r.FirstToken)
-	page := new(pb.PullRangeReply)
+	page := new(peerpb.PullRangeReply)
 	if req.GetCompare() {
 		hashes, items := rangeHashes(s.Store, buckets, r)
 		page.Sums, page.Total = merkle.AppendHashes(nil, hashes...), uint64(items)
@@ -107,8 +109,8 @@ func (s PageServer) checkUnknownBuckets(ctx context.Context, r storage.Transfer)
 
 // fillPage scans the buckets in order until the page is full.
 func (s PageServer) fillPage(
-	ctx context.Context, r storage.Transfer, req *pb.PullRange, buckets []uint64,
-) (*pb.PullRangeReply, error) {
+	ctx context.Context, r storage.Transfer, req *peerpb.PullRange, buckets []uint64,
+) (*peerpb.PullRangeReply, error) {
 	b := newPageBuilder(req.GetHave())
 	for _, bucket := range buckets {
 		start, end, ok := scanBounds(r, bucket, req.After)
@@ -116,7 +118,7 @@ func (s PageServer) fillPage(
 			continue
 		}
 		if len(b.items) == MaxPageItems || b.size >= MaxPageBytes {
-			return &pb.PullRangeReply{Items: b.items, More: true}, nil
+			return &peerpb.PullRangeReply{Items: b.items, More: true}, nil
 		}
 		exhausted, err := s.Store.VisitRange(ctx, storage.RangeRequest{
 			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems - len(b.items),
@@ -126,10 +128,10 @@ func (s PageServer) fillPage(
 			return nil, err
 		}
 		if !exhausted {
-			return &pb.PullRangeReply{Items: b.items, More: true}, nil
+			return &peerpb.PullRangeReply{Items: b.items, More: true}, nil
 		}
 	}
-	return &pb.PullRangeReply{Items: b.items}, nil
+	return &peerpb.PullRangeReply{Items: b.items}, nil
 }
 
 // A pageBuilder allocates this many items, and this many bytes for their keys and states, at a time.
@@ -138,10 +140,10 @@ const slabItems, slabBytes = 64, 32 << 10
 // pageBuilder assembles the items of a page. It copies each key and value once.
 type pageBuilder struct {
 	have  map[uint64]bool // the receiver's item hashes
-	items []*pb.ComparedItem
+	items []*peerpb.ComparedItem
 	size  int // bytes of keys and states
 
-	freeItems []pb.ComparedItem
+	freeItems []peerpb.ComparedItem
 	slab      []byte
 }
 
@@ -168,7 +170,7 @@ func (b *pageBuilder) add(key []byte, state causal.State) bool {
 		b.slab = make([]byte, max(size, slabBytes))
 	}
 	if len(b.freeItems) == 0 {
-		b.freeItems = make([]pb.ComparedItem, slabItems)
+		b.freeItems = make([]peerpb.ComparedItem, slabItems)
 	}
 	item := &b.freeItems[0]
 	item.Key = append(b.slab[:0:len(key)], key...)
@@ -183,7 +185,7 @@ func (b *pageBuilder) add(key []byte, state causal.State) bool {
 
 // ParseRange validates an untrusted page request and returns its range. It returns ErrInvalidPage
 // if the request is malformed.
-func ParseRange(req *pb.PullRange) (storage.Transfer, error) {
+func ParseRange(req *peerpb.PullRange) (storage.Transfer, error) {
 	r := storage.Transfer{
 		FirstToken: req.GetFirstToken(), LastToken: req.GetLastToken(), Group: int(min(req.GetN(), 1<<16)),
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -143,7 +143,7 @@ func (sr *sourceReader) throttle(ctx context.Context, requestCost int) error {
 }
 
 // throttlePage waits until the rate limits admit a fetched page of the given size.
-func (sr *sourceReader) throttlePage(ctx context.Context, page *pb.PullRangeReply, size int64) error {
+func (sr *sourceReader) throttlePage(ctx context.Context, page *peerpb.PullRangeReply, size int64) error {
 	if err := sr.streamer.opts.Budget.Stream.WaitBytes(ctx, int(size)); err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	if err := sr.window.advance(ctx, opts.Store, buckets, sr.subrange, sr.cursor); err != nil {
 		return 0, false, err
 	}
-	page, watermarks, err := sr.fetch(ctx, &pb.PullRange{After: sr.cursor, Have: sr.window.hashes()})
+	page, watermarks, err := sr.fetch(ctx, &peerpb.PullRange{After: sr.cursor, Have: sr.window.hashes()})
 	if err != nil {
 		return 0, false, err
 	}
@@ -250,8 +250,8 @@ func (sr *sourceReader) flush(ctx context.Context, idle bool) error {
 
 // fetch sends req for the current subrange and returns the page and the source's watermarks.
 func (sr *sourceReader) fetch(
-	ctx context.Context, req *pb.PullRange,
-) (page *pb.PullRangeReply, watermarks causal.State, err error) {
+	ctx context.Context, req *peerpb.PullRange,
+) (page *peerpb.PullRangeReply, watermarks causal.State, err error) {
 	defer sr.streamer.opts.Budget.Stream.TrackFetch()()
 	if sr.streamer.opts.Members.IsDistant(sr.source) {
 		sr.activity.beginDistant()
@@ -318,7 +318,7 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 // The local items must be read after acceptWatermarks, so sr.window cannot supply them. Until then, a
 // delayed message can still store a deleted version.
 func (sr *sourceReader) mergesForPurgedItems(
-	ctx context.Context, page *pb.PullRangeReply, watermarks causal.State,
+	ctx context.Context, page *peerpb.PullRangeReply, watermarks causal.State,
 ) ([]storage.MergeRequest, error) {
 	opts := sr.streamer.opts
 	if watermarks.PurgeLevel <= opts.Store.WatermarksFor(sr.task.Group, sr.task.FirstToken).LowWatermark {
@@ -348,7 +348,7 @@ func (sr *sourceReader) mergesForPurgedItems(
 }
 
 // keysSkippedBy returns the bucket's local keys that lie in the key range of a page, but are not in the page.
-func (sr *sourceReader) keysSkippedBy(ctx context.Context, page *pb.PullRangeReply, bucket uint64) (keys [][]byte, err error) {
+func (sr *sourceReader) keysSkippedBy(ctx context.Context, page *peerpb.PullRangeReply, bucket uint64) (keys [][]byte, err error) {
 	start, end, ok := scanBounds(sr.subrange, bucket, sr.cursor)
 	if !ok {
 		return nil, nil
@@ -365,7 +365,7 @@ func (sr *sourceReader) keysSkippedBy(ctx context.Context, page *pb.PullRangeRep
 	}
 	req := storage.RangeRequest{Bucket: bucket, Start: start, End: end}
 	_, err = sr.streamer.opts.Store.VisitRange(ctx, req, func(key []byte, _ causal.State) bool {
-		_, sent := slices.BinarySearchFunc(items, key, func(item *pb.ComparedItem, key []byte) int {
+		_, sent := slices.BinarySearchFunc(items, key, func(item *peerpb.ComparedItem, key []byte) int {
 			return bytes.Compare(item.GetKey(), key)
 		})
 		if !sent {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -102,7 +102,7 @@ func TestWatermarkFromFirstPage(t *testing.T) {
 	runWithFixture(t, func(t *testing.T, r *streamFixture) {
 		r.fillSources()
 		r.setWatermarks(r.sources[nodeID(1)], 50, 0)
-		r.interceptReply = func(ring.NodeID, *pb.PullRangeReply, *error) {
+		r.interceptReply = func(ring.NodeID, *peerpb.PullRangeReply, *error) {
 			r.setWatermarks(r.sources[nodeID(1)], causal.HLC(50+len(r.requests)), 0)
 		}
 		r.streamToEnd()
@@ -134,7 +134,7 @@ func testCrashAtPage(t *testing.T, at int, saveBytes int64) (crashed bool) {
 		r.checkpointThreshold = saveBytes
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		r.interceptReply = func(_ ring.NodeID, _ *pb.PullRangeReply, _ *error) {
+		r.interceptReply = func(_ ring.NodeID, _ *peerpb.PullRangeReply, _ *error) {
 			if len(r.requests) == at {
 				crashed = true
 				cancel()
@@ -153,7 +153,7 @@ func testCrashAtPage(t *testing.T, at int, saveBytes int64) (crashed bool) {
 		r.interceptReply, r.requests = nil, nil
 		r.streamToEnd()
 		r.requireItemsFrom(1, 2, 3)
-		pages := slices.DeleteFunc(r.requests, func(req *pb.PullRange) bool { return req.Compare })
+		pages := slices.DeleteFunc(r.requests, func(req *peerpb.PullRange) bool { return req.Compare })
 		resumed := len(pages) == 0 || pages[0].After != nil || !r.isFullRange(pages[0])
 		if saveBytes == 1 && at > 1 && at%6 != 0 && !resumed && len(pages) > 12-at+1 {
 			t.Errorf("after a crash at page %d, streaming started over: %d more pages", at, len(pages))
@@ -196,7 +196,7 @@ func TestPagesAreBufferedOnlyWhenIdle(t *testing.T) {
 				if c.clients {
 					r.simulateClients()
 				}
-				r.interceptReply = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) {
+				r.interceptReply = func(_ ring.NodeID, page *peerpb.PullRangeReply, _ *error) {
 					page.Clients, page.ClientTraffic = c.sources, c.untimed
 				}
 				store := &mergeRecorder{Store: r.store}
@@ -241,7 +241,7 @@ func TestBufferOfSmallItemsIsBounded(t *testing.T) {
 func TestSourceFailure(t *testing.T) {
 	runWithFixture(t, func(t *testing.T, r *streamFixture) {
 		r.fillSources()
-		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+		r.interceptReply = func(from ring.NodeID, _ *peerpb.PullRangeReply, err *error) {
 			if from == nodeID(1) && len(r.requests) == 2 {
 				r.down[nodeID(1)] = true
 				*err = errors.New("connection lost")
@@ -256,7 +256,7 @@ func TestSourceFailure(t *testing.T) {
 	runWithFixture(t, func(t *testing.T, r *streamFixture) {
 		r.fillSources()
 		r.streamTask.Sources = r.streamTask.Sources[:2]
-		r.interceptReply = func(_ ring.NodeID, _ *pb.PullRangeReply, err *error) {
+		r.interceptReply = func(_ ring.NodeID, _ *peerpb.PullRangeReply, err *error) {
 			if len(r.requests) == 2 {
 				*err = errors.New("it was restarted")
 			}
@@ -281,7 +281,7 @@ var errStale = errors.New("stale")
 func TestStaleEpochDuringStreaming(t *testing.T) {
 	runWithFixture(t, func(t *testing.T, r *streamFixture) {
 		r.fillSources()
-		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+		r.interceptReply = func(from ring.NodeID, _ *peerpb.PullRangeReply, err *error) {
 			if from != nodeID(1) && len(r.requests) > 7 {
 				*err = errStale
 			}
@@ -304,7 +304,7 @@ func TestStaleEpochDuringStreaming(t *testing.T) {
 	})
 	runWithFixture(t, func(t *testing.T, r *streamFixture) { // progress is kept if the owners are unchanged
 		r.fillSources()
-		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+		r.interceptReply = func(from ring.NodeID, _ *peerpb.PullRangeReply, err *error) {
 			if from != nodeID(1) {
 				*err = errStale
 			}
@@ -336,44 +336,52 @@ func TestCompletionIsPerOriginEpoch(t *testing.T) {
 }
 
 func TestInvalidPagesAreRejected(t *testing.T) {
-	foreign := &pb.ComparedItem{
+	foreign := &peerpb.ComparedItem{
 		Key:   itemKey(9, storage.AppendRangeKey(nil, storageKey(9, "x"))),
 		State: causal.AppendState(nil, causal.State{}),
 	}
 	wide, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 1, causal.Write{Value: make([]byte, MaxPageBytes/2)})
 	large := causal.AppendState(nil, wide)
-	var many []*pb.ComparedItem // each item is valid on its own
+	var many []*peerpb.ComparedItem // each item is valid on its own
 	for i := range MaxPageItems + 1 {
 		key := itemKey(bucket, storage.AppendRangeKey(nil, storageKey(bucket, fmt.Sprint(i))))
-		many = append(many, &pb.ComparedItem{Key: key, State: causal.AppendState(nil, causal.State{})})
+		many = append(many, &peerpb.ComparedItem{Key: key, State: causal.AppendState(nil, causal.State{})})
 	}
-	slices.SortFunc(many, func(a, b *pb.ComparedItem) int { return bytes.Compare(a.Key, b.Key) })
+	slices.SortFunc(many, func(a, b *peerpb.ComparedItem) int { return bytes.Compare(a.Key, b.Key) })
 	for name, c := range map[string]struct {
-		change       func(*pb.PullRangeReply)
+		change       func(*peerpb.PullRangeReply)
 		wantErr      error
 		keepChecksum bool // do not recompute the checksum
 	}{
-		"wrong checksum":            {func(p *pb.PullRangeReply) { p.Items[0].State[0] ^= 1 }, ErrInvalidPage, true},
-		"an item less":              {func(p *pb.PullRangeReply) { p.Items = p.Items[1:] }, ErrInvalidPage, true},
-		"no progress":               {func(p *pb.PullRangeReply) { p.Items, p.More = nil, true }, ErrInvalidPage, false},
-		"out of order":              {func(p *pb.PullRangeReply) { p.Items[0], p.Items[1] = p.Items[1], p.Items[0] }, ErrInvalidPage, false},
-		"twice":                     {func(p *pb.PullRangeReply) { p.Items[1] = p.Items[0] }, ErrInvalidPage, false},
-		"no key":                    {func(p *pb.PullRangeReply) { p.Items[0].Key = p.Items[0].Key[:5] }, ErrInvalidPage, false},
-		"a state left out":          {func(p *pb.PullRangeReply) { p.Items[0].State = nil }, ErrInvalidPage, false},
-		"no state":                  {func(p *pb.PullRangeReply) { p.Items[0].State = []byte("?") }, ErrInvalidPage, false},
-		"outside of the range":      {func(p *pb.PullRangeReply) { p.Items[0].Key[8] ^= 0x80 }, ErrInvalidPage, false},
-		"at a wrong token":          {func(p *pb.PullRangeReply) { p.Items[0].Key[15] ^= 1 }, ErrInvalidPage, false},
-		"too many bytes":            {func(p *pb.PullRangeReply) { p.Items[0].State, p.Items[1].State = large, large }, ErrInvalidPage, false},
-		"too many items":            {func(p *pb.PullRangeReply) { p.Items = many }, ErrInvalidPage, false},
-		"impossible watermarks":     {func(p *pb.PullRangeReply) { p.Floor, p.PurgeLevel = 5, 6 }, ErrInvalidPage, false},
-		"item of an unknown bucket": {func(p *pb.PullRangeReply) { p.Items = append(p.Items, foreign) }, ErrUnknownBucket, false},
+		"wrong checksum": {
+			func(p *peerpb.PullRangeReply) { p.Items[0].State[0] ^= 1 }, ErrInvalidPage, true,
+		},
+		"an item less": {func(p *peerpb.PullRangeReply) { p.Items = p.Items[1:] }, ErrInvalidPage, true},
+		"no progress":  {func(p *peerpb.PullRangeReply) { p.Items, p.More = nil, true }, ErrInvalidPage, false},
+		"out of order": {func(p *peerpb.PullRangeReply) { p.Items[0], p.Items[1] = p.Items[1], p.Items[0] }, ErrInvalidPage, false},
+		"twice": {
+			func(p *peerpb.PullRangeReply) { p.Items[1] = p.Items[0] }, ErrInvalidPage, false,
+		},
+		"no key":           {func(p *peerpb.PullRangeReply) { p.Items[0].Key = p.Items[0].Key[:5] }, ErrInvalidPage, false},
+		"a state left out": {func(p *peerpb.PullRangeReply) { p.Items[0].State = nil }, ErrInvalidPage, false},
+		"no state":         {func(p *peerpb.PullRangeReply) { p.Items[0].State = []byte("?") }, ErrInvalidPage, false},
+		"outside of the range": {
+			func(p *peerpb.PullRangeReply) { p.Items[0].Key[8] ^= 0x80 }, ErrInvalidPage, false,
+		},
+		"at a wrong token": {
+			func(p *peerpb.PullRangeReply) { p.Items[0].Key[15] ^= 1 }, ErrInvalidPage, false,
+		},
+		"too many bytes":            {func(p *peerpb.PullRangeReply) { p.Items[0].State, p.Items[1].State = large, large }, ErrInvalidPage, false},
+		"too many items":            {func(p *peerpb.PullRangeReply) { p.Items = many }, ErrInvalidPage, false},
+		"impossible watermarks":     {func(p *peerpb.PullRangeReply) { p.Floor, p.PurgeLevel = 5, 6 }, ErrInvalidPage, false},
+		"item of an unknown bucket": {func(p *peerpb.PullRangeReply) { p.Items = append(p.Items, foreign) }, ErrUnknownBucket, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWithFixture(t, func(t *testing.T, r *streamFixture) {
 				for i := range 9 {
 					r.putOnSources(string(rune('a'+i)), 10, 1, 2, 3)
 				}
-				r.interceptReply = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) {
+				r.interceptReply = func(_ ring.NodeID, p *peerpb.PullRangeReply, _ *error) {
 					if len(p.Items) == 0 {
 						return
 					}
@@ -395,8 +403,8 @@ func TestInvalidPagesAreRejected(t *testing.T) {
 func TestMismatchedReply(t *testing.T) {
 	runWithFixture(t, func(t *testing.T, r *streamFixture) {
 		r.opts.Fetcher = fetcherFunc(func(
-			context.Context, ring.NodeID, uint64, *pb.PullRange,
-		) (*pb.PullRangeReply, error) {
+			context.Context, ring.NodeID, uint64, *peerpb.PullRange,
+		) (*peerpb.PullRangeReply, error) {
 			return nil, nil
 		})
 		r.requireStuck(ErrInvalidPage)
@@ -554,8 +562,8 @@ func testBatchedFinalization(t *testing.T, ranges, bad, maxCalls int) {
 		var mu sync.Mutex
 		page := r.opts.Fetcher.FetchPage
 		r.opts.Fetcher = fetcherFunc(func(
-			ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
-		) (*pb.PullRangeReply, error) {
+			ctx context.Context, id ring.NodeID, epoch uint64, req *peerpb.PullRange,
+		) (*peerpb.PullRangeReply, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			return page(ctx, id, epoch, req)

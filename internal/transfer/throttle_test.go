@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/limit/budget"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -14,7 +14,9 @@ import (
 func (r *streamFixture) streamUnderSlowClients(floor int64) float64 {
 	r.streamTask.NumRequiredSources = 1
 	r.opts.Budget = budget.New(budget.Settings{StreamRate: 50 << 20, StreamFloor: floor, Now: time.Now})
-	r.interceptReply = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) { page.Clients, page.Slow = true, true }
+	r.interceptReply = func(_ ring.NodeID, page *peerpb.PullRangeReply, _ *error) {
+		page.Clients, page.Slow = true, true
+	}
 	began := time.Now()
 	p := r.streamToEnd()
 	return float64(p.Progress().BytesSinceStartup) / time.Since(began).Seconds()
@@ -38,7 +40,7 @@ func TestOmittedItemsAreThrottled(t *testing.T) {
 	runWithFixture(t, func(t *testing.T, r *streamFixture) {
 		r.opts.Budget = budget.New(budget.Settings{StreamRate: 1 << 20, StreamFloor: 1 << 20, Now: time.Now})
 		sr := sourceReader{streamer: r.newStreamer()}
-		page := &pb.PullRangeReply{Items: make([]*pb.ComparedItem, MaxPageItems)}
+		page := &peerpb.PullRangeReply{Items: make([]*peerpb.ComparedItem, MaxPageItems)}
 		began := time.Now()
 		for range 9 {
 			if err := sr.throttlePage(t.Context(), page, 0); err != nil {

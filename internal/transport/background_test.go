@@ -16,9 +16,10 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/internal/transport/frames"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/transport/peerwire"
 )
 
 const (
@@ -50,7 +51,7 @@ func newThinLink(t *testing.T, bytesPerSecond int64, h Handler) *thinLink {
 		Server:     NewServer(testOptions(nil, testIdentity(2)), func(*Request) bool { return false }, h),
 		grpcServer: grpc.NewServer(ServerOptions(nil)...),
 	}
-	pb.RegisterReplicaServer(s.grpcServer, s.Server)
+	peerpb.RegisterReplicaServer(s.grpcServer, s.Server)
 	go func() { _ = s.grpcServer.Serve(listener) }()
 	o := testOptions(nil, testIdentity(1))
 	o.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return l.network.DialTCP(ctx, near[0], addr) }
@@ -63,7 +64,7 @@ func newThinLink(t *testing.T, bytesPerSecond int64, h Handler) *thinLink {
 	return l
 }
 
-func (l *thinLink) background(ctx context.Context, req *pb.PeerRequest) error {
+func (l *thinLink) background(ctx context.Context, req *peerpb.PeerRequest) error {
 	_, err := l.CallBackground(ctx, l.peer, req, testWorkTimeout)
 	return err
 }
@@ -100,7 +101,7 @@ func TestBackgroundCallOutlastsItsTimeouts(t *testing.T) {
 
 func TestBackgroundCallsFillAFatLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		took := func(call func(*thinLink, *pb.PeerRequest) error) time.Duration {
+		took := func(call func(*thinLink, *peerpb.PeerRequest) error) time.Duration {
 			l := newThinLink(t, 1000*megabit, echoHandler)
 			start := time.Now()
 			for range 32 {
@@ -110,8 +111,8 @@ func TestBackgroundCallsFillAFatLink(t *testing.T) {
 			}
 			return time.Since(start)
 		}
-		paced := took(func(l *thinLink, req *pb.PeerRequest) error { return l.background(t.Context(), req) })
-		plain := took(func(l *thinLink, req *pb.PeerRequest) error {
+		paced := took(func(l *thinLink, req *peerpb.PeerRequest) error { return l.background(t.Context(), req) })
+		plain := took(func(l *thinLink, req *peerpb.PeerRequest) error {
 			_, err := l.CallBulk(t.Context(), l.peer, req)
 			return err
 		})
@@ -228,24 +229,24 @@ func (s *scriptedStream) RecvMsg(m any) error {
 	}
 	next := (*s)[0]
 	*s = (*s)[1:]
-	return frames.NewCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(next)}, m)
+	return peerwire.NewCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(next)}, m)
 }
 
 func TestPacerRejectsBadMessages(t *testing.T) {
-	encode := func(f *pb.Frame) []byte {
+	encode := func(f *peerpb.Frame) []byte {
 		b, err := proto.Marshal(f)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return b
 	}
-	fragment := encode(&pb.Frame{Fragment: make([]byte, minFragmentBytes)})
+	fragment := encode(&peerpb.Frame{Fragment: make([]byte, minFragmentBytes)})
 	for name, script := range map[string]scriptedStream{
-		"acknowledgment of nothing": {encode(&pb.Frame{Received: 1})},
-		"short fragment":            {encode(&pb.Frame{Fragment: []byte{1}})},
+		"acknowledgment of nothing": {encode(&peerpb.Frame{Received: 1})},
+		"short fragment":            {encode(&peerpb.Frame{Fragment: []byte{1}})},
 		"truncated fragment":        {fragment[:100]},
-		"fragment and other field":  {encode(&pb.Frame{LastFragment: []byte{1}, Received: 1})},
-		"frame between fragments":   {fragment, encode(&pb.Frame{Hlc: 1})},
+		"fragment and other field":  {encode(&peerpb.Frame{LastFragment: []byte{1}, Received: 1})},
+		"frame between fragments":   {fragment, encode(&peerpb.Frame{Hlc: 1})},
 	} {
 		err := newPacer(t.Context(), &script).RecvMsg(&incomingFrame{maxBytes: MaxMessageBytes})
 		if !errors.Is(err, frames.ErrMalformed) {

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/starling-db/starling/internal/transport/frames"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
+	"github.com/starling-db/starling/internal/transport/peerwire"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 )
@@ -13,11 +13,11 @@ import (
 // FuzzDecode compares the decoder with standard protobuf: accepted input must decode identically,
 // and rejected input must be malformed or have too many items.
 func FuzzDecode(f *testing.F) {
-	for _, frame := range []*pb.Frame{
+	for _, frame := range []*peerpb.Frame{
 		{},
 		{Hlc: 7, Hello: testIdentity(1).hello(NodeID{2}, testTime)},
-		{Requests: []*pb.PeerRequest{pingRequest(), readRequest("key"), writeRequest(10)}},
-		{Replies: []*pb.PeerReply{{Id: 1, Error: &pb.PeerError{Reason: "OVERLOADED", Metadata: map[string]string{"a": "b"}}}}},
+		{Requests: []*peerpb.PeerRequest{pingRequest(), readRequest("key"), writeRequest(10)}},
+		{Replies: []*peerpb.PeerReply{{Id: 1, Error: &peerpb.PeerError{Reason: "OVERLOADED", Metadata: map[string]string{"a": "b"}}}}},
 	} {
 		b, err := proto.Marshal(frame)
 		if err != nil {
@@ -29,8 +29,8 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte{0x1a, 0xff, 0xff, 0xff, 0xff, 0x0f})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		in := incomingFrame{maxBytes: 1 << 20}
-		err := frames.NewCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, &in)
-		var want pb.Frame
+		err := peerwire.NewCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, &in)
+		var want peerpb.Frame
 		protoErr := proto.Unmarshal(b, &want)
 		switch {
 		case err == nil && (protoErr != nil || !proto.Equal(in.frame, &want)):
@@ -44,18 +44,19 @@ func FuzzDecode(f *testing.F) {
 }
 
 func TestCodecLimitsFrameSize(t *testing.T) {
-	b, err := proto.Marshal(&pb.Frame{Requests: []*pb.PeerRequest{writeRequest(1000)}})
+	b, err := proto.Marshal(&peerpb.Frame{Requests: []*peerpb.PeerRequest{writeRequest(1000)}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	// Split the frame across buffers, as the network would.
 	pieces := mem.BufferSlice{mem.SliceBuffer(b[:10]), mem.SliceBuffer(b[10:])}
 	in := incomingFrame{maxBytes: len(b)}
-	if err := frames.NewCodec().Unmarshal(pieces, &in); err != nil || in.size != len(b) || len(in.frame.Requests) != 1 {
+	if err := peerwire.NewCodec().Unmarshal(pieces, &in); err != nil || in.size != len(b) ||
+		len(in.frame.Requests) != 1 {
 		t.Errorf("at the limit: %v, %+v", err, in)
 	}
 	in = incomingFrame{maxBytes: len(b) - 1}
-	if err := frames.NewCodec().Unmarshal(pieces, &in); err == nil {
+	if err := peerwire.NewCodec().Unmarshal(pieces, &in); err == nil {
 		t.Error("a frame above the limit was accepted")
 	}
 }

@@ -5,9 +5,9 @@ import (
 
 	"google.golang.org/grpc/mem"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport/compression"
-	"github.com/starling-db/starling/internal/transport/frames"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/transport/peerwire"
 )
 
 // Compression compresses the frames between nodes in different datacenters. The connecting node
@@ -28,7 +28,7 @@ func NewCompression(datacenter func() string) *Compression {
 }
 
 // offer adds the offer to the connecting node's handshake message, and returns the message.
-func (c *Compression) offer(h *pb.Hello) *pb.Hello {
+func (c *Compression) offer(h *peerpb.Hello) *peerpb.Hello {
 	if c != nil {
 		h.Compression, h.Datacenter = true, c.datacenter()
 	}
@@ -37,7 +37,7 @@ func (c *Compression) offer(h *pb.Hello) *pb.Hello {
 
 // wrapClient returns st with compression if the peer's answer accepts it, and otherwise st itself.
 // The stream adds the bytes that it saves in both directions to saved.
-func (c *Compression) wrapClient(st clientStream, answer *pb.Hello, bulk bool, saved *atomic.Uint64) clientStream {
+func (c *Compression) wrapClient(st clientStream, answer *peerpb.Hello, bulk bool, saved *atomic.Uint64) clientStream {
 	if c == nil || !answer.Compression {
 		return st
 	}
@@ -46,7 +46,7 @@ func (c *Compression) wrapClient(st clientStream, answer *pb.Hello, bulk bool, s
 
 // wrapServer returns st with compression if this node accepts the peer's offer, and otherwise st
 // itself.
-func (c *Compression) wrapServer(st serverStream, offer *pb.Hello, bulk bool) serverStream {
+func (c *Compression) wrapServer(st serverStream, offer *peerpb.Hello, bulk bool) serverStream {
 	if c == nil || !offer.Compression || offer.Datacenter == c.datacenter() {
 		return st
 	}
@@ -60,7 +60,7 @@ func (c *Compression) newStreamCodec(bulk bool, saved *atomic.Uint64) streamCode
 		coders = c.bulkCoders
 	}
 	return streamCodec{
-		out: compressingSender{codec: frames.NewCodec(), compressor: coders.NewCompressor(), saved: saved},
+		out: compressingSender{codec: peerwire.NewCodec(), compressor: coders.NewCompressor(), saved: saved},
 		in:  decompressingReceiver{decompressor: coders.NewDecompressor(), saved: saved},
 	}
 }
@@ -87,7 +87,7 @@ func (c *streamCodec) receive(recvMsg func(any) error, m any) error {
 }
 
 type compressingSender struct {
-	codec      frames.Codec
+	codec      peerwire.Codec
 	compressor *compression.Compressor
 	saved      *atomic.Uint64
 	message    any
@@ -127,8 +127,8 @@ type compressedClientStream struct {
 	codec streamCodec
 }
 
-func (s *compressedClientStream) Send(f *pb.Frame) error { return s.SendMsg(f) }
-func (s *compressedClientStream) SendMsg(m any) error    { return s.codec.send(s.clientStream.SendMsg, m) }
+func (s *compressedClientStream) Send(f *peerpb.Frame) error { return s.SendMsg(f) }
+func (s *compressedClientStream) SendMsg(m any) error        { return s.codec.send(s.clientStream.SendMsg, m) }
 func (s *compressedClientStream) RecvMsg(m any) error {
 	return s.codec.receive(s.clientStream.RecvMsg, m)
 }
@@ -139,7 +139,7 @@ type compressedServerStream struct {
 }
 
 // Send sends a frame. The handshake message stays plain, and tells the peer that its offer is accepted.
-func (s *compressedServerStream) Send(f *pb.Frame) error {
+func (s *compressedServerStream) Send(f *peerpb.Frame) error {
 	if f.Hello != nil {
 		f.Hello.Compression = true
 		return s.serverStream.Send(f)

@@ -15,8 +15,9 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/starling-db/starling/internal/encoding/protolimit"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport/frames"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/transport/peerwire"
 	"github.com/starling-db/starling/test/documents"
 )
 
@@ -144,8 +145,10 @@ func TestLargeCompressedRequests(t *testing.T) {
 		})
 	var requests []*Request
 	for i := range byte(count) {
-		req := &pb.PeerRequest{Body: &pb.PeerRequest_Write{Write: &pb.WriteState{State: bytes.Repeat([]byte{i}, size)}}}
-		p.CallAsync(time.Now().Add(time.Minute), peerTwo, req, func(*pb.PeerReply, error) {})
+		req := &peerpb.PeerRequest{
+			Body: &peerpb.PeerRequest_Write{Write: &peerpb.WriteState{State: bytes.Repeat([]byte{i}, size)}},
+		}
+		p.CallAsync(time.Now().Add(time.Minute), peerTwo, req, func(*peerpb.PeerReply, error) {})
 		requests = append(requests, <-held)
 	}
 	if charged, saved := s.Stats().InFlightBytes, p.Stats(true).BytesSaved; charged < count*size || saved < size {
@@ -160,25 +163,28 @@ func TestLargeCompressedRequests(t *testing.T) {
 }
 
 func TestFrameLimitsApplyAfterDecompression(t *testing.T) {
-	digests := &pb.PeerReply{Body: &pb.PeerReply_ReadDigests{ReadDigests: &pb.ReadDigestsReply{Digests: make([][]byte, 3e6)}}}
+	digests := &peerpb.PeerReply{Body: &peerpb.PeerReply_ReadDigests{ReadDigests: &peerpb.ReadDigestsReply{Digests: make([][]byte, 3e6)}}}
 	for name, c := range map[string]struct {
-		frame    *pb.Frame
+		frame    *peerpb.Frame
 		maxBytes int
 		want     error
 	}{
-		"bytes": {&pb.Frame{Requests: []*pb.PeerRequest{writeRequest(1 << 20)}}, 1 << 20, frames.ErrTooLarge},
+		"bytes": {&peerpb.Frame{Requests: []*peerpb.PeerRequest{writeRequest(1 << 20)}}, 1 << 20, frames.ErrTooLarge},
 		"items": {
-			&pb.Frame{Requests: slices.Repeat([]*pb.PeerRequest{{}}, MaxFrameItems+4)}, MaxMessageBytes, frames.ErrTooLarge,
+			&peerpb.Frame{Requests: slices.Repeat([]*peerpb.PeerRequest{{}}, MaxFrameItems+4)}, MaxMessageBytes, frames.ErrTooLarge,
 		},
-		"elements": {&pb.Frame{Replies: []*pb.PeerReply{digests}}, MaxMessageBytes, protolimit.ErrTooManyElements},
+		"elements": {
+			&peerpb.Frame{Replies: []*peerpb.PeerReply{digests}}, MaxMessageBytes, protolimit.ErrTooManyElements,
+		},
 	} {
 		codec := compressionIn("eu").newStreamCodec(false, new(atomic.Uint64))
 		var message mem.BufferSlice
-		err := codec.send(func(m any) (err error) { message, err = frames.NewCodec().Marshal(m); return err }, c.frame)
+		err := codec.send(func(m any) (err error) { message, err = peerwire.NewCodec().Marshal(m); return err },
+			c.frame)
 		if err != nil || codec.out.saved.Load() == 0 {
 			t.Fatalf("%s: the frame was not compressed: %v", name, err)
 		}
-		err = codec.receive(func(m any) error { return frames.NewCodec().Unmarshal(message, m) },
+		err = codec.receive(func(m any) error { return peerwire.NewCodec().Unmarshal(message, m) },
 			&incomingFrame{maxBytes: c.maxBytes})
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: error %v, want %v", name, err, c.want)
@@ -215,7 +221,9 @@ func benchmarkCompression(b *testing.B, peerDatacenter string, values [][]byte) 
 	peer := Peer{ID: NodeID{2}, Addr: lis.Addr().String()}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		req := &pb.PeerRequest{Body: &pb.PeerRequest_Write{Write: &pb.WriteState{State: values[i%len(values)]}}}
+		req := &peerpb.PeerRequest{
+			Body: &peerpb.PeerRequest_Write{Write: &peerpb.WriteState{State: values[i%len(values)]}},
+		}
 		if _, err := p.CallBulk(b.Context(), peer, req); err != nil {
 			b.Fatal(err)
 		}

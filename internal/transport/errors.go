@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
@@ -143,7 +144,7 @@ func (e *ClockError) Unwrap() error { return e.Err }
 // PeerError wraps an error reply from a peer.
 type PeerError struct {
 	Peer Peer
-	Err  *pb.PeerError
+	Err  *peerpb.PeerError
 }
 
 func (e *PeerError) Error() string {

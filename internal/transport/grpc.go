@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/starling-db/starling/internal/security/tlsconn"
-	"github.com/starling-db/starling/internal/transport/frames"
+	"github.com/starling-db/starling/internal/transport/peerwire"
 )
 
 const (
@@ -52,7 +52,7 @@ func dial(o *Options, addr string) (*grpc.ClientConn, error) {
 			PermitWithoutStream: true,
 		}),
 		grpc.WithDefaultCallOptions(
-			grpc.ForceCodecV2(frames.NewCodec()),
+			grpc.ForceCodecV2(peerwire.NewCodec()),
 			grpc.MaxCallRecvMsgSize(MaxMessageBytes),
 			grpc.MaxCallSendMsgSize(MaxMessageBytes),
 		),
@@ -77,7 +77,7 @@ func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 func ServerOptions(layer *tlsconn.Layer) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.Creds(layer.Credentials()),
-		grpc.ForceServerCodecV2(frames.NewCodec()),
+		grpc.ForceServerCodecV2(peerwire.NewCodec()),
 		grpc.MaxRecvMsgSize(MaxMessageBytes),
 		grpc.MaxSendMsgSize(MaxMessageBytes),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: serverPingInterval, Timeout: pingTimeout}),

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // The size of a read's reply is known only after the read. A large reply must not use the stream of
@@ -33,14 +33,14 @@ type heldReplies struct {
 type heldReply struct {
 	ticket uint64
 	caller NodeID
-	reply  *pb.PeerReply
+	reply  *peerpb.PeerReply
 	size   int
 	expiry *time.Timer
 }
 
 // hold keeps a reply for at most the given time, and returns its ticket. It makes room by dropping the
 // oldest replies, which are the most likely to be abandoned.
-func (h *heldReplies) hold(caller NodeID, reply *pb.PeerReply, size int, lifetime time.Duration) (ticket uint64) {
+func (h *heldReplies) hold(caller NodeID, reply *peerpb.PeerReply, size int, lifetime time.Duration) (ticket uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for len(h.replies) > 0 && h.bytes+size > h.maxBytes {
@@ -55,7 +55,7 @@ func (h *heldReplies) hold(caller NodeID, reply *pb.PeerReply, size int, lifetim
 }
 
 // take removes and returns the caller's reply with the given ticket, or nil if it is not held.
-func (h *heldReplies) take(caller NodeID, ticket uint64) *pb.PeerReply {
+func (h *heldReplies) take(caller NodeID, ticket uint64) *peerpb.PeerReply {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	i := slices.IndexFunc(h.replies, func(r heldReply) bool { return r.ticket == ticket && r.caller == caller })
@@ -84,8 +84,8 @@ func (h *heldReplies) remove(i int) {
 }
 
 // holdReply holds the reply to r, and returns the error that redirects the caller to the bulk stream.
-func (rs *responder) holdReply(r *Request, size int) *pb.PeerError {
-	reply := &pb.PeerReply{Error: r.reply.Error, Body: r.reply.Body}
+func (rs *responder) holdReply(r *Request, size int) *peerpb.PeerError {
+	reply := &peerpb.PeerReply{Error: r.reply.Error, Body: r.reply.Body}
 	ticket := rs.server.held.hold(rs.from.ID, reply, size, min(maxHoldTime, time.Until(r.deadline)))
 	return bulkRetryError(size, ticket)
 }

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // largeState is the state that largeReads returns for a key of one byte.
@@ -35,7 +35,7 @@ func TestLargeRepliesAreReadOnce(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range calls {
 		key := fmt.Sprint(i)
-		check := func(reply *pb.PeerReply, err error) {
+		check := func(reply *peerpb.PeerReply, err error) {
 			defer wg.Done()
 			if err != nil || !bytes.Equal(reply.GetRead().GetState(), largeState(key)) {
 				t.Errorf("key %s: wrong reply: %v", key, err)
@@ -69,10 +69,10 @@ func TestRepeatedRequestWithoutHeldReply(t *testing.T) {
 		net    *memNet
 		pool   *Pool
 		server *testServer
-		retry  *pb.PeerRequest
+		retry  *peerpb.PeerRequest
 		reads  *atomic.Int64
 	}
-	ask := func(t *testing.T, p *Pool, key string) *pb.PeerRequest {
+	ask := func(t *testing.T, p *Pool, key string) *peerpb.PeerRequest {
 		_, err := p.call(t.Context(), peerTwo, readRequest(key), requestClass)
 		return bulkRetryRequest(readRequest(key), err)
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/nodehttp"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -24,8 +25,8 @@ const (
 )
 
 // newHello builds this node's handshake message for the given peer.
-func (o *Options) newHello(self Identity, to NodeID, now time.Time) *pb.Hello {
-	h := &pb.Hello{
+func (o *Options) newHello(self Identity, to NodeID, now time.Time) *peerpb.Hello {
+	h := &peerpb.Hello{
 		Protocol: protocolVersion, Cluster: self.Cluster, ClusterId: self.ClusterID, Incarnation: self.Incarnation,
 		NodeId: self.NodeID[:], Name: self.Name, ToNodeId: to[:], WallMs: now.UnixMilli(),
 		Process: o.ProcessID, Remembered: o.LogPositions.RecordedPeerLog(to),
@@ -38,9 +39,11 @@ func (o *Options) newHello(self Identity, to NodeID, now time.Time) *pb.Hello {
 }
 
 // exchangeHellos sends hello on a new stream, and returns the peer's validated answer.
-func (o *Options) exchangeHellos(st clientStream, self Identity, peer Peer, hello *pb.Hello) (*pb.Hello, error) {
+func (o *Options) exchangeHellos(
+	st clientStream, self Identity, peer Peer, hello *peerpb.Hello,
+) (*peerpb.Hello, error) {
 	// Send returns io.EOF if the stream has ended; RecvMsg then returns the actual error.
-	if err := st.Send(&pb.Frame{Hello: hello, Hlc: o.Clock.HLC()}); err != nil && !errors.Is(err, io.EOF) {
+	if err := st.Send(&peerpb.Frame{Hello: hello, Hlc: o.Clock.HLC()}); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
 	in := incomingFrame{maxBytes: maxHelloBytes}
@@ -84,7 +87,7 @@ func (w *logPositionTracker) observe(o *Options, position uint64) {
 // Options.Clock, measured against at, the local time at which the peer is assumed to have sent h.
 // It passes the fields that detect disk rollbacks to Options.LogPositions. It returns a tracker for
 // the write-ahead log positions in the peer's later frames.
-func (o *Options) recordHello(h *pb.Hello, at time.Time) logPositionTracker {
+func (o *Options) recordHello(h *peerpb.Hello, at time.Time) logPositionTracker {
 	id := NodeID(h.NodeId)
 	o.Clock.OnClockOffset(id, time.UnixMilli(h.WallMs).Sub(at))
 	o.LogPositions.OnHello(id, h.Process, h.Remembered)
@@ -100,7 +103,7 @@ func (id Identity) sameCluster(o Identity) bool {
 
 // validateHello checks a peer's handshake message against this node's identity. bootstrapping is
 // true if either side has no cluster ID yet, in which case only bootstrap requests are allowed.
-func (id Identity) validateHello(h *pb.Hello) (bootstrapping bool, refused *HelloRefusedError) {
+func (id Identity) validateHello(h *peerpb.Hello) (bootstrapping bool, refused *HelloRefusedError) {
 	refuse := func(reason, format string, args ...any) (bool, *HelloRefusedError) {
 		return false, &HelloRefusedError{Reason: reason, Message: fmt.Sprintf(format, args...)}
 	}
@@ -145,7 +148,7 @@ func (id Identity) validateHello(h *pb.Hello) (bootstrapping bool, refused *Hell
 
 // verifyCertificate rejects a peer whose name does not match its certificate, or that uses
 // plaintext where TLS is required.
-func (o *Options) verifyCertificate(ctx context.Context, h *pb.Hello) *HelloRefusedError {
+func (o *Options) verifyCertificate(ctx context.Context, h *peerpb.Hello) *HelloRefusedError {
 	c := tlsconn.FromContext(ctx)
 	if c == nil || c.UsesTLS && c.Identity.MatchesNode(h.GetName()) {
 		return nil
@@ -172,9 +175,10 @@ func (o *Options) verifyCertificate(ctx context.Context, h *pb.Hello) *HelloRefu
 }
 
 // isBootstrapRequest reports whether r is allowed when either node has no cluster ID yet.
-func isBootstrapRequest(r *pb.PeerRequest) bool {
+func isBootstrapRequest(r *peerpb.PeerRequest) bool {
 	switch r.Body.(type) {
-	case *pb.PeerRequest_Propose, *pb.PeerRequest_PullState, *pb.PeerRequest_PushState, *pb.PeerRequest_Ping:
+	case *peerpb.PeerRequest_Propose, *peerpb.PeerRequest_PullState, *peerpb.PeerRequest_PushState,
+		*peerpb.PeerRequest_Ping:
 		return true
 	}
 	return false

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -17,25 +17,25 @@ func TestValidateHello(t *testing.T) {
 	good := testIdentity(1).hello(self.NodeID, time.Now())
 	tests := []struct {
 		name   string
-		change func(*pb.Hello)
+		change func(*peerpb.Hello)
 		reason string
 	}{
-		{"the same cluster", func(*pb.Hello) {}, ""},
-		{"a candidate", func(h *pb.Hello) { h.ClusterId = nil; h.Incarnation = 0 }, ""},
-		{"another protocol", func(h *pb.Hello) { h.Protocol = 2 }, reasonWrongProtocol},
-		{"another cluster's name", func(h *pb.Hello) { h.Cluster = "flock" }, "WRONG_CLUSTER"},
-		{"a candidate of another cluster", func(h *pb.Hello) { h.ClusterId = nil; h.Cluster = "flock" }, "WRONG_CLUSTER"},
-		{"another cluster of the same name", func(h *pb.Hello) { h.ClusterId = []byte("fedcba9876543210") }, "WRONG_CLUSTER"},
-		{"another incarnation", func(h *pb.Hello) { h.Incarnation = 1 }, "WRONG_CLUSTER"},
-		{"meant for another node", func(h *pb.Hello) { h.ToNodeId = make([]byte, 16) }, reasonWrongNode},
-		{"meant for nobody", func(h *pb.Hello) { h.ToNodeId = nil }, reasonWrongNode},
-		{"no node id", func(h *pb.Hello) { h.NodeId = nil }, reasonBadHello},
-		{"a zero node id", func(h *pb.Hello) { h.NodeId = make([]byte, 16) }, reasonBadHello},
-		{"a short cluster id", func(h *pb.Hello) { h.ClusterId = []byte("short") }, reasonBadHello},
-		{"a long name", func(h *pb.Hello) { h.Name = string(make([]byte, 300)) }, reasonBadHello},
+		{"the same cluster", func(*peerpb.Hello) {}, ""},
+		{"a candidate", func(h *peerpb.Hello) { h.ClusterId = nil; h.Incarnation = 0 }, ""},
+		{"another protocol", func(h *peerpb.Hello) { h.Protocol = 2 }, reasonWrongProtocol},
+		{"another cluster's name", func(h *peerpb.Hello) { h.Cluster = "flock" }, "WRONG_CLUSTER"},
+		{"a candidate of another cluster", func(h *peerpb.Hello) { h.ClusterId = nil; h.Cluster = "flock" }, "WRONG_CLUSTER"},
+		{"another cluster of the same name", func(h *peerpb.Hello) { h.ClusterId = []byte("fedcba9876543210") }, "WRONG_CLUSTER"},
+		{"another incarnation", func(h *peerpb.Hello) { h.Incarnation = 1 }, "WRONG_CLUSTER"},
+		{"meant for another node", func(h *peerpb.Hello) { h.ToNodeId = make([]byte, 16) }, reasonWrongNode},
+		{"meant for nobody", func(h *peerpb.Hello) { h.ToNodeId = nil }, reasonWrongNode},
+		{"no node id", func(h *peerpb.Hello) { h.NodeId = nil }, reasonBadHello},
+		{"a zero node id", func(h *peerpb.Hello) { h.NodeId = make([]byte, 16) }, reasonBadHello},
+		{"a short cluster id", func(h *peerpb.Hello) { h.ClusterId = []byte("short") }, reasonBadHello},
+		{"a long name", func(h *peerpb.Hello) { h.Name = string(make([]byte, 300)) }, reasonBadHello},
 	}
 	for _, tt := range tests {
-		h := proto.Clone(good).(*pb.Hello)
+		h := proto.Clone(good).(*peerpb.Hello)
 		tt.change(h)
 		bootstrapping, refused := self.validateHello(h)
 		switch {
@@ -115,7 +115,7 @@ func TestUnjoinedNodesMayOnlyBootstrap(t *testing.T) {
 			fakeNodeOf(c).self = func() Identity { return *client.Load() }
 			fakeNodeOf(s).self = func() Identity { return *server.Load() }
 		})
-		pull := &pb.PeerRequest{Body: &pb.PeerRequest_PullState{PullState: &pb.PullState{}}}
+		pull := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_PullState{PullState: &peerpb.PullState{}}}
 		expect := func(when, readReason string) {
 			t.Helper()
 			if _, err := p.Call(t.Context(), peerTwo, pull); err != nil {

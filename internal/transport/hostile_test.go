@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 	"google.golang.org/grpc/codes"
@@ -23,7 +23,7 @@ import (
 func rawStream(t *testing.T, n *memNet, addr string) clientStream {
 	t.Helper()
 	st := rawStreamWithoutHello(t, n, addr)
-	if err := st.Send(&pb.Frame{Hello: testIdentity(1).hello(NodeID{2}, time.Now())}); err != nil {
+	if err := st.Send(&peerpb.Frame{Hello: testIdentity(1).hello(NodeID{2}, time.Now())}); err != nil {
 		t.Fatal(err)
 	}
 	if f, err := st.Recv(); err != nil || f.Hello == nil {
@@ -42,7 +42,7 @@ func rawStreamWithoutHello(t *testing.T, n *memNet, addr string) clientStream {
 	t.Cleanup(func() { _ = conn.Close() })
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
-	st, err := pb.NewReplicaClient(conn).Requests(ctx)
+	st, err := peerpb.NewReplicaClient(conn).Requests(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,27 +53,27 @@ func TestStreamProtocolViolations(t *testing.T) {
 	hello := testIdentity(1).hello(NodeID{2}, time.Now())
 	tests := map[string]func(clientStream) error{
 		"no Hello": func(st clientStream) error {
-			return st.Send(&pb.Frame{Requests: []*pb.PeerRequest{pingRequest()}})
+			return st.Send(&peerpb.Frame{Requests: []*peerpb.PeerRequest{pingRequest()}})
 		},
-		"an empty first frame": func(st clientStream) error { return st.Send(&pb.Frame{}) },
+		"an empty first frame": func(st clientStream) error { return st.Send(&peerpb.Frame{}) },
 		"requests with a Hello": func(st clientStream) error {
-			return st.Send(&pb.Frame{Hello: hello, Requests: []*pb.PeerRequest{pingRequest()}})
+			return st.Send(&peerpb.Frame{Hello: hello, Requests: []*peerpb.PeerRequest{pingRequest()}})
 		},
 		"a Hello of a megabyte": func(st clientStream) error {
-			return st.Send(&pb.Frame{Hello: &pb.Hello{Name: string(make([]byte, 1<<20))}})
+			return st.Send(&peerpb.Frame{Hello: &peerpb.Hello{Name: string(make([]byte, 1<<20))}})
 		},
 		"two Hellos": func(st clientStream) error {
-			_ = st.Send(&pb.Frame{Hello: hello})
-			return st.Send(&pb.Frame{Hello: hello})
+			_ = st.Send(&peerpb.Frame{Hello: hello})
+			return st.Send(&peerpb.Frame{Hello: hello})
 		},
 		"a reply from a caller": func(st clientStream) error {
-			_ = st.Send(&pb.Frame{Hello: hello})
-			return st.Send(&pb.Frame{Replies: []*pb.PeerReply{{}}})
+			_ = st.Send(&peerpb.Frame{Hello: hello})
+			return st.Send(&peerpb.Frame{Replies: []*peerpb.PeerReply{{}}})
 		},
-		"an empty second frame": func(st clientStream) error { _ = st.Send(&pb.Frame{Hello: hello}); return st.Send(&pb.Frame{}) },
+		"an empty second frame": func(st clientStream) error { _ = st.Send(&peerpb.Frame{Hello: hello}); return st.Send(&peerpb.Frame{}) },
 		"5000 requests together": func(st clientStream) error {
-			_ = st.Send(&pb.Frame{Hello: hello})
-			return st.Send(&pb.Frame{Requests: make([]*pb.PeerRequest, 5000)})
+			_ = st.Send(&peerpb.Frame{Hello: hello})
+			return st.Send(&peerpb.Frame{Requests: make([]*peerpb.PeerRequest, 5000)})
 		},
 	}
 	for name, send := range tests {
@@ -109,8 +109,8 @@ func TestInvalidRequests(t *testing.T) {
 	hugeTimeout.Id, hugeTimeout.TimeoutUs = 3, 1<<63
 	noTimeout := pingRequest()
 	noTimeout.Id = 2
-	if err := st.Send(&pb.Frame{
-		Requests: []*pb.PeerRequest{{Id: 1, TimeoutUs: 1}, noTimeout, hugeTimeout},
+	if err := st.Send(&peerpb.Frame{
+		Requests: []*peerpb.PeerRequest{{Id: 1, TimeoutUs: 1}, noTimeout, hugeTimeout},
 	}); err != nil {
 		t.Fatal(err)
 	}

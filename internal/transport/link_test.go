@@ -7,7 +7,7 @@ import (
 	"testing/iotest"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 var testTime = time.UnixMilli(1_700_000_000_000)
@@ -50,7 +50,7 @@ func TestFramesAreBounded(t *testing.T) {
 	}
 	var ended []error
 	expired := newCall(pingRequest(), time.Now().Add(-1),
-		func(_ *pb.PeerReply, err error) { ended = append(ended, err) })
+		func(_ *peerpb.PeerReply, err error) { ended = append(ended, err) })
 	if err := s.submit(expired); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestFramesAreBounded(t *testing.T) {
 
 // newCallWithSize returns a call with a no-op callback that is accounted as size bytes.
 func newCallWithSize(size int, deadline time.Time) *call {
-	c := newCall(pingRequest(), deadline, func(*pb.PeerReply, error) {})
+	c := newCall(pingRequest(), deadline, func(*peerpb.PeerReply, error) {})
 	c.size = size
 	return c
 }

@@ -7,31 +7,31 @@ import (
 	"testing"
 	"testing/synctest"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // During the handshake, each node learns which write-ahead log position its peer has recorded for
 // it. After that, every frame carries the sender's current position.
 func TestLogPositionsAreReported(t *testing.T) {
-	vote := func(kind pb.VoteKind) *pb.PeerRequest {
-		return &pb.PeerRequest{Body: &pb.PeerRequest_Vote{Vote: &pb.VoteItem{Kind: kind}}}
+	vote := func(kind peerpb.VoteKind) *peerpb.PeerRequest {
+		return &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Vote{Vote: &peerpb.VoteItem{Kind: kind}}}
 	}
-	for _, durableReq := range []*pb.PeerRequest{
-		writeRequest(1), vote(pb.VoteKind_VOTE_KIND_PREPARE), vote(pb.VoteKind_VOTE_KIND_ACCEPT),
+	for _, durableReq := range []*peerpb.PeerRequest{
+		writeRequest(1), vote(peerpb.VoteKind_VOTE_KIND_PREPARE), vote(peerpb.VoteKind_VOTE_KIND_ACCEPT),
 	} {
 		// Use fake time so that a slow machine cannot cause timeouts.
 		synctest.Test(t, func(t *testing.T) { testLogPositionsAreReported(t, durableReq) })
 	}
 }
 
-func testLogPositionsAreReported(t *testing.T, durableReq *pb.PeerRequest) {
+func testLogPositionsAreReported(t *testing.T, durableReq *peerpb.PeerRequest) {
 	events := make(chan string, 8)
 	configure := func(o *Options, process uint64, position *atomic.Uint64) {
 		o.ProcessID, fakeNodeOf(o).localPosition = process, position.Load
-		fakeNodeOf(o).recordedPeerLog = func(id NodeID) *pb.RememberedLog {
-			return &pb.RememberedLog{Process: uint64(id[0]), Acknowledged: process * 10, Earlier: 5}
+		fakeNodeOf(o).recordedPeerLog = func(id NodeID) *peerpb.RememberedLog {
+			return &peerpb.RememberedLog{Process: uint64(id[0]), Acknowledged: process * 10, Earlier: 5}
 		}
-		fakeNodeOf(o).onHello = func(id NodeID, of uint64, r *pb.RememberedLog) {
+		fakeNodeOf(o).onHello = func(id NodeID, of uint64, r *peerpb.RememberedLog) {
 			events <- fmt.Sprintf("%d greets as %d and remembers %d, %d, %d",
 				id[0], of, r.GetProcess(), r.GetAcknowledged(), r.GetEarlier())
 		}
@@ -57,13 +57,13 @@ func testLogPositionsAreReported(t *testing.T, durableReq *pb.PeerRequest) {
 				one.Store(101) // meanwhile the caller syncs its own copy
 			}
 			if r.Message.GetVote() != nil { // the first reply wins, so the default reply below is ignored
-				r.Reply(&pb.PeerReply{Body: &pb.PeerReply_Vote{Vote: &pb.VoteItemReply{}}})
+				r.Reply(&peerpb.PeerReply{Body: &peerpb.PeerReply_Vote{Vote: &peerpb.VoteItemReply{}}})
 			}
 		}
 		echoHandler(ctx, from, batch)
 	})
 	_, p, _ := newPoolAndServer(t, answer, func(c, s *Options) { configure(c, 11, &one); configure(s, 22, &two) })
-	call := func(req *pb.PeerRequest) {
+	call := func(req *peerpb.PeerRequest) {
 		t.Helper()
 		if _, err := p.Call(t.Context(), peerTwo, req); err != nil {
 			t.Fatal(err)

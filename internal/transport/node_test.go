@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
@@ -29,21 +30,23 @@ type fakeNode struct {
 	onClockOffset   func(NodeID, time.Duration)
 	localPosition   func() uint64
 	onPeerPosition  func(NodeID, uint64, uint64)
-	recordedPeerLog func(NodeID) *pb.RememberedLog
-	onHello         func(NodeID, uint64, *pb.RememberedLog)
+	recordedPeerLog func(NodeID) *peerpb.RememberedLog
+	onHello         func(NodeID, uint64, *peerpb.RememberedLog)
 }
 
 func fakeNodeOf(o *Options) *fakeNode { return o.Self.(*fakeNode) }
 
-func (f *fakeNode) Identity() Identity                           { return f.self() }
-func (f *fakeNode) HLC() uint64                                  { return f.hlc() }
-func (f *fakeNode) ObserveHLC(h uint64) error                    { return f.observeHLC(h) }
-func (f *fakeNode) OnClockOffset(id NodeID, d time.Duration)     { f.onClockOffset(id, d) }
-func (f *fakeNode) LocalPosition() uint64                        { return f.localPosition() }
-func (f *fakeNode) OnPeerPosition(id NodeID, process, at uint64) { f.onPeerPosition(id, process, at) }
-func (f *fakeNode) RecordedPeerLog(id NodeID) *pb.RememberedLog  { return f.recordedPeerLog(id) }
+func (f *fakeNode) Identity() Identity                              { return f.self() }
+func (f *fakeNode) HLC() uint64                                     { return f.hlc() }
+func (f *fakeNode) ObserveHLC(h uint64) error                       { return f.observeHLC(h) }
+func (f *fakeNode) OnClockOffset(id NodeID, d time.Duration)        { f.onClockOffset(id, d) }
+func (f *fakeNode) LocalPosition() uint64                           { return f.localPosition() }
+func (f *fakeNode) OnPeerPosition(id NodeID, process, at uint64)    { f.onPeerPosition(id, process, at) }
+func (f *fakeNode) RecordedPeerLog(id NodeID) *peerpb.RememberedLog { return f.recordedPeerLog(id) }
 
-func (f *fakeNode) OnHello(id NodeID, process uint64, r *pb.RememberedLog) { f.onHello(id, process, r) }
+func (f *fakeNode) OnHello(id NodeID, process uint64, r *peerpb.RememberedLog) {
+	f.onHello(id, process, r)
+}
 
 func (f *fakeNode) OnDuplicate(string)       {}
 func (f *fakeNode) Gone(NodeID, string) bool { return false }
@@ -57,8 +60,8 @@ func testOptions(n *memNet, self Identity) Options {
 		onClockOffset:   func(NodeID, time.Duration) {},
 		localPosition:   func() uint64 { return 0 },
 		onPeerPosition:  func(NodeID, uint64, uint64) {},
-		recordedPeerLog: func(NodeID) *pb.RememberedLog { return nil },
-		onHello:         func(NodeID, uint64, *pb.RememberedLog) {},
+		recordedPeerLog: func(NodeID) *peerpb.RememberedLog { return nil },
+		onHello:         func(NodeID, uint64, *peerpb.RememberedLog) {},
 	}
 	o := Options{
 		Self: f, Clock: f, LogPositions: f, Processes: NewProcesses("", f),
@@ -71,7 +74,7 @@ func testOptions(n *memNet, self Identity) Options {
 }
 
 // hello returns the handshake message that a node with this identity sends.
-func (id Identity) hello(to NodeID, now time.Time) *pb.Hello {
+func (id Identity) hello(to NodeID, now time.Time) *peerpb.Hello {
 	o := testOptions(nil, id)
 	return o.newHello(id, to, now)
 }
@@ -91,7 +94,7 @@ func serveOn(lis net.Listener, o Options, h Handler) *testServer {
 		Server:     NewServer(o, func(*Request) bool { return false }, h),
 		grpcServer: grpc.NewServer(ServerOptions(nil)...),
 	}
-	pb.RegisterReplicaServer(s.grpcServer, s.Server)
+	peerpb.RegisterReplicaServer(s.grpcServer, s.Server)
 	go func() { _ = s.grpcServer.Serve(lis) }()
 	return s
 }
@@ -128,29 +131,31 @@ var echoHandler = Handler(func(_ context.Context, _ Peer, batch []*Request) {
 	}
 })
 
-func replyTo(m *pb.PeerRequest) *pb.PeerReply {
+func replyTo(m *peerpb.PeerRequest) *peerpb.PeerReply {
 	switch b := m.Body.(type) {
-	case *pb.PeerRequest_Read:
-		return &pb.PeerReply{Body: &pb.PeerReply_Read{Read: &pb.ReadStateReply{State: b.Read.Item.PartitionKey}}}
-	case *pb.PeerRequest_Write:
-		return &pb.PeerReply{Body: &pb.PeerReply_Write{Write: &pb.WriteStateReply{}}}
-	case *pb.PeerRequest_PullState:
-		return &pb.PeerReply{Body: &pb.PeerReply_PullState{PullState: &pb.PullStateReply{}}}
+	case *peerpb.PeerRequest_Read:
+		return &peerpb.PeerReply{
+			Body: &peerpb.PeerReply_Read{Read: &peerpb.ReadStateReply{State: b.Read.Item.PartitionKey}},
+		}
+	case *peerpb.PeerRequest_Write:
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_Write{Write: &peerpb.WriteStateReply{}}}
+	case *peerpb.PeerRequest_PullState:
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_PullState{PullState: &peerpb.PullStateReply{}}}
 	default:
-		return &pb.PeerReply{Body: &pb.PeerReply_Ping{Ping: &pb.PingReply{Ready: true}}}
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_Ping{Ping: &peerpb.PingReply{Ready: true}}}
 	}
 }
 
-func pingRequest() *pb.PeerRequest {
-	return &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{}}}
+func pingRequest() *peerpb.PeerRequest {
+	return &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Ping{Ping: &peerpb.Ping{}}}
 }
 
-func readRequest(key string) *pb.PeerRequest {
-	return &pb.PeerRequest{Body: &pb.PeerRequest_Read{Read: &pb.ReadState{Item: &pb.ItemAddress{PartitionKey: []byte(key)}}}}
+func readRequest(key string) *peerpb.PeerRequest {
+	return &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Read{Read: &peerpb.ReadState{Item: &pb.ItemAddress{PartitionKey: []byte(key)}}}}
 }
 
-func writeRequest(size int) *pb.PeerRequest {
-	return &pb.PeerRequest{Body: &pb.PeerRequest_Write{Write: &pb.WriteState{State: make([]byte, size)}}}
+func writeRequest(size int) *peerpb.PeerRequest {
+	return &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Write{Write: &peerpb.WriteState{State: make([]byte, size)}}}
 }
 
 func timeoutContext(t *testing.T, d time.Duration) context.Context {

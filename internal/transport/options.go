@@ -7,8 +7,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/tlsconn"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // NodeID is a node's random identity.
@@ -69,11 +69,11 @@ type LogPositions interface {
 	// RecordedPeerLog returns the log position that this node last recorded for a peer. Each
 	// handshake sends this position back to the peer. If the peer's log ends before that position,
 	// the peer knows that its disk was rolled back.
-	RecordedPeerLog(NodeID) *pb.RememberedLog
+	RecordedPeerLog(NodeID) *peerpb.RememberedLog
 	// OnHello is called on each handshake, before the stream carries any request or reply. process
 	// is the peer's process ID, and remembered is the log position that the peer recorded for this
 	// node. OnHello may block briefly.
-	OnHello(node NodeID, process uint64, remembered *pb.RememberedLog)
+	OnHello(node NodeID, process uint64, remembered *peerpb.RememberedLog)
 }
 
 // Removals tells the nodes that a recovery has excluded about their removal. They cannot learn of it

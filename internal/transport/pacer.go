@@ -13,11 +13,12 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport/frames"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/transport/peerwire"
 )
 
-// The fields of pb.Frame that a pacer handles itself. Each is the only field of its message.
+// The fields of peerpb.Frame that a pacer handles itself. Each is the only field of its message.
 const (
 	fragmentField     protowire.Number = 6
 	lastFragmentField protowire.Number = 7
@@ -40,7 +41,7 @@ type messageStream interface {
 type pacer struct {
 	ctx    context.Context
 	stream messageStream
-	codec  frames.Codec
+	codec  peerwire.Codec
 
 	sendLock chan struct{} // held while sending on stream
 
@@ -60,7 +61,7 @@ type pacer struct {
 // newPacer returns a pacer that stops when ctx is done.
 func newPacer(ctx context.Context, stream messageStream) *pacer {
 	return &pacer{
-		ctx: ctx, stream: stream, codec: frames.NewCodec(), window: newWindow(),
+		ctx: ctx, stream: stream, codec: peerwire.NewCodec(), window: newWindow(),
 		sendLock: make(chan struct{}, 1), ackDueCh: make(chan struct{}, 1), ackedCh: make(chan struct{}, 1),
 	}
 }
@@ -240,9 +241,9 @@ type pacedClientStream struct {
 	pacer *pacer
 }
 
-func (s pacedClientStream) Send(f *pb.Frame) error { return s.pacer.SendMsg(f) }
-func (s pacedClientStream) SendMsg(m any) error    { return s.pacer.SendMsg(m) }
-func (s pacedClientStream) RecvMsg(m any) error    { return s.pacer.RecvMsg(m) }
+func (s pacedClientStream) Send(f *peerpb.Frame) error { return s.pacer.SendMsg(f) }
+func (s pacedClientStream) SendMsg(m any) error        { return s.pacer.SendMsg(m) }
+func (s pacedClientStream) RecvMsg(m any) error        { return s.pacer.RecvMsg(m) }
 
 type pacedServerStream struct {
 	serverStream
@@ -250,7 +251,7 @@ type pacedServerStream struct {
 }
 
 // Send sends a frame. The handshake message is not paced, and tells the peer that the later frames are.
-func (s pacedServerStream) Send(f *pb.Frame) error {
+func (s pacedServerStream) Send(f *peerpb.Frame) error {
 	if f.Hello == nil {
 		return s.pacer.SendMsg(f)
 	}

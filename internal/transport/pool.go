@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // Pool sends requests to peers and manages the connections to them. It is safe for concurrent use.
@@ -52,7 +52,7 @@ func NewPool(o Options) *Pool {
 //
 // The body of a successful reply matches the request type. The error is an *UnreachableError,
 // *ExpiredError, *OverloadError, *HelloRefusedError, *RequestTooLargeError, *ClockError or *PeerError.
-func (p *Pool) Call(ctx context.Context, peer Peer, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (p *Pool) Call(ctx context.Context, peer Peer, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	reply, err := p.call(ctx, peer, req, requestClass)
 	if retry := bulkRetryRequest(req, err); retry != nil {
 		return p.call(ctx, peer, retry, bulkClass)
@@ -62,11 +62,13 @@ func (p *Pool) Call(ctx context.Context, peer Peer, req *pb.PeerRequest) (*pb.Pe
 
 // CallBulk is like Call but uses the bulk stream. It is meant for requests that may be large or have
 // large replies, and that need a deadline. For bulk work, use CallBackground.
-func (p *Pool) CallBulk(ctx context.Context, peer Peer, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (p *Pool) CallBulk(ctx context.Context, peer Peer, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	return p.call(ctx, peer, req, bulkClass)
 }
 
-func (p *Pool) call(ctx context.Context, peer Peer, req *pb.PeerRequest, class trafficClass) (*pb.PeerReply, error) {
+func (p *Pool) call(
+	ctx context.Context, peer Peer, req *peerpb.PeerRequest, class trafficClass,
+) (*peerpb.PeerReply, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = time.Now().Add(defaultTimeout)
@@ -75,12 +77,12 @@ func (p *Pool) call(ctx context.Context, peer Peer, req *pb.PeerRequest, class t
 }
 
 // submitAndWait sets c.done, and blocks until c has completed or ctx is done.
-func (p *Pool) submitAndWait(ctx context.Context, peer Peer, class trafficClass, c *call) (*pb.PeerReply, error) {
+func (p *Pool) submitAndWait(ctx context.Context, peer Peer, class trafficClass, c *call) (*peerpb.PeerReply, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, &ExpiredError{Peer: peer, Err: err}
 	}
 	done := make(chan struct{})
-	c.done = func(*pb.PeerReply, error) { close(done) }
+	c.done = func(*peerpb.PeerReply, error) { close(done) }
 	s, err := p.submit(peer, class, c)
 	if err != nil {
 		return nil, err
@@ -121,10 +123,10 @@ func (p *Pool) submit(peer Peer, class trafficClass, c *call) (*stream, error) {
 // CallAsync is the asynchronous form of Call. It calls done exactly once, from any goroutine and
 // possibly before returning; done must not block. The deadline is required, and its expiry is
 // detected up to expiryGranularity late.
-func (p *Pool) CallAsync(deadline time.Time, peer Peer, req *pb.PeerRequest, done func(*pb.PeerReply, error)) {
+func (p *Pool) CallAsync(deadline time.Time, peer Peer, req *peerpb.PeerRequest, done func(*peerpb.PeerReply, error)) {
 	callback := done
 	if isReadOnly(req) {
-		callback = func(reply *pb.PeerReply, err error) {
+		callback = func(reply *peerpb.PeerReply, err error) {
 			if retry := bulkRetryRequest(req, err); retry != nil {
 				p.callAsync(deadline, peer, retry, bulkClass, done)
 				return
@@ -136,7 +138,7 @@ func (p *Pool) CallAsync(deadline time.Time, peer Peer, req *pb.PeerRequest, don
 }
 
 func (p *Pool) callAsync(
-	deadline time.Time, peer Peer, req *pb.PeerRequest, class trafficClass, done func(*pb.PeerReply, error),
+	deadline time.Time, peer Peer, req *peerpb.PeerRequest, class trafficClass, done func(*peerpb.PeerReply, error),
 ) {
 	if !time.Now().Before(deadline) {
 		done(nil, &ExpiredError{Peer: peer, Err: context.DeadlineExceeded})

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // probeTimeout is how long a process has to answer a probe. It is shorter than connectTimeout, because
@@ -21,7 +21,7 @@ func (o *Options) probe(ctx context.Context, peer Peer) (process, error) {
 		return process{}, err
 	}
 	defer func() { _ = conn.Close() }() // Close fails only if conn is already closed
-	st, err := pb.NewReplicaClient(conn).Requests(ctx)
+	st, err := peerpb.NewReplicaClient(conn).Requests(ctx)
 	if err != nil {
 		return process{}, err
 	}

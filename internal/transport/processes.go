@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // errProcessReplaced closes a stream to a process whose node ID another process has taken over, or whose
@@ -39,7 +39,7 @@ type process struct {
 }
 
 // processOf returns the process that has just sent h.
-func processOf(h *pb.Hello, addr string) process {
+func processOf(h *peerpb.Hello, addr string) process {
 	uptime := assumedUptime
 	if h.UptimeMs > 0 {
 		uptime = time.Duration(min(h.UptimeMs, uint64(maxUptime.Milliseconds()))) * time.Millisecond

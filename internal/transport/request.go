@@ -7,13 +7,13 @@ import (
 
 	"github.com/starling-db/starling/internal/base/bufpool"
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // Request is an incoming request from a peer. The handler must answer it with Reply or Fail.
 type Request struct {
 	// Message is the decoded request. Its body is non-nil, and the handler owns it.
-	Message *pb.PeerRequest
+	Message *peerpb.PeerRequest
 
 	buffer    *bufpool.Buffer // holds the byte slices of Message; may be nil
 	deadline  time.Time       // the caller's deadline, on the local monotonic clock
@@ -24,7 +24,7 @@ type Request struct {
 	ctx     *workers.LazyContext // allocated by the first call to Context
 	replied bool
 
-	reply pb.PeerReply
+	reply peerpb.PeerReply
 }
 
 // Context returns a context that is done when the deadline passes, the request is answered, the
@@ -53,7 +53,7 @@ func (r *Request) ReleaseBody() {
 // returned; only the first call has an effect. Only reply.Error and reply.Body are used, and they
 // must not be modified afterwards. The reply is dropped if the deadline has passed or the stream
 // has broken.
-func (r *Request) Reply(reply *pb.PeerReply) {
+func (r *Request) Reply(reply *peerpb.PeerReply) {
 	r.mu.Lock()
 	if r.replied {
 		r.mu.Unlock()
@@ -71,4 +71,4 @@ func (r *Request) Reply(reply *pb.PeerReply) {
 }
 
 // Fail answers the request with an error.
-func (r *Request) Fail(err *pb.PeerError) { r.Reply(&pb.PeerReply{Error: err}) }
+func (r *Request) Fail(err *peerpb.PeerError) { r.Reply(&peerpb.PeerReply{Error: err}) }

@@ -11,15 +11,15 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/retrylog"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport/frames"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 )
 
-type serverStream = grpc.BidiStreamingServer[pb.Frame, pb.Frame]
+type serverStream = grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame]
 
 // responder is the server side of one stream. It uses a reader goroutine, a writer goroutine, and
 // one goroutine per frame being handled. The gRPC handler goroutine (run) only waits, so that it
@@ -31,7 +31,7 @@ type responder struct {
 	bulk            bool                  // true if the stream carries bulk traffic
 	pacer           atomic.Pointer[pacer] // set after the handshake of a background stream
 	from            Peer
-	hello           *pb.Hello          // the peer's handshake message
+	hello           *peerpb.Hello      // the peer's handshake message
 	peerLogPosition logPositionTracker // the peer's WAL position; used only by the reader goroutine
 
 	ctx    context.Context
@@ -53,7 +53,7 @@ type responder struct {
 // queuedReply is a reply that waits for the writer. If request is non-nil, the request holds an
 // in-flight slot until the reply is sent.
 type queuedReply struct {
-	reply   *pb.PeerReply
+	reply   *peerpb.PeerReply
 	size    int
 	request *Request
 }
@@ -154,7 +154,7 @@ func (rs *responder) readLoop() error {
 }
 
 // receiveHello receives and validates the peer's handshake message.
-func (rs *responder) receiveHello() (*pb.Hello, error) {
+func (rs *responder) receiveHello() (*peerpb.Hello, error) {
 	in := incomingFrame{maxBytes: maxHelloBytes}
 	if err := rs.stream.RecvMsg(&in); err != nil {
 		return nil, err
@@ -182,7 +182,7 @@ func (rs *responder) receiveHello() (*pb.Hello, error) {
 // sendHello answers the peer's handshake message.
 func (rs *responder) sendHello() error {
 	hello := rs.opts.newHello(rs.opts.Self.Identity(), rs.from.ID, rs.opts.Now())
-	return rs.stream.Send(&pb.Frame{Hlc: rs.opts.Clock.HLC(), Hello: hello})
+	return rs.stream.Send(&peerpb.Frame{Hlc: rs.opts.Clock.HLC(), Hello: hello})
 }
 
 func (rs *responder) refuseHello(refused *HelloRefusedError) error {

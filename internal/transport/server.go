@@ -7,7 +7,7 @@ import (
 
 	"github.com/starling-db/starling/internal/base/invariants"
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"google.golang.org/grpc"
 )
 
@@ -20,10 +20,10 @@ type Handler func(ctx context.Context, from Peer, batch []*Request)
 // the Handler. It runs on the stream's reader goroutine to avoid a handoff, so it must not block.
 type InlineHandler func(*Request) bool
 
-// Server serves requests from peers. It implements pb.ReplicaServer and must be registered on a
+// Server serves requests from peers. It implements peerpb.ReplicaServer and must be registered on a
 // gRPC server created with ServerOptions.
 type Server struct {
-	pb.UnimplementedReplicaServer
+	peerpb.UnimplementedReplicaServer
 
 	opts          Options
 	inlineHandler InlineHandler
@@ -47,7 +47,7 @@ type Server struct {
 	counters serverCounters
 }
 
-var _ pb.ReplicaServer = (*Server)(nil)
+var _ peerpb.ReplicaServer = (*Server)(nil)
 
 // Size and idle timeout of the pool of handler goroutines.
 const (
@@ -70,13 +70,13 @@ func NewServer(o Options, q InlineHandler, h Handler) *Server {
 	return s
 }
 
-// Requests implements pb.ReplicaServer.
-func (s *Server) Requests(st grpc.BidiStreamingServer[pb.Frame, pb.Frame]) error {
+// Requests implements peerpb.ReplicaServer.
+func (s *Server) Requests(st grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame]) error {
 	return s.serve(st, false)
 }
 
-// Bulk implements pb.ReplicaServer.
-func (s *Server) Bulk(st grpc.BidiStreamingServer[pb.Frame, pb.Frame]) error {
+// Bulk implements peerpb.ReplicaServer.
+func (s *Server) Bulk(st grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame]) error {
 	return s.serve(st, true)
 }
 

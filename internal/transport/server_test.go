@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // reasonOf returns the reason of a *PeerError, or the text of any other error.
@@ -245,7 +245,7 @@ func TestClockOffset(t *testing.T) {
 
 func TestReplyOfAnotherKindIsAnError(t *testing.T) {
 	h := Handler(func(_ context.Context, _ Peer, batch []*Request) {
-		batch[0].Reply(&pb.PeerReply{Body: &pb.PeerReply_Write{}})
+		batch[0].Reply(&peerpb.PeerReply{Body: &peerpb.PeerReply_Write{}})
 		batch[0].Reply(replyTo(batch[0].Message)) // a second reply is ignored
 	})
 	_, p, _ := newPoolAndServer(t, h, nil)
@@ -328,7 +328,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) {
 		for id := range uint64(500) {
 			m := readRequest("x")
 			m.Id, m.TimeoutUs = id, 3_600_000_000
-			if raw.Send(&pb.Frame{Requests: []*pb.PeerRequest{m}}) != nil {
+			if raw.Send(&peerpb.Frame{Requests: []*peerpb.PeerRequest{m}}) != nil {
 				break
 			}
 		}

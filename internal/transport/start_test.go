@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // TestCallAsync checks that CallAsync invokes each callback exactly once and on time, however the peer
@@ -33,7 +33,7 @@ func TestCallAsync(t *testing.T) {
 		var mu sync.Mutex
 		results := map[string][]end{}
 		start := func(name string, peer Peer, key string, timeout time.Duration) {
-			p.CallAsync(begin.Add(timeout), peer, readRequest(key), func(reply *pb.PeerReply, err error) {
+			p.CallAsync(begin.Add(timeout), peer, readRequest(key), func(reply *peerpb.PeerReply, err error) {
 				mu.Lock()
 				defer mu.Unlock()
 				results[name] = append(results[name], end{err, string(reply.GetRead().GetState()), time.Since(begin)})
@@ -85,8 +85,8 @@ func TestCallAsyncFromCallback(t *testing.T) {
 	done := make(chan error)
 	deadline := time.Now().Add(time.Minute)
 	left := 100
-	var again func(*pb.PeerReply, error)
-	again = func(_ *pb.PeerReply, err error) {
+	var again func(*peerpb.PeerReply, error)
+	again = func(_ *peerpb.PeerReply, err error) {
 		if left--; left == 0 || err != nil {
 			done <- err
 			return
@@ -104,12 +104,14 @@ func TestCallAsyncFromCallback(t *testing.T) {
 func TestCallAsyncFetchesLargeRepliesOnBulk(t *testing.T) {
 	large := Handler(func(_ context.Context, _ Peer, batch []*Request) {
 		for _, r := range batch {
-			r.Reply(&pb.PeerReply{Body: &pb.PeerReply_Read{Read: &pb.ReadStateReply{State: make([]byte, 300<<10)}}})
+			r.Reply(&peerpb.PeerReply{
+				Body: &peerpb.PeerReply_Read{Read: &peerpb.ReadStateReply{State: make([]byte, 300<<10)}},
+			})
 		}
 	})
 	_, p, _ := newPoolAndServer(t, large, nil)
 	done := make(chan error, 1)
-	p.CallAsync(time.Now().Add(time.Minute), peerTwo, readRequest("x"), func(reply *pb.PeerReply, err error) {
+	p.CallAsync(time.Now().Add(time.Minute), peerTwo, readRequest("x"), func(reply *peerpb.PeerReply, err error) {
 		if err == nil && len(reply.GetRead().GetState()) != 300<<10 {
 			err = errors.New("cut short")
 		}

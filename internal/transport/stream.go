@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/tlsconn"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"google.golang.org/grpc"
 )
 
@@ -51,7 +51,7 @@ type stream struct {
 	handshakeResult chan error    // receives the handshake result; capacity 1
 }
 
-type clientStream = grpc.BidiStreamingClient[pb.Frame, pb.Frame]
+type clientStream = grpc.BidiStreamingClient[peerpb.Frame, peerpb.Frame]
 
 func newStream(l *link, peer Peer, self Identity) *stream {
 	s := &stream{
@@ -177,9 +177,9 @@ func (s *stream) open(conn *grpc.ClientConn) (clientStream, error) {
 }
 
 func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
-	openStream := pb.NewReplicaClient(conn).Requests
+	openStream := peerpb.NewReplicaClient(conn).Requests
 	if s.link.class != requestClass {
-		openStream = pb.NewReplicaClient(conn).Bulk
+		openStream = peerpb.NewReplicaClient(conn).Bulk
 	}
 	st, err := openStream(s.ctx)
 	if err != nil {
@@ -255,7 +255,7 @@ func (s *stream) readLoop(st clientStream) error {
 	}
 }
 
-func (s *stream) handleReplyFrame(f *pb.Frame) {
+func (s *stream) handleReplyFrame(f *peerpb.Frame) {
 	clockErr := s.opts.Clock.ObserveHLC(f.Hlc)
 	s.peerLogPosition.observe(s.opts, f.Acknowledged)
 	s.gotReply = true

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/starling-db/starling/internal/transport/frames"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
+	"github.com/starling-db/starling/internal/transport/peerwire"
 )
 
 // maxTimeout caps the timeout propagated to a peer, except on a paced stream.
@@ -27,7 +27,7 @@ func (s *stream) writeLoop(st clientStream) error {
 		// SendMsg blocks while the peer's flow control window is full. The queue then fills up and
 		// submit sheds load.
 		s.sentLogPos = s.opts.LogPositions.LocalPosition()
-		out := frames.SizedMessage{Message: &pb.Frame{Hlc: s.opts.Clock.HLC(), Acknowledged: s.sentLogPos, Requests: batch}}
+		out := peerwire.SizedMessage{Message: &peerpb.Frame{Hlc: s.opts.Clock.HLC(), Acknowledged: s.sentLogPos, Requests: batch}}
 		if err := st.SendMsg(&out); err != nil {
 			return err
 		}
@@ -46,9 +46,9 @@ const logPositionReportDelay = 50 * time.Millisecond
 // isWrite reports whether r asks the peer for a write that this node also records in its own
 // write-ahead log. CASPaxos prepare and accept requests count as writes. A CASPaxos read, which has
 // the kind VOTE_KIND_UNSPECIFIED, does not.
-func isWrite(r *pb.PeerRequest) bool {
+func isWrite(r *peerpb.PeerRequest) bool {
 	return r.GetWrite() != nil || r.GetWriteBatch() != nil ||
-		r.GetVote().GetKind() != pb.VoteKind_VOTE_KIND_UNSPECIFIED
+		r.GetVote().GetKind() != peerpb.VoteKind_VOTE_KIND_UNSPECIFIED
 }
 
 // reportLogPosition sends this node's write-ahead log position to the peer if it has changed since
@@ -57,7 +57,7 @@ func (s *stream) reportLogPosition() {
 	if s.opts.LogPositions.LocalPosition() == s.sentLogPos {
 		return
 	}
-	ping := newCall(newPing(), time.Now().Add(defaultTimeout), func(*pb.PeerReply, error) {})
+	ping := newCall(newPing(), time.Now().Add(defaultTimeout), func(*peerpb.PeerReply, error) {})
 	if s.link.class == backgroundClass {
 		ping.deadline, ping.workTimeout = time.Time{}, defaultTimeout
 	}
@@ -66,7 +66,7 @@ func (s *stream) reportLogPosition() {
 
 // nextBatch blocks until calls can be sent and returns the requests for the next frame. It returns
 // nil once the stream has ended.
-func (s *stream) nextBatch(idle <-chan time.Time) []*pb.PeerRequest {
+func (s *stream) nextBatch(idle <-chan time.Time) []*peerpb.PeerRequest {
 	for s.ctx.Err() == nil {
 		if batch := s.takeBatch(); len(batch) > 0 {
 			return batch
@@ -95,7 +95,7 @@ func (s *stream) peerTimeout(c *call, now time.Time) time.Duration {
 
 // takeBatch moves up to one frame of calls from s.queue to s.inFlightCalls and marks them as sent.
 // It fails calls that have already expired.
-func (s *stream) takeBatch() []*pb.PeerRequest {
+func (s *stream) takeBatch() []*peerpb.PeerRequest {
 	var completed completedCalls
 	defer completed.runCallbacks()
 	s.mu.Lock()
@@ -106,7 +106,7 @@ func (s *stream) takeBatch() []*pb.PeerRequest {
 	now := time.Now()
 	bytes, consumed := 0, 0
 	maxBytes := s.pacer.Load().frameBytes(s.opts.FrameBytes)
-	batch := make([]*pb.PeerRequest, 0, min(len(s.queue), s.opts.FrameRequests))
+	batch := make([]*peerpb.PeerRequest, 0, min(len(s.queue), s.opts.FrameRequests))
 	for _, c := range s.queue {
 		full := len(batch) == s.opts.FrameRequests || len(batch) > 0 && bytes+c.size > maxBytes
 		if full || len(s.inFlightCalls) >= s.opts.StreamInFlight && c != s.marker {

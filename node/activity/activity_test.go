@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/membership"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/telemetry"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -49,7 +50,7 @@ func TestWindow(t *testing.T) {
 			t.Errorf("a range of %d ms was accepted", lengthMs)
 		}
 	}
-	for _, m := range []*pb.ReadActivity{
+	for _, m := range []*peerpb.ReadActivity{
 		nil, {EndMs: 91, StepMs: 1}, {StartMs: 2, EndMs: 1, StepMs: 1}, {EndMs: 1, StepMs: math.MaxInt64},
 		{StartMs: math.MinInt64, EndMs: math.MaxInt64, StepMs: 1},
 	} {
@@ -64,14 +65,14 @@ func TestWindow(t *testing.T) {
 func TestMergeUsesHistograms(t *testing.T) {
 	m := NewMerger(mustWindow(t, noon, 30*time.Second))
 	busy, slow := telemetry.LatencyHistogram{3: 995}, telemetry.LatencyHistogram{12: 5}
-	m.Add(&pb.ReadActivityReply{Intervals: []*pb.ActivityTotals{
+	m.Add(&peerpb.ReadActivityReply{Intervals: []*peerpb.ActivityTotals{
 		{Index: 1, ObservedMs: 10_000, LatencyCounts: make([]uint64, len(busy))},
 		{
 			Index: 2, ObservedMs: 10_000, LatencyCounts: busy[:], CpuUs: proto.Uint64(5e6),
 			MemoryBytes: proto.Uint64(100), DiskBytes: 1,
 		},
 	}})
-	m.Add(&pb.ReadActivityReply{Intervals: []*pb.ActivityTotals{
+	m.Add(&peerpb.ReadActivityReply{Intervals: []*peerpb.ActivityTotals{
 		{Index: 2, ObservedMs: 5000, LatencyCounts: slow[:], Failures: 5, CpuUs: proto.Uint64(5e6), DiskBytes: 2},
 		{Index: 1, ObservedMs: 20_000, LatencyCounts: make([]uint64, len(busy)), EarlyRejections: 40},
 		// The remaining intervals are malformed.
@@ -147,7 +148,7 @@ func TestRunSamplesLoadAndState(t *testing.T) {
 		}
 		w := mustWindow(t, time.Now(), 50*time.Second)
 		m := NewMerger(w)
-		m.Add(&pb.ReadActivityReply{Intervals: r.Totals(w)})
+		m.Add(&peerpb.ReadActivityReply{Intervals: r.Totals(w)})
 		var rates []float64
 		intervals := m.Response().GetIntervals()
 		for _, interval := range intervals {

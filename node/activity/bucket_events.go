@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -45,7 +46,7 @@ type bucketEventTotals struct {
 	missingNodes []string          // names of the nodes whose reply had no list
 }
 
-func (t *bucketEventTotals) add(reply *pb.ReadActivityReply) {
+func (t *bucketEventTotals) add(reply *peerpb.ReadActivityReply) {
 	if reply.GetBucketEvents() == nil {
 		t.missingNodes = append(t.missingNodes, reply.GetResources().GetName())
 		return

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/membership"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -20,9 +21,9 @@ func TestBucketEventsDoNotEvictFailures(t *testing.T) {
 		r.RecordBucketEvent("\xff", fmt.Sprint(i), strings.Repeat("ü", maxMessageBytes), false)
 	}
 	var m Merger
-	m.Add(&pb.ReadActivityReply{Events: r.Events(""), BucketEvents: r.BucketEvents()})
-	m.Add(&pb.ReadActivityReply{BucketEvents: r.BucketEvents()})
-	m.Add(&pb.ReadActivityReply{Resources: &pb.NodeResources{Name: "old"}})
+	m.Add(&peerpb.ReadActivityReply{Events: r.Events(""), BucketEvents: r.BucketEvents()})
+	m.Add(&peerpb.ReadActivityReply{BucketEvents: r.BucketEvents()})
+	m.Add(&peerpb.ReadActivityReply{Resources: &pb.NodeResources{Name: "old"}})
 	got := m.BucketEvents([]string{"dead"})
 	if len(m.Response().Events) != 2 || len(r.BucketEvents().Events) != maxEvents || len(got.Events) != maxEvents ||
 		got.Events[0].Bucket != fmt.Sprint(3*maxEvents-1) || !slices.Equal(got.Missing, []string{"dead", "old"}) {

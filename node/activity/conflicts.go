@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -21,7 +22,7 @@ type conflictTotals struct {
 	missingNodes  []string // names of the nodes whose reply had no conflict report
 }
 
-func (t *conflictTotals) add(reply *pb.ReadActivityReply) {
+func (t *conflictTotals) add(reply *peerpb.ReadActivityReply) {
 	if reply.GetConflicts() == nil {
 		t.missingNodes = append(t.missingNodes, reply.GetResources().GetName())
 		return

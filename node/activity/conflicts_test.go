@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -18,9 +19,9 @@ func TestMergeConflicts(t *testing.T) {
 			report.Samples = append(report.Samples,
 				&pb.ConflictSample{Key: &pb.ItemKey{SortKey: []byte{byte(key)}}, DetectedMs: int64(key)})
 		}
-		m.Add(&pb.ReadActivityReply{Conflicts: report})
+		m.Add(&peerpb.ReadActivityReply{Conflicts: report})
 	}
-	m.Add(&pb.ReadActivityReply{Resources: &pb.NodeResources{Name: "old"}})
+	m.Add(&peerpb.ReadActivityReply{Resources: &pb.NodeResources{Name: "old"}})
 	got := m.Conflicts([]string{"unreachable"})
 	if len(got.Buckets) != 1 || got.Buckets[0].Count != 40 || len(got.Samples) != maxConflictSamples ||
 		!slices.Equal(got.Missing, []string{"old", "unreachable"}) {
@@ -36,12 +37,12 @@ func TestMergeConflicts(t *testing.T) {
 func TestMergeSiblings(t *testing.T) {
 	var m Merger
 	for _, ms := range []int64{9, 5} {
-		m.Add(&pb.ReadActivityReply{Conflicts: &pb.ConflictReport{Siblings: &pb.SiblingReport{
+		m.Add(&peerpb.ReadActivityReply{Conflicts: &pb.ConflictReport{Siblings: &pb.SiblingReport{
 			Buckets: []*pb.BucketSiblings{{Bucket: "b", Reads: 2, LastReadMs: ms}},
 			Samples: []*pb.SiblingSample{{Key: &pb.ItemKey{}, ReadMs: ms}},
 		}}})
 	}
-	m.Add(&pb.ReadActivityReply{Resources: &pb.NodeResources{Name: "release-0.7"}, Conflicts: &pb.ConflictReport{}})
+	m.Add(&peerpb.ReadActivityReply{Resources: &pb.NodeResources{Name: "release-0.7"}, Conflicts: &pb.ConflictReport{}})
 	got := m.Conflicts([]string{"dead"})
 	want := &pb.ConflictReport{Missing: []string{"dead"}, Siblings: &pb.SiblingReport{
 		Buckets: []*pb.BucketSiblings{{Bucket: "b", Reads: 4, LastReadMs: 9}},

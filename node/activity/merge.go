@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/telemetry"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -37,7 +38,7 @@ func NewMerger(w Window) *Merger {
 }
 
 // Add merges the reply of one node. It ignores malformed intervals.
-func (m *Merger) Add(reply *pb.ReadActivityReply) {
+func (m *Merger) Add(reply *peerpb.ReadActivityReply) {
 	if reply.GetResources() != nil {
 		m.nodes = append(m.nodes, reply.GetResources())
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
@@ -41,7 +42,7 @@ type siblingTotals struct {
 	missingNodes []string // names of the nodes whose reply had no sibling report
 }
 
-func (t *siblingTotals) add(reply *pb.ReadActivityReply) {
+func (t *siblingTotals) add(reply *peerpb.ReadActivityReply) {
 	report := reply.GetConflicts().GetSiblings()
 	if report == nil {
 		t.missingNodes = append(t.missingNodes, reply.GetResources().GetName())

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 const (
@@ -42,7 +42,7 @@ func NewWindow(now time.Time, lengthMs int64) (Window, error) {
 }
 
 // WindowFromProto validates the window in a peer's request.
-func WindowFromProto(m *pb.ReadActivity) (Window, error) {
+func WindowFromProto(m *peerpb.ReadActivity) (Window, error) {
 	w := Window{m.GetStartMs(), m.GetEndMs(), m.GetStepMs()}
 	if w.stepMs <= 0 || w.stepMs > sampleRetention.Milliseconds() || w.startMs < 0 || w.endMs < w.startMs ||
 		w.endMs-w.startMs > maxIntervals*w.stepMs {
@@ -53,8 +53,8 @@ func WindowFromProto(m *pb.ReadActivity) (Window, error) {
 }
 
 // Proto returns the peer request for w.
-func (w Window) Proto() *pb.ReadActivity {
-	return &pb.ReadActivity{StartMs: w.startMs, EndMs: w.endMs, StepMs: w.stepMs}
+func (w Window) Proto() *peerpb.ReadActivity {
+	return &peerpb.ReadActivity{StartMs: w.startMs, EndMs: w.endMs, StepMs: w.stepMs}
 }
 
 func (w Window) numIntervals() int { return int(ceilDiv(w.endMs-w.startMs, w.stepMs)) }

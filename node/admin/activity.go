@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/antientropy/watermark"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/node/activity"
@@ -51,13 +52,13 @@ func (s *activityHandler) GetActivity(
 	merger.AddEvents(s.recorder.Events(name))
 	read := w.Proto()
 	read.Conflicts, read.BucketEvents = req.GetConflicts(), req.GetBucketEvents()
-	request := &pb.PeerRequest{Body: &pb.PeerRequest_ReadActivity{ReadActivity: read}}
+	request := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ReadActivity{ReadActivity: read}}
 	var missing []string
 	switch name {
 	case "":
 		merger.Add(s.localLoad(w, read))
 		missing = s.peers.Broadcast(ctx, s.view, request,
-			func(_ ring.NodeID, reply *pb.PeerReply) { merger.Add(reply.GetReadActivity()) })
+			func(_ ring.NodeID, reply *peerpb.PeerReply) { merger.Add(reply.GetReadActivity()) })
 	case s.view.Name(s.view.Self()):
 		merger.Add(s.localLoad(w, read))
 	default:
@@ -99,7 +100,9 @@ func (s *activityHandler) nodeIDByName(name string) (ring.NodeID, error) {
 }
 
 // callIfAlive sends a request to one node, with the timeout of a broadcast.
-func (s *activityHandler) callIfAlive(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, bool) {
+func (s *activityHandler) callIfAlive(
+	ctx context.Context, id ring.NodeID, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, bool) {
 	if !s.view.Alive(id) {
 		return nil, false
 	}
@@ -110,7 +113,7 @@ func (s *activityHandler) callIfAlive(ctx context.Context, id ring.NodeID, req *
 }
 
 // LocalActivity returns this node's history, resource usage and events.
-func (s *activityHandler) LocalActivity(req *pb.ReadActivity) (*pb.ReadActivityReply, error) {
+func (s *activityHandler) LocalActivity(req *peerpb.ReadActivity) (*peerpb.ReadActivityReply, error) {
 	w, err := activity.WindowFromProto(req)
 	if err != nil {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
@@ -122,7 +125,7 @@ func (s *activityHandler) LocalActivity(req *pb.ReadActivity) (*pb.ReadActivityR
 
 // localLoad returns this node's history and resource usage, and the reports that req asks for. It omits
 // the events of nodes.
-func (s *activityHandler) localLoad(w activity.Window, req *pb.ReadActivity) *pb.ReadActivityReply {
+func (s *activityHandler) localLoad(w activity.Window, req *peerpb.ReadActivity) *peerpb.ReadActivityReply {
 	self, space, r := s.view.Self(), s.store.SpaceStats(), s.recorder.ProcessResources()
 	r.Id, r.Name, r.DiskFull = self[:], s.view.Name(self), space.Full
 	r.LastFullRepairAgeMs, r.UnrepairedPartitions = s.maxRepairLag()
@@ -132,7 +135,7 @@ func (s *activityHandler) localLoad(w activity.Window, req *pb.ReadActivity) *pb
 	if s.certs != nil {
 		r.CertificateExpiresMs = s.certs.Expires().UnixMilli()
 	}
-	reply := &pb.ReadActivityReply{
+	reply := &peerpb.ReadActivityReply{
 		Intervals: s.recorder.Totals(w), Resources: r, Conflicts: s.localConflicts(req.GetConflicts()),
 	}
 	if req.GetBucketEvents() {

@@ -7,6 +7,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/survival"
 	"github.com/starling-db/starling/node/heartbeat"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -61,16 +62,16 @@ func (s *statusHandler) hideTokenOwners(ctx context.Context, nodes []*pb.NodeSta
 // LocalPartitionHealth counts the partitions that lack replicas, without querying other nodes. It
 // therefore does not know whether they are streaming or rebuilding.
 func (s *statusHandler) LocalPartitionHealth() *pb.PartitionHealth {
-	own := &pb.ListHintsReply{MissingRanges: uint32(s.rangeStreamer.MissingRanges().Total)}
+	own := &peerpb.ListHintsReply{MissingRanges: uint32(s.rangeStreamer.MissingRanges().Total)}
 	if slices.ContainsFunc(s.partitionLags(nil), (*pb.PartitionLag).GetRebuilding) {
 		own.Lag = &pb.NodeLag{Rebuilding: 1}
 	}
-	return s.partitionHealth(s.metadataManager.Snapshot(), map[ring.NodeID]*pb.ListHintsReply{s.self: own})
+	return s.partitionHealth(s.metadataManager.Snapshot(), map[ring.NodeID]*peerpb.ListHintsReply{s.self: own})
 }
 
 // partitionHealth returns nil if the cluster is not bootstrapped.
 func (s *statusHandler) partitionHealth(
-	snap *metadata.Snapshot, reports map[ring.NodeID]*pb.ListHintsReply,
+	snap *metadata.Snapshot, reports map[ring.NodeID]*peerpb.ListHintsReply,
 ) *pb.PartitionHealth {
 	if !snap.Bootstrapped() {
 		return nil

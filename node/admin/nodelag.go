@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/antientropy"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -88,13 +89,13 @@ func (s *statusHandler) nodeLag() *pb.NodeLag {
 }
 
 // groupFailureReasons groups partitions by the reason why their periodic repair fails. Each
-// pb.Setback holds one reason and its partitions; the one with the most partitions comes first.
-func groupFailureReasons(reasons repairFailureReasons) []*pb.Setback {
+// peerpb.Setback holds one reason and its partitions; the one with the most partitions comes first.
+func groupFailureReasons(reasons repairFailureReasons) []*peerpb.Setback {
 	byReason := make(map[string][]antientropy.GroupPartition)
 	for p, w := range reasons {
 		byReason[w] = append(byReason[w], p)
 	}
-	var out []*pb.Setback
+	var out []*peerpb.Setback
 	for _, w := range slices.SortedFunc(maps.Keys(byReason), func(a, b string) int {
 		return cmp.Or(cmp.Compare(len(byReason[b]), len(byReason[a])), cmp.Compare(a, b))
 	}) {
@@ -102,12 +103,12 @@ func groupFailureReasons(reasons repairFailureReasons) []*pb.Setback {
 		slices.SortFunc(parts, func(a, b antientropy.GroupPartition) int {
 			return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Partition, b.Partition))
 		})
-		out = append(out, &pb.Setback{Why: w, Parts: antientropy.PartitionsToProto(parts)})
+		out = append(out, &peerpb.Setback{Why: w, Parts: antientropy.PartitionsToProto(parts)})
 	}
 	return out[:min(len(out), maxFailureReasons)]
 }
 
-func countPartitions(s *pb.Setback) (count int) {
+func countPartitions(s *peerpb.Setback) (count int) {
 	for _, p := range s.GetParts() {
 		count += len(p.GetPartitions())
 	}
@@ -148,8 +149,8 @@ func (s *statusHandler) LagWarnings() (out []string) {
 }
 
 // LocalNodeReport returns this node's hint statistics and, on request, its lag and bucket usage.
-func (s *statusHandler) LocalNodeReport(m *pb.ListHints) *pb.ListHintsReply {
-	out := &pb.ListHintsReply{Hints: s.LocalHints(), ReachesMajority: s.view.ReachesMajority()}
+func (s *statusHandler) LocalNodeReport(m *peerpb.ListHints) *peerpb.ListHintsReply {
+	out := &peerpb.ListHintsReply{Hints: s.LocalHints(), ReachesMajority: s.view.ReachesMajority()}
 	if m.GetLag() {
 		out.Reason, out.Troubles = s.UnavailableReason(), s.healthCounters()
 		out.MissingRanges, out.Security = uint32(s.rangeStreamer.MissingRanges().Total), s.securityStatus()
@@ -165,7 +166,7 @@ func (s *statusHandler) LocalNodeReport(m *pb.ListHints) *pb.ListHintsReply {
 }
 
 // add merges the report of node id into a.
-func (a *nodeReports) add(id ring.NodeID, reply *pb.ListHintsReply) {
+func (a *nodeReports) add(id ring.NodeID, reply *peerpb.ListHintsReply) {
 	a.hints = append(a.hints, reply.GetHints()...)
 	a.replies[id] = reply
 	if lag := reply.GetLag(); lag != nil {

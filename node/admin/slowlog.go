@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -20,10 +21,10 @@ func (s *statusHandler) ListSlowRequests(
 	if req.GetLocal() {
 		return out, nil
 	}
-	out.Missing = s.peers.Broadcast(ctx, s.view, &pb.PeerRequest{
-		Body: &pb.PeerRequest_ListSlowRequests{ListSlowRequests: &pb.ListSlowRequestsRequest{}},
+	out.Missing = s.peers.Broadcast(ctx, s.view, &peerpb.PeerRequest{
+		Body: &peerpb.PeerRequest_ListSlowRequests{ListSlowRequests: &pb.ListSlowRequestsRequest{}},
 	},
-		func(_ ring.NodeID, reply *pb.PeerReply) {
+		func(_ ring.NodeID, reply *peerpb.PeerReply) {
 			out.Requests = append(out.Requests, reply.GetListSlowRequests().GetRequests()...)
 			slices.SortStableFunc(out.Requests, func(a, b *pb.SlowRequest) int {
 				return cmp.Compare(b.GetEndedMs(), a.GetEndedMs())

@@ -20,6 +20,7 @@ import (
 	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/cluster"
@@ -57,10 +58,10 @@ type taskHandler struct {
 func (s *taskHandler) ListTasks(ctx context.Context, req *pb.ListTasksRequest) (*pb.ListTasksResponse, error) {
 	out := s.LocalTasks()
 	if !req.GetLocal() {
-		out.Missing = s.peers.Broadcast(ctx, s.view, &pb.PeerRequest{
-			Body: &pb.PeerRequest_ListTasks{ListTasks: &pb.ListTasksRequest{}},
+		out.Missing = s.peers.Broadcast(ctx, s.view, &peerpb.PeerRequest{
+			Body: &peerpb.PeerRequest_ListTasks{ListTasks: &pb.ListTasksRequest{}},
 		},
-			func(_ ring.NodeID, reply *pb.PeerReply) {
+			func(_ ring.NodeID, reply *peerpb.PeerReply) {
 				out.Tasks = append(out.Tasks, reply.GetListTasks().GetTasks()...)
 			})
 	}
@@ -92,7 +93,7 @@ func (s *taskHandler) GetTask(ctx context.Context, req *pb.GetTaskRequest) (*pb.
 	if nodeID == s.self {
 		return s.GetLocalTask(ctx, req)
 	}
-	reply, err := s.forwardToTaskNode(ctx, nodeID, &pb.PeerRequest{Body: &pb.PeerRequest_GetTask{GetTask: req}})
+	reply, err := s.forwardToTaskNode(ctx, nodeID, &peerpb.PeerRequest{Body: &peerpb.PeerRequest_GetTask{GetTask: req}})
 	return reply.GetGetTask(), err
 }
 
@@ -108,7 +109,8 @@ func (s *taskHandler) CancelTask(ctx context.Context, req *pb.CancelTaskRequest)
 	if nodeID == s.self {
 		return s.CancelLocalTask(req)
 	}
-	reply, err := s.forwardToTaskNode(ctx, nodeID, &pb.PeerRequest{Body: &pb.PeerRequest_CancelTask{CancelTask: req}})
+	reply, err := s.forwardToTaskNode(ctx, nodeID,
+		&peerpb.PeerRequest{Body: &peerpb.PeerRequest_CancelTask{CancelTask: req}})
 	return reply.GetCancelTask(), err
 }
 
@@ -135,8 +137,8 @@ func errUnknownTask(message string) *rpcerr.Fault {
 
 // forwardToTaskNode forwards a request to the node that runs the task.
 func (s *taskHandler) forwardToTaskNode(
-	ctx context.Context, nodeID ring.NodeID, req *pb.PeerRequest,
-) (*pb.PeerReply, error) {
+	ctx context.Context, nodeID ring.NodeID, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	if s.detector.State(nodeID) == membership.Dead {
 		return nil, rpcerr.NotReady("the task ended because the node that was running it (%s) is dead",
 			s.view.Name(nodeID))

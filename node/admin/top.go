@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
@@ -47,8 +48,8 @@ func (s *topHandler) Top(ctx context.Context, req *pb.TopRequest) (*pb.TopRespon
 	}
 	merger := top.NewMerger()
 	merger.Add(local)
-	missing := s.peers.Broadcast(ctx, s.view, &pb.PeerRequest{Body: &pb.PeerRequest_Top{Top: req}},
-		func(_ ring.NodeID, reply *pb.PeerReply) { merger.Add(reply.GetTop()) })
+	missing := s.peers.Broadcast(ctx, s.view, &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Top{Top: req}},
+		func(_ ring.NodeID, reply *peerpb.PeerReply) { merger.Add(reply.GetTop()) })
 	out := merger.Response(limit, s.admission.ReadPermission(ctx))
 	out.Missing = missing
 	return out, nil

@@ -8,6 +8,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/quota"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -23,7 +24,7 @@ const maxUsageEntries = 1 << 20
 
 // localUsage returns the usage of one bucket, or of allBuckets, on this node. It skips buckets that
 // cannot be read, since the other replicas report them.
-func (s *bucketHandler) localUsage(req *pb.ListHints) []*pb.BucketUsage {
+func (s *bucketHandler) localUsage(req *peerpb.ListHints) []*peerpb.BucketUsage {
 	snap := s.metadataManager.Snapshot()
 	var buckets []*metadata.Bucket
 	if req.GetUsageBucketId() == allBuckets {
@@ -31,7 +32,7 @@ func (s *bucketHandler) localUsage(req *pb.ListHints) []*pb.BucketUsage {
 	} else if b, ok := snap.BucketByID(req.GetUsageBucketId()); ok {
 		buckets = append(buckets, b)
 	}
-	var out []*pb.BucketUsage
+	var out []*peerpb.BucketUsage
 	for _, b := range buckets {
 		u, err := s.localBucketUsage(b, int(req.GetUsagePartitions()))
 		if err != nil {
@@ -44,7 +45,7 @@ func (s *bucketHandler) localUsage(req *pb.ListHints) []*pb.BucketUsage {
 }
 
 // localBucketUsage includes the sizes by partition if partitions is a valid partition count.
-func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*pb.BucketUsage, error) {
+func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*peerpb.BucketUsage, error) {
 	total, err := s.store.Usage(b.ID)
 	if err != nil {
 		return nil, err
@@ -53,7 +54,7 @@ func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*p
 	for _, bytes := range expired {
 		total.Bytes = max(total.Bytes-bytes, 0)
 	}
-	out := &pb.BucketUsage{Id: b.ID, Items: uint64(total.Items), Bytes: uint64(total.Bytes)}
+	out := &peerpb.BucketUsage{Id: b.ID, Items: uint64(total.Items), Bytes: uint64(total.Bytes)}
 	out.IndexBytes = uint64(s.store.Indexes().EntryBytes(b.ID))
 	if b.IsTable {
 		deleted, err := s.store.DeletedItems(b.ID)
@@ -65,7 +66,7 @@ func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*p
 	if partitions <= 0 || storage.LeafCount%partitions != 0 {
 		return out, nil
 	}
-	list := &pb.PartitionUsage{}
+	list := &peerpb.PartitionUsage{}
 	out.ByPartition = list
 	leaves := storage.LeafCount / partitions
 	expiredByPartition := map[int]int64{}
@@ -90,7 +91,7 @@ func (s *bucketHandler) localBucketUsage(b *metadata.Bucket, partitions int) (*p
 // by bucket ID. partitions is 0 if totals suffice.
 func (s *bucketHandler) collectUsage(ctx context.Context, bucketID uint64, partitions int) map[uint64]usageReports {
 	reports := map[uint64]usageReports{}
-	add := func(id ring.NodeID, usage []*pb.BucketUsage) {
+	add := func(id ring.NodeID, usage []*peerpb.BucketUsage) {
 		for _, u := range usage {
 			if reports[u.GetId()] == nil {
 				reports[u.GetId()] = usageReports{}
@@ -98,10 +99,10 @@ func (s *bucketHandler) collectUsage(ctx context.Context, bucketID uint64, parti
 			reports[u.GetId()][id] = u
 		}
 	}
-	list := &pb.ListHints{Usage: true, UsageBucketId: bucketID, UsagePartitions: uint32(partitions)}
+	list := &peerpb.ListHints{Usage: true, UsageBucketId: bucketID, UsagePartitions: uint32(partitions)}
 	add(s.self, s.localUsage(list))
-	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: list}}
-	s.peers.Broadcast(ctx, s.view, req, func(id ring.NodeID, reply *pb.PeerReply) {
+	req := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ListHints{ListHints: list}}
+	s.peers.Broadcast(ctx, s.view, req, func(id ring.NodeID, reply *peerpb.PeerReply) {
 		add(id, reply.GetListHints().GetUsage())
 	})
 	return reports

@@ -4,12 +4,12 @@ import (
 	"math"
 	"slices"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
 // usageReports holds the usage of one bucket on each node that responded.
-type usageReports map[ring.NodeID]*pb.BucketUsage
+type usageReports map[ring.NodeID]*peerpb.BucketUsage
 
 // bucketSize is the size of a bucket.
 type bucketSize struct {
@@ -93,7 +93,7 @@ func (r usageReports) sumPartitions(owners [][]ring.NodeID) (size bucketSize, co
 	return size, covered
 }
 
-func partitionUsage(list *pb.PartitionUsage, p int) (items, bytes uint64) {
+func partitionUsage(list *peerpb.PartitionUsage, p int) (items, bytes uint64) {
 	i, found := slices.BinarySearch(list.GetPartitions(), uint32(p))
 	if !found || i >= len(list.GetItems()) || i >= len(list.GetBytes()) {
 		return 0, 0

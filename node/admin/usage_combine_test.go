@@ -3,14 +3,14 @@ package admin
 import (
 	"testing"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
 // reportOf returns the report of a node that holds the given bytes of each partition, in items of 10 bytes.
-func reportOf(bytes ...uint64) *pb.BucketUsage {
-	list := &pb.PartitionUsage{}
-	u := &pb.BucketUsage{ByPartition: list}
+func reportOf(bytes ...uint64) *peerpb.BucketUsage {
+	list := &peerpb.PartitionUsage{}
+	u := &peerpb.BucketUsage{ByPartition: list}
 	for p, n := range bytes {
 		if n > 0 {
 			list.Partitions, list.Items = append(list.Partitions, uint32(p)), append(list.Items, n/10)
@@ -24,7 +24,7 @@ func reportOf(bytes ...uint64) *pb.BucketUsage {
 func TestBucketSizeFromReports(t *testing.T) {
 	a, b, c, d := ring.NodeID{1}, ring.NodeID{2}, ring.NodeID{3}, ring.NodeID{4}
 	owners := [][]ring.NodeID{{a, b, c}, {b, c, d}}
-	totalsOnly := func(bytes uint64) *pb.BucketUsage { return &pb.BucketUsage{Items: bytes / 10, Bytes: bytes} }
+	totalsOnly := func(bytes uint64) *peerpb.BucketUsage { return &peerpb.BucketUsage{Items: bytes / 10, Bytes: bytes} }
 	const unknown = 1
 	for name, test := range map[string]struct {
 		reports usageReports
@@ -41,7 +41,7 @@ func TestBucketSizeFromReports(t *testing.T) {
 		"no report":             {nil, unknown},
 		"some with only totals": {usageReports{a: totalsOnly(7770), b: reportOf(900, 10)}, 910},
 		"most with only totals": {usageReports{a: reportOf(100), b: totalsOnly(200), d: totalsOnly(100)}, 200},
-		"lists of odd lengths":  {usageReports{b: {ByPartition: &pb.PartitionUsage{Partitions: []uint32{0}}}}, 0},
+		"lists of odd lengths":  {usageReports{b: {ByPartition: &peerpb.PartitionUsage{Partitions: []uint32{0}}}}, 0},
 	} {
 		size, known := test.reports.size(owners)
 		if known != (test.want != unknown) || known && (size.bytes != test.want || size.items != test.want/10) {

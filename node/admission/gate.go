@@ -28,6 +28,7 @@ import (
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/adaptive"
 	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/tlsconn"
@@ -485,7 +486,7 @@ func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, contex
 
 // AdmitForwarded reserves capacity for a write that another node forwarded, or rejects it immediately.
 // size is the size of its value. On success, the caller must call release with the write's result.
-func (g *Gate) AdmitForwarded(ctx context.Context, m *pb.Forward, size int) (release func(error), err error) {
+func (g *Gate) AdmitForwarded(ctx context.Context, m *peerpb.Forward, size int) (release func(error), err error) {
 	if m.GetTransactionStep() == nil {
 		return g.reserveCapacity(ctx, nil, size, size <= MaxSmallValueBytes, g.Remote.Allowance(m))
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/telemetry"
@@ -49,7 +50,7 @@ func entering(method string, req any) admitFunc {
 	}
 }
 
-func forwarding(m *pb.Forward, size int) admitFunc {
+func forwarding(m *peerpb.Forward, size int) admitFunc {
 	return func(ctx context.Context, g *Gate) error {
 		_, err := g.AdmitForwarded(ctx, m, size)
 		return err
@@ -57,8 +58,10 @@ func forwarding(m *pb.Forward, size int) admitFunc {
 }
 
 var (
-	forwardedChange = &pb.Forward{Request: &pb.Forward_Change{Change: &pb.ChangeRequest{}}}
-	forwardedStep   = &pb.Forward{Request: &pb.Forward_TransactionStep{TransactionStep: &pb.TransactionStep{}}}
+	forwardedChange = &peerpb.Forward{Request: &peerpb.Forward_Change{Change: &pb.ChangeRequest{}}}
+	forwardedStep   = &peerpb.Forward{
+		Request: &peerpb.Forward_TransactionStep{TransactionStep: &peerpb.TransactionStep{}},
+	}
 )
 
 // fill admits requests until one is rejected, and returns their number.

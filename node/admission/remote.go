@@ -7,6 +7,7 @@ import (
 	"github.com/starling-db/starling/internal/limit/adaptive"
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -70,16 +71,16 @@ func (r *RemoteLimits) requestAllowance(req any) time.Duration {
 		return r.distances.RequestAllowance(cmp.Or(m.GetBucket(), metadata.DefaultBucket), key, m.GetOptions().GetR(), false)
 	case writeRequest:
 		return r.distances.RequestAllowance(cmp.Or(m.GetBucket(), metadata.DefaultBucket), key, m.GetOptions().GetW(), true)
-	case *pb.Forward:
+	case *peerpb.Forward:
 		message := m.ProtoReflect()
 		field := message.WhichOneof(message.Descriptor().Oneofs().ByName("request"))
 		if field == nil || field.Message() == nil {
 			return 0
 		}
 		return r.requestAllowance(message.Get(field).Message().Interface())
-	case *pb.GuaranteedForward:
+	case *peerpb.GuaranteedForward:
 		return r.requestAllowance(m.GetWrite())
-	case *pb.TransactRequest, *pb.TransactGetRequest, *pb.TransactionStep:
+	case *pb.TransactRequest, *pb.TransactGetRequest, *peerpb.TransactionStep:
 		return r.distances.RemoteAllowance()
 	}
 	return 0

@@ -5,7 +5,7 @@ import (
 
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -25,7 +25,7 @@ func (v *View) StoredGossipAddrs() []string {
 // ValidatePeer rejects gossip from a node of another cluster. It also rejects a node that has a
 // member's name but a different ID, with the exceptions of mayShareName. It
 // runs under memberlist's lock, so it must only read state.
-func (v *View) ValidatePeer(meta *pb.GossipMeta) error {
+func (v *View) ValidatePeer(meta *peerpb.GossipMeta) error {
 	snap := v.meta.Snapshot()
 	if id := meta.GetClusterId(); snap.Bootstrapped() && len(id) > 0 && string(id) != string(snap.ClusterID[:]) {
 		return fmt.Errorf("the node belongs to a different cluster with the same name (id %x)", id)

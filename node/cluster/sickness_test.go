@@ -6,16 +6,16 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/membership"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 func TestFailureRecord(t *testing.T) {
 	gossip := map[string]membership.Node{
 		"alive":    {State: membership.Alive},
-		"dead":     {State: membership.Dead, Meta: &pb.GossipMeta{Ready: true}},
+		"dead":     {State: membership.Dead, Meta: &peerpb.GossipMeta{Ready: true}},
 		"starting": {State: membership.Dead},
 		"left":     {State: membership.Left},
-		"storage":  {State: membership.Left, Meta: &pb.GossipMeta{StorageFailed: true}},
+		"storage":  {State: membership.Left, Meta: &peerpb.GossipMeta{StorageFailed: true}},
 	}
 	// Each cycle runs three times, and each of its events takes a second.
 	for cycle, want := range map[string]Sickness{

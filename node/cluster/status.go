@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/clockguard"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -173,11 +173,11 @@ func (s *ServingStatus) ClockCorroborated() bool { return s.ClockConfirmed() && 
 func (s *ServingStatus) PeerClockProblem(id ring.NodeID) string { return s.skew.PeerProblem(id) }
 
 // GossipMeta returns the metadata that this node publishes through gossip.
-func (s *ServingStatus) GossipMeta() *pb.GossipMeta {
+func (s *ServingStatus) GossipMeta() *peerpb.GossipMeta {
 	snap := s.meta.Snapshot()
 	ready := s.NotServingPeersReason() == ""
 	s.gossipedReady.Store(ready)
-	meta := &pb.GossipMeta{
+	meta := &peerpb.GossipMeta{
 		Attributes: s.meta.Self().Proto(), Document: s.meta.Fingerprint(), Ready: ready, AutoJoin: s.autoJoin,
 		StorageFailed: !ready && s.store.Err() != nil,
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 func TestFullTable(t *testing.T) {
@@ -41,7 +41,7 @@ func TestFullTable(t *testing.T) {
 // storeItemsOnlyQuota restarts the only node with the quota that release 0.5 would give a table.
 func (c apiCaller) storeItemsOnlyQuota(table string, maxBytes uint64) {
 	c.transport.CloseIdleConnections()
-	c.cluster.RewriteMetadata(0, func(d *pb.ClusterDocument) { d.Buckets[table].Bucket.MaxBytes = maxBytes })
+	c.cluster.RewriteMetadata(0, func(d *peerpb.ClusterDocument) { d.Buckets[table].Bucket.MaxBytes = maxBytes })
 	time.Sleep(10 * time.Second)
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // addIndexCounts sets the item count of each index that the nodes have counted.
@@ -24,7 +24,7 @@ func (d *tableDescription) addIndexCounts(native []client.Index) {
 
 // describeRestore returns a RestoreSummary, or nil if restore is nil. The summary names the source
 // table only while that table exists.
-func describeRestore(meta *metadata.Snapshot, restore *pb.Restore) jsonObject {
+func describeRestore(meta *metadata.Snapshot, restore *peerpb.Restore) jsonObject {
 	if restore == nil {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -27,7 +28,7 @@ type ConnectionCheck struct {
 	startTime time.Duration // on the monotonic clock
 
 	lock        chan struct{} // held during a query; guards the fields below
-	replies     map[ring.NodeID]*pb.ListHintsReply
+	replies     map[ring.NodeID]*peerpb.ListHintsReply
 	uptime      time.Duration // when the query for replies began
 	cachedUntil time.Duration
 }
@@ -54,9 +55,9 @@ func (c *ConnectionCheck) Check(ctx context.Context, detailed bool) (warnings []
 }
 
 func (c *ConnectionCheck) query(ctx context.Context) {
-	c.replies, c.uptime = make(map[ring.NodeID]*pb.ListHintsReply), c.view.MonotonicNow()-c.startTime
-	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{}}}
-	c.peers.Broadcast(ctx, c.view, req, func(id ring.NodeID, reply *pb.PeerReply) { c.replies[id] = reply.GetListHints() })
+	c.replies, c.uptime = make(map[ring.NodeID]*peerpb.ListHintsReply), c.view.MonotonicNow()-c.startTime
+	req := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ListHints{ListHints: &peerpb.ListHints{}}}
+	c.peers.Broadcast(ctx, c.view, req, func(id ring.NodeID, reply *peerpb.PeerReply) { c.replies[id] = reply.GetListHints() })
 	c.cachedUntil = c.view.MonotonicNow() + checkCacheTTL
 }
 

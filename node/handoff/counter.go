@@ -3,9 +3,9 @@ package handoff
 import (
 	"context"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -33,8 +33,8 @@ func (c *HintCounter) CountHints(ctx context.Context) (byTarget map[ring.NodeID]
 		byTarget[ring.NodeID(s.Target)] = uint64(s.Items)
 	}
 	answered := map[ring.NodeID]bool{c.view.Self(): true}
-	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{}}}
-	c.peers.Broadcast(ctx, c.view, req, func(id ring.NodeID, reply *pb.PeerReply) {
+	req := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ListHints{ListHints: &peerpb.ListHints{}}}
+	c.peers.Broadcast(ctx, c.view, req, func(id ring.NodeID, reply *peerpb.PeerReply) {
 		answered[id] = true
 		for _, h := range reply.GetListHints().GetHints() {
 			var target ring.NodeID

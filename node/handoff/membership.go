@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -24,7 +24,7 @@ func hasJoined(snap *metadata.Snapshot, id ring.NodeID) bool {
 func isNewcomer(snap *metadata.Snapshot, id ring.NodeID) bool {
 	for _, c := range slices.Backward(snap.History) {
 		// An aborted rebalance can have had the same target version, but only before the committed one.
-		if c.Kind == pb.EpochChange_KIND_BEGUN && c.ToLayoutVersion == snap.Epoch.Base.Version() {
+		if c.Kind == peerpb.EpochChange_KIND_BEGUN && c.ToLayoutVersion == snap.Epoch.Base.Version() {
 			return slices.Contains(c.Added, id)
 		}
 	}

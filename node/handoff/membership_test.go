@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -51,8 +51,8 @@ func TestDataCheckNeedsEvidence(t *testing.T) {
 		"first streaming": {func(n *fakeNode) {
 			n.snap.Epoch, n.missingRanges = ring.Genesis(layout(2, self)), 1
 			n.snap.History = []metadata.EpochChange{
-				{Kind: pb.EpochChange_KIND_BEGUN, ToLayoutVersion: 2, Added: []ring.NodeID{self}},
-				{Kind: pb.EpochChange_KIND_BEGUN, ToLayoutVersion: 3},
+				{Kind: peerpb.EpochChange_KIND_BEGUN, ToLayoutVersion: 2, Added: []ring.NodeID{self}},
+				{Kind: peerpb.EpochChange_KIND_BEGUN, ToLayoutVersion: 3},
 			}
 		}, "left to stream"},
 	} {

@@ -13,10 +13,10 @@ import (
 	"github.com/starling-db/starling/hinted"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/replica"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -97,9 +97,9 @@ func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff)
 	if b == nil {
 		return err
 	}
-	return s.peers.SendState(ctx, target, h.State, &pb.PeerRequest{
+	return s.peers.SendState(ctx, target, h.State, &peerpb.PeerRequest{
 		Epoch: snap.Epoch.Number,
-		Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
+		Body: &peerpb.PeerRequest_Handoff{Handoff: &peerpb.Handoff{
 			Item: replica.ItemAddress(itemKey(h.Hint.Key)), State: causal.AppendState(nil, h.State),
 			Conflict: metadata.PolicyToProto(b.Policy), N: uint32(b.ReplicationGroup),
 		}},

@@ -10,8 +10,8 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/membership"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -197,7 +197,7 @@ func (p *Prober) TroubledLinks() map[ring.NodeID]LinkQuality {
 }
 
 // recordLink adds the outcome of a ping to the link's history.
-func (p *Prober) recordLink(id ring.NodeID, reply *pb.PingReply, err error, took time.Duration) {
+func (p *Prober) recordLink(id ring.NodeID, reply *peerpb.PingReply, err error, took time.Duration) {
 	_, clockRejected := errors.AsType[*causal.OffsetError](err)
 	_, answered := errors.AsType[*transport.PeerError](err)
 	switch {

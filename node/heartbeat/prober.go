@@ -14,11 +14,11 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/membership"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/clockguard"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -29,10 +29,10 @@ const firstRetryPause = 50 * time.Millisecond
 // BackupProgress supplies this node's backup progress for pings, and receives the progress of
 // peers.
 type BackupProgress interface {
-	Report() *pb.ArchiveReport
+	Report() *peerpb.ArchiveReport
 	// OnPeerReport records a peer's backup progress. process is a random ID that changes each time
 	// the peer restarts.
-	OnPeerReport(from ring.NodeID, process uint64, report *pb.ArchiveReport)
+	OnPeerReport(from ring.NodeID, process uint64, report *peerpb.ArchiveReport)
 }
 
 // AccessList supplies the fingerprint (hash) of this node's users and permissions for pings, and
@@ -56,8 +56,8 @@ type RollbackDetector interface {
 
 // UserDemand supplies this node's load from users with rate quotas for pings, and receives that of peers.
 type UserDemand interface {
-	Demand() []*pb.UserDemand
-	RecordDemand(from ring.NodeID, demand []*pb.UserDemand)
+	Demand() []*peerpb.UserDemand
+	RecordDemand(from ring.NodeID, demand []*peerpb.UserDemand)
 }
 
 // Options holds the dependencies of a Prober.
@@ -119,7 +119,7 @@ func (p *Prober) SetPiggybackSources(
 }
 
 // HandlePing records the state in a peer's ping and returns the state of this node.
-func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
+func (p *Prober) HandlePing(from ring.NodeID, ping *peerpb.Ping) *peerpb.PingReply {
 	if p.view.Snapshot().IsMember(from) {
 		p.lastPingFrom.Store(from, p.view.MonotonicNow())
 	}
@@ -131,7 +131,7 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	}
 	p.backupProgress.OnPeerReport(from, ping.GetProcess(), ping.GetArchive())
 	disk := p.diskReport()
-	return &pb.PingReply{
+	return &peerpb.PingReply{
 		WallMs: p.clock.WallTime().UnixMilli(), Ready: p.status.NotServingPeersReason() == "",
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), AfterCleanShutdown: p.store.AfterCleanShutdown(),
 		Remembered: uint64(p.rollback.RecordClockBound(from, ping.GetProcess(), ping.GetHlcBound())),
@@ -181,7 +181,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	p.pool.ResetBackoff(transport.NodeID(id))
 	peer := transport.Peer{ID: transport.NodeID(id), Name: p.view.Name(id), Addr: addr}
 	disk := p.diskReport()
-	reply, err := p.pool.Call(ctx, peer, &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{
+	reply, err := p.pool.Call(ctx, peer, &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Ping{Ping: &peerpb.Ping{
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), Archive: p.backupProgress.Report(),
 		Access: p.access.Fingerprint(), DiskFull: disk.Full, DiskReport: disk.Number, Demand: p.demand.Demand(),
 		AfterCleanShutdown: p.store.AfterCleanShutdown(),

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/peers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -16,7 +16,7 @@ import (
 const confirmationTimeout = 3 * time.Second
 
 // reports holds the nodes' replies about one bucket.
-type reports map[ring.NodeID]*pb.ReadIndexProgressReply
+type reports map[ring.NodeID]*peerpb.ReadIndexProgressReply
 
 // reportCache remembers each node's last reply about each bucket, so that the nodes need not all answer the
 // same poll. A confirmation stays true: index IDs and schema revisions are never reused, and a node that loses
@@ -48,7 +48,7 @@ func (c *reportCache) add(snap *metadata.Snapshot, bucket uint64, fresh reports)
 		merged[node] = old[node]
 	}
 	for node, reply := range fresh {
-		merged[node] = &pb.ReadIndexProgressReply{Progress: reply.GetProgress(), SchemaHash: reply.GetSchemaHash()}
+		merged[node] = &peerpb.ReadIndexProgressReply{Progress: reply.GetProgress(), SchemaHash: reply.GetSchemaHash()}
 	}
 	c.byBucket[bucket] = merged
 }
@@ -64,9 +64,11 @@ func (m *Manager) poll(ctx context.Context, bucket uint64, isNeeded func(ring.No
 		return peers.TimeoutIfAlive(view, node)
 	}
 	fresh = reports{}
-	req := &pb.PeerRequest{Body: &pb.PeerRequest_IndexProgress{IndexProgress: &pb.ReadIndexProgress{BucketId: bucket}}}
+	req := &peerpb.PeerRequest{
+		Body: &peerpb.PeerRequest_IndexProgress{IndexProgress: &peerpb.ReadIndexProgress{BucketId: bucket}},
+	}
 	missing = m.opts.Peers.MulticastWithin(ctx, view, view.Snapshot().DataHolders(), timeout, req,
-		func(node ring.NodeID, reply *pb.PeerReply) { fresh[node] = reply.GetIndexProgress() })
+		func(node ring.NodeID, reply *peerpb.PeerReply) { fresh[node] = reply.GetIndexProgress() })
 	fresh[view.Self()] = m.localProgress(bucket).GetIndexProgress()
 	m.reports.add(view.Snapshot(), bucket, fresh)
 	return fresh, missing

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/index"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -24,7 +25,7 @@ func ownedShares(epoch *ring.Epoch, b *metadata.Bucket) map[ring.NodeID]float64 
 // estimateCounts divides the sum of the owners' counts by the number of copies of the bucket that those
 // owners store. The result is exact if all have reported and agree, and nil if none has reported.
 func estimateCounts(
-	indexID uint64, replies map[ring.NodeID]*pb.ReadIndexProgressReply, shares map[ring.NodeID]float64,
+	indexID uint64, replies map[ring.NodeID]*peerpb.ReadIndexProgressReply, shares map[ring.NodeID]float64,
 ) *pb.IndexCounts {
 	var sum index.Counts
 	var copies float64

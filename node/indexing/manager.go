@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
@@ -132,12 +133,12 @@ func (m *Manager) MembersWithout(ctx context.Context, bucket, indexID uint64, sc
 }
 
 // ServeProgress answers a peer's ReadIndexProgress request.
-func (m *Manager) ServeProgress(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (m *Manager) ServeProgress(_ context.Context, _ ring.NodeID, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	return m.localProgress(req.GetIndexProgress().GetBucketId()), nil
 }
 
-func (m *Manager) localProgress(bucket uint64) *pb.PeerReply {
-	reply := &pb.ReadIndexProgressReply{Progress: map[uint64]float64{}, Counts: map[uint64]*pb.IndexCounts{}}
+func (m *Manager) localProgress(bucket uint64) *peerpb.PeerReply {
+	reply := &peerpb.ReadIndexProgressReply{Progress: map[uint64]float64{}, Counts: map[uint64]*pb.IndexCounts{}}
 	if b, ok := m.opts.View.Snapshot().BucketByID(bucket); ok && b.HasStream {
 		hash := sha256.Sum256([]byte(b.Schema))
 		reply.SchemaHash = hash[:]
@@ -151,7 +152,7 @@ func (m *Manager) localProgress(bucket uint64) *pb.PeerReply {
 			reply.Counts[id.Index] = countsToProto(counts)
 		}
 	}
-	return &pb.PeerReply{Body: &pb.PeerReply_IndexProgress{IndexProgress: reply}}
+	return &peerpb.PeerReply{Body: &peerpb.PeerReply_IndexProgress{IndexProgress: reply}}
 }
 
 // RecordQueryCandidate counts an item that a query has read because an index entry pointed to it.

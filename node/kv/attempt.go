@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -109,7 +110,7 @@ func (s *Service) mayMissOtherAttempt(w *write, read preRead) bool {
 
 // asRetry returns a copy of a forwarded write that says that it is a retry. Its coordinator then cannot tell that
 // the client's first attempt has timed out, so such a write becomes strict to keep fallbacks out of its lookup.
-func asRetry(m *pb.Forward, hasTimedOut bool) *pb.Forward {
+func asRetry(m *peerpb.Forward, hasTimedOut bool) *peerpb.Forward {
 	m = proto.CloneOf(m) // an earlier attempt may still be reading it
 	adjust := func(o *pb.WriteOptions) *pb.WriteOptions {
 		if hasTimedOut {

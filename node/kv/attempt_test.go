@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -70,9 +71,9 @@ func TestReforwardedWriteIsStrictAfterItsTimeout(t *testing.T) {
 	for timeout, want := range map[time.Duration]pb.QuorumMode{
 		time.Minute: pb.QuorumMode_QUORUM_MODE_UNSPECIFIED, -time.Minute: pb.QuorumMode_QUORUM_MODE_STRICT,
 	} {
-		for _, request := range []*pb.Forward{
-			{Request: &pb.Forward_Put{Put: &pb.PutRequest{Attempt: pb.Attempt_ATTEMPT_FIRST}}},
-			{Request: &pb.Forward_Delete{Delete: &pb.DeleteRequest{Attempt: pb.Attempt_ATTEMPT_FIRST}}},
+		for _, request := range []*peerpb.Forward{
+			{Request: &peerpb.Forward_Put{Put: &pb.PutRequest{Attempt: pb.Attempt_ATTEMPT_FIRST}}},
+			{Request: &peerpb.Forward_Delete{Delete: &pb.DeleteRequest{Attempt: pb.Attempt_ATTEMPT_FIRST}}},
 		} {
 			testLateWrite(t, func(t *testing.T, c *lateWriteCluster) {
 				w := new(write)

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/batchkeys"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -73,7 +74,7 @@ func (p repeatedPut) replacesLast(earlier []repeatedPut) bool {
 
 // orderPuts plans the puts of repeated keys, and marks those that must not start yet as deferred.
 // put(i) builds the request for item i.
-func (b *writeBatch) orderPuts(ctx context.Context, items []*pb.BatchPutItem, put func(int) *pb.Forward) putOrder {
+func (b *writeBatch) orderPuts(ctx context.Context, items []*pb.BatchPutItem, put func(int) *peerpb.Forward) putOrder {
 	var order putOrder
 	if b.sharedSettings != nil && b.sharedSettings.bucket.Policy == causal.Siblings {
 		return order
@@ -95,7 +96,7 @@ func (b *writeBatch) orderPuts(ctx context.Context, items []*pb.BatchPutItem, pu
 
 // validateRepeatedPuts returns the puts that need ordering, and records the errors of invalid ones.
 func (b *writeBatch) validateRepeatedPuts(
-	ctx context.Context, indexes []int, put func(int) *pb.Forward,
+	ctx context.Context, indexes []int, put func(int) *peerpb.Forward,
 ) (puts []repeatedPut) {
 	for _, i := range indexes {
 		req := put(i).GetPut()
@@ -122,7 +123,7 @@ func (b *writeBatch) validateRepeatedPuts(
 }
 
 // runDeferred completes the puts that orderPuts deferred. All other puts must be complete.
-func (b *writeBatch) runDeferred(ctx context.Context, order putOrder, put func(int) *pb.Forward) {
+func (b *writeBatch) runDeferred(ctx context.Context, order putOrder, put func(int) *peerpb.Forward) {
 	for _, round := range order.rounds {
 		for _, pair := range round {
 			b.outcomes[pair.later].deferred = false

@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/config"
@@ -40,7 +41,7 @@ type ringChangeNode struct {
 	coordinator.LocalReplica
 	epoch     atomic.Pointer[ring.Epoch]
 	nextEpoch *ring.Epoch
-	forwarded *pb.Forward
+	forwarded *peerpb.Forward
 }
 
 func (n *ringChangeNode) Self() ring.NodeID                                         { return ring.NodeID{1} }
@@ -73,10 +74,10 @@ func (n *ringChangeNode) Vote(
 	done(register.Reply[causal.State]{Granted: req.Kind == register.Prepare || to == n.Self()}, nil)
 }
 
-func (n *ringChangeNode) Call(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (n *ringChangeNode) Call(_ context.Context, _ ring.NodeID, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	n.forwarded = req.GetForward()
-	reply := &pb.ForwardReply{Response: &pb.ForwardReply_Change{Change: &pb.ChangeResponse{}}}
-	return &pb.PeerReply{Body: &pb.PeerReply_Forward{Forward: reply}}, nil
+	reply := &peerpb.ForwardReply{Response: &peerpb.ForwardReply_Change{Change: &pb.ChangeResponse{}}}
+	return &peerpb.PeerReply{Body: &peerpb.PeerReply_Forward{Forward: reply}}, nil
 }
 
 // A node proposes a conditional write that one owner accepts, and loses ownership before it

@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/sessiontoken"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -57,7 +58,9 @@ func (s *Service) incrementWithToken(
 
 // submitIncrement coordinates w or forwards its wire form, req, and waits for the outcome.
 func (s *Service) submitIncrement(ctx context.Context, w *write, req *pb.IncrementRequest) (*pb.PutResponse, error) {
-	forward := &pb.Forward{Request: &pb.Forward_Increment{Increment: req}, NodeWriter: w.Write.Counter.NodeWriter}
+	forward := &peerpb.Forward{
+		Request: &peerpb.Forward_Increment{Increment: req}, NodeWriter: w.Write.Counter.NodeWriter,
+	}
 	return workers.Await(func(done func(*pb.PutResponse, error)) {
 		s.submitWrite(ctx, w, forward, done)
 	})
@@ -66,7 +69,7 @@ func (s *Service) submitIncrement(ctx context.Context, w *write, req *pb.Increme
 // parseForwardedIncrement is like parseIncrement for a request from a peer, which unlike a client may
 // declare that the writer belongs to a node.
 func (s *Service) parseForwardedIncrement(
-	ctx context.Context, m *pb.Forward, session *sessiontoken.Token,
+	ctx context.Context, m *peerpb.Forward, session *sessiontoken.Token,
 ) (*write, error) {
 	w, err := s.parseIncrement(ctx, m.GetIncrement(), session)
 	if err != nil {

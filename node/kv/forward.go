@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/sessiontoken"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
@@ -23,8 +24,8 @@ import (
 // forward sends a client's write to node id, which is eligible to coordinate it, and waits up to
 // timeout for the reply. If timeout is zero, only the deadline of ctx limits the wait.
 func (s *Service) forward(
-	ctx context.Context, id ring.NodeID, req *pb.Forward, timeout time.Duration,
-) (*pb.ForwardReply, error) {
+	ctx context.Context, id ring.NodeID, req *peerpb.Forward, timeout time.Duration,
+) (*peerpb.ForwardReply, error) {
 	if timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, timeout+s.forwardAllowance(id, req))
@@ -34,8 +35,8 @@ func (s *Service) forward(
 		req.Priority = true
 	}
 	start := time.Now()
-	reply, err := s.peers.Call(ctx, id, &pb.PeerRequest{
-		Epoch: s.cluster.Epoch().Number, Body: &pb.PeerRequest_Forward{Forward: req},
+	reply, err := s.peers.Call(ctx, id, &peerpb.PeerRequest{
+		Epoch: s.cluster.Epoch().Number, Body: &peerpb.PeerRequest_Forward{Forward: req},
 	})
 	admission.RecordForward(ctx, s.cluster.Name(id), time.Since(start))
 	admission.RecordRead(ctx, int(min(reply.GetForward().GetReadBytes(), math.MaxInt32)))
@@ -43,7 +44,7 @@ func (s *Service) forward(
 }
 
 // forwardAllowance returns the extra time that a forwarded write needs if its coordinator or its replicas are distant.
-func (s *Service) forwardAllowance(id ring.NodeID, req *pb.Forward) time.Duration {
+func (s *Service) forwardAllowance(id ring.NodeID, req *peerpb.Forward) time.Duration {
 	return max(s.gate.Remote.Allowance(req), s.cluster.NodeAllowance(id))
 }
 
@@ -61,7 +62,7 @@ func (f forwarder) RecordTrace(ctx context.Context, t *coordinator.Trace) {
 // putForwarder implements coordinator.Forwarder for a put, a delete, a touch or an increment.
 type putForwarder struct {
 	forwarder
-	request  *pb.Forward
+	request  *peerpb.Forward
 	write    *write          // the parsed request
 	explain  bool            // the client requested the coordinator's trace
 	response *pb.PutResponse // set when Forward succeeds
@@ -84,9 +85,9 @@ func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time
 		return err
 	}
 	switch r := reply.GetResponse().(type) {
-	case *pb.ForwardReply_Put:
+	case *peerpb.ForwardReply_Put:
 		f.response = r.Put
-	case *pb.ForwardReply_Delete:
+	case *peerpb.ForwardReply_Delete:
 		f.response = deleteToPutResponse(r.Delete)
 	default:
 		return rpcerr.MalformedReply(f.s.cluster.Name(to), "an empty reply to a forwarded write")
@@ -117,7 +118,7 @@ func (f *putForwarder) sealContext() {
 
 // withExplainIfTraced returns a copy of m that requests the remote coordinator's trace if the call
 // is traced, and m itself otherwise.
-func withExplainIfTraced(ctx context.Context, m *pb.Forward) *pb.Forward {
+func withExplainIfTraced(ctx context.Context, m *peerpb.Forward) *peerpb.Forward {
 	if !admission.IsTraced(ctx) {
 		return m
 	}
@@ -151,7 +152,7 @@ func (f *conditionalWriteForwarder) Forward(
 ) error {
 	m := proto.CloneOf(f.request)
 	m.Again = isRetry
-	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: &pb.Forward_Change{Change: m}, BucketId: f.bucketID}, timeout)
+	reply, err := f.s.forward(ctx, to, &peerpb.Forward{Request: &peerpb.Forward_Change{Change: m}, BucketId: f.bucketID}, timeout)
 	if err != nil {
 		return err
 	}
@@ -176,7 +177,7 @@ func (s *Service) learnBucket(ctx context.Context, id uint64) error {
 
 // checkForwardedBucket returns an error unless b is the bucket for which the sender validated and
 // authorized m.
-func checkForwardedBucket(m *pb.Forward, b *metadata.Bucket) error {
+func checkForwardedBucket(m *peerpb.Forward, b *metadata.Bucket) error {
 	if id := m.GetBucketId(); id != 0 && id != b.ID {
 		return rpcerr.FromBucketError(metadata.BucketReplacedError(b.Name))
 	}
@@ -184,7 +185,7 @@ func checkForwardedBucket(m *pb.Forward, b *metadata.Bucket) error {
 }
 
 // CoordinateForwarded admits and coordinates a write that another node forwarded to this one.
-func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (*pb.ForwardReply, error) {
+func (s *Service) CoordinateForwarded(ctx context.Context, m *peerpb.Forward) (*peerpb.ForwardReply, error) {
 	if m.GetPriority() {
 		ctx = admission.WithPriority(ctx)
 	}
@@ -194,8 +195,8 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (*pb.F
 // coordinateWithToken is like CoordinateForwarded, and records the write in the session token unless
 // that is nil.
 func (s *Service) coordinateWithToken(
-	ctx context.Context, m *pb.Forward, session *sessiontoken.Token,
-) (reply *pb.ForwardReply, err error) {
+	ctx context.Context, m *peerpb.Forward, session *sessiontoken.Token,
+) (reply *peerpb.ForwardReply, err error) {
 	if guaranteed := m.GetGuaranteed(); guaranteed != nil {
 		return NewSessionGuarantees(s).coordinateForwarded(ctx, guaranteed)
 	}
@@ -249,7 +250,7 @@ func (s *Service) coordinateWithToken(
 		}
 	}()
 	switch req := m.GetRequest().(type) {
-	case *pb.Forward_Change:
+	case *peerpb.Forward_Change:
 		// The sender has checked the access to a stream log.
 		ch, err := s.validateConditionalWrite(metadata.WithTableAccess(ctx), req.Change)
 		if err == nil {
@@ -265,14 +266,14 @@ func (s *Service) coordinateWithToken(
 			s.coordinator.StartChange(ctx, ch.request(req.Change.GetAgain()),
 				func(res coordinator.ChangeResult, err error) { s.finishConditionalWrite(ctx, ch, res, err, done) })
 		})
-		return &pb.ForwardReply{Response: &pb.ForwardReply_Change{Change: resp}}, err
-	case *pb.Forward_Put:
+		return &peerpb.ForwardReply{Response: &peerpb.ForwardReply_Change{Change: resp}}, err
+	case *peerpb.Forward_Put:
 		w, err = s.parsePut(ctx, req.Put, session)
-	case *pb.Forward_Delete:
+	case *peerpb.Forward_Delete:
 		w, err = s.parseDelete(ctx, req.Delete, session)
-	case *pb.Forward_Touch:
+	case *peerpb.Forward_Touch:
 		w, err = s.parseTouch(ctx, req.Touch, session)
-	case *pb.Forward_Increment:
+	case *peerpb.Forward_Increment:
 		w, err = s.parseForwardedIncrement(ctx, m, session)
 	default:
 		err = errors.New("the forwarded request is empty")
@@ -291,7 +292,7 @@ func (s *Service) coordinateWithToken(
 			func(res coordinator.PutResult, err error) { s.finishPut(ctx, w, res, err, done) })
 	})
 	if w.Write.Tombstone {
-		return &pb.ForwardReply{Response: &pb.ForwardReply_Delete{Delete: putToDeleteResponse(resp)}}, err
+		return &peerpb.ForwardReply{Response: &peerpb.ForwardReply_Delete{Delete: putToDeleteResponse(resp)}}, err
 	}
-	return &pb.ForwardReply{Response: &pb.ForwardReply_Put{Put: resp}}, err
+	return &peerpb.ForwardReply{Response: &peerpb.ForwardReply_Put{Put: resp}}, err
 }

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -21,7 +22,7 @@ const maxRetriesWithNewID = 5
 // retry is safe: had there been another attempt with the same id, the error would have been
 // OUTCOME_UNKNOWN.
 func (s *Service) withNewIDRetry(
-	ctx context.Context, w *write, forward *pb.Forward, done func(*pb.PutResponse, error),
+	ctx context.Context, w *write, forward *peerpb.Forward, done func(*pb.PutResponse, error),
 ) func(*pb.PutResponse, error) {
 	return func(resp *pb.PutResponse, err error) {
 		if err == nil || !rpcerr.From(err).RequestIDEvicted() {

@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/replica"
 	"github.com/starling-db/starling/node/transaction"
@@ -124,13 +125,13 @@ func (r registers) reserveMemory(
 type transactionStepForwarder struct {
 	forwarder
 	request coordinator.ChangeRequest
-	reply   *pb.TransactionStepReply // set when Forward succeeds
+	reply   *peerpb.TransactionStepReply // set when Forward succeeds
 }
 
 func (f *transactionStepForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
 	f.request.IsRetry = isRetry
-	step := &pb.Forward_TransactionStep{TransactionStep: encodeTransactionStep(&f.request)}
-	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: step}, timeout)
+	step := &peerpb.Forward_TransactionStep{TransactionStep: encodeTransactionStep(&f.request)}
+	reply, err := f.s.forward(ctx, to, &peerpb.Forward{Request: step}, timeout)
 	if err != nil {
 		return err
 	}
@@ -142,7 +143,7 @@ func (f *transactionStepForwarder) Forward(ctx context.Context, to ring.NodeID, 
 
 // coordinateForwarded runs a transaction's lock, unlock or record update that another node
 // forwarded.
-func (r registers) coordinateForwarded(ctx context.Context, m *pb.TransactionStep) (*pb.ForwardReply, error) {
+func (r registers) coordinateForwarded(ctx context.Context, m *peerpb.TransactionStep) (*peerpb.ForwardReply, error) {
 	b, err := r.bucket(ctx, m.GetItem().GetBucketId())
 	if err != nil {
 		return nil, err
@@ -159,11 +160,13 @@ func (r registers) coordinateForwarded(ctx context.Context, m *pb.TransactionSte
 	result, err := r.s.coordinator.Change(ctx, req)
 	recordLockRead(ctx, &req.Change, result.State)
 	reply := encodeTransactionStepReply(&req.Change, result)
-	return &pb.ForwardReply{Response: &pb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
+	return &peerpb.ForwardReply{Response: &peerpb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
 }
 
-func encodeTransactionStepReply(change *coordinator.Change, result coordinator.ChangeResult) *pb.TransactionStepReply {
-	reply := &pb.TransactionStepReply{Refusal: uint32(result.RefusalReason)}
+func encodeTransactionStepReply(
+	change *coordinator.Change, result coordinator.ChangeResult,
+) *peerpb.TransactionStepReply {
+	reply := &peerpb.TransactionStepReply{Refusal: uint32(result.RefusalReason)}
 	l := result.State.Lock()
 	if result.RefusalReason == coordinator.LockedByOtherTxn {
 		reply.BlockingRecord, reply.BlockingAttempt = l.Record[:], l.Attempt[:]
@@ -178,8 +181,8 @@ func encodeTransactionStepReply(change *coordinator.Change, result coordinator.C
 }
 
 // encodeTransactionStep encodes a transaction's lock, unlock or record update for forwarding.
-func encodeTransactionStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
-	m := &pb.TransactionStep{
+func encodeTransactionStep(r *coordinator.ChangeRequest) *peerpb.TransactionStep {
+	m := &peerpb.TransactionStep{
 		Item: replica.ItemAddress(r.Item), Again: r.IsRetry,
 		Kind: uint32(r.TxnStep.Kind), Record: r.TxnStep.RecordKey[:], Attempt: r.TxnStep.AttemptID[:],
 		RequestId: r.Write.RequestID[:], Value: r.Write.Value, Tombstone: r.Write.Tombstone,
@@ -194,7 +197,7 @@ func encodeTransactionStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
 }
 
 // decodeTransactionStep validates and decodes a forwarded lock, unlock or record update.
-func decodeTransactionStep(b *metadata.Bucket, m *pb.TransactionStep) (r coordinator.ChangeRequest, err error) {
+func decodeTransactionStep(b *metadata.Bucket, m *peerpb.TransactionStep) (r coordinator.ChangeRequest, err error) {
 	history, rest, err := causal.DecodePast(m.GetConditionHistory())
 	if err != nil || len(rest) > 0 || m.GetKind() > uint32(coordinator.ReleaseLock) ||
 		m.GetConditionKind() > uint32(coordinator.IfAtLeast) || len(m.GetRecord()) != len(r.TxnStep.RecordKey) ||

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -228,7 +229,7 @@ func (w *watcher) releaseQuota() { w.takeCall().MemoryQuota.Release() }
 
 // Send decodes entries of the backup log and sends them to the client as change events. The
 // entries come from the archive, or from a node's local files that await upload.
-func (w *watcher) Send(entries []*pb.RangeItem) error {
+func (w *watcher) Send(entries []*peerpb.RangeItem) error {
 	defer w.releaseQuota()
 	for _, entry := range entries {
 		admission.RecordRead(w.ctx, len(entry.GetKey())+len(entry.GetState()))

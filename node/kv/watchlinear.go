@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/admission"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -159,7 +159,7 @@ func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (c
 }
 
 // decodeItems decodes a bucket's backup log entries into item keys and states.
-func decodeItems(bucket uint64, entries []*pb.RangeItem) (items []archivedItem, err error) {
+func decodeItems(bucket uint64, entries []*peerpb.RangeItem) (items []archivedItem, err error) {
 	items = make([]archivedItem, len(entries))
 	for i, entry := range entries {
 		if items[i].key, err = storage.ParseItemKey(bucket, entry.GetKey()); err != nil {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/cluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -19,14 +20,14 @@ const BroadcastTimeout = time.Second
 // handing off data. It calls onReply serially, under a lock, and returns the sorted names of the
 // nodes that did not respond.
 func (p *Peers) Broadcast(
-	ctx context.Context, view *cluster.View, req *pb.PeerRequest, onReply func(ring.NodeID, *pb.PeerReply),
+	ctx context.Context, view *cluster.View, req *peerpb.PeerRequest, onReply func(ring.NodeID, *peerpb.PeerReply),
 ) (missing []string) {
 	return p.Multicast(ctx, view, view.Snapshot().DataHolders(), req, onReply)
 }
 
 // Multicast is like Broadcast for the given nodes.
 func (p *Peers) Multicast(
-	ctx context.Context, view *cluster.View, ids []ring.NodeID, req *pb.PeerRequest, onReply func(ring.NodeID, *pb.PeerReply),
+	ctx context.Context, view *cluster.View, ids []ring.NodeID, req *peerpb.PeerRequest, onReply func(ring.NodeID, *peerpb.PeerReply),
 ) (missing []string) {
 	return p.MulticastWithin(ctx, view, ids, func(id ring.NodeID) time.Duration { return TimeoutIfAlive(view, id) }, req, onReply)
 }
@@ -42,7 +43,7 @@ func TimeoutIfAlive(view *cluster.View, id ring.NodeID) time.Duration {
 // MulticastWithin is like Multicast with a timeout for each node. It does not ask a node whose timeout is 0.
 func (p *Peers) MulticastWithin(
 	ctx context.Context, view *cluster.View, ids []ring.NodeID, timeoutFor func(ring.NodeID) time.Duration,
-	req *pb.PeerRequest, onReply func(ring.NodeID, *pb.PeerReply),
+	req *peerpb.PeerRequest, onReply func(ring.NodeID, *peerpb.PeerReply),
 ) (missing []string) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup // one goroutine per node
@@ -52,13 +53,13 @@ func (p *Peers) MulticastWithin(
 		}
 		timeout := timeoutFor(id)
 		wg.Go(func() {
-			var reply *pb.PeerReply
+			var reply *peerpb.PeerReply
 			err := ErrNoAddress
 			if timeout > 0 {
 				ctx, cancel := context.WithTimeout(ctx, timeout)
 				defer cancel()
 				// Only the body is shared, because each call sets the other fields of its request.
-				reply, err = p.Call(ctx, id, &pb.PeerRequest{Body: req.GetBody()})
+				reply, err = p.Call(ctx, id, &peerpb.PeerRequest{Body: req.GetBody()})
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -78,7 +79,7 @@ func (p *Peers) MulticastWithin(
 // a cluster.
 func (p *Peers) SecuritySettings(ctx context.Context, view *cluster.View, ids []ring.NodeID) map[ring.NodeID]*pb.NodeSecurity {
 	settings := make(map[ring.NodeID]*pb.NodeSecurity)
-	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{Lag: true}}}
-	p.Multicast(ctx, view, ids, req, func(id ring.NodeID, reply *pb.PeerReply) { settings[id] = reply.GetListHints().GetSecurity() })
+	req := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ListHints{ListHints: &peerpb.ListHints{Lag: true}}}
+	p.Multicast(ctx, view, ids, req, func(id ring.NodeID, reply *peerpb.PeerReply) { settings[id] = reply.GetListHints().GetSecurity() })
 	return settings
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -73,8 +74,8 @@ func (p *Peers) PullMetadataBulk(ctx context.Context, from ring.NodeID) error {
 func (p *Peers) pullMetadata(ctx context.Context, send callFunc, from ring.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, p.requestTimeout)
 	defer cancel()
-	pull := &pb.PullState{Fingerprint: p.metadataManager.Fingerprint()}
-	reply, err := p.callVia(ctx, send, from, &pb.PeerRequest{Body: &pb.PeerRequest_PullState{PullState: pull}})
+	pull := &peerpb.PullState{Fingerprint: p.metadataManager.Fingerprint()}
+	reply, err := p.callVia(ctx, send, from, &peerpb.PeerRequest{Body: &peerpb.PeerRequest_PullState{PullState: pull}})
 	if err == nil && !reply.GetPullState().GetIdentical() {
 		_, err = p.metadataManager.MergeRemote(ctx, reply.GetPullState().GetDocument())
 	}

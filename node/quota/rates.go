@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/node/config"
@@ -48,7 +49,7 @@ type Rates struct {
 // peerDemand is a peer's latest report.
 type peerDemand struct {
 	receivedAt time.Time
-	byUser     map[string]*pb.UserDemand
+	byUser     map[string]*peerpb.UserDemand
 }
 
 // NewRates returns a Rates for the current result of quotas, which is called for every request.
@@ -72,7 +73,7 @@ func (r *Rates) User(name string) *User {
 }
 
 // Demand returns the load that users with quotas offer to this node.
-func (r *Rates) Demand() (out []*pb.UserDemand) {
+func (r *Rates) Demand() (out []*peerpb.UserDemand) {
 	for name, value := range r.users.Range {
 		u := value.(*User)
 		if _, ok := r.quotas()[u.name]; !ok {
@@ -87,13 +88,13 @@ func (r *Rates) Demand() (out []*pb.UserDemand) {
 }
 
 // demand returns nil if the user is idle.
-func (u *User) demand() *pb.UserDemand {
+func (u *User) demand() *peerpb.UserDemand {
 	u.lockAndUpdate()
 	defer u.mu.Unlock()
-	var all []*pb.UserDemand
+	var all []*peerpb.UserDemand
 	numInUse := 0
 	for class, a := range u.allowances {
-		all = append(all, &pb.UserDemand{RequestRate: a.requests.demand(), ByteRate: a.bytes.demand()})
+		all = append(all, &peerpb.UserDemand{RequestRate: a.requests.demand(), ByteRate: a.bytes.demand()})
 		if a.requests.demand() > 0 || a.bytes.demand() > 0 {
 			numInUse = class + 1
 		}
@@ -106,7 +107,7 @@ func (u *User) demand() *pb.UserDemand {
 }
 
 // demandOfClass returns nil if d, which may be nil, lacks the class.
-func demandOfClass(d *pb.UserDemand, class Class) *pb.UserDemand {
+func demandOfClass(d *peerpb.UserDemand, class Class) *peerpb.UserDemand {
 	switch {
 	case class == Ordinary:
 		return d
@@ -117,14 +118,14 @@ func demandOfClass(d *pb.UserDemand, class Class) *pb.UserDemand {
 }
 
 // RecordDemand replaces a peer's demand.
-func (r *Rates) RecordDemand(from ring.NodeID, demand []*pb.UserDemand) {
+func (r *Rates) RecordDemand(from ring.NodeID, demand []*peerpb.UserDemand) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(demand) == 0 {
 		delete(r.peers, from)
 		return
 	}
-	report := peerDemand{time.Now(), make(map[string]*pb.UserDemand, len(demand))}
+	report := peerDemand{time.Now(), make(map[string]*peerpb.UserDemand, len(demand))}
 	for _, d := range demand {
 		report.byUser[d.GetUser()] = d
 	}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
@@ -292,8 +293,8 @@ func TestSilentPeerLosesItsShare(t *testing.T) {
 			return admitted / float64(seconds)
 		}
 		offer(5)
-		rates.RecordDemand(ring.NodeID{1}, []*pb.UserDemand{{User: "app", RequestRate: 3000}})
-		rates.RecordDemand(ring.NodeID{2}, []*pb.UserDemand{{User: "app", RequestRate: math.NaN()}})
+		rates.RecordDemand(ring.NodeID{1}, []*peerpb.UserDemand{{User: "app", RequestRate: 3000}})
+		rates.RecordDemand(ring.NodeID{2}, []*peerpb.UserDemand{{User: "app", RequestRate: math.NaN()}})
 		offer(2)
 		wantNear(t, "a quarter of the demand", offer(5), 25)
 		wantNear(t, "the used ratio", rates.Uses()[0].Ratio, 40)

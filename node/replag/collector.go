@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -25,7 +25,7 @@ type members interface {
 type collector struct {
 	members members
 	// ask returns a peer's report, which is nil if the peer does not track its writes.
-	ask      func(context.Context, ring.NodeID) (*pb.DeliveryReport, error)
+	ask      func(context.Context, ring.NodeID) (*peerpb.DeliveryReport, error)
 	requests sync.WaitGroup // at most one goroutine per peer
 
 	mu    sync.Mutex
@@ -37,7 +37,7 @@ type polledPeer struct {
 	inFlight bool
 }
 
-func newCollector(m members, ask func(context.Context, ring.NodeID) (*pb.DeliveryReport, error)) *collector {
+func newCollector(m members, ask func(context.Context, ring.NodeID) (*peerpb.DeliveryReport, error)) *collector {
 	return &collector{members: m, ask: ask, peers: make(map[ring.NodeID]*polledPeer)}
 }
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/base/workers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -44,10 +44,10 @@ func (r *twoRegions) Name(id ring.NodeID) string {
 	return fmt.Sprint("n", binary.BigEndian.Uint16(id[:]))
 }
 
-func (r *twoRegions) ask(ctx context.Context, id ring.NodeID) (*pb.DeliveryReport, error) {
+func (r *twoRegions) ask(ctx context.Context, id ring.NodeID) (*peerpb.DeliveryReport, error) {
 	r.mu.Lock()
 	luck, delay := r.rngs[id].IntN(100), time.Millisecond
-	report := &pb.DeliveryReport{WallMs: time.Now().UnixMilli(), PendingMs: 10}
+	report := &peerpb.DeliveryReport{WallMs: time.Now().UnixMilli(), PendingMs: 10}
 	if id == r.stuck {
 		report.PendingMs = time.Since(r.stuckAt).Milliseconds() + 1
 	}

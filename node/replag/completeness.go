@@ -24,7 +24,7 @@ type completeness struct {
 	// provenBefore holds the bounds that this process has proved by polls at the epoch, on its monotonic
 	// clock. They depend on no wall clock. They are not stored, so they cannot outlast a disk rollback.
 	provenBefore []time.Time
-	// groupsPastRingChange is as in pb.DeliveryReport. It is not stored, because it follows from the watermarks.
+	// groupsPastRingChange is as in peerpb.DeliveryReport. It is not stored, because it follows from the watermarks.
 	groupsPastRingChange []uint32
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -19,7 +19,7 @@ const backlogAge = 5 * time.Second
 type answer struct {
 	id     ring.NodeID
 	name   string
-	report *pb.DeliveryReport // nil if the node does not track its writes
+	report *peerpb.DeliveryReport // nil if the node does not track its writes
 	// The node made the report between these readings of the local monotonic clock.
 	asked, received time.Time
 	// hasFailedSince is set if a later request failed. The node may have lost its replicas.

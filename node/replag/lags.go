@@ -7,6 +7,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -19,7 +20,7 @@ func (m *Monitor) Lags() (lags []*pb.ReplicationLag, silent []string) {
 		return nil, nil
 	}
 	latest := m.latest.Load()
-	reports := map[ring.NodeID]*pb.DeliveryReport{
+	reports := map[ring.NodeID]*peerpb.DeliveryReport{
 		m.opts.View.Self(): {CompleteBeforeMs: latest.local.at(snap.Epoch), Reason: latest.reason},
 	}
 	for id, report := range latest.reports {
@@ -51,7 +52,7 @@ func (r *pollResult) silentDatacenters(e *ring.Epoch, self ring.NodeID) []string
 
 // bucketLags returns the lag of each bucket for the loss of one datacenter.
 func bucketLags(
-	snap *metadata.Snapshot, lost string, reports map[ring.NodeID]*pb.DeliveryReport,
+	snap *metadata.Snapshot, lost string, reports map[ring.NodeID]*peerpb.DeliveryReport,
 ) (lags []*pb.ReplicationLag) {
 	byGroup := make(map[int]survival)
 	for _, group := range snap.Groups() {
@@ -98,7 +99,7 @@ func bucketSurvival(b *metadata.Bucket, items, records survival) survival {
 }
 
 // groupSurvival takes the most complete surviving owner of each partition, and returns the worst.
-func groupSurvival(e *ring.Epoch, group int, lost string, reports map[ring.NodeID]*pb.DeliveryReport) survival {
+func groupSurvival(e *ring.Epoch, group int, lost string, reports map[ring.NodeID]*peerpb.DeliveryReport) survival {
 	worst := survival{beforeMs: math.MaxInt64}
 	for p := range e.Partitions() {
 		best := survival{unreplicated: true, reason: "no owner in another datacenter reports a bound"}

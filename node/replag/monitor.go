@@ -14,10 +14,10 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/delivery"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -49,8 +49,8 @@ type Monitor struct {
 // pollResult is the immutable outcome of a poll.
 type pollResult struct {
 	local   completeness
-	reason  string                             // why local does not advance, or ""
-	reports map[ring.NodeID]*pb.DeliveryReport // of the peers that answered
+	reason  string                                 // why local does not advance, or ""
+	reports map[ring.NodeID]*peerpb.DeliveryReport // of the peers that answered
 }
 
 // New returns a Monitor that starts from the stored bounds. The node must not have contacted a peer.
@@ -83,14 +83,14 @@ func hasSeveralDatacenters(snap *metadata.Snapshot) bool {
 }
 
 // Report returns the answer to a node's poll, or nil if the ring has one datacenter.
-func (m *Monitor) Report(to ring.NodeID) *pb.DeliveryReport {
+func (m *Monitor) Report(to ring.NodeID) *peerpb.DeliveryReport {
 	delivered := m.deliveredBefore(to) // precedes the gap, which a write records before it settles
 	snap := m.opts.View.Snapshot()
 	if !hasSeveralDatacenters(snap) {
 		return nil
 	}
 	latest := m.latest.Load()
-	return &pb.DeliveryReport{
+	return &peerpb.DeliveryReport{
 		Epoch: snap.Epoch.Number, Gap: uint64(m.latestGap(snap)),
 		WallMs: m.opts.Clock.WallTime().UnixMilli(), PendingMs: time.Since(delivered).Milliseconds() + 1,
 		CompleteBeforeMs: latest.local.at(snap.Epoch), Reason: latest.reason, BucketsHash: bucketsHash(snap),
@@ -98,8 +98,8 @@ func (m *Monitor) Report(to ring.NodeID) *pb.DeliveryReport {
 	}
 }
 
-func (m *Monitor) ask(ctx context.Context, id ring.NodeID) (*pb.DeliveryReport, error) {
-	request := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{Delivery: true}}}
+func (m *Monitor) ask(ctx context.Context, id ring.NodeID) (*peerpb.DeliveryReport, error) {
+	request := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ListHints{ListHints: &peerpb.ListHints{Delivery: true}}}
 	reply, err := m.opts.Peers.Call(ctx, id, request)
 	return reply.GetListHints().GetDelivery(), err
 }
@@ -107,7 +107,7 @@ func (m *Monitor) ask(ctx context.Context, id ring.NodeID) (*pb.DeliveryReport, 
 // poll collects a report from each node and advances the local bounds.
 func (m *Monitor) poll(ctx context.Context, snap *metadata.Snapshot) {
 	view := m.opts.View
-	result := &pollResult{reports: make(map[ring.NodeID]*pb.DeliveryReport)}
+	result := &pollResult{reports: make(map[ring.NodeID]*peerpb.DeliveryReport)}
 	others := slices.DeleteFunc(slices.Clone(snap.DataHolders()), func(id ring.NodeID) bool { return id == view.Self() })
 	answers, silent := m.collector.collect(ctx, others)
 	for _, a := range answers {

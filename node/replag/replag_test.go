@@ -7,22 +7,24 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
 func TestCombine(t *testing.T) {
 	start := time.Unix(0, 0)
-	own := answer{name: "a", report: &pb.DeliveryReport{WallMs: 100_001, PendingMs: 10}, asked: start, received: start}
+	own := answer{
+		name: "a", report: &peerpb.DeliveryReport{WallMs: 100_001, PendingMs: 10}, asked: start, received: start,
+	}
 	for name, tc := range map[string]struct {
-		peer *pb.DeliveryReport
+		peer *peerpb.DeliveryReport
 		want int64
 	}{
-		"pending writes":  {&pb.DeliveryReport{WallMs: 100_201, PendingMs: 3000}, 97_000},
-		"peer is ahead":   {&pb.DeliveryReport{WallMs: 900_000, PendingMs: 3000}, 97_000},
-		"poller is ahead": {&pb.DeliveryReport{WallMs: 50_201, PendingMs: 1}, 49_990},
-		"other epoch":     {&pb.DeliveryReport{WallMs: 100_201, Epoch: 1}, 0},
-		"undated gap":     {&pb.DeliveryReport{WallMs: 100_201, Gap: uint64(endOfTime)}, 0},
+		"pending writes":  {&peerpb.DeliveryReport{WallMs: 100_201, PendingMs: 3000}, 97_000},
+		"peer is ahead":   {&peerpb.DeliveryReport{WallMs: 900_000, PendingMs: 3000}, 97_000},
+		"poller is ahead": {&peerpb.DeliveryReport{WallMs: 50_201, PendingMs: 1}, 49_990},
+		"other epoch":     {&peerpb.DeliveryReport{WallMs: 100_201, Epoch: 1}, 0},
+		"undated gap":     {&peerpb.DeliveryReport{WallMs: 100_201, Gap: uint64(endOfTime)}, 0},
 		"no report":       {nil, 0},
 	} {
 		peer := answer{name: "b", report: tc.peer, asked: start, received: start.Add(200 * time.Millisecond)}
@@ -56,7 +58,7 @@ func TestBucketSurvival(t *testing.T) {
 		"records are ahead":    {linear, survival{beforeMs: 9}, 5},
 		"records are behind":   {linear, survival{beforeMs: 3}, 3},
 		"records will be lost": {linear, survival{unreplicated: true}, 0},
-		"restoring":            {&metadata.Bucket{Restore: &pb.Restore{}}, survival{beforeMs: 9}, 0},
+		"restoring":            {&metadata.Bucket{Restore: &peerpb.Restore{}}, survival{beforeMs: 9}, 0},
 	} {
 		got := bucketSurvival(tc.bucket, survival{beforeMs: 5}, tc.records)
 		if got.beforeMs != tc.want || got.unreplicated {
@@ -81,13 +83,13 @@ func FuzzCompleteness(f *testing.F) {
 func TestRingChangeDate(t *testing.T) {
 	stored := ringChange{epoch: 2, knownAt: 50}
 	for name, tc := range map[string]struct {
-		own  *pb.DeliveryReport
+		own  *peerpb.DeliveryReport
 		want ringChange
 	}{
-		"restart":         {&pb.DeliveryReport{Epoch: 2, Gap: 90}, stored},
-		"corrected clock": {&pb.DeliveryReport{Epoch: 2, Gap: 40}, ringChange{2, 40}},
-		"new epoch":       {&pb.DeliveryReport{Epoch: 4, Gap: 90}, ringChange{4, 90}},
-		"not ready":       {&pb.DeliveryReport{Epoch: 4, Gap: uint64(endOfTime)}, stored},
+		"restart":         {&peerpb.DeliveryReport{Epoch: 2, Gap: 90}, stored},
+		"corrected clock": {&peerpb.DeliveryReport{Epoch: 2, Gap: 40}, ringChange{2, 40}},
+		"new epoch":       {&peerpb.DeliveryReport{Epoch: 4, Gap: 90}, ringChange{4, 90}},
+		"not ready":       {&peerpb.DeliveryReport{Epoch: 4, Gap: uint64(endOfTime)}, stored},
 		"one datacenter":  {nil, stored},
 	} {
 		if got := stored.observe(tc.own); got != tc.want {

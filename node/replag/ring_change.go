@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -27,7 +27,7 @@ type ringChange struct {
 }
 
 // observe returns the date that follows from this node's own report, whose gap includes the start of its epoch.
-func (c ringChange) observe(own *pb.DeliveryReport) ringChange {
+func (c ringChange) observe(own *peerpb.DeliveryReport) ringChange {
 	gap := causal.HLC(own.GetGap())
 	// An earlier gap in the same epoch means that a fast clock was corrected.
 	if own != nil && gap != endOfTime && (own.Epoch != c.epoch || gap < c.knownAt) {
@@ -63,7 +63,7 @@ func loadRingChange(store *storage.Store) (ringChange, error) {
 }
 
 // dateRingChange updates m.ringChange. If the date cannot be stored, the next poll tries again.
-func (m *Monitor) dateRingChange(own *pb.DeliveryReport) {
+func (m *Monitor) dateRingChange(own *peerpb.DeliveryReport) {
 	next := m.ringChange.observe(own)
 	if next != m.ringChange && m.opts.Store.SetMeta(ringChangeRecordName, next.encode()) == nil {
 		m.ringChange = next

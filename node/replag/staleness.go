@@ -45,7 +45,7 @@ func (m *Monitor) canIgnore(silent []ring.NodeID, e *ring.Epoch, group int, isPa
 	return true
 }
 
-// bucketsHash returns the value of pb.DeliveryReport.BucketsHash.
+// bucketsHash returns the value of peerpb.DeliveryReport.BucketsHash.
 func bucketsHash(snap *metadata.Snapshot) uint64 {
 	h := fnv.New64a()
 	var id [8]byte

@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/leafhash"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
@@ -62,15 +63,15 @@ func (p *Replicas) ReadDigests(
 	ctx context.Context, from ring.NodeID, scope coordinator.BatchSettings, items []causal.ItemKey,
 	done func([]coordinator.BatchReadReply, error),
 ) {
-	m := &pb.ReadDigests{
+	m := &peerpb.ReadDigests{
 		BucketId: scope.Bucket, N: uint32(scope.Group), WantsLeafHashes: scope.WantsLeafHashes,
 		PartitionKeys: make([][]byte, len(items)), SortKeys: make([][]byte, len(items)),
 	}
 	for i, item := range items {
 		m.PartitionKeys[i], m.SortKeys[i] = item.Partition, item.Sort
 	}
-	req := &pb.PeerRequest{Epoch: scope.Epoch, Body: &pb.PeerRequest_ReadDigests{ReadDigests: m}}
-	p.peers.StartCall(ctx, from, req, func(reply *pb.PeerReply, err error) {
+	req := &peerpb.PeerRequest{Epoch: scope.Epoch, Body: &peerpb.PeerRequest_ReadDigests{ReadDigests: m}}
+	p.peers.StartCall(ctx, from, req, func(reply *peerpb.PeerReply, err error) {
 		digests := reply.GetReadDigests().GetDigests()
 		if err == nil && len(digests) != len(items) {
 			err = rpcerr.MalformedReply(p.cluster.Name(from), "the wrong number of digests for a batch")
@@ -92,7 +93,9 @@ func (p *Replicas) ReadDigests(
 }
 
 // ServeReadDigests serves a read of the digests of many items.
-func (s *Service) ServeReadDigests(ctx context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (s *Service) ServeReadDigests(
+	ctx context.Context, _ ring.NodeID, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	m := req.GetReadDigests()
 	err := checkBatchLengths(len(m.GetPartitionKeys()), len(m.GetSortKeys()))
 	if err != nil {
@@ -111,7 +114,7 @@ func (s *Service) ServeReadDigests(ctx context.Context, _ ring.NodeID, req *pb.P
 		Group: int(m.GetN()), Epoch: req.GetEpoch(), DigestOnly: true, WantsLeafHash: m.GetWantsLeafHashes(),
 	}
 	reads := s.readBatch(ctx, read, items)
-	reply := &pb.ReadDigestsReply{Digests: make([][]byte, len(reads))}
+	reply := &peerpb.ReadDigestsReply{Digests: make([][]byte, len(reads))}
 	for i := range reads {
 		switch {
 		case reads[i].IsLeafHashOnly:
@@ -123,5 +126,5 @@ func (s *Service) ServeReadDigests(ctx context.Context, _ ring.NodeID, req *pb.P
 			reply.Digests[i] = reads[i].Digest[:]
 		}
 	}
-	return &pb.PeerReply{Body: &pb.PeerReply_ReadDigests{ReadDigests: reply}}, nil
+	return &peerpb.PeerReply{Body: &peerpb.PeerReply_ReadDigests{ReadDigests: reply}}, nil
 }

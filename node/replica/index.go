@@ -7,6 +7,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -18,7 +19,7 @@ import (
 func (r *Replicas) ReadIndex(
 	ctx context.Context, from ring.NodeID, epoch uint64, req coordinator.IndexRequest,
 ) (coordinator.IndexReply, error) {
-	m := &pb.ReadIndex{
+	m := &peerpb.ReadIndex{
 		BucketId: req.Bucket, IndexId: req.Index, Group: uint32(req.Group),
 		Start: req.Range.Start, End: req.Range.End, Reverse: req.Range.Reverse, Limit: uint32(req.Limit),
 		AsOf: uint64(req.AsOf),
@@ -30,7 +31,7 @@ func (r *Replicas) ReadIndex(
 	if from == r.self {
 		send = NewService(r).ServeReadIndex
 	}
-	reply, err := send(ctx, from, &pb.PeerRequest{Epoch: epoch, Body: &pb.PeerRequest_ReadIndex{ReadIndex: m}})
+	reply, err := send(ctx, from, &peerpb.PeerRequest{Epoch: epoch, Body: &peerpb.PeerRequest_ReadIndex{ReadIndex: m}})
 	got := reply.GetReadIndex()
 	return coordinator.IndexReply{
 		IndexPage:          coordinator.IndexPage{Entries: got.GetEntries(), Exhausted: got.GetExhausted()},
@@ -41,7 +42,9 @@ func (r *Replicas) ReadIndex(
 
 // ServeReadIndex reads a page of a local index. The read covers all partitions, so it fails unless
 // the sender and this node are at the same ring epoch.
-func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (s *Service) ServeReadIndex(
+	ctx context.Context, _ ring.NodeID, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	m, epoch := req.GetReadIndex(), s.cluster.Epoch()
 	if err := s.peers.RequireSameEpoch(epoch, req.GetEpoch()); err != nil {
 		return nil, err
@@ -73,14 +76,14 @@ func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.Pee
 	if err != nil {
 		return nil, err
 	}
-	return &pb.PeerReply{Body: &pb.PeerReply_ReadIndex{ReadIndex: reply}}, nil
+	return &peerpb.PeerReply{Body: &peerpb.PeerReply_ReadIndex{ReadIndex: reply}}, nil
 }
 
 // indexCoverage returns a reply that lists the partitions in which this node may lack items. Call
 // it before reading the index entries. Otherwise a repair could finish after the read, and
 // incomplete entries would be reported as complete.
-func (r *replica) indexCoverage(epoch *ring.Epoch, bucket uint64, group int) (*pb.ReadIndexReply, error) {
-	reply := new(pb.ReadIndexReply)
+func (r *replica) indexCoverage(epoch *ring.Epoch, bucket uint64, group int) (*peerpb.ReadIndexReply, error) {
+	reply := new(peerpb.ReadIndexReply)
 	for p := range epoch.Partitions() {
 		if !epoch.IsOwner(p, group, r.self) {
 			continue

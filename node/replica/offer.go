@@ -11,21 +11,23 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/peers"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
 // ServeOffer tells a peer whether to send a state; see peers.Peers.SendState.
-func (s *Service) ServeOffer(ctx context.Context, from ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (s *Service) ServeOffer(
+	ctx context.Context, from ring.NodeID, req *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	m := req.GetOffer()
 	item, err := s.decodeItemKey(m.GetItem())
 	if err != nil {
 		return nil, err
 	}
-	answer := new(pb.OfferStateReply)
-	reply := &pb.PeerReply{Body: &pb.PeerReply_Offer{Offer: answer}}
+	answer := new(peerpb.OfferStateReply)
+	reply := &peerpb.PeerReply{Body: &peerpb.PeerReply_Offer{Offer: answer}}
 	wait, cancel := context.WithTimeout(ctx, peers.MaxOfferWait)
 	defer cancel()
 	for {

@@ -3,8 +3,8 @@ package replica
 import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/deadspan"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -19,16 +19,16 @@ func withLocalCutoff(opts *deadspan.Options, w storage.Watermarks) *deadspan.Opt
 	return &local
 }
 
-func encodeSkipOptions(opts *deadspan.Options) *pb.SkipDead {
+func encodeSkipOptions(opts *deadspan.Options) *peerpb.SkipDead {
 	if opts == nil {
 		return nil
 	}
-	return &pb.SkipDead{
+	return &peerpb.SkipDead{
 		AsOf: uint64(opts.AsOf), DigestCutoff: uint64(opts.Cutoff), Until: opts.Until, Bisect: opts.Bisect,
 	}
 }
 
-func decodeSkipOptions(m *pb.SkipDead) *deadspan.Options {
+func decodeSkipOptions(m *peerpb.SkipDead) *deadspan.Options {
 	if m == nil {
 		return nil
 	}
@@ -37,17 +37,17 @@ func decodeSkipOptions(m *pb.SkipDead) *deadspan.Options {
 	}
 }
 
-func encodeSpans(spans []deadspan.Span) []*pb.DeadSpan {
-	out := make([]*pb.DeadSpan, len(spans))
+func encodeSpans(spans []deadspan.Span) []*peerpb.DeadSpan {
+	out := make([]*peerpb.DeadSpan, len(spans))
 	for i := range spans {
 		s := &spans[i]
-		out[i] = &pb.DeadSpan{Start: s.Start, End: s.End, Digest: s.Digest[:], Split: s.Split}
+		out[i] = &peerpb.DeadSpan{Start: s.Start, End: s.End, Digest: s.Digest[:], Split: s.Split}
 	}
 	return out
 }
 
 // decodeSkipped returns the spans of a reply, and reports whether they are valid for the request.
-func decodeSkipped(req coordinator.RangeRequest, m *pb.ReadRangeReply) (deadspan.Skipped, bool) {
+func decodeSkipped(req coordinator.RangeRequest, m *peerpb.ReadRangeReply) (deadspan.Skipped, bool) {
 	out := deadspan.Skipped{Cutoff: causal.HLC(m.GetDigestCutoff())}
 	for _, s := range m.GetSpans() {
 		if req.Skip == nil || len(s.GetDigest()) != len(deadspan.Digest{}) {

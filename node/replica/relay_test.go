@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/transport"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func writeRequest(size int) *pb.PeerRequest {
-	return &pb.PeerRequest{Body: &pb.PeerRequest_Write{Write: &pb.WriteState{State: make([]byte, size)}}}
+func writeRequest(size int) *peerpb.PeerRequest {
+	return &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Write{Write: &peerpb.WriteState{State: make([]byte, size)}}}
 }
 
 // A write and its relay requests may arrive in any order. The write is dropped after the last
@@ -21,7 +21,7 @@ func TestRelayOfferAndTakeInAnyOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRelayBuffer()
 		want, d := writeRequest(10), causal.Digest{1}
-		got := make(chan *pb.PeerRequest, 2)
+		got := make(chan *peerpb.PeerRequest, 2)
 		take := func() {
 			request, err := r.take(t.Context(), d)
 			if err != nil {
@@ -98,7 +98,7 @@ func TestRelayedCopyNamesCoordinator(t *testing.T) {
 	if got := relayedCopy(writeRequest(1), from).GetWrite(); got.GetCoordinatorProcess() != from.ProcessID {
 		t.Errorf("the relayed write is {%v}", got)
 	}
-	proposal := &pb.PeerRequest{Body: &pb.PeerRequest_Vote{Vote: &pb.VoteItem{}}}
+	proposal := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Vote{Vote: &peerpb.VoteItem{}}}
 	if got := relayedCopy(proposal, from).GetVote(); got.GetProposerProcess() != from.ProcessID {
 		t.Errorf("the relayed proposal is {%v}", got)
 	}

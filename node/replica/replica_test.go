@@ -11,6 +11,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -55,7 +56,7 @@ func TestDecodeWriteChecksHintTarget(t *testing.T) {
 	s := &Service{&Replicas{replica: &replica{cluster: emptyCluster{}}}}
 	state := causal.State{Versions: []causal.Version{{Dot: causal.Dot{Actor: 1, HLC: 1}}}}
 	for size, valid := range map[int]bool{0: true, 1: false, 15: false, 16: true, 17: false} {
-		_, err := s.decodeWrite(&pb.PeerRequest{Body: &pb.PeerRequest_Write{Write: &pb.WriteState{
+		_, err := s.decodeWrite(&peerpb.PeerRequest{Body: &peerpb.PeerRequest_Write{Write: &peerpb.WriteState{
 			Item: &pb.ItemAddress{BucketId: 1, PartitionKey: []byte("k")}, N: 3,
 			State: causal.AppendState(nil, state), HintFor: make([]byte, size),
 		}}})
@@ -86,7 +87,7 @@ func TestReadChecksKeyBeforeReadiness(t *testing.T) {
 	gate := admission.New(admission.Options{Status: startingStatus{}, Now: time.Now, MaxInFlight: 1, MaxInFlightBytes: 1})
 	s := &Service{&Replicas{replica: &replica{cluster: emptyCluster{}}, gate: gate}}
 	for key, wantNotReady := range map[string]bool{"k": true, "": false} {
-		_, err := s.parseReadKey(&pb.ReadState{Item: &pb.ItemAddress{BucketId: 1, PartitionKey: []byte(key)}})
+		_, err := s.parseReadKey(&peerpb.ReadState{Item: &pb.ItemAddress{BucketId: 1, PartitionKey: []byte(key)}})
 		if err == nil || (rpcerr.From(err).Reason == pb.Reason_REASON_NOT_READY) != wantNotReady {
 			t.Errorf("key %q: got %v, want an error with NOT_READY=%t", key, err, wantNotReady)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/admission"
@@ -24,7 +25,7 @@ type Service struct{ *Replicas }
 func NewService(r *Replicas) *Service { return &Service{r} }
 
 // writeAckReply acknowledges a write. It is never modified, so all requests share it.
-var writeAckReply = &pb.PeerReply{Body: &pb.PeerReply_Write{Write: &pb.WriteStateReply{}}}
+var writeAckReply = &peerpb.PeerReply{Body: &peerpb.PeerReply_Write{Write: &peerpb.WriteStateReply{}}}
 
 // ServeWrites merges the writes and hint handoffs that arrived in one transport frame, with one
 // storage batch and one fsync.
@@ -53,7 +54,7 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 			case err != nil:
 				pending[i].Fail(rpcerr.ToPeer(err))
 			case pending[i].Message.GetHandoff() != nil:
-				pending[i].Reply(&pb.PeerReply{Body: &pb.PeerReply_Handoff{Handoff: &pb.HandoffReply{}}})
+				pending[i].Reply(&peerpb.PeerReply{Body: &peerpb.PeerReply_Handoff{Handoff: &peerpb.HandoffReply{}}})
 			default:
 				pending[i].Reply(writeAckReply)
 			}
@@ -63,7 +64,7 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 
 // decodeWrite decodes a coordinator's write or a hinted handoff. On the wire, N is the replication
 // group and Fresh is the new version's timestamp.
-func (s *Service) decodeWrite(m *pb.PeerRequest) (coordinator.WriteRequest, error) {
+func (s *Service) decodeWrite(m *peerpb.PeerRequest) (coordinator.WriteRequest, error) {
 	out := coordinator.WriteRequest{Epoch: m.GetEpoch(), Sync: true, FromHint: m.GetHandoff() != nil}
 	address, encoded := m.GetHandoff().GetItem(), m.GetHandoff().GetState()
 	if h := m.GetHandoff(); h != nil {
@@ -115,7 +116,7 @@ func (s *Service) decodeItemKey(a *pb.ItemAddress) (causal.ItemKey, error) {
 
 // parseReadKey returns the key of the item to read. It reports a dropped bucket or an invalid key
 // even if the node is not ready, because a retry would fail too.
-func (s *Service) parseReadKey(m *pb.ReadState) (causal.ItemKey, error) {
+func (s *Service) parseReadKey(m *peerpb.ReadState) (causal.ItemKey, error) {
 	item, err := s.decodeItemKey(m.GetItem())
 	if err == nil {
 		err = s.gate.CheckServingPeers()
@@ -194,8 +195,8 @@ func (s *Service) reserveReadMemory(req *transport.Request, item causal.ItemKey)
 }
 
 // sendReadReply answers a peer's read with the item's digest or leaf hash and, if requested, its state.
-func sendReadReply(req *transport.Request, m *pb.ReadState, got coordinator.ReadReply) {
-	reply := &pb.ReadStateReply{LeafHash: got.LeafHash.Bytes(), Incomplete: got.StillStreaming, Lookup: uint32(got.Lookup)}
+func sendReadReply(req *transport.Request, m *peerpb.ReadState, got coordinator.ReadReply) {
+	reply := &peerpb.ReadStateReply{LeafHash: got.LeafHash.Bytes(), Incomplete: got.StillStreaming, Lookup: uint32(got.Lookup)}
 	reply.StalenessMs = got.StalenessMs
 	if !got.IsLeafHashOnly {
 		digest := got.Digest // slicing the field would move all of got to the heap
@@ -204,7 +205,7 @@ func sendReadReply(req *transport.Request, m *pb.ReadState, got coordinator.Read
 	if !m.GetDigestOnly() {
 		reply.State = causal.AppendState(nil, got.State)
 	}
-	req.Reply(&pb.PeerReply{Body: &pb.PeerReply_Read{Read: reply}})
+	req.Reply(&peerpb.PeerReply{Body: &peerpb.PeerReply_Read{Read: reply}})
 }
 
 // Limits on a range read from a peer. Coordinators request less than this.
@@ -222,7 +223,7 @@ func clampLimit(limit, maxLimit uint64) uint64 {
 }
 
 // ServeRange serves a read of a key range.
-func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	m := req.GetRange()
 	got, err := s.replica.scan(ctx, coordinator.RangeRequest{
 		Bucket: m.GetBucketId(), Group: int(m.GetN()), Partition: int(m.GetPartition()),
@@ -236,28 +237,28 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 	if err != nil {
 		return nil, err
 	}
-	reply := &pb.ReadRangeReply{
+	reply := &peerpb.ReadRangeReply{
 		Exhausted: got.Exhausted, Incomplete: got.StillStreaming, LeafHash: got.LeafHash.Bytes(),
 		Items: encodeRangeItems(got.Items), ReadBytes: uint64(got.ReadBytes),
 		Spans: encodeSpans(got.Skipped.Spans), DigestCutoff: uint64(got.Skipped.Cutoff),
 	}
 	reply.Floor, reply.PurgeLevel = uint64(got.Watermarks.Floor), uint64(got.Watermarks.PurgeLevel)
-	return &pb.PeerReply{Body: &pb.PeerReply_Range{Range: reply}}, nil
+	return &peerpb.PeerReply{Body: &peerpb.PeerReply_Range{Range: reply}}, nil
 }
 
 // encodeRangeItems converts a page to its wire form. The items share their allocations.
-func encodeRangeItems(items []coordinator.RangeItem) []*pb.RangeItem {
+func encodeRangeItems(items []coordinator.RangeItem) []*peerpb.RangeItem {
 	size := 0
 	for i := range items {
 		size += items[i].State.Size()
 	}
 	states := make([]byte, 0, size)
-	messages := make([]pb.RangeItem, len(items))
-	out := make([]*pb.RangeItem, len(items))
+	messages := make([]peerpb.RangeItem, len(items))
+	out := make([]*peerpb.RangeItem, len(items))
 	for i, item := range items {
 		start := len(states)
 		states = causal.AppendState(states, item.State)
-		messages[i] = pb.RangeItem{Key: item.Key, State: states[start:], Late: item.StoredWithoutVote}
+		messages[i] = peerpb.RangeItem{Key: item.Key, State: states[start:], Late: item.StoredWithoutVote}
 		out[i] = &messages[i]
 	}
 	return out

@@ -18,6 +18,7 @@ import (
 
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/node/clockguard"
@@ -199,8 +200,8 @@ func (a *Access) Alive(id ring.NodeID) bool { return a.opts.View.Alive(id) }
 
 // FetchAccessList implements auth.Peers.
 func (a *Access) FetchAccessList(ctx context.Context, id ring.NodeID) ([]byte, error) {
-	reply, err := a.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{
-		Body: &pb.PeerRequest_PullAccess{PullAccess: &pb.PullAccess{}},
+	reply, err := a.opts.Peers.CallBulk(ctx, id, &peerpb.PeerRequest{
+		Body: &peerpb.PeerRequest_PullAccess{PullAccess: &peerpb.PullAccess{}},
 	})
 	return reply.GetPullAccess().GetDocument(), err
 }

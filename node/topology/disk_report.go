@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/topology/planner"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -22,7 +23,7 @@ const diskQueryTimeout = 3 * time.Second
 // silent lists the nodes that are alive but did not answer.
 func (m *Manager) collectDisks(ctx context.Context, e *ring.Epoch) (in planner.SpaceInput, silent []ring.NodeID) {
 	in = planner.SpaceInput{Epoch: e, Disks: make(map[ring.NodeID]planner.Disk), Name: m.opts.View.Name}
-	var query *pb.DiskQuery
+	var query *peerpb.DiskQuery
 	var groups []int
 	query, groups, in.Quorums = diskQuery(m.opts.Metadata.Snapshot(), e)
 	if len(groups) == 0 {
@@ -66,15 +67,15 @@ func membersOfBothLayouts(e *ring.Epoch) map[ring.NodeID]bool {
 
 // diskQuery returns the query for the buckets that can need streaming in e, the replication group of
 // each of its entries, and the buckets' quorums.
-func diskQuery(snap *metadata.Snapshot, e *ring.Epoch) (query *pb.DiskQuery, groups []int, quorums []ring.Quorums) {
-	query = &pb.DiskQuery{Partitions: uint32(e.Partitions())}
-	sets := make(map[int]*pb.BucketSet) // nil for a group that does not move
+func diskQuery(snap *metadata.Snapshot, e *ring.Epoch) (query *peerpb.DiskQuery, groups []int, quorums []ring.Quorums) {
+	query = &peerpb.DiskQuery{Partitions: uint32(e.Partitions())}
+	sets := make(map[int]*peerpb.BucketSet) // nil for a group that does not move
 	for _, b := range snap.Buckets() {
 		group := e.Column(b.ID, b.ReplicationGroup)
 		if _, seen := sets[group]; !seen {
 			sets[group] = nil
 			if !e.Joint() || movesAnyPartition(e, group) {
-				sets[group] = new(pb.BucketSet)
+				sets[group] = new(peerpb.BucketSet)
 				query.Groups = append(query.Groups, sets[group])
 				groups = append(groups, group)
 			}
@@ -102,8 +103,10 @@ func movesAnyPartition(e *ring.Epoch, group int) bool {
 
 // queryDisk sends the query to a node, which may be this one. The reply has a size for each partition, so
 // it uses the connection for large messages.
-func (m *Manager) queryDisk(ctx context.Context, id ring.NodeID, query *pb.DiskQuery) (*pb.TellMoveReply, error) {
-	req := &pb.TellMove{Disk: query}
+func (m *Manager) queryDisk(
+	ctx context.Context, id ring.NodeID, query *peerpb.DiskQuery,
+) (*peerpb.TellMoveReply, error) {
+	req := &peerpb.TellMove{Disk: query}
 	if id == m.opts.Self {
 		return m.LocalProgress(req)
 	}
@@ -111,7 +114,7 @@ func (m *Manager) queryDisk(ctx context.Context, id ring.NodeID, query *pb.DiskQ
 	return reply.GetTellMove(), err
 }
 
-func diskFromProto(reply *pb.TellMoveReply, groups []int) planner.Disk {
+func diskFromProto(reply *peerpb.TellMoveReply, groups []int) planner.Disk {
 	report := reply.GetDisk()
 	disk := planner.Disk{
 		FreeKnown: report.FreeBytes != nil, FreeBytes: report.GetFreeBytes(), AvailableBytes: report.GetAvailableBytes(),
@@ -127,12 +130,12 @@ func diskFromProto(reply *pb.TellMoveReply, groups []int) planner.Disk {
 }
 
 // reportDisk answers a query for this node's disk. It reads no items.
-func (m *Manager) reportDisk(query *pb.DiskQuery) (*pb.DiskReport, error) {
+func (m *Manager) reportDisk(query *peerpb.DiskQuery) (*peerpb.DiskReport, error) {
 	if err := validateDiskQuery(query); err != nil {
 		return nil, err
 	}
 	store := m.opts.Store
-	report := &pb.DiskReport{DiskRatio: store.DiskRatio()}
+	report := &peerpb.DiskReport{DiskRatio: store.DiskRatio()}
 	if space := store.Disk().MeasureSpace(); space.ReserveBytes > 0 {
 		report.FreeBytes = &space.FreeBytes
 		report.AvailableBytes = store.Disk().RoomFor(storage.ClassDeferrable)
@@ -142,12 +145,12 @@ func (m *Manager) reportDisk(query *pb.DiskQuery) (*pb.DiskReport, error) {
 		if err != nil {
 			return nil, err
 		}
-		report.Groups = append(report.Groups, &pb.PartitionSizes{Bytes: sizes})
+		report.Groups = append(report.Groups, &peerpb.PartitionSizes{Bytes: sizes})
 	}
 	return report, nil
 }
 
-func validateDiskQuery(query *pb.DiskQuery) error {
+func validateDiskQuery(query *peerpb.DiskQuery) error {
 	if n := query.GetPartitions(); bits.OnesCount32(n) != 1 || n > ring.MaxPartitions {
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"invalid number of partitions %d: must be a power of two, at most %d", n, ring.MaxPartitions)

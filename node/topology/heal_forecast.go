@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/topology/healing"
 	"github.com/starling-db/starling/node/topology/planner"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -61,7 +62,9 @@ func (m *Manager) ForecastHealing(ctx context.Context) *pb.HealingForecast {
 func (m *Manager) silentOutsiders(ctx context.Context, outsiders []healing.Outsider) []ring.NodeID {
 	ids := outsiderIDs(outsiders)
 	answered := map[ring.NodeID]bool{m.opts.Self: true}
-	ping := &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{}}} // a node without a cluster serves little else
-	m.opts.Peers.Multicast(ctx, m.opts.View, ids, ping, func(id ring.NodeID, _ *pb.PeerReply) { answered[id] = true })
+	// A node without a cluster serves little but pings.
+	ping := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Ping{Ping: &peerpb.Ping{}}}
+	m.opts.Peers.Multicast(ctx, m.opts.View, ids, ping,
+		func(id ring.NodeID, _ *peerpb.PeerReply) { answered[id] = true })
 	return slices.DeleteFunc(ids, func(id ring.NodeID) bool { return answered[id] })
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/topology/healing"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -89,7 +89,7 @@ func (m *Manager) FormerWs(members []ring.NodeID) map[uint64][]int {
 }
 
 // ownFormerWs returns a peer's entries for this node, which does not see itself as down or sick.
-func (m *Manager) ownFormerWs(report *pb.HealingReport) (entries []healing.FormerW) {
+func (m *Manager) ownFormerWs(report *peerpb.HealingReport) (entries []healing.FormerW) {
 	for _, f := range report.GetFormerWs() {
 		if bytes.Equal(f.GetMember(), m.opts.Self[:]) {
 			entries = append(entries, healing.FormerW{Member: m.opts.Self, Bucket: f.GetBucket(), W: int(f.GetW())})

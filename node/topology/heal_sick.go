@@ -5,15 +5,16 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/topology/healing"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
 // SickPeers returns this node's record of its peers' recent failures.
-func (m *Manager) SickPeers() (sick []*pb.SickNode) {
+func (m *Manager) SickPeers() (sick []*peerpb.SickNode) {
 	for id, s := range m.opts.View.SickPeers() {
-		sick = append(sick, &pb.SickNode{
+		sick = append(sick, &peerpb.SickNode{
 			Id: id[:], Failures: uint32(s.Failures), Flapping: s.Flapping(), StorageFailed: s.StorageFailed,
 			DiskStalled: s.DiskStalled, ForMs: min(s.For, m.timers.Load().Running()).Milliseconds(),
 			Version: m.opts.View.Attributes(id).Version,
@@ -22,7 +23,7 @@ func (m *Manager) SickPeers() (sick []*pb.SickNode) {
 	return sick
 }
 
-func sicknessFromProto(sick []*pb.SickNode) map[ring.NodeID]healing.Sickness {
+func sicknessFromProto(sick []*peerpb.SickNode) map[ring.NodeID]healing.Sickness {
 	out := make(map[ring.NodeID]healing.Sickness, len(sick))
 	for _, s := range sick {
 		if len(s.GetId()) == len(ring.NodeID{}) && (s.GetFlapping() || s.GetDiskStalled()) {

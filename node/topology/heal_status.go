@@ -17,7 +17,7 @@ import (
 // Assessment says what self-healing and the latest rebalance are doing or waiting for.
 type Assessment struct {
 	Healing, Rebalance healing.Decision
-	mayRejoin          [][]byte // see pb.HealingReport
+	mayRejoin          [][]byte // see peerpb.HealingReport
 }
 
 // observation is the latest result of WatchWaits.
@@ -60,7 +60,7 @@ func (m *Manager) LatestAssessment() (a Assessment, observes bool) {
 	return a, false
 }
 
-// observedWaits returns the value of pb.HealingReport.WaitedMs.
+// observedWaits returns the value of peerpb.HealingReport.WaitedMs.
 func (m *Manager) observedWaits(epoch uint64) map[string]int64 {
 	waited := make(map[string]int64)
 	if o := m.observed.Load(); o != nil && o.epoch == epoch {

@@ -6,20 +6,21 @@ import (
 
 	"github.com/starling-db/starling/internal/base/task"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
 // progressRequest builds a request for a peer's rebalance progress and the nodes that it can reach.
-func progressRequest(req *pb.TellMove) *pb.PeerRequest {
-	return &pb.PeerRequest{Body: &pb.PeerRequest_TellMove{TellMove: req}}
+func progressRequest(req *peerpb.TellMove) *peerpb.PeerRequest {
+	return &peerpb.PeerRequest{Body: &peerpb.PeerRequest_TellMove{TellMove: req}}
 }
 
 // LocalProgress returns this node's rebalance progress and the nodes that it can reach. It also
 // adds the reports on its disk and for self-healing if req asks for them.
-func (m *Manager) LocalProgress(req *pb.TellMove) (*pb.TellMoveReply, error) {
+func (m *Manager) LocalProgress(req *peerpb.TellMove) (*peerpb.TellMoveReply, error) {
 	m.opts.View.WakeJoinerProbes()
-	out := &pb.TellMoveReply{Progress: m.transferProgress()}
+	out := &peerpb.TellMoveReply{Progress: m.transferProgress()}
 	for _, peer := range m.opts.View.Nodes() {
 		if m.opts.View.Reachable(peer.ID) {
 			out.Alive = append(out.Alive, peer.ID[:])
@@ -47,7 +48,7 @@ func (m *Manager) transferProgress() *pb.MoveProgress {
 // nodes that did not respond.
 func (m *Manager) CollectProgress(ctx context.Context) (progress map[ring.NodeID]*pb.MoveProgress, missing []string) {
 	progress = make(map[ring.NodeID]*pb.MoveProgress)
-	missing = m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(&pb.TellMove{}), func(id ring.NodeID, reply *pb.PeerReply) {
+	missing = m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(&peerpb.TellMove{}), func(id ring.NodeID, reply *peerpb.PeerReply) {
 		progress[id] = reply.GetTellMove().GetProgress()
 	})
 	progress[m.opts.Self] = m.transferProgress()
@@ -86,7 +87,7 @@ func (m *Manager) TrackRebalance(ctx context.Context, joint *ring.Epoch, p *task
 		return errors.Join(ctx.Err(), err)
 	}
 	for _, c := range m.opts.Metadata.Snapshot().History {
-		if c.Number == joint.Number+1 && c.Kind == pb.EpochChange_KIND_ABORTED {
+		if c.Number == joint.Number+1 && c.Kind == peerpb.EpochChange_KIND_ABORTED {
 			return errRebalanceAborted
 		}
 	}

@@ -22,7 +22,7 @@ type workTimers struct {
 	timers    map[string]healing.WorkTimer
 }
 
-// measureIdleWork returns the value of pb.HealingReport.IdleMs. oldestHints describes the hints of the live
+// measureIdleWork returns the value of peerpb.HealingReport.IdleMs. oldestHints describes the hints of the live
 // target that has the oldest one.
 func (m *Manager) measureIdleWork(p *pb.MoveProgress, oldestHints storage.HintStats) map[string]int64 {
 	samples := m.sampleWork(p, oldestHints)

@@ -10,22 +10,22 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // The phases of a transaction record. A pending attempt becomes aborted or committed. A committed
 // attempt becomes done once its writes have been applied to all items.
 const (
-	phaseAborted   = pb.TransactionRecord_PHASE_ABORTED
-	phasePending   = pb.TransactionRecord_PHASE_PENDING
-	phaseCommitted = pb.TransactionRecord_PHASE_COMMITTED
-	phaseDone      = pb.TransactionRecord_PHASE_DONE
+	phaseAborted   = peerpb.TransactionRecord_PHASE_ABORTED
+	phasePending   = peerpb.TransactionRecord_PHASE_PENDING
+	phaseCommitted = peerpb.TransactionRecord_PHASE_COMMITTED
+	phaseDone      = peerpb.TransactionRecord_PHASE_DONE
 )
 
 // record is an immutable copy of a transaction record, the item that stores whether a transaction
 // has committed. If that item does not exist, only key is set, and GetPhase returns phaseAborted.
 type record struct {
-	*pb.TransactionRecord
+	*peerpb.TransactionRecord
 	key     [16]byte
 	encoded []byte // the stored value, which compareAndSwapRecord uses as its compare-and-set condition
 }
@@ -35,7 +35,7 @@ func decodeRecord(key [16]byte, s causal.State) (record, error) {
 	if !s.Live() {
 		return record{key: key}, nil
 	}
-	r := record{TransactionRecord: new(pb.TransactionRecord), key: key, encoded: s.Versions[0].Value}
+	r := record{TransactionRecord: new(peerpb.TransactionRecord), key: key, encoded: s.Versions[0].Value}
 	if err := proto.Unmarshal(r.encoded, r.TransactionRecord); err != nil || r.GetPhase() > phaseDone ||
 		len(r.GetAttempt()) != len(causal.RequestID{}) {
 		return record{}, fmt.Errorf("transaction record %x is malformed", key)
@@ -64,8 +64,8 @@ func attemptAge(attempt causal.RequestID, now causal.HLC) time.Duration {
 // withPhase returns a copy of the transaction record in the given phase, with add appended to its
 // list of rejected requests. It returns nil for an aborted record with an empty list, because an
 // absent record means the same.
-func (r record) withPhase(phase pb.TransactionRecord_Phase, add ...*pb.TransactionRecord_Rejection) *pb.TransactionRecord {
-	next := &pb.TransactionRecord{
+func (r record) withPhase(phase peerpb.TransactionRecord_Phase, add ...*peerpb.TransactionRecord_Rejection) *peerpb.TransactionRecord {
+	next := &peerpb.TransactionRecord{
 		Phase: phase, Attempt: r.GetAttempt(), Fingerprint: r.GetFingerprint(),
 		Rejections: slices.Concat(r.GetRejections(), add), Numbers: r.GetNumbers(),
 	}
@@ -83,14 +83,14 @@ func (r record) withPhase(phase pb.TransactionRecord_Phase, add ...*pb.Transacti
 //
 // Entries are kept for three times causal.RetryWindow: one window in which the duplicate is
 // accepted, one in which its write to the record can still take effect, and one as a margin.
-func (r record) recentRejections(now causal.HLC) []*pb.TransactionRecord_Rejection {
-	return slices.DeleteFunc(slices.Clone(r.GetRejections()), func(x *pb.TransactionRecord_Rejection) bool {
+func (r record) recentRejections(now causal.HLC) []*peerpb.TransactionRecord_Rejection {
+	return slices.DeleteFunc(slices.Clone(r.GetRejections()), func(x *peerpb.TransactionRecord_Rejection) bool {
 		id, err := causal.ParseRequestID(x.GetRequestId())
 		return err != nil || now.Millis()-id.Millis() > 3*causal.RetryWindow.Milliseconds()
 	})
 }
 
-func itemKey(item *pb.TransactionRecord_Item) causal.ItemKey {
+func itemKey(item *peerpb.TransactionRecord_Item) causal.ItemKey {
 	a := item.GetAddress()
 	return causal.ItemKey{Bucket: a.GetBucketId(), Partition: a.GetPartitionKey(), Sort: a.GetSortKey()}
 }
@@ -111,7 +111,7 @@ func (m *Manager) readRecord(ctx context.Context, key [16]byte) (record, error) 
 // record. Comparing values is safe from the ABA problem, because a value includes the attempt ID
 // and phase and so never recurs. Only finished records get a TTL.
 func (m *Manager) compareAndSwapRecord(
-	ctx context.Context, old record, value *pb.TransactionRecord,
+	ctx context.Context, old record, value *peerpb.TransactionRecord,
 ) (next record, swapped bool, err error) {
 	next = record{TransactionRecord: value, key: old.key}
 	if next.encoded, err = (proto.MarshalOptions{Deterministic: true}).Marshal(value); err != nil {

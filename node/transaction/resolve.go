@@ -5,8 +5,8 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/admission"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // ResolveLock implements coordinator.LockResolver.
@@ -65,7 +65,7 @@ func (m *Manager) unlock(
 
 // unlockAll unlocks items concurrently. An item in a dropped bucket counts as unlocked.
 func (m *Manager) unlockAll(
-	ctx context.Context, items []*pb.TransactionRecord_Item, attempt causal.RequestID, kind coordinator.TransactionStepKind,
+	ctx context.Context, items []*peerpb.TransactionRecord_Item, attempt causal.RequestID, kind coordinator.TransactionStepKind,
 ) error {
 	return forEachParallel(len(items), func(i int) error {
 		key := itemKey(items[i])

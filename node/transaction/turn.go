@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -87,7 +88,7 @@ func (t *turnTaker) await(ctx context.Context) error {
 	}
 	ctx, cancel := withQueueDeadline(ctx)
 	defer cancel()
-	req := &pb.Turn{Kind: pb.Turn_KIND_AWAIT, Ticket: slices.Clone(t.ticket.id[:]), Items: t.items}
+	req := &peerpb.Turn{Kind: peerpb.Turn_KIND_AWAIT, Ticket: slices.Clone(t.ticket.id[:]), Items: t.items}
 	for {
 		state, err := t.m.sendTurnRequest(ctx, t.ticket.scheduler, req)
 		switch {
@@ -96,7 +97,7 @@ func (t *turnTaker) await(ctx context.Context) error {
 		case err != nil: // a failed scheduler must not block transactions
 			t.ticket = Ticket{}
 			return nil
-		case state == pb.TurnReply_STATE_GRANTED:
+		case state == peerpb.TurnReply_STATE_GRANTED:
 			return nil
 		}
 		// The ticket has had to wait. For contentionPeriod, this node's transactions on these items
@@ -104,8 +105,8 @@ func (t *turnTaker) await(ctx context.Context) error {
 		// queue.
 		t.m.contended.mark(t.items, time.Now())
 		switch state {
-		case pb.TurnReply_STATE_QUEUED:
-		case pb.TurnReply_STATE_FULL:
+		case peerpb.TurnReply_STATE_QUEUED:
+		case peerpb.TurnReply_STATE_FULL:
 			return errRetry
 		default:
 			return nil

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 const (
@@ -42,7 +42,7 @@ type queuedTicket struct {
 }
 
 // await queues a ticket unless it is queued already, and waits up to turnPollInterval for its turn.
-func (q *turnQueue) await(ctx context.Context, id ticketID, items []uint64) pb.TurnReply_State {
+func (q *turnQueue) await(ctx context.Context, id ticketID, items []uint64) peerpb.TurnReply_State {
 	t, state := q.join(id, items)
 	if t == nil {
 		return state
@@ -51,22 +51,22 @@ func (q *turnQueue) await(ctx context.Context, id ticketID, items []uint64) pb.T
 	select {
 	case <-t.granted:
 		if t.hadToWait {
-			return pb.TurnReply_STATE_GRANTED_AFTER_WAIT
+			return peerpb.TurnReply_STATE_GRANTED_AFTER_WAIT
 		}
-		return pb.TurnReply_STATE_GRANTED
+		return peerpb.TurnReply_STATE_GRANTED
 	case <-time.After(turnPollInterval):
 	case <-ctx.Done():
 	}
-	return pb.TurnReply_STATE_QUEUED
+	return peerpb.TurnReply_STATE_QUEUED
 }
 
 // join returns the queued ticket. If there is no room for it, join returns nil and the answer.
-func (q *turnQueue) join(id ticketID, items []uint64) (*queuedTicket, pb.TurnReply_State) {
+func (q *turnQueue) join(id ticketID, items []uint64) (*queuedTicket, peerpb.TurnReply_State) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if t := q.tickets[id]; t != nil {
 		t.expiry.Reset(ticketLease)
-		return t, pb.TurnReply_STATE_QUEUED
+		return t, peerpb.TurnReply_STATE_QUEUED
 	}
 	longest := 0
 	for _, item := range items {
@@ -75,11 +75,11 @@ func (q *turnQueue) join(id ticketID, items []uint64) (*queuedTicket, pb.TurnRep
 	isFull := len(q.tickets) >= maxTickets || longest >= maxTicketsPerItem
 	switch {
 	case isFull && longest == 0: // contention on other items must not block this transaction
-		return nil, pb.TurnReply_STATE_GRANTED
+		return nil, peerpb.TurnReply_STATE_GRANTED
 	case isFull:
-		return nil, pb.TurnReply_STATE_FULL
+		return nil, peerpb.TurnReply_STATE_FULL
 	}
-	return q.addLocked(id, items), pb.TurnReply_STATE_QUEUED
+	return q.addLocked(id, items), peerpb.TurnReply_STATE_QUEUED
 }
 
 func (q *turnQueue) addLocked(id ticketID, items []uint64) *queuedTicket {

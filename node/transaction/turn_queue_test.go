@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 func numberedTicket(n int) ticketID { return ticketID{byte(n), byte(n >> 8)} }
@@ -52,7 +52,7 @@ func TestTurnQueueMatchesReference(t *testing.T) {
 func TestTurnQueueIsBoundedAndAbandonedTicketsExpireTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q turnQueue
-		await := func(ticket int, item uint64, want pb.TurnReply_State) {
+		await := func(ticket int, item uint64, want peerpb.TurnReply_State) {
 			t.Helper()
 			if got := q.await(t.Context(), numberedTicket(ticket), []uint64{item}); got != want {
 				t.Fatalf("ticket %d: got %v, want %v", ticket, got, want)
@@ -61,17 +61,17 @@ func TestTurnQueueIsBoundedAndAbandonedTicketsExpireTogether(t *testing.T) {
 		for i := range maxTickets {
 			q.join(numberedTicket(i), []uint64{uint64(i / maxTicketsPerItem)})
 			if i == maxTicketsPerItem {
-				await(maxTickets, 0, pb.TurnReply_STATE_FULL)
+				await(maxTickets, 0, peerpb.TurnReply_STATE_FULL)
 			}
 		}
-		await(maxTickets, maxTickets, pb.TurnReply_STATE_GRANTED)
+		await(maxTickets, maxTickets, peerpb.TurnReply_STATE_GRANTED)
 		if len(q.tickets) != maxTickets {
 			t.Fatalf("%d tickets are queued, want %d", len(q.tickets), maxTickets)
 		}
 		const last = maxTicketsPerItem - 1
-		await(last, 0, pb.TurnReply_STATE_QUEUED)
+		await(last, 0, peerpb.TurnReply_STATE_QUEUED)
 		time.Sleep(ticketLease - turnPollInterval)
-		await(last, 0, pb.TurnReply_STATE_GRANTED_AFTER_WAIT)
+		await(last, 0, peerpb.TurnReply_STATE_GRANTED_AFTER_WAIT)
 		time.Sleep(ticketLease)
 		synctest.Wait()
 		if len(q.tickets)+len(q.byItem) != 0 {

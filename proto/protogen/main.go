@@ -25,18 +25,22 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 )
 
+// module is the import path of the repository. Each file's go_package selects a directory below it.
+const module = "github.com/starling-db/starling"
+
 func main() {
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: protogen PROTO_DIR DOCS_DIR")
+	if len(os.Args) != 2 {
+		fmt.Fprintln(os.Stderr, "usage: protogen REPOSITORY_DIR")
 		os.Exit(2)
 	}
-	if err := run(os.Args[1], os.Args[2]); err != nil {
+	if err := run(os.Args[1]); err != nil {
 		fmt.Fprintln(os.Stderr, "protogen:", err)
 		os.Exit(1)
 	}
 }
 
-func run(dir, docs string) error {
+func run(root string) error {
+	dir := filepath.Join(root, "proto")
 	sources, err := protoFiles(dir)
 	if err != nil {
 		return err
@@ -47,15 +51,15 @@ func run(dir, docs string) error {
 	}
 	request := &pluginpb.CodeGeneratorRequest{
 		FileToGenerate: sources,
-		Parameter:      proto.String("paths=source_relative"),
+		Parameter:      proto.String("module=" + module),
 		ProtoFile:      inDependencyOrder(files),
 	}
 	for _, plugin := range []string{"protoc-gen-go", "protoc-gen-go-grpc"} {
-		if err := generate(dir, plugin, request); err != nil {
+		if err := generate(root, plugin, request); err != nil {
 			return fmt.Errorf("%s: %w", plugin, err)
 		}
 	}
-	return os.WriteFile(filepath.Join(docs, pagePath), renderPage(files), 0o644)
+	return os.WriteFile(filepath.Join(root, "docs", pagePath), renderPage(files), 0o644)
 }
 
 // compile compiles the given files, which are relative to dir, and retains their comments.
@@ -127,7 +131,7 @@ func inDependencyOrder(files linker.Files) []*descriptorpb.FileDescriptorProto {
 	return out
 }
 
-func generate(dir, plugin string, request *pluginpb.CodeGeneratorRequest) error {
+func generate(root, plugin string, request *pluginpb.CodeGeneratorRequest) error {
 	in, err := proto.Marshal(request)
 	if err != nil {
 		return err
@@ -147,7 +151,7 @@ func generate(dir, plugin string, request *pluginpb.CodeGeneratorRequest) error 
 		return fmt.Errorf("%s", response.GetError())
 	}
 	for _, f := range response.File {
-		if err := os.WriteFile(filepath.Join(dir, f.GetName()), []byte(f.GetContent()), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(root, f.GetName()), []byte(f.GetContent()), 0o644); err != nil {
 			return err
 		}
 	}

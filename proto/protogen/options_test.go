@@ -8,12 +8,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// TestFileOptions checks that all files have the same packaging options, as https://aip.dev/191
+// TestFileOptions checks that all public files have the same packaging options, as https://aip.dev/191
 // requires. Changing one of these values breaks programs that use generated code in that language.
+// The private files are compiled only to Go.
 func TestFileOptions(t *testing.T) {
 	files := compileRepoProtos(t)
 	declared := map[string]bool{} // in lower case, because some file systems ignore case
@@ -40,8 +42,32 @@ func TestFileOptions(t *testing.T) {
 			PhpNamespace:       proto.String(`Starling\V1`),
 			RubyPackage:        proto.String("Starling::V1"),
 		}
+		if isPeerFile(f) {
+			want = &descriptorpb.FileOptions{GoPackage: proto.String(module + "/internal/peerpb")}
+		}
 		if got := protodesc.ToFileDescriptorProto(f).GetOptions(); !proto.Equal(got, want) {
 			t.Errorf("%s: got options\n%v\nwant\n%v", f.Path(), got, want)
+		}
+	}
+}
+
+func isPeerFile(f protoreflect.FileDescriptor) bool {
+	return strings.HasPrefix(f.Path(), "starling/peer/")
+}
+
+// TestOnlyPeerFilesArePrivate checks that the public Go package has exactly the declarations that the
+// gRPC API reference documents.
+func TestOnlyPeerFilesArePrivate(t *testing.T) {
+	files := compileRepoProtos(t)
+	public := publicDeclarations(files)
+	for _, f := range files {
+		for _, d := range declarations(f) {
+			switch isPublic := public[d.FullName()]; {
+			case isPublic && isPeerFile(f):
+				t.Errorf("%s: the public API uses %s; move it to starling/v1", f.Path(), d.Name())
+			case !isPublic && !isPeerFile(f):
+				t.Errorf("%s: the public API does not use %s; move it to starling/peer", f.Path(), d.Name())
+			}
 		}
 	}
 }

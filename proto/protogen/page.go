@@ -46,6 +46,14 @@ func renderPage(files linker.Files) []byte {
 		return at
 	}
 	slices.SortStableFunc(files, func(a, b linker.File) int { return rank(a) - rank(b) })
+	w := &pageWriter{public: publicDeclarations(files)}
+	w.WriteString(preamble)
+	w.writePage(files)
+	return w.Bytes()
+}
+
+// publicDeclarations returns the declarations of files that publicRoots reach.
+func publicDeclarations(files linker.Files) declarationSet {
 	public := declarationSet{}
 	for _, f := range files {
 		for _, d := range declarations(f) {
@@ -54,10 +62,7 @@ func renderPage(files linker.Files) []byte {
 			}
 		}
 	}
-	w := &pageWriter{public: public}
-	w.WriteString(preamble)
-	w.writePage(files)
-	return w.Bytes()
+	return public
 }
 
 // declarations returns the top-level services, messages and enums of f, in that order.

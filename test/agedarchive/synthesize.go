@@ -18,8 +18,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/spool"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/config"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -105,8 +105,8 @@ func (c *Cluster) storeItems(s *storage.Store, buckets []*bucket) error {
 // advanceArchiver updates a node's saved progress to that of p. The node would otherwise treat the
 // synthesized period as downtime, and repeat the last full backup.
 func advanceArchiver(s *storage.Store, p *process) error {
-	var progress pb.ArchiveMemory
-	var fullBackups pb.ArchiveBases
+	var progress peerpb.ArchiveMemory
+	var fullBackups peerpb.ArchiveBases
 	return errors.Join(
 		editMeta(s, "node/archive", &progress, func() {
 			progress.Archived = uint64(p.lastLog.End)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -27,32 +27,32 @@ func TestStaleRestoreBatchIsRejected(t *testing.T) {
 		from, to := w.cluster.Nodes[0].Real(), w.cluster.Nodes[1].Real()
 		id, begun := hooks(to).BucketID("copy"), hooks(to).RestoreStartedAt("copy")
 		state, _ := causal.Mint(causal.Siblings, causal.State{}, 1, begun, causal.Write{Value: []byte("v")})
-		send := func(name string, change func(*pb.RestoreItems)) {
+		send := func(name string, change func(*peerpb.RestoreItems)) {
 			partition := []byte(name)
 			for !to.Epoch().IsOwner(to.Epoch().PartitionOf(ring.TokenOf(id, partition)), 1, to.ID()) {
 				partition = append(partition, '+')
 			}
 			k := storage.Key{Token: uint64(ring.TokenOf(id, partition)), Partition: partition}
-			m := &pb.RestoreItems{
+			m := &peerpb.RestoreItems{
 				BucketId: id, BegunHlc: uint64(begun), Epoch: to.Epoch().Number,
 				Process: to.Store().ProcessID(),
 				Keys:    [][]byte{storage.AppendRangeKey(nil, k)}, States: [][]byte{causal.AppendState(nil, state)},
 			}
 			change(m)
-			reply, err := hooks(from).CallPeer(t.Context(), to.ID(), &pb.PeerRequest{Body: &pb.PeerRequest_RestoreItems{RestoreItems: m}})
+			reply, err := hooks(from).CallPeer(t.Context(), to.ID(), &peerpb.PeerRequest{Body: &peerpb.PeerRequest_RestoreItems{RestoreItems: m}})
 			if reply.GetRestoreItems().GetAccepted() != (name == "valid") {
 				t.Errorf("%s: got %v, %v", name, reply, err)
 			}
 		}
-		send("valid", func(*pb.RestoreItems) {})
-		send("other epoch", func(m *pb.RestoreItems) { m.Epoch++ })
-		send("other restore", func(m *pb.RestoreItems) { m.BegunHlc-- })
-		send("other process", func(m *pb.RestoreItems) { m.Process++ })
-		send("no state", func(m *pb.RestoreItems) { m.States = nil })
-		send("short key", func(m *pb.RestoreItems) { m.Keys[0] = []byte{1} })
+		send("valid", func(*peerpb.RestoreItems) {})
+		send("other epoch", func(m *peerpb.RestoreItems) { m.Epoch++ })
+		send("other restore", func(m *peerpb.RestoreItems) { m.BegunHlc-- })
+		send("other process", func(m *peerpb.RestoreItems) { m.Process++ })
+		send("no state", func(m *peerpb.RestoreItems) { m.States = nil })
+		send("short key", func(m *peerpb.RestoreItems) { m.Keys[0] = []byte{1} })
 		w.setFault(linkHealthy, "n1")
 		time.Sleep(15 * time.Second)
-		send("after opening", func(*pb.RestoreItems) {})
+		send("after opening", func(*peerpb.RestoreItems) {})
 		found := 0
 		for page, err := range w.client.Scan(t.Context(), "copy", client.ScanOptions{}) {
 			must(t, err)

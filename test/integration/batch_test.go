@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/replica"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -119,21 +120,21 @@ func TestBatchPutSetsOnlyVersionFlag(t *testing.T) {
 	})
 }
 
-func writeBatchRequest(m *pb.WriteBatch) *pb.PeerRequest {
-	return &pb.PeerRequest{Body: &pb.PeerRequest_WriteBatch{WriteBatch: m}}
+func writeBatchRequest(m *peerpb.WriteBatch) *peerpb.PeerRequest {
+	return &peerpb.PeerRequest{Body: &peerpb.PeerRequest_WriteBatch{WriteBatch: m}}
 }
 
-func readDigestsRequest(m *pb.ReadDigests) *pb.PeerRequest {
-	return &pb.PeerRequest{Body: &pb.PeerRequest_ReadDigests{ReadDigests: m}}
+func readDigestsRequest(m *peerpb.ReadDigests) *peerpb.PeerRequest {
+	return &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ReadDigests{ReadDigests: m}}
 }
 
 // validWriteBatch returns a WriteBatch that writes "v" to n keys in the default bucket.
-func validWriteBatch(t *testing.T, from *node.Node, prefix string, n int) *pb.WriteBatch {
+func validWriteBatch(t *testing.T, from *node.Node, prefix string, n int) *peerpb.WriteBatch {
 	now, err := hooks(from).NextHLC()
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &pb.WriteBatch{BucketId: hooks(from).BucketID("default"), N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS}
+	m := &peerpb.WriteBatch{BucketId: hooks(from).BucketID("default"), N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS}
 	for i := range n {
 		m.PartitionKeys, m.SortKeys = append(m.PartitionKeys, []byte(numberedName(prefix, i))), append(m.SortKeys, nil)
 		m.States = append(m.States, causal.AppendState(nil, singleVersionState(now, "v")))
@@ -146,23 +147,23 @@ func TestMalformedPeerBatchIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := memcluster.Start(t, 3)
 		from, to := c.Nodes[0].Real(), c.Nodes[1].Real()
-		write := func(change func(*pb.WriteBatch)) *pb.PeerRequest {
+		write := func(change func(*peerpb.WriteBatch)) *peerpb.PeerRequest {
 			m := validWriteBatch(t, from, "k", 2)
 			change(m)
 			return writeBatchRequest(m)
 		}
-		read := func(partitions [][]byte, numSortKeys int) *pb.PeerRequest {
-			return readDigestsRequest(&pb.ReadDigests{
+		read := func(partitions [][]byte, numSortKeys int) *peerpb.PeerRequest {
+			return readDigestsRequest(&peerpb.ReadDigests{
 				BucketId: hooks(from).BucketID("default"), N: 3,
 				PartitionKeys: partitions, SortKeys: make([][]byte, numSortKeys),
 			})
 		}
 		k := [][]byte{[]byte("k")}
-		for name, req := range map[string]*pb.PeerRequest{
-			"write without partition keys": write(func(m *pb.WriteBatch) { m.PartitionKeys = nil }),
-			"write without sort keys":      write(func(m *pb.WriteBatch) { m.SortKeys = nil }),
-			"write without states":         write(func(m *pb.WriteBatch) { m.States = nil }),
-			"write with too few times":     write(func(m *pb.WriteBatch) { m.Timestamps = m.Timestamps[:1] }),
+		for name, req := range map[string]*peerpb.PeerRequest{
+			"write without partition keys": write(func(m *peerpb.WriteBatch) { m.PartitionKeys = nil }),
+			"write without sort keys":      write(func(m *peerpb.WriteBatch) { m.SortKeys = nil }),
+			"write without states":         write(func(m *peerpb.WriteBatch) { m.States = nil }),
+			"write with too few times":     write(func(m *peerpb.WriteBatch) { m.Timestamps = m.Timestamps[:1] }),
 			"write of too many items":      writeBatchRequest(validWriteBatch(t, from, "k", 1001)),
 			"read without sort keys":       read(k, 0),
 			"read without partition keys":  read(nil, 1),
@@ -173,7 +174,7 @@ func TestMalformedPeerBatchIsRejected(t *testing.T) {
 				t.Errorf("%s: got %v, want an error", name, reply)
 			}
 		}
-		for _, empty := range []*pb.PeerRequest{writeBatchRequest(nil), readDigestsRequest(nil)} {
+		for _, empty := range []*peerpb.PeerRequest{writeBatchRequest(nil), readDigestsRequest(nil)} {
 			if _, err := hooks(from).CallPeer(t.Context(), to.ID(), empty); err != nil {
 				t.Errorf("%v: %v", empty, err)
 			}
@@ -188,19 +189,21 @@ func TestWriteBatchSkipsInvalidItems(t *testing.T) {
 		from, to := c.Nodes[0].Real(), c.Nodes[1].Real()
 		future := causal.AppendState(nil, singleVersionState(1<<62+1<<61, "v"))
 		for name, test := range map[string]struct {
-			change       func(*pb.WriteBatch)
+			change       func(*peerpb.WriteBatch)
 			storesSecond bool
 		}{
-			"empty key":      {func(m *pb.WriteBatch) { m.PartitionKeys[0] = nil }, true},
-			"long sort key":  {func(m *pb.WriteBatch) { m.SortKeys[0] = make([]byte, 1<<17) }, true},
-			"corrupt state":  {func(m *pb.WriteBatch) { m.States[0] = []byte{0xff, 0xff} }, true},
-			"future version": {func(m *pb.WriteBatch) { m.States[0] = future }, true},
-			"linearizable":   {func(m *pb.WriteBatch) { m.Conflict = pb.ConflictPolicy_CONFLICT_POLICY_LINEAR }, false},
+			"empty key":      {func(m *peerpb.WriteBatch) { m.PartitionKeys[0] = nil }, true},
+			"long sort key":  {func(m *peerpb.WriteBatch) { m.SortKeys[0] = make([]byte, 1<<17) }, true},
+			"corrupt state":  {func(m *peerpb.WriteBatch) { m.States[0] = []byte{0xff, 0xff} }, true},
+			"future version": {func(m *peerpb.WriteBatch) { m.States[0] = future }, true},
+			"linearizable": {
+				func(m *peerpb.WriteBatch) { m.Conflict = pb.ConflictPolicy_CONFLICT_POLICY_LINEAR }, false,
+			},
 		} {
 			m, keys := validWriteBatch(t, from, name, 2), numberedKeys(name, 2)
 			test.change(m)
 			reply, err := hooks(from).CallPeer(t.Context(), to.ID(), writeBatchRequest(m))
-			got, failed := reply.GetWriteBatch().GetOutcomes(), pb.WriteOutcome_WRITE_OUTCOME_UNSPECIFIED
+			got, failed := reply.GetWriteBatch().GetOutcomes(), peerpb.WriteOutcome_WRITE_OUTCOME_UNSPECIFIED
 			if err != nil || len(got) != 2 || got[0] != failed || (got[1] != failed) != test.storesSecond {
 				t.Errorf("%s: got outcomes %v, error %v", name, got, err)
 			}
@@ -222,7 +225,7 @@ func TestPeerBatchWithUnknownGroup(t *testing.T) {
 			if got := reply.GetWriteBatch().GetOutcomes(); len(got) > 0 && got[0] != 0 {
 				t.Errorf("WriteBatch for group %d: got %v, want a failure", group, got)
 			}
-			reply, _ = hooks(from).CallPeer(t.Context(), to.ID(), readDigestsRequest(&pb.ReadDigests{
+			reply, _ = hooks(from).CallPeer(t.Context(), to.ID(), readDigestsRequest(&peerpb.ReadDigests{
 				BucketId: m.BucketId, N: group, PartitionKeys: m.PartitionKeys, SortKeys: m.SortKeys,
 			}))
 			if got := reply.GetReadDigests().GetDigests(); len(got) > 0 && len(got[0]) > 0 {

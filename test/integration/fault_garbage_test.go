@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -412,7 +413,7 @@ func testServicesPerPort(c *cluster) {
 	if slices.Contains(served, "starling.v1.Replica") {
 		c.t.Error("reflection lists Replica on the client port")
 	}
-	stream, err := pb.NewReplicaClient(c.Conn(0)).Requests(ctx)
+	stream, err := peerpb.NewReplicaClient(c.Conn(0)).Requests(ctx)
 	if err == nil {
 		_, err = stream.Recv()
 	}
@@ -467,13 +468,13 @@ func listServices(ctx context.Context, t testing.TB, conn *grpc.ClientConn) (ser
 func checkWrongClusterRejected(ctx context.Context, c *cluster, peer *grpc.ClientConn) {
 	c.t.Helper()
 	id := c.ID(0)
-	for name, hello := range map[string]*pb.Hello{
+	for name, hello := range map[string]*peerpb.Hello{
 		"another name": {Protocol: 1, Cluster: "other", NodeId: randomBytes(16), ToNodeId: id[:]},
 		"another id":   {Protocol: 1, Cluster: "test", ClusterId: randomBytes(16), NodeId: randomBytes(16), ToNodeId: id[:]},
 	} {
-		stream, err := pb.NewReplicaClient(peer).Requests(ctx)
+		stream, err := peerpb.NewReplicaClient(peer).Requests(ctx)
 		if err == nil {
-			err = stream.Send(&pb.Frame{Hello: hello})
+			err = stream.Send(&peerpb.Frame{Hello: hello})
 		}
 		if err == nil {
 			_, err = stream.Recv()

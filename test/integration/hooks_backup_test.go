@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/restore"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/auth"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -29,9 +30,11 @@ func (n nodeHooks) SetLocalPassword(user, hash string) (auth.ArchiveCopy, error)
 }
 
 // ReadFirstChanges reads the first page of a bucket's changes after since from the node's spool.
-func (n nodeHooks) ReadFirstChanges(bucket string, since time.Time, maxItemBytes uint64) (*pb.ReadChangesReply, error) {
+func (n nodeHooks) ReadFirstChanges(
+	bucket string, since time.Time, maxItemBytes uint64,
+) (*peerpb.ReadChangesReply, error) {
 	b, _ := n.metadataManager.Snapshot().Bucket(bucket)
-	return n.backup.Feed.ReadChanges(context.Background(), &pb.ReadChanges{
+	return n.backup.Feed.ReadChanges(context.Background(), &peerpb.ReadChanges{
 		BucketId: b.ID, Since: uint64(archive.BoundaryBefore(since)), MaxItemBytes: maxItemBytes,
 	})
 }

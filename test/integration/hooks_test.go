@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/internal/transfer"
 	"github.com/starling-db/starling/node"
@@ -33,7 +34,7 @@ func (n nodeHooks) BucketID(name string) uint64 {
 
 // DeliverEpoch merges a committed epoch into the node's cluster metadata, as if it had arrived by gossip.
 func (n nodeHooks) DeliverEpoch(ctx context.Context, e *ring.Epoch) error {
-	doc := new(pb.ClusterDocument)
+	doc := new(peerpb.ClusterDocument)
 	if err := proto.Unmarshal(n.metadataManager.EncodedDocument(), doc); err != nil {
 		return err
 	}
@@ -55,7 +56,7 @@ func (n nodeHooks) KnowsClockBoundOf(other *node.Node) bool {
 // SendHint sends an item's state to another node in a hinted handoff request tagged with the given
 // epoch.
 func (n nodeHooks) SendHint(ctx context.Context, to ring.NodeID, epoch uint64, item causal.ItemKey, s causal.State) error {
-	_, err := n.peers.CallBulk(ctx, to, &pb.PeerRequest{Epoch: epoch, Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
+	_, err := n.peers.CallBulk(ctx, to, &peerpb.PeerRequest{Epoch: epoch, Body: &peerpb.PeerRequest_Handoff{Handoff: &peerpb.Handoff{
 		Item: replica.ItemAddress(item), State: causal.AppendState(nil, s), Conflict: metadata.PolicyToProto(causal.Siblings), N: 3,
 	}}})
 	return err
@@ -73,7 +74,7 @@ func (n nodeHooks) RebalanceBlockers(ctx context.Context) []ring.Block {
 func (n nodeHooks) FetchFirstPage(ctx context.Context, source ring.NodeID, epoch uint64, p int) error {
 	first, last := n.metadataManager.Epoch().PartitionRange(p)
 	_, err := n.rangeStreamer.FetchPage(ctx, source, epoch,
-		&pb.PullRange{N: 3, FirstToken: uint64(first), LastToken: uint64(last)})
+		&peerpb.PullRange{N: 3, FirstToken: uint64(first), LastToken: uint64(last)})
 	return err
 }
 
@@ -100,7 +101,7 @@ func (n nodeHooks) CloseTimestampThrough(ctx context.Context, through causal.HLC
 	at, err := n.clockGuard.NowAfter(through)
 	if err == nil {
 		_, err = n.watermarkRounds.CloseTimestamp(ctx, n.peers.EpochNumber(),
-			&pb.Attest{At: uint64(at), Through: uint64(through)})
+			&peerpb.Attest{At: uint64(at), Through: uint64(through)})
 	}
 	return err
 }
@@ -220,7 +221,7 @@ func (n nodeHooks) PeerRequestsSent() int {
 }
 
 // CallPeer sends a request to another node at the current epoch.
-func (n nodeHooks) CallPeer(ctx context.Context, to ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (n nodeHooks) CallPeer(ctx context.Context, to ring.NodeID, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
 	req.Epoch = n.peers.EpochNumber()
 	return n.peers.Call(ctx, to, req)
 }

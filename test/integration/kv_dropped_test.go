@@ -10,6 +10,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -95,13 +96,13 @@ func TestReplicaRejectsReadsOfDroppedBucket(t *testing.T) {
 		readAll := func(check func(name string, err error)) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			for name, req := range map[string]*pb.PeerRequest{
-				"item":  {Body: &pb.PeerRequest_Read{Read: &pb.ReadState{Item: item, N: 2}}},
-				"range": {Body: &pb.PeerRequest_Range{Range: &pb.ReadRange{BucketId: id, N: 2}}},
-				"index": {Body: &pb.PeerRequest_ReadIndex{ReadIndex: &pb.ReadIndex{
+			for name, req := range map[string]*peerpb.PeerRequest{
+				"item":  {Body: &peerpb.PeerRequest_Read{Read: &peerpb.ReadState{Item: item, N: 2}}},
+				"range": {Body: &peerpb.PeerRequest_Range{Range: &peerpb.ReadRange{BucketId: id, N: 2}}},
+				"index": {Body: &peerpb.PeerRequest_ReadIndex{ReadIndex: &peerpb.ReadIndex{
 					BucketId: id, Group: 2, IndexId: coordinator.SurveyIndex, Start: make([]byte, 8),
 				}}},
-				"digests": {Body: &pb.PeerRequest_ReadDigests{ReadDigests: &pb.ReadDigests{
+				"digests": {Body: &peerpb.PeerRequest_ReadDigests{ReadDigests: &peerpb.ReadDigests{
 					BucketId: id, N: 2, PartitionKeys: [][]byte{item.PartitionKey}, SortKeys: [][]byte{nil},
 				}}},
 			} {

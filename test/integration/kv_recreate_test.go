@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -39,17 +40,17 @@ func TestForwardAfterBucketIsRecreated(t *testing.T) {
 			forward := func(bucketID uint64, partition string) error {
 				id, err := db.NewRequestID()
 				must(t, err)
-				m := &pb.Forward{BucketId: bucketID, Request: &pb.Forward_Put{Put: &pb.PutRequest{
+				m := &peerpb.Forward{BucketId: bucketID, Request: &peerpb.Forward_Put{Put: &pb.PutRequest{
 					Bucket: name, Key: key(partition, ""), Value: []byte("v"), RequestId: id[:],
 				}}}
 				if name == "change" {
-					m.Request = &pb.Forward_Change{Change: &pb.ChangeRequest{
+					m.Request = &peerpb.Forward_Change{Change: &pb.ChangeRequest{
 						Bucket: name, Key: key(partition, ""), Action: &pb.ChangeRequest_Put{Put: []byte("v")}, RequestId: id[:],
 					}}
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				_, err = hooks(c.Node(0)).CallPeer(ctx, c.ID(1), &pb.PeerRequest{Body: &pb.PeerRequest_Forward{Forward: m}})
+				_, err = hooks(c.Node(0)).CallPeer(ctx, c.ID(1), &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Forward{Forward: m}})
 				return err
 			}
 			c.createBucket(&pb.Bucket{Name: name, Conflict: policy})

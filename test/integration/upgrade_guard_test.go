@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/internal/tools/doctor"
 	"github.com/starling-db/starling/node/config"
@@ -67,7 +68,7 @@ func (c upgradeCluster) wantWaiting(i int, oldNodes string) {
 func (c upgradeCluster) wantConnected(a, b int, want bool) {
 	c.t.Helper()
 	for _, pair := range [][2]int{{a, b}, {b, a}} {
-		pull := &pb.PeerRequest{Body: &pb.PeerRequest_PullState{PullState: &pb.PullState{}}}
+		pull := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_PullState{PullState: &peerpb.PullState{}}}
 		_, err := hooks(c.Node(pair[0])).CallPeer(c.t.Context(), c.ID(pair[1]), pull)
 		if refused := err != nil && strings.Contains(err.Error(), "OLD_RELEASE"); want && err != nil || !want && !refused {
 			c.t.Errorf("a request from %s to %s returned %v; want success: %t", c.Name(pair[0]), c.Name(pair[1]), err, want)

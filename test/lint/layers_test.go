@@ -48,8 +48,8 @@ func (m packageMap) find(dir string) int {
 // forbiddenLinks lists, by package, the dependencies that it must not have, even indirectly, although the
 // order of the package map allows them.
 var forbiddenLinks = map[string][]string{
-	"client":       {"github.com/cockroachdb/pebble/v2", "github.com/hashicorp/memberlist"},
-	"lease":        {"github.com/cockroachdb/pebble/v2", "github.com/hashicorp/memberlist"},
+	"client":       {"github.com/cockroachdb/pebble/v2", "github.com/hashicorp/memberlist", "internal/peerpb"},
+	"lease":        {"github.com/cockroachdb/pebble/v2", "github.com/hashicorp/memberlist", "internal/peerpb"},
 	"coordinator":  {"storage"},
 	"node":         {"client"},
 	"node/console": {"node"},
@@ -72,7 +72,7 @@ var nodePackages = []string{
 // testHelpers lists the package trees that support tests. They may import any layer, and only tests
 // and other helpers may import them. client/clienttest is public, and depends on
 // internal/testcluster.
-var testHelpers = []string{"test", "client/clienttest", "internal/testcluster", "deploy"}
+var testHelpers = []string{"test", "client/clienttest", "internal/testcluster", "internal/transport/wire/wiretest", "deploy"}
 
 // toolPackages lists the packages that belong to no layer and must not be imported.
 var toolPackages = []string{"proto/protogen", "test/lint"}

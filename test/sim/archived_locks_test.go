@@ -18,10 +18,10 @@ import (
 	"github.com/starling-db/starling/internal/backup/export"
 	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/node/replica"
 	"github.com/starling-db/starling/node/transaction"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -150,8 +150,8 @@ func TestRestoreOfLocksInFullBackup(t *testing.T) {
 		if !b.hasFullBackupAfter(locked) {
 			b.Fatal("no full backup covers the locks")
 		}
-		record, err := proto.Marshal(&pb.TransactionRecord{
-			Phase: pb.TransactionRecord_PHASE_COMMITTED, Attempt: l.Attempt[:],
+		record, err := proto.Marshal(&peerpb.TransactionRecord{
+			Phase: peerpb.TransactionRecord_PHASE_COMMITTED, Attempt: l.Attempt[:],
 		})
 		b.must(nil, err)
 		b.acceptProposal(metadata.TransactionBucket, string(l.Record[:]), b.firstWriteState(record))

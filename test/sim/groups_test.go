@@ -3,13 +3,15 @@ package sim
 import (
 	"testing"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // A rule on "Write" matches all writes, and one on "WriteBatch" only clients' batches.
 func TestTapTreatsGroupsAsSingleWrites(t *testing.T) {
 	for _, single := range []bool{true, false} {
-		req := &pb.PeerRequest{Body: &pb.PeerRequest_WriteBatch{WriteBatch: &pb.WriteBatch{SingleWrites: single}}}
+		req := &peerpb.PeerRequest{
+			Body: &peerpb.PeerRequest_WriteBatch{WriteBatch: &peerpb.WriteBatch{SingleWrites: single}},
+		}
 		m := message{kind: kindOf(req), request: req}
 		var counts batchCounts
 		counts.count(m)

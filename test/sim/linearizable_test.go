@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
@@ -127,7 +128,7 @@ func repairDoesNotCountAsAccept(l *paxosCluster) {
 	}
 	sent, release := make(chan struct{}), make(chan struct{})
 	l.dropRequests(matchRequests(l.c, l.a), matchRequests(l.a, l.c), func(m message) bool {
-		if matchRequests(l.c, l.b, "Vote")(m) && m.request.GetVote().GetKind() == pb.VoteKind_VOTE_KIND_ACCEPT {
+		if matchRequests(l.c, l.b, "Vote")(m) && m.request.GetVote().GetKind() == peerpb.VoteKind_VOTE_KIND_ACCEPT {
 			select {
 			case sent <- struct{}{}:
 				<-release
@@ -214,7 +215,8 @@ func busyReadsPassStaleOwner(l *paxosCluster) {
 	owners := []int{l.a, l.b, l.c}
 	for i, stale := range owners {
 		l.dropRequests(func(m message) bool {
-			return matchRequests(-1, stale, "Vote")(m) && m.request.GetVote().GetKind() == pb.VoteKind_VOTE_KIND_ACCEPT
+			return matchRequests(-1, stale, "Vote")(m) &&
+				m.request.GetVote().GetKind() == peerpb.VoteKind_VOTE_KIND_ACCEPT
 		})
 		want := "missed by " + nodeName(stale)
 		l.must(l.compareAndSet(owners[(i+1)%len(owners)], "", want))

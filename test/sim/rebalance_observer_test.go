@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/paxos"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -26,8 +26,8 @@ type rebalanceObserver struct {
 	replicas *replicaTracker
 
 	observerMu     sync.Mutex
-	metadataByNode map[int]*pb.ClusterDocument // cluster metadata on each node's disk
-	shouldFail     func(message) bool          // selects requests to fail; may be nil
+	metadataByNode map[int]*peerpb.ClusterDocument // cluster metadata on each node's disk
+	shouldFail     func(message) bool              // selects requests to fail; may be nil
 }
 
 // leaver is the index of the member that topology changes target; it has no other role. joiner is
@@ -39,7 +39,7 @@ const leaver, joiner = 3, 4
 func newRebalanceObserver(t *testing.T, withAntiEntropy bool, at ...crashPoint) *rebalanceObserver {
 	m := &rebalanceObserver{
 		crashInjector: crashInjector{pendingCrashes: at, stepCounts: map[crashPoint]int{}},
-		replicas:      newReplicaTracker(), metadataByNode: map[int]*pb.ClusterDocument{},
+		replicas:      newReplicaTracker(), metadataByNode: map[int]*peerpb.ClusterDocument{},
 	}
 	m.crashInjector.onCrash = m.reloadFromDisk
 	m.scriptedCluster = newScriptedCluster(t, 1, m.onMessage, func(c *cluster) {
@@ -146,7 +146,7 @@ func (m *rebalanceObserver) classifyEntries(node int, entries []walEntry, synced
 			add(err == nil && r.Accepted.IsZero(), ballotPromised)
 			add(err == nil && !r.Accepted.IsZero(), epochAccepted)
 		case key == metadataKey && !w.deleted:
-			previous, doc := m.metadataByNode[node], new(pb.ClusterDocument)
+			previous, doc := m.metadataByNode[node], new(peerpb.ClusterDocument)
 			if proto.Unmarshal(w.value[valueHeaderSize:], doc) != nil {
 				continue
 			}
@@ -178,14 +178,14 @@ func (m *rebalanceObserver) idOf(node int) []byte {
 	return one.id[:]
 }
 
-func epochOf(doc *pb.ClusterDocument) (newest uint64) {
+func epochOf(doc *peerpb.ClusterDocument) (newest uint64) {
 	for n := range doc.GetEpochs() {
 		newest = max(newest, n)
 	}
 	return newest
 }
 
-func numStagedChanges(doc *pb.ClusterDocument) (n int) {
+func numStagedChanges(doc *peerpb.ClusterDocument) (n int) {
 	for _, c := range doc.GetStaged() {
 		if !c.GetWithdrawn() {
 			n++
@@ -209,7 +209,7 @@ func (m *rebalanceObserver) reloadFromDisk(node int) {
 
 func (m *rebalanceObserver) loadMetadata(node int, s *storage.Store) error {
 	raw, err := s.Meta(metadataKey[1:])
-	doc := new(pb.ClusterDocument)
+	doc := new(peerpb.ClusterDocument)
 	m.observerMu.Lock()
 	defer m.observerMu.Unlock()
 	m.metadataByNode[node] = doc

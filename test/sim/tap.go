@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/internal/transport/compression"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // message is a peer request or reply that is about to be sent.
@@ -24,7 +24,7 @@ type message struct {
 	// that carries repairs is "Handoff".
 	kind    string
 	isReply bool
-	request *pb.PeerRequest // nil in a reply
+	request *peerpb.PeerRequest // nil in a reply
 	// compressed is true if the message's frame is compressed.
 	compressed bool
 }
@@ -75,7 +75,7 @@ type tap func(message) tapAction
 const peerPort = ":7401"
 
 // tapDecoder decodes one direction of a peer connection: HTTP/2 frames, the gRPC messages in their
-// DATA, and the pb.Frame in each message.
+// DATA, and the peerpb.Frame in each message.
 type tapDecoder struct {
 	from, to hostID
 	tap      tap
@@ -136,10 +136,10 @@ func newTapFilters(observe tap, from, to hostID) (out, back memnet.Filter) {
 	return near.filter, far.filter
 }
 
-// decodedFrame is a pb.Frame with its encoding and its messages, requests first.
+// decodedFrame is a peerpb.Frame with its encoding and its messages, requests first.
 type decodedFrame struct {
 	encoded  []byte
-	frame    *pb.Frame
+	frame    *peerpb.Frame
 	messages []message
 }
 
@@ -156,7 +156,7 @@ func (t *tapDecoder) filter(b []byte) (replacement []byte, intact bool) {
 			case resetConn:
 				return b, false
 			case failRequest:
-				s.frame.Requests[i] = &pb.PeerRequest{Id: m.request.GetId(), TimeoutUs: m.request.GetTimeoutUs()}
+				s.frame.Requests[i] = &peerpb.PeerRequest{Id: m.request.GetId(), TimeoutUs: m.request.GetTimeoutUs()}
 				unchanged = false
 			}
 		}
@@ -175,7 +175,7 @@ func (t *tapDecoder) filter(b []byte) (replacement []byte, intact bool) {
 }
 
 // encodePadded encodes a frame and pads it to size with an unknown field.
-func encodePadded(f *pb.Frame, size int) []byte {
+func encodePadded(f *peerpb.Frame, size int) []byte {
 	b, err := proto.Marshal(f)
 	if err != nil {
 		panic(err) // a decoded frame always encodes
@@ -226,7 +226,7 @@ func (t *tapDecoder) decodeStream(id uint32) (out []decodedFrame) {
 		if len(b) < end {
 			return out
 		}
-		d := decodedFrame{encoded: bytes.Clone(t.reassemble(b[grpcHeaderSize:end])), frame: new(pb.Frame)}
+		d := decodedFrame{encoded: bytes.Clone(t.reassemble(b[grpcHeaderSize:end])), frame: new(peerpb.Frame)}
 		if t.decompressor.Decompress(d.encoded, transport.MaxMessageBytes, &d) == nil {
 			d.messages = t.frameMessages(id, d.frame)
 			for i := range d.messages {
@@ -241,7 +241,7 @@ func (t *tapDecoder) decodeStream(id uint32) (out []decodedFrame) {
 // reassemble returns the frame that a message completes, or nil. That is the message itself, unless it is
 // a fragment.
 func (t *tapDecoder) reassemble(message []byte) []byte {
-	var f pb.Frame
+	var f peerpb.Frame
 	if compression.IsCompressed(message) || proto.Unmarshal(message, &f) != nil ||
 		f.Fragment == nil && f.LastFragment == nil {
 		return message
@@ -255,7 +255,7 @@ func (t *tapDecoder) reassemble(message []byte) []byte {
 	return whole
 }
 
-func (t *tapDecoder) frameMessages(stream uint32, f *pb.Frame) (out []message) {
+func (t *tapDecoder) frameMessages(stream uint32, f *peerpb.Frame) (out []message) {
 	for _, r := range f.GetRequests() {
 		kind := kindOf(r)
 		t.sent.add(stream, r.GetId(), kind)
@@ -267,7 +267,7 @@ func (t *tapDecoder) frameMessages(stream uint32, f *pb.Frame) (out []message) {
 	return out
 }
 
-func kindOf(r *pb.PeerRequest) string {
+func kindOf(r *peerpb.PeerRequest) string {
 	if a := r.GetAttest(); a != nil && a.GetThrough() == 0 {
 		return "Confirm"
 	}

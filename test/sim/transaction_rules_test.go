@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster/bubble"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/transaction"
@@ -265,7 +266,7 @@ func txnStepName(item causal.ItemKey, c coordinator.Change) string {
 	if c.TxnStep.Kind != coordinator.NoTransactionStep {
 		return [...]string{"", "lock ", "lock ", "apply ", "release "}[c.TxnStep.Kind] + string(item.Partition)
 	}
-	var record pb.TransactionRecord
+	var record peerpb.TransactionRecord
 	if err := proto.Unmarshal(c.Write.Value, &record); err != nil {
 		panic(err)
 	}

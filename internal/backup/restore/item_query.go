@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -57,8 +58,8 @@ const (
 type itemSpan struct {
 	first, last causal.HLC
 	bucket      *pb.Bucket
-	restore     *pb.Restore // a restore to last
-	key         string      // see history.Bucket.ItemKey
+	restore     *peerpb.Restore // a restore to last
+	key         string          // see history.Bucket.ItemKey
 	hasSortKey  bool
 	losses      []*pb.AcceptedLoss
 	hasGaps     bool

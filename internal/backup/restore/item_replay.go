@@ -8,6 +8,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage/extsort"
 )
@@ -99,7 +100,7 @@ func (r *itemReplay) readState(ctx context.Context, span itemSpan) (err error) {
 	}
 	defer func() { err = errors.Join(err, items.Close()) }()
 	if len(items.Notices) > 0 { // checking this first would double the cost of every read
-		e := exactness{history: r.history, transactional: []*pb.Restore{span.restore}, itemKey: span.key}
+		e := exactness{history: r.history, transactional: []*peerpb.Restore{span.restore}, itemKey: span.key}
 		if err := r.refuseIfInexact(ctx, e, span.last); err != nil {
 			return err
 		}

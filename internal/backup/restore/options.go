@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -45,8 +45,8 @@ type Options struct {
 
 	// PeerReport returns a peer's latest report, or nil. PeerReports returns those of all peers. The
 	// reports must not be modified.
-	PeerReport  func(ring.NodeID) *pb.ArchiveReport
-	PeerReports func() map[ring.NodeID]*pb.ArchiveReport
+	PeerReport  func(ring.NodeID) *peerpb.ArchiveReport
+	PeerReports func() map[ring.NodeID]*peerpb.ArchiveReport
 	// LastContact returns when a peer last contacted this node.
 	LastContact func(ring.NodeID) time.Time
 	// FailureGracePeriod is how long a restore waits for a dead member.
@@ -76,8 +76,8 @@ type Peers interface {
 	// CallBackground sends a request of bulk work and returns the reply. workTimeout limits the peer's
 	// work on the request, but not the time on the network.
 	CallBackground(
-		ctx context.Context, id ring.NodeID, req *pb.PeerRequest, workTimeout time.Duration,
-	) (*pb.PeerReply, error)
+		ctx context.Context, id ring.NodeID, req *peerpb.PeerRequest, workTimeout time.Duration,
+	) (*peerpb.PeerReply, error)
 }
 
 // Sessions runs anti-entropy sessions.

@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/auth"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -161,7 +162,7 @@ func (r *Reader) sourceFolder(ctx context.Context, cluster string) (folder strin
 // A repeated command then restores the remaining buckets to the same time, even if the latest
 // restorable time has advanced.
 func clusterRestoreTime(localRestores []metadata.RestoreRecord, folder string, requested int64) int64 {
-	var last *pb.Restore
+	var last *peerpb.Restore
 	for _, r := range localRestores {
 		if r.Restore.GetWholeCluster() && fmt.Sprintf("%x", r.Restore.GetClusterId()) == folder &&
 			r.Restore.GetBegunHlc() > last.GetBegunHlc() {
@@ -176,7 +177,7 @@ func clusterRestoreTime(localRestores []metadata.RestoreRecord, folder string, r
 
 // RestoreSatisfies reports whether an earlier restore yields the same data as a planned one. A partial
 // restore does not substitute for a complete one.
-func RestoreSatisfies(earlier, planned *pb.Restore) bool {
+func RestoreSatisfies(earlier, planned *peerpb.Restore) bool {
 	return bytes.Equal(earlier.GetClusterId(), planned.GetClusterId()) &&
 		earlier.GetBucketId() == planned.GetBucketId() &&
 		earlier.GetAtHlc() == planned.GetAtHlc() && bytes.Equal(earlier.GetPrefix(), planned.GetPrefix()) &&

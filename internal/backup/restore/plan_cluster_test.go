@@ -5,12 +5,12 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 func TestRestoringAt(t *testing.T) {
 	record := func(begun uint64, ended causal.HLC) metadata.RestoreRecord {
-		return metadata.RestoreRecord{ID: 1, Restore: &pb.Restore{BegunHlc: begun}, EndedAt: ended}
+		return metadata.RestoreRecord{ID: 1, Restore: &peerpb.Restore{BegunHlc: begun}, EndedAt: ended}
 	}
 	for name, c := range map[string]struct {
 		records []metadata.RestoreRecord

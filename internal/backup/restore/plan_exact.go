@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -48,7 +49,7 @@ func isLastSecondBeforeLoss(at causal.HLC, losses []*pb.AcceptedLoss) bool {
 type exactness struct {
 	history *history.History
 	// transactional holds the planned restores of the buckets that transactions may have written.
-	transactional []*pb.Restore
+	transactional []*peerpb.Restore
 	// itemKey, if set, limits those restores to one item.
 	itemKey string
 }

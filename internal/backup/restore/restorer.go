@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -145,7 +145,7 @@ func (rs *Restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b
 	if !state.restored {
 		return rs.collectShares(ctx, snap, b)
 	}
-	isRestored := func(r *pb.RestoreReport) bool { return r.Epoch != nil && r.GetEpoch() == snap.Epoch.Number }
+	isRestored := func(r *peerpb.RestoreReport) bool { return r.Epoch != nil && r.GetEpoch() == snap.Epoch.Number }
 	switch {
 	case !rs.phaseComplete(snap, b, isRestored):
 	case !state.verifiedAndBackedUp:
@@ -154,7 +154,7 @@ func (rs *Restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b
 		}
 		rs.restores.updateInEpoch(b, snap.Epoch.Number, func(r *restoreState) { r.verifiedAndBackedUp = true })
 	case rs.opts.Members.IsFirstLiveMember() &&
-		rs.phaseComplete(snap, b, func(r *pb.RestoreReport) bool { return isRestored(r) && r.GetCompared() }):
+		rs.phaseComplete(snap, b, func(r *peerpb.RestoreReport) bool { return isRestored(r) && r.GetCompared() }):
 		if err := checkWriteQuorum(snap, b, rs.finishedMembers(snap, b, isRestored), rs.opts.Members.Name); err != nil {
 			return err
 		}
@@ -185,7 +185,9 @@ func (rs *Restorer) verifyAndBackUp(ctx context.Context, snap *metadata.Snapshot
 // node must already have finished it. A peer has finished if done returns true for its report. All
 // live members, and a majority of each partition's owners, must have finished. A member that has
 // been dead for FailureGracePeriod is not waited for; it catches up when it returns.
-func (rs *Restorer) phaseComplete(snap *metadata.Snapshot, b *metadata.Bucket, done func(*pb.RestoreReport) bool) bool {
+func (rs *Restorer) phaseComplete(
+	snap *metadata.Snapshot, b *metadata.Bucket, done func(*peerpb.RestoreReport) bool,
+) bool {
 	finished := rs.finishedMembers(snap, b, done)
 	for _, m := range snap.Members() {
 		if !finished[m.ID] && rs.mayBeAlive(m.ID) {
@@ -202,7 +204,7 @@ func (rs *Restorer) phaseComplete(snap *metadata.Snapshot, b *metadata.Bucket, d
 
 // finishedMembers returns this node and the peers for whose report on b done returns true.
 func (rs *Restorer) finishedMembers(
-	snap *metadata.Snapshot, b *metadata.Bucket, done func(*pb.RestoreReport) bool,
+	snap *metadata.Snapshot, b *metadata.Bucket, done func(*peerpb.RestoreReport) bool,
 ) map[ring.NodeID]bool {
 	finished := map[ring.NodeID]bool{rs.opts.Self: true}
 	for _, m := range snap.Members() {

@@ -9,22 +9,26 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
 
 // ServeRestoreItems durably stores restored items that another member has read from the archive.
-func (rs *Restorer) ServeRestoreItems(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+func (rs *Restorer) ServeRestoreItems(
+	ctx context.Context, from ring.NodeID, m *peerpb.PeerRequest,
+) (*peerpb.PeerReply, error) {
 	accepted, err := rs.receive(ctx, from, m.GetRestoreItems())
-	reply := &pb.RestoreItemsReply{Process: rs.opts.Store.ProcessID(), Accepted: accepted}
-	return &pb.PeerReply{Body: &pb.PeerReply_RestoreItems{RestoreItems: reply}}, err
+	reply := &peerpb.RestoreItemsReply{Process: rs.opts.Store.ProcessID(), Accepted: accepted}
+	return &peerpb.PeerReply{Body: &peerpb.PeerReply_RestoreItems{RestoreItems: reply}}, err
 }
 
 // receive stores a batch of a reader's share. The reader retries after an error, and otherwise stops
 // at the first batch that is not accepted.
-func (rs *Restorer) receive(ctx context.Context, reader ring.NodeID, m *pb.RestoreItems) (accepted bool, err error) {
+func (rs *Restorer) receive(
+	ctx context.Context, reader ring.NodeID, m *peerpb.RestoreItems,
+) (accepted bool, err error) {
 	snap := rs.opts.Metadata.Snapshot()
 	// Reject a batch from another epoch, whose shares and owners differ. Also reject one that arrives after
 	// the bucket was opened or dropped, because it could resurrect an item that a client has since deleted.
@@ -55,7 +59,7 @@ func (rs *Restorer) receive(ctx context.Context, reader ring.NodeID, m *pb.Resto
 
 // storeBatch returns when the items of m are durable.
 func (rs *Restorer) storeBatch(
-	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, m *pb.RestoreItems,
+	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, m *peerpb.RestoreItems,
 ) (err error) {
 	if len(m.GetKeys()) != len(m.GetStates()) {
 		return fmt.Errorf("the batch has %d keys, but %d states", len(m.GetKeys()), len(m.GetStates()))

@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -56,7 +56,7 @@ func (rs *Restorer) openStreams(
 		s := &shareStream{restorer: rs, snap: snap, bucket: b, owner: id, maxBatchBytes: maxBatchBytes}
 		s.senders.SetLimit(maxBatchesInFlight)
 		streams = append(streams, s)
-		opening.Go(func() { s.process = s.send(ctx, &pb.RestoreItems{}).GetProcess() })
+		opening.Go(func() { s.process = s.send(ctx, &peerpb.RestoreItems{}).GetProcess() })
 	}
 	opening.Wait()
 	return slices.DeleteFunc(streams, func(s *shareStream) bool { return s.broken.Load() })
@@ -81,7 +81,7 @@ func (s *shareStream) flush(ctx context.Context) {
 	if len(s.keys) == 0 {
 		return
 	}
-	batch := &pb.RestoreItems{Keys: s.keys, States: s.states}
+	batch := &peerpb.RestoreItems{Keys: s.keys, States: s.states}
 	s.keys, s.states, s.batchBytes = nil, nil, 0
 	s.senders.Go(func() error {
 		s.send(ctx, batch)
@@ -99,11 +99,11 @@ func (s *shareStream) wait() {
 func (s *shareStream) finish(ctx context.Context, missing []string) {
 	s.flush(ctx)
 	s.wait()
-	s.send(ctx, &pb.RestoreItems{Last: true, Missing: missing})
+	s.send(ctx, &peerpb.RestoreItems{Last: true, Missing: missing})
 }
 
 // send delivers a request, or breaks the stream. It does nothing if the stream is already broken.
-func (s *shareStream) send(ctx context.Context, m *pb.RestoreItems) *pb.RestoreItemsReply {
+func (s *shareStream) send(ctx context.Context, m *peerpb.RestoreItems) *peerpb.RestoreItemsReply {
 	if s.broken.Load() {
 		return nil
 	}
@@ -119,14 +119,14 @@ func (s *shareStream) send(ctx context.Context, m *pb.RestoreItems) *pb.RestoreI
 }
 
 // callWithRetries returns the owner's reply, or nil if the owner fails or the restore is aborted.
-func (s *shareStream) callWithRetries(ctx context.Context, m *pb.RestoreItems) *pb.RestoreItemsReply {
+func (s *shareStream) callWithRetries(ctx context.Context, m *peerpb.RestoreItems) *peerpb.RestoreItemsReply {
 	rs := s.restorer
 	var firstFailure time.Time
 	for pause := activeRestorePollInterval; ; pause = min(2*pause, 2*restorePollInterval) {
 		if !rs.mayBeAlive(s.owner) || rs.checkRunning(s.snap, s.bucket) != nil {
 			return nil
 		}
-		req := &pb.PeerRequest{Body: &pb.PeerRequest_RestoreItems{RestoreItems: m}}
+		req := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_RestoreItems{RestoreItems: m}}
 		reply, err := rs.opts.Peers.CallBackground(ctx, s.owner, req, restoreSendTimeout)
 		if err == nil {
 			return reply.GetRestoreItems()

@@ -5,7 +5,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // A restore assigns new dots and drops expired values. Neither may change the merged value.
@@ -27,7 +27,7 @@ func TestRestoredStateKeepsMergedValue(t *testing.T) {
 		}},
 	} {
 		for id := range uint64(16) {
-			b := &metadata.Bucket{ID: id, Policy: policy, Restore: &pb.Restore{BegunHlc: 20}}
+			b := &metadata.Bucket{ID: id, Policy: policy, Restore: &peerpb.Restore{BegunHlc: 20}}
 			view, err := policy.View(restoredState(Snapshot{Policy: policy}.VisibleState(state, 10), nil, 10, b), 30)
 			if err != nil || string(view.Versions[0].Value) != "3" {
 				t.Errorf("%s bucket %d: restored %v (%v), want 3", policy, id, view, err)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -97,12 +97,12 @@ func bucketRestoreID(b *metadata.Bucket) restoreID {
 }
 
 // reportRestoreID returns the ID of the restore that a progress report describes.
-func reportRestoreID(r *pb.RestoreReport) restoreID {
+func reportRestoreID(r *peerpb.RestoreReport) restoreID {
 	return restoreID{r.GetBucketId(), r.GetBegunHlc()}
 }
 
 // IsReportOn reports whether r describes the latest restore into b.
-func IsReportOn(r *pb.RestoreReport, b *metadata.Bucket) bool {
+func IsReportOn(r *peerpb.RestoreReport, b *metadata.Bucket) bool {
 	return reportRestoreID(r) == bucketRestoreID(b)
 }
 
@@ -124,11 +124,11 @@ func (t *Tracker) reconcile(buckets []*metadata.Bucket) {
 }
 
 // Reports returns this node's progress in each running restore, in the form sent to peers.
-func (t *Tracker) Reports() (out []*pb.RestoreReport) {
+func (t *Tracker) Reports() (out []*peerpb.RestoreReport) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, r := range t.states {
-		report := &pb.RestoreReport{
+		report := &peerpb.RestoreReport{
 			BucketId: id.bucket, BegunHlc: id.startHLC, Compared: r.verifiedAndBackedUp, Items: r.numItemsWritten,
 			Problem: r.problem, Process: t.process, Served: r.served, ServedEpoch: r.epoch,
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // transactionRecordBucket returns the bucket of transaction records, if the metadata lists it.
@@ -59,16 +59,16 @@ func findTxnRecordBucket(ctx context.Context, cut *history.ConsistentCut) (b his
 // CommittedAttempt decodes s as a transaction record. If the transaction has committed, it returns
 // the ID of the attempt that committed, and the items that may still be locked. Otherwise it
 // returns the zero ID.
-func CommittedAttempt(s causal.State) (id causal.RequestID, items []*pb.TransactionRecord_Item, err error) {
+func CommittedAttempt(s causal.State) (id causal.RequestID, items []*peerpb.TransactionRecord_Item, err error) {
 	if !s.Live() {
 		return id, nil, nil
 	}
-	var r pb.TransactionRecord
+	var r peerpb.TransactionRecord
 	if proto.Unmarshal(s.Versions[0].Value, &r) != nil || len(r.GetAttempt()) != len(id) ||
-		r.GetPhase() > pb.TransactionRecord_PHASE_DONE {
+		r.GetPhase() > peerpb.TransactionRecord_PHASE_DONE {
 		return id, nil, errors.New("an archived transaction record is malformed")
 	}
-	if r.GetPhase() == pb.TransactionRecord_PHASE_COMMITTED || r.GetPhase() == pb.TransactionRecord_PHASE_DONE {
+	if r.GetPhase() == peerpb.TransactionRecord_PHASE_COMMITTED || r.GetPhase() == peerpb.TransactionRecord_PHASE_DONE {
 		id, items = causal.RequestID(r.GetAttempt()), r.GetItems()
 	}
 	return id, items, nil

@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/storage/extsort"
 )
@@ -130,7 +130,7 @@ func (c *historyCollector) addSelectedWrites(from recordSource, s causal.State) 
 }
 
 // addRecord records a committed attempt. items is the list in its record, if it still has one.
-func (c *historyCollector) addRecord(attempt causal.RequestID, items []*pb.TransactionRecord_Item) error {
+func (c *historyCollector) addRecord(attempt causal.RequestID, items []*peerpb.TransactionRecord_Item) error {
 	// An item that is locked throughout the window is not in the window's log, so the list must stand in
 	// for the log. Later attempts do not use it, because it includes the items that they only checked.
 	if attempt.Millis() <= c.rules.windowStart.Millis()+c.Clock.MaxOffset().Milliseconds() {

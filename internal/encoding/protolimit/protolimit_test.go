@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -56,10 +57,12 @@ func TestSessionCallsHaveNoLists(t *testing.T) {
 
 func TestDenseValidMessagesPass(t *testing.T) {
 	sibling := &pb.Version{Dot: &pb.Dot{Actor: 1, Hlc: 1}, RequestId: make([]byte, 16)}
-	absent := &pb.ReadDigestsReply{Digests: make([][]byte, 1000)}
+	absent := &peerpb.ReadDigestsReply{Digests: make([][]byte, 1000)}
 	for _, m := range []proto.Message{
 		&pb.ScanResponse{Items: slices.Repeat([]*pb.Item{{Versions: slices.Repeat([]*pb.Version{sibling}, 20)}}, 10_000)},
-		&pb.Frame{Replies: slices.Repeat([]*pb.PeerReply{{Body: &pb.PeerReply_ReadDigests{ReadDigests: absent}}}, 600)},
+		&peerpb.Frame{Replies: slices.Repeat([]*peerpb.PeerReply{
+			{Body: &peerpb.PeerReply_ReadDigests{ReadDigests: absent}},
+		}, 600)},
 		&pb.StatusResponse{Lags: slices.Repeat([]*pb.PartitionLag{{Partition: 1000, N: 3}}, 5<<16)},
 	} {
 		b, err := proto.Marshal(m)
@@ -72,8 +75,8 @@ func TestDenseValidMessagesPass(t *testing.T) {
 func FuzzCheckOverhead(f *testing.F) {
 	f.Add([]byte("\x1a\x02\x52\x00"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		err := CheckOverhead(b, new(pb.Frame), 10*int64(len(b)))
-		if err != nil && !errors.Is(err, ErrTooManyElements) && proto.Unmarshal(b, new(pb.Frame)) == nil {
+		err := CheckOverhead(b, new(peerpb.Frame), 10*int64(len(b)))
+		if err != nil && !errors.Is(err, ErrTooManyElements) && proto.Unmarshal(b, new(peerpb.Frame)) == nil {
 			t.Errorf("rejected a well-formed message: %v", err)
 		}
 	})

@@ -20,8 +20,8 @@ import (
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/metadata/propagation"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/testcluster/memnet"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/test/fake/metadatatest"
 )
@@ -91,8 +91,8 @@ func scaleAddr(i int) string { return fmt.Sprintf("10.%d.%d.1:7402", i>>8, i&0xf
 // encodedMetadata returns the encoded metadata of a cluster of all nodes, with the given epochs.
 func (s *scaleCluster) encodedMetadata(epochs ...*ring.Epoch) []byte {
 	s.t.Helper()
-	doc := &pb.ClusterDocument{
-		Name: clusterName, ClusterId: bytes.Repeat([]byte{7}, 16), Epochs: make(map[uint64][]byte), Nodes: make(map[string]*pb.NodeAttributes),
+	doc := &peerpb.ClusterDocument{
+		Name: clusterName, ClusterId: bytes.Repeat([]byte{7}, 16), Epochs: make(map[uint64][]byte), Nodes: make(map[string]*peerpb.NodeAttributes),
 	}
 	for _, n := range s.nodes {
 		doc.Nodes[hex.EncodeToString(n.id[:])] = n.attrs.Proto()
@@ -282,10 +282,10 @@ func TestAgreement(t *testing.T) {
 	})
 }
 
-func (m memberSource) GossipMeta() *pb.GossipMeta {
+func (m memberSource) GossipMeta() *peerpb.GossipMeta {
 	n := m.n
 	snap := n.manager.Snapshot()
-	return &pb.GossipMeta{
+	return &peerpb.GossipMeta{
 		Attributes: n.attrs.Proto(), ClusterId: snap.ClusterID[:], Epoch: snap.Epoch.Number,
 		Document: n.manager.Fingerprint(), Ready: true,
 	}

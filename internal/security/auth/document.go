@@ -14,6 +14,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/encoding/protolimit"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/keyring"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -116,11 +117,11 @@ func vectorGreater(a, b map[ring.NodeID]uint64) bool {
 // withEncoding returns a copy of d with its encoding and fingerprint filled in. The encoding is
 // stored on disk and sent to other nodes.
 func (d Document) withEncoding() (*Document, error) {
-	wire := &pb.AccessDocument{Keys: d.keys.Proto(), Passwords: passwordsToProto(d.passwords),
+	wire := &peerpb.AccessDocument{Keys: d.keys.Proto(), Passwords: passwordsToProto(d.passwords),
 		RevokedTokens: d.revokedTokens, Quotas: quotasToProto(d.quotas)}
 	for _, g := range d.sortedGrants() {
 		e := d.entries[g]
-		wire.Entries = append(wire.Entries, &pb.AccessEntry{
+		wire.Entries = append(wire.Entries, &peerpb.AccessEntry{
 			Grant: g.proto(), BucketId: g.bucketID, Revoked: revocationsToProto(e.revocations),
 			Seen: revocationsToProto(e.revocationsSeenAtGrant), GrantedHlc: uint64(e.grantedAt),
 		})
@@ -136,7 +137,7 @@ func (d Document) withEncoding() (*Document, error) {
 
 // decodeDocument parses a Document that was received from another node or read from disk.
 func decodeDocument(raw []byte) (*Document, error) {
-	var wire pb.AccessDocument
+	var wire peerpb.AccessDocument
 	if err := protolimit.Unmarshal(raw, &wire); err != nil {
 		return nil, fmt.Errorf("the permission list is corrupt: %w", err)
 	}
@@ -165,16 +166,16 @@ func decodeDocument(raw []byte) (*Document, error) {
 		revokedTokens: sortedUnion(wire.GetRevokedTokens(), nil)}.withEncoding()
 }
 
-func revocationsToProto(counts map[ring.NodeID]uint64) (out []*pb.Revocations) {
+func revocationsToProto(counts map[ring.NodeID]uint64) (out []*peerpb.Revocations) {
 	for _, node := range slices.SortedFunc(maps.Keys(counts), func(a, b ring.NodeID) int {
 		return bytes.Compare(a[:], b[:])
 	}) {
-		out = append(out, &pb.Revocations{NodeId: node[:], Last: counts[node]})
+		out = append(out, &peerpb.Revocations{NodeId: node[:], Last: counts[node]})
 	}
 	return out
 }
 
-func revocationsFromProto(in []*pb.Revocations) (map[ring.NodeID]uint64, error) {
+func revocationsFromProto(in []*peerpb.Revocations) (map[ring.NodeID]uint64, error) {
 	out := make(map[ring.NodeID]uint64, len(in))
 	for _, r := range in {
 		if len(r.GetNodeId()) != len(ring.NodeID{}) {

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -14,7 +15,7 @@ import (
 // administrator's own access.
 
 // childClaims returns the claims of a token for user that is requested with the valid token parent.
-func (p *accessListView) childClaims(user string, parent *parsedToken) *pb.TokenClaims {
+func (p *accessListView) childClaims(user string, parent *parsedToken) *peerpb.TokenClaims {
 	from := parent.claims
 	claims := p.newClaims(user)
 	parentID := hashTokenID(parent.id())
@@ -26,10 +27,10 @@ func (p *accessListView) childClaims(user string, parent *parsedToken) *pb.Token
 		claims.ImportedPassword = from.GetImportedPassword()
 		return claims
 	}
-	issuer := &pb.TokenIssuer{
+	issuer := &peerpb.TokenIssuer{
 		User: from.GetUser(), KnownHlc: new(from.GetKnownHlc()), ImportedPassword: from.GetImportedPassword(),
 	}
-	if !slices.ContainsFunc(claims.Issuers, func(i *pb.TokenIssuer) bool { return proto.Equal(i, issuer) }) {
+	if !slices.ContainsFunc(claims.Issuers, func(i *peerpb.TokenIssuer) bool { return proto.Equal(i, issuer) }) {
 		claims.Issuers = append(claims.Issuers, issuer)
 	}
 	return claims

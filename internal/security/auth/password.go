@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/security/secret"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -108,10 +108,10 @@ func mergePasswords(a, b map[string]passwordState) map[string]passwordState {
 	return out
 }
 
-func passwordsToProto(passwords map[string]passwordState) (out []*pb.UserPassword) {
+func passwordsToProto(passwords map[string]passwordState) (out []*peerpb.UserPassword) {
 	for _, user := range slices.Sorted(maps.Keys(passwords)) {
 		p := passwords[user]
-		out = append(out, &pb.UserPassword{
+		out = append(out, &peerpb.UserPassword{
 			User: user, Hash: p.hash.Reveal(), ChangedHlc: uint64(p.grantedAt),
 			Revoked: revocationsToProto(p.revocations), Seen: revocationsToProto(p.revocationsSeenAtGrant),
 		})
@@ -119,7 +119,7 @@ func passwordsToProto(passwords map[string]passwordState) (out []*pb.UserPasswor
 	return out
 }
 
-func passwordsFromProto(wire []*pb.UserPassword) (map[string]passwordState, error) {
+func passwordsFromProto(wire []*peerpb.UserPassword) (map[string]passwordState, error) {
 	out := make(map[string]passwordState, len(wire))
 	for _, w := range wire {
 		revoked, err := revocationsFromProto(w.GetRevoked())

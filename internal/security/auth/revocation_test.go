@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -55,7 +56,7 @@ func TestRevokeToken(t *testing.T) {
 func TestRevokeTokenOfOlderRelease(t *testing.T) {
 	var clock causal.HLC
 	m := newManagerWithKey(t, 1, &clock)
-	claims, err := proto.Marshal(&pb.TokenClaims{User: "app", ExpiresMs: noon.Add(time.Hour).UnixMilli()})
+	claims, err := proto.Marshal(&peerpb.TokenClaims{User: "app", ExpiresMs: noon.Add(time.Hour).UnixMilli()})
 	noError(t, err)
 	token := "slt1_" + tokenEncoding.EncodeToString(append(claims, computeMAC(m.Keys()[0].Derive("logins"), claims)...))
 	m.wantTokenUser(t, "before the revocation", token, noon, "app")
@@ -162,7 +163,7 @@ func TestRevocationsAreBounded(t *testing.T) {
 		return tokenID{noon.UnixMilli(), [8]byte(binary.BigEndian.AppendUint64(nil, count)), user}.String()
 	}
 	fill := func(total int) {
-		var d pb.AccessDocument
+		var d peerpb.AccessDocument
 		for range total - len(m.current.Load().doc.revokedTokens) {
 			d.RevokedTokens = append(d.RevokedTokens, newID("app"))
 		}

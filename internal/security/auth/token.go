@@ -14,9 +14,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/keyring"
 	"github.com/starling-db/starling/internal/security/secret"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 const (
@@ -94,7 +94,7 @@ func (m *Manager) NewToken(user, issuer string, now time.Time, ttl time.Duration
 	p := m.current.Load()
 	claims := p.newClaims(user)
 	if issuer != user && issuer != AdminUser {
-		claims.Issuers = []*pb.TokenIssuer{{User: issuer}}
+		claims.Issuers = []*peerpb.TokenIssuer{{User: issuer}}
 	}
 	return p.issueToken(claims, now, ttl)
 }
@@ -128,15 +128,15 @@ func (m *Manager) NewChildToken(user, parent string, now time.Time, ttl time.Dur
 
 // newClaims returns claims that are bound to the current version of the user's password. Any later
 // password change invalidates them.
-func (p *accessListView) newClaims(user string) *pb.TokenClaims {
+func (p *accessListView) newClaims(user string) *peerpb.TokenClaims {
 	password := p.doc.passwords[user]
-	return &pb.TokenClaims{
+	return &peerpb.TokenClaims{
 		User: user, KnownHlc: password.lastChangeHLC(), ImportedPassword: password.importFingerprint(),
 	}
 }
 
 // issueToken adds an expiration time and a nonce to claims, and signs them.
-func (p *accessListView) issueToken(claims *pb.TokenClaims, now time.Time, ttl time.Duration) (Token, error) {
+func (p *accessListView) issueToken(claims *peerpb.TokenClaims, now time.Time, ttl time.Duration) (Token, error) {
 	user := claims.GetUser()
 	if err := validateUserName(user); err != nil {
 		return Token{}, err
@@ -171,7 +171,7 @@ func (p *accessListView) issueToken(claims *pb.TokenClaims, now time.Time, ttl t
 
 // TokenExpiry returns the expiration time of a token that VerifyToken has accepted.
 func TokenExpiry(text string) time.Time {
-	var claims pb.TokenClaims
+	var claims peerpb.TokenClaims
 	raw, err := tokenEncoding.DecodeString(strings.TrimPrefix(text, TokenPrefix))
 	if err != nil || len(raw) < sha256.Size || proto.Unmarshal(raw[:len(raw)-sha256.Size], &claims) != nil {
 		return time.Time{}
@@ -181,7 +181,7 @@ func TokenExpiry(text string) time.Time {
 
 // parsedToken is a token that this cluster issued. It may be expired or revoked.
 type parsedToken struct {
-	claims  *pb.TokenClaims
+	claims  *peerpb.TokenClaims
 	payload []byte   // the encoded claims
 	keys    *macKeys // the keys that authenticate the claims
 }
@@ -213,7 +213,7 @@ func (p *accessListView) parseToken(text string, now time.Time) (*parsedToken, e
 
 // decodeClaims decodes a payload that the caller has authenticated with keys.
 func decodeClaims(payload []byte, keys *macKeys) (*parsedToken, error) {
-	claims := new(pb.TokenClaims)
+	claims := new(peerpb.TokenClaims)
 	if proto.Unmarshal(payload, claims) != nil || len(claims.GetAncestors())%tokenIDHashBytes != 0 {
 		return nil, errUnknownToken
 	}

@@ -3,19 +3,19 @@ package keyring
 import (
 	"fmt"
 
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 )
 
 // Proto returns the wire representation of the keys.
-func (r Ring) Proto() (out []*pb.SharedKey) {
+func (r Ring) Proto() (out []*peerpb.SharedKey) {
 	for _, k := range r {
-		out = append(out, &pb.SharedKey{MadeMs: k.CreatedMs, Secret: k.Secret[:]})
+		out = append(out, &peerpb.SharedKey{MadeMs: k.CreatedMs, Secret: k.Secret[:]})
 	}
 	return out
 }
 
 // FromProto is the inverse of Ring.Proto.
-func FromProto(keys []*pb.SharedKey) (Ring, error) {
+func FromProto(keys []*peerpb.SharedKey) (Ring, error) {
 	decoded := make([]Key, 0, len(keys))
 	for _, k := range keys {
 		if len(k.GetSecret()) != SecretSize {

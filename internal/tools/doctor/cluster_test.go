@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/internal/tools/doctor"
 	"github.com/starling-db/starling/node/config"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 func must[T any](value T, err error) T {
@@ -116,7 +116,8 @@ func TestIndexWithTheRulesOfRelease03IsNamed(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		cluster := testcluster.New(t, testcluster.Options{Nodes: 1})
 		must(cluster.Client().Indexes("default").Create(t.Context(), "n", []client.IndexField{{Type: client.IndexNumber}}))
-		cluster.RewriteMetadata(0, func(d *pb.ClusterDocument) { d.Buckets["default"].Bucket.Indexes[0].Version = 0 })
+		cluster.RewriteMetadata(0,
+			func(d *peerpb.ClusterDocument) { d.Buckets["default"].Bucket.Indexes[0].Version = 0 })
 		c := cluster.Client()
 		time.Sleep(time.Second)
 		must(c.Set(t.Context(), "default", client.NewKey("k", ""), []byte(`".5"`)))

@@ -59,12 +59,6 @@ type Sender interface {
 	Encode() (mem.BufferSlice, error)
 }
 
-// SizedMessage wraps an outgoing message and records its encoded size.
-type SizedMessage struct {
-	Message proto.Message
-	Size    int // encoded size in bytes, set by Codec.Marshal
-}
-
 // RawMessage is a received message that is not yet decoded, so that the receiver can check its size
 // first.
 type RawMessage struct{ data mem.BufferSlice }
@@ -124,8 +118,8 @@ func (releaseCallback) Get(length int) *[]byte { b := make([]byte, length); retu
 // Put runs the callback.
 func (f releaseCallback) Put(*[]byte) { f() }
 
-// Codec extends gRPC's protobuf codec with support for Sender, Receiver, *RawMessage, *SizedMessage
-// and *TrackedMessage. It encodes internode frames and KV.Session replies with the faster package wire.
+// Codec extends gRPC's protobuf codec with support for Sender, Receiver, *RawMessage and
+// *TrackedMessage. It encodes KV.Session replies with the faster package wire.
 type Codec struct{ encoding.CodecV2 }
 
 // NewCodec returns the codec.
@@ -136,45 +130,26 @@ func (c Codec) Marshal(v any) (mem.BufferSlice, error) {
 	switch out := v.(type) {
 	case *TrackedMessage:
 		return out.marshal()
-	case *SizedMessage:
-		data, err := c.Marshal(out.Message)
-		out.Size = data.Len()
-		return data, err
-	case *pb.Frame, *pb.SessionReplies:
-		return encode(v.(proto.Message))
+	case *pb.SessionReplies:
+		return Encode(out, wire.Size(out), wire.Encode)
 	case Sender:
 		return out.Encode()
 	}
 	return c.CodecV2.Marshal(v)
 }
 
-// encode marshals m with package wire, using a pooled buffer unless m is small.
-func encode(m proto.Message) (mem.BufferSlice, error) {
-	size := wire.Size(m)
+// Encode has encode write m into a buffer of the given size, which is pooled unless it is small.
+func Encode(m proto.Message, size int, encode func([]byte, proto.Message) error) (mem.BufferSlice, error) {
 	if mem.IsBelowBufferPoolingThreshold(size) {
 		b := make([]byte, size)
-		return mem.BufferSlice{mem.SliceBuffer(b)}, wire.Encode(b, m)
-	}
-	if _, isPeerFrame := m.(*pb.Frame); isPeerFrame && size > wire.MaxCopiedBytes {
-		return encodeWithoutCopying(m)
+		return mem.BufferSlice{mem.SliceBuffer(b)}, encode(b, m)
 	}
 	b := buffers.Get(size)
-	if err := wire.Encode(*b, m); err != nil {
+	if err := encode(*b, m); err != nil {
 		buffers.Put(b)
 		return nil, err
 	}
 	return mem.BufferSlice{mem.NewBuffer(b, &buffers)}, nil
-}
-
-// encodeWithoutCopying marshals a frame into buffers that point to the frame's large item states
-// instead of copying them. This is safe because an encoded state is immutable, and it lets the
-// messages to all replicas share the same bytes.
-func encodeWithoutCopying(m proto.Message) (data mem.BufferSlice, err error) {
-	parts, err := wire.EncodeParts(m)
-	for _, part := range parts {
-		data = append(data, mem.SliceBuffer(part))
-	}
-	return data, err
 }
 
 // Unmarshal decodes a message, or delegates to v if it is a Receiver. gRPC has already limited the

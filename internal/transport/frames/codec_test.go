@@ -93,10 +93,9 @@ func TestCodec(t *testing.T) {
 	}
 	// All other types use the standard protobuf encoding.
 	want := &pb.ItemKey{PartitionKey: []byte("p"), SortKey: []byte("s")}
-	measured := SizedMessage{Message: want}
-	out, err := c.Marshal(&measured)
-	if err != nil || measured.Size != proto.Size(want) {
-		t.Fatalf("%d bytes, %v", measured.Size, err)
+	out, err := c.Marshal(want)
+	if err != nil || out.Len() != proto.Size(want) {
+		t.Fatalf("%d bytes, %v", out.Len(), err)
 	}
 	defer out.Free()
 	var got pb.ItemKey
@@ -105,38 +104,6 @@ func TestCodec(t *testing.T) {
 	}
 	if c.Name() != "proto" {
 		t.Errorf("codec name = %q", c.Name())
-	}
-}
-
-// Frames encode like any other message, with or without a pooled buffer, and a frame that cannot be
-// encoded returns an error.
-func TestFrameEncoding(t *testing.T) {
-	c := NewCodec()
-	for _, size := range []int{0, 10, 100_000} {
-		value := bytes.Repeat([]byte("v"), size)
-		for _, want := range []proto.Message{
-			&pb.Frame{Hlc: 1, Requests: []*pb.PeerRequest{{Id: 1, Body: &pb.PeerRequest_Write{Write: &pb.WriteState{State: value}}}}},
-			&pb.SessionReplies{Replies: []*pb.SessionReply{{Id: 1, Body: &pb.SessionReply_Get{Get: &pb.GetResponse{Context: value}}}}},
-		} {
-			plain, err := proto.Marshal(want)
-			if err != nil {
-				t.Fatal(err)
-			}
-			measured := SizedMessage{Message: want}
-			data, err := c.Marshal(&measured)
-			if err != nil || measured.Size != len(plain) || !bytes.Equal(data.Materialize(), plain) {
-				t.Fatalf("%T encodes differently: %d bytes, want %d, %v", want, measured.Size, len(plain), err)
-			}
-			got := want.ProtoReflect().New().Interface()
-			if err := c.Unmarshal(data, got); err != nil || !proto.Equal(got, want) {
-				t.Errorf("%T decodes differently: %v", want, err)
-			}
-			data.Free()
-		}
-		bad := &pb.Frame{Replies: []*pb.PeerReply{{Error: &pb.PeerError{Message: "\xff" + string(value)}}}}
-		if _, err := c.Marshal(bad); err == nil {
-			t.Error("a string that is not UTF-8 is sent")
-		}
 	}
 }
 

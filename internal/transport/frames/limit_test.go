@@ -15,11 +15,9 @@ import (
 func TestNestedListsAreLimited(t *testing.T) {
 	const count = 300_000
 	get := &pb.GetResponse{Versions: slices.Repeat([]*pb.Version{{}}, count)}
-	changes := &pb.ReadChangesReply{Items: slices.Repeat([]*pb.RangeItem{{}}, count)}
 	for _, m := range []proto.Message{
 		get,
 		&pb.SessionReplies{Replies: []*pb.SessionReply{{Body: &pb.SessionReply_Get{Get: get}}}},
-		&pb.Frame{Replies: []*pb.PeerReply{{Body: &pb.PeerReply_ReadChanges{ReadChanges: changes}}}},
 	} {
 		data, err := NewCodec().Marshal(m)
 		if err != nil {

@@ -1,7 +1,6 @@
 package frames
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -11,11 +10,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/starling-db/starling/internal/transport/wire"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -70,29 +67,3 @@ func TestMessageReader(t *testing.T) {
 		t.Error("got a reader for a context without a gRPC stream")
 	}
 }
-
-// A decoded frame must not alias a buffer that returns to the pool.
-func TestDecodedFrameSurvivesBufferReuse(t *testing.T) {
-	for _, size := range []int{wire.MaxCopiedBytes - 100, wire.MaxCopiedBytes, wire.MaxCopiedBytes + 100} {
-		var decoded [2]decodedFrame
-		for i := range decoded {
-			write := &pb.PeerRequest_Write{Write: &pb.WriteState{State: bytes.Repeat([]byte{byte(i)}, size)}}
-			data, err := NewCodec().Marshal(&pb.Frame{Requests: []*pb.PeerRequest{{Body: write}}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			b := data.Materialize()
-			chunks := mem.BufferSlice{mem.SliceBuffer(b[:10]), mem.SliceBuffer(b[10:])}
-			if err := NewCodec().Unmarshal(chunks, &decoded[i]); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if !bytes.Equal(decoded[0].frame.GetRequests()[0].GetWrite().GetState(), make([]byte, size)) {
-			t.Errorf("a state of %d bytes was overwritten by the next frame", size)
-		}
-	}
-}
-
-type decodedFrame struct{ frame pb.Frame }
-
-func (d *decodedFrame) Decode(b []byte) error { return wire.Unmarshal(b, &d.frame) }

@@ -11,165 +11,229 @@ import (
 // different requests and replies never do, so retaining a key or value keeps only that one request
 // or reply in memory. The exception is a request or reply above MaxCopiedBytes, which may alias b.
 // The caller must therefore not reuse b if it is longer than MaxCopiedBytes.
-func Unmarshal(b []byte, m proto.Message) error { return UnmarshalWithLoans(b, m, nil) }
-
-// UnmarshalWithLoans is like Unmarshal, but may decode requests into pooled buffers, which it adds to loans.
-func UnmarshalWithLoans(b []byte, m proto.Message, loans *Loans) error {
+func Unmarshal(b []byte, m proto.Message) error {
 	if err := protolimit.Check(b, m); err != nil {
 		return err
 	}
 	proto.Reset(m)
-	r := reader{unread: b}
+	r := NewReader(b)
 	switch m := m.(type) {
-	case *pb.Frame:
-		r.fixed64Field(2, &m.Hlc)
-		m.Requests = decodeRepeated(&r, 3, func(b []byte) *pb.PeerRequest { return decodeRequest(b, loans) })
-		m.Replies = decodeRepeated(&r, 4, decodeReply)
-		r.fixed64Field(5, &m.Acknowledged)
 	case *pb.SessionRequests:
-		m.Requests = decodeRepeated(&r, 1, decodeSessionRequest)
+		m.Requests = DecodeRepeated(&r, 1, decodeSessionRequest)
 	case *pb.SessionReplies:
-		m.Replies = decodeRepeated(&r, 1, decodeSessionReply)
+		m.Replies = DecodeRepeated(&r, 1, decodeSessionReply)
 	}
-	if r.fullyConsumed() {
+	if r.FullyConsumed() {
 		return nil
 	}
 	return proto.Unmarshal(b, m)
 }
 
-// decodeRepeated decodes a repeated message field. It tries fastPath on each element and falls back
-// to proto.Unmarshal if that returns nil.
-func decodeRepeated[M any, P interface {
-	*M
-	proto.Message
-}](r *reader, num byte, fastPath func([]byte) P) (msgs []P) {
-	for r.consumeTag(num, wireBytes) {
-		b := r.readBytes()
-		m := fastPath(b)
-		if m == nil {
-			m = new(M)
-			r.failUnless(proto.Unmarshal(b, m) == nil)
-		}
-		msgs = append(msgs, m)
-	}
-	return msgs
-}
-
-// decodeRequest decodes a PeerRequest, or returns nil if the caller must fall back to
-// proto.Unmarshal. decodeReply, decodeSessionRequest and decodeSessionReply follow the same
-// convention. Each request gets two allocations of its own, one for its message structs and one for
-// a copy of its bytes, so that retaining a key does not keep the whole frame in memory.
-func decodeRequest(b []byte, loans *Loans) (m *pb.PeerRequest) {
-	r := reader{unread: b}
-	var id, timeout, epoch uint64
-	readVarintField(&r, 1, &id)
-	readVarintField(&r, 2, &timeout)
-	readVarintField(&r, 3, &epoch)
-	var background bool
-	r.boolField(5, &background)
+// decodeSessionRequest decodes a get, a put or a client-coordinated read (pb.OwnRequest) from a
+// KV.Session stream. It returns nil if the caller must fall back to proto.Unmarshal.
+// Each request gets two allocations of its own, one for its message structs and one for a copy of
+// its bytes, so that retaining a key does not keep the whole frame in memory.
+func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
+	r := NewReader(b)
+	var id, timeout uint64
+	ReadVarintField(&r, 1, &id)
+	ReadVarintField(&r, 2, &timeout)
 	switch {
-	case r.consumeTag(10, wireBytes):
+	case r.ConsumeBytesTag(3):
 		var alloc struct {
-			m     pb.PeerRequest
-			body  pb.PeerRequest_Write
-			write pb.WriteState
-			item  pb.ItemAddress
+			m       pb.SessionRequest
+			body    pb.SessionRequest_Get
+			get     pb.GetRequest
+			key     pb.ItemKey
+			options pb.ReadOptions
 		}
-		in, w := r.readNestedCopy(), &alloc.write
-		w.Item = decodeItemAddress(&in, &alloc.item)
-		in.bytesField(2, &w.State)
-		readVarintField(&in, 3, &w.Conflict)
-		readVarintField(&in, 4, &w.Durability)
-		in.bytesField(5, &w.HintFor)
-		readVarintField(&in, 6, &w.N)
-		in.fixed64Field(7, &w.Fresh)
-		readVarintField(&in, 8, &w.Relays)
-		in.bytesField(9, &w.Predecessor)
-		in.fixed64Field(10, &w.CoordinatorProcess)
-		r.endNested(&in)
-		m, alloc.m.Body, alloc.body.Write = &alloc.m, &alloc.body, w
-	case r.consumeTag(11, wireBytes):
+		in, get := r.ReadNestedCopy(), &alloc.get
+		in.StringField(1, &get.Bucket)
+		get.Key = decodeKey(&in, &alloc.key)
+		get.Options = decodeSlowPath(&in, 3, &alloc.options) // usually empty, so it needs no fast path
+		r.EndNested(&in)
+		m, alloc.m.Body, alloc.body.Get = &alloc.m, &alloc.body, get
+	case r.ConsumeBytesTag(4):
 		var alloc struct {
-			m    pb.PeerRequest
-			body pb.PeerRequest_Read
-			read pb.ReadState
-			item pb.ItemAddress
+			m       pb.SessionRequest
+			body    pb.SessionRequest_Put
+			put     pb.PutRequest
+			key     pb.ItemKey
+			options pb.WriteOptions
+			ttl     pb.TimeToLive
 		}
-		in, read := r.readNestedCopy(), &alloc.read
-		read.Item = decodeItemAddress(&in, &alloc.item)
-		in.boolField(2, &read.DigestOnly)
-		readVarintField(&in, 3, &read.N)
-		in.boolField(4, &read.Rebuilding)
-		readVarintField(&in, 5, &read.MostBytes)
-		in.boolField(6, &read.WantsLeafHash)
-		in.bytesField(7, &read.LookupId)
-		in.boolField(8, &read.DeclaredRetry)
-		readVarintField(&in, 9, &read.Conflict)
-		readVarintField(&in, 10, &read.MaxStalenessMs)
-		in.boolField(11, &read.ExactEpoch)
-		r.endNested(&in)
-		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, read
-	case r.consumeVoteTag():
-		m = decodeVote(&r)
-	case r.consumeWriteBatchTag():
-		m = decodeWriteBatch(&r, loans)
+		in, put := r.ReadNestedCopy(), &alloc.put
+		in.StringField(1, &put.Bucket)
+		put.Key = decodeKey(&in, &alloc.key)
+		in.BytesField(3, &put.Value)
+		in.BytesField(4, &put.Context)
+		in.BytesField(5, &put.RequestId)
+		put.Options = decodeSlowPath(&in, 6, &alloc.options)
+		put.Ttl = decodeSlowPath(&in, 7, &alloc.ttl)
+		ReadVarintField(&in, 8, &put.Attempt)
+		r.EndNested(&in)
+		m, alloc.m.Body, alloc.body.Put = &alloc.m, &alloc.body, put
+	case r.ConsumeBytesTag(6):
+		var alloc struct {
+			m    pb.SessionRequest
+			body pb.SessionRequest_Own
+			own  pb.OwnRequest // a client-coordinated read
+			key  pb.ItemKey
+			r    consistencyFields
+		}
+		in, own := r.ReadNestedCopy(), &alloc.own
+		in.StringField(1, &own.Bucket)
+		own.Key = decodeKey(&in, &alloc.key)
+		own.R = decodeConsistency(&in, 3, &alloc.r)
+		in.BoolField(4, &own.DigestOnly)
+		in.BytesField(5, &own.NodeId)
+		ReadVarintField(&in, 6, &own.Epoch)
+		ReadVarintField(&in, 7, &own.Column)
+		in.Fixed64Field(8, &own.BucketId)
+		ReadVarintField(&in, 9, &own.Owners)
+		in.BoolField(10, &own.WantsLeafHash)
+		r.EndNested(&in)
+		m, alloc.m.Body, alloc.body.Own = &alloc.m, &alloc.body, own
 	}
-	if m == nil || !r.fullyConsumed() {
+	if m == nil {
 		return nil
 	}
-	m.Id, m.TimeoutUs, m.Epoch, m.Background = id, timeout, epoch, background
+	if r.StringField(7, &m.Traceparent); !r.FullyConsumed() {
+		return nil
+	}
+	m.Id, m.TimeoutUs = id, timeout
 	return m
 }
 
-// decodeItemAddress decodes field 1 into m and returns m, or nil if the field is absent.
-func decodeItemAddress(r *reader, m *pb.ItemAddress) *pb.ItemAddress {
-	if !r.consumeTag(1, wireBytes) {
+// consistencyFields holds a Consistency and the variants of its oneof, so that they share an allocation.
+type consistencyFields struct {
+	m        pb.Consistency
+	level    pb.Consistency_Level
+	replicas pb.Consistency_Replicas
+}
+
+func decodeConsistency(r *Reader, num byte, into *consistencyFields) *pb.Consistency {
+	if !r.ConsumeBytesTag(num) {
 		return nil
 	}
-	in := reader{unread: r.readBytes()}
-	in.fixed64Field(1, &m.BucketId)
-	in.bytesField(2, &m.PartitionKey)
-	in.bytesField(3, &m.SortKey)
-	r.endNested(&in)
+	in := r.ReadNested()
+	switch {
+	case in.consumeTag(1, wireVarint):
+		into.level.Level = pb.Level(in.varint())
+		into.m.Kind = &into.level
+	case in.consumeTag(2, wireVarint):
+		into.replicas.Replicas = uint32(in.varint())
+		into.m.Kind = &into.replicas
+	}
+	r.EndNested(&in)
+	return &into.m
+}
+
+func decodeKey(r *Reader, m *pb.ItemKey) *pb.ItemKey {
+	if !r.ConsumeBytesTag(2) {
+		return nil
+	}
+	in := r.ReadNested()
+	in.BytesField(1, &m.PartitionKey)
+	in.BytesField(2, &m.SortKey)
+	r.EndNested(&in)
 	return m
 }
 
-func decodeReply(b []byte) (m *pb.PeerReply) {
-	r := reader{unread: b}
+// decodeSessionReply decodes the reply to a get, a put or a client-coordinated read (pb.OwnReply).
+// It returns nil if the caller must fall back to proto.Unmarshal.
+func decodeSessionReply(b []byte) (m *pb.SessionReply) {
+	r := NewReader(b)
 	var id uint64
-	readVarintField(&r, 1, &id)
+	ReadVarintField(&r, 1, &id)
 	switch {
-	case r.consumeTag(10, wireBytes):
+	case r.ConsumeBytesTag(3):
 		var alloc struct {
-			m     pb.PeerReply
-			body  pb.PeerReply_Write
-			write pb.WriteStateReply
+			m    pb.SessionReply
+			body pb.SessionReply_Get
+			get  pb.GetResponse
 		}
-		r.failUnless(len(r.readBytes()) == 0)
-		m, alloc.m.Body, alloc.body.Write = &alloc.m, &alloc.body, &alloc.write
-	case r.consumeTag(11, wireBytes):
+		in := r.ReadNestedCopy()
+		decodeGetResponse(&in, &alloc.get)
+		r.EndNested(&in)
+		m, alloc.m.Body, alloc.body.Get = &alloc.m, &alloc.body, &alloc.get
+	case r.ConsumeBytesTag(4):
 		var alloc struct {
-			m    pb.PeerReply
-			body pb.PeerReply_Read
-			read pb.ReadStateReply
+			m    pb.SessionReply
+			body pb.SessionReply_Put
+			put  pb.PutResponse
+			dot  pb.Dot
 		}
-		in := r.readNestedCopy()
-		if in.consumeTag(1, wireBytes) {
-			alloc.read.State = in.readBytes() // an empty state differs from an absent one
+		in, put := r.ReadNestedCopy(), &alloc.put
+		put.Dot = decodeDot(&in, &alloc.dot)
+		in.BytesField(2, &put.Context)
+		ReadVarintField(&in, 3, &put.Acknowledged)
+		ReadVarintField(&in, 4, &put.Fallbacks)
+		ReadVarintField(&in, 5, &put.Versions)
+		in.BoolField(6, &put.Repeated)
+		ReadVarintField(&in, 7, &put.ExpiresAtMs)
+		in.BoolField(8, &put.OnlyVersion)
+		r.EndNested(&in)
+		m, alloc.m.Body, alloc.body.Put = &alloc.m, &alloc.body, put
+	case r.ConsumeBytesTag(6):
+		var alloc struct {
+			m    pb.SessionReply
+			body pb.SessionReply_Own
+			own  pb.OwnReply // the reply to a client-coordinated read
+			item pb.GetResponse
 		}
-		in.bytesField(2, &alloc.read.Digest)
-		in.boolField(3, &alloc.read.Incomplete)
-		in.bytesField(4, &alloc.read.LeafHash)
-		readVarintField(&in, 5, &alloc.read.Lookup)
-		readVarintField(&in, 6, &alloc.read.StalenessMs)
-		r.endNested(&in)
-		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, &alloc.read
-	case r.consumeVoteTag():
-		m = decodeVoteReply(&r)
+		in, own := r.ReadNestedCopy(), &alloc.own
+		in.BytesField(1, &own.Digest)
+		in.Fixed64Field(2, &own.Hlc)
+		if in.ConsumeBytesTag(3) {
+			item := in.ReadNested()
+			decodeGetResponse(&item, &alloc.item)
+			in.EndNested(&item)
+			own.Item = &alloc.item
+		}
+		in.BytesField(4, &own.LeafHash)
+		r.EndNested(&in)
+		m, alloc.m.Body, alloc.body.Own = &alloc.m, &alloc.body, own
 	}
-	if m == nil || !r.fullyConsumed() {
+	if m == nil || !r.FullyConsumed() {
 		return nil
 	}
 	m.Id = id
+	return m
+}
+
+func decodeGetResponse(r *Reader, m *pb.GetResponse) {
+	for r.ConsumeBytesTag(1) {
+		m.Versions = append(m.Versions, decodeVersion(r))
+	}
+	r.BytesField(2, &m.Context)
+	ReadVarintField(r, 3, &m.Answered)
+	ReadVarintField(r, 4, &m.Fallbacks)
+}
+
+func decodeVersion(r *Reader) *pb.Version {
+	var alloc struct {
+		m   pb.Version
+		dot pb.Dot
+	}
+	in := r.ReadNested()
+	alloc.m.Dot = decodeDot(&in, &alloc.dot)
+	in.BytesField(2, &alloc.m.Value)
+	in.BoolField(3, &alloc.m.Tombstone)
+	in.BytesField(4, &alloc.m.RequestId)
+	ReadVarintField(&in, 5, &alloc.m.ExpiresAtMs)
+	ReadVarintField(&in, 6, &alloc.m.TouchedMs)
+	r.EndNested(&in)
+	return &alloc.m
+}
+
+func decodeDot(r *Reader, m *pb.Dot) *pb.Dot {
+	if !r.ConsumeBytesTag(1) {
+		return nil
+	}
+	in := r.ReadNested()
+	in.Fixed64Field(1, &m.Actor)
+	in.Fixed64Field(2, &m.Hlc)
+	r.EndNested(&in)
 	return m
 }

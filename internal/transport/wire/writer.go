@@ -3,16 +3,17 @@ package wire
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
 
-// writer encodes a message back to front, last field first, so that the length of each nested
-// message is known when its prefix is written. With a nil buffer it only computes the size (the
+// Writer encodes a message back to front, last field first, so that the length of each nested
+// message is known when its prefix is written. The zero Writer only computes the size (the
 // sizing pass). Zero-valued fields are omitted.
-type writer struct {
+type Writer struct {
 	b []byte // output buffer of the exact size; nil when sizing
 	// pos is the offset in the encoded message at which the output so far begins. It decreases with
 	// each write. When only computing the size, pos starts at 0, so -pos is the size so far.
@@ -33,51 +34,81 @@ type writer struct {
 // MaxCopiedBytes is the size above which EncodeParts and Unmarshal alias data instead of copying it.
 const MaxCopiedBytes = 1 << 20
 
+// NewWriter returns a writer that fills b, whose length must be the size from the sizing pass.
+func NewWriter(b []byte) Writer { return Writer{b: b, pos: len(b)} }
+
+// EncodeParts returns the message that encode writes as a list of slices to be sent in order. A bytes
+// field above MaxCopiedBytes is not copied, but becomes one of the slices. It calls encode twice.
+func EncodeParts(encode func(*Writer)) ([][]byte, error) {
+	sizer := Writer{borrowLargeFields: true}
+	encode(&sizer)
+	w := Writer{
+		b: make([]byte, sizer.borrowedBytes-sizer.pos), pos: -sizer.pos,
+		borrowLargeFields: true, borrowedBytes: -sizer.borrowedBytes,
+	}
+	encode(&w)
+	parts := append(w.parts, w.b)
+	slices.Reverse(parts)
+	return parts, w.err
+}
+
+// Pos returns the offset at which the output so far begins. In the sizing pass, it is the negated size.
+func (w *Writer) Pos() int { return w.pos }
+
+// Err returns the errors that have occurred. If there are any, the output must be discarded.
+func (w *Writer) Err() error { return w.err }
+
 // encodedTail returns the tail of w.b that starts at w.pos. To prepend n bytes, a caller lowers w.pos
 // by n and fills the start of this slice.
-func (w *writer) encodedTail() []byte { return w.b[w.pos-w.borrowedBytes:] }
+func (w *Writer) encodedTail() []byte { return w.b[w.pos-w.borrowedBytes:] }
 
-func (w *writer) varintField(num byte, v uint64) {
+// VarintField writes field num unless v is zero.
+func (w *Writer) VarintField(num byte, v uint64) {
 	if v != 0 {
 		w.varint(v)
 		w.tag(num, wireVarint)
 	}
 }
 
-func (w *writer) boolField(num byte, v bool) {
+// BoolField writes field num if v is true.
+func (w *Writer) BoolField(num byte, v bool) {
 	if v {
-		w.varintField(num, 1)
+		w.VarintField(num, 1)
 	}
 }
 
-func (w *writer) fixed64Field(num byte, v uint64) {
+// Fixed64Field writes field num unless v is zero.
+func (w *Writer) Fixed64Field(num byte, v uint64) {
 	if v != 0 {
-		w.fixed64(v)
+		w.Fixed64(v)
 		w.tag(num, wireFixed64)
 	}
 }
 
-func (w *writer) fixed64(v uint64) {
+// Fixed64 writes v without a tag, as an element of a packed list.
+func (w *Writer) Fixed64(v uint64) {
 	w.pos -= 8
 	if w.b != nil {
 		binary.LittleEndian.PutUint64(w.encodedTail(), v)
 	}
 }
 
-func (w *writer) bytesField(num byte, v []byte) {
+// BytesField writes field num unless v is empty.
+func (w *Writer) BytesField(num byte, v []byte) {
 	if len(v) > 0 {
-		w.bytesFieldEvenIfEmpty(num, v)
+		w.BytesFieldEvenIfEmpty(num, v)
 	}
 }
 
-// bytesFieldEvenIfEmpty writes a bytes field even if it is empty.
-func (w *writer) bytesFieldEvenIfEmpty(num byte, v []byte) {
+// BytesFieldEvenIfEmpty writes a bytes field even if it is empty.
+func (w *Writer) BytesFieldEvenIfEmpty(num byte, v []byte) {
 	end := w.pos
-	w.prependRaw(v)
-	w.prependHeader(num, end)
+	w.PrependRaw(v)
+	w.PrependHeader(num, end)
 }
 
-func (w *writer) stringField(num byte, v string) {
+// StringField writes field num unless v is empty. Invalid UTF-8 is an error.
+func (w *Writer) StringField(num byte, v string) {
 	if v == "" {
 		return
 	}
@@ -88,29 +119,36 @@ func (w *writer) stringField(num byte, v string) {
 	if w.pos -= len(v); w.b != nil {
 		copy(w.encodedTail(), v)
 	}
-	w.prependHeader(num, end)
+	w.PrependHeader(num, end)
 }
 
 // writeNested writes m as field num using the standard codec. A nil m is omitted.
 func writeNested[M any, P interface {
 	*M
 	proto.Message
-}](w *writer, num byte, m P) {
+}](w *Writer, num byte, m P) {
 	if m != nil {
 		end := w.pos
-		w.encodeSlowPath(m)
-		w.prependHeader(num, end)
+		w.EncodeSlowPath(m)
+		w.PrependHeader(num, end)
 	}
 }
 
-// prependHeader turns the bytes between offsets w.pos and end into a length-delimited field, by
+// PrependHeader turns the bytes between offsets w.Pos() and end into a length-delimited field, by
 // prepending their length and the tag for field number num.
-func (w *writer) prependHeader(num byte, end int) {
+func (w *Writer) PrependHeader(num byte, end int) {
 	w.varint(uint64(end - w.pos))
 	w.tag(num, wireBytes)
 }
 
-func (w *writer) prependRaw(v []byte) {
+// PrependLongHeader is like PrependHeader for an encoded tag, whose field number may exceed 15.
+func (w *Writer) PrependLongHeader(tag []byte, end int) {
+	w.varint(uint64(end - w.pos))
+	w.PrependRaw(tag)
+}
+
+// PrependRaw writes bytes that are already encoded.
+func (w *Writer) PrependRaw(v []byte) {
 	if w.borrowLargeFields && len(v) > MaxCopiedBytes {
 		if w.b != nil {
 			w.parts, w.b = append(w.parts, w.encodedTail(), v), w.b[:w.pos-w.borrowedBytes]
@@ -124,7 +162,7 @@ func (w *writer) prependRaw(v []byte) {
 	}
 }
 
-func (w *writer) varint(v uint64) {
+func (w *Writer) varint(v uint64) {
 	w.pos -= protowire.SizeVarint(v)
 	if w.b != nil {
 		binary.PutUvarint(w.encodedTail(), v)
@@ -132,16 +170,16 @@ func (w *writer) varint(v uint64) {
 }
 
 // tag writes a one-byte tag. num must be below 16.
-func (w *writer) tag(num, kind byte) {
+func (w *Writer) tag(num, kind byte) {
 	w.pos--
 	if w.b != nil {
 		w.encodedTail()[0] = num<<3 | kind
 	}
 }
 
-// encodeSlowPath encodes m with the standard codec, reusing the sizes cached during the sizing
+// EncodeSlowPath encodes m with the standard codec, reusing the sizes cached during the sizing
 // pass.
-func (w *writer) encodeSlowPath(m proto.Message) {
+func (w *Writer) EncodeSlowPath(m proto.Message) {
 	o := proto.MarshalOptions{UseCachedSize: w.b != nil}
 	size := o.Size(m)
 	w.pos -= size

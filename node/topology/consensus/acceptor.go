@@ -7,8 +7,8 @@ import (
 
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/paxos"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -73,8 +73,8 @@ func (d *EpochPaxos) syncAcceptorToEpoch(ctx context.Context) (*ring.Epoch, erro
 // paxos.ErrInvalidRequest, paxos.ErrInvalidConfig, ErrAbstains, ErrAcceptorStopped,
 // metadata.ErrNotBootstrapped and context errors.
 func (d *EpochPaxos) HandleAcceptorRequest(
-	ctx context.Context, from ring.NodeID, req *pb.Decide,
-) (*pb.DecideReply, error) {
+	ctx context.Context, from ring.NodeID, req *peerpb.Decide,
+) (*peerpb.DecideReply, error) {
 	if from.IsZero() {
 		return nil, invalidRequestf("the request has no sender")
 	}
@@ -92,9 +92,9 @@ func (d *EpochPaxos) HandleAcceptorRequest(
 	}
 	b := paxos.Ballot{Counter: req.GetCounter(), Node: from}
 	switch req.GetStep() {
-	case pb.Decide_STEP_PREPARE:
+	case peerpb.Decide_STEP_PREPARE:
 		return d.prepare(ctx, b, req)
-	case pb.Decide_STEP_ACCEPT:
+	case peerpb.Decide_STEP_ACCEPT:
 		return d.accept(ctx, cur, b, req)
 	}
 	return nil, invalidRequestf("unknown step %d", req.GetStep())
@@ -102,9 +102,9 @@ func (d *EpochPaxos) HandleAcceptorRequest(
 
 // prepare handles a Paxos prepare request. If the reply is a promise, its Claims field lists this
 // node's unfinished bucket creations. The proposer should complete them before the epoch changes.
-func (d *EpochPaxos) prepare(ctx context.Context, b paxos.Ballot, req *pb.Decide) (*pb.DecideReply, error) {
+func (d *EpochPaxos) prepare(ctx context.Context, b paxos.Ballot, req *peerpb.Decide) (*peerpb.DecideReply, error) {
 	reply, err := d.persistAndBuildReply(d.acceptor.Prepare(req.GetInstance(), b))
-	if err == nil && reply.GetKind() == pb.DecideReply_KIND_PROMISED {
+	if err == nil && reply.GetKind() == peerpb.DecideReply_KIND_PROMISED {
 		reply.Claims, err = d.opts.Metadata.Catalog().PendingReservations(ctx)
 	}
 	return reply, err
@@ -115,8 +115,8 @@ func (d *EpochPaxos) prepare(ctx context.Context, b paxos.Ballot, req *pb.Decide
 // node's metadata if it differs from the proposer's, because the proposer must learn every bucket
 // that the acceptors know before it installs the epoch.
 func (d *EpochPaxos) accept(
-	ctx context.Context, cur *ring.Epoch, b paxos.Ballot, req *pb.Decide,
-) (*pb.DecideReply, error) {
+	ctx context.Context, cur *ring.Epoch, b paxos.Ballot, req *peerpb.Decide,
+) (*peerpb.DecideReply, error) {
 	instance := d.acceptor.OpenInstance()
 	if req.GetInstance() != instance.Number() || !instance.HasAcceptor(d.opts.ID) || !instance.HasAcceptor(b.Node) {
 		return d.persistAndBuildReply(d.acceptor.Accept(req.GetInstance(), b, req.GetValue()))
@@ -127,20 +127,20 @@ func (d *EpochPaxos) accept(
 	}
 	err = d.opts.Metadata.Catalog().BlockBucketChanges(ctx, e, req.GetUnsettled())
 	if pending, ok := errors.AsType[*metadata.PendingReservationsError](err); ok {
-		return &pb.DecideReply{Kind: pb.DecideReply_KIND_UNSETTLED, Claims: pending.Reservations}, nil
+		return &peerpb.DecideReply{Kind: peerpb.DecideReply_KIND_UNSETTLED, Claims: pending.Reservations}, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	reply, err := d.persistAndBuildReply(d.acceptor.Accept(req.GetInstance(), b, encoded))
-	if reply.GetKind() == pb.DecideReply_KIND_ACCEPTED && req.GetDocument() != d.opts.Metadata.Fingerprint() {
+	if reply.GetKind() == peerpb.DecideReply_KIND_ACCEPTED && req.GetDocument() != d.opts.Metadata.Fingerprint() {
 		reply.Document = d.opts.Metadata.EncodedDocument()
 	}
 	return reply, err
 }
 
 // persistAndBuildReply persists the acceptor's record, if any, and converts its reply to a message.
-func (d *EpochPaxos) persistAndBuildReply(r paxos.Reply, record *paxos.Record, err error) (*pb.DecideReply, error) {
+func (d *EpochPaxos) persistAndBuildReply(r paxos.Reply, record *paxos.Record, err error) (*peerpb.DecideReply, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -152,19 +152,19 @@ func (d *EpochPaxos) persistAndBuildReply(r paxos.Reply, record *paxos.Record, e
 			return nil, d.stopErr
 		}
 	}
-	reply := &pb.DecideReply{}
+	reply := &peerpb.DecideReply{}
 	switch r.Kind {
 	case paxos.Promised:
-		reply.Kind, reply.Value = pb.DecideReply_KIND_PROMISED, r.Value
+		reply.Kind, reply.Value = peerpb.DecideReply_KIND_PROMISED, r.Value
 		reply.AcceptedCounter, reply.AcceptedNodeId = ballotProto(r.AcceptedBallot)
 	case paxos.Accepted:
-		reply.Kind = pb.DecideReply_KIND_ACCEPTED
+		reply.Kind = peerpb.DecideReply_KIND_ACCEPTED
 	case paxos.Rejected:
-		reply.Kind = pb.DecideReply_KIND_REFUSED
+		reply.Kind = peerpb.DecideReply_KIND_REFUSED
 	case paxos.Decided, paxos.InstanceObsolete:
-		reply.Kind, reply.Document = pb.DecideReply_KIND_DECIDED, d.opts.Metadata.EncodedDocument()
+		reply.Kind, reply.Document = peerpb.DecideReply_KIND_DECIDED, d.opts.Metadata.EncodedDocument()
 	case paxos.AcceptorBehind:
-		reply.Kind = pb.DecideReply_KIND_BEHIND
+		reply.Kind = peerpb.DecideReply_KIND_BEHIND
 	}
 	reply.Counter, reply.NodeId = ballotProto(r.Ballot)
 	return reply, nil

@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/paxos"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -181,7 +181,7 @@ func TestAbstainingNodeDoesNotVote(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
 		w.withLock(func() { w.nodes[0].abstains = true })
 		e := w.beginRebalance(w.epoch(0), 0, 1)
-		prepare := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: 1, Counter: 1}
+		prepare := &peerpb.Decide{Step: peerpb.Decide_STEP_PREPARE, Instance: 1, Counter: 1}
 		if _, err := w.nodes[0].decider.HandleAcceptorRequest(
 			t.Context(), nodeID(1), prepare,
 		); !errors.Is(err, ErrAbstains) {
@@ -242,7 +242,7 @@ func TestNoVoteWithStaleMetadata(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.startNode(1)
-		prepare := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: 3, Counter: 1 << 30}
+		prepare := &peerpb.Decide{Step: peerpb.Decide_STEP_PREPARE, Instance: 3, Counter: 1 << 30}
 		if _, err := w.nodes[1].decider.HandleAcceptorRequest(
 			t.Context(), nodeID(2), prepare,
 		); !errors.Is(err, paxos.ErrInvalidConfig) {
@@ -252,7 +252,7 @@ func TestNoVoteWithStaleMetadata(t *testing.T) {
 			t.Fatal(err)
 		}
 		reply, err := w.nodes[1].decider.HandleAcceptorRequest(t.Context(), nodeID(2), proto.CloneOf(prepare))
-		if err != nil || reply.GetKind() != pb.DecideReply_KIND_PROMISED {
+		if err != nil || reply.GetKind() != peerpb.DecideReply_KIND_PROMISED {
 			t.Errorf("caught up: %v, %v", reply, err)
 		}
 	})

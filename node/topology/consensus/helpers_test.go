@@ -15,7 +15,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/test/fake/metadatatest"
 )
@@ -115,7 +115,7 @@ func newTestCluster(t *testing.T, members, nonMembers int, stores func(i int) me
 	t.Helper()
 	w := &testCluster{t: t, rng: rand.New(rand.NewPCG(5, uint64(members))), dead: map[ring.NodeID]bool{}, partitioned: map[ring.NodeID]bool{}}
 	e := ring.Genesis(planLayout(t, nil, 0, nodeIndexes(members)...))
-	doc, err := proto.Marshal(&pb.ClusterDocument{Name: "test", ClusterId: clusterID, Epochs: map[uint64][]byte{0: ring.AppendEpoch(nil, e)}})
+	doc, err := proto.Marshal(&peerpb.ClusterDocument{Name: "test", ClusterId: clusterID, Epochs: map[uint64][]byte{0: ring.AppendEpoch(nil, e)}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -299,8 +299,10 @@ type metadataPeers struct {
 
 func (p metadataPeers) Alive(id ring.NodeID) bool { return p.w.isAlive(id) }
 
-func (p metadataPeers) PushState(ctx context.Context, to ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
-	return simulateRPC(ctx, p.w, p.self, to, func(ctx context.Context, at *testNode) (*pb.PushStateReply, error) {
+func (p metadataPeers) PushState(
+	ctx context.Context, to ring.NodeID, req *peerpb.PushState,
+) (*peerpb.PushStateReply, error) {
+	return simulateRPC(ctx, p.w, p.self, to, func(ctx context.Context, at *testNode) (*peerpb.PushStateReply, error) {
 		return at.manager.HandlePushState(ctx, p.self, req)
 	})
 }
@@ -319,13 +321,13 @@ func (l deciderLink) ShouldAbstain() bool {
 	return l.n.abstains
 }
 
-func (l deciderLink) CallBulk(ctx context.Context, to ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
-	return simulateRPC(ctx, l.w, l.n.id, to, func(ctx context.Context, at *testNode) (*pb.PeerReply, error) {
+func (l deciderLink) CallBulk(ctx context.Context, to ring.NodeID, req *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
+	return simulateRPC(ctx, l.w, l.n.id, to, func(ctx context.Context, at *testNode) (*peerpb.PeerReply, error) {
 		if m := req.GetDecide(); m != nil {
 			reply, err := at.decider.HandleAcceptorRequest(ctx, l.n.id, proto.CloneOf(m))
-			return &pb.PeerReply{Body: &pb.PeerReply_Decide{Decide: reply}}, err
+			return &peerpb.PeerReply{Body: &peerpb.PeerReply_Decide{Decide: reply}}, err
 		}
 		reply, err := at.decider.HandlePropose(ctx, req.GetProposeEpoch())
-		return &pb.PeerReply{Body: &pb.PeerReply_ProposeEpoch{ProposeEpoch: reply}}, err
+		return &peerpb.PeerReply{Body: &peerpb.PeerReply_ProposeEpoch{ProposeEpoch: reply}}, err
 	})
 }

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/paxos"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -21,21 +21,21 @@ func TestHandleRejectsInvalidRequests(t *testing.T) {
 		encoded := ring.AppendEpoch(nil, good)
 		for name, c := range map[string]struct {
 			from ring.NodeID
-			req  *pb.Decide
+			req  *peerpb.Decide
 		}{
-			"empty request":             {nodeID(1), &pb.Decide{}},
-			"zero sender ID":            {ring.NodeID{}, &pb.Decide{Step: 1, Instance: 1, Counter: 1}},
-			"unknown step":              {nodeID(1), &pb.Decide{Step: 9, Instance: 1, Counter: 1}},
-			"no counter":                {nodeID(1), &pb.Decide{Step: 1, Instance: 1}},
-			"instance 0":                {nodeID(1), &pb.Decide{Step: 1, Counter: 1}},
-			"high counter":              {nodeID(1), &pb.Decide{Step: 1, Instance: 1, Counter: 1 << 63}},
-			"prepare from a non-member": {nodeID(3), &pb.Decide{Step: 1, Instance: 1, Counter: 1}},
-			"no value":                  {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1}},
-			"garbage":                   {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: []byte("garbage")}},
-			"a large value":             {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: make([]byte, paxos.MaxValueBytes+1)}},
-			"not the next epoch":        {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, must(good.Abort()))}},
-			"current epoch":             {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, w.epoch(0))}},
-			"accept from a non-member":  {nodeID(3), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: encoded}},
+			"empty request":             {nodeID(1), &peerpb.Decide{}},
+			"zero sender ID":            {ring.NodeID{}, &peerpb.Decide{Step: 1, Instance: 1, Counter: 1}},
+			"unknown step":              {nodeID(1), &peerpb.Decide{Step: 9, Instance: 1, Counter: 1}},
+			"no counter":                {nodeID(1), &peerpb.Decide{Step: 1, Instance: 1}},
+			"instance 0":                {nodeID(1), &peerpb.Decide{Step: 1, Counter: 1}},
+			"high counter":              {nodeID(1), &peerpb.Decide{Step: 1, Instance: 1, Counter: 1 << 63}},
+			"prepare from a non-member": {nodeID(3), &peerpb.Decide{Step: 1, Instance: 1, Counter: 1}},
+			"no value":                  {nodeID(1), &peerpb.Decide{Step: 2, Instance: 1, Counter: 1}},
+			"garbage":                   {nodeID(1), &peerpb.Decide{Step: 2, Instance: 1, Counter: 1, Value: []byte("garbage")}},
+			"a large value":             {nodeID(1), &peerpb.Decide{Step: 2, Instance: 1, Counter: 1, Value: make([]byte, paxos.MaxValueBytes+1)}},
+			"not the next epoch":        {nodeID(1), &peerpb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, must(good.Abort()))}},
+			"current epoch":             {nodeID(1), &peerpb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, w.epoch(0))}},
+			"accept from a non-member":  {nodeID(3), &peerpb.Decide{Step: 2, Instance: 1, Counter: 1, Value: encoded}},
 		} {
 			if reply, err := d.HandleAcceptorRequest(t.Context(), c.from, c.req); !errors.Is(err, ErrInvalidRequest) &&
 				!errors.Is(err, paxos.ErrInvalidRequest) || reply != nil {
@@ -46,17 +46,18 @@ func TestHandleRejectsInvalidRequests(t *testing.T) {
 			t.Error("an invalid request stored a promise")
 		}
 		for _, raw := range [][]byte{nil, []byte("garbage"), make([]byte, paxos.MaxValueBytes+1)} {
-			if _, err := d.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: raw}); !errors.Is(err,
+			if _, err := d.HandlePropose(t.Context(), &peerpb.ProposeEpoch{Value: raw}); !errors.Is(err,
 				ErrInvalidRequest) {
 				t.Errorf("invalid proposal of %d bytes: %v", len(raw), err)
 			}
 		}
-		reply, err := w.nodes[3].decider.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: encoded})
-		if err != nil || reply.GetOutcome() != pb.ProposeEpochReply_OUTCOME_ELSEWHERE {
+		reply, err := w.nodes[3].decider.HandlePropose(t.Context(), &peerpb.ProposeEpoch{Value: encoded})
+		if err != nil || reply.GetOutcome() != peerpb.ProposeEpochReply_OUTCOME_ELSEWHERE {
 			t.Errorf("proposal forwarded to a non-acceptor: %v, %v", reply, err)
 		}
-		reply, err = d.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: ring.AppendEpoch(nil, must(good.Abort()))})
-		if err != nil || reply.GetOutcome() != pb.ProposeEpochReply_OUTCOME_INVALID {
+		reply, err = d.HandlePropose(t.Context(),
+			&peerpb.ProposeEpoch{Value: ring.AppendEpoch(nil, must(good.Abort()))})
+		if err != nil || reply.GetOutcome() != peerpb.ProposeEpochReply_OUTCOME_INVALID {
 			t.Errorf("proposal of an invalid successor epoch: %v, %v", reply, err)
 		}
 		for at := range 4 {
@@ -72,10 +73,10 @@ func TestInvalidReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
 		id := nodeID(2)
-		ballot := func(r *pb.DecideReply) *pb.DecideReply { r.Counter, r.NodeId = 1, id[:]; return r }
+		ballot := func(r *peerpb.DecideReply) *peerpb.DecideReply { r.Counter, r.NodeId = 1, id[:]; return r }
 		own := nodeID(0)
-		for i, m := range []*pb.DecideReply{
-			nil, {}, {Kind: 99}, {Kind: 1, Counter: 1, NodeId: []byte("short")}, ballot(&pb.DecideReply{Kind: 1}),
+		for i, m := range []*peerpb.DecideReply{
+			nil, {}, {Kind: 99}, {Kind: 1, Counter: 1, NodeId: []byte("short")}, ballot(&peerpb.DecideReply{Kind: 1}),
 			{Kind: 1, Counter: 1 << 63, NodeId: own[:]}, {Kind: 2, Counter: 2, NodeId: own[:]},
 			{Kind: 1, Counter: 1, NodeId: own[:], AcceptedCounter: 5, AcceptedNodeId: id[:]},
 			{Kind: 1, Counter: 2, NodeId: own[:], AcceptedCounter: 1, AcceptedNodeId: id[:], Value: []byte("garbage")},
@@ -103,8 +104,8 @@ func TestInvalidReplies(t *testing.T) {
 }
 
 // fixedReplyPeers answers every Paxos message with the same reply.
-type fixedReplyPeers struct{ reply *pb.DecideReply }
+type fixedReplyPeers struct{ reply *peerpb.DecideReply }
 
-func (f fixedReplyPeers) CallBulk(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
-	return &pb.PeerReply{Body: &pb.PeerReply_Decide{Decide: f.reply}}, nil
+func (f fixedReplyPeers) CallBulk(context.Context, ring.NodeID, *peerpb.PeerRequest) (*peerpb.PeerReply, error) {
+	return &peerpb.PeerReply{Body: &peerpb.PeerReply_Decide{Decide: f.reply}}, nil
 }

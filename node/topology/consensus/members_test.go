@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -100,9 +101,9 @@ func TestResolveReservations(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.withLock(func() { clear(w.partitioned) })
-		accept := &pb.Decide{Step: pb.Decide_STEP_ACCEPT, Instance: 2, Counter: 1, Value: ring.AppendEpoch(nil, must(begun.Commit()))}
+		accept := &peerpb.Decide{Step: peerpb.Decide_STEP_ACCEPT, Instance: 2, Counter: 1, Value: ring.AppendEpoch(nil, must(begun.Commit()))}
 		if reply, err := w.nodes[0].decider.HandleAcceptorRequest(t.Context(), nodeID(1), accept); err != nil ||
-			reply.GetKind() != pb.DecideReply_KIND_UNSETTLED {
+			reply.GetKind() != peerpb.DecideReply_KIND_UNSETTLED {
 			t.Fatalf("asked to accept: %v, %v", reply.GetKind(), err)
 		}
 		w.withLock(func() { w.dead[nodeID(2)] = true })
@@ -131,13 +132,13 @@ func TestAcceptedEpochBlocksReservations(t *testing.T) {
 			_, _, err := w.nodes[0].manager.Catalog().Create(t.Context(), &pb.Bucket{Name: "b", N: 2})
 			return err
 		}
-		accept := &pb.Decide{Step: pb.Decide_STEP_ACCEPT, Instance: 2, Counter: 1, Value: ring.AppendEpoch(nil, must(begun.Commit()))}
+		accept := &peerpb.Decide{Step: peerpb.Decide_STEP_ACCEPT, Instance: 2, Counter: 1, Value: ring.AppendEpoch(nil, must(begun.Commit()))}
 		for _, same := range []bool{false, true} {
 			if same {
 				accept.Document = w.nodes[0].manager.Fingerprint()
 			}
 			reply, err := w.nodes[0].decider.HandleAcceptorRequest(t.Context(), nodeID(1), accept)
-			if err != nil || reply.GetKind() != pb.DecideReply_KIND_ACCEPTED || (len(reply.GetDocument()) == 0) != same {
+			if err != nil || reply.GetKind() != peerpb.DecideReply_KIND_ACCEPTED || (len(reply.GetDocument()) == 0) != same {
 				t.Fatalf("asked to accept: %v, %d bytes of document, %v", reply.GetKind(), len(reply.GetDocument()), err)
 			}
 		}

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -25,7 +25,7 @@ type Abstainer interface {
 // Peers sends a request on the peer stream for large messages, which consensus uses because an
 // epoch can be megabytes in size. CallBulk returns promptly once ctx is done.
 type Peers interface {
-	CallBulk(ctx context.Context, to ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
+	CallBulk(ctx context.Context, to ring.NodeID, req *peerpb.PeerRequest) (*peerpb.PeerReply, error)
 }
 
 // Options configures an EpochPaxos. All fields except Logger are required.

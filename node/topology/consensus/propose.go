@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/base/backoff"
 	"github.com/starling-db/starling/internal/base/retrylog"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/paxos"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -278,12 +278,14 @@ const maxSendAttempts = 3
 func (d *EpochPaxos) callAcceptor(
 	ctx context.Context, prop *proposal, to ring.NodeID, step paxos.Step,
 ) (paxos.Reply, error) {
-	req := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: prop.instance.Number(), Counter: step.Ballot.Counter}
+	req := &peerpb.Decide{
+		Step: peerpb.Decide_STEP_PREPARE, Instance: prop.instance.Number(), Counter: step.Ballot.Counter,
+	}
 	if step.Action == paxos.Accept {
-		req.Step, req.Value = pb.Decide_STEP_ACCEPT, step.Value
+		req.Step, req.Value = peerpb.Decide_STEP_ACCEPT, step.Value
 	}
 	for sends := 1; ; sends++ {
-		if req.Step == pb.Decide_STEP_ACCEPT {
+		if req.Step == peerpb.Decide_STEP_ACCEPT {
 			req.Document = d.opts.Metadata.Fingerprint()
 		}
 		m, err := d.send(ctx, to, req)
@@ -292,16 +294,16 @@ func (d *EpochPaxos) callAcceptor(
 		}
 		retry := false
 		switch {
-		case m.GetKind() == pb.DecideReply_KIND_BEHIND && to != d.opts.ID:
+		case m.GetKind() == peerpb.DecideReply_KIND_BEHIND && to != d.opts.ID:
 			_, err = d.opts.Metadata.SyncWith(ctx, to)
 			retry = true
-		case m.GetKind() == pb.DecideReply_KIND_UNSETTLED:
+		case m.GetKind() == peerpb.DecideReply_KIND_UNSETTLED:
 			d.finishBucketCreations(ctx, to, m.GetClaims())
 			if to != d.opts.ID {
 				_, err = d.opts.Metadata.SyncWith(ctx, to)
 			}
 			retry = true
-		case m.GetKind() == pb.DecideReply_KIND_PROMISED && len(m.GetClaims()) > 0:
+		case m.GetKind() == peerpb.DecideReply_KIND_PROMISED && len(m.GetClaims()) > 0:
 			// Finish the acceptor's pending bucket creations (Claims) now, because the accept phase
 			// blocks bucket creation.
 			d.finishBucketCreations(ctx, to, m.GetClaims())
@@ -317,7 +319,7 @@ func (d *EpochPaxos) callAcceptor(
 			return paxos.Reply{}, fmt.Errorf("the node repeatedly replied with %v", m.GetKind())
 		}
 		// Allocate a new message, because the transport may still be sending the previous one.
-		req = &pb.Decide{
+		req = &peerpb.Decide{
 			Step: req.Step, Instance: req.Instance, Counter: req.Counter, Value: req.Value,
 			Unsettled: sends+1 == maxSendAttempts, // on the last attempt, ignore pending bucket creations
 		}
@@ -335,18 +337,18 @@ func (d *EpochPaxos) finishBucketCreations(ctx context.Context, node ring.NodeID
 func (d *EpochPaxos) nodeName(id ring.NodeID) string { return d.opts.Metadata.Snapshot().NodeName(id) }
 
 // send sends a Paxos request to an acceptor, or handles it locally if the acceptor is this node.
-func (d *EpochPaxos) send(ctx context.Context, to ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
+func (d *EpochPaxos) send(ctx context.Context, to ring.NodeID, req *peerpb.Decide) (*peerpb.DecideReply, error) {
 	if to == d.opts.ID {
 		return d.HandleAcceptorRequest(ctx, to, req)
 	}
-	reply, err := d.opts.Peers.CallBulk(ctx, to, &pb.PeerRequest{Body: &pb.PeerRequest_Decide{Decide: req}})
+	reply, err := d.opts.Peers.CallBulk(ctx, to, &peerpb.PeerRequest{Body: &peerpb.PeerRequest_Decide{Decide: req}})
 	return reply.GetDecide(), err
 }
 
 // parseReply validates an acceptor's reply. It rejects a previously accepted value that cannot
 // follow the current epoch: no acceptor would accept that value, so adopting it would block this
 // proposer forever.
-func (d *EpochPaxos) parseReply(prop *proposal, step paxos.Step, m *pb.DecideReply) (paxos.Reply, error) {
+func (d *EpochPaxos) parseReply(prop *proposal, step paxos.Step, m *peerpb.DecideReply) (paxos.Reply, error) {
 	r := paxos.Reply{Instance: prop.instance.Number(), Ballot: step.Ballot}
 	malformed := func(reason string) (paxos.Reply, error) {
 		return paxos.Reply{}, invalidRequestf("the %v reply %s", m.GetKind(), reason)
@@ -356,7 +358,7 @@ func (d *EpochPaxos) parseReply(prop *proposal, step paxos.Step, m *pb.DecideRep
 		return malformed("has no valid ballot")
 	}
 	switch m.GetKind() {
-	case pb.DecideReply_KIND_PROMISED:
+	case peerpb.DecideReply_KIND_PROMISED:
 		r.Kind = paxos.Promised
 		if r.AcceptedBallot, ok = parseBallot(m.GetAcceptedCounter(), m.GetAcceptedNodeId()); !ok ||
 			step.Ballot.Compare(r.AcceptedBallot) < 0 {
@@ -373,14 +375,14 @@ func (d *EpochPaxos) parseReply(prop *proposal, step paxos.Step, m *pb.DecideRep
 		if _, r.Value, err = decodeSuccessor(cur, m.GetValue()); err != nil {
 			return malformed("has an invalid accepted value: " + err.Error())
 		}
-	case pb.DecideReply_KIND_ACCEPTED:
+	case peerpb.DecideReply_KIND_ACCEPTED:
 		r.Kind = paxos.Accepted
-	case pb.DecideReply_KIND_REFUSED:
+	case peerpb.DecideReply_KIND_REFUSED:
 		r.Kind, r.Ballot = paxos.Rejected, b
 	default: // the acceptor reported the epoch as decided, but the metadata it sent lacks the epoch
 		return malformed("does not contain the committed epoch")
 	}
-	if m.GetKind() != pb.DecideReply_KIND_REFUSED && b != step.Ballot {
+	if m.GetKind() != peerpb.DecideReply_KIND_REFUSED && b != step.Ballot {
 		return malformed("is for a different ballot")
 	}
 	return r, nil

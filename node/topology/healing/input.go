@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Report is one member's view of the cluster and of itself; see pb.HealingReport.
+// Report is one member's view of the cluster and of itself; see peerpb.HealingReport.
 type Report struct {
 	Epoch       uint64
 	Version     string

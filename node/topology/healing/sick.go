@@ -7,7 +7,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Sickness is one member's record of another that is flapping or stalled; see pb.SickNode.
+// Sickness is one member's record of another that is flapping or stalled; see peerpb.SickNode.
 type Sickness struct {
 	For         time.Duration
 	DiskStalled bool

@@ -1135,281 +1135,6 @@ func (x *BucketEvent) GetUncertain() bool {
 	return false
 }
 
-// ReadActivity requests a node's history, resource usage and events.
-type ReadActivity struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The start of the first interval, in Unix milliseconds.
-	StartMs int64 `protobuf:"varint,1,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`
-	// The end of the last interval, in Unix milliseconds. It may cut that interval short.
-	EndMs int64 `protobuf:"varint,2,opt,name=end_ms,json=endMs,proto3" json:"end_ms,omitempty"`
-	// The length of each interval, in milliseconds. A request may cover at most 90 intervals.
-	StepMs int64 `protobuf:"varint,3,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
-	// If set, the reply includes the node's last-write-wins conflicts and reads of siblings.
-	Conflicts *ConflictQuery `protobuf:"bytes,4,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
-	// If true, the reply includes the changes of buckets and indexes that the node has handled.
-	BucketEvents  bool `protobuf:"varint,5,opt,name=bucket_events,json=bucketEvents,proto3" json:"bucket_events,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadActivity) Reset() {
-	*x = ReadActivity{}
-	mi := &file_starling_v1_activity_proto_msgTypes[14]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadActivity) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadActivity) ProtoMessage() {}
-
-func (x *ReadActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[14]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadActivity.ProtoReflect.Descriptor instead.
-func (*ReadActivity) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{14}
-}
-
-func (x *ReadActivity) GetStartMs() int64 {
-	if x != nil {
-		return x.StartMs
-	}
-	return 0
-}
-
-func (x *ReadActivity) GetEndMs() int64 {
-	if x != nil {
-		return x.EndMs
-	}
-	return 0
-}
-
-func (x *ReadActivity) GetStepMs() int64 {
-	if x != nil {
-		return x.StepMs
-	}
-	return 0
-}
-
-func (x *ReadActivity) GetConflicts() *ConflictQuery {
-	if x != nil {
-		return x.Conflicts
-	}
-	return nil
-}
-
-func (x *ReadActivity) GetBucketEvents() bool {
-	if x != nil {
-		return x.BucketEvents
-	}
-	return false
-}
-
-// ReadActivityReply is the reply to ReadActivity.
-type ReadActivityReply struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The requested intervals for which the node has samples, oldest first.
-	Intervals []*ActivityTotals `protobuf:"bytes,1,rep,name=intervals,proto3" json:"intervals,omitempty"`
-	// The node's current state.
-	Resources *NodeResources `protobuf:"bytes,2,opt,name=resources,proto3" json:"resources,omitempty"`
-	// The events that concern the node itself.
-	Events []*NodeEvent `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
-	// Unset if the request did not ask for conflicts.
-	Conflicts *ConflictReport `protobuf:"bytes,4,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
-	// Unset if the request did not ask for these events.
-	BucketEvents  *BucketEvents `protobuf:"bytes,5,opt,name=bucket_events,json=bucketEvents,proto3" json:"bucket_events,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadActivityReply) Reset() {
-	*x = ReadActivityReply{}
-	mi := &file_starling_v1_activity_proto_msgTypes[15]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadActivityReply) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadActivityReply) ProtoMessage() {}
-
-func (x *ReadActivityReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[15]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadActivityReply.ProtoReflect.Descriptor instead.
-func (*ReadActivityReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{15}
-}
-
-func (x *ReadActivityReply) GetIntervals() []*ActivityTotals {
-	if x != nil {
-		return x.Intervals
-	}
-	return nil
-}
-
-func (x *ReadActivityReply) GetResources() *NodeResources {
-	if x != nil {
-		return x.Resources
-	}
-	return nil
-}
-
-func (x *ReadActivityReply) GetEvents() []*NodeEvent {
-	if x != nil {
-		return x.Events
-	}
-	return nil
-}
-
-func (x *ReadActivityReply) GetConflicts() *ConflictReport {
-	if x != nil {
-		return x.Conflicts
-	}
-	return nil
-}
-
-func (x *ReadActivityReply) GetBucketEvents() *BucketEvents {
-	if x != nil {
-		return x.BucketEvents
-	}
-	return nil
-}
-
-// ActivityTotals holds one node's measurements for an interval, in a form that can be merged.
-type ActivityTotals struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The position of the interval in the requested range, counted from 0.
-	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	// The time that the node's samples cover, in milliseconds.
-	ObservedMs int64 `protobuf:"varint,2,opt,name=observed_ms,json=observedMs,proto3" json:"observed_ms,omitempty"`
-	// The number of requests in each latency bucket. The upper bounds are 0.2, 0.5, 1, 2, 5, 10, 20,
-	// 50, 100, 200 and 500 ms, then 1, 2, 5, 10 and 30 s, and infinity.
-	LatencyCounts []uint64 `protobuf:"varint,3,rep,packed,name=latency_counts,json=latencyCounts,proto3" json:"latency_counts,omitempty"`
-	// The number of requests that were rejected or failed.
-	Failures uint64 `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"`
-	// The CPU time used, in microseconds.
-	CpuUs *uint64 `protobuf:"varint,5,opt,name=cpu_us,json=cpuUs,proto3,oneof" json:"cpu_us,omitempty"`
-	// The highest sampled resident memory.
-	MemoryBytes *uint64 `protobuf:"varint,6,opt,name=memory_bytes,json=memoryBytes,proto3,oneof" json:"memory_bytes,omitempty"`
-	// The highest sampled size of the data on disk.
-	DiskBytes uint64 `protobuf:"varint,7,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
-	// The estimated number of requests that were shed before admission. They are not included in
-	// `latency_counts` or `failures`.
-	EarlyRejections uint64 `protobuf:"varint,8,opt,name=early_rejections,json=earlyRejections,proto3" json:"early_rejections,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
-}
-
-func (x *ActivityTotals) Reset() {
-	*x = ActivityTotals{}
-	mi := &file_starling_v1_activity_proto_msgTypes[16]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ActivityTotals) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ActivityTotals) ProtoMessage() {}
-
-func (x *ActivityTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[16]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ActivityTotals.ProtoReflect.Descriptor instead.
-func (*ActivityTotals) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *ActivityTotals) GetIndex() uint32 {
-	if x != nil {
-		return x.Index
-	}
-	return 0
-}
-
-func (x *ActivityTotals) GetObservedMs() int64 {
-	if x != nil {
-		return x.ObservedMs
-	}
-	return 0
-}
-
-func (x *ActivityTotals) GetLatencyCounts() []uint64 {
-	if x != nil {
-		return x.LatencyCounts
-	}
-	return nil
-}
-
-func (x *ActivityTotals) GetFailures() uint64 {
-	if x != nil {
-		return x.Failures
-	}
-	return 0
-}
-
-func (x *ActivityTotals) GetCpuUs() uint64 {
-	if x != nil && x.CpuUs != nil {
-		return *x.CpuUs
-	}
-	return 0
-}
-
-func (x *ActivityTotals) GetMemoryBytes() uint64 {
-	if x != nil && x.MemoryBytes != nil {
-		return *x.MemoryBytes
-	}
-	return 0
-}
-
-func (x *ActivityTotals) GetDiskBytes() uint64 {
-	if x != nil {
-		return x.DiskBytes
-	}
-	return 0
-}
-
-func (x *ActivityTotals) GetEarlyRejections() uint64 {
-	if x != nil {
-		return x.EarlyRejections
-	}
-	return 0
-}
-
 var File_starling_v1_activity_proto protoreflect.FileDescriptor
 
 const file_starling_v1_activity_proto_rawDesc = "" +
@@ -1507,32 +1232,7 @@ const file_starling_v1_activity_proto_rawDesc = "" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12\x16\n" +
 	"\x06bucket\x18\x04 \x01(\tR\x06bucket\x12\x16\n" +
 	"\x06change\x18\x05 \x01(\tR\x06change\x12\x1c\n" +
-	"\tuncertain\x18\x06 \x01(\bR\tuncertain\"\xb8\x01\n" +
-	"\fReadActivity\x12\x19\n" +
-	"\bstart_ms\x18\x01 \x01(\x03R\astartMs\x12\x15\n" +
-	"\x06end_ms\x18\x02 \x01(\x03R\x05endMs\x12\x17\n" +
-	"\astep_ms\x18\x03 \x01(\x03R\x06stepMs\x128\n" +
-	"\tconflicts\x18\x04 \x01(\v2\x1a.starling.v1.ConflictQueryR\tconflicts\x12#\n" +
-	"\rbucket_events\x18\x05 \x01(\bR\fbucketEvents\"\xb3\x02\n" +
-	"\x11ReadActivityReply\x129\n" +
-	"\tintervals\x18\x01 \x03(\v2\x1b.starling.v1.ActivityTotalsR\tintervals\x128\n" +
-	"\tresources\x18\x02 \x01(\v2\x1a.starling.v1.NodeResourcesR\tresources\x12.\n" +
-	"\x06events\x18\x03 \x03(\v2\x16.starling.v1.NodeEventR\x06events\x129\n" +
-	"\tconflicts\x18\x04 \x01(\v2\x1b.starling.v1.ConflictReportR\tconflicts\x12>\n" +
-	"\rbucket_events\x18\x05 \x01(\v2\x19.starling.v1.BucketEventsR\fbucketEvents\"\xb4\x02\n" +
-	"\x0eActivityTotals\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\rR\x05index\x12\x1f\n" +
-	"\vobserved_ms\x18\x02 \x01(\x03R\n" +
-	"observedMs\x12%\n" +
-	"\x0elatency_counts\x18\x03 \x03(\x04R\rlatencyCounts\x12\x1a\n" +
-	"\bfailures\x18\x04 \x01(\x04R\bfailures\x12\x1a\n" +
-	"\x06cpu_us\x18\x05 \x01(\x04H\x00R\x05cpuUs\x88\x01\x01\x12&\n" +
-	"\fmemory_bytes\x18\x06 \x01(\x04H\x01R\vmemoryBytes\x88\x01\x01\x12\x1d\n" +
-	"\n" +
-	"disk_bytes\x18\a \x01(\x04R\tdiskBytes\x12)\n" +
-	"\x10early_rejections\x18\b \x01(\x04R\x0fearlyRejectionsB\t\n" +
-	"\a_cpu_usB\x0f\n" +
-	"\r_memory_bytesB\xa3\x01\n" +
+	"\tuncertain\x18\x06 \x01(\bR\tuncertainB\xa3\x01\n" +
 	"!io.github.starling_db.starling.v1B\rActivityProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (
@@ -1547,7 +1247,7 @@ func file_starling_v1_activity_proto_rawDescGZIP() []byte {
 	return file_starling_v1_activity_proto_rawDescData
 }
 
-var file_starling_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_starling_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_starling_v1_activity_proto_goTypes = []any{
 	(*GetActivityRequest)(nil),  // 0: starling.v1.GetActivityRequest
 	(*GetActivityResponse)(nil), // 1: starling.v1.GetActivityResponse
@@ -1563,10 +1263,7 @@ var file_starling_v1_activity_proto_goTypes = []any{
 	(*NodeEvent)(nil),           // 11: starling.v1.NodeEvent
 	(*BucketEvents)(nil),        // 12: starling.v1.BucketEvents
 	(*BucketEvent)(nil),         // 13: starling.v1.BucketEvent
-	(*ReadActivity)(nil),        // 14: starling.v1.ReadActivity
-	(*ReadActivityReply)(nil),   // 15: starling.v1.ReadActivityReply
-	(*ActivityTotals)(nil),      // 16: starling.v1.ActivityTotals
-	(*ItemKey)(nil),             // 17: starling.v1.ItemKey
+	(*ItemKey)(nil),             // 14: starling.v1.ItemKey
 }
 var file_starling_v1_activity_proto_depIdxs = []int32{
 	2,  // 0: starling.v1.GetActivityRequest.conflicts:type_name -> starling.v1.ConflictQuery
@@ -1580,20 +1277,14 @@ var file_starling_v1_activity_proto_depIdxs = []int32{
 	4,  // 8: starling.v1.ConflictReport.siblings:type_name -> starling.v1.SiblingReport
 	5,  // 9: starling.v1.SiblingReport.buckets:type_name -> starling.v1.BucketSiblings
 	6,  // 10: starling.v1.SiblingReport.samples:type_name -> starling.v1.SiblingSample
-	17, // 11: starling.v1.SiblingSample.key:type_name -> starling.v1.ItemKey
-	17, // 12: starling.v1.ConflictSample.key:type_name -> starling.v1.ItemKey
+	14, // 11: starling.v1.SiblingSample.key:type_name -> starling.v1.ItemKey
+	14, // 12: starling.v1.ConflictSample.key:type_name -> starling.v1.ItemKey
 	13, // 13: starling.v1.BucketEvents.events:type_name -> starling.v1.BucketEvent
-	2,  // 14: starling.v1.ReadActivity.conflicts:type_name -> starling.v1.ConflictQuery
-	16, // 15: starling.v1.ReadActivityReply.intervals:type_name -> starling.v1.ActivityTotals
-	10, // 16: starling.v1.ReadActivityReply.resources:type_name -> starling.v1.NodeResources
-	11, // 17: starling.v1.ReadActivityReply.events:type_name -> starling.v1.NodeEvent
-	3,  // 18: starling.v1.ReadActivityReply.conflicts:type_name -> starling.v1.ConflictReport
-	12, // 19: starling.v1.ReadActivityReply.bucket_events:type_name -> starling.v1.BucketEvents
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_activity_proto_init() }
@@ -1604,14 +1295,13 @@ func file_starling_v1_activity_proto_init() {
 	file_starling_v1_kv_proto_init()
 	file_starling_v1_activity_proto_msgTypes[9].OneofWrappers = []any{}
 	file_starling_v1_activity_proto_msgTypes[10].OneofWrappers = []any{}
-	file_starling_v1_activity_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_activity_proto_rawDesc), len(file_starling_v1_activity_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

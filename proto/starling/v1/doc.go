@@ -1,4 +1,4 @@
-// Package starlingv1 contains the Go code generated from Starling's .proto files: the messages and
-// gRPC services that clients and nodes use. Applications normally use package client instead. To
+// Package starlingv1 contains the Go code generated from Starling's public .proto files: the
+// messages and gRPC services for clients. Applications normally use package client instead. To
 // regenerate the code, run go generate ./proto.
 package starlingv1

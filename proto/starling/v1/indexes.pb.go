@@ -949,324 +949,6 @@ func (x *QueryIndexResponse) GetNextPageToken() []byte {
 	return nil
 }
 
-// ReadIndex requests a node's entries of one index. Both nodes must be at the same ring epoch.
-type ReadIndex struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	BucketId uint64                 `protobuf:"fixed64,1,opt,name=bucket_id,json=bucketId,proto3" json:"bucket_id,omitempty"`
-	// The ID 0 selects the list of the partitions in which the node holds records of the bucket.
-	IndexId uint64 `protobuf:"fixed64,2,opt,name=index_id,json=indexId,proto3" json:"index_id,omitempty"`
-	// The bucket's replication group.
-	Group uint32 `protobuf:"varint,3,opt,name=group,proto3" json:"group,omitempty"`
-	// The inclusive lower bound.
-	Start []byte `protobuf:"bytes,4,opt,name=start,proto3" json:"start,omitempty"`
-	// The exclusive upper bound. Empty means unbounded.
-	End     []byte `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`
-	Reverse bool   `protobuf:"varint,6,opt,name=reverse,proto3" json:"reverse,omitempty"`
-	// The maximum number of entries.
-	Limit uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
-	// If set, requests `ReadIndexReply.leaf_history` for the items with this ring token.
-	Token *uint64 `protobuf:"fixed64,8,opt,name=token,proto3,oneof" json:"token,omitempty"`
-	// If set, the receiver may omit the entries of items that have expired by this timestamp.
-	AsOf          uint64 `protobuf:"fixed64,9,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadIndex) Reset() {
-	*x = ReadIndex{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[13]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadIndex) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadIndex) ProtoMessage() {}
-
-func (x *ReadIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[13]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadIndex.ProtoReflect.Descriptor instead.
-func (*ReadIndex) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{13}
-}
-
-func (x *ReadIndex) GetBucketId() uint64 {
-	if x != nil {
-		return x.BucketId
-	}
-	return 0
-}
-
-func (x *ReadIndex) GetIndexId() uint64 {
-	if x != nil {
-		return x.IndexId
-	}
-	return 0
-}
-
-func (x *ReadIndex) GetGroup() uint32 {
-	if x != nil {
-		return x.Group
-	}
-	return 0
-}
-
-func (x *ReadIndex) GetStart() []byte {
-	if x != nil {
-		return x.Start
-	}
-	return nil
-}
-
-func (x *ReadIndex) GetEnd() []byte {
-	if x != nil {
-		return x.End
-	}
-	return nil
-}
-
-func (x *ReadIndex) GetReverse() bool {
-	if x != nil {
-		return x.Reverse
-	}
-	return false
-}
-
-func (x *ReadIndex) GetLimit() uint32 {
-	if x != nil {
-		return x.Limit
-	}
-	return 0
-}
-
-func (x *ReadIndex) GetToken() uint64 {
-	if x != nil && x.Token != nil {
-		return *x.Token
-	}
-	return 0
-}
-
-func (x *ReadIndex) GetAsOf() uint64 {
-	if x != nil {
-		return x.AsOf
-	}
-	return 0
-}
-
-// ReadIndexReply is the reply to ReadIndex.
-type ReadIndexReply struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The entries in order. Each is a term followed by an item's range key.
-	Entries [][]byte `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// True if no more entries follow within the bounds.
-	Exhausted bool `protobuf:"varint,2,opt,name=exhausted,proto3" json:"exhausted,omitempty"`
-	// The partitions in which the node is excluded from quorums.
-	Excluded []uint32 `protobuf:"varint,3,rep,packed,name=excluded,proto3" json:"excluded,omitempty"`
-	// The partitions that the node is still streaming.
-	Incomplete []uint32 `protobuf:"varint,4,rep,packed,name=incomplete,proto3" json:"incomplete,omitempty"`
-	// The recent states of the Merkle leaf of `ReadIndex.token`, oldest first, up to the state in which
-	// the entries were read. Each is a hash, followed by the range key of the item that changed next if
-	// it has that token. The list is empty if `unvoted` is unknown.
-	LeafHistory [][]byte `protobuf:"bytes,5,rep,name=leaf_history,json=leafHistory,proto3" json:"leaf_history,omitempty"`
-	// The range keys of the items with that token for whose version the node may not have voted.
-	Unvoted       [][]byte `protobuf:"bytes,6,rep,name=unvoted,proto3" json:"unvoted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadIndexReply) Reset() {
-	*x = ReadIndexReply{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[14]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadIndexReply) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadIndexReply) ProtoMessage() {}
-
-func (x *ReadIndexReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[14]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadIndexReply.ProtoReflect.Descriptor instead.
-func (*ReadIndexReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{14}
-}
-
-func (x *ReadIndexReply) GetEntries() [][]byte {
-	if x != nil {
-		return x.Entries
-	}
-	return nil
-}
-
-func (x *ReadIndexReply) GetExhausted() bool {
-	if x != nil {
-		return x.Exhausted
-	}
-	return false
-}
-
-func (x *ReadIndexReply) GetExcluded() []uint32 {
-	if x != nil {
-		return x.Excluded
-	}
-	return nil
-}
-
-func (x *ReadIndexReply) GetIncomplete() []uint32 {
-	if x != nil {
-		return x.Incomplete
-	}
-	return nil
-}
-
-func (x *ReadIndexReply) GetLeafHistory() [][]byte {
-	if x != nil {
-		return x.LeafHistory
-	}
-	return nil
-}
-
-func (x *ReadIndexReply) GetUnvoted() [][]byte {
-	if x != nil {
-		return x.Unvoted
-	}
-	return nil
-}
-
-// ReadIndexProgress requests the progress of a node's index builds.
-type ReadIndexProgress struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	BucketId      uint64                 `protobuf:"fixed64,1,opt,name=bucket_id,json=bucketId,proto3" json:"bucket_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadIndexProgress) Reset() {
-	*x = ReadIndexProgress{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[15]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadIndexProgress) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadIndexProgress) ProtoMessage() {}
-
-func (x *ReadIndexProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[15]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadIndexProgress.ProtoReflect.Descriptor instead.
-func (*ReadIndexProgress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{15}
-}
-
-func (x *ReadIndexProgress) GetBucketId() uint64 {
-	if x != nil {
-		return x.BucketId
-	}
-	return 0
-}
-
-// ReadIndexProgressReply is the reply to ReadIndexProgress.
-type ReadIndexProgressReply struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The progress by index ID. Only a finished build has the value 1.
-	Progress map[uint64]float64 `protobuf:"bytes,1,rep,name=progress,proto3" json:"progress,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
-	// The counts of the node's own records by index ID, for the indexes that it has finished counting.
-	Counts map[uint64]*IndexCounts `protobuf:"bytes,2,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The SHA-256 hash of the bucket's schema on this node, if the bucket has a DynamoDB stream.
-	SchemaHash    []byte `protobuf:"bytes,3,opt,name=schema_hash,json=schemaHash,proto3" json:"schema_hash,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadIndexProgressReply) Reset() {
-	*x = ReadIndexProgressReply{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[16]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadIndexProgressReply) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadIndexProgressReply) ProtoMessage() {}
-
-func (x *ReadIndexProgressReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[16]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadIndexProgressReply.ProtoReflect.Descriptor instead.
-func (*ReadIndexProgressReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *ReadIndexProgressReply) GetProgress() map[uint64]float64 {
-	if x != nil {
-		return x.Progress
-	}
-	return nil
-}
-
-func (x *ReadIndexProgressReply) GetCounts() map[uint64]*IndexCounts {
-	if x != nil {
-		return x.Counts
-	}
-	return nil
-}
-
-func (x *ReadIndexProgressReply) GetSchemaHash() []byte {
-	if x != nil {
-		return x.SchemaHash
-	}
-	return nil
-}
-
 var File_starling_v1_indexes_proto protoreflect.FileDescriptor
 
 const file_starling_v1_indexes_proto_rawDesc = "" +
@@ -1332,40 +1014,7 @@ const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\texclusive\x18\x02 \x01(\bR\texclusive\"e\n" +
 	"\x12QueryIndexResponse\x12'\n" +
 	"\x05items\x18\x01 \x03(\v2\x11.starling.v1.ItemR\x05items\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\xeb\x01\n" +
-	"\tReadIndex\x12\x1b\n" +
-	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\x12\x19\n" +
-	"\bindex_id\x18\x02 \x01(\x06R\aindexId\x12\x14\n" +
-	"\x05group\x18\x03 \x01(\rR\x05group\x12\x14\n" +
-	"\x05start\x18\x04 \x01(\fR\x05start\x12\x10\n" +
-	"\x03end\x18\x05 \x01(\fR\x03end\x12\x18\n" +
-	"\areverse\x18\x06 \x01(\bR\areverse\x12\x14\n" +
-	"\x05limit\x18\a \x01(\rR\x05limit\x12\x19\n" +
-	"\x05token\x18\b \x01(\x06H\x00R\x05token\x88\x01\x01\x12\x13\n" +
-	"\x05as_of\x18\t \x01(\x06R\x04asOfB\b\n" +
-	"\x06_token\"\xc1\x01\n" +
-	"\x0eReadIndexReply\x12\x18\n" +
-	"\aentries\x18\x01 \x03(\fR\aentries\x12\x1c\n" +
-	"\texhausted\x18\x02 \x01(\bR\texhausted\x12\x1a\n" +
-	"\bexcluded\x18\x03 \x03(\rR\bexcluded\x12\x1e\n" +
-	"\n" +
-	"incomplete\x18\x04 \x03(\rR\n" +
-	"incomplete\x12!\n" +
-	"\fleaf_history\x18\x05 \x03(\fR\vleafHistory\x12\x18\n" +
-	"\aunvoted\x18\x06 \x03(\fR\aunvoted\"0\n" +
-	"\x11ReadIndexProgress\x12\x1b\n" +
-	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\"\xe3\x02\n" +
-	"\x16ReadIndexProgressReply\x12M\n" +
-	"\bprogress\x18\x01 \x03(\v21.starling.v1.ReadIndexProgressReply.ProgressEntryR\bprogress\x12G\n" +
-	"\x06counts\x18\x02 \x03(\v2/.starling.v1.ReadIndexProgressReply.CountsEntryR\x06counts\x12\x1f\n" +
-	"\vschema_hash\x18\x03 \x01(\fR\n" +
-	"schemaHash\x1a;\n" +
-	"\rProgressEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\x1aS\n" +
-	"\vCountsEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\x06R\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.starling.v1.IndexCountsR\x05value:\x028\x01*\xa7\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken*\xa7\x01\n" +
 	"\x0eIndexFieldType\x12 \n" +
 	"\x1cINDEX_FIELD_TYPE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17INDEX_FIELD_TYPE_STRING\x10\x01\x12\x1b\n" +
@@ -1393,30 +1042,24 @@ func file_starling_v1_indexes_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_indexes_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_indexes_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_starling_v1_indexes_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_starling_v1_indexes_proto_goTypes = []any{
-	(IndexFieldType)(0),            // 0: starling.v1.IndexFieldType
-	(*Index)(nil),                  // 1: starling.v1.Index
-	(*IndexField)(nil),             // 2: starling.v1.IndexField
-	(*CreateIndexRequest)(nil),     // 3: starling.v1.CreateIndexRequest
-	(*CreateIndexResponse)(nil),    // 4: starling.v1.CreateIndexResponse
-	(*ListIndexesRequest)(nil),     // 5: starling.v1.ListIndexesRequest
-	(*ListIndexesResponse)(nil),    // 6: starling.v1.ListIndexesResponse
-	(*IndexStatus)(nil),            // 7: starling.v1.IndexStatus
-	(*IndexCounts)(nil),            // 8: starling.v1.IndexCounts
-	(*DropIndexRequest)(nil),       // 9: starling.v1.DropIndexRequest
-	(*DropIndexResponse)(nil),      // 10: starling.v1.DropIndexResponse
-	(*QueryIndexRequest)(nil),      // 11: starling.v1.QueryIndexRequest
-	(*IndexBound)(nil),             // 12: starling.v1.IndexBound
-	(*QueryIndexResponse)(nil),     // 13: starling.v1.QueryIndexResponse
-	(*ReadIndex)(nil),              // 14: starling.v1.ReadIndex
-	(*ReadIndexReply)(nil),         // 15: starling.v1.ReadIndexReply
-	(*ReadIndexProgress)(nil),      // 16: starling.v1.ReadIndexProgress
-	(*ReadIndexProgressReply)(nil), // 17: starling.v1.ReadIndexProgressReply
-	nil,                            // 18: starling.v1.ReadIndexProgressReply.ProgressEntry
-	nil,                            // 19: starling.v1.ReadIndexProgressReply.CountsEntry
-	(*ReadOptions)(nil),            // 20: starling.v1.ReadOptions
-	(*Item)(nil),                   // 21: starling.v1.Item
+	(IndexFieldType)(0),         // 0: starling.v1.IndexFieldType
+	(*Index)(nil),               // 1: starling.v1.Index
+	(*IndexField)(nil),          // 2: starling.v1.IndexField
+	(*CreateIndexRequest)(nil),  // 3: starling.v1.CreateIndexRequest
+	(*CreateIndexResponse)(nil), // 4: starling.v1.CreateIndexResponse
+	(*ListIndexesRequest)(nil),  // 5: starling.v1.ListIndexesRequest
+	(*ListIndexesResponse)(nil), // 6: starling.v1.ListIndexesResponse
+	(*IndexStatus)(nil),         // 7: starling.v1.IndexStatus
+	(*IndexCounts)(nil),         // 8: starling.v1.IndexCounts
+	(*DropIndexRequest)(nil),    // 9: starling.v1.DropIndexRequest
+	(*DropIndexResponse)(nil),   // 10: starling.v1.DropIndexResponse
+	(*QueryIndexRequest)(nil),   // 11: starling.v1.QueryIndexRequest
+	(*IndexBound)(nil),          // 12: starling.v1.IndexBound
+	(*QueryIndexResponse)(nil),  // 13: starling.v1.QueryIndexResponse
+	(*ReadOptions)(nil),         // 14: starling.v1.ReadOptions
+	(*Item)(nil),                // 15: starling.v1.Item
 }
 var file_starling_v1_indexes_proto_depIdxs = []int32{
 	2,  // 0: starling.v1.Index.fields:type_name -> starling.v1.IndexField
@@ -1427,24 +1070,21 @@ var file_starling_v1_indexes_proto_depIdxs = []int32{
 	8,  // 5: starling.v1.IndexStatus.counts:type_name -> starling.v1.IndexCounts
 	12, // 6: starling.v1.QueryIndexRequest.from:type_name -> starling.v1.IndexBound
 	12, // 7: starling.v1.QueryIndexRequest.to:type_name -> starling.v1.IndexBound
-	20, // 8: starling.v1.QueryIndexRequest.options:type_name -> starling.v1.ReadOptions
-	21, // 9: starling.v1.QueryIndexResponse.items:type_name -> starling.v1.Item
-	18, // 10: starling.v1.ReadIndexProgressReply.progress:type_name -> starling.v1.ReadIndexProgressReply.ProgressEntry
-	19, // 11: starling.v1.ReadIndexProgressReply.counts:type_name -> starling.v1.ReadIndexProgressReply.CountsEntry
-	8,  // 12: starling.v1.ReadIndexProgressReply.CountsEntry.value:type_name -> starling.v1.IndexCounts
-	3,  // 13: starling.v1.Indexes.CreateIndex:input_type -> starling.v1.CreateIndexRequest
-	5,  // 14: starling.v1.Indexes.ListIndexes:input_type -> starling.v1.ListIndexesRequest
-	9,  // 15: starling.v1.Indexes.DropIndex:input_type -> starling.v1.DropIndexRequest
-	11, // 16: starling.v1.Indexes.QueryIndex:input_type -> starling.v1.QueryIndexRequest
-	4,  // 17: starling.v1.Indexes.CreateIndex:output_type -> starling.v1.CreateIndexResponse
-	6,  // 18: starling.v1.Indexes.ListIndexes:output_type -> starling.v1.ListIndexesResponse
-	10, // 19: starling.v1.Indexes.DropIndex:output_type -> starling.v1.DropIndexResponse
-	13, // 20: starling.v1.Indexes.QueryIndex:output_type -> starling.v1.QueryIndexResponse
-	17, // [17:21] is the sub-list for method output_type
-	13, // [13:17] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	14, // 8: starling.v1.QueryIndexRequest.options:type_name -> starling.v1.ReadOptions
+	15, // 9: starling.v1.QueryIndexResponse.items:type_name -> starling.v1.Item
+	3,  // 10: starling.v1.Indexes.CreateIndex:input_type -> starling.v1.CreateIndexRequest
+	5,  // 11: starling.v1.Indexes.ListIndexes:input_type -> starling.v1.ListIndexesRequest
+	9,  // 12: starling.v1.Indexes.DropIndex:input_type -> starling.v1.DropIndexRequest
+	11, // 13: starling.v1.Indexes.QueryIndex:input_type -> starling.v1.QueryIndexRequest
+	4,  // 14: starling.v1.Indexes.CreateIndex:output_type -> starling.v1.CreateIndexResponse
+	6,  // 15: starling.v1.Indexes.ListIndexes:output_type -> starling.v1.ListIndexesResponse
+	10, // 16: starling.v1.Indexes.DropIndex:output_type -> starling.v1.DropIndexResponse
+	13, // 17: starling.v1.Indexes.QueryIndex:output_type -> starling.v1.QueryIndexResponse
+	14, // [14:18] is the sub-list for method output_type
+	10, // [10:14] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_indexes_proto_init() }
@@ -1453,14 +1093,13 @@ func file_starling_v1_indexes_proto_init() {
 		return
 	}
 	file_starling_v1_kv_proto_init()
-	file_starling_v1_indexes_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_indexes_proto_rawDesc), len(file_starling_v1_indexes_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

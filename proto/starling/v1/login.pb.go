@@ -507,185 +507,6 @@ func (x *SetPasswordResponse) GetMissedNodes() []string {
 	return nil
 }
 
-// TokenClaims is the payload of a bearer token. A 32-byte message authentication code follows it in
-// the token.
-type TokenClaims struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The user that the token authenticates.
-	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// The timestamp of the user's latest password change known to the issuing node. A later password
-	// change invalidates the token.
-	KnownHlc uint64 `protobuf:"fixed64,2,opt,name=known_hlc,json=knownHlc,proto3" json:"known_hlc,omitempty"`
-	// When the token expires, in Unix milliseconds.
-	ExpiresMs int64 `protobuf:"varint,3,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	// A random number that distinguishes tokens whose other claims are equal.
-	Nonce uint64 `protobuf:"fixed64,45,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	// The first 12 bytes of the SHA-256 of the ID of each token from which this one descends,
-	// concatenated. Revoking any of those tokens invalidates this one.
-	Ancestors []byte `protobuf:"bytes,46,opt,name=ancestors,proto3" json:"ancestors,omitempty"`
-	// The administrators who created this token, or one from which it descends, for another user.
-	Issuers []*TokenIssuer `protobuf:"bytes,4,rep,name=issuers,proto3" json:"issuers,omitempty"`
-	// A fingerprint of the user's password hash if it was imported from a backup, or else 0. The
-	// token becomes invalid if a different imported password prevails.
-	ImportedPassword uint64 `protobuf:"fixed64,5,opt,name=imported_password,json=importedPassword,proto3" json:"imported_password,omitempty"`
-	// True if the token is valid only while its user has a grant or a role, like the signed token (JWT) for which it
-	// was exchanged.
-	NeedsGrant    bool `protobuf:"varint,6,opt,name=needs_grant,json=needsGrant,proto3" json:"needs_grant,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TokenClaims) Reset() {
-	*x = TokenClaims{}
-	mi := &file_starling_v1_login_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TokenClaims) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TokenClaims) ProtoMessage() {}
-
-func (x *TokenClaims) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_login_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TokenClaims.ProtoReflect.Descriptor instead.
-func (*TokenClaims) Descriptor() ([]byte, []int) {
-	return file_starling_v1_login_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *TokenClaims) GetUser() string {
-	if x != nil {
-		return x.User
-	}
-	return ""
-}
-
-func (x *TokenClaims) GetKnownHlc() uint64 {
-	if x != nil {
-		return x.KnownHlc
-	}
-	return 0
-}
-
-func (x *TokenClaims) GetExpiresMs() int64 {
-	if x != nil {
-		return x.ExpiresMs
-	}
-	return 0
-}
-
-func (x *TokenClaims) GetNonce() uint64 {
-	if x != nil {
-		return x.Nonce
-	}
-	return 0
-}
-
-func (x *TokenClaims) GetAncestors() []byte {
-	if x != nil {
-		return x.Ancestors
-	}
-	return nil
-}
-
-func (x *TokenClaims) GetIssuers() []*TokenIssuer {
-	if x != nil {
-		return x.Issuers
-	}
-	return nil
-}
-
-func (x *TokenClaims) GetImportedPassword() uint64 {
-	if x != nil {
-		return x.ImportedPassword
-	}
-	return 0
-}
-
-func (x *TokenClaims) GetNeedsGrant() bool {
-	if x != nil {
-		return x.NeedsGrant
-	}
-	return false
-}
-
-// TokenIssuer is an administrator who created a token for another user. The token is valid only
-// while the issuer has the admin permission.
-type TokenIssuer struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The administrator's user name.
-	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// The `known_hlc` of the administrator's own token. Absent if a certificate was used.
-	KnownHlc *uint64 `protobuf:"fixed64,2,opt,name=known_hlc,json=knownHlc,proto3,oneof" json:"known_hlc,omitempty"`
-	// The `imported_password` of the administrator's own token.
-	ImportedPassword uint64 `protobuf:"fixed64,3,opt,name=imported_password,json=importedPassword,proto3" json:"imported_password,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
-}
-
-func (x *TokenIssuer) Reset() {
-	*x = TokenIssuer{}
-	mi := &file_starling_v1_login_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TokenIssuer) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TokenIssuer) ProtoMessage() {}
-
-func (x *TokenIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_login_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TokenIssuer.ProtoReflect.Descriptor instead.
-func (*TokenIssuer) Descriptor() ([]byte, []int) {
-	return file_starling_v1_login_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *TokenIssuer) GetUser() string {
-	if x != nil {
-		return x.User
-	}
-	return ""
-}
-
-func (x *TokenIssuer) GetKnownHlc() uint64 {
-	if x != nil && x.KnownHlc != nil {
-		return *x.KnownHlc
-	}
-	return 0
-}
-
-func (x *TokenIssuer) GetImportedPassword() uint64 {
-	if x != nil {
-		return x.ImportedPassword
-	}
-	return 0
-}
-
 var File_starling_v1_login_proto protoreflect.FileDescriptor
 
 const file_starling_v1_login_proto_rawDesc = "" +
@@ -721,24 +542,7 @@ const file_starling_v1_login_proto_rawDesc = "" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x18\n" +
 	"\apresent\x18\x03 \x01(\tR\apresent\"8\n" +
 	"\x13SetPasswordResponse\x12!\n" +
-	"\fmissed_nodes\x18\x01 \x03(\tR\vmissedNodes\"\x93\x02\n" +
-	"\vTokenClaims\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1b\n" +
-	"\tknown_hlc\x18\x02 \x01(\x06R\bknownHlc\x12\x1d\n" +
-	"\n" +
-	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\x12\x14\n" +
-	"\x05nonce\x18- \x01(\x06R\x05nonce\x12\x1c\n" +
-	"\tancestors\x18. \x01(\fR\tancestors\x122\n" +
-	"\aissuers\x18\x04 \x03(\v2\x18.starling.v1.TokenIssuerR\aissuers\x12+\n" +
-	"\x11imported_password\x18\x05 \x01(\x06R\x10importedPassword\x12\x1f\n" +
-	"\vneeds_grant\x18\x06 \x01(\bR\n" +
-	"needsGrant\"~\n" +
-	"\vTokenIssuer\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\x12 \n" +
-	"\tknown_hlc\x18\x02 \x01(\x06H\x00R\bknownHlc\x88\x01\x01\x12+\n" +
-	"\x11imported_password\x18\x03 \x01(\x06R\x10importedPasswordB\f\n" +
-	"\n" +
-	"_known_hlcB\xa0\x01\n" +
+	"\fmissed_nodes\x18\x01 \x03(\tR\vmissedNodesB\xa0\x01\n" +
 	"!io.github.starling_db.starling.v1B\n" +
 	"LoginProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
@@ -754,7 +558,7 @@ func file_starling_v1_login_proto_rawDescGZIP() []byte {
 	return file_starling_v1_login_proto_rawDescData
 }
 
-var file_starling_v1_login_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_starling_v1_login_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_starling_v1_login_proto_goTypes = []any{
 	(*LoginRequest)(nil),        // 0: starling.v1.LoginRequest
 	(*LoginResponse)(nil),       // 1: starling.v1.LoginResponse
@@ -764,16 +568,13 @@ var file_starling_v1_login_proto_goTypes = []any{
 	(*RevokeTokenResponse)(nil), // 5: starling.v1.RevokeTokenResponse
 	(*SetPasswordRequest)(nil),  // 6: starling.v1.SetPasswordRequest
 	(*SetPasswordResponse)(nil), // 7: starling.v1.SetPasswordResponse
-	(*TokenClaims)(nil),         // 8: starling.v1.TokenClaims
-	(*TokenIssuer)(nil),         // 9: starling.v1.TokenIssuer
 }
 var file_starling_v1_login_proto_depIdxs = []int32{
-	9, // 0: starling.v1.TokenClaims.issuers:type_name -> starling.v1.TokenIssuer
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	0, // [0:0] is the sub-list for method output_type
+	0, // [0:0] is the sub-list for method input_type
+	0, // [0:0] is the sub-list for extension type_name
+	0, // [0:0] is the sub-list for extension extendee
+	0, // [0:0] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_login_proto_init() }
@@ -781,14 +582,13 @@ func file_starling_v1_login_proto_init() {
 	if File_starling_v1_login_proto != nil {
 		return
 	}
-	file_starling_v1_login_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_login_proto_rawDesc), len(file_starling_v1_login_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

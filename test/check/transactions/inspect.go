@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/transaction"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
@@ -82,9 +83,10 @@ func (in *Inspection) add(b *pb.Bucket, item storage.RangeItem) error {
 	if !b.GetInternal() {
 		in.Items = append(in.Items, string(key.Partition))
 	} else if item.State.Live() {
-		var r pb.TransactionRecord
+		var r peerpb.TransactionRecord
 		err = proto.Unmarshal(item.State.Versions[0].Value, &r)
-		if p := r.GetPhase(); p == pb.TransactionRecord_PHASE_PENDING || p == pb.TransactionRecord_PHASE_COMMITTED {
+		if p := r.GetPhase(); p == peerpb.TransactionRecord_PHASE_PENDING ||
+			p == peerpb.TransactionRecord_PHASE_COMMITTED {
 			in.Records = append(in.Records, fmt.Sprintf("record %x is in %v", key.Partition, p))
 		}
 	}

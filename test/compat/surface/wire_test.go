@@ -11,6 +11,10 @@ import (
 
 // listWireSchema returns one line for each RPC, field and enum value in the protobuf schema, with all
 // properties that affect its encoding. The schema includes both transmitted and stored messages.
+//
+// The messages of internal/peerpb count too, because stored data and nodes of the previous release use
+// them. They are in the registry because these tests link the node. The file must not import that
+// package, which the previous release lacks when it runs these tests for -rewrite.
 func listWireSchema() (lines []string) {
 	ours := pb.File_starling_v1_kv_proto.Package()
 	protoregistry.GlobalFiles.RangeFilesByPackage(ours, func(file protoreflect.FileDescriptor) bool {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
-	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -25,10 +25,10 @@ func (OfflinePeers) Alive(ring.NodeID) bool { return true }
 
 func (OfflinePeers) Candidates() []metadata.Candidate { return nil }
 
-func (OfflinePeers) PushState(context.Context, ring.NodeID, *pb.PushState) (*pb.PushStateReply, error) {
+func (OfflinePeers) PushState(context.Context, ring.NodeID, *peerpb.PushState) (*peerpb.PushStateReply, error) {
 	return nil, errOffline
 }
 
-func (OfflinePeers) Propose(context.Context, ring.NodeID, *pb.Propose) (*pb.ProposeReply, error) {
+func (OfflinePeers) Propose(context.Context, ring.NodeID, *peerpb.Propose) (*peerpb.ProposeReply, error) {
 	return nil, errOffline
 }

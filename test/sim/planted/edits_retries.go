@@ -76,7 +76,7 @@ var retryEdits = []edit{
 	insertAfter("node/kv/attempt.go", "age := idAge(w.RequestID, now)",
 		`if attempt == pb.Attempt_ATTEMPT_RETRY && planted.Is("retry-flag-ignored") { attempt = pb.Attempt_ATTEMPT_FIRST }
 		if planted.Is("first-attempt-never-expires") { defer func() { w.UnseenUntilMillis = 0 }() }`),
-	insertAfter("node/kv/attempt.go", "func asRetry(m *pb.Forward, hasTimedOut bool) *pb.Forward {", `if planted.Is("forwarder-omits-flag") { return m }`),
+	insertAfter("node/kv/attempt.go", "func asRetry(m *peerpb.Forward, hasTimedOut bool) *peerpb.Forward {", `if planted.Is("forwarder-omits-flag") { return m }`),
 	extendExpr("node/kv/batchwrite.go", "if w.Write.Attempt == causal.DeclaredRetry", `&& !planted.Is("batch-lookup-lasts")`),
 	insertBefore("client/call_attempt.go", "if h.maybeApplied {", `if planted.Is("client-omits-flag") { return pb.Attempt_ATTEMPT_FIRST }`),
 	replace("causal/merge.go", "out.Versions = inheritHistories(out, a, b)",

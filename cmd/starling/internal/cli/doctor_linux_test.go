@@ -24,9 +24,9 @@ import (
 
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/servercmd"
+	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -324,7 +324,7 @@ func editMetadata(t *testing.T, c config.Config, change func([]byte) []byte) {
 func provokeNewerMetadata(t *testing.T) string {
 	c := bootstrappedNodeConfig(t)
 	editMetadata(t, c, func(raw []byte) []byte {
-		doc := new(pb.ClusterDocument)
+		doc := new(peerpb.ClusterDocument)
 		if err := proto.Unmarshal(raw, doc); err != nil {
 			t.Fatal(err)
 		}

@@ -4,11 +4,12 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: starling/v1/state.proto
+// source: starling/peer/state.proto
 
-package starlingv1
+package peerpb
 
 import (
+	v1 "github.com/starling-db/starling/proto/starling/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -60,11 +61,11 @@ func (x EpochChange_Kind) String() string {
 }
 
 func (EpochChange_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_state_proto_enumTypes[0].Descriptor()
+	return file_starling_peer_state_proto_enumTypes[0].Descriptor()
 }
 
 func (EpochChange_Kind) Type() protoreflect.EnumType {
-	return &file_starling_v1_state_proto_enumTypes[0]
+	return &file_starling_peer_state_proto_enumTypes[0]
 }
 
 func (x EpochChange_Kind) Number() protoreflect.EnumNumber {
@@ -73,7 +74,7 @@ func (x EpochChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EpochChange_Kind.Descriptor instead.
 func (EpochChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{9, 0}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{9, 0}
 }
 
 // ClusterDocument is the cluster metadata, a mergeable document that every node persists.
@@ -117,9 +118,9 @@ type ClusterDocument struct {
 	// that the copy is missing. In a merge, the greater name wins.
 	AccessCopy string `protobuf:"bytes,20,opt,name=access_copy,json=accessCopy,proto3" json:"access_copy,omitempty"`
 	// The defaults for new buckets. In a merge, the later `changed_hlc` wins.
-	BucketDefaults *BucketDefaults `protobuf:"bytes,21,opt,name=bucket_defaults,json=bucketDefaults,proto3" json:"bucket_defaults,omitempty"`
+	BucketDefaults *v1.BucketDefaults `protobuf:"bytes,21,opt,name=bucket_defaults,json=bucketDefaults,proto3" json:"bucket_defaults,omitempty"`
 	// The last 16 accepted losses, keyed by `accepted_hlc`.
-	Losses map[uint64]*AcceptedLoss `protobuf:"bytes,22,rep,name=losses,proto3" json:"losses,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Losses map[uint64]*v1.AcceptedLoss `protobuf:"bytes,22,rep,name=losses,proto3" json:"losses,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The `accepted_hlc` of the latest loss that affected each bucket, keyed by bucket ID. An entry
 	// outlives the record in `losses`, until the bucket is dropped. In a merge, the later time wins.
 	LatestLoss map[uint64]uint64 `protobuf:"bytes,23,rep,name=latest_loss,json=latestLoss,proto3" json:"latest_loss,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
@@ -127,14 +128,14 @@ type ClusterDocument struct {
 	SelfHealing *SelfHealing `protobuf:"bytes,24,opt,name=self_healing,json=selfHealing,proto3" json:"self_healing,omitempty"`
 	// The size limits, keyed by pattern. In a merge, the later `changed_hlc` wins, so a removed limit
 	// keeps its entry.
-	BucketLimits  map[string]*BucketLimit `protobuf:"bytes,25,rep,name=bucket_limits,json=bucketLimits,proto3" json:"bucket_limits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	BucketLimits  map[string]*v1.BucketLimit `protobuf:"bytes,25,rep,name=bucket_limits,json=bucketLimits,proto3" json:"bucket_limits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterDocument) Reset() {
 	*x = ClusterDocument{}
-	mi := &file_starling_v1_state_proto_msgTypes[0]
+	mi := &file_starling_peer_state_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -146,7 +147,7 @@ func (x *ClusterDocument) String() string {
 func (*ClusterDocument) ProtoMessage() {}
 
 func (x *ClusterDocument) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[0]
+	mi := &file_starling_peer_state_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -159,7 +160,7 @@ func (x *ClusterDocument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterDocument.ProtoReflect.Descriptor instead.
 func (*ClusterDocument) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{0}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *ClusterDocument) GetName() string {
@@ -260,14 +261,14 @@ func (x *ClusterDocument) GetAccessCopy() string {
 	return ""
 }
 
-func (x *ClusterDocument) GetBucketDefaults() *BucketDefaults {
+func (x *ClusterDocument) GetBucketDefaults() *v1.BucketDefaults {
 	if x != nil {
 		return x.BucketDefaults
 	}
 	return nil
 }
 
-func (x *ClusterDocument) GetLosses() map[uint64]*AcceptedLoss {
+func (x *ClusterDocument) GetLosses() map[uint64]*v1.AcceptedLoss {
 	if x != nil {
 		return x.Losses
 	}
@@ -288,7 +289,7 @@ func (x *ClusterDocument) GetSelfHealing() *SelfHealing {
 	return nil
 }
 
-func (x *ClusterDocument) GetBucketLimits() map[string]*BucketLimit {
+func (x *ClusterDocument) GetBucketLimits() map[string]*v1.BucketLimit {
 	if x != nil {
 		return x.BucketLimits
 	}
@@ -316,7 +317,7 @@ type SelfHealing struct {
 
 func (x *SelfHealing) Reset() {
 	*x = SelfHealing{}
-	mi := &file_starling_v1_state_proto_msgTypes[1]
+	mi := &file_starling_peer_state_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +329,7 @@ func (x *SelfHealing) String() string {
 func (*SelfHealing) ProtoMessage() {}
 
 func (x *SelfHealing) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[1]
+	mi := &file_starling_peer_state_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +342,7 @@ func (x *SelfHealing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SelfHealing.ProtoReflect.Descriptor instead.
 func (*SelfHealing) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{1}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *SelfHealing) GetSettings() *SelfHealingSettings {
@@ -390,7 +391,7 @@ type ExpendableMark struct {
 
 func (x *ExpendableMark) Reset() {
 	*x = ExpendableMark{}
-	mi := &file_starling_v1_state_proto_msgTypes[2]
+	mi := &file_starling_peer_state_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -402,7 +403,7 @@ func (x *ExpendableMark) String() string {
 func (*ExpendableMark) ProtoMessage() {}
 
 func (x *ExpendableMark) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[2]
+	mi := &file_starling_peer_state_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -415,7 +416,7 @@ func (x *ExpendableMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpendableMark.ProtoReflect.Descriptor instead.
 func (*ExpendableMark) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{2}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ExpendableMark) GetOn() bool {
@@ -439,14 +440,14 @@ type SelfHealingSettings struct {
 	MaxPerDay  uint32                 `protobuf:"varint,3,opt,name=max_per_day,json=maxPerDay,proto3" json:"max_per_day,omitempty"`
 	ChangedHlc uint64                 `protobuf:"fixed64,4,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
 	// Whether the nodes are expected to lose their disks. Stored settings may lack it.
-	Disks         DiskKind `protobuf:"varint,5,opt,name=disks,proto3,enum=starling.v1.DiskKind" json:"disks,omitempty"`
+	Disks         v1.DiskKind `protobuf:"varint,5,opt,name=disks,proto3,enum=starling.v1.DiskKind" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SelfHealingSettings) Reset() {
 	*x = SelfHealingSettings{}
-	mi := &file_starling_v1_state_proto_msgTypes[3]
+	mi := &file_starling_peer_state_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -458,7 +459,7 @@ func (x *SelfHealingSettings) String() string {
 func (*SelfHealingSettings) ProtoMessage() {}
 
 func (x *SelfHealingSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[3]
+	mi := &file_starling_peer_state_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -471,7 +472,7 @@ func (x *SelfHealingSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SelfHealingSettings.ProtoReflect.Descriptor instead.
 func (*SelfHealingSettings) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{3}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SelfHealingSettings) GetOn() bool {
@@ -502,11 +503,11 @@ func (x *SelfHealingSettings) GetChangedHlc() uint64 {
 	return 0
 }
 
-func (x *SelfHealingSettings) GetDisks() DiskKind {
+func (x *SelfHealingSettings) GetDisks() v1.DiskKind {
 	if x != nil {
 		return x.Disks
 	}
-	return DiskKind_DISK_KIND_UNSPECIFIED
+	return v1.DiskKind(0)
 }
 
 type Suspension struct {
@@ -520,7 +521,7 @@ type Suspension struct {
 
 func (x *Suspension) Reset() {
 	*x = Suspension{}
-	mi := &file_starling_v1_state_proto_msgTypes[4]
+	mi := &file_starling_peer_state_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -532,7 +533,7 @@ func (x *Suspension) String() string {
 func (*Suspension) ProtoMessage() {}
 
 func (x *Suspension) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[4]
+	mi := &file_starling_peer_state_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -545,7 +546,7 @@ func (x *Suspension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
 func (*Suspension) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{4}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Suspension) GetUntilMs() int64 {
@@ -575,7 +576,7 @@ type HealingIntent struct {
 
 func (x *HealingIntent) Reset() {
 	*x = HealingIntent{}
-	mi := &file_starling_v1_state_proto_msgTypes[5]
+	mi := &file_starling_peer_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -587,7 +588,7 @@ func (x *HealingIntent) String() string {
 func (*HealingIntent) ProtoMessage() {}
 
 func (x *HealingIntent) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[5]
+	mi := &file_starling_peer_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -600,7 +601,7 @@ func (x *HealingIntent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealingIntent.ProtoReflect.Descriptor instead.
 func (*HealingIntent) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{5}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HealingIntent) GetEpoch() uint64 {
@@ -634,7 +635,7 @@ type Archiving struct {
 
 func (x *Archiving) Reset() {
 	*x = Archiving{}
-	mi := &file_starling_v1_state_proto_msgTypes[6]
+	mi := &file_starling_peer_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +647,7 @@ func (x *Archiving) String() string {
 func (*Archiving) ProtoMessage() {}
 
 func (x *Archiving) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[6]
+	mi := &file_starling_peer_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +660,7 @@ func (x *Archiving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archiving.ProtoReflect.Descriptor instead.
 func (*Archiving) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{6}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Archiving) GetOn() bool {
@@ -693,7 +694,7 @@ func (x *Archiving) GetFullBackupHlc() uint64 {
 // StagedChange is a staged topology change.
 type StagedChange struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Change *RingChange            `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
+	Change *v1.RingChange         `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
 	// The version of the layout that was current when the change was staged.
 	BaseVersion uint64 `protobuf:"varint,2,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
 	StagedHlc   uint64 `protobuf:"fixed64,3,opt,name=staged_hlc,json=stagedHlc,proto3" json:"staged_hlc,omitempty"`
@@ -705,7 +706,7 @@ type StagedChange struct {
 
 func (x *StagedChange) Reset() {
 	*x = StagedChange{}
-	mi := &file_starling_v1_state_proto_msgTypes[7]
+	mi := &file_starling_peer_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -717,7 +718,7 @@ func (x *StagedChange) String() string {
 func (*StagedChange) ProtoMessage() {}
 
 func (x *StagedChange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[7]
+	mi := &file_starling_peer_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -730,10 +731,10 @@ func (x *StagedChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagedChange.ProtoReflect.Descriptor instead.
 func (*StagedChange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{7}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *StagedChange) GetChange() *RingChange {
+func (x *StagedChange) GetChange() *v1.RingChange {
 	if x != nil {
 		return x.Change
 	}
@@ -792,7 +793,7 @@ type Departure struct {
 
 func (x *Departure) Reset() {
 	*x = Departure{}
-	mi := &file_starling_v1_state_proto_msgTypes[8]
+	mi := &file_starling_peer_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -804,7 +805,7 @@ func (x *Departure) String() string {
 func (*Departure) ProtoMessage() {}
 
 func (x *Departure) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[8]
+	mi := &file_starling_peer_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -817,7 +818,7 @@ func (x *Departure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Departure.ProtoReflect.Descriptor instead.
 func (*Departure) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{8}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Departure) GetName() string {
@@ -908,8 +909,8 @@ type EpochChange struct {
 	// For KIND_BEGUN, the IDs of the nodes being changed in other ways, in ascending order.
 	Changed [][]byte `protobuf:"bytes,7,rep,name=changed,proto3" json:"changed,omitempty"`
 	// The new number of partitions, if the number changes.
-	Partitions uint32           `protobuf:"varint,8,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	Buckets    []*ResizedBucket `protobuf:"bytes,9,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	Partitions uint32              `protobuf:"varint,8,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	Buckets    []*v1.ResizedBucket `protobuf:"bytes,9,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	// For KIND_BEGUN, the datacenters that have no members after the rebalance.
 	RemovedDatacenters []string `protobuf:"bytes,10,rep,name=removed_datacenters,json=removedDatacenters,proto3" json:"removed_datacenters,omitempty"`
 	// True if self-healing began or aborted the rebalance.
@@ -920,7 +921,7 @@ type EpochChange struct {
 
 func (x *EpochChange) Reset() {
 	*x = EpochChange{}
-	mi := &file_starling_v1_state_proto_msgTypes[9]
+	mi := &file_starling_peer_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +933,7 @@ func (x *EpochChange) String() string {
 func (*EpochChange) ProtoMessage() {}
 
 func (x *EpochChange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[9]
+	mi := &file_starling_peer_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +946,7 @@ func (x *EpochChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochChange.ProtoReflect.Descriptor instead.
 func (*EpochChange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{9}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *EpochChange) GetKind() EpochChange_Kind {
@@ -1004,7 +1005,7 @@ func (x *EpochChange) GetPartitions() uint32 {
 	return 0
 }
 
-func (x *EpochChange) GetBuckets() []*ResizedBucket {
+func (x *EpochChange) GetBuckets() []*v1.ResizedBucket {
 	if x != nil {
 		return x.Buckets
 	}
@@ -1028,7 +1029,7 @@ func (x *EpochChange) GetAutomatic() bool {
 // BucketEntry is a bucket's entry in the cluster metadata.
 type BucketEntry struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Bucket *Bucket                `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Bucket *v1.Bucket             `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
 	// A number that increases each time a dropped bucket's name is reused. The bucket ID is derived
 	// from the name and the generation.
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
@@ -1052,7 +1053,7 @@ type BucketEntry struct {
 
 func (x *BucketEntry) Reset() {
 	*x = BucketEntry{}
-	mi := &file_starling_v1_state_proto_msgTypes[10]
+	mi := &file_starling_peer_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1065,7 @@ func (x *BucketEntry) String() string {
 func (*BucketEntry) ProtoMessage() {}
 
 func (x *BucketEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[10]
+	mi := &file_starling_peer_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,10 +1078,10 @@ func (x *BucketEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketEntry.ProtoReflect.Descriptor instead.
 func (*BucketEntry) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{10}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *BucketEntry) GetBucket() *Bucket {
+func (x *BucketEntry) GetBucket() *v1.Bucket {
 	if x != nil {
 		return x.Bucket
 	}
@@ -1183,7 +1184,7 @@ type Restore struct {
 
 func (x *Restore) Reset() {
 	*x = Restore{}
-	mi := &file_starling_v1_state_proto_msgTypes[11]
+	mi := &file_starling_peer_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1195,7 +1196,7 @@ func (x *Restore) String() string {
 func (*Restore) ProtoMessage() {}
 
 func (x *Restore) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[11]
+	mi := &file_starling_peer_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1208,7 +1209,7 @@ func (x *Restore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restore.ProtoReflect.Descriptor instead.
 func (*Restore) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{11}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Restore) GetClusterId() []byte {
@@ -1338,7 +1339,7 @@ type NodeAttributes struct {
 
 func (x *NodeAttributes) Reset() {
 	*x = NodeAttributes{}
-	mi := &file_starling_v1_state_proto_msgTypes[12]
+	mi := &file_starling_peer_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1351,7 @@ func (x *NodeAttributes) String() string {
 func (*NodeAttributes) ProtoMessage() {}
 
 func (x *NodeAttributes) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[12]
+	mi := &file_starling_peer_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1364,7 @@ func (x *NodeAttributes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAttributes.ProtoReflect.Descriptor instead.
 func (*NodeAttributes) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{12}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodeAttributes) GetId() []byte {
@@ -1463,7 +1464,7 @@ type GossipMeta struct {
 
 func (x *GossipMeta) Reset() {
 	*x = GossipMeta{}
-	mi := &file_starling_v1_state_proto_msgTypes[13]
+	mi := &file_starling_peer_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1476,7 @@ func (x *GossipMeta) String() string {
 func (*GossipMeta) ProtoMessage() {}
 
 func (x *GossipMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[13]
+	mi := &file_starling_peer_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1489,7 @@ func (x *GossipMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GossipMeta.ProtoReflect.Descriptor instead.
 func (*GossipMeta) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{13}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GossipMeta) GetAttributes() *NodeAttributes {
@@ -1573,7 +1574,7 @@ type Vote struct {
 
 func (x *Vote) Reset() {
 	*x = Vote{}
-	mi := &file_starling_v1_state_proto_msgTypes[14]
+	mi := &file_starling_peer_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1585,7 +1586,7 @@ func (x *Vote) String() string {
 func (*Vote) ProtoMessage() {}
 
 func (x *Vote) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_state_proto_msgTypes[14]
+	mi := &file_starling_peer_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1598,7 +1599,7 @@ func (x *Vote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Vote.ProtoReflect.Descriptor instead.
 func (*Vote) Descriptor() ([]byte, []int) {
-	return file_starling_v1_state_proto_rawDescGZIP(), []int{14}
+	return file_starling_peer_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Vote) GetProposalId() []byte {
@@ -1622,11 +1623,11 @@ func (x *Vote) GetDocument() []byte {
 	return nil
 }
 
-var File_starling_v1_state_proto protoreflect.FileDescriptor
+var File_starling_peer_state_proto protoreflect.FileDescriptor
 
-const file_starling_v1_state_proto_rawDesc = "" +
+const file_starling_peer_state_proto_rawDesc = "" +
 	"\n" +
-	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x19starling/v1/healing.proto\x1a\x16starling/v1/ring.proto\"\x82\x0e\n" +
+	"\x19starling/peer/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x19starling/v1/healing.proto\x1a\x16starling/v1/ring.proto\"\x82\x0e\n" +
 	"\x0fClusterDocument\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1830,25 +1831,23 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"proposalId\x12\x1d\n" +
 	"\n" +
 	"founder_id\x18\x02 \x01(\fR\tfounderId\x12\x1a\n" +
-	"\bdocument\x18\x03 \x01(\fR\bdocumentB\xa0\x01\n" +
-	"!io.github.starling_db.starling.v1B\n" +
-	"StateProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
+	"\bdocument\x18\x03 \x01(\fR\bdocumentB1Z/github.com/starling-db/starling/internal/peerpbb\x06proto3"
 
 var (
-	file_starling_v1_state_proto_rawDescOnce sync.Once
-	file_starling_v1_state_proto_rawDescData []byte
+	file_starling_peer_state_proto_rawDescOnce sync.Once
+	file_starling_peer_state_proto_rawDescData []byte
 )
 
-func file_starling_v1_state_proto_rawDescGZIP() []byte {
-	file_starling_v1_state_proto_rawDescOnce.Do(func() {
-		file_starling_v1_state_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_starling_v1_state_proto_rawDesc), len(file_starling_v1_state_proto_rawDesc)))
+func file_starling_peer_state_proto_rawDescGZIP() []byte {
+	file_starling_peer_state_proto_rawDescOnce.Do(func() {
+		file_starling_peer_state_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_starling_peer_state_proto_rawDesc), len(file_starling_peer_state_proto_rawDesc)))
 	})
-	return file_starling_v1_state_proto_rawDescData
+	return file_starling_peer_state_proto_rawDescData
 }
 
-var file_starling_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
-var file_starling_v1_state_proto_goTypes = []any{
+var file_starling_peer_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_starling_peer_state_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_starling_peer_state_proto_goTypes = []any{
 	(EpochChange_Kind)(0),       // 0: starling.v1.EpochChange.Kind
 	(*ClusterDocument)(nil),     // 1: starling.v1.ClusterDocument
 	(*SelfHealing)(nil),         // 2: starling.v1.SelfHealing
@@ -1876,15 +1875,15 @@ var file_starling_v1_state_proto_goTypes = []any{
 	nil,                         // 24: starling.v1.ClusterDocument.BucketLimitsEntry
 	nil,                         // 25: starling.v1.SelfHealing.IntentsEntry
 	nil,                         // 26: starling.v1.SelfHealing.ExpendableEntry
-	(*BucketDefaults)(nil),      // 27: starling.v1.BucketDefaults
-	(DiskKind)(0),               // 28: starling.v1.DiskKind
-	(*RingChange)(nil),          // 29: starling.v1.RingChange
-	(*ResizedBucket)(nil),       // 30: starling.v1.ResizedBucket
-	(*Bucket)(nil),              // 31: starling.v1.Bucket
-	(*AcceptedLoss)(nil),        // 32: starling.v1.AcceptedLoss
-	(*BucketLimit)(nil),         // 33: starling.v1.BucketLimit
+	(*v1.BucketDefaults)(nil),   // 27: starling.v1.BucketDefaults
+	(v1.DiskKind)(0),            // 28: starling.v1.DiskKind
+	(*v1.RingChange)(nil),       // 29: starling.v1.RingChange
+	(*v1.ResizedBucket)(nil),    // 30: starling.v1.ResizedBucket
+	(*v1.Bucket)(nil),           // 31: starling.v1.Bucket
+	(*v1.AcceptedLoss)(nil),     // 32: starling.v1.AcceptedLoss
+	(*v1.BucketLimit)(nil),      // 33: starling.v1.BucketLimit
 }
-var file_starling_v1_state_proto_depIdxs = []int32{
+var file_starling_peer_state_proto_depIdxs = []int32{
 	16, // 0: starling.v1.ClusterDocument.epochs:type_name -> starling.v1.ClusterDocument.EpochsEntry
 	17, // 1: starling.v1.ClusterDocument.buckets:type_name -> starling.v1.ClusterDocument.BucketsEntry
 	18, // 2: starling.v1.ClusterDocument.nodes:type_name -> starling.v1.ClusterDocument.NodesEntry
@@ -1924,30 +1923,27 @@ var file_starling_v1_state_proto_depIdxs = []int32{
 	0,  // [0:32] is the sub-list for field type_name
 }
 
-func init() { file_starling_v1_state_proto_init() }
-func file_starling_v1_state_proto_init() {
-	if File_starling_v1_state_proto != nil {
+func init() { file_starling_peer_state_proto_init() }
+func file_starling_peer_state_proto_init() {
+	if File_starling_peer_state_proto != nil {
 		return
 	}
-	file_starling_v1_cluster_proto_init()
-	file_starling_v1_healing_proto_init()
-	file_starling_v1_ring_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_state_proto_rawDesc), len(file_starling_v1_state_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_peer_state_proto_rawDesc), len(file_starling_peer_state_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_starling_v1_state_proto_goTypes,
-		DependencyIndexes: file_starling_v1_state_proto_depIdxs,
-		EnumInfos:         file_starling_v1_state_proto_enumTypes,
-		MessageInfos:      file_starling_v1_state_proto_msgTypes,
+		GoTypes:           file_starling_peer_state_proto_goTypes,
+		DependencyIndexes: file_starling_peer_state_proto_depIdxs,
+		EnumInfos:         file_starling_peer_state_proto_enumTypes,
+		MessageInfos:      file_starling_peer_state_proto_msgTypes,
 	}.Build()
-	File_starling_v1_state_proto = out.File
-	file_starling_v1_state_proto_goTypes = nil
-	file_starling_v1_state_proto_depIdxs = nil
+	File_starling_peer_state_proto = out.File
+	file_starling_peer_state_proto_goTypes = nil
+	file_starling_peer_state_proto_depIdxs = nil
 }

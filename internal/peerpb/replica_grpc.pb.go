@@ -4,9 +4,9 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             (unknown)
-// source: starling/v1/replica.proto
+// source: starling/peer/replica.proto
 
-package starlingv1
+package peerpb
 
 import (
 	context "context"
@@ -159,5 +159,5 @@ var Replica_ServiceDesc = grpc.ServiceDesc{
 			ClientStreams: true,
 		},
 	},
-	Metadata: "starling/v1/replica.proto",
+	Metadata: "starling/peer/replica.proto",
 }

@@ -4,11 +4,12 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: starling/v1/replica.proto
+// source: starling/peer/replica.proto
 
-package starlingv1
+package peerpb
 
 import (
+	v1 "github.com/starling-db/starling/proto/starling/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -61,11 +62,11 @@ func (x WriteOutcome) String() string {
 }
 
 func (WriteOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_replica_proto_enumTypes[0].Descriptor()
+	return file_starling_peer_replica_proto_enumTypes[0].Descriptor()
 }
 
 func (WriteOutcome) Type() protoreflect.EnumType {
-	return &file_starling_v1_replica_proto_enumTypes[0]
+	return &file_starling_peer_replica_proto_enumTypes[0]
 }
 
 func (x WriteOutcome) Number() protoreflect.EnumNumber {
@@ -74,7 +75,7 @@ func (x WriteOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WriteOutcome.Descriptor instead.
 func (WriteOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{0}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{0}
 }
 
 // VoteKind is the CASPaxos phase of a VoteItem request.
@@ -114,11 +115,11 @@ func (x VoteKind) String() string {
 }
 
 func (VoteKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_replica_proto_enumTypes[1].Descriptor()
+	return file_starling_peer_replica_proto_enumTypes[1].Descriptor()
 }
 
 func (VoteKind) Type() protoreflect.EnumType {
-	return &file_starling_v1_replica_proto_enumTypes[1]
+	return &file_starling_peer_replica_proto_enumTypes[1]
 }
 
 func (x VoteKind) Number() protoreflect.EnumNumber {
@@ -127,7 +128,7 @@ func (x VoteKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VoteKind.Descriptor instead.
 func (VoteKind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{1}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{1}
 }
 
 type Propose_Step int32
@@ -167,11 +168,11 @@ func (x Propose_Step) String() string {
 }
 
 func (Propose_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_replica_proto_enumTypes[2].Descriptor()
+	return file_starling_peer_replica_proto_enumTypes[2].Descriptor()
 }
 
 func (Propose_Step) Type() protoreflect.EnumType {
-	return &file_starling_v1_replica_proto_enumTypes[2]
+	return &file_starling_peer_replica_proto_enumTypes[2]
 }
 
 func (x Propose_Step) Number() protoreflect.EnumNumber {
@@ -180,7 +181,7 @@ func (x Propose_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Propose_Step.Descriptor instead.
 func (Propose_Step) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{53, 0}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{53, 0}
 }
 
 // Step is the Paxos phase of the request.
@@ -220,11 +221,11 @@ func (x Decide_Step) String() string {
 }
 
 func (Decide_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_replica_proto_enumTypes[3].Descriptor()
+	return file_starling_peer_replica_proto_enumTypes[3].Descriptor()
 }
 
 func (Decide_Step) Type() protoreflect.EnumType {
-	return &file_starling_v1_replica_proto_enumTypes[3]
+	return &file_starling_peer_replica_proto_enumTypes[3]
 }
 
 func (x Decide_Step) Number() protoreflect.EnumNumber {
@@ -233,7 +234,7 @@ func (x Decide_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Decide_Step.Descriptor instead.
 func (Decide_Step) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{81, 0}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{81, 0}
 }
 
 // Kind is the acceptor's response.
@@ -288,11 +289,11 @@ func (x DecideReply_Kind) String() string {
 }
 
 func (DecideReply_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_replica_proto_enumTypes[4].Descriptor()
+	return file_starling_peer_replica_proto_enumTypes[4].Descriptor()
 }
 
 func (DecideReply_Kind) Type() protoreflect.EnumType {
-	return &file_starling_v1_replica_proto_enumTypes[4]
+	return &file_starling_peer_replica_proto_enumTypes[4]
 }
 
 func (x DecideReply_Kind) Number() protoreflect.EnumNumber {
@@ -301,7 +302,7 @@ func (x DecideReply_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DecideReply_Kind.Descriptor instead.
 func (DecideReply_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{82, 0}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{82, 0}
 }
 
 // Outcome is the result of the proposal.
@@ -357,11 +358,11 @@ func (x ProposeEpochReply_Outcome) String() string {
 }
 
 func (ProposeEpochReply_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_replica_proto_enumTypes[5].Descriptor()
+	return file_starling_peer_replica_proto_enumTypes[5].Descriptor()
 }
 
 func (ProposeEpochReply_Outcome) Type() protoreflect.EnumType {
-	return &file_starling_v1_replica_proto_enumTypes[5]
+	return &file_starling_peer_replica_proto_enumTypes[5]
 }
 
 func (x ProposeEpochReply_Outcome) Number() protoreflect.EnumNumber {
@@ -370,7 +371,7 @@ func (x ProposeEpochReply_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ProposeEpochReply_Outcome.Descriptor instead.
 func (ProposeEpochReply_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{84, 0}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{84, 0}
 }
 
 // Frame is the unit of transfer on a peer stream, in either direction.
@@ -399,7 +400,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_starling_v1_replica_proto_msgTypes[0]
+	mi := &file_starling_peer_replica_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +412,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[0]
+	mi := &file_starling_peer_replica_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +425,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{0}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Frame) GetHello() *Hello {
@@ -533,7 +534,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_starling_v1_replica_proto_msgTypes[1]
+	mi := &file_starling_peer_replica_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -545,7 +546,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[1]
+	mi := &file_starling_peer_replica_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -558,7 +559,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{1}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Hello) GetProtocol() uint32 {
@@ -696,7 +697,7 @@ type RememberedLog struct {
 
 func (x *RememberedLog) Reset() {
 	*x = RememberedLog{}
-	mi := &file_starling_v1_replica_proto_msgTypes[2]
+	mi := &file_starling_peer_replica_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -708,7 +709,7 @@ func (x *RememberedLog) String() string {
 func (*RememberedLog) ProtoMessage() {}
 
 func (x *RememberedLog) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[2]
+	mi := &file_starling_peer_replica_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -721,7 +722,7 @@ func (x *RememberedLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedLog.ProtoReflect.Descriptor instead.
 func (*RememberedLog) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{2}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *RememberedLog) GetProcess() uint64 {
@@ -814,7 +815,7 @@ type PeerRequest struct {
 
 func (x *PeerRequest) Reset() {
 	*x = PeerRequest{}
-	mi := &file_starling_v1_replica_proto_msgTypes[3]
+	mi := &file_starling_peer_replica_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -826,7 +827,7 @@ func (x *PeerRequest) String() string {
 func (*PeerRequest) ProtoMessage() {}
 
 func (x *PeerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[3]
+	mi := &file_starling_peer_replica_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -839,7 +840,7 @@ func (x *PeerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerRequest.ProtoReflect.Descriptor instead.
 func (*PeerRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{3}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PeerRequest) GetId() uint64 {
@@ -1010,7 +1011,7 @@ func (x *PeerRequest) GetCompareRanges() *CompareRanges {
 	return nil
 }
 
-func (x *PeerRequest) GetCompare() *CompareRequest {
+func (x *PeerRequest) GetCompare() *v1.CompareRequest {
 	if x != nil {
 		if x, ok := x.Body.(*PeerRequest_Compare); ok {
 			return x.Compare
@@ -1046,7 +1047,7 @@ func (x *PeerRequest) GetReadClaims() *ReadClaims {
 	return nil
 }
 
-func (x *PeerRequest) GetListTasks() *ListTasksRequest {
+func (x *PeerRequest) GetListTasks() *v1.ListTasksRequest {
 	if x != nil {
 		if x, ok := x.Body.(*PeerRequest_ListTasks); ok {
 			return x.ListTasks
@@ -1055,7 +1056,7 @@ func (x *PeerRequest) GetListTasks() *ListTasksRequest {
 	return nil
 }
 
-func (x *PeerRequest) GetGetTask() *GetTaskRequest {
+func (x *PeerRequest) GetGetTask() *v1.GetTaskRequest {
 	if x != nil {
 		if x, ok := x.Body.(*PeerRequest_GetTask); ok {
 			return x.GetTask
@@ -1064,7 +1065,7 @@ func (x *PeerRequest) GetGetTask() *GetTaskRequest {
 	return nil
 }
 
-func (x *PeerRequest) GetCancelTask() *CancelTaskRequest {
+func (x *PeerRequest) GetCancelTask() *v1.CancelTaskRequest {
 	if x != nil {
 		if x, ok := x.Body.(*PeerRequest_CancelTask); ok {
 			return x.CancelTask
@@ -1073,7 +1074,7 @@ func (x *PeerRequest) GetCancelTask() *CancelTaskRequest {
 	return nil
 }
 
-func (x *PeerRequest) GetListUndoItems() *ListUndoItemsRequest {
+func (x *PeerRequest) GetListUndoItems() *v1.ListUndoItemsRequest {
 	if x != nil {
 		if x, ok := x.Body.(*PeerRequest_ListUndoItems); ok {
 			return x.ListUndoItems
@@ -1181,7 +1182,7 @@ func (x *PeerRequest) GetPullAccess() *PullAccess {
 	return nil
 }
 
-func (x *PeerRequest) GetListSlowRequests() *ListSlowRequestsRequest {
+func (x *PeerRequest) GetListSlowRequests() *v1.ListSlowRequestsRequest {
 	if x != nil {
 		if x, ok := x.Body.(*PeerRequest_ListSlowRequests); ok {
 			return x.ListSlowRequests
@@ -1199,7 +1200,7 @@ func (x *PeerRequest) GetReadActivity() *ReadActivity {
 	return nil
 }
 
-func (x *PeerRequest) GetTop() *TopRequest {
+func (x *PeerRequest) GetTop() *v1.TopRequest {
 	if x != nil {
 		if x, ok := x.Body.(*PeerRequest_Top); ok {
 			return x.Top
@@ -1352,7 +1353,7 @@ type PeerRequest_CompareRanges struct {
 
 type PeerRequest_Compare struct {
 	// A `Cluster.Compare` call, forwarded to the node that runs the comparison.
-	Compare *CompareRequest `protobuf:"bytes,23,opt,name=compare,proto3,oneof"`
+	Compare *v1.CompareRequest `protobuf:"bytes,23,opt,name=compare,proto3,oneof"`
 }
 
 type PeerRequest_Attest struct {
@@ -1369,22 +1370,22 @@ type PeerRequest_ReadClaims struct {
 
 type PeerRequest_ListTasks struct {
 	// Lists the receiver's tasks.
-	ListTasks *ListTasksRequest `protobuf:"bytes,40,opt,name=list_tasks,json=listTasks,proto3,oneof"`
+	ListTasks *v1.ListTasksRequest `protobuf:"bytes,40,opt,name=list_tasks,json=listTasks,proto3,oneof"`
 }
 
 type PeerRequest_GetTask struct {
 	// A `Cluster.GetTask` call, forwarded to the node that runs the task.
-	GetTask *GetTaskRequest `protobuf:"bytes,41,opt,name=get_task,json=getTask,proto3,oneof"`
+	GetTask *v1.GetTaskRequest `protobuf:"bytes,41,opt,name=get_task,json=getTask,proto3,oneof"`
 }
 
 type PeerRequest_CancelTask struct {
 	// A `Cluster.CancelTask` call, forwarded to the node that runs the task.
-	CancelTask *CancelTaskRequest `protobuf:"bytes,42,opt,name=cancel_task,json=cancelTask,proto3,oneof"`
+	CancelTask *v1.CancelTaskRequest `protobuf:"bytes,42,opt,name=cancel_task,json=cancelTask,proto3,oneof"`
 }
 
 type PeerRequest_ListUndoItems struct {
 	// A `Cluster.ListUndoItems` call, forwarded to the node that ran the task.
-	ListUndoItems *ListUndoItemsRequest `protobuf:"bytes,43,opt,name=list_undo_items,json=listUndoItems,proto3,oneof"`
+	ListUndoItems *v1.ListUndoItemsRequest `protobuf:"bytes,43,opt,name=list_undo_items,json=listUndoItems,proto3,oneof"`
 }
 
 type PeerRequest_Decide struct {
@@ -1432,7 +1433,7 @@ type PeerRequest_PullAccess struct {
 }
 
 type PeerRequest_ListSlowRequests struct {
-	ListSlowRequests *ListSlowRequestsRequest `protobuf:"bytes,90,opt,name=list_slow_requests,json=listSlowRequests,proto3,oneof"`
+	ListSlowRequests *v1.ListSlowRequestsRequest `protobuf:"bytes,90,opt,name=list_slow_requests,json=listSlowRequests,proto3,oneof"`
 }
 
 type PeerRequest_ReadActivity struct {
@@ -1440,7 +1441,7 @@ type PeerRequest_ReadActivity struct {
 }
 
 type PeerRequest_Top struct {
-	Top *TopRequest `protobuf:"bytes,96,opt,name=top,proto3,oneof"`
+	Top *v1.TopRequest `protobuf:"bytes,96,opt,name=top,proto3,oneof"`
 }
 
 type PeerRequest_Vote struct {
@@ -1630,7 +1631,7 @@ type PeerReply struct {
 
 func (x *PeerReply) Reset() {
 	*x = PeerReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[4]
+	mi := &file_starling_peer_replica_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1642,7 +1643,7 @@ func (x *PeerReply) String() string {
 func (*PeerReply) ProtoMessage() {}
 
 func (x *PeerReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[4]
+	mi := &file_starling_peer_replica_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1655,7 +1656,7 @@ func (x *PeerReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerReply.ProtoReflect.Descriptor instead.
 func (*PeerReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{4}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PeerReply) GetId() uint64 {
@@ -1805,7 +1806,7 @@ func (x *PeerReply) GetCompareRanges() *CompareRangesReply {
 	return nil
 }
 
-func (x *PeerReply) GetCompare() *CompareResponse {
+func (x *PeerReply) GetCompare() *v1.CompareResponse {
 	if x != nil {
 		if x, ok := x.Body.(*PeerReply_Compare); ok {
 			return x.Compare
@@ -1841,7 +1842,7 @@ func (x *PeerReply) GetReadClaims() *ReadClaimsReply {
 	return nil
 }
 
-func (x *PeerReply) GetListTasks() *ListTasksResponse {
+func (x *PeerReply) GetListTasks() *v1.ListTasksResponse {
 	if x != nil {
 		if x, ok := x.Body.(*PeerReply_ListTasks); ok {
 			return x.ListTasks
@@ -1850,7 +1851,7 @@ func (x *PeerReply) GetListTasks() *ListTasksResponse {
 	return nil
 }
 
-func (x *PeerReply) GetGetTask() *GetTaskResponse {
+func (x *PeerReply) GetGetTask() *v1.GetTaskResponse {
 	if x != nil {
 		if x, ok := x.Body.(*PeerReply_GetTask); ok {
 			return x.GetTask
@@ -1859,7 +1860,7 @@ func (x *PeerReply) GetGetTask() *GetTaskResponse {
 	return nil
 }
 
-func (x *PeerReply) GetCancelTask() *CancelTaskResponse {
+func (x *PeerReply) GetCancelTask() *v1.CancelTaskResponse {
 	if x != nil {
 		if x, ok := x.Body.(*PeerReply_CancelTask); ok {
 			return x.CancelTask
@@ -1868,7 +1869,7 @@ func (x *PeerReply) GetCancelTask() *CancelTaskResponse {
 	return nil
 }
 
-func (x *PeerReply) GetListUndoItems() *ListUndoItemsResponse {
+func (x *PeerReply) GetListUndoItems() *v1.ListUndoItemsResponse {
 	if x != nil {
 		if x, ok := x.Body.(*PeerReply_ListUndoItems); ok {
 			return x.ListUndoItems
@@ -1976,7 +1977,7 @@ func (x *PeerReply) GetPullAccess() *PullAccessReply {
 	return nil
 }
 
-func (x *PeerReply) GetListSlowRequests() *ListSlowRequestsResponse {
+func (x *PeerReply) GetListSlowRequests() *v1.ListSlowRequestsResponse {
 	if x != nil {
 		if x, ok := x.Body.(*PeerReply_ListSlowRequests); ok {
 			return x.ListSlowRequests
@@ -1994,7 +1995,7 @@ func (x *PeerReply) GetReadActivity() *ReadActivityReply {
 	return nil
 }
 
-func (x *PeerReply) GetTop() *TopResponse {
+func (x *PeerReply) GetTop() *v1.TopResponse {
 	if x != nil {
 		if x, ok := x.Body.(*PeerReply_Top); ok {
 			return x.Top
@@ -2145,7 +2146,7 @@ type PeerReply_CompareRanges struct {
 }
 
 type PeerReply_Compare struct {
-	Compare *CompareResponse `protobuf:"bytes,23,opt,name=compare,proto3,oneof"`
+	Compare *v1.CompareResponse `protobuf:"bytes,23,opt,name=compare,proto3,oneof"`
 }
 
 type PeerReply_Attest struct {
@@ -2161,19 +2162,19 @@ type PeerReply_ReadClaims struct {
 }
 
 type PeerReply_ListTasks struct {
-	ListTasks *ListTasksResponse `protobuf:"bytes,40,opt,name=list_tasks,json=listTasks,proto3,oneof"`
+	ListTasks *v1.ListTasksResponse `protobuf:"bytes,40,opt,name=list_tasks,json=listTasks,proto3,oneof"`
 }
 
 type PeerReply_GetTask struct {
-	GetTask *GetTaskResponse `protobuf:"bytes,41,opt,name=get_task,json=getTask,proto3,oneof"`
+	GetTask *v1.GetTaskResponse `protobuf:"bytes,41,opt,name=get_task,json=getTask,proto3,oneof"`
 }
 
 type PeerReply_CancelTask struct {
-	CancelTask *CancelTaskResponse `protobuf:"bytes,42,opt,name=cancel_task,json=cancelTask,proto3,oneof"`
+	CancelTask *v1.CancelTaskResponse `protobuf:"bytes,42,opt,name=cancel_task,json=cancelTask,proto3,oneof"`
 }
 
 type PeerReply_ListUndoItems struct {
-	ListUndoItems *ListUndoItemsResponse `protobuf:"bytes,43,opt,name=list_undo_items,json=listUndoItems,proto3,oneof"`
+	ListUndoItems *v1.ListUndoItemsResponse `protobuf:"bytes,43,opt,name=list_undo_items,json=listUndoItems,proto3,oneof"`
 }
 
 type PeerReply_Decide struct {
@@ -2221,7 +2222,7 @@ type PeerReply_PullAccess struct {
 }
 
 type PeerReply_ListSlowRequests struct {
-	ListSlowRequests *ListSlowRequestsResponse `protobuf:"bytes,90,opt,name=list_slow_requests,json=listSlowRequests,proto3,oneof"`
+	ListSlowRequests *v1.ListSlowRequestsResponse `protobuf:"bytes,90,opt,name=list_slow_requests,json=listSlowRequests,proto3,oneof"`
 }
 
 type PeerReply_ReadActivity struct {
@@ -2229,7 +2230,7 @@ type PeerReply_ReadActivity struct {
 }
 
 type PeerReply_Top struct {
-	Top *TopResponse `protobuf:"bytes,96,opt,name=top,proto3,oneof"`
+	Top *v1.TopResponse `protobuf:"bytes,96,opt,name=top,proto3,oneof"`
 }
 
 type PeerReply_Vote struct {
@@ -2373,7 +2374,7 @@ type PeerError struct {
 
 func (x *PeerError) Reset() {
 	*x = PeerError{}
-	mi := &file_starling_v1_replica_proto_msgTypes[5]
+	mi := &file_starling_peer_replica_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2385,7 +2386,7 @@ func (x *PeerError) String() string {
 func (*PeerError) ProtoMessage() {}
 
 func (x *PeerError) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[5]
+	mi := &file_starling_peer_replica_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2398,7 +2399,7 @@ func (x *PeerError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerError.ProtoReflect.Descriptor instead.
 func (*PeerError) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{5}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PeerError) GetReason() string {
@@ -2433,12 +2434,12 @@ func (x *PeerError) GetCode() uint32 {
 type WriteState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The address of the item.
-	Item *ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	Item *v1.ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	// The encoded `causal.State`.
 	State []byte `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	// The bucket's conflict policy.
-	Conflict   ConflictPolicy `protobuf:"varint,3,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
-	Durability Durability     `protobuf:"varint,4,opt,name=durability,proto3,enum=starling.v1.Durability" json:"durability,omitempty"`
+	Conflict   v1.ConflictPolicy `protobuf:"varint,3,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
+	Durability v1.Durability     `protobuf:"varint,4,opt,name=durability,proto3,enum=starling.v1.Durability" json:"durability,omitempty"`
 	// If set, the receiver is a fallback and stores the state as a hint for the node with this ID (16
 	// bytes).
 	HintFor []byte `protobuf:"bytes,5,opt,name=hint_for,json=hintFor,proto3" json:"hint_for,omitempty"`
@@ -2461,7 +2462,7 @@ type WriteState struct {
 
 func (x *WriteState) Reset() {
 	*x = WriteState{}
-	mi := &file_starling_v1_replica_proto_msgTypes[6]
+	mi := &file_starling_peer_replica_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2473,7 +2474,7 @@ func (x *WriteState) String() string {
 func (*WriteState) ProtoMessage() {}
 
 func (x *WriteState) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[6]
+	mi := &file_starling_peer_replica_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,10 +2487,10 @@ func (x *WriteState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteState.ProtoReflect.Descriptor instead.
 func (*WriteState) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{6}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *WriteState) GetItem() *ItemAddress {
+func (x *WriteState) GetItem() *v1.ItemAddress {
 	if x != nil {
 		return x.Item
 	}
@@ -2503,18 +2504,18 @@ func (x *WriteState) GetState() []byte {
 	return nil
 }
 
-func (x *WriteState) GetConflict() ConflictPolicy {
+func (x *WriteState) GetConflict() v1.ConflictPolicy {
 	if x != nil {
 		return x.Conflict
 	}
-	return ConflictPolicy_CONFLICT_POLICY_UNSPECIFIED
+	return v1.ConflictPolicy(0)
 }
 
-func (x *WriteState) GetDurability() Durability {
+func (x *WriteState) GetDurability() v1.Durability {
 	if x != nil {
 		return x.Durability
 	}
-	return Durability_DURABILITY_UNSPECIFIED
+	return v1.Durability(0)
 }
 
 func (x *WriteState) GetHintFor() []byte {
@@ -2570,7 +2571,7 @@ type WriteStateReply struct {
 
 func (x *WriteStateReply) Reset() {
 	*x = WriteStateReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[7]
+	mi := &file_starling_peer_replica_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2583,7 @@ func (x *WriteStateReply) String() string {
 func (*WriteStateReply) ProtoMessage() {}
 
 func (x *WriteStateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[7]
+	mi := &file_starling_peer_replica_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2596,7 @@ func (x *WriteStateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteStateReply.ProtoReflect.Descriptor instead.
 func (*WriteStateReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{7}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WriteStateReply) GetMissingMarks() [][]byte {
@@ -2614,10 +2615,10 @@ type WriteBatch struct {
 	// The bucket's replication group (see `Parts`).
 	N uint32 `protobuf:"varint,2,opt,name=n,proto3" json:"n,omitempty"`
 	// The bucket's conflict policy.
-	Conflict      ConflictPolicy `protobuf:"varint,3,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
-	Durability    Durability     `protobuf:"varint,4,opt,name=durability,proto3,enum=starling.v1.Durability" json:"durability,omitempty"`
-	PartitionKeys [][]byte       `protobuf:"bytes,5,rep,name=partition_keys,json=partitionKeys,proto3" json:"partition_keys,omitempty"`
-	SortKeys      [][]byte       `protobuf:"bytes,6,rep,name=sort_keys,json=sortKeys,proto3" json:"sort_keys,omitempty"`
+	Conflict      v1.ConflictPolicy `protobuf:"varint,3,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
+	Durability    v1.Durability     `protobuf:"varint,4,opt,name=durability,proto3,enum=starling.v1.Durability" json:"durability,omitempty"`
+	PartitionKeys [][]byte          `protobuf:"bytes,5,rep,name=partition_keys,json=partitionKeys,proto3" json:"partition_keys,omitempty"`
+	SortKeys      [][]byte          `protobuf:"bytes,6,rep,name=sort_keys,json=sortKeys,proto3" json:"sort_keys,omitempty"`
 	// The encoded `causal.State` of each item.
 	States [][]byte `protobuf:"bytes,7,rep,name=states,proto3" json:"states,omitempty"`
 	// The HLC timestamp of each item's new version. All are zero if anti-entropy sends the batch in
@@ -2634,7 +2635,7 @@ type WriteBatch struct {
 
 func (x *WriteBatch) Reset() {
 	*x = WriteBatch{}
-	mi := &file_starling_v1_replica_proto_msgTypes[8]
+	mi := &file_starling_peer_replica_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2646,7 +2647,7 @@ func (x *WriteBatch) String() string {
 func (*WriteBatch) ProtoMessage() {}
 
 func (x *WriteBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[8]
+	mi := &file_starling_peer_replica_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2659,7 +2660,7 @@ func (x *WriteBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteBatch.ProtoReflect.Descriptor instead.
 func (*WriteBatch) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{8}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *WriteBatch) GetBucketId() uint64 {
@@ -2676,18 +2677,18 @@ func (x *WriteBatch) GetN() uint32 {
 	return 0
 }
 
-func (x *WriteBatch) GetConflict() ConflictPolicy {
+func (x *WriteBatch) GetConflict() v1.ConflictPolicy {
 	if x != nil {
 		return x.Conflict
 	}
-	return ConflictPolicy_CONFLICT_POLICY_UNSPECIFIED
+	return v1.ConflictPolicy(0)
 }
 
-func (x *WriteBatch) GetDurability() Durability {
+func (x *WriteBatch) GetDurability() v1.Durability {
 	if x != nil {
 		return x.Durability
 	}
-	return Durability_DURABILITY_UNSPECIFIED
+	return v1.Durability(0)
 }
 
 func (x *WriteBatch) GetPartitionKeys() [][]byte {
@@ -2743,7 +2744,7 @@ type WriteBatchReply struct {
 
 func (x *WriteBatchReply) Reset() {
 	*x = WriteBatchReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[9]
+	mi := &file_starling_peer_replica_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2756,7 @@ func (x *WriteBatchReply) String() string {
 func (*WriteBatchReply) ProtoMessage() {}
 
 func (x *WriteBatchReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[9]
+	mi := &file_starling_peer_replica_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2769,7 @@ func (x *WriteBatchReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteBatchReply.ProtoReflect.Descriptor instead.
 func (*WriteBatchReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{9}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WriteBatchReply) GetOutcomes() []WriteOutcome {
@@ -2796,7 +2797,7 @@ type ReadDigests struct {
 
 func (x *ReadDigests) Reset() {
 	*x = ReadDigests{}
-	mi := &file_starling_v1_replica_proto_msgTypes[10]
+	mi := &file_starling_peer_replica_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2808,7 +2809,7 @@ func (x *ReadDigests) String() string {
 func (*ReadDigests) ProtoMessage() {}
 
 func (x *ReadDigests) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[10]
+	mi := &file_starling_peer_replica_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2821,7 +2822,7 @@ func (x *ReadDigests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDigests.ProtoReflect.Descriptor instead.
 func (*ReadDigests) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{10}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReadDigests) GetBucketId() uint64 {
@@ -2874,7 +2875,7 @@ type ReadDigestsReply struct {
 
 func (x *ReadDigestsReply) Reset() {
 	*x = ReadDigestsReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[11]
+	mi := &file_starling_peer_replica_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2886,7 +2887,7 @@ func (x *ReadDigestsReply) String() string {
 func (*ReadDigestsReply) ProtoMessage() {}
 
 func (x *ReadDigestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[11]
+	mi := &file_starling_peer_replica_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2899,7 +2900,7 @@ func (x *ReadDigestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDigestsReply.ProtoReflect.Descriptor instead.
 func (*ReadDigestsReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{11}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReadDigestsReply) GetDigests() [][]byte {
@@ -2931,7 +2932,7 @@ type RelayState struct {
 
 func (x *RelayState) Reset() {
 	*x = RelayState{}
-	mi := &file_starling_v1_replica_proto_msgTypes[12]
+	mi := &file_starling_peer_replica_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2943,7 +2944,7 @@ func (x *RelayState) String() string {
 func (*RelayState) ProtoMessage() {}
 
 func (x *RelayState) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[12]
+	mi := &file_starling_peer_replica_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2956,7 +2957,7 @@ func (x *RelayState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayState.ProtoReflect.Descriptor instead.
 func (*RelayState) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{12}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RelayState) GetDigest() []byte {
@@ -2984,7 +2985,7 @@ type RelayStateReply struct {
 
 func (x *RelayStateReply) Reset() {
 	*x = RelayStateReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[13]
+	mi := &file_starling_peer_replica_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +2997,7 @@ func (x *RelayStateReply) String() string {
 func (*RelayStateReply) ProtoMessage() {}
 
 func (x *RelayStateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[13]
+	mi := &file_starling_peer_replica_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3010,7 @@ func (x *RelayStateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayStateReply.ProtoReflect.Descriptor instead.
 func (*RelayStateReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{13}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RelayStateReply) GetVote() *VoteItemReply {
@@ -3023,8 +3024,8 @@ func (x *RelayStateReply) GetVote() *VoteItemReply {
 type ReadState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The address of the item.
-	Item       *ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	DigestOnly bool         `protobuf:"varint,2,opt,name=digest_only,json=digestOnly,proto3" json:"digest_only,omitempty"`
+	Item       *v1.ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	DigestOnly bool            `protobuf:"varint,2,opt,name=digest_only,json=digestOnly,proto3" json:"digest_only,omitempty"`
 	// The bucket's replication group (see `Parts`).
 	N uint32 `protobuf:"varint,3,opt,name=n,proto3" json:"n,omitempty"`
 	// If true, the receiver returns its data even if its replica is being rebuilt and is excluded
@@ -3041,7 +3042,7 @@ type ReadState struct {
 	// True if the write is known to be a retry.
 	DeclaredRetry bool `protobuf:"varint,8,opt,name=declared_retry,json=declaredRetry,proto3" json:"declared_retry,omitempty"`
 	// The bucket's conflict policy. Set only with `lookup_id`.
-	Conflict ConflictPolicy `protobuf:"varint,9,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
+	Conflict v1.ConflictPolicy `protobuf:"varint,9,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
 	// If not 0, the read fails unless the receiver can prove that it has every write that was acknowledged
 	// more than this many milliseconds ago.
 	MaxStalenessMs uint64 `protobuf:"varint,10,opt,name=max_staleness_ms,json=maxStalenessMs,proto3" json:"max_staleness_ms,omitempty"`
@@ -3053,7 +3054,7 @@ type ReadState struct {
 
 func (x *ReadState) Reset() {
 	*x = ReadState{}
-	mi := &file_starling_v1_replica_proto_msgTypes[14]
+	mi := &file_starling_peer_replica_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3065,7 +3066,7 @@ func (x *ReadState) String() string {
 func (*ReadState) ProtoMessage() {}
 
 func (x *ReadState) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[14]
+	mi := &file_starling_peer_replica_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3078,10 +3079,10 @@ func (x *ReadState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadState.ProtoReflect.Descriptor instead.
 func (*ReadState) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{14}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{14}
 }
 
-func (x *ReadState) GetItem() *ItemAddress {
+func (x *ReadState) GetItem() *v1.ItemAddress {
 	if x != nil {
 		return x.Item
 	}
@@ -3137,11 +3138,11 @@ func (x *ReadState) GetDeclaredRetry() bool {
 	return false
 }
 
-func (x *ReadState) GetConflict() ConflictPolicy {
+func (x *ReadState) GetConflict() v1.ConflictPolicy {
 	if x != nil {
 		return x.Conflict
 	}
-	return ConflictPolicy_CONFLICT_POLICY_UNSPECIFIED
+	return v1.ConflictPolicy(0)
 }
 
 func (x *ReadState) GetMaxStalenessMs() uint64 {
@@ -3181,7 +3182,7 @@ type ReadStateReply struct {
 
 func (x *ReadStateReply) Reset() {
 	*x = ReadStateReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[15]
+	mi := &file_starling_peer_replica_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3193,7 +3194,7 @@ func (x *ReadStateReply) String() string {
 func (*ReadStateReply) ProtoMessage() {}
 
 func (x *ReadStateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[15]
+	mi := &file_starling_peer_replica_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3206,7 +3207,7 @@ func (x *ReadStateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStateReply.ProtoReflect.Descriptor instead.
 func (*ReadStateReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{15}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadStateReply) GetState() []byte {
@@ -3256,7 +3257,7 @@ func (x *ReadStateReply) GetStalenessMs() uint64 {
 type VoteItem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The address of the item.
-	Item *ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	Item *v1.ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	// The bucket's replication group (see `Parts`).
 	N      uint32   `protobuf:"varint,2,opt,name=n,proto3" json:"n,omitempty"`
 	Kind   VoteKind `protobuf:"varint,3,opt,name=kind,proto3,enum=starling.v1.VoteKind" json:"kind,omitempty"`
@@ -3276,7 +3277,7 @@ type VoteItem struct {
 
 func (x *VoteItem) Reset() {
 	*x = VoteItem{}
-	mi := &file_starling_v1_replica_proto_msgTypes[16]
+	mi := &file_starling_peer_replica_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3288,7 +3289,7 @@ func (x *VoteItem) String() string {
 func (*VoteItem) ProtoMessage() {}
 
 func (x *VoteItem) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[16]
+	mi := &file_starling_peer_replica_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3301,10 +3302,10 @@ func (x *VoteItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VoteItem.ProtoReflect.Descriptor instead.
 func (*VoteItem) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{16}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{16}
 }
 
-func (x *VoteItem) GetItem() *ItemAddress {
+func (x *VoteItem) GetItem() *v1.ItemAddress {
 	if x != nil {
 		return x.Item
 	}
@@ -3371,7 +3372,7 @@ type Ballot struct {
 
 func (x *Ballot) Reset() {
 	*x = Ballot{}
-	mi := &file_starling_v1_replica_proto_msgTypes[17]
+	mi := &file_starling_peer_replica_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3383,7 +3384,7 @@ func (x *Ballot) String() string {
 func (*Ballot) ProtoMessage() {}
 
 func (x *Ballot) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[17]
+	mi := &file_starling_peer_replica_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3396,7 +3397,7 @@ func (x *Ballot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ballot.ProtoReflect.Descriptor instead.
 func (*Ballot) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{17}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Ballot) GetNumber() uint64 {
@@ -3431,7 +3432,7 @@ type VoteItemReply struct {
 
 func (x *VoteItemReply) Reset() {
 	*x = VoteItemReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[18]
+	mi := &file_starling_peer_replica_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3443,7 +3444,7 @@ func (x *VoteItemReply) String() string {
 func (*VoteItemReply) ProtoMessage() {}
 
 func (x *VoteItemReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[18]
+	mi := &file_starling_peer_replica_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3456,7 +3457,7 @@ func (x *VoteItemReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VoteItemReply.ProtoReflect.Descriptor instead.
 func (*VoteItemReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{18}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VoteItemReply) GetDone() bool {
@@ -3523,7 +3524,7 @@ type ReadRange struct {
 
 func (x *ReadRange) Reset() {
 	*x = ReadRange{}
-	mi := &file_starling_v1_replica_proto_msgTypes[19]
+	mi := &file_starling_peer_replica_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3535,7 +3536,7 @@ func (x *ReadRange) String() string {
 func (*ReadRange) ProtoMessage() {}
 
 func (x *ReadRange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[19]
+	mi := &file_starling_peer_replica_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3548,7 +3549,7 @@ func (x *ReadRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRange.ProtoReflect.Descriptor instead.
 func (*ReadRange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{19}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReadRange) GetBucketId() uint64 {
@@ -3659,7 +3660,7 @@ type SkipDead struct {
 
 func (x *SkipDead) Reset() {
 	*x = SkipDead{}
-	mi := &file_starling_v1_replica_proto_msgTypes[20]
+	mi := &file_starling_peer_replica_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +3672,7 @@ func (x *SkipDead) String() string {
 func (*SkipDead) ProtoMessage() {}
 
 func (x *SkipDead) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[20]
+	mi := &file_starling_peer_replica_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +3685,7 @@ func (x *SkipDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipDead.ProtoReflect.Descriptor instead.
 func (*SkipDead) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{20}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SkipDead) GetAsOf() uint64 {
@@ -3732,7 +3733,7 @@ type DeadSpan struct {
 
 func (x *DeadSpan) Reset() {
 	*x = DeadSpan{}
-	mi := &file_starling_v1_replica_proto_msgTypes[21]
+	mi := &file_starling_peer_replica_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3744,7 +3745,7 @@ func (x *DeadSpan) String() string {
 func (*DeadSpan) ProtoMessage() {}
 
 func (x *DeadSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[21]
+	mi := &file_starling_peer_replica_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3757,7 +3758,7 @@ func (x *DeadSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadSpan.ProtoReflect.Descriptor instead.
 func (*DeadSpan) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{21}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeadSpan) GetStart() []byte {
@@ -3814,7 +3815,7 @@ type ReadRangeReply struct {
 
 func (x *ReadRangeReply) Reset() {
 	*x = ReadRangeReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[22]
+	mi := &file_starling_peer_replica_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3826,7 +3827,7 @@ func (x *ReadRangeReply) String() string {
 func (*ReadRangeReply) ProtoMessage() {}
 
 func (x *ReadRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[22]
+	mi := &file_starling_peer_replica_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3839,7 +3840,7 @@ func (x *ReadRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRangeReply.ProtoReflect.Descriptor instead.
 func (*ReadRangeReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{22}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReadRangeReply) GetItems() []*RangeItem {
@@ -3919,7 +3920,7 @@ type RangeItem struct {
 
 func (x *RangeItem) Reset() {
 	*x = RangeItem{}
-	mi := &file_starling_v1_replica_proto_msgTypes[23]
+	mi := &file_starling_peer_replica_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3931,7 +3932,7 @@ func (x *RangeItem) String() string {
 func (*RangeItem) ProtoMessage() {}
 
 func (x *RangeItem) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[23]
+	mi := &file_starling_peer_replica_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3944,7 +3945,7 @@ func (x *RangeItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeItem.ProtoReflect.Descriptor instead.
 func (*RangeItem) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{23}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RangeItem) GetKey() []byte {
@@ -3997,7 +3998,7 @@ type Forward struct {
 
 func (x *Forward) Reset() {
 	*x = Forward{}
-	mi := &file_starling_v1_replica_proto_msgTypes[24]
+	mi := &file_starling_peer_replica_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4009,7 +4010,7 @@ func (x *Forward) String() string {
 func (*Forward) ProtoMessage() {}
 
 func (x *Forward) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[24]
+	mi := &file_starling_peer_replica_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4022,7 +4023,7 @@ func (x *Forward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forward.ProtoReflect.Descriptor instead.
 func (*Forward) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{24}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Forward) GetRequest() isForward_Request {
@@ -4032,7 +4033,7 @@ func (x *Forward) GetRequest() isForward_Request {
 	return nil
 }
 
-func (x *Forward) GetPut() *PutRequest {
+func (x *Forward) GetPut() *v1.PutRequest {
 	if x != nil {
 		if x, ok := x.Request.(*Forward_Put); ok {
 			return x.Put
@@ -4041,7 +4042,7 @@ func (x *Forward) GetPut() *PutRequest {
 	return nil
 }
 
-func (x *Forward) GetDelete() *DeleteRequest {
+func (x *Forward) GetDelete() *v1.DeleteRequest {
 	if x != nil {
 		if x, ok := x.Request.(*Forward_Delete); ok {
 			return x.Delete
@@ -4050,7 +4051,7 @@ func (x *Forward) GetDelete() *DeleteRequest {
 	return nil
 }
 
-func (x *Forward) GetChange() *ChangeRequest {
+func (x *Forward) GetChange() *v1.ChangeRequest {
 	if x != nil {
 		if x, ok := x.Request.(*Forward_Change); ok {
 			return x.Change
@@ -4059,7 +4060,7 @@ func (x *Forward) GetChange() *ChangeRequest {
 	return nil
 }
 
-func (x *Forward) GetTouch() *TouchRequest {
+func (x *Forward) GetTouch() *v1.TouchRequest {
 	if x != nil {
 		if x, ok := x.Request.(*Forward_Touch); ok {
 			return x.Touch
@@ -4068,7 +4069,7 @@ func (x *Forward) GetTouch() *TouchRequest {
 	return nil
 }
 
-func (x *Forward) GetIncrement() *IncrementRequest {
+func (x *Forward) GetIncrement() *v1.IncrementRequest {
 	if x != nil {
 		if x, ok := x.Request.(*Forward_Increment); ok {
 			return x.Increment
@@ -4121,25 +4122,25 @@ type isForward_Request interface {
 }
 
 type Forward_Put struct {
-	Put *PutRequest `protobuf:"bytes,1,opt,name=put,proto3,oneof"`
+	Put *v1.PutRequest `protobuf:"bytes,1,opt,name=put,proto3,oneof"`
 }
 
 type Forward_Delete struct {
-	Delete *DeleteRequest `protobuf:"bytes,2,opt,name=delete,proto3,oneof"`
+	Delete *v1.DeleteRequest `protobuf:"bytes,2,opt,name=delete,proto3,oneof"`
 }
 
 type Forward_Change struct {
-	Change *ChangeRequest `protobuf:"bytes,3,opt,name=change,proto3,oneof"`
+	Change *v1.ChangeRequest `protobuf:"bytes,3,opt,name=change,proto3,oneof"`
 }
 
 type Forward_Touch struct {
 	// A `KV.Touch` call. Its reply is a PutResponse.
-	Touch *TouchRequest `protobuf:"bytes,4,opt,name=touch,proto3,oneof"`
+	Touch *v1.TouchRequest `protobuf:"bytes,4,opt,name=touch,proto3,oneof"`
 }
 
 type Forward_Increment struct {
 	// A `KV.Increment` call. Its reply is a PutResponse.
-	Increment *IncrementRequest `protobuf:"bytes,5,opt,name=increment,proto3,oneof"`
+	Increment *v1.IncrementRequest `protobuf:"bytes,5,opt,name=increment,proto3,oneof"`
 }
 
 type Forward_Guaranteed struct {
@@ -4180,7 +4181,7 @@ type GuaranteedForward struct {
 
 func (x *GuaranteedForward) Reset() {
 	*x = GuaranteedForward{}
-	mi := &file_starling_v1_replica_proto_msgTypes[25]
+	mi := &file_starling_peer_replica_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4192,7 +4193,7 @@ func (x *GuaranteedForward) String() string {
 func (*GuaranteedForward) ProtoMessage() {}
 
 func (x *GuaranteedForward) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[25]
+	mi := &file_starling_peer_replica_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4205,7 +4206,7 @@ func (x *GuaranteedForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteedForward.ProtoReflect.Descriptor instead.
 func (*GuaranteedForward) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{25}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GuaranteedForward) GetSessionToken() string {
@@ -4249,7 +4250,7 @@ type ForwardReply struct {
 
 func (x *ForwardReply) Reset() {
 	*x = ForwardReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[26]
+	mi := &file_starling_peer_replica_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4261,7 +4262,7 @@ func (x *ForwardReply) String() string {
 func (*ForwardReply) ProtoMessage() {}
 
 func (x *ForwardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[26]
+	mi := &file_starling_peer_replica_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4274,7 +4275,7 @@ func (x *ForwardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardReply.ProtoReflect.Descriptor instead.
 func (*ForwardReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{26}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ForwardReply) GetResponse() isForwardReply_Response {
@@ -4284,7 +4285,7 @@ func (x *ForwardReply) GetResponse() isForwardReply_Response {
 	return nil
 }
 
-func (x *ForwardReply) GetPut() *PutResponse {
+func (x *ForwardReply) GetPut() *v1.PutResponse {
 	if x != nil {
 		if x, ok := x.Response.(*ForwardReply_Put); ok {
 			return x.Put
@@ -4293,7 +4294,7 @@ func (x *ForwardReply) GetPut() *PutResponse {
 	return nil
 }
 
-func (x *ForwardReply) GetDelete() *DeleteResponse {
+func (x *ForwardReply) GetDelete() *v1.DeleteResponse {
 	if x != nil {
 		if x, ok := x.Response.(*ForwardReply_Delete); ok {
 			return x.Delete
@@ -4302,7 +4303,7 @@ func (x *ForwardReply) GetDelete() *DeleteResponse {
 	return nil
 }
 
-func (x *ForwardReply) GetChange() *ChangeResponse {
+func (x *ForwardReply) GetChange() *v1.ChangeResponse {
 	if x != nil {
 		if x, ok := x.Response.(*ForwardReply_Change); ok {
 			return x.Change
@@ -4339,15 +4340,15 @@ type isForwardReply_Response interface {
 }
 
 type ForwardReply_Put struct {
-	Put *PutResponse `protobuf:"bytes,1,opt,name=put,proto3,oneof"`
+	Put *v1.PutResponse `protobuf:"bytes,1,opt,name=put,proto3,oneof"`
 }
 
 type ForwardReply_Delete struct {
-	Delete *DeleteResponse `protobuf:"bytes,2,opt,name=delete,proto3,oneof"`
+	Delete *v1.DeleteResponse `protobuf:"bytes,2,opt,name=delete,proto3,oneof"`
 }
 
 type ForwardReply_Change struct {
-	Change *ChangeResponse `protobuf:"bytes,3,opt,name=change,proto3,oneof"`
+	Change *v1.ChangeResponse `protobuf:"bytes,3,opt,name=change,proto3,oneof"`
 }
 
 type ForwardReply_TransactionStep struct {
@@ -4366,18 +4367,18 @@ func (*ForwardReply_TransactionStep) isForwardReply_Response() {}
 type Handoff struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The address of the item.
-	Item  *ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	State []byte       `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
+	Item  *v1.ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	State []byte          `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	// The bucket's conflict policy.
-	Conflict      ConflictPolicy `protobuf:"varint,3,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
-	N             uint32         `protobuf:"varint,4,opt,name=n,proto3" json:"n,omitempty"`
+	Conflict      v1.ConflictPolicy `protobuf:"varint,3,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
+	N             uint32            `protobuf:"varint,4,opt,name=n,proto3" json:"n,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_starling_v1_replica_proto_msgTypes[27]
+	mi := &file_starling_peer_replica_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4389,7 +4390,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[27]
+	mi := &file_starling_peer_replica_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4402,10 +4403,10 @@ func (x *Handoff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Handoff.ProtoReflect.Descriptor instead.
 func (*Handoff) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{27}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{27}
 }
 
-func (x *Handoff) GetItem() *ItemAddress {
+func (x *Handoff) GetItem() *v1.ItemAddress {
 	if x != nil {
 		return x.Item
 	}
@@ -4419,11 +4420,11 @@ func (x *Handoff) GetState() []byte {
 	return nil
 }
 
-func (x *Handoff) GetConflict() ConflictPolicy {
+func (x *Handoff) GetConflict() v1.ConflictPolicy {
 	if x != nil {
 		return x.Conflict
 	}
-	return ConflictPolicy_CONFLICT_POLICY_UNSPECIFIED
+	return v1.ConflictPolicy(0)
 }
 
 func (x *Handoff) GetN() uint32 {
@@ -4442,7 +4443,7 @@ type HandoffReply struct {
 
 func (x *HandoffReply) Reset() {
 	*x = HandoffReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[28]
+	mi := &file_starling_peer_replica_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4454,7 +4455,7 @@ func (x *HandoffReply) String() string {
 func (*HandoffReply) ProtoMessage() {}
 
 func (x *HandoffReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[28]
+	mi := &file_starling_peer_replica_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4467,7 +4468,7 @@ func (x *HandoffReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandoffReply.ProtoReflect.Descriptor instead.
 func (*HandoffReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{28}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{28}
 }
 
 // OfferState asks whether the receiver needs a state, before a large `Handoff` or a background
@@ -4475,13 +4476,13 @@ func (*HandoffReply) Descriptor() ([]byte, []int) {
 type OfferState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The address of the item.
-	Item *ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	Item *v1.ItemAddress `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	// The digest of the state.
 	Digest []byte `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	// The encoded size of the state, in bytes.
 	Size uint64 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
 	// The bucket's conflict policy.
-	Conflict ConflictPolicy `protobuf:"varint,4,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
+	Conflict v1.ConflictPolicy `protobuf:"varint,4,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
 	// The replication group (see `Parts`).
 	N             uint32 `protobuf:"varint,5,opt,name=n,proto3" json:"n,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4490,7 +4491,7 @@ type OfferState struct {
 
 func (x *OfferState) Reset() {
 	*x = OfferState{}
-	mi := &file_starling_v1_replica_proto_msgTypes[29]
+	mi := &file_starling_peer_replica_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4502,7 +4503,7 @@ func (x *OfferState) String() string {
 func (*OfferState) ProtoMessage() {}
 
 func (x *OfferState) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[29]
+	mi := &file_starling_peer_replica_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4515,10 +4516,10 @@ func (x *OfferState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OfferState.ProtoReflect.Descriptor instead.
 func (*OfferState) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{29}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{29}
 }
 
-func (x *OfferState) GetItem() *ItemAddress {
+func (x *OfferState) GetItem() *v1.ItemAddress {
 	if x != nil {
 		return x.Item
 	}
@@ -4539,11 +4540,11 @@ func (x *OfferState) GetSize() uint64 {
 	return 0
 }
 
-func (x *OfferState) GetConflict() ConflictPolicy {
+func (x *OfferState) GetConflict() v1.ConflictPolicy {
 	if x != nil {
 		return x.Conflict
 	}
-	return ConflictPolicy_CONFLICT_POLICY_UNSPECIFIED
+	return v1.ConflictPolicy(0)
 }
 
 func (x *OfferState) GetN() uint32 {
@@ -4566,7 +4567,7 @@ type OfferStateReply struct {
 
 func (x *OfferStateReply) Reset() {
 	*x = OfferStateReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[30]
+	mi := &file_starling_peer_replica_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4578,7 +4579,7 @@ func (x *OfferStateReply) String() string {
 func (*OfferStateReply) ProtoMessage() {}
 
 func (x *OfferStateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[30]
+	mi := &file_starling_peer_replica_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4591,7 +4592,7 @@ func (x *OfferStateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OfferStateReply.ProtoReflect.Descriptor instead.
 func (*OfferStateReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{30}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *OfferStateReply) GetStored() bool {
@@ -4626,7 +4627,7 @@ type CompareRoots struct {
 
 func (x *CompareRoots) Reset() {
 	*x = CompareRoots{}
-	mi := &file_starling_v1_replica_proto_msgTypes[31]
+	mi := &file_starling_peer_replica_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4638,7 +4639,7 @@ func (x *CompareRoots) String() string {
 func (*CompareRoots) ProtoMessage() {}
 
 func (x *CompareRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[31]
+	mi := &file_starling_peer_replica_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4651,7 +4652,7 @@ func (x *CompareRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRoots.ProtoReflect.Descriptor instead.
 func (*CompareRoots) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{31}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CompareRoots) GetN() uint32 {
@@ -4701,7 +4702,7 @@ type CompareRootsReply struct {
 
 func (x *CompareRootsReply) Reset() {
 	*x = CompareRootsReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[32]
+	mi := &file_starling_peer_replica_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4714,7 @@ func (x *CompareRootsReply) String() string {
 func (*CompareRootsReply) ProtoMessage() {}
 
 func (x *CompareRootsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[32]
+	mi := &file_starling_peer_replica_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +4727,7 @@ func (x *CompareRootsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRootsReply.ProtoReflect.Descriptor instead.
 func (*CompareRootsReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{32}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CompareRootsReply) GetDiffer() []uint32 {
@@ -4775,7 +4776,7 @@ type CompareNodes struct {
 
 func (x *CompareNodes) Reset() {
 	*x = CompareNodes{}
-	mi := &file_starling_v1_replica_proto_msgTypes[33]
+	mi := &file_starling_peer_replica_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4787,7 +4788,7 @@ func (x *CompareNodes) String() string {
 func (*CompareNodes) ProtoMessage() {}
 
 func (x *CompareNodes) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[33]
+	mi := &file_starling_peer_replica_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4800,7 +4801,7 @@ func (x *CompareNodes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareNodes.ProtoReflect.Descriptor instead.
 func (*CompareNodes) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{33}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CompareNodes) GetN() uint32 {
@@ -4849,7 +4850,7 @@ type CompareNodesReply struct {
 
 func (x *CompareNodesReply) Reset() {
 	*x = CompareNodesReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[34]
+	mi := &file_starling_peer_replica_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4861,7 +4862,7 @@ func (x *CompareNodesReply) String() string {
 func (*CompareNodesReply) ProtoMessage() {}
 
 func (x *CompareNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[34]
+	mi := &file_starling_peer_replica_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4874,7 +4875,7 @@ func (x *CompareNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareNodesReply.ProtoReflect.Descriptor instead.
 func (*CompareNodesReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{34}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CompareNodesReply) GetSums() []byte {
@@ -4906,7 +4907,7 @@ type CompareRanges struct {
 
 func (x *CompareRanges) Reset() {
 	*x = CompareRanges{}
-	mi := &file_starling_v1_replica_proto_msgTypes[35]
+	mi := &file_starling_peer_replica_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4918,7 +4919,7 @@ func (x *CompareRanges) String() string {
 func (*CompareRanges) ProtoMessage() {}
 
 func (x *CompareRanges) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[35]
+	mi := &file_starling_peer_replica_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4931,7 +4932,7 @@ func (x *CompareRanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRanges.ProtoReflect.Descriptor instead.
 func (*CompareRanges) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{35}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CompareRanges) GetN() uint32 {
@@ -4996,7 +4997,7 @@ type CompareLeafLog struct {
 
 func (x *CompareLeafLog) Reset() {
 	*x = CompareLeafLog{}
-	mi := &file_starling_v1_replica_proto_msgTypes[36]
+	mi := &file_starling_peer_replica_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5008,7 +5009,7 @@ func (x *CompareLeafLog) String() string {
 func (*CompareLeafLog) ProtoMessage() {}
 
 func (x *CompareLeafLog) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[36]
+	mi := &file_starling_peer_replica_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5021,7 +5022,7 @@ func (x *CompareLeafLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareLeafLog.ProtoReflect.Descriptor instead.
 func (*CompareLeafLog) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{36}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CompareLeafLog) GetSinceMs() int64 {
@@ -5082,7 +5083,7 @@ type CompareLeafLogReply struct {
 
 func (x *CompareLeafLogReply) Reset() {
 	*x = CompareLeafLogReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[37]
+	mi := &file_starling_peer_replica_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5094,7 +5095,7 @@ func (x *CompareLeafLogReply) String() string {
 func (*CompareLeafLogReply) ProtoMessage() {}
 
 func (x *CompareLeafLogReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[37]
+	mi := &file_starling_peer_replica_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5107,7 +5108,7 @@ func (x *CompareLeafLogReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareLeafLogReply.ProtoReflect.Descriptor instead.
 func (*CompareLeafLogReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{37}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CompareLeafLogReply) GetUnusable() bool {
@@ -5177,7 +5178,7 @@ type ComparedRange struct {
 
 func (x *ComparedRange) Reset() {
 	*x = ComparedRange{}
-	mi := &file_starling_v1_replica_proto_msgTypes[38]
+	mi := &file_starling_peer_replica_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5189,7 +5190,7 @@ func (x *ComparedRange) String() string {
 func (*ComparedRange) ProtoMessage() {}
 
 func (x *ComparedRange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[38]
+	mi := &file_starling_peer_replica_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5202,7 +5203,7 @@ func (x *ComparedRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedRange.ProtoReflect.Descriptor instead.
 func (*ComparedRange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{38}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ComparedRange) GetBucketId() uint64 {
@@ -5253,7 +5254,7 @@ type CompareRangesReply struct {
 
 func (x *CompareRangesReply) Reset() {
 	*x = CompareRangesReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[39]
+	mi := &file_starling_peer_replica_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5265,7 +5266,7 @@ func (x *CompareRangesReply) String() string {
 func (*CompareRangesReply) ProtoMessage() {}
 
 func (x *CompareRangesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[39]
+	mi := &file_starling_peer_replica_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5278,7 +5279,7 @@ func (x *CompareRangesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRangesReply.ProtoReflect.Descriptor instead.
 func (*CompareRangesReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{39}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CompareRangesReply) GetSums() []byte {
@@ -5358,7 +5359,7 @@ type CompareItems struct {
 
 func (x *CompareItems) Reset() {
 	*x = CompareItems{}
-	mi := &file_starling_v1_replica_proto_msgTypes[40]
+	mi := &file_starling_peer_replica_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5370,7 +5371,7 @@ func (x *CompareItems) String() string {
 func (*CompareItems) ProtoMessage() {}
 
 func (x *CompareItems) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[40]
+	mi := &file_starling_peer_replica_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5383,7 +5384,7 @@ func (x *CompareItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareItems.ProtoReflect.Descriptor instead.
 func (*CompareItems) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{40}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CompareItems) GetN() uint32 {
@@ -5509,7 +5510,7 @@ type CompareItemsReply struct {
 
 func (x *CompareItemsReply) Reset() {
 	*x = CompareItemsReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[41]
+	mi := &file_starling_peer_replica_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5521,7 +5522,7 @@ func (x *CompareItemsReply) String() string {
 func (*CompareItemsReply) ProtoMessage() {}
 
 func (x *CompareItemsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[41]
+	mi := &file_starling_peer_replica_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5534,7 +5535,7 @@ func (x *CompareItemsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareItemsReply.ProtoReflect.Descriptor instead.
 func (*CompareItemsReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{41}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CompareItemsReply) GetItems() []*ComparedItem {
@@ -5605,7 +5606,7 @@ type ComparedItem struct {
 
 func (x *ComparedItem) Reset() {
 	*x = ComparedItem{}
-	mi := &file_starling_v1_replica_proto_msgTypes[42]
+	mi := &file_starling_peer_replica_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5617,7 +5618,7 @@ func (x *ComparedItem) String() string {
 func (*ComparedItem) ProtoMessage() {}
 
 func (x *ComparedItem) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[42]
+	mi := &file_starling_peer_replica_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5630,7 +5631,7 @@ func (x *ComparedItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedItem.ProtoReflect.Descriptor instead.
 func (*ComparedItem) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{42}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ComparedItem) GetKey() []byte {
@@ -5666,7 +5667,7 @@ type ListHints struct {
 
 func (x *ListHints) Reset() {
 	*x = ListHints{}
-	mi := &file_starling_v1_replica_proto_msgTypes[43]
+	mi := &file_starling_peer_replica_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5678,7 +5679,7 @@ func (x *ListHints) String() string {
 func (*ListHints) ProtoMessage() {}
 
 func (x *ListHints) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[43]
+	mi := &file_starling_peer_replica_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5691,7 +5692,7 @@ func (x *ListHints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHints.ProtoReflect.Descriptor instead.
 func (*ListHints) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{43}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListHints) GetLag() bool {
@@ -5732,9 +5733,9 @@ func (x *ListHints) GetUsagePartitions() uint32 {
 // ListHintsReply is the reply to a ListHints request.
 type ListHintsReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Hints []*HintStatus          `protobuf:"bytes,1,rep,name=hints,proto3" json:"hints,omitempty"`
+	Hints []*v1.HintStatus       `protobuf:"bytes,1,rep,name=hints,proto3" json:"hints,omitempty"`
 	// The receiver's repair lag, if requested.
-	Lag *NodeLag `protobuf:"bytes,2,opt,name=lag,proto3" json:"lag,omitempty"`
+	Lag *v1.NodeLag `protobuf:"bytes,2,opt,name=lag,proto3" json:"lag,omitempty"`
 	// The failed watermark rounds that the receiver leads, grouped by failure reason. The reasons
 	// that affect the most partitions come first.
 	Setbacks []*Setback `protobuf:"bytes,3,rep,name=setbacks,proto3" json:"setbacks,omitempty"`
@@ -5743,11 +5744,11 @@ type ListHintsReply struct {
 	// See `NodeStatus.reason`. Sent together with `lag`.
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The receiver's health counters. Sent together with `lag`.
-	Troubles *NodeTroubles `protobuf:"bytes,6,opt,name=troubles,proto3" json:"troubles,omitempty"`
+	Troubles *v1.NodeTroubles `protobuf:"bytes,6,opt,name=troubles,proto3" json:"troubles,omitempty"`
 	// See `NodeStatus.missing_ranges`. Sent together with `lag`.
 	MissingRanges uint32 `protobuf:"varint,7,opt,name=missing_ranges,json=missingRanges,proto3" json:"missing_ranges,omitempty"`
 	// The receiver's security settings. Sent together with `lag`.
-	Security *NodeSecurity `protobuf:"bytes,8,opt,name=security,proto3" json:"security,omitempty"`
+	Security *v1.NodeSecurity `protobuf:"bytes,8,opt,name=security,proto3" json:"security,omitempty"`
 	// The progress of replication, if requested.
 	Delivery *DeliveryReport `protobuf:"bytes,9,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	// The peers that the receiver has recently seen fail. Sent together with `lag`.
@@ -5760,7 +5761,7 @@ type ListHintsReply struct {
 
 func (x *ListHintsReply) Reset() {
 	*x = ListHintsReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[44]
+	mi := &file_starling_peer_replica_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5772,7 +5773,7 @@ func (x *ListHintsReply) String() string {
 func (*ListHintsReply) ProtoMessage() {}
 
 func (x *ListHintsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[44]
+	mi := &file_starling_peer_replica_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5785,17 +5786,17 @@ func (x *ListHintsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHintsReply.ProtoReflect.Descriptor instead.
 func (*ListHintsReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{44}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{44}
 }
 
-func (x *ListHintsReply) GetHints() []*HintStatus {
+func (x *ListHintsReply) GetHints() []*v1.HintStatus {
 	if x != nil {
 		return x.Hints
 	}
 	return nil
 }
 
-func (x *ListHintsReply) GetLag() *NodeLag {
+func (x *ListHintsReply) GetLag() *v1.NodeLag {
 	if x != nil {
 		return x.Lag
 	}
@@ -5823,7 +5824,7 @@ func (x *ListHintsReply) GetReason() string {
 	return ""
 }
 
-func (x *ListHintsReply) GetTroubles() *NodeTroubles {
+func (x *ListHintsReply) GetTroubles() *v1.NodeTroubles {
 	if x != nil {
 		return x.Troubles
 	}
@@ -5837,7 +5838,7 @@ func (x *ListHintsReply) GetMissingRanges() uint32 {
 	return 0
 }
 
-func (x *ListHintsReply) GetSecurity() *NodeSecurity {
+func (x *ListHintsReply) GetSecurity() *v1.NodeSecurity {
 	if x != nil {
 		return x.Security
 	}
@@ -5892,7 +5893,7 @@ type DeliveryReport struct {
 
 func (x *DeliveryReport) Reset() {
 	*x = DeliveryReport{}
-	mi := &file_starling_v1_replica_proto_msgTypes[45]
+	mi := &file_starling_peer_replica_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5904,7 +5905,7 @@ func (x *DeliveryReport) String() string {
 func (*DeliveryReport) ProtoMessage() {}
 
 func (x *DeliveryReport) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[45]
+	mi := &file_starling_peer_replica_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5917,7 +5918,7 @@ func (x *DeliveryReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliveryReport.ProtoReflect.Descriptor instead.
 func (*DeliveryReport) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{45}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeliveryReport) GetEpoch() uint64 {
@@ -5994,7 +5995,7 @@ type BucketUsage struct {
 
 func (x *BucketUsage) Reset() {
 	*x = BucketUsage{}
-	mi := &file_starling_v1_replica_proto_msgTypes[46]
+	mi := &file_starling_peer_replica_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6006,7 +6007,7 @@ func (x *BucketUsage) String() string {
 func (*BucketUsage) ProtoMessage() {}
 
 func (x *BucketUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[46]
+	mi := &file_starling_peer_replica_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6019,7 +6020,7 @@ func (x *BucketUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketUsage.ProtoReflect.Descriptor instead.
 func (*BucketUsage) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{46}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *BucketUsage) GetId() uint64 {
@@ -6077,7 +6078,7 @@ type PartitionUsage struct {
 
 func (x *PartitionUsage) Reset() {
 	*x = PartitionUsage{}
-	mi := &file_starling_v1_replica_proto_msgTypes[47]
+	mi := &file_starling_peer_replica_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6089,7 +6090,7 @@ func (x *PartitionUsage) String() string {
 func (*PartitionUsage) ProtoMessage() {}
 
 func (x *PartitionUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[47]
+	mi := &file_starling_peer_replica_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6102,7 +6103,7 @@ func (x *PartitionUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionUsage.ProtoReflect.Descriptor instead.
 func (*PartitionUsage) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{47}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PartitionUsage) GetPartitions() []uint32 {
@@ -6137,7 +6138,7 @@ type Setback struct {
 
 func (x *Setback) Reset() {
 	*x = Setback{}
-	mi := &file_starling_v1_replica_proto_msgTypes[48]
+	mi := &file_starling_peer_replica_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6149,7 +6150,7 @@ func (x *Setback) String() string {
 func (*Setback) ProtoMessage() {}
 
 func (x *Setback) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[48]
+	mi := &file_starling_peer_replica_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6162,7 +6163,7 @@ func (x *Setback) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setback.ProtoReflect.Descriptor instead.
 func (*Setback) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{48}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Setback) GetWhy() string {
@@ -6190,7 +6191,7 @@ type PullState struct {
 
 func (x *PullState) Reset() {
 	*x = PullState{}
-	mi := &file_starling_v1_replica_proto_msgTypes[49]
+	mi := &file_starling_peer_replica_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6202,7 +6203,7 @@ func (x *PullState) String() string {
 func (*PullState) ProtoMessage() {}
 
 func (x *PullState) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[49]
+	mi := &file_starling_peer_replica_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6215,7 +6216,7 @@ func (x *PullState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullState.ProtoReflect.Descriptor instead.
 func (*PullState) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{49}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PullState) GetFingerprint() uint64 {
@@ -6237,7 +6238,7 @@ type PullStateReply struct {
 
 func (x *PullStateReply) Reset() {
 	*x = PullStateReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[50]
+	mi := &file_starling_peer_replica_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6249,7 +6250,7 @@ func (x *PullStateReply) String() string {
 func (*PullStateReply) ProtoMessage() {}
 
 func (x *PullStateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[50]
+	mi := &file_starling_peer_replica_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6262,7 +6263,7 @@ func (x *PullStateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullStateReply.ProtoReflect.Descriptor instead.
 func (*PullStateReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{50}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PullStateReply) GetDocument() []byte {
@@ -6305,7 +6306,7 @@ type PushState struct {
 
 func (x *PushState) Reset() {
 	*x = PushState{}
-	mi := &file_starling_v1_replica_proto_msgTypes[51]
+	mi := &file_starling_peer_replica_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6317,7 +6318,7 @@ func (x *PushState) String() string {
 func (*PushState) ProtoMessage() {}
 
 func (x *PushState) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[51]
+	mi := &file_starling_peer_replica_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6330,7 +6331,7 @@ func (x *PushState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushState.ProtoReflect.Descriptor instead.
 func (*PushState) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{51}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PushState) GetDocument() []byte {
@@ -6397,7 +6398,7 @@ type PushStateReply struct {
 
 func (x *PushStateReply) Reset() {
 	*x = PushStateReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[52]
+	mi := &file_starling_peer_replica_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6409,7 +6410,7 @@ func (x *PushStateReply) String() string {
 func (*PushStateReply) ProtoMessage() {}
 
 func (x *PushStateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[52]
+	mi := &file_starling_peer_replica_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6422,7 +6423,7 @@ func (x *PushStateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushStateReply.ProtoReflect.Descriptor instead.
 func (*PushStateReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{52}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PushStateReply) GetDocument() []byte {
@@ -6484,7 +6485,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_starling_v1_replica_proto_msgTypes[53]
+	mi := &file_starling_peer_replica_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6496,7 +6497,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[53]
+	mi := &file_starling_peer_replica_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6509,7 +6510,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{53}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Propose) GetStep() Propose_Step {
@@ -6553,7 +6554,7 @@ type ProposeReply struct {
 
 func (x *ProposeReply) Reset() {
 	*x = ProposeReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[54]
+	mi := &file_starling_peer_replica_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6565,7 +6566,7 @@ func (x *ProposeReply) String() string {
 func (*ProposeReply) ProtoMessage() {}
 
 func (x *ProposeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[54]
+	mi := &file_starling_peer_replica_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6578,7 +6579,7 @@ func (x *ProposeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeReply.ProtoReflect.Descriptor instead.
 func (*ProposeReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{54}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ProposeReply) GetGranted() bool {
@@ -6621,7 +6622,7 @@ type Ping struct {
 
 func (x *Ping) Reset() {
 	*x = Ping{}
-	mi := &file_starling_v1_replica_proto_msgTypes[55]
+	mi := &file_starling_peer_replica_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6633,7 +6634,7 @@ func (x *Ping) String() string {
 func (*Ping) ProtoMessage() {}
 
 func (x *Ping) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[55]
+	mi := &file_starling_peer_replica_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6646,7 +6647,7 @@ func (x *Ping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ping.ProtoReflect.Descriptor instead.
 func (*Ping) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{55}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Ping) GetHlcBound() uint64 {
@@ -6739,7 +6740,7 @@ type PingReply struct {
 
 func (x *PingReply) Reset() {
 	*x = PingReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[56]
+	mi := &file_starling_peer_replica_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6751,7 +6752,7 @@ func (x *PingReply) String() string {
 func (*PingReply) ProtoMessage() {}
 
 func (x *PingReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[56]
+	mi := &file_starling_peer_replica_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6764,7 +6765,7 @@ func (x *PingReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PingReply.ProtoReflect.Descriptor instead.
 func (*PingReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{56}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PingReply) GetWallMs() int64 {
@@ -6895,7 +6896,7 @@ type ArchiveReport struct {
 
 func (x *ArchiveReport) Reset() {
 	*x = ArchiveReport{}
-	mi := &file_starling_v1_replica_proto_msgTypes[57]
+	mi := &file_starling_peer_replica_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6907,7 +6908,7 @@ func (x *ArchiveReport) String() string {
 func (*ArchiveReport) ProtoMessage() {}
 
 func (x *ArchiveReport) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[57]
+	mi := &file_starling_peer_replica_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6920,7 +6921,7 @@ func (x *ArchiveReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveReport.ProtoReflect.Descriptor instead.
 func (*ArchiveReport) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{57}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ArchiveReport) GetArchived() uint64 {
@@ -7028,7 +7029,7 @@ type FullBackupReport struct {
 
 func (x *FullBackupReport) Reset() {
 	*x = FullBackupReport{}
-	mi := &file_starling_v1_replica_proto_msgTypes[58]
+	mi := &file_starling_peer_replica_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7040,7 +7041,7 @@ func (x *FullBackupReport) String() string {
 func (*FullBackupReport) ProtoMessage() {}
 
 func (x *FullBackupReport) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[58]
+	mi := &file_starling_peer_replica_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7053,7 +7054,7 @@ func (x *FullBackupReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FullBackupReport.ProtoReflect.Descriptor instead.
 func (*FullBackupReport) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{58}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *FullBackupReport) GetRequiredHlc() uint64 {
@@ -7130,7 +7131,7 @@ type RestoreReport struct {
 
 func (x *RestoreReport) Reset() {
 	*x = RestoreReport{}
-	mi := &file_starling_v1_replica_proto_msgTypes[59]
+	mi := &file_starling_peer_replica_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7142,7 +7143,7 @@ func (x *RestoreReport) String() string {
 func (*RestoreReport) ProtoMessage() {}
 
 func (x *RestoreReport) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[59]
+	mi := &file_starling_peer_replica_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7155,7 +7156,7 @@ func (x *RestoreReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreReport.ProtoReflect.Descriptor instead.
 func (*RestoreReport) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{59}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RestoreReport) GetBucketId() uint64 {
@@ -7261,7 +7262,7 @@ type RestoreItems struct {
 
 func (x *RestoreItems) Reset() {
 	*x = RestoreItems{}
-	mi := &file_starling_v1_replica_proto_msgTypes[60]
+	mi := &file_starling_peer_replica_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7273,7 +7274,7 @@ func (x *RestoreItems) String() string {
 func (*RestoreItems) ProtoMessage() {}
 
 func (x *RestoreItems) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[60]
+	mi := &file_starling_peer_replica_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7286,7 +7287,7 @@ func (x *RestoreItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreItems.ProtoReflect.Descriptor instead.
 func (*RestoreItems) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{60}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RestoreItems) GetBucketId() uint64 {
@@ -7358,7 +7359,7 @@ type RestoreItemsReply struct {
 
 func (x *RestoreItemsReply) Reset() {
 	*x = RestoreItemsReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[61]
+	mi := &file_starling_peer_replica_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7370,7 +7371,7 @@ func (x *RestoreItemsReply) String() string {
 func (*RestoreItemsReply) ProtoMessage() {}
 
 func (x *RestoreItemsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[61]
+	mi := &file_starling_peer_replica_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7383,7 +7384,7 @@ func (x *RestoreItemsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreItemsReply.ProtoReflect.Descriptor instead.
 func (*RestoreItemsReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{61}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RestoreItemsReply) GetProcess() uint64 {
@@ -7414,7 +7415,7 @@ type EndedProcess struct {
 
 func (x *EndedProcess) Reset() {
 	*x = EndedProcess{}
-	mi := &file_starling_v1_replica_proto_msgTypes[62]
+	mi := &file_starling_peer_replica_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7426,7 +7427,7 @@ func (x *EndedProcess) String() string {
 func (*EndedProcess) ProtoMessage() {}
 
 func (x *EndedProcess) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[62]
+	mi := &file_starling_peer_replica_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7439,7 +7440,7 @@ func (x *EndedProcess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedProcess.ProtoReflect.Descriptor instead.
 func (*EndedProcess) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{62}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *EndedProcess) GetProcess() uint64 {
@@ -7487,7 +7488,7 @@ type ArchiveMemory struct {
 
 func (x *ArchiveMemory) Reset() {
 	*x = ArchiveMemory{}
-	mi := &file_starling_v1_replica_proto_msgTypes[63]
+	mi := &file_starling_peer_replica_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7499,7 +7500,7 @@ func (x *ArchiveMemory) String() string {
 func (*ArchiveMemory) ProtoMessage() {}
 
 func (x *ArchiveMemory) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[63]
+	mi := &file_starling_peer_replica_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7512,7 +7513,7 @@ func (x *ArchiveMemory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveMemory.ProtoReflect.Descriptor instead.
 func (*ArchiveMemory) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{63}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ArchiveMemory) GetProcess() uint64 {
@@ -7582,7 +7583,7 @@ type ArchiveBases struct {
 
 func (x *ArchiveBases) Reset() {
 	*x = ArchiveBases{}
-	mi := &file_starling_v1_replica_proto_msgTypes[64]
+	mi := &file_starling_peer_replica_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7594,7 +7595,7 @@ func (x *ArchiveBases) String() string {
 func (*ArchiveBases) ProtoMessage() {}
 
 func (x *ArchiveBases) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[64]
+	mi := &file_starling_peer_replica_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7607,7 +7608,7 @@ func (x *ArchiveBases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveBases.ProtoReflect.Descriptor instead.
 func (*ArchiveBases) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{64}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ArchiveBases) GetBases() []*ArchiveBase {
@@ -7633,7 +7634,7 @@ type ArchiveBase struct {
 
 func (x *ArchiveBase) Reset() {
 	*x = ArchiveBase{}
-	mi := &file_starling_v1_replica_proto_msgTypes[65]
+	mi := &file_starling_peer_replica_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7645,7 +7646,7 @@ func (x *ArchiveBase) String() string {
 func (*ArchiveBase) ProtoMessage() {}
 
 func (x *ArchiveBase) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[65]
+	mi := &file_starling_peer_replica_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7658,7 +7659,7 @@ func (x *ArchiveBase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveBase.ProtoReflect.Descriptor instead.
 func (*ArchiveBase) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{65}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ArchiveBase) GetN() uint32 {
@@ -7702,7 +7703,7 @@ type ArchiveTold struct {
 
 func (x *ArchiveTold) Reset() {
 	*x = ArchiveTold{}
-	mi := &file_starling_v1_replica_proto_msgTypes[66]
+	mi := &file_starling_peer_replica_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7714,7 +7715,7 @@ func (x *ArchiveTold) String() string {
 func (*ArchiveTold) ProtoMessage() {}
 
 func (x *ArchiveTold) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[66]
+	mi := &file_starling_peer_replica_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7727,7 +7728,7 @@ func (x *ArchiveTold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveTold.ProtoReflect.Descriptor instead.
 func (*ArchiveTold) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{66}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ArchiveTold) GetNodeId() []byte {
@@ -7766,7 +7767,7 @@ type Parts struct {
 
 func (x *Parts) Reset() {
 	*x = Parts{}
-	mi := &file_starling_v1_replica_proto_msgTypes[67]
+	mi := &file_starling_peer_replica_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7778,7 +7779,7 @@ func (x *Parts) String() string {
 func (*Parts) ProtoMessage() {}
 
 func (x *Parts) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[67]
+	mi := &file_starling_peer_replica_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7791,7 +7792,7 @@ func (x *Parts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parts.ProtoReflect.Descriptor instead.
 func (*Parts) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{67}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Parts) GetN() uint32 {
@@ -7831,7 +7832,7 @@ type Attest struct {
 
 func (x *Attest) Reset() {
 	*x = Attest{}
-	mi := &file_starling_v1_replica_proto_msgTypes[68]
+	mi := &file_starling_peer_replica_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7843,7 +7844,7 @@ func (x *Attest) String() string {
 func (*Attest) ProtoMessage() {}
 
 func (x *Attest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[68]
+	mi := &file_starling_peer_replica_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7856,7 +7857,7 @@ func (x *Attest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attest.ProtoReflect.Descriptor instead.
 func (*Attest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{68}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Attest) GetAt() uint64 {
@@ -7917,7 +7918,7 @@ type AttestReply struct {
 
 func (x *AttestReply) Reset() {
 	*x = AttestReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[69]
+	mi := &file_starling_peer_replica_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7929,7 +7930,7 @@ func (x *AttestReply) String() string {
 func (*AttestReply) ProtoMessage() {}
 
 func (x *AttestReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[69]
+	mi := &file_starling_peer_replica_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7942,7 +7943,7 @@ func (x *AttestReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestReply.ProtoReflect.Descriptor instead.
 func (*AttestReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{69}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AttestReply) GetProcess() uint64 {
@@ -7995,7 +7996,7 @@ type RaiseFloors struct {
 
 func (x *RaiseFloors) Reset() {
 	*x = RaiseFloors{}
-	mi := &file_starling_v1_replica_proto_msgTypes[70]
+	mi := &file_starling_peer_replica_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8007,7 +8008,7 @@ func (x *RaiseFloors) String() string {
 func (*RaiseFloors) ProtoMessage() {}
 
 func (x *RaiseFloors) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[70]
+	mi := &file_starling_peer_replica_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8020,7 +8021,7 @@ func (x *RaiseFloors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFloors.ProtoReflect.Descriptor instead.
 func (*RaiseFloors) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{70}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RaiseFloors) GetProcess() uint64 {
@@ -8060,7 +8061,7 @@ type RaiseFloorsReply struct {
 
 func (x *RaiseFloorsReply) Reset() {
 	*x = RaiseFloorsReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[71]
+	mi := &file_starling_peer_replica_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8072,7 +8073,7 @@ func (x *RaiseFloorsReply) String() string {
 func (*RaiseFloorsReply) ProtoMessage() {}
 
 func (x *RaiseFloorsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[71]
+	mi := &file_starling_peer_replica_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8085,7 +8086,7 @@ func (x *RaiseFloorsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFloorsReply.ProtoReflect.Descriptor instead.
 func (*RaiseFloorsReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{71}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{71}
 }
 
 // ReadClaims requests another owner's replica watermarks for the given partitions.
@@ -8102,7 +8103,7 @@ type ReadClaims struct {
 
 func (x *ReadClaims) Reset() {
 	*x = ReadClaims{}
-	mi := &file_starling_v1_replica_proto_msgTypes[72]
+	mi := &file_starling_peer_replica_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8114,7 +8115,7 @@ func (x *ReadClaims) String() string {
 func (*ReadClaims) ProtoMessage() {}
 
 func (x *ReadClaims) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[72]
+	mi := &file_starling_peer_replica_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8127,7 +8128,7 @@ func (x *ReadClaims) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadClaims.ProtoReflect.Descriptor instead.
 func (*ReadClaims) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{72}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ReadClaims) GetParts() []*Parts {
@@ -8173,7 +8174,7 @@ type ReadClaimsReply struct {
 
 func (x *ReadClaimsReply) Reset() {
 	*x = ReadClaimsReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[73]
+	mi := &file_starling_peer_replica_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8185,7 +8186,7 @@ func (x *ReadClaimsReply) String() string {
 func (*ReadClaimsReply) ProtoMessage() {}
 
 func (x *ReadClaimsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[73]
+	mi := &file_starling_peer_replica_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8198,7 +8199,7 @@ func (x *ReadClaimsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadClaimsReply.ProtoReflect.Descriptor instead.
 func (*ReadClaimsReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{73}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ReadClaimsReply) GetProcess() uint64 {
@@ -8275,7 +8276,7 @@ type PullRange struct {
 
 func (x *PullRange) Reset() {
 	*x = PullRange{}
-	mi := &file_starling_v1_replica_proto_msgTypes[74]
+	mi := &file_starling_peer_replica_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8287,7 +8288,7 @@ func (x *PullRange) String() string {
 func (*PullRange) ProtoMessage() {}
 
 func (x *PullRange) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[74]
+	mi := &file_starling_peer_replica_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8300,7 +8301,7 @@ func (x *PullRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullRange.ProtoReflect.Descriptor instead.
 func (*PullRange) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{74}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PullRange) GetN() uint32 {
@@ -8378,7 +8379,7 @@ type PullRangeReply struct {
 
 func (x *PullRangeReply) Reset() {
 	*x = PullRangeReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[75]
+	mi := &file_starling_peer_replica_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8390,7 +8391,7 @@ func (x *PullRangeReply) String() string {
 func (*PullRangeReply) ProtoMessage() {}
 
 func (x *PullRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[75]
+	mi := &file_starling_peer_replica_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8403,7 +8404,7 @@ func (x *PullRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullRangeReply.ProtoReflect.Descriptor instead.
 func (*PullRangeReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{75}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PullRangeReply) GetItems() []*ComparedItem {
@@ -8488,7 +8489,7 @@ type ReadMoves struct {
 
 func (x *ReadMoves) Reset() {
 	*x = ReadMoves{}
-	mi := &file_starling_v1_replica_proto_msgTypes[76]
+	mi := &file_starling_peer_replica_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8500,7 +8501,7 @@ func (x *ReadMoves) String() string {
 func (*ReadMoves) ProtoMessage() {}
 
 func (x *ReadMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[76]
+	mi := &file_starling_peer_replica_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8513,7 +8514,7 @@ func (x *ReadMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadMoves.ProtoReflect.Descriptor instead.
 func (*ReadMoves) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{76}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ReadMoves) GetMoves() []*RangeMove {
@@ -8537,7 +8538,7 @@ type ReadRangeHashes struct {
 
 func (x *ReadRangeHashes) Reset() {
 	*x = ReadRangeHashes{}
-	mi := &file_starling_v1_replica_proto_msgTypes[77]
+	mi := &file_starling_peer_replica_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8549,7 +8550,7 @@ func (x *ReadRangeHashes) String() string {
 func (*ReadRangeHashes) ProtoMessage() {}
 
 func (x *ReadRangeHashes) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[77]
+	mi := &file_starling_peer_replica_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8562,7 +8563,7 @@ func (x *ReadRangeHashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRangeHashes.ProtoReflect.Descriptor instead.
 func (*ReadRangeHashes) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{77}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ReadRangeHashes) GetN() uint32 {
@@ -8592,7 +8593,7 @@ type ReadRangeHashesReply struct {
 
 func (x *ReadRangeHashesReply) Reset() {
 	*x = ReadRangeHashesReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[78]
+	mi := &file_starling_peer_replica_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8604,7 +8605,7 @@ func (x *ReadRangeHashesReply) String() string {
 func (*ReadRangeHashesReply) ProtoMessage() {}
 
 func (x *ReadRangeHashesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[78]
+	mi := &file_starling_peer_replica_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8617,7 +8618,7 @@ func (x *ReadRangeHashesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRangeHashesReply.ProtoReflect.Descriptor instead.
 func (*ReadRangeHashesReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{78}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ReadRangeHashesReply) GetSums() []byte {
@@ -8652,7 +8653,7 @@ type RangeMove struct {
 
 func (x *RangeMove) Reset() {
 	*x = RangeMove{}
-	mi := &file_starling_v1_replica_proto_msgTypes[79]
+	mi := &file_starling_peer_replica_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8664,7 +8665,7 @@ func (x *RangeMove) String() string {
 func (*RangeMove) ProtoMessage() {}
 
 func (x *RangeMove) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[79]
+	mi := &file_starling_peer_replica_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8677,7 +8678,7 @@ func (x *RangeMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeMove.ProtoReflect.Descriptor instead.
 func (*RangeMove) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{79}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RangeMove) GetN() uint32 {
@@ -8737,7 +8738,7 @@ type ReadMovesReply struct {
 
 func (x *ReadMovesReply) Reset() {
 	*x = ReadMovesReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[80]
+	mi := &file_starling_peer_replica_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8749,7 +8750,7 @@ func (x *ReadMovesReply) String() string {
 func (*ReadMovesReply) ProtoMessage() {}
 
 func (x *ReadMovesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[80]
+	mi := &file_starling_peer_replica_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8762,7 +8763,7 @@ func (x *ReadMovesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadMovesReply.ProtoReflect.Descriptor instead.
 func (*ReadMovesReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{80}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ReadMovesReply) GetEpoch() uint64 {
@@ -8808,7 +8809,7 @@ type Decide struct {
 
 func (x *Decide) Reset() {
 	*x = Decide{}
-	mi := &file_starling_v1_replica_proto_msgTypes[81]
+	mi := &file_starling_peer_replica_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8820,7 +8821,7 @@ func (x *Decide) String() string {
 func (*Decide) ProtoMessage() {}
 
 func (x *Decide) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[81]
+	mi := &file_starling_peer_replica_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8833,7 +8834,7 @@ func (x *Decide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decide.ProtoReflect.Descriptor instead.
 func (*Decide) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{81}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Decide) GetStep() Decide_Step {
@@ -8904,7 +8905,7 @@ type DecideReply struct {
 
 func (x *DecideReply) Reset() {
 	*x = DecideReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[82]
+	mi := &file_starling_peer_replica_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8916,7 +8917,7 @@ func (x *DecideReply) String() string {
 func (*DecideReply) ProtoMessage() {}
 
 func (x *DecideReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[82]
+	mi := &file_starling_peer_replica_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8929,7 +8930,7 @@ func (x *DecideReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideReply.ProtoReflect.Descriptor instead.
 func (*DecideReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{82}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DecideReply) GetKind() DecideReply_Kind {
@@ -8999,7 +9000,7 @@ type ProposeEpoch struct {
 
 func (x *ProposeEpoch) Reset() {
 	*x = ProposeEpoch{}
-	mi := &file_starling_v1_replica_proto_msgTypes[83]
+	mi := &file_starling_peer_replica_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9011,7 +9012,7 @@ func (x *ProposeEpoch) String() string {
 func (*ProposeEpoch) ProtoMessage() {}
 
 func (x *ProposeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[83]
+	mi := &file_starling_peer_replica_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9024,7 +9025,7 @@ func (x *ProposeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeEpoch.ProtoReflect.Descriptor instead.
 func (*ProposeEpoch) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{83}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ProposeEpoch) GetValue() []byte {
@@ -9050,7 +9051,7 @@ type ProposeEpochReply struct {
 
 func (x *ProposeEpochReply) Reset() {
 	*x = ProposeEpochReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[84]
+	mi := &file_starling_peer_replica_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9062,7 +9063,7 @@ func (x *ProposeEpochReply) String() string {
 func (*ProposeEpochReply) ProtoMessage() {}
 
 func (x *ProposeEpochReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[84]
+	mi := &file_starling_peer_replica_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9075,7 +9076,7 @@ func (x *ProposeEpochReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeEpochReply.ProtoReflect.Descriptor instead.
 func (*ProposeEpochReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{84}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ProposeEpochReply) GetOutcome() ProposeEpochReply_Outcome {
@@ -9133,7 +9134,7 @@ type TellMove struct {
 
 func (x *TellMove) Reset() {
 	*x = TellMove{}
-	mi := &file_starling_v1_replica_proto_msgTypes[85]
+	mi := &file_starling_peer_replica_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9145,7 +9146,7 @@ func (x *TellMove) String() string {
 func (*TellMove) ProtoMessage() {}
 
 func (x *TellMove) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[85]
+	mi := &file_starling_peer_replica_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9158,7 +9159,7 @@ func (x *TellMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TellMove.ProtoReflect.Descriptor instead.
 func (*TellMove) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{85}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TellMove) GetDisk() *DiskQuery {
@@ -9188,7 +9189,7 @@ type DiskQuery struct {
 
 func (x *DiskQuery) Reset() {
 	*x = DiskQuery{}
-	mi := &file_starling_v1_replica_proto_msgTypes[86]
+	mi := &file_starling_peer_replica_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9200,7 +9201,7 @@ func (x *DiskQuery) String() string {
 func (*DiskQuery) ProtoMessage() {}
 
 func (x *DiskQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[86]
+	mi := &file_starling_peer_replica_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9213,7 +9214,7 @@ func (x *DiskQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskQuery.ProtoReflect.Descriptor instead.
 func (*DiskQuery) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{86}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DiskQuery) GetPartitions() uint32 {
@@ -9240,7 +9241,7 @@ type BucketSet struct {
 
 func (x *BucketSet) Reset() {
 	*x = BucketSet{}
-	mi := &file_starling_v1_replica_proto_msgTypes[87]
+	mi := &file_starling_peer_replica_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9252,7 +9253,7 @@ func (x *BucketSet) String() string {
 func (*BucketSet) ProtoMessage() {}
 
 func (x *BucketSet) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[87]
+	mi := &file_starling_peer_replica_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9265,7 +9266,7 @@ func (x *BucketSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketSet.ProtoReflect.Descriptor instead.
 func (*BucketSet) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{87}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *BucketSet) GetBucketIds() []uint64 {
@@ -9293,7 +9294,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_starling_v1_replica_proto_msgTypes[88]
+	mi := &file_starling_peer_replica_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9305,7 +9306,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[88]
+	mi := &file_starling_peer_replica_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9318,7 +9319,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{88}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DiskReport) GetFreeBytes() uint64 {
@@ -9360,7 +9361,7 @@ type PartitionSizes struct {
 
 func (x *PartitionSizes) Reset() {
 	*x = PartitionSizes{}
-	mi := &file_starling_v1_replica_proto_msgTypes[89]
+	mi := &file_starling_peer_replica_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9372,7 +9373,7 @@ func (x *PartitionSizes) String() string {
 func (*PartitionSizes) ProtoMessage() {}
 
 func (x *PartitionSizes) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[89]
+	mi := &file_starling_peer_replica_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9385,7 +9386,7 @@ func (x *PartitionSizes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionSizes.ProtoReflect.Descriptor instead.
 func (*PartitionSizes) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{89}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *PartitionSizes) GetBytes() []uint64 {
@@ -9398,7 +9399,7 @@ func (x *PartitionSizes) GetBytes() []uint64 {
 // TellMoveReply is the reply to a TellMove request.
 type TellMoveReply struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Progress *MoveProgress          `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress *v1.MoveProgress       `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
 	// The IDs of the other nodes that the receiver sees as alive.
 	Alive [][]byte `protobuf:"bytes,2,rep,name=alive,proto3" json:"alive,omitempty"`
 	// Set if the request has a `disk` query.
@@ -9411,7 +9412,7 @@ type TellMoveReply struct {
 
 func (x *TellMoveReply) Reset() {
 	*x = TellMoveReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[90]
+	mi := &file_starling_peer_replica_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9423,7 +9424,7 @@ func (x *TellMoveReply) String() string {
 func (*TellMoveReply) ProtoMessage() {}
 
 func (x *TellMoveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[90]
+	mi := &file_starling_peer_replica_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9436,10 +9437,10 @@ func (x *TellMoveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TellMoveReply.ProtoReflect.Descriptor instead.
 func (*TellMoveReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{90}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{90}
 }
 
-func (x *TellMoveReply) GetProgress() *MoveProgress {
+func (x *TellMoveReply) GetProgress() *v1.MoveProgress {
 	if x != nil {
 		return x.Progress
 	}
@@ -9505,7 +9506,7 @@ type HealingReport struct {
 
 func (x *HealingReport) Reset() {
 	*x = HealingReport{}
-	mi := &file_starling_v1_replica_proto_msgTypes[91]
+	mi := &file_starling_peer_replica_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9517,7 +9518,7 @@ func (x *HealingReport) String() string {
 func (*HealingReport) ProtoMessage() {}
 
 func (x *HealingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[91]
+	mi := &file_starling_peer_replica_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9530,7 +9531,7 @@ func (x *HealingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealingReport.ProtoReflect.Descriptor instead.
 func (*HealingReport) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{91}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *HealingReport) GetDead() []*DeadMember {
@@ -9637,7 +9638,7 @@ type FormerW struct {
 
 func (x *FormerW) Reset() {
 	*x = FormerW{}
-	mi := &file_starling_v1_replica_proto_msgTypes[92]
+	mi := &file_starling_peer_replica_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9649,7 +9650,7 @@ func (x *FormerW) String() string {
 func (*FormerW) ProtoMessage() {}
 
 func (x *FormerW) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[92]
+	mi := &file_starling_peer_replica_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9662,7 +9663,7 @@ func (x *FormerW) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerW.ProtoReflect.Descriptor instead.
 func (*FormerW) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{92}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FormerW) GetMember() []byte {
@@ -9706,7 +9707,7 @@ type SickNode struct {
 
 func (x *SickNode) Reset() {
 	*x = SickNode{}
-	mi := &file_starling_v1_replica_proto_msgTypes[93]
+	mi := &file_starling_peer_replica_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9718,7 +9719,7 @@ func (x *SickNode) String() string {
 func (*SickNode) ProtoMessage() {}
 
 func (x *SickNode) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[93]
+	mi := &file_starling_peer_replica_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9731,7 +9732,7 @@ func (x *SickNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SickNode.ProtoReflect.Descriptor instead.
 func (*SickNode) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{93}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SickNode) GetId() []byte {
@@ -9795,7 +9796,7 @@ type DeadMember struct {
 
 func (x *DeadMember) Reset() {
 	*x = DeadMember{}
-	mi := &file_starling_v1_replica_proto_msgTypes[94]
+	mi := &file_starling_peer_replica_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9807,7 +9808,7 @@ func (x *DeadMember) String() string {
 func (*DeadMember) ProtoMessage() {}
 
 func (x *DeadMember) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[94]
+	mi := &file_starling_peer_replica_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9820,7 +9821,7 @@ func (x *DeadMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadMember.ProtoReflect.Descriptor instead.
 func (*DeadMember) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{94}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DeadMember) GetId() []byte {
@@ -9858,7 +9859,7 @@ type ReadChanges struct {
 
 func (x *ReadChanges) Reset() {
 	*x = ReadChanges{}
-	mi := &file_starling_v1_replica_proto_msgTypes[95]
+	mi := &file_starling_peer_replica_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9870,7 +9871,7 @@ func (x *ReadChanges) String() string {
 func (*ReadChanges) ProtoMessage() {}
 
 func (x *ReadChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[95]
+	mi := &file_starling_peer_replica_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9883,7 +9884,7 @@ func (x *ReadChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadChanges.ProtoReflect.Descriptor instead.
 func (*ReadChanges) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{95}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ReadChanges) GetBucketId() uint64 {
@@ -9939,7 +9940,7 @@ type SpoolPosition struct {
 
 func (x *SpoolPosition) Reset() {
 	*x = SpoolPosition{}
-	mi := &file_starling_v1_replica_proto_msgTypes[96]
+	mi := &file_starling_peer_replica_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9951,7 +9952,7 @@ func (x *SpoolPosition) String() string {
 func (*SpoolPosition) ProtoMessage() {}
 
 func (x *SpoolPosition) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[96]
+	mi := &file_starling_peer_replica_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9964,7 +9965,7 @@ func (x *SpoolPosition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpoolPosition.ProtoReflect.Descriptor instead.
 func (*SpoolPosition) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{96}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SpoolPosition) GetProcess() uint64 {
@@ -10019,7 +10020,7 @@ type ReadChangesReply struct {
 
 func (x *ReadChangesReply) Reset() {
 	*x = ReadChangesReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[97]
+	mi := &file_starling_peer_replica_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10031,7 +10032,7 @@ func (x *ReadChangesReply) String() string {
 func (*ReadChangesReply) ProtoMessage() {}
 
 func (x *ReadChangesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[97]
+	mi := &file_starling_peer_replica_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10044,7 +10045,7 @@ func (x *ReadChangesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadChangesReply.ProtoReflect.Descriptor instead.
 func (*ReadChangesReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{97}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ReadChangesReply) GetItems() []*RangeItem {
@@ -10115,7 +10116,7 @@ type UploadObject struct {
 
 func (x *UploadObject) Reset() {
 	*x = UploadObject{}
-	mi := &file_starling_v1_replica_proto_msgTypes[98]
+	mi := &file_starling_peer_replica_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10127,7 +10128,7 @@ func (x *UploadObject) String() string {
 func (*UploadObject) ProtoMessage() {}
 
 func (x *UploadObject) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[98]
+	mi := &file_starling_peer_replica_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10140,7 +10141,7 @@ func (x *UploadObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadObject.ProtoReflect.Descriptor instead.
 func (*UploadObject) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{98}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *UploadObject) GetName() string {
@@ -10187,7 +10188,7 @@ type UploadObjectReply struct {
 
 func (x *UploadObjectReply) Reset() {
 	*x = UploadObjectReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[99]
+	mi := &file_starling_peer_replica_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10199,7 +10200,7 @@ func (x *UploadObjectReply) String() string {
 func (*UploadObjectReply) ProtoMessage() {}
 
 func (x *UploadObjectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[99]
+	mi := &file_starling_peer_replica_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10212,7 +10213,7 @@ func (x *UploadObjectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadObjectReply.ProtoReflect.Descriptor instead.
 func (*UploadObjectReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{99}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{99}
 }
 
 // ReadObject reads the next blocks of a pending UploadObject request from its sender.
@@ -10227,7 +10228,7 @@ type ReadObject struct {
 
 func (x *ReadObject) Reset() {
 	*x = ReadObject{}
-	mi := &file_starling_v1_replica_proto_msgTypes[100]
+	mi := &file_starling_peer_replica_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10239,7 +10240,7 @@ func (x *ReadObject) String() string {
 func (*ReadObject) ProtoMessage() {}
 
 func (x *ReadObject) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[100]
+	mi := &file_starling_peer_replica_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10252,7 +10253,7 @@ func (x *ReadObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadObject.ProtoReflect.Descriptor instead.
 func (*ReadObject) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{100}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ReadObject) GetTransfer() uint64 {
@@ -10280,7 +10281,7 @@ type ReadObjectReply struct {
 
 func (x *ReadObjectReply) Reset() {
 	*x = ReadObjectReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[101]
+	mi := &file_starling_peer_replica_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10292,7 +10293,7 @@ func (x *ReadObjectReply) String() string {
 func (*ReadObjectReply) ProtoMessage() {}
 
 func (x *ReadObjectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[101]
+	mi := &file_starling_peer_replica_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10305,7 +10306,7 @@ func (x *ReadObjectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadObjectReply.ProtoReflect.Descriptor instead.
 func (*ReadObjectReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{101}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ReadObjectReply) GetData() []byte {
@@ -10329,7 +10330,7 @@ type WakePublisher struct {
 
 func (x *WakePublisher) Reset() {
 	*x = WakePublisher{}
-	mi := &file_starling_v1_replica_proto_msgTypes[102]
+	mi := &file_starling_peer_replica_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10341,7 +10342,7 @@ func (x *WakePublisher) String() string {
 func (*WakePublisher) ProtoMessage() {}
 
 func (x *WakePublisher) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[102]
+	mi := &file_starling_peer_replica_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10354,7 +10355,7 @@ func (x *WakePublisher) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakePublisher.ProtoReflect.Descriptor instead.
 func (*WakePublisher) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{102}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *WakePublisher) GetTableId() uint64 {
@@ -10391,7 +10392,7 @@ type WakePublisherReply struct {
 
 func (x *WakePublisherReply) Reset() {
 	*x = WakePublisherReply{}
-	mi := &file_starling_v1_replica_proto_msgTypes[103]
+	mi := &file_starling_peer_replica_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10403,7 +10404,7 @@ func (x *WakePublisherReply) String() string {
 func (*WakePublisherReply) ProtoMessage() {}
 
 func (x *WakePublisherReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_replica_proto_msgTypes[103]
+	mi := &file_starling_peer_replica_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10416,7 +10417,7 @@ func (x *WakePublisherReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakePublisherReply.ProtoReflect.Descriptor instead.
 func (*WakePublisherReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_replica_proto_rawDescGZIP(), []int{103}
+	return file_starling_peer_replica_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *WakePublisherReply) GetIsPublishing() bool {
@@ -10433,11 +10434,11 @@ func (x *WakePublisherReply) GetWriteRate() float64 {
 	return 0
 }
 
-var File_starling_v1_replica_proto protoreflect.FileDescriptor
+var File_starling_peer_replica_proto protoreflect.FileDescriptor
 
-const file_starling_v1_replica_proto_rawDesc = "" +
+const file_starling_peer_replica_proto_rawDesc = "" +
 	"\n" +
-	"\x19starling/v1/replica.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x1astarling/v1/activity.proto\x1a\x19starling/v1/cluster.proto\x1a\x19starling/v1/indexes.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/slow.proto\x1a\x1estarling/v1/transactions.proto\x1a\x15starling/v1/top.proto\x1a\x16starling/v1/undo.proto\x1a\x17starling/v1/state.proto\"\xac\x02\n" +
+	"\x1bstarling/peer/replica.proto\x12\vstarling.v1\x1a\x1astarling/peer/access.proto\x1a\x1cstarling/peer/activity.proto\x1a\x1bstarling/peer/indexes.proto\x1a\x19starling/peer/state.proto\x1a starling/peer/transactions.proto\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/slow.proto\x1a\x15starling/v1/top.proto\x1a\x16starling/v1/undo.proto\"\xac\x02\n" +
 	"\x05Frame\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.starling.v1.HelloR\x05hello\x12\x10\n" +
 	"\x03hlc\x18\x02 \x01(\x06R\x03hlc\x124\n" +
@@ -11331,183 +11332,182 @@ const file_starling_v1_replica_proto_rawDesc = "" +
 	"\x10VOTE_KIND_ACCEPT\x10\x022u\n" +
 	"\aReplica\x126\n" +
 	"\bRequests\x12\x12.starling.v1.Frame\x1a\x12.starling.v1.Frame(\x010\x01\x122\n" +
-	"\x04Bulk\x12\x12.starling.v1.Frame\x1a\x12.starling.v1.Frame(\x010\x01B\xa2\x01\n" +
-	"!io.github.starling_db.starling.v1B\fReplicaProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
+	"\x04Bulk\x12\x12.starling.v1.Frame\x1a\x12.starling.v1.Frame(\x010\x01B1Z/github.com/starling-db/starling/internal/peerpbb\x06proto3"
 
 var (
-	file_starling_v1_replica_proto_rawDescOnce sync.Once
-	file_starling_v1_replica_proto_rawDescData []byte
+	file_starling_peer_replica_proto_rawDescOnce sync.Once
+	file_starling_peer_replica_proto_rawDescData []byte
 )
 
-func file_starling_v1_replica_proto_rawDescGZIP() []byte {
-	file_starling_v1_replica_proto_rawDescOnce.Do(func() {
-		file_starling_v1_replica_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_starling_v1_replica_proto_rawDesc), len(file_starling_v1_replica_proto_rawDesc)))
+func file_starling_peer_replica_proto_rawDescGZIP() []byte {
+	file_starling_peer_replica_proto_rawDescOnce.Do(func() {
+		file_starling_peer_replica_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_starling_peer_replica_proto_rawDesc), len(file_starling_peer_replica_proto_rawDesc)))
 	})
-	return file_starling_v1_replica_proto_rawDescData
+	return file_starling_peer_replica_proto_rawDescData
 }
 
-var file_starling_v1_replica_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_starling_v1_replica_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
-var file_starling_v1_replica_proto_goTypes = []any{
-	(WriteOutcome)(0),                // 0: starling.v1.WriteOutcome
-	(VoteKind)(0),                    // 1: starling.v1.VoteKind
-	(Propose_Step)(0),                // 2: starling.v1.Propose.Step
-	(Decide_Step)(0),                 // 3: starling.v1.Decide.Step
-	(DecideReply_Kind)(0),            // 4: starling.v1.DecideReply.Kind
-	(ProposeEpochReply_Outcome)(0),   // 5: starling.v1.ProposeEpochReply.Outcome
-	(*Frame)(nil),                    // 6: starling.v1.Frame
-	(*Hello)(nil),                    // 7: starling.v1.Hello
-	(*RememberedLog)(nil),            // 8: starling.v1.RememberedLog
-	(*PeerRequest)(nil),              // 9: starling.v1.PeerRequest
-	(*PeerReply)(nil),                // 10: starling.v1.PeerReply
-	(*PeerError)(nil),                // 11: starling.v1.PeerError
-	(*WriteState)(nil),               // 12: starling.v1.WriteState
-	(*WriteStateReply)(nil),          // 13: starling.v1.WriteStateReply
-	(*WriteBatch)(nil),               // 14: starling.v1.WriteBatch
-	(*WriteBatchReply)(nil),          // 15: starling.v1.WriteBatchReply
-	(*ReadDigests)(nil),              // 16: starling.v1.ReadDigests
-	(*ReadDigestsReply)(nil),         // 17: starling.v1.ReadDigestsReply
-	(*RelayState)(nil),               // 18: starling.v1.RelayState
-	(*RelayStateReply)(nil),          // 19: starling.v1.RelayStateReply
-	(*ReadState)(nil),                // 20: starling.v1.ReadState
-	(*ReadStateReply)(nil),           // 21: starling.v1.ReadStateReply
-	(*VoteItem)(nil),                 // 22: starling.v1.VoteItem
-	(*Ballot)(nil),                   // 23: starling.v1.Ballot
-	(*VoteItemReply)(nil),            // 24: starling.v1.VoteItemReply
-	(*ReadRange)(nil),                // 25: starling.v1.ReadRange
-	(*SkipDead)(nil),                 // 26: starling.v1.SkipDead
-	(*DeadSpan)(nil),                 // 27: starling.v1.DeadSpan
-	(*ReadRangeReply)(nil),           // 28: starling.v1.ReadRangeReply
-	(*RangeItem)(nil),                // 29: starling.v1.RangeItem
-	(*Forward)(nil),                  // 30: starling.v1.Forward
-	(*GuaranteedForward)(nil),        // 31: starling.v1.GuaranteedForward
-	(*ForwardReply)(nil),             // 32: starling.v1.ForwardReply
-	(*Handoff)(nil),                  // 33: starling.v1.Handoff
-	(*HandoffReply)(nil),             // 34: starling.v1.HandoffReply
-	(*OfferState)(nil),               // 35: starling.v1.OfferState
-	(*OfferStateReply)(nil),          // 36: starling.v1.OfferStateReply
-	(*CompareRoots)(nil),             // 37: starling.v1.CompareRoots
-	(*CompareRootsReply)(nil),        // 38: starling.v1.CompareRootsReply
-	(*CompareNodes)(nil),             // 39: starling.v1.CompareNodes
-	(*CompareNodesReply)(nil),        // 40: starling.v1.CompareNodesReply
-	(*CompareRanges)(nil),            // 41: starling.v1.CompareRanges
-	(*CompareLeafLog)(nil),           // 42: starling.v1.CompareLeafLog
-	(*CompareLeafLogReply)(nil),      // 43: starling.v1.CompareLeafLogReply
-	(*ComparedRange)(nil),            // 44: starling.v1.ComparedRange
-	(*CompareRangesReply)(nil),       // 45: starling.v1.CompareRangesReply
-	(*CompareItems)(nil),             // 46: starling.v1.CompareItems
-	(*CompareItemsReply)(nil),        // 47: starling.v1.CompareItemsReply
-	(*ComparedItem)(nil),             // 48: starling.v1.ComparedItem
-	(*ListHints)(nil),                // 49: starling.v1.ListHints
-	(*ListHintsReply)(nil),           // 50: starling.v1.ListHintsReply
-	(*DeliveryReport)(nil),           // 51: starling.v1.DeliveryReport
-	(*BucketUsage)(nil),              // 52: starling.v1.BucketUsage
-	(*PartitionUsage)(nil),           // 53: starling.v1.PartitionUsage
-	(*Setback)(nil),                  // 54: starling.v1.Setback
-	(*PullState)(nil),                // 55: starling.v1.PullState
-	(*PullStateReply)(nil),           // 56: starling.v1.PullStateReply
-	(*PushState)(nil),                // 57: starling.v1.PushState
-	(*PushStateReply)(nil),           // 58: starling.v1.PushStateReply
-	(*Propose)(nil),                  // 59: starling.v1.Propose
-	(*ProposeReply)(nil),             // 60: starling.v1.ProposeReply
-	(*Ping)(nil),                     // 61: starling.v1.Ping
-	(*PingReply)(nil),                // 62: starling.v1.PingReply
-	(*ArchiveReport)(nil),            // 63: starling.v1.ArchiveReport
-	(*FullBackupReport)(nil),         // 64: starling.v1.FullBackupReport
-	(*RestoreReport)(nil),            // 65: starling.v1.RestoreReport
-	(*RestoreItems)(nil),             // 66: starling.v1.RestoreItems
-	(*RestoreItemsReply)(nil),        // 67: starling.v1.RestoreItemsReply
-	(*EndedProcess)(nil),             // 68: starling.v1.EndedProcess
-	(*ArchiveMemory)(nil),            // 69: starling.v1.ArchiveMemory
-	(*ArchiveBases)(nil),             // 70: starling.v1.ArchiveBases
-	(*ArchiveBase)(nil),              // 71: starling.v1.ArchiveBase
-	(*ArchiveTold)(nil),              // 72: starling.v1.ArchiveTold
-	(*Parts)(nil),                    // 73: starling.v1.Parts
-	(*Attest)(nil),                   // 74: starling.v1.Attest
-	(*AttestReply)(nil),              // 75: starling.v1.AttestReply
-	(*RaiseFloors)(nil),              // 76: starling.v1.RaiseFloors
-	(*RaiseFloorsReply)(nil),         // 77: starling.v1.RaiseFloorsReply
-	(*ReadClaims)(nil),               // 78: starling.v1.ReadClaims
-	(*ReadClaimsReply)(nil),          // 79: starling.v1.ReadClaimsReply
-	(*PullRange)(nil),                // 80: starling.v1.PullRange
-	(*PullRangeReply)(nil),           // 81: starling.v1.PullRangeReply
-	(*ReadMoves)(nil),                // 82: starling.v1.ReadMoves
-	(*ReadRangeHashes)(nil),          // 83: starling.v1.ReadRangeHashes
-	(*ReadRangeHashesReply)(nil),     // 84: starling.v1.ReadRangeHashesReply
-	(*RangeMove)(nil),                // 85: starling.v1.RangeMove
-	(*ReadMovesReply)(nil),           // 86: starling.v1.ReadMovesReply
-	(*Decide)(nil),                   // 87: starling.v1.Decide
-	(*DecideReply)(nil),              // 88: starling.v1.DecideReply
-	(*ProposeEpoch)(nil),             // 89: starling.v1.ProposeEpoch
-	(*ProposeEpochReply)(nil),        // 90: starling.v1.ProposeEpochReply
-	(*TellMove)(nil),                 // 91: starling.v1.TellMove
-	(*DiskQuery)(nil),                // 92: starling.v1.DiskQuery
-	(*BucketSet)(nil),                // 93: starling.v1.BucketSet
-	(*DiskReport)(nil),               // 94: starling.v1.DiskReport
-	(*PartitionSizes)(nil),           // 95: starling.v1.PartitionSizes
-	(*TellMoveReply)(nil),            // 96: starling.v1.TellMoveReply
-	(*HealingReport)(nil),            // 97: starling.v1.HealingReport
-	(*FormerW)(nil),                  // 98: starling.v1.FormerW
-	(*SickNode)(nil),                 // 99: starling.v1.SickNode
-	(*DeadMember)(nil),               // 100: starling.v1.DeadMember
-	(*ReadChanges)(nil),              // 101: starling.v1.ReadChanges
-	(*SpoolPosition)(nil),            // 102: starling.v1.SpoolPosition
-	(*ReadChangesReply)(nil),         // 103: starling.v1.ReadChangesReply
-	(*UploadObject)(nil),             // 104: starling.v1.UploadObject
-	(*UploadObjectReply)(nil),        // 105: starling.v1.UploadObjectReply
-	(*ReadObject)(nil),               // 106: starling.v1.ReadObject
-	(*ReadObjectReply)(nil),          // 107: starling.v1.ReadObjectReply
-	(*WakePublisher)(nil),            // 108: starling.v1.WakePublisher
-	(*WakePublisherReply)(nil),       // 109: starling.v1.WakePublisherReply
-	nil,                              // 110: starling.v1.PeerError.MetadataEntry
-	nil,                              // 111: starling.v1.HealingReport.IdleMsEntry
-	nil,                              // 112: starling.v1.HealingReport.WaitedMsEntry
-	(*CompareRequest)(nil),           // 113: starling.v1.CompareRequest
-	(*ListTasksRequest)(nil),         // 114: starling.v1.ListTasksRequest
-	(*GetTaskRequest)(nil),           // 115: starling.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),        // 116: starling.v1.CancelTaskRequest
-	(*ListUndoItemsRequest)(nil),     // 117: starling.v1.ListUndoItemsRequest
-	(*PullAccess)(nil),               // 118: starling.v1.PullAccess
-	(*ListSlowRequestsRequest)(nil),  // 119: starling.v1.ListSlowRequestsRequest
-	(*ReadActivity)(nil),             // 120: starling.v1.ReadActivity
-	(*TopRequest)(nil),               // 121: starling.v1.TopRequest
-	(*ReadIndex)(nil),                // 122: starling.v1.ReadIndex
-	(*ReadIndexProgress)(nil),        // 123: starling.v1.ReadIndexProgress
-	(*Turn)(nil),                     // 124: starling.v1.Turn
-	(*CompareResponse)(nil),          // 125: starling.v1.CompareResponse
-	(*ListTasksResponse)(nil),        // 126: starling.v1.ListTasksResponse
-	(*GetTaskResponse)(nil),          // 127: starling.v1.GetTaskResponse
-	(*CancelTaskResponse)(nil),       // 128: starling.v1.CancelTaskResponse
-	(*ListUndoItemsResponse)(nil),    // 129: starling.v1.ListUndoItemsResponse
-	(*PullAccessReply)(nil),          // 130: starling.v1.PullAccessReply
-	(*ListSlowRequestsResponse)(nil), // 131: starling.v1.ListSlowRequestsResponse
-	(*ReadActivityReply)(nil),        // 132: starling.v1.ReadActivityReply
-	(*TopResponse)(nil),              // 133: starling.v1.TopResponse
-	(*ReadIndexReply)(nil),           // 134: starling.v1.ReadIndexReply
-	(*ReadIndexProgressReply)(nil),   // 135: starling.v1.ReadIndexProgressReply
-	(*TurnReply)(nil),                // 136: starling.v1.TurnReply
-	(*ItemAddress)(nil),              // 137: starling.v1.ItemAddress
-	(ConflictPolicy)(0),              // 138: starling.v1.ConflictPolicy
-	(Durability)(0),                  // 139: starling.v1.Durability
-	(*PutRequest)(nil),               // 140: starling.v1.PutRequest
-	(*DeleteRequest)(nil),            // 141: starling.v1.DeleteRequest
-	(*ChangeRequest)(nil),            // 142: starling.v1.ChangeRequest
-	(*TouchRequest)(nil),             // 143: starling.v1.TouchRequest
-	(*IncrementRequest)(nil),         // 144: starling.v1.IncrementRequest
-	(*TransactionStep)(nil),          // 145: starling.v1.TransactionStep
-	(*PutResponse)(nil),              // 146: starling.v1.PutResponse
-	(*DeleteResponse)(nil),           // 147: starling.v1.DeleteResponse
-	(*ChangeResponse)(nil),           // 148: starling.v1.ChangeResponse
-	(*TransactionStepReply)(nil),     // 149: starling.v1.TransactionStepReply
-	(*HintStatus)(nil),               // 150: starling.v1.HintStatus
-	(*NodeLag)(nil),                  // 151: starling.v1.NodeLag
-	(*NodeTroubles)(nil),             // 152: starling.v1.NodeTroubles
-	(*NodeSecurity)(nil),             // 153: starling.v1.NodeSecurity
-	(*BucketEntry)(nil),              // 154: starling.v1.BucketEntry
-	(*UserDemand)(nil),               // 155: starling.v1.UserDemand
-	(*MoveProgress)(nil),             // 156: starling.v1.MoveProgress
+var file_starling_peer_replica_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_starling_peer_replica_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
+var file_starling_peer_replica_proto_goTypes = []any{
+	(WriteOutcome)(0),                   // 0: starling.v1.WriteOutcome
+	(VoteKind)(0),                       // 1: starling.v1.VoteKind
+	(Propose_Step)(0),                   // 2: starling.v1.Propose.Step
+	(Decide_Step)(0),                    // 3: starling.v1.Decide.Step
+	(DecideReply_Kind)(0),               // 4: starling.v1.DecideReply.Kind
+	(ProposeEpochReply_Outcome)(0),      // 5: starling.v1.ProposeEpochReply.Outcome
+	(*Frame)(nil),                       // 6: starling.v1.Frame
+	(*Hello)(nil),                       // 7: starling.v1.Hello
+	(*RememberedLog)(nil),               // 8: starling.v1.RememberedLog
+	(*PeerRequest)(nil),                 // 9: starling.v1.PeerRequest
+	(*PeerReply)(nil),                   // 10: starling.v1.PeerReply
+	(*PeerError)(nil),                   // 11: starling.v1.PeerError
+	(*WriteState)(nil),                  // 12: starling.v1.WriteState
+	(*WriteStateReply)(nil),             // 13: starling.v1.WriteStateReply
+	(*WriteBatch)(nil),                  // 14: starling.v1.WriteBatch
+	(*WriteBatchReply)(nil),             // 15: starling.v1.WriteBatchReply
+	(*ReadDigests)(nil),                 // 16: starling.v1.ReadDigests
+	(*ReadDigestsReply)(nil),            // 17: starling.v1.ReadDigestsReply
+	(*RelayState)(nil),                  // 18: starling.v1.RelayState
+	(*RelayStateReply)(nil),             // 19: starling.v1.RelayStateReply
+	(*ReadState)(nil),                   // 20: starling.v1.ReadState
+	(*ReadStateReply)(nil),              // 21: starling.v1.ReadStateReply
+	(*VoteItem)(nil),                    // 22: starling.v1.VoteItem
+	(*Ballot)(nil),                      // 23: starling.v1.Ballot
+	(*VoteItemReply)(nil),               // 24: starling.v1.VoteItemReply
+	(*ReadRange)(nil),                   // 25: starling.v1.ReadRange
+	(*SkipDead)(nil),                    // 26: starling.v1.SkipDead
+	(*DeadSpan)(nil),                    // 27: starling.v1.DeadSpan
+	(*ReadRangeReply)(nil),              // 28: starling.v1.ReadRangeReply
+	(*RangeItem)(nil),                   // 29: starling.v1.RangeItem
+	(*Forward)(nil),                     // 30: starling.v1.Forward
+	(*GuaranteedForward)(nil),           // 31: starling.v1.GuaranteedForward
+	(*ForwardReply)(nil),                // 32: starling.v1.ForwardReply
+	(*Handoff)(nil),                     // 33: starling.v1.Handoff
+	(*HandoffReply)(nil),                // 34: starling.v1.HandoffReply
+	(*OfferState)(nil),                  // 35: starling.v1.OfferState
+	(*OfferStateReply)(nil),             // 36: starling.v1.OfferStateReply
+	(*CompareRoots)(nil),                // 37: starling.v1.CompareRoots
+	(*CompareRootsReply)(nil),           // 38: starling.v1.CompareRootsReply
+	(*CompareNodes)(nil),                // 39: starling.v1.CompareNodes
+	(*CompareNodesReply)(nil),           // 40: starling.v1.CompareNodesReply
+	(*CompareRanges)(nil),               // 41: starling.v1.CompareRanges
+	(*CompareLeafLog)(nil),              // 42: starling.v1.CompareLeafLog
+	(*CompareLeafLogReply)(nil),         // 43: starling.v1.CompareLeafLogReply
+	(*ComparedRange)(nil),               // 44: starling.v1.ComparedRange
+	(*CompareRangesReply)(nil),          // 45: starling.v1.CompareRangesReply
+	(*CompareItems)(nil),                // 46: starling.v1.CompareItems
+	(*CompareItemsReply)(nil),           // 47: starling.v1.CompareItemsReply
+	(*ComparedItem)(nil),                // 48: starling.v1.ComparedItem
+	(*ListHints)(nil),                   // 49: starling.v1.ListHints
+	(*ListHintsReply)(nil),              // 50: starling.v1.ListHintsReply
+	(*DeliveryReport)(nil),              // 51: starling.v1.DeliveryReport
+	(*BucketUsage)(nil),                 // 52: starling.v1.BucketUsage
+	(*PartitionUsage)(nil),              // 53: starling.v1.PartitionUsage
+	(*Setback)(nil),                     // 54: starling.v1.Setback
+	(*PullState)(nil),                   // 55: starling.v1.PullState
+	(*PullStateReply)(nil),              // 56: starling.v1.PullStateReply
+	(*PushState)(nil),                   // 57: starling.v1.PushState
+	(*PushStateReply)(nil),              // 58: starling.v1.PushStateReply
+	(*Propose)(nil),                     // 59: starling.v1.Propose
+	(*ProposeReply)(nil),                // 60: starling.v1.ProposeReply
+	(*Ping)(nil),                        // 61: starling.v1.Ping
+	(*PingReply)(nil),                   // 62: starling.v1.PingReply
+	(*ArchiveReport)(nil),               // 63: starling.v1.ArchiveReport
+	(*FullBackupReport)(nil),            // 64: starling.v1.FullBackupReport
+	(*RestoreReport)(nil),               // 65: starling.v1.RestoreReport
+	(*RestoreItems)(nil),                // 66: starling.v1.RestoreItems
+	(*RestoreItemsReply)(nil),           // 67: starling.v1.RestoreItemsReply
+	(*EndedProcess)(nil),                // 68: starling.v1.EndedProcess
+	(*ArchiveMemory)(nil),               // 69: starling.v1.ArchiveMemory
+	(*ArchiveBases)(nil),                // 70: starling.v1.ArchiveBases
+	(*ArchiveBase)(nil),                 // 71: starling.v1.ArchiveBase
+	(*ArchiveTold)(nil),                 // 72: starling.v1.ArchiveTold
+	(*Parts)(nil),                       // 73: starling.v1.Parts
+	(*Attest)(nil),                      // 74: starling.v1.Attest
+	(*AttestReply)(nil),                 // 75: starling.v1.AttestReply
+	(*RaiseFloors)(nil),                 // 76: starling.v1.RaiseFloors
+	(*RaiseFloorsReply)(nil),            // 77: starling.v1.RaiseFloorsReply
+	(*ReadClaims)(nil),                  // 78: starling.v1.ReadClaims
+	(*ReadClaimsReply)(nil),             // 79: starling.v1.ReadClaimsReply
+	(*PullRange)(nil),                   // 80: starling.v1.PullRange
+	(*PullRangeReply)(nil),              // 81: starling.v1.PullRangeReply
+	(*ReadMoves)(nil),                   // 82: starling.v1.ReadMoves
+	(*ReadRangeHashes)(nil),             // 83: starling.v1.ReadRangeHashes
+	(*ReadRangeHashesReply)(nil),        // 84: starling.v1.ReadRangeHashesReply
+	(*RangeMove)(nil),                   // 85: starling.v1.RangeMove
+	(*ReadMovesReply)(nil),              // 86: starling.v1.ReadMovesReply
+	(*Decide)(nil),                      // 87: starling.v1.Decide
+	(*DecideReply)(nil),                 // 88: starling.v1.DecideReply
+	(*ProposeEpoch)(nil),                // 89: starling.v1.ProposeEpoch
+	(*ProposeEpochReply)(nil),           // 90: starling.v1.ProposeEpochReply
+	(*TellMove)(nil),                    // 91: starling.v1.TellMove
+	(*DiskQuery)(nil),                   // 92: starling.v1.DiskQuery
+	(*BucketSet)(nil),                   // 93: starling.v1.BucketSet
+	(*DiskReport)(nil),                  // 94: starling.v1.DiskReport
+	(*PartitionSizes)(nil),              // 95: starling.v1.PartitionSizes
+	(*TellMoveReply)(nil),               // 96: starling.v1.TellMoveReply
+	(*HealingReport)(nil),               // 97: starling.v1.HealingReport
+	(*FormerW)(nil),                     // 98: starling.v1.FormerW
+	(*SickNode)(nil),                    // 99: starling.v1.SickNode
+	(*DeadMember)(nil),                  // 100: starling.v1.DeadMember
+	(*ReadChanges)(nil),                 // 101: starling.v1.ReadChanges
+	(*SpoolPosition)(nil),               // 102: starling.v1.SpoolPosition
+	(*ReadChangesReply)(nil),            // 103: starling.v1.ReadChangesReply
+	(*UploadObject)(nil),                // 104: starling.v1.UploadObject
+	(*UploadObjectReply)(nil),           // 105: starling.v1.UploadObjectReply
+	(*ReadObject)(nil),                  // 106: starling.v1.ReadObject
+	(*ReadObjectReply)(nil),             // 107: starling.v1.ReadObjectReply
+	(*WakePublisher)(nil),               // 108: starling.v1.WakePublisher
+	(*WakePublisherReply)(nil),          // 109: starling.v1.WakePublisherReply
+	nil,                                 // 110: starling.v1.PeerError.MetadataEntry
+	nil,                                 // 111: starling.v1.HealingReport.IdleMsEntry
+	nil,                                 // 112: starling.v1.HealingReport.WaitedMsEntry
+	(*v1.CompareRequest)(nil),           // 113: starling.v1.CompareRequest
+	(*v1.ListTasksRequest)(nil),         // 114: starling.v1.ListTasksRequest
+	(*v1.GetTaskRequest)(nil),           // 115: starling.v1.GetTaskRequest
+	(*v1.CancelTaskRequest)(nil),        // 116: starling.v1.CancelTaskRequest
+	(*v1.ListUndoItemsRequest)(nil),     // 117: starling.v1.ListUndoItemsRequest
+	(*PullAccess)(nil),                  // 118: starling.v1.PullAccess
+	(*v1.ListSlowRequestsRequest)(nil),  // 119: starling.v1.ListSlowRequestsRequest
+	(*ReadActivity)(nil),                // 120: starling.v1.ReadActivity
+	(*v1.TopRequest)(nil),               // 121: starling.v1.TopRequest
+	(*ReadIndex)(nil),                   // 122: starling.v1.ReadIndex
+	(*ReadIndexProgress)(nil),           // 123: starling.v1.ReadIndexProgress
+	(*Turn)(nil),                        // 124: starling.v1.Turn
+	(*v1.CompareResponse)(nil),          // 125: starling.v1.CompareResponse
+	(*v1.ListTasksResponse)(nil),        // 126: starling.v1.ListTasksResponse
+	(*v1.GetTaskResponse)(nil),          // 127: starling.v1.GetTaskResponse
+	(*v1.CancelTaskResponse)(nil),       // 128: starling.v1.CancelTaskResponse
+	(*v1.ListUndoItemsResponse)(nil),    // 129: starling.v1.ListUndoItemsResponse
+	(*PullAccessReply)(nil),             // 130: starling.v1.PullAccessReply
+	(*v1.ListSlowRequestsResponse)(nil), // 131: starling.v1.ListSlowRequestsResponse
+	(*ReadActivityReply)(nil),           // 132: starling.v1.ReadActivityReply
+	(*v1.TopResponse)(nil),              // 133: starling.v1.TopResponse
+	(*ReadIndexReply)(nil),              // 134: starling.v1.ReadIndexReply
+	(*ReadIndexProgressReply)(nil),      // 135: starling.v1.ReadIndexProgressReply
+	(*TurnReply)(nil),                   // 136: starling.v1.TurnReply
+	(*v1.ItemAddress)(nil),              // 137: starling.v1.ItemAddress
+	(v1.ConflictPolicy)(0),              // 138: starling.v1.ConflictPolicy
+	(v1.Durability)(0),                  // 139: starling.v1.Durability
+	(*v1.PutRequest)(nil),               // 140: starling.v1.PutRequest
+	(*v1.DeleteRequest)(nil),            // 141: starling.v1.DeleteRequest
+	(*v1.ChangeRequest)(nil),            // 142: starling.v1.ChangeRequest
+	(*v1.TouchRequest)(nil),             // 143: starling.v1.TouchRequest
+	(*v1.IncrementRequest)(nil),         // 144: starling.v1.IncrementRequest
+	(*TransactionStep)(nil),             // 145: starling.v1.TransactionStep
+	(*v1.PutResponse)(nil),              // 146: starling.v1.PutResponse
+	(*v1.DeleteResponse)(nil),           // 147: starling.v1.DeleteResponse
+	(*v1.ChangeResponse)(nil),           // 148: starling.v1.ChangeResponse
+	(*TransactionStepReply)(nil),        // 149: starling.v1.TransactionStepReply
+	(*v1.HintStatus)(nil),               // 150: starling.v1.HintStatus
+	(*v1.NodeLag)(nil),                  // 151: starling.v1.NodeLag
+	(*v1.NodeTroubles)(nil),             // 152: starling.v1.NodeTroubles
+	(*v1.NodeSecurity)(nil),             // 153: starling.v1.NodeSecurity
+	(*BucketEntry)(nil),                 // 154: starling.v1.BucketEntry
+	(*UserDemand)(nil),                  // 155: starling.v1.UserDemand
+	(*v1.MoveProgress)(nil),             // 156: starling.v1.MoveProgress
 }
-var file_starling_v1_replica_proto_depIdxs = []int32{
+var file_starling_peer_replica_proto_depIdxs = []int32{
 	7,   // 0: starling.v1.Frame.hello:type_name -> starling.v1.Hello
 	9,   // 1: starling.v1.Frame.requests:type_name -> starling.v1.PeerRequest
 	10,  // 2: starling.v1.Frame.replies:type_name -> starling.v1.PeerReply
@@ -11696,24 +11696,17 @@ var file_starling_v1_replica_proto_depIdxs = []int32{
 	0,   // [0:177] is the sub-list for field type_name
 }
 
-func init() { file_starling_v1_replica_proto_init() }
-func file_starling_v1_replica_proto_init() {
-	if File_starling_v1_replica_proto != nil {
+func init() { file_starling_peer_replica_proto_init() }
+func file_starling_peer_replica_proto_init() {
+	if File_starling_peer_replica_proto != nil {
 		return
 	}
-	file_starling_v1_access_proto_init()
-	file_starling_v1_activity_proto_init()
-	file_starling_v1_cluster_proto_init()
-	file_starling_v1_indexes_proto_init()
-	file_starling_v1_item_proto_init()
-	file_starling_v1_kv_proto_init()
-	file_starling_v1_ring_proto_init()
-	file_starling_v1_slow_proto_init()
-	file_starling_v1_transactions_proto_init()
-	file_starling_v1_top_proto_init()
-	file_starling_v1_undo_proto_init()
-	file_starling_v1_state_proto_init()
-	file_starling_v1_replica_proto_msgTypes[3].OneofWrappers = []any{
+	file_starling_peer_access_proto_init()
+	file_starling_peer_activity_proto_init()
+	file_starling_peer_indexes_proto_init()
+	file_starling_peer_state_proto_init()
+	file_starling_peer_transactions_proto_init()
+	file_starling_peer_replica_proto_msgTypes[3].OneofWrappers = []any{
 		(*PeerRequest_Write)(nil),
 		(*PeerRequest_Read)(nil),
 		(*PeerRequest_Range)(nil),
@@ -11760,7 +11753,7 @@ func file_starling_v1_replica_proto_init() {
 		(*PeerRequest_ReadRangeHashes)(nil),
 		(*PeerRequest_WakePublisher)(nil),
 	}
-	file_starling_v1_replica_proto_msgTypes[4].OneofWrappers = []any{
+	file_starling_peer_replica_proto_msgTypes[4].OneofWrappers = []any{
 		(*PeerReply_Write)(nil),
 		(*PeerReply_Read)(nil),
 		(*PeerReply_Range)(nil),
@@ -11807,8 +11800,8 @@ func file_starling_v1_replica_proto_init() {
 		(*PeerReply_ReadRangeHashes)(nil),
 		(*PeerReply_WakePublisher)(nil),
 	}
-	file_starling_v1_replica_proto_msgTypes[15].OneofWrappers = []any{}
-	file_starling_v1_replica_proto_msgTypes[24].OneofWrappers = []any{
+	file_starling_peer_replica_proto_msgTypes[15].OneofWrappers = []any{}
+	file_starling_peer_replica_proto_msgTypes[24].OneofWrappers = []any{
 		(*Forward_Put)(nil),
 		(*Forward_Delete)(nil),
 		(*Forward_Change)(nil),
@@ -11817,35 +11810,35 @@ func file_starling_v1_replica_proto_init() {
 		(*Forward_Guaranteed)(nil),
 		(*Forward_TransactionStep)(nil),
 	}
-	file_starling_v1_replica_proto_msgTypes[26].OneofWrappers = []any{
+	file_starling_peer_replica_proto_msgTypes[26].OneofWrappers = []any{
 		(*ForwardReply_Put)(nil),
 		(*ForwardReply_Delete)(nil),
 		(*ForwardReply_Change)(nil),
 		(*ForwardReply_TransactionStep)(nil),
 	}
-	file_starling_v1_replica_proto_msgTypes[40].OneofWrappers = []any{}
-	file_starling_v1_replica_proto_msgTypes[41].OneofWrappers = []any{}
-	file_starling_v1_replica_proto_msgTypes[51].OneofWrappers = []any{}
-	file_starling_v1_replica_proto_msgTypes[57].OneofWrappers = []any{}
-	file_starling_v1_replica_proto_msgTypes[59].OneofWrappers = []any{}
-	file_starling_v1_replica_proto_msgTypes[74].OneofWrappers = []any{}
-	file_starling_v1_replica_proto_msgTypes[88].OneofWrappers = []any{}
+	file_starling_peer_replica_proto_msgTypes[40].OneofWrappers = []any{}
+	file_starling_peer_replica_proto_msgTypes[41].OneofWrappers = []any{}
+	file_starling_peer_replica_proto_msgTypes[51].OneofWrappers = []any{}
+	file_starling_peer_replica_proto_msgTypes[57].OneofWrappers = []any{}
+	file_starling_peer_replica_proto_msgTypes[59].OneofWrappers = []any{}
+	file_starling_peer_replica_proto_msgTypes[74].OneofWrappers = []any{}
+	file_starling_peer_replica_proto_msgTypes[88].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_replica_proto_rawDesc), len(file_starling_v1_replica_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_peer_replica_proto_rawDesc), len(file_starling_peer_replica_proto_rawDesc)),
 			NumEnums:      6,
 			NumMessages:   107,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_starling_v1_replica_proto_goTypes,
-		DependencyIndexes: file_starling_v1_replica_proto_depIdxs,
-		EnumInfos:         file_starling_v1_replica_proto_enumTypes,
-		MessageInfos:      file_starling_v1_replica_proto_msgTypes,
+		GoTypes:           file_starling_peer_replica_proto_goTypes,
+		DependencyIndexes: file_starling_peer_replica_proto_depIdxs,
+		EnumInfos:         file_starling_peer_replica_proto_enumTypes,
+		MessageInfos:      file_starling_peer_replica_proto_msgTypes,
 	}.Build()
-	File_starling_v1_replica_proto = out.File
-	file_starling_v1_replica_proto_goTypes = nil
-	file_starling_v1_replica_proto_depIdxs = nil
+	File_starling_peer_replica_proto = out.File
+	file_starling_peer_replica_proto_goTypes = nil
+	file_starling_peer_replica_proto_depIdxs = nil
 }
