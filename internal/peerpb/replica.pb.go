@@ -4688,8 +4688,6 @@ type CompareRootsReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The partitions whose root hashes differ.
 	Differ []uint32 `protobuf:"varint,1,rep,packed,name=differ,proto3" json:"differ,omitempty"`
-	// No node sets this field.
-	BucketsHash uint64 `protobuf:"fixed64,2,opt,name=buckets_hash,json=bucketsHash,proto3" json:"buckets_hash,omitempty"`
 	// The differing partitions that the receiver is rebuilding or still streaming.
 	// A background session leaves them unresolved.
 	Streaming []uint32 `protobuf:"varint,3,rep,packed,name=streaming,proto3" json:"streaming,omitempty"`
@@ -4735,13 +4733,6 @@ func (x *CompareRootsReply) GetDiffer() []uint32 {
 		return x.Differ
 	}
 	return nil
-}
-
-func (x *CompareRootsReply) GetBucketsHash() uint64 {
-	if x != nil {
-		return x.BucketsHash
-	}
-	return 0
 }
 
 func (x *CompareRootsReply) GetStreaming() []uint32 {
@@ -5160,18 +5151,13 @@ func (x *CompareLeafLogReply) GetDifferingKeys() [][]byte {
 	return nil
 }
 
-// ComparedRange is a key range within one Merkle leaf of one bucket. No node sends or accepts bounds.
+// ComparedRange is one Merkle leaf of one bucket.
 type ComparedRange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The ID of the bucket.
 	BucketId uint64 `protobuf:"fixed64,1,opt,name=bucket_id,json=bucketId,proto3" json:"bucket_id,omitempty"`
 	// The leaf number.
-	Leaf uint32 `protobuf:"varint,2,opt,name=leaf,proto3" json:"leaf,omitempty"`
-	// The exclusive lower bound: a range key without its first two bytes, which are the leaf number.
-	// If empty, the range starts at the beginning of the leaf.
-	After []byte `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// The inclusive upper bound, in the same encoding. If empty, the range ends with the leaf.
-	Through       []byte `protobuf:"bytes,4,opt,name=through,proto3" json:"through,omitempty"`
+	Leaf          uint32 `protobuf:"varint,2,opt,name=leaf,proto3" json:"leaf,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5218,20 +5204,6 @@ func (x *ComparedRange) GetLeaf() uint32 {
 		return x.Leaf
 	}
 	return 0
-}
-
-func (x *ComparedRange) GetAfter() []byte {
-	if x != nil {
-		return x.After
-	}
-	return nil
-}
-
-func (x *ComparedRange) GetThrough() []byte {
-	if x != nil {
-		return x.Through
-	}
-	return nil
 }
 
 // CompareRangesReply is the reply to a CompareRanges request. If the receiver reaches its limit on
@@ -10809,12 +10781,11 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"partitions\x18\x02 \x03(\rR\n" +
 	"partitions\x12\x12\n" +
 	"\x04sums\x18\x03 \x01(\fR\x04sums\x12\x1b\n" +
-	"\tbucket_id\x18\x0f \x01(\x06R\bbucketId\"\x9f\x01\n" +
+	"\tbucket_id\x18\x0f \x01(\x06R\bbucketId\"\x82\x01\n" +
 	"\x11CompareRootsReply\x12\x16\n" +
-	"\x06differ\x18\x01 \x03(\rR\x06differ\x12!\n" +
-	"\fbuckets_hash\x18\x02 \x01(\x06R\vbucketsHash\x12\x1c\n" +
+	"\x06differ\x18\x01 \x03(\rR\x06differ\x12\x1c\n" +
 	"\tstreaming\x18\x03 \x03(\rR\tstreaming\x121\n" +
-	"\x15leaf_log_buckets_hash\x18\x04 \x01(\x06R\x12leafLogBucketsHash\"\x83\x01\n" +
+	"\x15leaf_log_buckets_hash\x18\x04 \x01(\x06R\x12leafLogBucketsHashJ\x04\b\x02\x10\x03\"\x83\x01\n" +
 	"\fCompareNodes\x12\f\n" +
 	"\x01n\x18\x01 \x01(\rR\x01n\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x14\n" +
@@ -10843,12 +10814,10 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x04bins\x18\x04 \x03(\rR\x04bins\x12\x19\n" +
 	"\bbin_sums\x18\x05 \x03(\x06R\abinSums\x12\x1b\n" +
 	"\tbin_bytes\x18\x06 \x03(\rR\bbinBytes\x12%\n" +
-	"\x0ediffering_keys\x18\a \x03(\fR\rdifferingKeys\"p\n" +
+	"\x0ediffering_keys\x18\a \x03(\fR\rdifferingKeys\"L\n" +
 	"\rComparedRange\x12\x1b\n" +
 	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\x12\x12\n" +
-	"\x04leaf\x18\x02 \x01(\rR\x04leaf\x12\x14\n" +
-	"\x05after\x18\x03 \x01(\fR\x05after\x12\x18\n" +
-	"\athrough\x18\x04 \x01(\fR\athrough\"\xa5\x01\n" +
+	"\x04leaf\x18\x02 \x01(\rR\x04leafJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xa5\x01\n" +
 	"\x12CompareRangesReply\x12\x12\n" +
 	"\x04sums\x18\x01 \x01(\fR\x04sums\x12\x14\n" +
 	"\x05items\x18\x02 \x03(\x03R\x05items\x12\x1d\n" +

@@ -6,6 +6,14 @@ package surface
 // renamedSettings maps the key of a setting in settings.txt to its name.
 var renamedSettings = map[string]string{"base-interval": "full-backup-interval", "renew": "wipe-and-rejoin"}
 
+// reservedFields lists the lines of surface.txt for peer fields whose numbers are now reserved. The previous
+// release never sets them, and needs no upgrade step.
+var reservedFields = []string{
+	"message starling.v1.CompareRootsReply buckets_hash = 2 optional fixed64 presence=false packed=false",
+	"message starling.v1.ComparedRange after = 3 optional bytes presence=false packed=false",
+	"message starling.v1.ComparedRange through = 4 optional bytes presence=false packed=false",
+}
+
 // deletedAPI maps a line of surface.txt to the line that a program must use instead.
 var deletedAPI = map[string]string{
 	"client.ConflictLinear": "client.ConflictLinearizable",

@@ -54,7 +54,8 @@ func listAPIAndWireSchema(t *testing.T) []string {
 }
 
 // TestAPIAndWireSchemaAreCompatible checks that the Go API and the wire protocol still have every
-// entry that the previous release recorded, or its replacement in deletedAPI. Additions are allowed.
+// entry that the previous release recorded, or its replacement in deletedAPI, except for reservedFields.
+// Additions are allowed.
 func TestAPIAndWireSchemaAreCompatible(t *testing.T) {
 	if *writeFlag != "" {
 		if err := os.WriteFile(*writeFlag,
@@ -65,14 +66,15 @@ func TestAPIAndWireSchemaAreCompatible(t *testing.T) {
 	}
 	current := listAPIAndWireSchema(t)
 	checkGolden(t, "surface.txt", func(t *testing.T, had string) {
-		for line := range deletedAPI {
+		for _, line := range slices.AppendSeq(slices.Clone(reservedFields), maps.Keys(deletedAPI)) {
 			if !strings.Contains(had, "\n"+line+"\n") || slices.Contains(current, line) {
 				t.Errorf("listed as deleted, but still exists or is not in the release:\n  %s", line)
 			}
 		}
 		for line := range strings.Lines(had) {
 			line = strings.TrimSuffix(line, "\n")
-			if _, found := slices.BinarySearch(current, cmp.Or(deletedAPI[line], line)); !found {
+			_, found := slices.BinarySearch(current, cmp.Or(deletedAPI[line], line))
+			if !found && !slices.Contains(reservedFields, line) {
 				t.Errorf("removed or changed since the release:\n  %s", line)
 			}
 		}
