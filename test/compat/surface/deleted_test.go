@@ -31,4 +31,6 @@ var deletedAPI = map[string]string{
 	"client.Right.String func() string":               "client.Permission.String func() string",
 	"client.Grant.Right Right":                        "client.Grant.Right Permission",
 	"client.ParseRight func(string) (Right, error)":   "client.ParseRight func(string) (Permission, error)",
+
+	"ring.Epoch.ForNarrowClients func() *Epoch": "ring.Epoch.ForClients func() *Epoch",
 }
