@@ -54,7 +54,8 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 	}
 	now := c.clock.Peek()
 	for i, item := range b.items {
-		if local[i].OK && item.numMatchingDigests == len(item.plan.remoteOwners) {
+		isCaughtUp := !local[i].AwaitsHints || item.hasCaughtUpOwner // otherwise Get asks further owners
+		if local[i].OK && item.numMatchingDigests == len(item.plan.remoteOwners) && isCaughtUp {
 			results[item.index] = GetBatchResult{
 				OK: true, GetResult: GetResult{State: local[i].State, AsOf: now, Count: item.plan.quorumCount},
 			}
@@ -88,6 +89,7 @@ type batchGetItem struct {
 	index              int            // position in GetBatchRequest.Items
 	plan               *batchReadPlan // the owners that must confirm the local state
 	numMatchingDigests int            // remote owners whose digest equals the local one
+	hasCaughtUpOwner   bool           // one of those owners awaits no hints
 }
 
 // digestMessage is a request to one owner for the digests of several items.
@@ -125,7 +127,7 @@ func (b *inflightBatchGet) plan(pl *placement) *batchReadPlan {
 	if !b.placer.canBatch(pl) {
 		return nil
 	}
-	candidates, quorumPlan, err := b.c.planRead("get", pl, b.readLevel, true)
+	candidates, quorumPlan, err := b.c.planRead("get", pl, b.readLevel, true, quorum.OwnersRequired)
 	if err != nil {
 		return nil
 	}
@@ -222,6 +224,7 @@ func (b *inflightBatchGet) compareAnswer(m *digestMessage, local []BatchReadRepl
 		}
 		if confirmed {
 			b.items[item].numMatchingDigests++
+			b.items[item].hasCaughtUpOwner = b.items[item].hasCaughtUpOwner || !remote.AwaitsHints
 		} else if remote.IsLeafHashOnly {
 			unconfirmed = append(unconfirmed, item)
 		}

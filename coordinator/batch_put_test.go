@@ -43,6 +43,10 @@ func randomBatchScenario(rng *rand.Rand) batchScenario {
 	}
 	if rng.IntN(10) == 0 {
 		s.closeAfter = 50 * time.Millisecond
+		if s.syncErr != nil || slices.Contains(s.faults[:2], "down") {
+			// Until the other owners are overdue, a fallback counts only if their canceled messages overtake Close.
+			s.closeAfter = 150 * time.Millisecond
+		}
 	}
 	return s
 }

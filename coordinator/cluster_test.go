@@ -49,8 +49,9 @@ type fakeNode struct {
 	writes       int
 	syncErr      error
 
-	rangeIncomplete bool               // marks its range replies as incomplete
-	onWrite         func(WriteRequest) // sees the writes that the node sends
+	stillStreaming, awaitsHints bool // as in its replies
+
+	onWrite func(WriteRequest) // sees the writes that the node sends
 }
 
 var errDown = errors.New("connection refused")
@@ -134,7 +135,7 @@ func (n *fakeNode) replicas() *fakeReplicas {
 				return ReadReply{}, err
 			}
 			s := to.state(req.Item)
-			reply := ReadReply{Digest: s.Digest()}
+			reply := ReadReply{Digest: s.Digest(), StillStreaming: to.stillStreaming, AwaitsHints: to.awaitsHints}
 			if !req.DigestOnly {
 				reply.State = s
 			}
@@ -315,7 +316,7 @@ func (n *fakeNode) scan(req RangeRequest) RangeReply {
 	if req.Reverse {
 		slices.Reverse(keys)
 	}
-	reply := RangeReply{Exhausted: len(keys) <= req.LimitItems, StillStreaming: n.rangeIncomplete}
+	reply := RangeReply{Exhausted: len(keys) <= req.LimitItems, StillStreaming: n.stillStreaming, AwaitsHints: n.awaitsHints}
 	for _, key := range keys[:min(len(keys), req.LimitItems)] {
 		reply.Items = append(reply.Items, RangeItem{Key: []byte(key), State: n.items[key]})
 	}

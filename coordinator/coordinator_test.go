@@ -321,9 +321,9 @@ func TestSloppyReadSeesWritesOnFallbacks(t *testing.T) {
 		}
 		mustPut(t, nodes[3], PutRequest{Item: item, Group: 3, W: 2, Write: testWrite(1, "v", causal.Past{})})
 		for _, from := range nodes[3:] {
-			got, err := from.coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2})
-			if err != nil || !slices.Equal(sortedValues(got.State), []string{"v"}) {
-				t.Errorf("got %v, %v", sortedValues(got.State), err)
+			got, err := from.coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Accepts: StaleValue})
+			if err != nil || !slices.Equal(sortedValues(got.State), []string{"v"}) || !got.Stale {
+				t.Errorf("got %v, stale %v, %v", sortedValues(got.State), got.Stale, err)
 			}
 		}
 		_, err := nodes[3].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Strict: true})

@@ -193,7 +193,7 @@ func (c *Coordinator) crossDCAllowance(epoch *ring.Epoch, id ring.NodeID) time.D
 // node's datacenter. It returns an error if too few owners are live.
 func (c *Coordinator) RouteByDatacenter(req PutRequest) (Route, error) {
 	pl := c.itemPlacement(req.Item, req.Group, nil)
-	_, plan, err := c.planRead(req.Op(), pl, req.W, true)
+	_, plan, err := c.planRead(req.Op(), pl, req.W, true, quorum.OwnersRequired)
 	if err != nil {
 		return Route{}, err
 	}

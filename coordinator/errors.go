@@ -22,17 +22,9 @@ var (
 	ErrWriteBackFailed = errors.New("read repair could not write the item's newest version to enough replicas")
 	// ErrTooFewResponses means that too few replicas answered a read.
 	ErrTooFewResponses = errors.New("too few replicas responded")
-	// ErrAbsenceUnconfirmed means that a read cannot tell whether the item exists. No replica that
-	// answered has the item, but each of them is a fallback or an owner that is still receiving its
-	// data.
-	ErrAbsenceUnconfirmed = errors.New(
-		"cannot confirm that the data does not exist, because no fully synchronized owner responded",
-	)
-	// ErrTotalUnconfirmed means that the replicas that answered may hold only a counter's latest
-	// increments, because each of them is a fallback or an owner that is still receiving its data.
-	ErrTotalUnconfirmed = errors.New(
-		"cannot confirm the counter's total, because no fully synchronized owner responded",
-	)
+	// ErrTooFewOwners means that enough replicas could answer a read, but too few of them are owners with all their
+	// data. The read cannot tell whether its result lacks anything.
+	ErrTooFewOwners = errors.New("too few owners answered to confirm that nothing is missing")
 	// ErrNotCoordinator means that this node may not coordinate writes to the item. Route returns
 	// the nodes that may.
 	ErrNotCoordinator = errors.New("this node is not an eligible coordinator for the item")
@@ -108,6 +100,9 @@ func (e *QuorumError) Error() string {
 		fmt.Fprintf(&b, "datacenter %s: ", e.Datacenter)
 	}
 	fmt.Fprintf(&b, "required %d, received %d, live %d)", e.Required, e.Received, e.Live)
+	if e.Kind == ErrTooFewOwners && e.Required > 1 {
+		b.WriteString("; -r one accepts the answer of one owner")
+	}
 	for _, c := range e.Causes {
 		fmt.Fprintf(&b, "; %s: %v", c.Node, c.Err)
 	}

@@ -52,6 +52,7 @@ type fakeClusterView struct {
 	epoch      func() *ring.Epoch
 	health     func(ring.NodeID) Health
 	latency    func(ring.NodeID) time.Duration
+	hedgeDelay time.Duration // 25 ms if zero
 	fullDisks  []ring.NodeID
 	reportSlow func(ring.NodeID)
 	fetchEpoch func(context.Context, ring.NodeID, uint64) error
@@ -62,7 +63,10 @@ func (v *fakeClusterView) Epoch() *ring.Epoch                   { return v.epoch
 func (v *fakeClusterView) Health(id ring.NodeID) Health         { return v.health(id) }
 func (v *fakeClusterView) Latency(id ring.NodeID) time.Duration { return v.latency(id) }
 func (v *fakeClusterView) IsDiskFull(id ring.NodeID) bool       { return slices.Contains(v.fullDisks, id) }
-func (v *fakeClusterView) HedgeDelay(ring.NodeID) time.Duration { return 25 * time.Millisecond }
+
+func (v *fakeClusterView) HedgeDelay(ring.NodeID) time.Duration {
+	return cmp.Or(v.hedgeDelay, 25*time.Millisecond)
+}
 
 func (v *fakeClusterView) ReportSlow(id ring.NodeID) {
 	if v.reportSlow != nil {

@@ -12,7 +12,7 @@ import (
 // ErrStalenessUnproven means that a read could not prove its bound on staleness.
 var ErrStalenessUnproven = errors.New("no replica can prove the bound on staleness, and the read of all nodes failed")
 
-// maxStepWait is the longest that a step of a bounded read waits for nodes that the read can do without.
+// maxStepWait is the longest that a step of a read waits for nodes that the read can do without.
 const maxStepWait = 500 * time.Millisecond
 
 // Bound is a bound on the staleness of a read.

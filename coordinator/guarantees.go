@@ -96,6 +96,10 @@ func (c *Coordinator) readSatisfyingSession(
 		err = c.writeBack(ctx, req, found.State, req.R)
 	}
 	result.State, result.AsOf = found.State, c.clock.Peek()
+	if err == nil && result.isUnconfirmed && !req.acceptsUnconfirmed(result.State, result.AsOf) {
+		req.Accepts = NoStaleResult // the search has found a tombstone, or the value has expired
+		return c.readSatisfyingSession(ctx, req, token)
+	}
 	return result, found, err
 }
 

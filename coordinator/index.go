@@ -23,7 +23,6 @@ type IndexRequest struct {
 	Range         index.Range
 	Limit         int
 	Token         *ring.Token // if set, all items in Range have this token, so only its owners are asked
-	Composite     bool        // a minority of incomplete owners is no quorum; see quorum.GetPlan.Composite
 	// Linearizable is set if the bucket is linearizable. It is not sent to other nodes.
 	Linearizable bool
 	// WantsLeafHistory requests IndexReply.LeafHistory and Unvoted. LinearizableIndexCandidates sets it.
@@ -53,6 +52,7 @@ type IndexReply struct {
 	// StreamingPartitions lists the partitions whose data the node is still receiving. Both are
 	// sorted.
 	ExcludedPartitions, StreamingPartitions []uint32
+	AwaitsHints                             bool // as in ReadReply
 	// LeafHistory and Unvoted describe the items with IndexRequest.Token; see storage.TokenPage.
 	LeafHistory, Unvoted [][]byte
 }
@@ -93,10 +93,11 @@ func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers := c.sendIndexReads(ctx, epoch, req, tally)
-	var overdue <-chan time.Time
+	wait := stepWait(ctx)
 	if req.AllowDegraded {
-		overdue = time.After(c.indexQuorumWait(ctx, epoch, tally))
+		wait = c.indexQuorumWait(ctx, epoch, tally)
 	}
+	overdue := time.After(wait)
 	for {
 		waiting, failed := tally.worstSet()
 		if waiting == nil {
@@ -105,7 +106,7 @@ func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r 
 			return page, nil
 		}
 		if failed || newestStaleEpochError(tally.lastErr) != nil {
-			return IndexPage{}, waiting.quorumError(ErrTooFewResponses, tally.nodeFailures, ctx.Err())
+			return IndexPage{}, waiting.answersError(tally.nodeFailures, ctx.Err())
 		}
 		select {
 		case a := <-answers:
@@ -113,7 +114,7 @@ func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r 
 		case <-overdue:
 			tally.isOverdue = true
 		case <-ctx.Done():
-			return IndexPage{}, waiting.quorumError(ErrTooFewResponses, tally.nodeFailures, ctx.Err())
+			return IndexPage{}, waiting.answersError(tally.nodeFailures, ctx.Err())
 		case <-c.closeCtx.Done():
 			return IndexPage{}, ErrClosed
 		}

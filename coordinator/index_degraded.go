@@ -48,7 +48,7 @@ func (t *indexTally) lacksQuorum() bool {
 	return slices.ContainsFunc(t.sets, func(s indexOwnerSet) bool { return !s.isSatisfied() })
 }
 
-// indexQuorumWait returns how long a read that may be degraded waits for silent owners, which the failure
+// indexQuorumWait returns how long a read that may be degraded waits for silent owners that the failure
 // detector has yet to notice. It leaves most of the request's time for reading the candidates.
 func (c *Coordinator) indexQuorumWait(ctx context.Context, epoch *ring.Epoch, t *indexTally) time.Duration {
 	wait := localIndexQuorumWait

@@ -24,27 +24,23 @@ type indexTally struct {
 
 	answers       map[ring.NodeID]indexAnswer
 	allowDegraded bool // see IndexRequest.AllowDegraded
-	isOverdue     bool // the read no longer waits for the quorum of a partition that has a survivor
+	isOverdue     bool // the read no longer waits for the owners that it can do without
 }
 
 // indexOwnerSet counts the answers from one group of a partition's owners that must reach a quorum.
 type indexOwnerSet struct {
 	quorum.Count
-	partition         uint32
-	currentOwners     []ring.NodeID // the partition's owners in the current layout, whether in the set or not
-	datacenter        string
-	numOwners         int  // number of owners in the set
-	numPendingOwners  int  // owners that have not answered yet
-	hasCompleteAnswer bool // an owner that has all its data has answered
-	isComposite       bool // see IndexRequest.Composite
+	partition        uint32
+	currentOwners    []ring.NodeID // the partition's owners in the current layout, whether in the set or not
+	datacenter       string
+	numOwners        int // number of owners in the set
+	numPendingOwners int // owners that have not answered yet
+	witnesses        quorum.Witnesses
 }
 
-// isSatisfied reports whether the set has its quorum. An owner that is still receiving its data may
-// lack entries. If only such owners have answered, they must be a majority, unless no other owner
-// can answer. Get uses the same rule to confirm that an item is absent.
+// isSatisfied reports whether the set has its quorum, by the same rule as a page of a range.
 func (s *indexOwnerSet) isSatisfied() bool {
-	isLastResort := s.numPendingOwners == 0 && !s.isComposite
-	return s.Received >= s.Required && (s.hasCompleteAnswer || s.Received > s.numOwners/2 || isLastResort)
+	return s.Received >= s.Required && s.witnesses.Confirm(s.numOwners, s.Required)
 }
 
 // hasFailed reports whether the quorum is out of reach even if all pending owners answer.
@@ -57,6 +53,17 @@ func (s *indexOwnerSet) hasFailed() bool {
 
 func (s *indexOwnerSet) quorumError(kind error, causes []NodeFailure, err error) error {
 	return &QuorumError{Op: indexQueryOpName, Kind: kind, Count: s.Count, Datacenter: s.datacenter, Causes: causes, Err: err}
+}
+
+// answersError returns the error of a read that ends while the set waits for answers.
+func (s *indexOwnerSet) answersError(causes []NodeFailure, err error) error {
+	if s.Received < s.Required || s.isSatisfied() {
+		return s.quorumError(ErrTooFewResponses, causes, err)
+	}
+	// One complete owner would have satisfied the set, so all that answered are still streaming.
+	owners := *s
+	owners.Count = quorum.Count{Required: 1, Live: s.numPendingOwners}
+	return owners.quorumError(ErrTooFewOwners, causes, err)
 }
 
 // planIndexRead determines the nodes and quorums that an index read needs. It returns
@@ -83,7 +90,7 @@ func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level i
 		}
 		for i, set := range sets {
 			set.QuorumSize = pl.readQuorumSize(set.QuorumSize, set.N)
-			t.addSet(pl, set, pl.datacenter(i), req.Composite)
+			t.addSet(pl, set, pl.datacenter(i))
 		}
 	}
 	for node, sets := range t.setsByNode {
@@ -103,7 +110,7 @@ func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level i
 }
 
 // addSet adds a group of one partition's owners in which the read needs a quorum.
-func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter string, isComposite bool) {
+func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter string) {
 	for replica, node := range pl.nodes[:pl.numOwners] {
 		if set.Replicas.Has(replica) {
 			t.setsByNode[node] = append(t.setsByNode[node], len(t.sets))
@@ -111,7 +118,7 @@ func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter strin
 	}
 	t.sets = append(t.sets, indexOwnerSet{
 		Count: quorum.Count{Required: set.QuorumSize}, partition: uint32(pl.partition), datacenter: datacenter, numOwners: set.N,
-		isComposite: isComposite, currentOwners: pl.epoch.Owners(pl.partition, pl.group),
+		currentOwners: pl.epoch.Owners(pl.partition, pl.group),
 	})
 }
 
@@ -135,7 +142,8 @@ func (t *indexTally) record(a indexAnswer) {
 		s.numPendingOwners--
 		if _, excluded := slices.BinarySearch(a.reply.ExcludedPartitions, s.partition); a.err == nil && !excluded {
 			_, incomplete := slices.BinarySearch(a.reply.StreamingPartitions, s.partition)
-			s.Received, s.hasCompleteAnswer = s.Received+1, s.hasCompleteAnswer || !incomplete
+			s.Received++
+			s.witnesses.Add(incomplete, a.reply.AwaitsHints)
 		}
 	}
 }
@@ -146,6 +154,9 @@ func (t *indexTally) worstSet() (worst *indexOwnerSet, failed bool) {
 	for i := range t.sets {
 		s := &t.sets[i]
 		if s.isSatisfied() {
+			if worst == nil && !s.witnesses.AreCaughtUp() && s.numPendingOwners > 0 && !t.isOverdue {
+				worst = s
+			}
 			continue
 		}
 		survivor := noSurvivor

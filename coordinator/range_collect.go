@@ -11,12 +11,10 @@ import (
 )
 
 // collectReplies reads the page from R replicas of each owner set (see quorum.OwnerSet), and from further
-// replicas if a read fails or is slow. In each set, at least one response must come from an owner,
-// because fallbacks hold only hinted writes and cannot show that a page is complete.
+// replicas if a read fails or is slow. A page says that it lacks no item, so it always requires the owners.
 //
-// quorum.Get likewise requires an owner's answer before it reports an item as absent. To reuse that
-// rule, collectReplies reports every response with the digest of an absent item. Differences
-// between the responses are resolved later, per item.
+// collectReplies reports every response to quorum.Get with the same digest. Differences between the responses
+// are resolved later, per item.
 func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -27,8 +25,18 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 	first := r.tally.Start()
 	r.usesLeafHashes = r.mayUseLeafHashes(first)
 	r.send(first, firstRound)
-	hedge := time.NewTimer(r.hedgeDelay(r.awaitedReplicas[0]))
+	delay := r.hedgeDelay(first[0].Replica)
+	if last := first[len(first)-1].Replica; r.plan.SlowOwners.Has(last) {
+		delay = min(delay, r.hedgeDelay(last))
+	}
+	hedge := time.NewTimer(delay)
 	defer hedge.Stop()
+	var stopWaiting <-chan time.Time
+	limitWait := func() { // see inflightGet.limitWait
+		if stopWaiting == nil {
+			stopWaiting = time.After(stepWait(ctx))
+		}
+	}
 	for {
 		switch r.tally.Verdict() {
 		case quorum.ReadAgreed:
@@ -47,13 +55,21 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 			if len(actions) > 0 && len(r.awaitedReplicas) == 0 {
 				hedge.Reset(r.hedgeDelay(actions[0].Replica))
 			}
+			if len(actions) > 0 {
+				limitWait()
+			}
 			r.send(actions, laterRound)
 		case <-hedge.C:
 			if len(r.awaitedReplicas) > 0 && r.c.admission.WaitingForMemory(ctx) {
 				hedge.Reset(r.hedgeDelay(r.awaitedReplicas[0]))
-			} else if last := r.hedge(); last >= 0 {
+				continue
+			}
+			limitWait()
+			if last := r.hedge(); last >= 0 {
 				hedge.Reset(r.hedgeDelay(last))
 			}
+		case <-stopWaiting:
+			r.tally.StopWaiting()
 		case <-ctx.Done():
 			return nil, r.quorumError(ctx.Err())
 		case <-r.c.closeCtx.Done():
@@ -68,8 +84,7 @@ const scanTimePerItem = 100 * time.Microsecond
 
 // hedgeDelay returns how long a replica may take before it is considered slow.
 func (r *inflightRange) hedgeDelay(replica int) time.Duration {
-	id := r.candidates[replica].node
-	delay := r.c.cluster.HedgeDelay(id) + r.c.crossDCAllowance(r.pl.epoch, id)
+	delay := r.c.hedgeDelay(r.pl, r.candidates, replica)
 	if r.req.IsScan {
 		delay += time.Duration(r.req.LimitItems) * scanTimePerItem
 	}
@@ -136,9 +151,7 @@ func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 func (r *inflightRange) countReply(a rangeAnswer) []quorum.Action {
 	r.replies = append(r.replies, a)
 	r.readBytes = max(r.readBytes, a.reply.ReadBytes)
-	if a.reply.StillStreaming {
-		r.tally.MarkStillStreaming(a.replica)
-	}
+	r.tally.MarkBehind(a.replica, a.reply.StillStreaming, a.reply.AwaitsHints)
 	return r.tally.RecordReply(a.replica, true, causal.Digest{})
 }
 
@@ -162,9 +175,8 @@ func (r *inflightRange) quorumError(cause error) error {
 	if r.abortErr != nil {
 		return r.abortErr
 	}
-	kind := ErrTooFewResponses
-	if r.tally.AbsenceUnconfirmed() {
-		kind = ErrAbsenceUnconfirmed
+	if err := r.pl.ownersError("range", r.tally, r.nodeFailures, cause); err != nil {
+		return err
 	}
-	return r.pl.quorumError("range", kind, r.tally, r.nodeFailures, cause)
+	return r.pl.quorumError("range", ErrTooFewResponses, r.tally, r.nodeFailures, cause)
 }

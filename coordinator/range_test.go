@@ -153,19 +153,19 @@ func TestRangeRequiresOwner(t *testing.T) {
 		nodes[0].delay = 300 * time.Millisecond
 		c.setHealth(nodes[1].id, Down)
 		c.setHealth(nodes[2].id, Down)
-		req := firstPageRequest(item, 2)
+		req := firstPageRequest(item, 1)
 		page, err := nodes[3].coord.Range(t.Context(), req)
-		if err != nil || len(page.Items) != 1 || page.Fallbacks != 2 {
+		if err != nil || len(page.Items) != 1 || page.Fallbacks != 1 {
 			t.Errorf("a late owner: %d items, %d fallbacks, %v", len(page.Items), page.Fallbacks, err)
 		}
 		nodes[0].down = true
-		if page, err := nodes[4].coord.Range(t.Context(), req); !errors.Is(err, ErrAbsenceUnconfirmed) {
-			t.Errorf("no owner: %d items, %v, want %v", len(page.Items), err, ErrAbsenceUnconfirmed)
+		if page, err := nodes[4].coord.Range(t.Context(), req); !errors.Is(err, ErrTooFewOwners) {
+			t.Errorf("no owner: %d items, %v, want %v", len(page.Items), err, ErrTooFewOwners)
 		}
 		nodes[0].down, nodes[0].unresponsive = false, true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if page, err := nodes[4].coord.Range(ctx, req); !errors.Is(err, ErrAbsenceUnconfirmed) ||
+		if page, err := nodes[4].coord.Range(ctx, req); !errors.Is(err, ErrTooFewOwners) ||
 			!errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a silent owner: %d items, %v", len(page.Items), err)
 		}
@@ -179,7 +179,7 @@ func TestRangeSkipsIncompleteOwner(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, nodes := c.itemHeldBy(2, 3)
 		hedgeDelay := nodes[0].coord.cluster.HedgeDelay(nodes[1].id)
-		nodes[0].rangeIncomplete, nodes[0].delay, nodes[1].unresponsive = true, hedgeDelay/2, true
+		nodes[0].stillStreaming, nodes[0].delay, nodes[1].unresponsive = true, hedgeDelay/2, true
 		began := time.Now()
 		page, err := nodes[0].coord.Range(t.Context(), firstPageRequest(item, 1))
 		if took, want := time.Since(began), hedgeDelay/2+hedgeDelay; err != nil ||
@@ -189,7 +189,7 @@ func TestRangeSkipsIncompleteOwner(t *testing.T) {
 	})
 }
 
-// TestRangeWritesBackLateOwnerState checks that agreement between two fallbacks does not
+// TestRangeWritesBackLateOwnerState checks that agreement between an owner and a fallback does not
 // prevent a write-back if the awaited owner disagrees.
 func TestRangeWritesBackLateOwnerState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -199,16 +199,15 @@ func TestRangeWritesBackLateOwnerState(t *testing.T) {
 		both := createVersionOn(causal.State{}, 9, 2000, testWrite(1, "x", causal.Past{}))
 		nodes[0].merge(item, createVersionOn(causal.State{}, 8, 3000, testWrite(2, "y", causal.Past{})), ring.NodeID{})
 		nodes[0].delay = 300 * time.Millisecond
-		for i := range 2 {
-			c.setHealth(nodes[1+i].id, Down)
-			nodes[3+i].merge(item, both, nodes[1+i].id)
-		}
+		c.setHealth(nodes[2].id, Down)
+		nodes[1].merge(item, both, ring.NodeID{})
+		nodes[3].merge(item, both, nodes[2].id)
 		page, err := nodes[3].coord.Range(t.Context(), firstPageRequest(item, 2))
 		if err != nil || len(page.Items) != 1 || len(page.Items[0].State.Versions) != 2 {
 			t.Fatalf("%+v, %v", page, err)
 		}
 		holders := 0
-		for _, n := range []*fakeNode{nodes[0], nodes[3], nodes[4]} {
+		for _, n := range []*fakeNode{nodes[0], nodes[1], nodes[3]} {
 			if len(n.state(item).Versions) == 2 {
 				holders++
 			}
@@ -230,8 +229,8 @@ func TestReadWaitsForSoleSlowOwner(t *testing.T) {
 		c.setHealth(nodes[0].id, Slow)
 		c.setHealth(nodes[1].id, Down)
 		c.setHealth(nodes[2].id, Down)
-		got, err := nodes[4].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Sync: true})
-		if err != nil || len(got.State.Versions) != 1 {
+		got, err := nodes[4].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 1, Sync: true, Accepts: StaleValue})
+		if err != nil || len(got.State.Versions) != 1 || got.Stale {
 			t.Errorf("%+v, %v", got, err)
 		}
 	})

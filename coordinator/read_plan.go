@@ -2,27 +2,43 @@ package coordinator
 
 import (
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/coordinator/quorum"
 	"github.com/starling-db/starling/ring"
 )
 
-// planRead returns the nodes that a read may contact and the quorums that it needs, or
-// ErrTooFewLiveReplicas if too few replicas are live.
+// planRead returns the nodes that a read may contact and the quorums that it needs. It returns
+// ErrTooFewLiveReplicas or ErrTooFewOwners if the live replicas cannot satisfy the level and the rule.
 func (c *Coordinator) planRead(
-	op string, pl *placement, level int, strict bool,
+	op string, pl *placement, level int, strict bool, rule quorum.OwnerRule,
 ) ([]readCandidate, quorum.GetPlan, error) {
 	if err := pl.initDatacenterQuorums(op, level, c.self); err != nil {
 		return nil, quorum.GetPlan{}, err
 	}
 	candidates, owners := c.readCandidates(pl, strict)
 	plan := pl.readQuorumPlan(candidates, owners, level)
+	plan.Rule = rule
 	if count, refused := plan.ShouldReject(); refused {
 		return nil, plan, &QuorumError{
 			Op: op, Kind: ErrTooFewLiveReplicas, Count: count, Datacenter: pl.datacenter(plan.WorstSet()),
 		}
 	}
+	if owners < len(candidates) { // R owners always suffice
+		if err := pl.ownersError(op, quorum.NewGet(plan), nil, nil); err != nil {
+			return nil, plan, err
+		}
+	}
 	return candidates, plan, nil
+}
+
+// ownersError returns ErrTooFewOwners if that is why a read has no result, and otherwise nil.
+func (pl *placement) ownersError(op string, tally *quorum.Get, causes []NodeFailure, cause error) error {
+	set, count, lacksOwners := tally.LacksOwners()
+	if !lacksOwners {
+		return nil
+	}
+	return &QuorumError{Op: op, Kind: ErrTooFewOwners, Count: count, Datacenter: pl.datacenter(set), Causes: causes, Err: cause}
 }
 
 // readCandidate is a node that a read may contact.
@@ -57,33 +73,25 @@ func (c *Coordinator) readCandidates(pl *placement, strict bool) (candidates []r
 	for _, id := range pl.sortForRead(c.sortByLatency(pl, fast)) {
 		candidates = append(candidates, pl.ownerCandidate(id))
 	}
-	usable := pl.usableReplicas(strict)
-	for _, id := range slow {
-		if t := pl.ownerCandidate(id); usable[t.ownerIndex] {
-			candidates = append(candidates, t)
-		}
-	}
-	// Fallbacks cannot confirm that an item is absent, so include at least one owner, even a slow
-	// one. During a rebalance, include one of the old and one of the new owners.
-	for set := range max(1, len(pl.layoutOwnerSets)) {
-		inSet := func(t readCandidate) bool {
-			return pl.layoutOwnerSets == nil || pl.layoutOwnerSets[set].Replicas.Has(t.ownerIndex)
-		}
-		if slices.ContainsFunc(candidates, inSet) {
-			continue
-		}
-		for _, id := range slow {
-			if t := pl.ownerCandidate(id); inSet(t) {
-				candidates = append(candidates, t)
-				break
-			}
-		}
+	for _, id := range slow { // only owners can confirm a result, so even slow ones are candidates
+		candidates = append(candidates, pl.ownerCandidate(id))
 	}
 	owners = len(candidates)
 	if !strict {
-		candidates = pl.appendFallbacks(candidates, usable)
+		candidates = pl.appendFallbacks(candidates, pl.usableReplicas(false))
 	}
 	return candidates, owners
+}
+
+// hedgeDelay returns how long a candidate may take before a read asks the next one. An owner that is known to be slow
+// must not keep the read from its fallback, even if hedging is off.
+func (c *Coordinator) hedgeDelay(pl *placement, candidates []readCandidate, replica int) time.Duration {
+	to, hasFallbacks := candidates[replica], candidates[len(candidates)-1].isFallback()
+	delay := c.cluster.HedgeDelay(to.node)
+	if hasFallbacks && !to.isFallback() && pl.health[to.ownerIndex] == Slow {
+		delay = min(delay, c.slowWriteThreshold)
+	}
+	return delay + c.crossDCAllowance(pl.epoch, to.node)
 }
 
 // ownerCandidate returns the readCandidate for a node that owns the item.
@@ -91,13 +99,11 @@ func (pl *placement) ownerCandidate(id ring.NodeID) readCandidate {
 	return readCandidate{node: id, ownerIndex: slices.Index(pl.nodes, id)}
 }
 
-// appendFallbacks appends, for each unusable owner, the fallback that a write would choose. It
-// skips owners that are already candidates.
+// appendFallbacks appends, for each unusable owner, the fallback that a write would choose.
 func (pl *placement) appendFallbacks(candidates []readCandidate, usable []bool) []readCandidate {
 	if !slices.Contains(usable[:pl.numOwners], false) {
 		return candidates
 	}
-	asked := len(candidates)
 	var remaining []int
 	for replica := pl.numOwners; replica < len(usable); replica++ {
 		if usable[replica] {
@@ -113,12 +119,7 @@ func (pl *placement) appendFallbacks(candidates []readCandidate, usable []bool) 
 			break
 		}
 		at := quorum.PickFallback(remaining, datacenters, owner)
-		if !slices.ContainsFunc(candidates[:asked], func(t readCandidate) bool { return t.ownerIndex == owner }) {
-			candidates = append(
-				candidates,
-				readCandidate{node: pl.nodes[remaining[at]], hintFor: pl.nodes[owner], ownerIndex: owner},
-			)
-		}
+		candidates = append(candidates, readCandidate{node: pl.nodes[remaining[at]], hintFor: pl.nodes[owner], ownerIndex: owner})
 		remaining = slices.Delete(remaining, at, at+1)
 	}
 	return candidates
@@ -129,6 +130,11 @@ func (pl *placement) appendFallbacks(candidates []readCandidate, usable []bool) 
 func (pl *placement) readQuorumPlan(candidates []readCandidate, owners, r int) quorum.GetPlan {
 	plan := quorum.GetPlan{N: pl.n, R: pl.requiredResponses(r), NumCandidates: len(candidates), NumOwners: owners}
 	plan.R = pl.readQuorumSize(plan.R, plan.N)
+	for i, t := range candidates[:owners] {
+		if pl.health[t.ownerIndex] == Slow {
+			plan.SlowOwners = plan.SlowOwners.With(i)
+		}
+	}
 	for _, set := range pl.ownerSets(r) {
 		var members quorum.ReplicaSet
 		for i, t := range candidates {

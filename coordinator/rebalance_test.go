@@ -251,10 +251,10 @@ func TestFallbackReplacesFutureOwner(t *testing.T) {
 			t.Errorf("hints %v, want one for each incoming owner that is down", hinted)
 		}
 		read := m.getRequest()
-		read.Strict = false
+		read.Strict, read.Accepts = false, StaleValue
 		got, err := m.commonOwners[0].coord.Get(t.Context(), read)
-		if err != nil || !slices.Equal(sortedValues(got.State), []string{"a"}) {
-			t.Errorf("read %q, %v", sortedValues(got.State), err)
+		if err != nil || !slices.Equal(sortedValues(got.State), []string{"a"}) || !got.Stale {
+			t.Errorf("read %q, stale %v, %v", sortedValues(got.State), got.Stale, err)
 		}
 	})
 }
@@ -269,20 +269,22 @@ func TestAbsenceNeedsOwnerOfEachLayout(t *testing.T) {
 			n.down = true
 		}
 		read := m.getRequest()
-		read.Strict = false
-		if got, err := m.nextOwners[0].coord.Get(t.Context(), read); !errors.Is(err, ErrAbsenceUnconfirmed) {
-			t.Errorf("get: %q, %v, want %v", sortedValues(got.State), err, ErrAbsenceUnconfirmed)
+		read.Strict, read.Accepts = false, StaleValue
+		if got, err := m.nextOwners[0].coord.Get(t.Context(), read); !errors.Is(err, ErrTooFewOwners) {
+			t.Errorf("get: %q, %v, want %v", sortedValues(got.State), err, ErrTooFewOwners)
 		}
 		if page, err := m.nextOwners[0].coord.Range(t.Context(),
-			m.pageRequest(false)); !errors.Is(err, ErrAbsenceUnconfirmed) {
-			t.Errorf("range: %v, %v, want %v", page.Items, err, ErrAbsenceUnconfirmed)
+			m.pageRequest(false)); !errors.Is(err, ErrTooFewOwners) {
+			t.Errorf("range: %v, %v, want %v", page.Items, err, ErrTooFewOwners)
 		}
-		m.setHealth(m.baseOwners[1].id, Slow)
-		m.baseOwners[1].down, m.baseOwners[1].delay = false, time.Second
+		for _, n := range m.baseOwners[1:] {
+			m.setHealth(n.id, Slow)
+			n.down, n.delay = false, time.Second
+		}
 		m.baseOwners[1].merge(m.item,
 			createVersionOn(causal.State{}, 9, 2000, testWrite(1, "v", causal.Past{})), ring.NodeID{})
-		if got, err := m.nextOwners[0].coord.Get(t.Context(), read); err != nil || len(got.State.Versions) != 1 {
-			t.Errorf("get with a slow owner: %q, %v", sortedValues(got.State), err)
+		if got, err := m.nextOwners[0].coord.Get(t.Context(), read); err != nil || len(got.State.Versions) != 1 || got.Stale {
+			t.Errorf("get with two slow owners: %q, stale %v, %v", sortedValues(got.State), got.Stale, err)
 		}
 	})
 }

@@ -145,6 +145,7 @@ func (s *scenario) put(t *testing.T, d *datadriven.TestData) string {
 func (s *scenario) get(t *testing.T, d *datadriven.TestData) string {
 	p := s.coordinatorFor(t, d)
 	req := GetRequest{Item: s.item, Group: s.replicationFactor, Strict: d.HasArg("strict"), Sync: true, Explain: true}
+	req.Accepts = StaleValue
 	d.ScanArgs(t, "r", &req.R)
 	ctx, cancel := s.requestContext()
 	defer cancel()
@@ -159,6 +160,9 @@ func (s *scenario) get(t *testing.T, d *datadriven.TestData) string {
 		s.contexts[as] = res.State.Context()
 	}
 	b.WriteString(s.formatVersions(res.State))
+	if res.Stale {
+		b.WriteString(", stale")
+	}
 	return s.formatTrace(&b, res.Trace, res.Fallbacks)
 }
 

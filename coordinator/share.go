@@ -33,6 +33,7 @@ type shareKey struct {
 	item         string // see queueKey
 	group, level int
 	strict, sync bool
+	accepts      StaleResults // only for reads
 }
 
 // shareQueue groups requests of type M, whose operation has a result of type R. The callers' goroutines do

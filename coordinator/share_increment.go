@@ -42,7 +42,7 @@ func (c *Coordinator) shareIncrement(ctx context.Context, req PutRequest, done f
 	}
 	defer c.runningWork.Done()
 	deadline, _ := ctx.Deadline()
-	key := shareKey{queueKey(req.Item), req.Group, req.W, req.Strict, req.Sync}
+	key := shareKey{item: queueKey(req.Item), group: req.Group, level: req.W, strict: req.Strict, sync: req.Sync}
 	g, position := c.sharedIncrements.join(key, queuedIncrement{req.Write, deadline}, causal.MaxSharedIncrements)
 	if position == 0 && len(g.members) == 1 {
 		c.coordinatePut(ctx, req, func(result PutResult, err error) {

@@ -19,7 +19,7 @@ func (c *Coordinator) getBeforeWrite(ctx context.Context, req GetRequest) (GetRe
 	if req.Policy != causal.Siblings || req.Explain || !c.mayShare(ctx) {
 		return c.Get(ctx, req)
 	}
-	key := shareKey{queueKey(req.Item), req.Group, req.R, req.Strict, req.Sync}
+	key := shareKey{queueKey(req.Item), req.Group, req.R, req.Strict, req.Sync, req.Accepts}
 	g, position := c.sharedReads.join(key, struct{}{}, maxSharedReaders)
 	if position == 0 {
 		result, err := c.Get(ctx, req)

@@ -91,7 +91,7 @@ func (c *sharingCluster) newIncrement(i int) PutRequest {
 }
 
 func (c *sharingCluster) newRead() GetRequest {
-	return GetRequest{Item: c.item, Group: 3, R: 2, Policy: causal.Siblings}
+	return GetRequest{Item: c.item, Group: 3, R: 2, Policy: causal.Siblings, Accepts: AnyStaleResult}
 }
 
 func (c *sharingCluster) stopOtherOwners() {
@@ -228,7 +228,7 @@ func TestUrgentIncrementDoesNotWait(t *testing.T) {
 }
 
 // The read before a write finds what it would find alone, although it arrives while a group of other reads forms.
-// Two of the three owners are down, so only a sloppy read can succeed.
+// Two of the three owners are down, so only a sloppy read that accepts a stale result can succeed.
 func TestReadSharesOnlyAnEquivalentRead(t *testing.T) {
 	type outcome struct {
 		numVersions, required int
@@ -240,6 +240,7 @@ func TestReadSharesOnlyAnEquivalentRead(t *testing.T) {
 		"R":        func(r *GetRequest) *sessiontoken.Token { r.R = 3; return nil },
 		"strict":   func(r *GetRequest) *sessiontoken.Token { r.Strict = true; return nil },
 		"sync":     func(r *GetRequest) *sessiontoken.Token { r.Sync = true; return nil },
+		"accepts":  func(r *GetRequest) *sessiontoken.Token { r.Accepts = NoStaleResult; return nil },
 		"explain":  func(r *GetRequest) *sessiontoken.Token { r.Explain = true; return nil },
 		"policy":   func(r *GetRequest) *sessiontoken.Token { r.Policy = causal.LastWriteWins; return nil },
 		"session":  func(*GetRequest) *sessiontoken.Token { return new(sessiontoken.Token) },

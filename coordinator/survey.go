@@ -48,7 +48,7 @@ type Survey struct {
 // fails unless every partition has a strict quorum at the level req.R.
 func (c *Coordinator) Survey(ctx context.Context, req PageRequest, limit int) (Survey, error) {
 	page, err := c.IndexCandidates(ctx, IndexRequest{
-		Bucket: req.Bucket, Index: SurveyIndex, Group: req.Group, Limit: limit, Composite: req.Policy.HidesSiblings(),
+		Bucket: req.Bucket, Index: SurveyIndex, Group: req.Group, Limit: limit,
 		Range:        index.Range{Start: binary.BigEndian.AppendUint64(nil, uint64(req.Token))},
 		Linearizable: req.linearizable(),
 	}, req.R)

@@ -20,17 +20,18 @@ func (s streamingOwners) ReadIndex(_ context.Context, from ring.NodeID, _ uint64
 	return IndexReply{IndexPage: IndexPage{Exhausted: true}, StreamingPartitions: []uint32{5}}, nil
 }
 
-// A survey must not report a partition as empty if Range would refuse to; see quorum.GetPlan.Composite.
+// A survey must not report a partition as empty if Range would refuse to; see quorum.Witnesses.Confirm.
 func TestSurveyOfIncompleteOwners(t *testing.T) {
 	for _, tc := range []struct {
 		policy  causal.Policy
 		answers int
 		wantErr error
 	}{
-		{causal.Counter, 1, ErrTooFewResponses},
-		{causal.AddWins, 1, ErrTooFewResponses},
+		{causal.Counter, 1, ErrTooFewOwners},
+		{causal.AddWins, 1, ErrTooFewOwners},
 		{causal.Counter, 2, nil},
-		{causal.LastWriteWins, 1, nil},
+		{causal.LastWriteWins, 1, ErrTooFewOwners},
+		{causal.LastWriteWins, 2, nil},
 	} {
 		c := newFakeCluster(t, 3)
 		coord := c.nodes[c.ids[0]].coord

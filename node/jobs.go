@@ -37,6 +37,7 @@ func (n *Node) jobs() []job {
 		n.afterReady(n.topology.WatchWaits),
 		n.store.Stalls().Run,
 		n.afterReady(n.monitorReadiness),
+		n.afterReady(n.awaitHints),
 		n.afterReady(func(ctx context.Context) { n.bucketSizes.Run(ctx, n.admin) }),
 		// Sample the load even if this node's web console is disabled, because the consoles of
 		// other nodes chart the samples.

@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"math/bits"
-	"slices"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -39,19 +38,16 @@ type GetPlan struct {
 	R int
 	// NumCandidates is the number of replicas that may be contacted.
 	NumCandidates int
-	// NumOwners is the number of leading candidates that are owners. The rest are fallbacks. Only
-	// an owner can confirm that an item is absent, because a fallback holds only hinted writes.
+	// NumOwners is the number of leading candidates that are owners. The rest are fallbacks.
 	NumOwners int
+	// SlowOwners holds the owners that are known to answer late. The get waits for them only if it requires them.
+	SlowOwners ReplicaSet
 	// OwnerSets is set if the get needs a quorum in several groups of owners: the old and new
 	// owners during a rebalance, or the owners in each datacenter. Each set has its own candidates,
 	// N and R. If OwnerSets is empty, all candidates form one set.
 	OwnerSets []OwnerSet
-	// Composite is set if the result is built from the parts that many writes contributed, such as a
-	// counter's total. A fallback or an incomplete owner may hold only the latest parts, so owners
-	// must confirm every result, as they confirm absence.
-	Composite bool
-	// TrustsAbsence lets any R replicas decide that the item is absent.
-	TrustsAbsence bool
+	// Rule says whether the get can do without the confirmation of the owners.
+	Rule OwnerRule
 }
 
 // ShouldReject returns the quorum counts and reports whether the get must be rejected because there
@@ -91,6 +87,8 @@ type Get struct {
 	verdict          GetVerdict
 	writeBackStarted bool          // the read repair has begun; see StartWriteBack
 	resultDigest     causal.Digest // digest of the result; set once replicas agree or by StartWriteBack
+	confirmation     Confirmation  // set when the replicas of the result are chosen
+	stoppedWaiting   bool          // see StopWaiting
 }
 
 // replicaRead tracks the messages to and from one replica that a get may contact.
@@ -107,11 +105,14 @@ type replicaRead struct {
 	storesResult    bool          // the replica is known to store the state that the get returns
 	writeBackStatus writeStatus   // progress of the read repair sent to this replica
 
-	stillStreaming bool // the replica is an owner that is still receiving its data
+	stillStreaming, awaitsHints bool // see MarkBehind
 }
 
 // countsTowardQuorum reports whether the replica's answer counts toward the quorum.
 func (p *replicaRead) countsTowardQuorum() bool { return p.answered && !p.failed }
+
+// mayCount reports whether the replica has answered or may still do so.
+func (p *replicaRead) mayCount() bool { return !p.failed }
 
 // NewGet returns the state machine for a plan. The plan's ShouldReject method must have returned
 // false.
@@ -176,8 +177,8 @@ func (g *Get) nextCandidate(wanted ownerSetMask, excluded ReplicaSet) int {
 // failure. An unsolicited answer from a replica that has not been contacted counts normally.
 //
 // Once R replicas have answered, RecordReply returns one full read for each digest whose state is
-// still unknown. If the owners have yet to confirm the result (see isConfirmedBy), it
-// contacts another candidate. After the result is decided, RecordReply only records whether the
+// still unknown. If the owners have yet to confirm the result (see mayDecide), it
+// contacts another owner. After the result is decided, RecordReply only records whether the
 // replica holds that result.
 func (g *Get) RecordReply(replica int, full bool, digest causal.Digest) []Action {
 	p := g.replica(replica)
@@ -195,7 +196,7 @@ func (g *Get) RecordReply(replica int, full bool, digest causal.Digest) []Action
 		return nil
 	}
 	g.updateVerdict()
-	return append(g.requestMissingStates(), g.requestAbsenceConfirmation()...)
+	return append(g.requestMissingStates(), g.askAnotherOwner()...)
 }
 
 // MarkReadFailed reports that a read failed. The replica no longer counts, even if it returned a
@@ -212,7 +213,7 @@ func (g *Get) MarkReadFailed(replica int) []Action {
 	p.failed = true
 	g.updateVerdict()
 	actions := append(g.requestMissingStates(), g.contactSubstitute(replica, p.lastReadKind)...)
-	return append(actions, g.requestAbsenceConfirmation()...)
+	return append(actions, g.askAnotherOwner()...)
 }
 
 // MarkSlow reports that a read is overdue; it may still be answered. MarkSlow returns a hedged
@@ -228,7 +229,7 @@ func (g *Get) MarkSlow(replica int) []Action {
 	if actions := g.requestMissingStates(); len(actions) > 0 {
 		return actions
 	}
-	return append(g.contactSubstitute(replica, ReadFull), g.requestAbsenceConfirmation()...)
+	return append(g.contactSubstitute(replica, ReadFull), g.askAnotherOwner()...)
 }
 
 // contactSubstitute contacts a substitute for a slow or failed replica, at most once per replica.
@@ -256,18 +257,6 @@ func (g *Get) contactSubstitute(replica int, kind ActionKind) []Action {
 		actions = append(actions, g.startRead(next, ReadDigest))
 	}
 	return actions
-}
-
-// requestAbsenceConfirmation handles the case that R replicas have answered, but the owners
-// have not confirmed the result. It returns a full read for the next uncontacted replica,
-// unless a read that is not yet overdue is in flight.
-func (g *Get) requestAbsenceConfirmation() []Action {
-	next := slices.IndexFunc(g.replicas, func(p replicaRead) bool { return !p.readSent })
-	if g.verdict != ReadPending || next < 0 || !g.hasUnconfirmedQuorum() ||
-		g.anyReplica(func(p *replicaRead) bool { return p.readInFlight && !p.slow }) {
-		return nil
-	}
-	return []Action{g.startRead(next, ReadFull)}
 }
 
 // startRead marks a read of the replica as in flight, and returns the action that sends it.
@@ -312,15 +301,14 @@ func (g *Get) hasStateForDigest(d causal.Digest) bool {
 // overlap the N-R+1 owners to which an earlier read has written back its result.
 //
 // A digest counts only once some replica has returned the matching full state. If the digests
-// differ, the caller can then merge the states of R replicas. Absence must be confirmed by an
-// owner; otherwise the read could miss an item that a slow owner has. These rules apply to each
-// owner set separately, because an earlier write or a later read may use any of the sets.
+// differ, the caller can then merge the states of R replicas. In both cases, the owners among them must
+// satisfy the plan's OwnerRule. These rules apply to each owner set separately, because an earlier
+// write or a later read may use any of the sets.
 func (g *Get) updateVerdict() {
 	if g.verdict != ReadPending {
 		return
 	}
 	var usable ownerSetCounts
-	found := false
 	isUsable := func(p *replicaRead) bool { return p.countsTowardQuorum() && g.hasStateForDigest(p.digest) }
 	for i := range g.replicas {
 		p := &g.replicas[i]
@@ -328,21 +316,17 @@ func (g *Get) updateVerdict() {
 			continue
 		}
 		g.sets.countReplica(&usable, i)
-		found = found || p.digest != emptyDigest
 		matches := func(q *replicaRead) bool { return q.countsTowardQuorum() && q.digest == p.digest }
-		if g.sets.satisfied(g.countPerSet(matches)) && g.isConfirmedBy(matches) {
-			g.verdict, g.resultDigest = ReadAgreed, p.digest
+		if g.sets.satisfied(g.countPerSet(matches)) && g.mayDecide(matches) {
+			g.verdict, g.resultDigest, g.confirmation = ReadAgreed, p.digest, g.confirmationBy(matches)
 			g.markResultHolders()
 			return
 		}
 	}
 	switch {
-	case g.sets.satisfied(usable) && found && g.isConfirmedBy(isUsable):
-		g.verdict = ReadDigestMismatch
-	case !g.sets.satisfied(g.countPerSet(func(p *replicaRead) bool { return !p.failed })):
-		g.verdict = ReadFailed
-	case g.hasUnconfirmedQuorum() &&
-		!g.anyReplica(func(p *replicaRead) bool { return p.readInFlight || !p.readSent }):
+	case g.sets.satisfied(usable) && g.mayDecide(isUsable):
+		g.verdict, g.confirmation = ReadDigestMismatch, g.confirmationBy(isUsable)
+	case !g.sets.satisfied(g.countPerSet((*replicaRead).mayCount)), g.cannotConfirm():
 		g.verdict = ReadFailed
 	}
 }

@@ -28,8 +28,8 @@ type getBounds struct {
 //
 // A rejection is an immediate Fail, a lost message is Slow and then Fail, and a late answer is Slow
 // and then a reply. Each event comes before the verdict or, optionally, after it. Any number of
-// the candidates may be owners. If some are fallbacks, one digest is the empty one, which fallbacks
-// alone cannot confirm.
+// the candidates may be owners. If some are fallbacks, every OwnerRule is explored, with
+// StopWaiting at any time. TestOwnerRulesExhaustive adds the owners that are slow or behind.
 //
 // By default N = 1 to 3 are unbounded, and N = 4 is limited to three digests at a time. With N = 5
 // there are two digests, and either two reads are late and one message fails, or none is late and
@@ -102,12 +102,23 @@ func exploreGet(t *testing.T, b getBounds, plan GetPlan) int {
 	if refused {
 		return 0
 	}
-	e := &getExplorer{t: t, bounds: b, canSucceed: map[getStateKey]bool{}}
-	g := NewGet(plan)
-	ev := getEvent{kind: "start", actions: g.Start()}
-	checkInitialReads(t, plan, ev.actions)
-	e.visit(g, getModel{plan: plan, events: []getEvent{ev}, quorums: plan.quorums()}, b.maxSlow, b.maxFailures)
-	return len(e.canSucceed)
+	rules := []OwnerRule{OwnersRequired, OwnersPreferred, OwnersIgnored}
+	switch {
+	case plan.NumOwners == plan.NumCandidates:
+		rules = rules[:1] // R owners satisfy every rule
+	case plan.NumCandidates > 2 && !long.Enabled():
+		rules = rules[:2]
+	}
+	states := 0
+	for _, plan.Rule = range rules {
+		e := &getExplorer{t: t, bounds: b, canSucceed: map[getStateKey]bool{}}
+		g := NewGet(plan)
+		ev := getEvent{kind: "start", actions: g.Start()}
+		checkInitialReads(t, plan, ev.actions)
+		e.visit(g, getModel{plan: plan}.withEvent(ev), b.maxSlow, b.maxFailures)
+		states += len(e.canSucceed)
+	}
+	return states
 }
 
 // checkInitialReads checks that the initial reads go to the best set of replicas that has R in each owner
@@ -161,14 +172,17 @@ type getStateKey struct {
 }
 
 // keyOfGet reduces the state space by clearing fields that can no longer affect behavior: a failed
-// replica's last reply, the kind of a read that is no longer in flight, substitutions once there is
-// a verdict, and digests once there is a result.
+// replica's last reply, the kind of a read that is no longer in flight, substitutions and
+// StopWaiting once there is a verdict, and digests once there is a result.
 func keyOfGet(g *Get, state specState, facts []replicaFacts) getStateKey {
 	k := getStateKey{state: state}
 	copy(k.replicas[:], g.replicas)
 	copy(k.facts[:], facts)
 	if state.hasResult() {
 		k.state.result = causal.Digest{}
+	}
+	if state.verdict != ReadPending {
+		k.state.stoppedWaiting = false
 	}
 	for i := range facts {
 		p, f := &k.replicas[i], &k.facts[i]
@@ -195,6 +209,10 @@ func (e *getExplorer) visit(g *Get, h getModel, late, failures int) bool {
 		copy(key.facts[:], facts)
 	}
 	key.slowBudget, key.failureBudget = late, failures
+	// The confirmation affects nothing else, so it is checked on every path instead of being part of the key.
+	if g.Confirmation() != h.confirmation {
+		e.t.Fatalf("%v: confirmation %v, want %v", h, g.Confirmation(), h.confirmation)
+	}
 	if canSucceed, ok := e.canSucceed[key]; ok {
 		return canSucceed
 	}
@@ -207,8 +225,7 @@ func (e *getExplorer) visit(g *Get, h getModel, late, failures int) bool {
 		// The verdict must be ReadFailed exactly when the get can no longer succeed. The exception
 		// is a write-back with too few replicas left: the get fails only after it has merged the
 		// states and sent the result to the reachable replicas.
-		early := g.Verdict() == ReadDigestMismatch && !g.WriteBackStarted() || g.Verdict() == ReadPending &&
-			h.plan.needsImpossibleWriteBack(facts)
+		early := g.Verdict() == ReadDigestMismatch && !g.WriteBackStarted()
 		if lost := g.Verdict() == ReadFailed; lost == canSucceed && !early {
 			e.t.Fatalf("%v: verdict %v, but can it still succeed: %v", h, g.Verdict(), canSucceed)
 		}
@@ -227,6 +244,9 @@ func (e *getExplorer) possibleEvents(h getModel, facts []replicaFacts, late, fai
 		if !e.bounds.unusualEvents {
 			return events
 		}
+	}
+	if h.plan.Rule == OwnersPreferred && h.state.verdict == ReadPending && !h.state.stoppedWaiting {
+		events = append(events, getEvent{kind: "stop"})
 	}
 	for replica, f := range facts {
 		if f.reading || e.bounds.unusualEvents && !f.readSent {
@@ -257,8 +277,7 @@ func (e *getExplorer) possibleEvents(h getModel, facts []replicaFacts, late, fai
 
 // candidateDigests returns the digests to explore: those of the counted replies or of the result, plus a new
 // one if the bound allows. Digests are only compared for equality, so one new digest represents all
-// others. The exception is the empty digest in plans with fallbacks, which is included for as long
-// as it can affect the verdict.
+// others.
 func (e *getExplorer) candidateDigests(h getModel, facts []replicaFacts, bound int) []causal.Digest {
 	state := h.state
 	var digests []causal.Digest
@@ -269,10 +288,6 @@ func (e *getExplorer) candidateDigests(h getModel, facts []replicaFacts, bound i
 		if f.countsForQuorum() && !state.hasResult() && !slices.Contains(digests, f.digest) {
 			digests = append(digests, f.digest)
 		}
-	}
-	if h.plan.NumOwners < h.plan.NumCandidates && !state.hasResult() && state.verdict == ReadPending &&
-		!slices.Contains(digests, emptyDigest) {
-		digests = append(digests, emptyDigest)
 	}
 	if len(digests) < bound {
 		for d := 0; ; d++ {
@@ -298,6 +313,8 @@ func (e *getExplorer) step(g *Get, h getModel, facts []replicaFacts, ev getEvent
 	case "fail":
 		ev.actions = next.MarkReadFailed(ev.replica)
 		failures = spendBudget(failures)
+	case "stop":
+		next.StopWaiting()
 	case "join":
 		ev.actions = next.StartWriteBack(ev.digest)
 	case "wrote":
@@ -400,11 +417,11 @@ func checkActions(t *testing.T, h getModel, before []replicaFacts, ev getEvent) 
 			})
 		default:
 			replaces := (ev.kind == "fail" || ev.kind == "slow") && !before[ev.replica].hasSubstitute
-			first := slices.IndexFunc(facts, func(f replicaFacts) bool { return !f.readSent })
 			if next := h.plan.expectedReplacementReplica(ev.replica, fresh, facts); replaces && next >= 0 {
-				first = next
+				ok = ok && a.Replica == next
+			} else {
+				ok = ok && a.Kind == ReadFull && h.plan.specNeedsOwner(a.Replica, h.facts())
 			}
-			ok = ok && a.Replica == first && (replaces || h.plan.specAbsenceUnconfirmed(h.facts()))
 			fresh = fresh.With(a.Replica)
 			f.readSent = true
 		}
@@ -482,11 +499,11 @@ type getModel struct {
 	events            []getEvent
 	state             specState
 	eventsUntilAgreed int // how many events led to the verdict ReadAgreed
-	quorums           []ReplicaSet
+	confirmation      Confirmation
 }
 
 type getEvent struct {
-	kind    string // "start", "replied", "slow", "fail", "join", "wrote", "write failed"
+	kind    string // "start", "replied", "slow", "fail", "stop", "join", "wrote", "write failed"
 	replica int
 	full    bool
 	digest  causal.Digest
@@ -498,6 +515,7 @@ type getEvent struct {
 type specState struct {
 	verdict          GetVerdict
 	writeBackStarted bool
+	stoppedWaiting   bool
 	result           causal.Digest
 }
 
@@ -525,16 +543,21 @@ func (h getModel) String() string {
 
 // withEvent returns the history with ev appended and the verdict updated.
 func (h getModel) withEvent(ev getEvent) getModel {
-	next := getModel{h.plan, append(slices.Clip(h.events), ev), h.state, h.eventsUntilAgreed, h.quorums}
+	next := getModel{h.plan, append(slices.Clip(h.events), ev), h.state, h.eventsUntilAgreed, h.confirmation}
+	next.state.stoppedWaiting = h.state.stoppedWaiting || ev.kind == "stop"
 	if ev.kind == "join" {
 		next.state.writeBackStarted, next.state.result = true, ev.digest
 	}
 	facts := next.facts()
 	switch {
 	case next.state.verdict == ReadPending:
-		next.state.verdict, next.state.result = h.plan.specReadVerdict(h.quorums, facts)
+		var included ReplicaSet
+		next.state.verdict, included = h.plan.specReadVerdict(facts, next.state.stoppedWaiting)
 		if next.state.verdict == ReadAgreed {
-			next.eventsUntilAgreed = len(next.events)
+			next.state.result, next.eventsUntilAgreed = facts[bits.TrailingZeros64(uint64(included))].digest, len(next.events)
+		}
+		if h.plan.specConfirms(included) {
+			next.confirmation = Confirmed
 		}
 	case next.state.verdict == ReadDigestMismatch && next.state.writeBackStarted:
 		next.state.verdict = h.plan.specWriteBackVerdict(facts)
@@ -549,7 +572,7 @@ func (h getModel) facts() []replicaFacts {
 	facts := make([]replicaFacts, h.plan.NumCandidates)
 	for i, ev := range h.events {
 		f := &replicaFacts{}
-		if ev.kind != "start" && ev.kind != "join" {
+		if ev.kind != "start" && ev.kind != "stop" && ev.kind != "join" {
 			f = &facts[ev.replica]
 		}
 		switch ev.kind {
@@ -579,7 +602,7 @@ func (h getModel) facts() []replicaFacts {
 				to.writeBackSent, to.writing = true, true
 				continue
 			}
-			f.hasSubstitute = f.hasSubstitute || !to.readSent
+			f.hasSubstitute = f.hasSubstitute || !to.readSent && ev.kind != "replied"
 			to.readSent, to.reading, to.slow, to.kind = true, true, false, a.Kind
 		}
 	}
@@ -607,103 +630,65 @@ func (h getModel) markAgreed(facts []replicaFacts) {
 	}
 }
 
-// specAbsenceUnconfirmed reports whether a quorum has replied and all replies are empty, but in some owner set only
-// fallbacks have replied.
-func (p GetPlan) specAbsenceUnconfirmed(facts []replicaFacts) bool {
+// specHasOwners reports whether replicas include half of the set's owners, rounded up, or R of them.
+func (p GetPlan) specHasOwners(s OwnerSet, replicas ReplicaSet) bool {
+	owners := bits.OnesCount64(uint64(replicas & s.Replicas & firstNReplicas(p.NumOwners)))
+	return 2*owners >= s.N || owners >= s.QuorumSize
+}
+
+// specConfirms reports whether replicas include enough owners of every set.
+func (p GetPlan) specConfirms(replicas ReplicaSet) bool {
+	return !slices.ContainsFunc(p.specOwnerSets(), func(s OwnerSet) bool { return !p.specHasOwners(s, replicas) })
+}
+
+// specNeedsOwner reports whether a quorum has replied, but lacks owners in a set of which replica is an owner.
+func (p GetPlan) specNeedsOwner(replica int, facts []replicaFacts) bool {
 	votes := countedReplicas(facts)
-	found := slices.ContainsFunc(facts, func(f replicaFacts) bool {
-		return f.countsForQuorum() && f.digest != emptyDigest
-	})
-	return !found && hasQuorumInEachSet(p.specOwnerSets(), votes) && !p.includesOwnerOfEachSet(votes)
+	return p.Rule != OwnersIgnored && replica < p.NumOwners && hasQuorumInEachSet(p.specOwnerSets(), votes) &&
+		slices.ContainsFunc(p.specOwnerSets(), func(s OwnerSet) bool { return s.Replicas.Has(replica) && !p.specHasOwners(s, votes) })
 }
 
-// includesOwnerOfEachSet reports whether set includes an owner from every owner set.
-func (p GetPlan) includesOwnerOfEachSet(set ReplicaSet) bool {
-	return !slices.ContainsFunc(p.specOwnerSets(), func(s OwnerSet) bool {
-		return s.Replicas&set&firstNReplicas(p.NumOwners) == 0
-	})
-}
-
-// quorums returns every union formed by choosing exactly R replicas from each owner set.
-func (p GetPlan) quorums() []ReplicaSet {
-	sets := []ReplicaSet{0}
-	for _, s := range p.specOwnerSets() {
-		var more []ReplicaSet
-		for q := range ReplicaSet(1) << p.NumCandidates {
-			if q&^s.Replicas != 0 || bits.OnesCount64(uint64(q)) != s.QuorumSize {
-				continue
-			}
-			for _, set := range sets {
-				more = append(more, set|q)
-			}
-		}
-		sets = more
-	}
-	return sets
-}
-
-// needsImpossibleWriteBack reports whether the get could succeed only through a write-back for which too few
-// replicas remain. A write-back is the only option once a fallback has reported absence and no
-// owner is left to confirm it.
-func (p GetPlan) needsImpossibleWriteBack(facts []replicaFacts) bool {
-	if p.OwnerSets != nil {
-		return false // cannot occur with three replicas
-	}
-	alive, absent := 0, false
+// specReadVerdict returns the verdict of the read phase, and the replicas that make up the result. They are R of
+// each set. Where they lack owners, OwnersRequired has no result. OwnersPreferred has one if it leaves out no owner
+// that has not failed or, after StopWaiting, no owner whose state has arrived.
+func (p GetPlan) specReadVerdict(facts []replicaFacts, stoppedWaiting bool) (GetVerdict, ReplicaSet) {
+	var alive, known ReplicaSet
+	groups := make([]ReplicaSet, len(facts)) // per replica, those that agree with it
 	for i, f := range facts {
-		if !f.failed {
-			alive++
-			if i < p.NumOwners {
-				return false
-			}
-			absent = absent || f.countsForQuorum() && f.digest == emptyDigest
-		}
-	}
-	return absent && alive <= p.N-p.R
-}
-
-// specReadVerdict tries every choice of R replicas per owner set. A choice in which no replica has the
-// item must include an owner of each set.
-func (p GetPlan) specReadVerdict(quorums []ReplicaSet, facts []replicaFacts) (GetVerdict, causal.Digest) {
-	haveFullState := map[causal.Digest]bool{}
-	var alive ReplicaSet
-	mayGetReply := false
-	for i, f := range facts {
-		if f.countsForQuorum() && f.hasFullState {
-			haveFullState[f.digest] = true
-		}
 		if !f.failed {
 			alive = alive.With(i)
 		}
-		mayGetReply = mayGetReply || f.reading || !f.readSent
-	}
-	verdict := ReadPending
-	for _, set := range quorums {
-		usable, sameDigest, found := true, true, false
-		var last *replicaFacts
-		for i := range facts {
-			f := &facts[i]
-			if !set.Has(i) {
-				continue
+		for j, other := range facts {
+			if f.countsForQuorum() && other.countsForQuorum() && f.digest == other.digest {
+				groups[i] = groups[i].With(j)
 			}
-			usable = usable && f.countsForQuorum() && haveFullState[f.digest]
-			sameDigest = sameDigest && (last == nil || last.digest == f.digest)
-			found = found || f.digest != emptyDigest
-			last = f
 		}
-		if !usable || !found && !p.includesOwnerOfEachSet(set) {
-			continue
+		if f.hasFullState {
+			known |= groups[i]
 		}
-		if sameDigest {
-			return ReadAgreed, last.digest
-		}
-		verdict = ReadDigestMismatch
 	}
-	if verdict == ReadPending && (!hasQuorumInEachSet(p.specOwnerSets(), alive) ||
-		p.specAbsenceUnconfirmed(facts) && !mayGetReply) {
-		verdict = ReadFailed
+	awaited := alive & firstNReplicas(p.NumOwners)
+	if stoppedWaiting {
+		awaited &= known
 	}
-	return verdict, causal.Digest{}
+	suffice := func(replicas ReplicaSet) bool {
+		return hasQuorumInEachSet(p.specOwnerSets(), replicas) && !slices.ContainsFunc(p.specOwnerSets(), func(s OwnerSet) bool {
+			return !p.specHasOwners(s, replicas) &&
+				(p.Rule == OwnersRequired || p.Rule == OwnersPreferred && s.Replicas&awaited&^replicas != 0)
+		})
+	}
+	for _, group := range groups {
+		if suffice(group & known) {
+			return ReadAgreed, group
+		}
+	}
+	switch {
+	case suffice(known):
+		return ReadDigestMismatch, known
+	case !hasQuorumInEachSet(p.specOwnerSets(), alive), p.Rule == OwnersRequired && !p.specConfirms(alive):
+		return ReadFailed, 0
+	}
+	return ReadPending, 0
 }
 
 // specWriteBackQuorum returns how many replicas of a set must hold the merged state so that any R of them

@@ -3,8 +3,6 @@ package quorum
 import (
 	"slices"
 	"testing"
-
-	"github.com/starling-db/starling/causal"
 )
 
 var oldDigest, newerDigest, mergedDigest = digest(0), digest(1), digest(2)
@@ -131,42 +129,11 @@ func TestGetWithROneNeedsNoWriteBack(t *testing.T) {
 }
 
 func TestGetCountsFallbacks(t *testing.T) {
-	g := NewGet(GetPlan{N: 3, R: 2, NumCandidates: 3, NumOwners: 1})
+	g := NewGet(GetPlan{N: 3, R: 2, NumCandidates: 3, NumOwners: 1, Rule: OwnersPreferred})
 	g.Start()
 	g.RecordReply(0, true, oldDigest)
 	g.RecordReply(1, false, oldDigest)
 	requireGetState(t, g, ReadAgreed, Count{Required: 2, Received: 2, Live: 3, Fallbacks: 1})
-}
-
-// A fallback holds only the writes that it accepted for an owner, not the item's earlier state, so
-// it cannot confirm absence.
-func TestFallbacksCannotConfirmAbsence(t *testing.T) {
-	var absent causal.Digest
-	afterTwoEmptyFallbacks := func() *Get {
-		g := NewGet(GetPlan{N: 3, R: 2, NumCandidates: 3, NumOwners: 1})
-		g.Start()
-		requireActions(t, "a late owner", g.MarkSlow(0), Action{ReadFull, 2})
-		g.RecordReply(1, false, absent)
-		requireActions(t, "a second fallback", g.RecordReply(2, true, absent))
-		requireGetState(t, g, ReadPending, Count{Required: 2, Received: 2, Live: 3, Fallbacks: 2})
-		return g
-	}
-	g := afterTwoEmptyFallbacks()
-	g.RecordReply(0, true, oldDigest)
-	requireGetState(t, g, ReadDigestMismatch, Count{Required: 2, Received: 3, Live: 3, Fallbacks: 2})
-	g = afterTwoEmptyFallbacks()
-	g.RecordReply(0, true, absent)
-	requireGetState(t, g, ReadAgreed, Count{Required: 2, Received: 3, Live: 3, Fallbacks: 2})
-	g = afterTwoEmptyFallbacks()
-	g.MarkReadFailed(0)
-	requireGetState(t, g, ReadFailed, Count{Required: 2, Received: 2, Live: 2, Fallbacks: 2})
-
-	g = NewGet(GetPlan{N: 3, R: 1, NumCandidates: 3})
-	g.Start()
-	requireActions(t, "nothing", g.RecordReply(0, true, absent), Action{ReadFull, 1})
-	requireActions(t, "nothing again", g.RecordReply(1, true, absent), Action{ReadFull, 2})
-	g.RecordReply(2, true, newerDigest)
-	requireGetState(t, g, ReadAgreed, Count{Required: 1, Received: 3, Live: 3, Fallbacks: 3}, 0, 1)
 }
 
 func TestGetPlanShouldReject(t *testing.T) {

@@ -15,6 +15,7 @@ type ReplicaDigest struct {
 // digests therefore yields the verdict ReadDigestMismatch, which calls for a write-back. The
 // exception is a read with R=1 and a single [OwnerSet], which needs no write-back.
 func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
+	plan.Rule = OwnersIgnored // the caller's read has applied the rule
 	g := NewGet(plan)
 	g.Start()
 	differ := false
@@ -37,8 +38,8 @@ func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 // replica that answered with a different digest, and for further candidates if those are too few.
 // The verdict becomes ReadWrittenBack once enough replicas hold the state.
 //
-// With R = 1, a conflict can arise only between the answers of different owner sets. It then
-// suffices that one replica per set holds the merged state.
+// With R = 1, a conflict can arise only between the answers of different owner sets, or of replicas
+// that cannot decide alone. It then suffices that one replica per set holds the merged state.
 func (g *Get) StartWriteBack(digest causal.Digest) []Action {
 	if g.verdict != ReadDigestMismatch || g.writeBackStarted {
 		return nil
@@ -113,7 +114,7 @@ func (p *replicaRead) canWriteBack() bool {
 
 // nextWriteBackTarget picks the next replica to receive the merged state. unsatisfied holds the
 // owner sets (see OwnerSet) that need more copies. It prefers replicas that have answered, then
-// uncontacted ones, then unresponsive ones. Ties go to the replica that is in more of those sets.
+// uncontacted ones, then unresponsive or slow ones. Ties go to the replica that is in more of those sets.
 func (g *Get) nextWriteBackTarget(unsatisfied ownerSetMask) int {
 	best, bestScore := -1, 0
 	for replica := range g.replicas {
@@ -125,7 +126,7 @@ func (g *Get) nextWriteBackTarget(unsatisfied ownerSetMask) int {
 		switch {
 		case p.answered:
 			score += 2 * MaxOwnerSets
-		case !p.readSent:
+		case !p.readSent && !g.plan.SlowOwners.Has(replica):
 			score += MaxOwnerSets
 		}
 		if score > bestScore {

@@ -89,6 +89,7 @@ type replicaWrite struct {
 	// fallbackRequested reports that a fallback was already requested in place of this replica. It prevents
 	// a second fallback if the write is first slow and then fails.
 	fallbackRequested bool
+	wasSlow           bool // the write was overdue while the put was pending
 }
 
 // writeStatus is the progress of a write to one replica.
@@ -171,12 +172,13 @@ func (p *Put) MarkFailed(replica int) []Send {
 
 // MarkSlow reports that a write is overdue; it may still be acknowledged. The next fallback
 // substitutes for the same owner, and whichever of the slow replica and the fallback acknowledges
-// first counts for that owner. After the put has succeeded, MarkSlow uses no further fallback,
-// because most slow writes complete.
+// first counts for that owner (but see countsFallbacks). After the put has succeeded, MarkSlow uses no
+// further fallback, because most slow writes complete.
 func (p *Put) MarkSlow(replica int) []Send {
 	if !p.isInFlight(replica) || p.Verdict() == PutSucceeded {
 		return nil
 	}
+	p.writes[replica].wasSlow = true
 	return p.replaceWithFallback(replica)
 }
 
@@ -276,7 +278,7 @@ func (p *Put) WorstSet() int {
 // ProgressForSet returns the progress of one owner set. A fallback counts in the sets of its owner.
 func (p *Put) ProgressForSet(set int) Count {
 	s := &p.sets[set]
-	count := Count{Required: s.QuorumSize}
+	count, countsFallbacks := Count{Required: s.QuorumSize}, p.countsFallbacks(s)
 	for owner := range p.numOwners {
 		if !s.Replicas.Has(owner) {
 			continue
@@ -284,10 +286,10 @@ func (p *Put) ProgressForSet(set int) Count {
 		switch {
 		case p.writes[owner].status == writeAcked:
 			count.Received++
-		case p.ownerHasStatus(owner, writeAcked):
+		case countsFallbacks && p.ownerHasStatus(owner, writeAcked):
 			count.Received++
 			count.Fallbacks++
-		case p.ownerHasStatus(owner, writeInFlight):
+		case p.ownerHasStatus(owner, writeInFlight), p.ownerHasStatus(owner, writeAcked):
 			count.Live++
 		}
 	}
@@ -296,6 +298,19 @@ func (p *Put) ProgressForSet(set int) Count {
 		p.assertCount(count)
 	}
 	return count
+}
+
+// countsFallbacks reports whether fewer than W owners of a set are responsive. Until then, the put waits for the
+// owners, because a read is sure to find only the writes that they have acknowledged. An owner that was slow stays
+// unresponsive here even if it acknowledges, so that a verdict is final.
+func (p *Put) countsFallbacks(s *OwnerSet) bool {
+	responsive := 0
+	for owner, w := range p.writes[:p.numOwners] {
+		if s.Replicas.Has(owner) && !w.wasSlow && (w.status == writeInFlight || w.status == writeAcked) {
+			responsive++
+		}
+	}
+	return responsive < s.QuorumSize
 }
 
 // HintTargets returns the owners for which neither the owner nor a fallback has acknowledged. The

@@ -3,6 +3,7 @@ package quorum
 import (
 	"flag"
 	"fmt"
+	"math/bits"
 	"slices"
 	"testing"
 
@@ -21,7 +22,8 @@ var exhaustive = flag.Bool("exhaustive", false, "walk through larger state space
 // because every intermediate state is checked.
 //
 // A preference list has at most as many fallbacks as owners. N = 1 to 3 use all of them, and N = 4
-// and 5 use one. With -exhaustive, N = 4 uses three and N = 5 two. In a quick run, N = 3 uses two.
+// and 5 use one. With -exhaustive, N = 4 uses three and N = 5 two. In a quick run, N = 3 uses two,
+// and with N = 5 at most one write is overdue before the put succeeds.
 func TestPutExhaustive(t *testing.T) {
 	bounds := []struct{ n, fallbacks int }{{1, 2}, {2, 3}, {3, 3}, {4, 1}, {5, 1}}
 	switch {
@@ -82,6 +84,7 @@ func explorePut(t *testing.T, plan PutPlan) int {
 		return 0
 	}
 	e := &putExplorer{t: t, plan: plan, canSucceed: map[putStateKey]bool{}}
+	e.limitsOverdue = plan.N > 4 && !long.Enabled()
 	put := NewPut(plan)
 	first := putEvent{kind: eventStart}
 	if plan.OwnerSets != nil {
@@ -127,11 +130,13 @@ type putExplorer struct {
 	t          *testing.T
 	plan       PutPlan
 	canSucceed map[putStateKey]bool // whether the put can still succeed from that state
+
+	limitsOverdue bool // no write becomes overdue once one has
 }
 
 // putStateKey identifies an explored state. It holds everything that determines the future behavior of
 // the put and of the model. Whether a replica was slow or replaced matters only while its write is
-// in flight.
+// in flight, except that an owner that was overdue stays so when it acknowledges.
 type putStateKey struct {
 	impl, spec      [10]uint16
 	unusedFallbacks int
@@ -144,8 +149,11 @@ func keyOfPut(p *Put, h putModel) putStateKey {
 		if c.fallbackRequested && c.status == writeInFlight {
 			k.impl[i] |= 1
 		}
+		if c.wasSlow && i < p.numOwners && c.status != writeFailed {
+			k.impl[i] |= 1 << 15
+		}
 	}
-	const wasAcked, wasFailed, wasLate, wasReplaced = 1, 2, 4, 8
+	const wasAcked, wasFailed, wasLate, wasReplaced, wasOverdueOwner = 1, 2, 4, 8, 1 << 15
 	for i := range h.events {
 		ev := &h.events[i]
 		switch ev.kind {
@@ -158,6 +166,9 @@ func keyOfPut(p *Put, h putModel) putStateKey {
 			if len(ev.sends) > 0 {
 				k.spec[ev.replica] |= wasReplaced
 			}
+			if ev.replica < h.plan.N && h.overdue.Has(ev.replica) {
+				k.spec[ev.replica] |= wasOverdueOwner
+			}
 		}
 	}
 	for _, s := range h.sends {
@@ -166,6 +177,9 @@ func keyOfPut(p *Put, h putModel) putStateKey {
 	for i, facts := range k.spec {
 		if facts&(wasAcked|wasFailed) != 0 {
 			k.spec[i] &^= wasLate | wasReplaced
+		}
+		if facts&wasFailed != 0 {
+			k.spec[i] &^= wasOverdueOwner
 		}
 	}
 	return k
@@ -185,7 +199,7 @@ func (e *putExplorer) visit(p *Put, h putModel) bool {
 			if kind == eventSlow && h.hasEvent(eventSlow, replica) {
 				continue // a repeated slow event has no effect, as e.check verifies
 			}
-			if h.isInFlight(replica) {
+			if h.isInFlight(replica) && (kind != eventSlow || !e.limitsOverdue || h.overdue == 0) {
 				canSucceed = e.step(p, h, ev) || canSucceed
 			}
 		}
@@ -233,6 +247,9 @@ func (e *putExplorer) check(p *Put, h putModel) {
 		e.t.Fatalf("%v: %+v %v hints %v, want %+v %v hints %v", h, p.WorstSetProgress(), p.Verdict(),
 			p.HintTargets(), count, verdict, hintTargets)
 	}
+	if verdict != PutSucceeded && h.isOwedSuccess() {
+		e.t.Fatalf("%v: %v, although W copies are stored and no owner is worth waiting for", h, verdict)
+	}
 	before := keyOfPut(p, h)
 	for replica := -1; replica <= len(e.plan.ReplicaUp); replica++ {
 		for _, kind := range []eventKind{eventAck, eventFail, eventSlow} {
@@ -251,9 +268,10 @@ func (e *putExplorer) check(p *Put, h putModel) {
 
 // putModel is the reference model of a put. It recomputes everything from the events.
 type putModel struct {
-	plan   PutPlan
-	events []putEvent
-	sends  []Send // accumulated over all events
+	plan    PutPlan
+	events  []putEvent
+	sends   []Send     // accumulated over all events
+	overdue ReplicaSet // the replicas that were slow before the put succeeded
 }
 
 type putEvent struct {
@@ -277,7 +295,12 @@ func (h putModel) String() string { return fmt.Sprintf("%+v %v", h.plan, h.event
 
 func (h putModel) withEvent(ev putEvent, sends []Send) putModel {
 	ev.sends = sends
-	return putModel{h.plan, append(slices.Clip(h.events), ev), append(slices.Clip(h.sends), sends...)}
+	if ev.kind == eventSlow {
+		if _, verdict, _ := h.specOutcome(); verdict != PutSucceeded {
+			h.overdue = h.overdue.With(ev.replica)
+		}
+	}
+	return putModel{h.plan, append(slices.Clip(h.events), ev), append(slices.Clip(h.sends), sends...), h.overdue}
 }
 
 func (h putModel) hasEvent(kind eventKind, replica int) bool {
@@ -310,9 +333,34 @@ func (h putModel) specOutcome() (count Count, verdict PutVerdict, hintTargets []
 	return count, verdict, hintTargets
 }
 
-// specSetProgress returns the expected progress of one owner set, and its owners that need a hint.
+// isOwedSuccess reports whether W owners of each set, or their fallbacks, have acknowledged, and all other
+// writes to owners have failed or are overdue. The wait for the owners must not cost such a put its success.
+func (h putModel) isOwedSuccess() bool {
+	var stored ReplicaSet
+	for _, s := range h.sends {
+		if s.Replica == s.Owner && h.isInFlight(s.Replica) && !h.hasEvent(eventSlow, s.Replica) {
+			return false
+		}
+		if h.hasEvent(eventAck, s.Replica) {
+			stored = stored.With(s.Owner)
+		}
+	}
+	if h.plan.OwnerSets != nil {
+		return hasQuorumInEachSet(h.plan.OwnerSets, stored)
+	}
+	return bits.OnesCount64(uint64(stored)) >= h.plan.W
+}
+
+// specSetProgress returns the expected progress of one owner set, and its owners that need a hint. Fallbacks count
+// only if fewer than W of the owners are up, and have neither failed nor been overdue.
 func (h putModel) specSetProgress(required int, owners ReplicaSet) (count Count, hintTargets []int) {
 	count.Required = required
+	healthy := 0
+	for owner := range min(h.plan.N, len(h.plan.ReplicaUp)) {
+		if owners.Has(owner) && h.plan.ReplicaUp[owner] && !h.overdue.Has(owner) && !h.hasEvent(eventFail, owner) {
+			healthy++
+		}
+	}
 	for owner := range min(h.plan.N, len(h.plan.ReplicaUp)) {
 		if !owners.Has(owner) {
 			continue
@@ -327,12 +375,13 @@ func (h putModel) specSetProgress(required int, owners ReplicaSet) (count Count,
 			fallbackAcked = fallbackAcked || acked && s.Replica != owner
 			waiting = waiting || !acked && !h.hasEvent(eventFail, s.Replica)
 		}
-		if ownerAcked || fallbackAcked {
+		switch {
+		case ownerAcked:
 			count.Received++
-		} else {
+		case !fallbackAcked:
 			hintTargets = append(hintTargets, owner)
-		}
-		if fallbackAcked && !ownerAcked {
+		case healthy < required:
+			count.Received++
 			count.Fallbacks++
 		}
 		if ownerAcked || fallbackAcked || waiting {

@@ -42,7 +42,7 @@ func TestPutWritesToAllOwnersAndWaitsForW(t *testing.T) {
 	requireSends(t, "a late owner after the put succeeded", p.MarkSlow(0))
 	requireSends(t, "a failed owner after the put succeeded", p.MarkFailed(0), Send{3, 0})
 	p.Ack(3)
-	requirePutState(t, p, PutSucceeded, Count{Required: 2, Received: 3, Live: 3, Fallbacks: 1})
+	requirePutState(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 3})
 }
 
 func TestSloppyPutSkipsDownOwners(t *testing.T) {
@@ -63,6 +63,8 @@ func TestOwnerAndFallbackCountOnce(t *testing.T) {
 	requireSends(t, "a late fallback", p.MarkSlow(3), Send{4, 1})
 	p.Ack(3)
 	p.Ack(4)
+	requirePutState(t, p, PutPending, Count{Required: 2, Live: 3}, 0, 2) // two owners are still healthy
+	requireSends(t, "another late owner", p.MarkSlow(2), Send{5, 2})
 	requirePutState(t, p, PutPending, Count{Required: 2, Received: 1, Live: 3, Fallbacks: 1}, 0, 2)
 	p.Ack(0)
 	requirePutState(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 3, Fallbacks: 1}, 2)

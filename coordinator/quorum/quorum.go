@@ -6,7 +6,9 @@
 // The rules follow sections 4.5 (N, R, W and the preference list) and 4.6 (sloppy quorums and
 // hinted handoff) of the Dynamo paper, and are stricter where the paper is ambiguous: a fallback
 // counts only as the substitute of one named owner, each owner counts once, and a read of divergent
-// replicas does not return until enough of them hold the result.
+// replicas does not return until enough of them hold the result. Only owners can confirm that a
+// read's result lacks no write (see OwnerRule). For that reason, a read may ask a slow owner as well
+// as its fallback, and then counts both.
 //
 // During a rebalance, or at a per-datacenter consistency level, a request has several owner sets
 // and needs a quorum in each. A replica's answer counts in every set that it belongs to.
@@ -32,7 +34,7 @@ func (v PutVerdict) String() string { return enumName(v, "pending", "won", "lost
 
 // GetVerdict is the status of a get. It moves from ReadPending to ReadAgreed, ReadDigestMismatch or
 // ReadFailed, and from ReadDigestMismatch, after Get.StartWriteBack, to ReadWrittenBack or
-// ReadFailed. It never moves back.
+// ReadFailed. Only Get.RequireOwners moves it back.
 type GetVerdict uint8
 
 const (
@@ -49,8 +51,8 @@ const (
 	// ReadWrittenBack means that enough replicas hold the merged state that no later quorum read can
 	// miss it. The caller can reply.
 	ReadWrittenBack
-	// ReadFailed means that too few replicas remain to answer or, after Get.StartWriteBack, to hold
-	// the merged state.
+	// ReadFailed means that too few replicas remain to answer, to confirm the result (see
+	// OwnersRequired) or, after Get.StartWriteBack, to hold the merged state.
 	ReadFailed
 )
 

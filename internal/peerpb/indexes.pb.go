@@ -156,7 +156,9 @@ type ReadIndexReply struct {
 	// it has that token. The list is empty if `unvoted` is unknown.
 	LeafHistory [][]byte `protobuf:"bytes,5,rep,name=leaf_history,json=leafHistory,proto3" json:"leaf_history,omitempty"`
 	// The range keys of the items with that token for whose version the node may not have voted.
-	Unvoted       [][]byte `protobuf:"bytes,6,rep,name=unvoted,proto3" json:"unvoted,omitempty"`
+	Unvoted [][]byte `protobuf:"bytes,6,rep,name=unvoted,proto3" json:"unvoted,omitempty"`
+	// See `ReadStateReply.awaits_hints`.
+	AwaitsHints   bool `protobuf:"varint,7,opt,name=awaits_hints,json=awaitsHints,proto3" json:"awaits_hints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -231,6 +233,13 @@ func (x *ReadIndexReply) GetUnvoted() [][]byte {
 		return x.Unvoted
 	}
 	return nil
+}
+
+func (x *ReadIndexReply) GetAwaitsHints() bool {
+	if x != nil {
+		return x.AwaitsHints
+	}
+	return false
 }
 
 // ReadIndexProgress requests the progress of a node's index builds.
@@ -357,7 +366,7 @@ const file_starling_peer_indexes_proto_rawDesc = "" +
 	"\x05limit\x18\a \x01(\rR\x05limit\x12\x19\n" +
 	"\x05token\x18\b \x01(\x06H\x00R\x05token\x88\x01\x01\x12\x13\n" +
 	"\x05as_of\x18\t \x01(\x06R\x04asOfB\b\n" +
-	"\x06_token\"\xc1\x01\n" +
+	"\x06_token\"\xe4\x01\n" +
 	"\x0eReadIndexReply\x12\x18\n" +
 	"\aentries\x18\x01 \x03(\fR\aentries\x12\x1c\n" +
 	"\texhausted\x18\x02 \x01(\bR\texhausted\x12\x1a\n" +
@@ -366,7 +375,8 @@ const file_starling_peer_indexes_proto_rawDesc = "" +
 	"incomplete\x18\x04 \x03(\rR\n" +
 	"incomplete\x12!\n" +
 	"\fleaf_history\x18\x05 \x03(\fR\vleafHistory\x12\x18\n" +
-	"\aunvoted\x18\x06 \x03(\fR\aunvoted\"0\n" +
+	"\aunvoted\x18\x06 \x03(\fR\aunvoted\x12!\n" +
+	"\fawaits_hints\x18\a \x01(\bR\vawaitsHints\"0\n" +
 	"\x11ReadIndexProgress\x12\x1b\n" +
 	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\"\xe3\x02\n" +
 	"\x16ReadIndexProgressReply\x12M\n" +

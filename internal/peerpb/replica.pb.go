@@ -2868,7 +2868,9 @@ type ReadDigestsReply struct {
 	Digests [][]byte `protobuf:"bytes,1,rep,name=digests,proto3" json:"digests,omitempty"`
 	// Either empty, or parallel to `digests`. A nonempty entry is the hash of the item's Merkle leaf (16
 	// bytes), and replaces its digest.
-	LeafHashes    [][]byte `protobuf:"bytes,2,rep,name=leaf_hashes,json=leafHashes,proto3" json:"leaf_hashes,omitempty"`
+	LeafHashes [][]byte `protobuf:"bytes,2,rep,name=leaf_hashes,json=leafHashes,proto3" json:"leaf_hashes,omitempty"`
+	// See `ReadStateReply.awaits_hints`.
+	AwaitsHints   bool `protobuf:"varint,3,opt,name=awaits_hints,json=awaitsHints,proto3" json:"awaits_hints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2915,6 +2917,13 @@ func (x *ReadDigestsReply) GetLeafHashes() [][]byte {
 		return x.LeafHashes
 	}
 	return nil
+}
+
+func (x *ReadDigestsReply) GetAwaitsHints() bool {
+	if x != nil {
+		return x.AwaitsHints
+	}
+	return false
 }
 
 // RelayState asks the receiver to relay a WriteState to another owner. The WriteState comes from
@@ -3175,7 +3184,9 @@ type ReadStateReply struct {
 	// The `causal.Lookup` of `ReadState.lookup_id`.
 	Lookup uint32 `protobuf:"varint,5,opt,name=lookup,proto3" json:"lookup,omitempty"`
 	// The bound that the receiver proved for `ReadState.max_staleness_ms`, at least 1.
-	StalenessMs   uint64 `protobuf:"varint,6,opt,name=staleness_ms,json=stalenessMs,proto3" json:"staleness_ms,omitempty"`
+	StalenessMs uint64 `protobuf:"varint,6,opt,name=staleness_ms,json=stalenessMs,proto3" json:"staleness_ms,omitempty"`
+	// True if the receiver has restarted, and other nodes may still hold hints for writes that it missed.
+	AwaitsHints   bool `protobuf:"varint,7,opt,name=awaits_hints,json=awaitsHints,proto3" json:"awaits_hints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3250,6 +3261,13 @@ func (x *ReadStateReply) GetStalenessMs() uint64 {
 		return x.StalenessMs
 	}
 	return 0
+}
+
+func (x *ReadStateReply) GetAwaitsHints() bool {
+	if x != nil {
+		return x.AwaitsHints
+	}
+	return false
 }
 
 // VoteItem is a CASPaxos request to an owner of an item in a linearizable bucket. It reads the
@@ -3808,7 +3826,9 @@ type ReadRangeReply struct {
 	// The size of the records that the replica read, including skipped items and omitted values.
 	ReadBytes uint64 `protobuf:"varint,8,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
 	// The 16-byte hash of the Merkle leaf that contains the whole range, if any.
-	LeafHash      []byte `protobuf:"bytes,9,opt,name=leaf_hash,json=leafHash,proto3" json:"leaf_hash,omitempty"`
+	LeafHash []byte `protobuf:"bytes,9,opt,name=leaf_hash,json=leafHash,proto3" json:"leaf_hash,omitempty"`
+	// See `ReadStateReply.awaits_hints`.
+	AwaitsHints   bool `protobuf:"varint,10,opt,name=awaits_hints,json=awaitsHints,proto3" json:"awaits_hints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3904,6 +3924,13 @@ func (x *ReadRangeReply) GetLeafHash() []byte {
 		return x.LeafHash
 	}
 	return nil
+}
+
+func (x *ReadRangeReply) GetAwaitsHints() bool {
+	if x != nil {
+		return x.AwaitsHints
+	}
+	return false
 }
 
 // RangeItem is one item in a range read.
@@ -10628,11 +10655,12 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x01n\x18\x02 \x01(\rR\x01n\x12%\n" +
 	"\x0epartition_keys\x18\x03 \x03(\fR\rpartitionKeys\x12\x1b\n" +
 	"\tsort_keys\x18\x04 \x03(\fR\bsortKeys\x12*\n" +
-	"\x11wants_leaf_hashes\x18\x05 \x01(\bR\x0fwantsLeafHashes\"M\n" +
+	"\x11wants_leaf_hashes\x18\x05 \x01(\bR\x0fwantsLeafHashes\"p\n" +
 	"\x10ReadDigestsReply\x12\x18\n" +
 	"\adigests\x18\x01 \x03(\fR\adigests\x12\x1f\n" +
 	"\vleaf_hashes\x18\x02 \x03(\fR\n" +
-	"leafHashes\"4\n" +
+	"leafHashes\x12!\n" +
+	"\fawaits_hints\x18\x03 \x01(\bR\vawaitsHints\"4\n" +
 	"\n" +
 	"RelayState\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x0e\n" +
@@ -10656,7 +10684,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x10max_staleness_ms\x18\n" +
 	" \x01(\x04R\x0emaxStalenessMs\x12\x1f\n" +
 	"\vexact_epoch\x18\v \x01(\bR\n" +
-	"exactEpoch\"\xc5\x01\n" +
+	"exactEpoch\"\xe8\x01\n" +
 	"\x0eReadStateReply\x12\x19\n" +
 	"\x05state\x18\x01 \x01(\fH\x00R\x05state\x88\x01\x01\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x1e\n" +
@@ -10665,7 +10693,8 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"incomplete\x12\x1b\n" +
 	"\tleaf_hash\x18\x04 \x01(\fR\bleafHash\x12\x16\n" +
 	"\x06lookup\x18\x05 \x01(\rR\x06lookup\x12!\n" +
-	"\fstaleness_ms\x18\x06 \x01(\x04R\vstalenessMsB\b\n" +
+	"\fstaleness_ms\x18\x06 \x01(\x04R\vstalenessMs\x12!\n" +
+	"\fawaits_hints\x18\a \x01(\bR\vawaitsHintsB\b\n" +
 	"\x06_state\"\x9a\x02\n" +
 	"\bVoteItem\x12,\n" +
 	"\x04item\x18\x01 \x01(\v2\x18.starling.v1.ItemAddressR\x04item\x12\f\n" +
@@ -10710,7 +10739,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12\x14\n" +
-	"\x05split\x18\x04 \x01(\fR\x05split\"\xc1\x02\n" +
+	"\x05split\x18\x04 \x01(\fR\x05split\"\xe4\x02\n" +
 	"\x0eReadRangeReply\x12,\n" +
 	"\x05items\x18\x01 \x03(\v2\x16.starling.v1.RangeItemR\x05items\x12\x1c\n" +
 	"\texhausted\x18\x02 \x01(\bR\texhausted\x12\x1e\n" +
@@ -10724,7 +10753,9 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\rdigest_cutoff\x18\a \x01(\x06R\fdigestCutoff\x12\x1d\n" +
 	"\n" +
 	"read_bytes\x18\b \x01(\x04R\treadBytes\x12\x1b\n" +
-	"\tleaf_hash\x18\t \x01(\fR\bleafHash\"G\n" +
+	"\tleaf_hash\x18\t \x01(\fR\bleafHash\x12!\n" +
+	"\fawaits_hints\x18\n" +
+	" \x01(\bR\vawaitsHints\"G\n" +
 	"\tRangeItem\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\fR\x05state\x12\x12\n" +

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -32,7 +32,7 @@ type HintDrainCheck struct {
 	// member would fail the probes of all nodes that started recently.
 	drained atomic.Bool
 
-	mu            sync.Mutex
+	lock          chan struct{} // guards the following fields, and is held during a query
 	lastCheckTime time.Duration // when peers were last queried, on the monotonic clock
 	// cachedHints and cachedErr are the result of the last query for the members' pending hints.
 	// cachedUptime is how long this node had been running when that query began.
@@ -47,6 +47,8 @@ const (
 	// maxCatchUpWait is the time after which /readyz?settled stops waiting for hints and for the ranges
 	// that an existing member has gained, so that neither can keep all nodes out of service.
 	maxCatchUpWait = 10 * time.Minute
+	// downMemberWait is how long Await waits for members that are down.
+	downMemberWait = 10 * time.Second
 	// checkCacheTTL is how long the result of a readiness check is reused. Caching matters because
 	// anyone can trigger the check without authentication, and a query for hints contacts all
 	// nodes.
@@ -57,7 +59,21 @@ var errHintsPending = errors.New("other nodes still hold hints for this node")
 
 // NewHintDrainCheck returns the check for a node that starts now.
 func NewHintDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *HintDrainCheck {
-	return &HintDrainCheck{view: view, hints: hints, gate: gate, startTime: view.MonotonicNow(), cleared: map[ring.NodeID]bool{}}
+	return &HintDrainCheck{
+		view: view, hints: hints, gate: gate, startTime: view.MonotonicNow(), lock: make(chan struct{}, 1),
+		cleared: map[ring.NodeID]bool{},
+	}
+}
+
+// Await blocks until Check passes or ctx is done. It gives the members that are down a moment to return, because
+// nodes that restart together may hold hints for each other.
+func (s *HintDrainCheck) Await(ctx context.Context) {
+	began := s.view.MonotonicNow()
+	for s.Check(ctx) != nil || !s.drained.Load() && s.view.MonotonicNow()-began < downMemberWait {
+		if !workers.Sleep(ctx, checkCacheTTL) {
+			return
+		}
+	}
 }
 
 // Check returns an error while other nodes may hold hints for writes that this node missed before
@@ -78,8 +94,8 @@ func (s *HintDrainCheck) Check(ctx context.Context) error {
 
 // fetchHintReports returns the members' recent hint reports, and this node's uptime when it asked for them.
 func (s *HintDrainCheck) fetchHintReports(ctx context.Context) (_ *pb.HintsResponse, uptime time.Duration, _ error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock <- struct{}{}
+	defer func() { <-s.lock }()
 	if now := s.view.MonotonicNow(); s.lastCheckTime == 0 || now-s.lastCheckTime >= checkCacheTTL {
 		// The result is cached for other callers, so this caller's cancellation must not abort the
 		// query. The query has its own timeout.
@@ -97,8 +113,8 @@ func (s *HintDrainCheck) checkNoPendingHints(resp *pb.HintsResponse, uptime time
 			return fmt.Errorf("node %s still holds %d hints for this node", h.GetHolder(), h.GetItems())
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock <- struct{}{}
+	defer func() { <-s.lock }()
 	var err error
 	allCleared := true
 	for _, m := range s.view.Snapshot().Members() {

@@ -136,6 +136,7 @@ func (u unkeyedIncrement) findTally(ctx context.Context, receipt causal.Receipt)
 	for _, level := range []int{1, w.preReadLevel(), ring.All} {
 		got, err := u.s.coordinator.Get(ctx, coordinator.GetRequest{
 			Item: w.Item, Group: w.bucket.ReplicationGroup, R: level, Policy: w.bucket.Policy, Sync: w.Sync,
+			Accepts: coordinator.AnyStaleResult,
 		})
 		u.s.explainer.recordTrace(ctx, got.Trace, false)
 		if err != nil {

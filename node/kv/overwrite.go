@@ -28,7 +28,7 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 	read := func(ctx context.Context, r int) (preRead, error) {
 		got, err := s.coordinator.PreReadWithToken(ctx, coordinator.GetRequest{
 			Item: w.Item, Group: w.bucket.ReplicationGroup, R: r, Policy: w.bucket.Policy,
-			Strict: w.Strict, Sync: w.Sync,
+			Strict: w.Strict, Sync: w.Sync, Accepts: w.acceptedPreReads(),
 		}, w.SessionToken)
 		s.explainer.recordTrace(ctx, got.Trace, false)
 		recordItemRead(ctx, got.State)
@@ -56,6 +56,16 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 		return read(ctx, levels[1])
 	}
 	return got, err
+}
+
+// acceptedPreReads says whether w can do with a read that misses versions. A set leaves such a version as a sibling,
+// and under last-write-wins the later timestamp replaces it anyway. Any other delete would leave it alive, a counter
+// reset would leave a part of the total, and a write that keeps or changes a TTL would copy an outdated version.
+func (w *write) acceptedPreReads() coordinator.StaleResults {
+	if w.Write.Counter != nil || w.TTLUpdate != nil || w.Write.Tombstone && w.Policy != causal.LastWriteWins {
+		return coordinator.NoStaleResult
+	}
+	return coordinator.AnyStaleResult
 }
 
 // versionsToReplace returns the part of a read's result that w, a write without a context, may replace. That is

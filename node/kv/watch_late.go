@@ -44,6 +44,7 @@ func (w *watcher) updateLateChange(ctx context.Context, late archivedItem) (caus
 	defer cancel()
 	result, err := get(ctx, coordinator.GetRequest{
 		Item: late.key, Group: b.ReplicationGroup, R: ring.Majority, Policy: b.Policy, Sync: b.Sync,
+		Accepts: coordinator.AnyStaleResult, // it is merged with the change, so it can only be newer
 	})
 	if admission.IsLargeReadRejection(err) {
 		return causal.State{}, err

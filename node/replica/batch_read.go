@@ -51,6 +51,7 @@ func (r *replica) readBatch(
 			}
 			out[i] = coordinator.BatchReadReply{
 				OK: true, Digest: reply.Digest, State: reply.State, IsLeafHashOnly: reply.IsLeafHashOnly, LeafHash: reply.LeafHash,
+				AwaitsHints: reply.AwaitsHints,
 			}
 			bytesRead.Add(int64(reply.State.Size()))
 		}
@@ -79,12 +80,13 @@ func (p *Replicas) ReadDigests(
 		reads := make([]coordinator.BatchReadReply, len(digests))
 		for i, digest := range digests {
 			reads[i].OK = len(digest) == len(reads[i].Digest)
+			reads[i].AwaitsHints = reply.GetReadDigests().GetAwaitsHints()
 			copy(reads[i].Digest[:], digest)
 		}
 		if hashes := reply.GetReadDigests().GetLeafHashes(); len(hashes) == len(reads) {
 			for i := range reads {
 				if hash := leafhash.FromBytes(hashes[i]); !hash.IsZero() {
-					reads[i] = coordinator.BatchReadReply{OK: true, IsLeafHashOnly: true, LeafHash: hash}
+					reads[i].OK, reads[i].IsLeafHashOnly, reads[i].LeafHash = true, true, hash
 				}
 			}
 		}
@@ -116,6 +118,7 @@ func (s *Service) ServeReadDigests(
 	reads := s.readBatch(ctx, read, items)
 	reply := &peerpb.ReadDigestsReply{Digests: make([][]byte, len(reads))}
 	for i := range reads {
+		reply.AwaitsHints = reply.AwaitsHints || reads[i].AwaitsHints
 		switch {
 		case reads[i].IsLeafHashOnly:
 			if reply.LeafHashes == nil {

@@ -32,7 +32,7 @@ func (r *replica) checkCoverage(
 
 // needsMoreThanMajority reports whether b's consistency levels let a read rely on owners outside the
 // majority that a restore waits for. Marking such an owner as incomplete is not enough, because a
-// coordinator trusts incomplete owners if it reaches no others, or if they are most of its datacenter.
+// coordinator trusts incomplete owners if they are a majority, also within one datacenter.
 func needsMoreThanMajority(b *metadata.Bucket) bool {
 	if ring.IsLocal(b.R) {
 		return true

@@ -36,7 +36,7 @@ func (r *Replicas) ReadIndex(
 	return coordinator.IndexReply{
 		IndexPage:          coordinator.IndexPage{Entries: got.GetEntries(), Exhausted: got.GetExhausted()},
 		ExcludedPartitions: got.GetExcluded(), StreamingPartitions: got.GetIncomplete(),
-		LeafHistory: got.GetLeafHistory(), Unvoted: got.GetUnvoted(),
+		LeafHistory: got.GetLeafHistory(), Unvoted: got.GetUnvoted(), AwaitsHints: got.GetAwaitsHints(),
 	}, err
 }
 
@@ -83,7 +83,7 @@ func (s *Service) ServeReadIndex(
 // it before reading the index entries. Otherwise a repair could finish after the read, and
 // incomplete entries would be reported as complete.
 func (r *replica) indexCoverage(epoch *ring.Epoch, bucket uint64, group int) (*peerpb.ReadIndexReply, error) {
-	reply := new(peerpb.ReadIndexReply)
+	reply := &peerpb.ReadIndexReply{AwaitsHints: r.awaitsHints()}
 	for p := range epoch.Partitions() {
 		if !epoch.IsOwner(p, group, r.self) {
 			continue

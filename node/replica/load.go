@@ -22,7 +22,7 @@ func (r *replica) loadForRead(
 	if req.WantsLeafHash && req.DigestOnly {
 		mark, commit := r.store.MarkLeaf(key)
 		if hash := mark.Hash(); !hash.IsZero() {
-			*reply = coordinator.ReadReply{IsLeafHashOnly: true, LeafHash: hash}
+			reply.IsLeafHashOnly, reply.LeafHash = true, hash
 			return commit, nil
 		}
 	}

@@ -197,7 +197,7 @@ func (s *Service) reserveReadMemory(req *transport.Request, item causal.ItemKey)
 // sendReadReply answers a peer's read with the item's digest or leaf hash and, if requested, its state.
 func sendReadReply(req *transport.Request, m *peerpb.ReadState, got coordinator.ReadReply) {
 	reply := &peerpb.ReadStateReply{LeafHash: got.LeafHash.Bytes(), Incomplete: got.StillStreaming, Lookup: uint32(got.Lookup)}
-	reply.StalenessMs = got.StalenessMs
+	reply.StalenessMs, reply.AwaitsHints = got.StalenessMs, got.AwaitsHints
 	if !got.IsLeafHashOnly {
 		digest := got.Digest // slicing the field would move all of got to the heap
 		reply.Digest = digest[:]
@@ -239,7 +239,7 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *peerpb.Pee
 	}
 	reply := &peerpb.ReadRangeReply{
 		Exhausted: got.Exhausted, Incomplete: got.StillStreaming, LeafHash: got.LeafHash.Bytes(),
-		Items: encodeRangeItems(got.Items), ReadBytes: uint64(got.ReadBytes),
+		Items: encodeRangeItems(got.Items), ReadBytes: uint64(got.ReadBytes), AwaitsHints: got.AwaitsHints,
 		Spans: encodeSpans(got.Skipped.Spans), DigestCutoff: uint64(got.Skipped.Cutoff),
 	}
 	reply.Floor, reply.PurgeLevel = uint64(got.Watermarks.Floor), uint64(got.Watermarks.PurgeLevel)

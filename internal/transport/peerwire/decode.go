@@ -139,6 +139,7 @@ func decodeReply(b []byte) (m *peerpb.PeerReply) {
 		in.BytesField(4, &alloc.read.LeafHash)
 		wire.ReadVarintField(&in, 5, &alloc.read.Lookup)
 		wire.ReadVarintField(&in, 6, &alloc.read.StalenessMs)
+		in.BoolField(7, &alloc.read.AwaitsHints)
 		r.EndNested(&in)
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, &alloc.read
 	case r.ConsumeLongTag(voteTag):

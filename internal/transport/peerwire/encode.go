@@ -147,6 +147,7 @@ func encodePeerReply(w *wire.Writer, m *peerpb.PeerReply) {
 		w.PrependHeader(10, end)
 	default:
 		w.PrependRaw(read.Unknown())
+		w.BoolField(7, read.AwaitsHints)
 		w.VarintField(6, read.StalenessMs)
 		w.VarintField(5, uint64(read.Lookup))
 		w.BytesField(4, read.LeafHash)

@@ -209,6 +209,7 @@ func decodeGetResponse(r *Reader, m *pb.GetResponse) {
 	r.BytesField(2, &m.Context)
 	ReadVarintField(r, 3, &m.Answered)
 	ReadVarintField(r, 4, &m.Fallbacks)
+	r.BoolField(5, &m.Stale)
 }
 
 func decodeVersion(r *Reader) *pb.Version {

@@ -151,6 +151,7 @@ func (w *Writer) encodeSessionReply(m *pb.SessionReply) {
 
 func (w *Writer) encodeGetResponse(m *pb.GetResponse) {
 	w.PrependRaw(m.Unknown())
+	w.BoolField(5, m.Stale)
 	w.VarintField(4, uint64(m.Fallbacks))
 	w.VarintField(3, uint64(m.Answered))
 	w.BytesField(2, m.Context)
