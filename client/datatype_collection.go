@@ -48,7 +48,8 @@ func (s Collection) Put(ctx context.Context, field string, value []byte, opts ..
 }
 
 // Remove removes an element of a set or a field of a map. A concurrent Add or Put survives if the
-// removal has not seen it. Remove supports the options of [Client.Delete].
+// removal has not seen it. Remove supports the options of [Client.Delete]. Pass R([One]) to
+// remove an element while only one of its owners is reachable.
 func (s Collection) Remove(ctx context.Context, element string, opts ...CallOption) (*Written, error) {
 	o := (deleteOptions | optSession).parse(opts)
 	return s.write(ctx, "delete", o, func(ctx context.Context) (*Written, error) {
@@ -105,7 +106,7 @@ func (s Collection) Has(ctx context.Context, element string, opts ...CallOption)
 }
 
 // Get returns a field of a map, or [ErrNotFound]. It supports the options of [Client.Get], except
-// [WithResolver] and [WithExplain].
+// [WithResolver] and [WithExplain]. Use [OnStale] to learn whether the value may be out of date.
 func (s Collection) Get(ctx context.Context, field string, opts ...CallOption) ([]byte, error) {
 	return getValue(ctx, s.client, s.bucket, NewKey(s.name, field), opts)
 }

@@ -170,7 +170,7 @@ func (n Counter) Value(ctx context.Context, opts ...CallOption) (int64, error) {
 
 // getValue reads the single value of an item.
 func getValue(ctx context.Context, c *Client, bucket string, key Key, opts []CallOption) ([]byte, error) {
-	if o := (readOptions | optSession).parse(opts); o.optionErr != nil {
+	if o := (readOptions | optSession | optOnStale).parse(opts); o.optionErr != nil {
 		return nil, o.optionErr.withOp("get")
 	}
 	result, err := c.Get(ctx, bucket, key, opts...)

@@ -56,6 +56,7 @@ func resultFromProto(r *pb.GetResponse) *Result {
 		Context:   ContextFromBytes(r.GetContext()),
 		Answered:  int(r.GetAnswered()),
 		Fallbacks: int(r.GetFallbacks()),
+		Stale:     r.GetStale(),
 		Explain:   explainFromProto(r.GetExplain()),
 	}
 }

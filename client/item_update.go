@@ -31,6 +31,9 @@ type Updated struct {
 	// Context is the causal context of the item's versions after the update. It is zero if siblings
 	// remain, because the update has not seen all of them.
 	Context Context
+	// Stale is true if the call started from a stale read; see [Result.Stale]. The versions that the read
+	// missed remain as siblings, which Value and Versions may not reflect.
+	Stale bool
 }
 
 // Update performs a read-modify-write. It reads the item, calls the callback named change to
@@ -48,7 +51,8 @@ type Updated struct {
 //     result, so no write is lost. If there is a Resolver, Update then reads the siblings and
 //     writes back the merged value, up to seven times with exponential backoff. Without one, the
 //     siblings remain. Use a value that can be merged: two concurrent increments of a plain number
-//     produce equal siblings, from which no Resolver can recover both increments.
+//     produce equal siblings, from which no Resolver can recover both increments. A stale read
+//     ([Result.Stale]) does not stop the update: the values that it missed become siblings too.
 //   - With [ConflictLWW] and [ConflictMerge], one of two concurrent updates would be lost, so Update
 //     fails with [ErrInvalidArgument] and does not call change. Use [Client.Set] or a [Collection].
 //   - With [ConflictCounter], Update fails in the same way; use [Counter.Add].
@@ -97,6 +101,7 @@ func (u *updateCall) run(ctx context.Context, change func(*Result) ([]byte, erro
 	if done.Versions > 1 && done.Written != nil && u.client.opts.resolverFor(u.bucket, &o) != nil {
 		u.resolveSiblings(ctx, done)
 	}
+	done.Stale = u.isStale
 	return done, nil
 }
 
@@ -118,6 +123,8 @@ type updateCall struct {
 	readsLeft int
 	// mustCheckPolicy makes the next read fail unless the bucket's conflict policy supports Update.
 	mustCheckPolicy bool
+	// isStale is true if the read for the callback was stale.
+	isStale bool
 }
 
 // readModifyWrite reads the item, passes it to Update's callback f, and writes the result.
@@ -126,6 +133,7 @@ func (u *updateCall) readModifyWrite(ctx context.Context, f func(*Result) ([]byt
 	if err != nil {
 		return nil, err
 	}
+	u.isStale = current.Stale
 	if v := current.versionByRequestID(u.requestID); v != nil {
 		written := &Written{
 			Dot: v.Dot, RequestID: v.RequestID, Context: current.Context, Versions: current.numVersions(),

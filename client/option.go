@@ -149,6 +149,7 @@ type callOptions struct {
 	maxStaleness         time.Duration
 	archiveProgress      func(bytes int64)
 	onMissedNodes        func(names []string)
+	onStale              func()
 	stoppedNodes         []string
 	decimalKeys          bool
 	explain              bool

@@ -40,6 +40,7 @@ const (
 	optWrittenAt
 	optMissedNodes
 	optStoppedNodes
+	optOnStale
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -99,6 +100,7 @@ var optionKinds = []struct {
 	{optSession, "InSession", func(o *callOptions) bool { return o.session != nil }},
 	{optMaxStaleness, "MaxStaleness", func(o *callOptions) bool { return o.maxStaleness != 0 }},
 	{optWrittenAt, "WrittenAt", func(o *callOptions) bool { return o.writtenAt != Default }},
+	{optOnStale, "OnStale", func(o *callOptions) bool { return o.onStale != nil }},
 	{optLocalOnly, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
 	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},

@@ -44,7 +44,7 @@ func (t *Table[T]) itemForKey(key string) Item[T] { return t.At(client.NewKey(ke
 //
 // If the item does not exist, the error matches [client.ErrNotFound] and seen is still valid for a
 // Put. If the value cannot be decoded, the error is a [*DecodeError]. Get supports the options of
-// [client.Client.Get].
+// [client.Client.Get]. Use [client.OnStale] to learn whether the value may be out of date.
 func (t *Table[T]) Get(
 	ctx context.Context, key string, opts ...client.CallOption,
 ) (value T, seen client.Context, err error) {

@@ -44,6 +44,7 @@ var optionCells = map[string]cells{
 	"WithRequestID":  {"no: a command makes its own retries", "Idempotency-Key"},
 	"WithAttempt":    {"no: a command makes its own retries", "Starling-Attempt"},
 	"WithResolver":   neither("it is a Go function; the caller receives the siblings instead"),
+	"OnStale":        neither("a stale result is always marked"),
 	"InSession":      {"session", "Starling-Session"},
 	"MaxStaleness":   {"max-staleness", "max_staleness"},
 	"WrittenAt":      {"written-at", "written_at"},

@@ -57,7 +57,7 @@ var supportedOptions = func() map[string]string {
 }()
 
 var dataMethodOptions = map[string]string{
-	"Get":         inSession + getOptions + "MaxStaleness WrittenAt",
+	"Get":         inSession + getOptions + "MaxStaleness WrittenAt OnStale",
 	"BatchGet":    getOptions,
 	"Query":       getOptions,
 	"Count":       commonReadOptions,
@@ -81,11 +81,11 @@ var dataMethodOptions = map[string]string{
 
 	"Counter.Add":         inSession + "W Consistency Sloppy Strict WithDurability WithExplain WithRequestID",
 	"Counter.SendTally":   inSession + "W Consistency Sloppy Strict WithDurability WithExplain",
-	"Counter.Value":       inSession + commonReadOptions,
+	"Counter.Value":       inSession + commonReadOptions + "OnStale",
 	"Collection.Add":      withAttempt + inSession + singleWriteOptions + ttlOptions,
 	"Collection.Remove":   withAttempt + inSession + singleWriteOptions + "R",
-	"Collection.Get":      inSession + commonReadOptions,
-	"Collection.Has":      inSession + commonReadOptions,
+	"Collection.Get":      inSession + commonReadOptions + "OnStale",
+	"Collection.Has":      inSession + commonReadOptions + "OnStale",
 	"Collection.Elements": commonReadOptions,
 	"Collection.Fields":   commonReadOptions,
 
@@ -197,6 +197,7 @@ func (m *matrix) samples() map[string]optionSample {
 		"IgnoreDiskSpace":  {client.IgnoreDiskSpace(), `"force":true`},
 		"AllowUnencrypted": {client.AllowUnencrypted(), `"allowUnencrypted":true`},
 		"StoppedNodes":     {client.StoppedNodes("n9"), `"stoppedNodes":["n9"]`},
+		"OnStale":          {option: client.OnStale(func() {})},               // observed in package client
 		"OnMissedNodes":    {option: client.OnMissedNodes(func([]string) {})}, // observed in test/integration
 		"DecimalKeys":      {client.DecimalKeys(), `"decimalKeys":true`},
 		"ArchiveProgress":  {option: client.ArchiveProgress(func(int64) {})}, // observed in test/quotas
