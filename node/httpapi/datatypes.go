@@ -40,12 +40,16 @@ func (r *request) getCounter(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.setExplainHeader(result.Explain)
+	r.setReadHeaders(result)
 	sum := "0"
 	if value, err := result.Value(); err == nil {
 		sum = string(value)
 	}
-	return r.sendJSON(http.StatusOK, jsonObject{"value": r.integer(sum)})
+	body := jsonObject{"value": r.integer(sum)}
+	if result.Stale {
+		body["stale"] = true
+	}
+	return r.sendJSON(http.StatusOK, body)
 }
 
 // putCollectionEntry writes an element of a set or a field of a map. Unlike putItem, it does not

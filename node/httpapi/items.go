@@ -28,7 +28,7 @@ func (r *request) getItem(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.setExplainHeader(result.Explain)
+	r.setReadHeaders(result)
 	if asJSON {
 		item := newItemJSON(r.key, result)
 		// The policy tells the caller whether writing back a changed value could lose a concurrent write.
@@ -42,6 +42,14 @@ func (r *request) getItem(ctx context.Context) error {
 		r.contextWrites = append(r.contextWrites, v.RequestID)
 	}
 	return r.sendItem(result)
+}
+
+// setReadHeaders describes how an item was read. The headers apply to every status, because a 404 can be stale too.
+func (r *request) setReadHeaders(result *client.Result) {
+	r.setExplainHeader(result.Explain)
+	if result.Stale {
+		r.w.Header().Set("Starling-Stale", "true")
+	}
 }
 
 func (r *request) sendItem(result *client.Result) error {

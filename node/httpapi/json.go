@@ -104,11 +104,13 @@ type itemJSON struct {
 	Versions []versionJSON `json:"versions"`
 	Context  string        `json:"context,omitempty"`
 	Conflict string        `json:"conflict,omitempty"` // the bucket's policy; only a read with format=json has it
+	Stale    bool          `json:"stale,omitempty"`
 }
 
 func newItemJSON(key client.Key, result *client.Result) itemJSON {
 	return itemJSON{
 		keyJSON: newKeyJSON(key), Versions: newVersionsJSON(result.Versions, true), Context: formatContext(result.Context),
+		Stale: result.Stale,
 	}
 }
 

@@ -314,6 +314,7 @@ components:
         versions: &versions {type: array, items: {$ref: "#/components/schemas/Version"}}
         context: *string
         conflict: {type: string, description: "With format=json, the conflict policy of the bucket."}
+        stale: &stale {type: boolean, enum: [true], description: "Present if too few owners answered a get, so the result may lack acknowledged writes."}
     PutItem:
       type: object
       properties:
@@ -447,6 +448,7 @@ components:
     Starling-Context: {schema: *string, description: The causal context to send with the next write.}
     Starling-Version: {schema: *string, description: The version of the value. It is omitted if it does not fit.}
     Starling-Expires: {schema: *time, description: When the value expires.}
+    Starling-Stale: {schema: {type: string, enum: ["true"]}, description: "Present if too few owners answered a get, so the response may lack acknowledged writes. A 404 can have it only if r is below a quorum."}
     Starling-Notices: {schema: *string, description: "With at, the kinds of the notices that history has for that time, such as warning, and rounded if at has a fraction of a second."}
     Starling-Explain: {schema: *string, description: A JSON trace of the requests to the replicas.}
     Starling-Session: {schema: *string, description: The token to send with the session's next request.}
@@ -821,7 +823,10 @@ paths:
           headers: *headers
           content:
             application/json:
-              schema: {type: object, required: [value], properties: {value: {oneOf: [{type: integer}, {type: string}]}}}
+              schema:
+                type: object
+                required: [value]
+                properties: {value: {oneOf: [{type: integer}, {type: string}]}, stale: *stale}
         default: *problem
     post:
       operationId: addToCounter
