@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -40,13 +41,33 @@ func (c *console) dataPage(load pageLoader) pageLoader {
 // checkChoices checks the parameters that have a fixed set of values.
 func checkChoices(input url.Values) error {
 	for name, choices := range map[string][]string{
-		"form": {"text", "hex"}, "order": {"ascending", "descending"}, "replicas": {"all"},
+		"form": {"text", "hex"}, "order": {"ascending", "descending"}, "replicas": {"all", "one"},
 	} {
 		if value := input.Get(name); value != "" && !slices.Contains(choices, value) {
 			return formError(fmt.Sprintf("invalid parameter %s=%.100q: must be one of %q", name, value, choices))
 		}
 	}
 	return nil
+}
+
+func readsOneOwner(params url.Values) bool { return params.Get("replicas") == "one" }
+
+// readLevel returns the consistency level of a page's reads.
+func readLevel(params url.Values) client.CallOption {
+	if readsOneOwner(params) {
+		return client.R(client.One)
+	}
+	return client.R(client.Default)
+}
+
+// oneOwnerLink returns a link that repeats a failed read at R = 1, or nil if that cannot help.
+func oneOwnerLink(path string, params url.Values, err error) *link {
+	if !errors.Is(err, client.ErrQuorum) || readsOneOwner(params) {
+		return nil
+	}
+	params = maps.Clone(params)
+	params.Set("replicas", "one")
+	return newLink("Accept the answer of one owner", path, params)
 }
 
 // browsePage is the data of the pages that list a bucket, a partition key or an index.
@@ -89,7 +110,8 @@ func (c *console) loadItemsPage(r *http.Request) (pageLayout, string, error) {
 	list, err := c.listItems(itemSource{
 		path: "/items", params: r.Form, codecs: body.Codecs,
 		read: func(resume []byte, limit int) iter.Seq2[client.Page, error] {
-			return c.Cluster.Scan(r.Context(), b.Name, client.ScanOptions{Prefix: prefix, Resume: resume, Limit: limit})
+			scan := client.ScanOptions{Prefix: prefix, Resume: resume, Limit: limit}
+			return c.Cluster.Scan(r.Context(), b.Name, scan, readLevel(r.Form))
 		},
 	})
 	body.showList(&f, list, err)
@@ -162,7 +184,7 @@ func (c *console) partitionSource(
 		read: func(resume []byte, limit int) iter.Seq2[client.Page, error] {
 			sortKeys.Resume = resume
 			sortKeys.Limit = limit
-			return c.Cluster.Query(ctx, params.Get("bucket"), partition, sortKeys)
+			return c.Cluster.Query(ctx, params.Get("bucket"), partition, sortKeys, readLevel(params))
 		},
 	}
 }

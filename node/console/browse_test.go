@@ -26,9 +26,11 @@ type browser struct {
 	client  *client.Client
 }
 
-func newBrowser(t *testing.T, bucket client.Bucket) browser {
+func newBrowser(t *testing.T, bucket client.Bucket) browser { return newBrowserOfNodes(t, 3, bucket) }
+
+func newBrowserOfNodes(t *testing.T, nodes int, bucket client.Bucket) browser {
 	cluster := testcluster.New(t, testcluster.Options{
-		Nodes:     3,
+		Nodes:     nodes,
 		Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 0 },
 		Console: func(inside node.Inside) http.Handler {
 			c := client.Through(inside.Conn)

@@ -46,7 +46,7 @@ func (c *console) loadIndexPage(r *http.Request) (pageLayout, string, error) {
 		read: func(resume []byte, limit int) iter.Seq2[client.Page, error] {
 			query.Resume = resume
 			query.Limit = limit
-			return c.Indexes(b.Name).Query(r.Context(), name, query)
+			return c.Indexes(b.Name).Query(r.Context(), name, query, readLevel(r.Form))
 		},
 	})
 	body.showList(&f, list, err)

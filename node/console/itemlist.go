@@ -49,6 +49,8 @@ type itemList struct {
 	First, Next *link
 	Progress    string // the share of the bucket that an unfinished scan has covered
 	Problem     string
+	ReadOne     *link // repeats a read that too few owners answered with R = 1
+	IsOneOwner  bool  // the list was read with R = 1
 }
 
 // itemRow is one row of an itemList. Value and Size describe the newest version that has a value.
@@ -81,6 +83,7 @@ func (c *console) listItems(source itemSource) (itemList, error) {
 		err = reader.read(reader.lowerLimit)
 	}
 	list.Rows = reader.rows
+	list.ReadOne, list.IsOneOwner = oneOwnerLink(source.path, source.params, err), readsOneOwner(source.params)
 	if reader.hasAdvanced() {
 		list.Next = source.pageLink("Next page", reader.resume)
 		if reader.progress > 0 {

@@ -26,6 +26,8 @@ type keyPage struct {
 	Older                   int    // the number of older siblings that are not shown
 	Siblings                bool   // true if the item has concurrent versions
 	Answered                int    // the number of replicas that responded to the read
+	Stale                   bool   // see client.Result.Stale
+	IsOneOwner              bool   // true if the item was read with R = 1
 	Resolve                 string // a command that replaces all siblings with one value
 	Owners                  []ownerView
 	Partition               int
@@ -33,6 +35,7 @@ type keyPage struct {
 	Trace                   *traceView
 	Linearizable            bool
 	ReadAll                 *link // repeats the read with R=all; nil if that is impossible or was done
+	ReadOne                 *link // repeats a read that too few owners answered with R = 1
 	// LongKey holds the item's parameters if they do not fit in a URL. The versions then share one
 	// download form, so that the page does not repeat the key for each.
 	LongKey url.Values
@@ -90,6 +93,8 @@ func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
 			flags := []string{"--explain"}
 			if readsAllReplicas(r) {
 				flags = append(flags, "--read", "all", "--strict")
+			} else if readsOneOwner(q) {
+				flags = append(flags, "--read", "one")
 			}
 			typed := body.Codecs.arguments(key)
 			f.Commands = []string{
@@ -102,7 +107,7 @@ func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
 			return f, "", err
 		}
 		if err != nil {
-			body.Problem = errorMessage(err)
+			body.Problem, body.ReadOne = errorMessage(err), oneOwnerLink("/key", q, err)
 		}
 	}
 	f.Body = body
@@ -113,7 +118,7 @@ func readsAllReplicas(r *http.Request) bool { return r.Form.Get("replicas") == "
 
 func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error {
 	ctx := r.Context()
-	opts := []client.CallOption{client.WithExplain()}
+	opts := []client.CallOption{client.WithExplain(), readLevel(r.Form)}
 	if readsAllReplicas(r) {
 		opts = append(opts, client.R(client.All), client.Strict())
 	} else if !body.Linearizable {
@@ -126,6 +131,7 @@ func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error
 		return err
 	}
 	body.fillVersions(key, result)
+	body.IsOneOwner = readsOneOwner(r.Form)
 	if c.BackupsEnabled != nil && c.BackupsEnabled() {
 		body.History = newLink("Show the history of this item", "/history", body.Codecs.params(body.Bucket, key))
 	}
@@ -142,7 +148,7 @@ func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error
 // fillVersions fills in the fields that describe the item's versions.
 func (p *keyPage) fillVersions(key client.Key, result *client.Result) {
 	p.Siblings = result.Siblings()
-	p.Answered = result.Answered
+	p.Answered, p.Stale = result.Answered, result.Stale
 	shown := result.Versions[max(len(result.Versions)-maxShownVersions, 0):] // keep the newest versions
 	p.Older = len(result.Versions) - len(shown)
 	download := newLink("", "/value", keyCodecs{}.params(p.Bucket, key)) // see serveValue
@@ -185,6 +191,9 @@ func (p *keyPage) fillOwners(shown *client.Ring, partition []byte) {
 func (c *console) listPartition(r *http.Request, body *keyPage, key client.Key) {
 	params := body.Codecs.params(body.Bucket, client.Key{Partition: key.Partition})
 	params.Set("after", r.Form.Get("after"))
+	if body.IsOneOwner {
+		params.Set("replicas", "one")
+	}
 	source := c.partitionSource(r.Context(), params, body.Codecs, key.Partition, client.Range{})
 	source.current = key
 	list, err := c.listItems(source)
@@ -226,6 +235,10 @@ func (c *console) serveValue(w http.ResponseWriter, r *http.Request) {
 			mime.FormatMediaType("attachment",
 				map[string]string{"filename": "value-" + v.Time().UTC().Format(time.DateOnly) + ".bin"}))
 		_, _ = w.Write(v.Value)
+		return
+	}
+	if result.Stale {
+		http.Error(w, "Too few owners answered to find this version. Try again later.", http.StatusServiceUnavailable)
 		return
 	}
 	http.Error(w, "This version of the item no longer exists. Reload the item's page.", http.StatusNotFound)
