@@ -145,7 +145,11 @@ func (i *importer) putWithRetry(
 	return outcomes
 }
 
-// getWithRetry reads items with the same retry policy as putWithRetry.
+var errStaleReadBack = fmt.Errorf("%w: too few owners answered to confirm that the row has replaced all of the "+
+	"item's values; -r one accepts that", client.ErrQuorum)
+
+// getWithRetry reads items with the same retry policy as putWithRetry. A stale result counts as a failure, because
+// the values that it lacks would remain as siblings, unless the user has asked for a single answer.
 func (i *importer) getWithRetry(ctx context.Context, keys []client.Key) []client.GetOutcome {
 	outcomes := make([]client.GetOutcome, len(keys))
 	i.retry(ctx, len(keys), func(indexes []int) {
@@ -154,6 +158,9 @@ func (i *importer) getWithRetry(ctx context.Context, keys []client.Key) []client
 			pending[k] = keys[n]
 		}
 		for k, o := range i.client.BatchGet(ctx, i.flags.bucket, pending, i.opts.read...) {
+			if o.Err == nil && o.Result.Stale && i.opts.readLevel != client.One && i.opts.readLevel != client.LocalOne {
+				o = client.GetOutcome{Err: errStaleReadBack}
+			}
 			outcomes[indexes[k]] = o
 		}
 	}, func(n int) error { return outcomes[n].Err })
@@ -269,9 +276,9 @@ func (i *importer) overwriteWithoutReading(
 		var group errgroup.Group
 		group.SetLimit(maxConcurrentOverwrites)
 		for _, k := range pending {
-			item, opts := &items[indexes[k]], i.opts.write
+			item, opts := &items[indexes[k]], append(slices.Clone(i.opts.write), client.R(i.opts.readLevel))
 			if item.TTL != 0 {
-				opts = append(slices.Clone(opts), client.TTL(item.TTL))
+				opts = append(opts, client.TTL(item.TTL))
 			}
 			group.Go(func() error {
 				_, errs[k] = i.client.Set(ctx, i.flags.bucket, item.Key, item.Value, opts...)

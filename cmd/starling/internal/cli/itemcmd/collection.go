@@ -212,15 +212,12 @@ func countElements(ctx context.Context, c collectionCall) error {
 }
 
 func hasElement(ctx context.Context, c collectionCall) error {
-	found, err := c.collection().Has(ctx, string(c.key.Sort), c.opts...)
+	var isStale bool
+	found, err := c.collection().Has(ctx, string(c.key.Sort), append(c.opts, client.OnStale(func() { isStale = true }))...)
 	if err != nil {
 		return err
 	}
-	if c.env.Output == cmdenv.JSON {
-		err = c.env.WriteJSON(map[string]bool{"found": found})
-	} else {
-		_, err = fmt.Fprintln(c.env.Stdout, found)
-	}
+	err = c.showScalar(c.key, "found", found, isStale)
 	if err == nil && !found {
 		return &cmdenv.SilentError{Code: cmdenv.ExitCode(client.ErrNotFound)}
 	}

@@ -101,16 +101,13 @@ func counterGetCommand(env *cmdenv.Env) *cobra.Command {
 				return err
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				value, err := c.Counter(f.bucket, key).Value(ctx, opts...)
+				var isStale bool
+				value, err := c.Counter(f.bucket, key).Value(ctx, append(opts, client.OnStale(func() { isStale = true }))...)
 				if err != nil {
 					return err
 				}
 				env.CommandResponse = value
-				if env.Output == cmdenv.JSON {
-					return env.WriteJSON(map[string]int64{"number": value})
-				}
-				_, err = fmt.Fprintln(env.Stdout, value)
-				return err
+				return f.showScalar(key, "number", value, isStale)
 			})
 		},
 	}

@@ -40,6 +40,9 @@ Concurrent writes can leave an item with several values, called siblings. On a t
 all siblings and a command that resolves them. When writing to a pipe or file, get writes no value
 and exits with code 10, unless --siblings is latest or all.
 
+If too few of an item's owners answer, get prints the value that it finds and warns on stderr that it
+is stale. If it finds none, it fails, unless -r one accepts the answer of one owner.
+
 --at reads one item from the backup archive; starling history lists its times (AT) and permissions.
 
 The exit code is 5 if an item does not exist, was deleted or has expired, or if the archive does not
@@ -160,6 +163,7 @@ func (f *getFlags) selectVersions(versions []client.Version) (selected []client.
 
 func showResult(env *cmdenv.Env, f *getFlags, key client.Key, r *client.Result) error {
 	env.CommandResponse = r
+	f.warnIfStale(key, r.Stale)
 	versions, tooMany := f.selectVersions(r.Versions)
 	err := f.resultError(key, r, tooMany)
 	if env.Output == cmdenv.JSON {
@@ -189,6 +193,28 @@ func showResult(env *cmdenv.Env, f *getFlags, key client.Key, r *client.Result) 
 		printItemNotes(env, f, key, r, versions)
 	}
 	return err
+}
+
+// warnIfStale warns on stderr, in every output format, if the result of a get is stale.
+func (f *requestFlags) warnIfStale(key client.Key, isStale bool) {
+	if isStale {
+		f.env.Notef("Warning: the result for %s is stale: too few of its owners answered, so it may lack "+
+			"acknowledged writes.", key)
+	}
+}
+
+// showScalar prints a number or a truth value that a get has returned. In JSON, it is the field with the given name.
+func (f *requestFlags) showScalar(key client.Key, name string, value any, isStale bool) error {
+	f.warnIfStale(key, isStale)
+	if f.env.Output != cmdenv.JSON {
+		_, err := fmt.Fprintln(f.env.Stdout, value)
+		return err
+	}
+	fields := map[string]any{name: value}
+	if isStale {
+		fields["stale"] = true
+	}
+	return f.env.WriteJSON(fields)
 }
 
 func showVersions(env *cmdenv.Env, f *getFlags, versions []client.Version) error {
@@ -235,6 +261,7 @@ func (f *getFlags) jsonItem(key client.Key, r *client.Result, versions []client.
 	item := render.NewItem(f.bucket, key, versions, r.Context, true)
 	found := r.Found()
 	item.Found, item.NumReplies, item.NumFallbacks = &found, &r.Answered, &r.Fallbacks
+	item.Stale = r.Stale
 	item.Explain = render.JSONValue(r.Explain)
 	return item
 }
@@ -266,6 +293,7 @@ func showResults(env *cmdenv.Env, f *getFlags, keys []client.Key, outcomes []cli
 			errs = append(errs, o.Err)
 			continue
 		}
+		f.warnIfStale(keys[i], o.Result.Stale)
 		versions, tooMany := f.selectVersions(o.Result.Versions)
 		if itemErr := f.resultError(keys[i], o.Result, tooMany); itemErr != nil {
 			if env.Output != cmdenv.JSON {

@@ -134,7 +134,10 @@ func deleteCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Delete one or more items, with all versions that a read would return now. Deleting an item that does
 not exist is not an error. Every argument is a key; -b selects the bucket, and --sort a sort key.
 --all, --prefix, --from and --to delete many items of one partition key, which also clears a set or
-map. Such a delete is not atomic, takes at least a second, and spares later writes.`,
+map. Such a delete is not atomic, takes at least a second, and spares later writes.
+
+A delete fails if too few owners answer its read, unless it has --context or deletes single items of
+an lww bucket. With -r one, one owner is enough, and the versions that it lacks survive.`,
 		Example: `  starling delete note:42 note:43
   starling delete -b messages ann --all`,
 		Args: cobra.MinimumNArgs(1),

@@ -53,6 +53,8 @@ type Item struct {
 	// substituted for an unreachable owner. Only "get" sets them.
 	NumReplies   *int `json:"answered,omitempty"`
 	NumFallbacks *int `json:"fallbacks,omitempty"`
+	// Stale is true if too few owners answered a "get", so the item may lack acknowledged writes.
+	Stale bool `json:"stale,omitempty"`
 	// Explain is the request trace that --explain asks for.
 	Explain any `json:"explain,omitempty"`
 }
