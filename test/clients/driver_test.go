@@ -48,6 +48,7 @@ type item struct {
 	Key              key
 	Values           [][]byte
 	Context, Version string
+	Stale            bool
 }
 
 // texts returns the item's values in sorted order.

@@ -34,7 +34,7 @@ const { backoff } = require('./retry.js');
 /** @template T @typedef {T | typeof KEEP | typeof DELETE} Change */
 /**
  * @template T
- * @typedef {ReadOptions & WriteOptions & Expiry & InSession &
+ * @typedef {ReadOptions & WriteOptions & Expiry & InSession & import('./options.js').OnStale &
  *   {merge?: (values: T[]) => T | Promise<T>, fence?: string}} UpdateOptions
  */
 /** @typedef {string | number | bigint} IndexValue */
@@ -87,6 +87,7 @@ class Bucket {
    * Reads an item. An absent item has no value, but still has a context. `writtenAt` limits
    * `maxStaleness` to the writes at that level, so that the read tolerates a dead owner.
    * `at` reads the item from the backup archive as of a past time, and returns no context.
+   * If too few owners answer, a value is returned with `stale` set, and a missing one is an error.
    * @param {Key} key
    * @param {ReadOptions & InSession & {maxStaleness?: Duration, writtenAt?: Level, at?: Time}} options
    * @returns {Promise<Item<T>>}
@@ -188,6 +189,8 @@ class Bucket {
    * Reads an item, combines any siblings with `merge`, and replaces them with the result of `change`.
    * Without `merge`, any siblings cause a SiblingsError, even equal ones or a concurrent delete.
    * In a linearizable bucket, it starts over after a conflict, but never after an unknown outcome.
+   * If the read is stale, `onStale` runs before `change`, and can throw to end the update. The values that
+   * the read missed become siblings of the new one.
    * It throws an InvalidArgumentError unless the bucket's conflict policy is `siblings` or `linearizable`.
    * @param {Key} key
    * @param {(value: T | undefined) => Change<T> | Promise<Change<T>>} change
@@ -195,7 +198,7 @@ class Bucket {
    * @returns {Promise<T | undefined>} The new value.
    */
   async update(key, change, options = {}) {
-    checkOptions(options, [...WRITE, ...EXPIRY, 'r', 'session', 'fence', 'merge']);
+    checkOptions(options, [...WRITE, ...EXPIRY, 'r', 'session', 'fence', 'merge', 'onStale']);
     return this.#dispatcher.track(() => this.#update(key, change, options));
   }
 
@@ -204,7 +207,7 @@ class Bucket {
    * @param {UpdateOptions<T>} options @returns {Promise<T | undefined>}
    */
   async #update(key, change, options) {
-    const { merge, r, ttl, keepTtl, ...writeOptions } = options;
+    const { merge, onStale, r, ttl, keepTtl, ...writeOptions } = options;
     const { strict, sloppy, session, signal } = options;
     const scope = this.#dispatcher.scope(options);
     for (let round = 0; ; round++) {
@@ -218,7 +221,8 @@ class Bucket {
       } catch (caught) {
         throw Object.assign(expected(caught), { outcome: 'rejected' });
       }
-      const { values, context } = itemFromJson(this.codec, json);
+      const { values, context, stale } = itemFromJson(this.codec, json);
+      if (stale) onStale?.();
       const current = merge && values.length > 1 ? await merge(values) : values[0];
       const next = await change(current);
       if (next === KEEP) return current;

@@ -2,6 +2,7 @@
 'use strict';
 
 const { bytesField, keyUrl, toBuffer } = require('./encoding.js');
+const { isStale } = require('./item.js');
 const { EXPIRY, RANGE, READ, withOptions, WRITE } = require('./options.js');
 const { countRange, deleteRange } = require('./ranges.js');
 
@@ -10,7 +11,7 @@ const { countRange, deleteRange } = require('./ranges.js');
 /** @typedef {import('./ranges.js').CountOptions} CountOptions */
 /** @typedef {import('./options.js').InSession} InSession */
 /** @typedef {import('./options.js').RangeOptions} RangeOptions */
-/** @typedef {import('./options.js').ReadOptions & InSession} GetOptions */
+/** @typedef {import('./options.js').ReadOptions & InSession & import('./options.js').OnStale} GetOptions */
 /** @typedef {import('./options.js').WriteOptions & import('./options.js').Expiry & InSession} PutOptions */
 /** @typedef {import('./options.js').WriteOptions & import('./options.js').ReadOptions} DeleteOptions */
 
@@ -39,10 +40,11 @@ class Entries {
 
   /** @param {Bytes} name @param {GetOptions} options */
   async get(name, options) {
-    const url = this.#url(name, options, READ);
+    const url = this.#url(name, options, [...READ, 'onStale']);
     const operation = this.#type === 'set' ? 'set.has' : 'map.get';
     const reply = await this.#dispatcher.call(
       { operation, kind: 'read', method: 'GET', url, raw: true, absentOk: true }, options);
+    if (isStale(reply)) options.onStale?.();
     return reply.status === 404 ? undefined : reply.body;
   }
 

@@ -2,6 +2,7 @@
 
 const { fitsInt64, int64 } = require('./encoding.js');
 const { expected, lastFailure, outcomeUnknown, StarlingError } = require('./errors.js');
+const { isStale } = require('./item.js');
 const { READ, withOptions, WRITE } = require('./options.js');
 
 /** @typedef {import('./options.js').InSession} InSession */
@@ -46,13 +47,13 @@ class Counter {
 
   /**
    * Returns the sum, which is 0n for a new counter.
-   * @param {import('./options.js').ReadOptions & InSession} options
+   * @param {import('./options.js').ReadOptions & InSession & import('./options.js').OnStale} options
    */
   async get(options = {}) {
-    const url = withOptions(`${this.#url}&int64=string`, options, [...READ, 'session']);
-    const { json } = await this.#dispatcher.call(
-      { operation: 'counter.get', kind: 'read', method: 'GET', url }, options);
-    return BigInt(json.value);
+    const url = withOptions(`${this.#url}&int64=string`, options, [...READ, 'session', 'onStale']);
+    const reply = await this.#dispatcher.call({ operation: 'counter.get', kind: 'read', method: 'GET', url }, options);
+    if (isStale(reply)) options.onStale?.();
+    return BigInt(reply.json.value);
   }
 
   /**

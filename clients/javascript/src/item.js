@@ -25,9 +25,9 @@ class Item {
 
   /**
    * @param {import('./codecs.js').Codec<T>} codec @param {readonly [Bytes, Bytes]} key
-   * @param {Version[]} versions @param {string | undefined} context
+   * @param {Version[]} versions @param {string | undefined} context @param {boolean} stale
    */
-  constructor(codec, key, versions, context) {
+  constructor(codec, key, versions, context, stale = false) {
     this.#codec = codec;
     this.#versions = versions;
     /** The partition key and the sort key. A key from the cluster is a string if it is valid UTF-8. */
@@ -35,6 +35,8 @@ class Item {
     this.exists = versions.length > 0;
     /** Pass this to `put` or `delete` to replace exactly these values. Items of a feed have none. */
     this.context = context;
+    /** True if too few owners answered a get, so the item may lack acknowledged writes. */
+    this.stale = stale;
     const only = versions.length === 1 ? versions[0] : undefined;
     /** The version of the only value, for `ifVersion`. */
     this.version = only?.version;
@@ -65,7 +67,8 @@ class Item {
   }
 
   toJSON() {
-    return { key: this.key, values: this.values, version: this.version, expires: this.expires, context: this.context };
+    const { key, values, version, expires, context, stale } = this;
+    return { key, values, version, expires, context, ...(stale && { stale }) };
   }
 
   [inspect.custom]() {
@@ -89,7 +92,7 @@ function liveVersions(versions) {
 /** @template T @param {import('./codecs.js').Codec<T>} codec @param {Record<string, any>} json @returns {Item<T>} */
 function itemFromJson(codec, json) {
   const key = /** @type {const} */ ([bytesField(json, 'partition_key'), bytesField(json, 'sort_key')]);
-  return new Item(codec, key, liveVersions(json.versions), json.context);
+  return new Item(codec, key, liveVersions(json.versions), json.context, json.stale);
 }
 
 /**
@@ -97,12 +100,21 @@ function itemFromJson(codec, json) {
  * @param {import('./codecs.js').Codec<T>} codec @param {readonly [Bytes, Bytes]} key
  * @param {import('./exchange.js').Reply} reply @returns {Item<T>}
  */
-function itemFromReply(codec, key, { status, incoming, body, json }) {
+function itemFromReply(codec, key, reply) {
+  const { status, incoming, body, json } = reply;
   const headers = /** @type {Record<string, string | undefined>} */ (incoming.headers);
   const versions = status === 200
     ? [{ bytes: body, version: headers['starling-version'], expires: headers['starling-expires'] }]
     : liveVersions(status === 300 ? json : []);
-  return new Item(codec, key, versions, headers['starling-context']);
+  return new Item(codec, key, versions, headers['starling-context'], isStale(reply));
+}
+
+/**
+ * Reports whether too few owners answered a get.
+ * @param {import('./exchange.js').Reply} reply
+ */
+function isStale({ incoming }) {
+  return incoming.headers['starling-stale'] !== undefined;
 }
 
 /** @param {Record<string, any>} json @returns {Written} */
@@ -110,4 +122,4 @@ function writtenFromJson({ version, context, expires }) {
   return { version, context, expires: expires && new Date(expires) };
 }
 
-module.exports = { Item, itemFromJson, itemFromReply, liveVersions, writtenFromJson };
+module.exports = { isStale, Item, itemFromJson, itemFromReply, liveVersions, writtenFromJson };

@@ -14,6 +14,7 @@ const { base64url, duration, int64, timestamp, wellFormed } = require('./encodin
 /** @typedef {CallOptions & {r?: Level, strict?: boolean, sloppy?: boolean}} ReadOptions */
 /** @typedef {CallOptions & {w?: Level, strict?: boolean, sloppy?: boolean, durability?: string}} WriteOptions */
 /** @typedef {{session?: import('./session.js').Session}} InSession */
+/** @typedef {{onStale?: () => void}} OnStale `onStale` runs if the result may be out of date; see `Item.stale`. */
 /**
  * @typedef {object} Expiry
  * @property {Duration} [ttl] Milliseconds, text such as `7d`, or `none` to override the bucket's TTL.
@@ -41,7 +42,7 @@ const GUARDS = ['context', 'ifVersion', 'ifValue', 'ifAtLeast', 'fence'];
 const FLAGS = [
   'strict', 'sloppy', 'keepTtl', 'ifAbsent', 'ifPresent', 'reverse', 'keysOnly', 'existOk', 'discover', 'all', 'drain',
 ];
-const CALLBACKS = ['onAttempt', 'onMissedNodes'];
+const CALLBACKS = ['onAttempt', 'onMissedNodes', 'onStale'];
 const AMOUNTS = ['timeout', 'wait', 'limit'];
 
 /** @param {Record<string, any>} options @param {string[]} allowed */

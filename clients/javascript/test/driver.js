@@ -42,6 +42,7 @@ function parse(request) {
   const output = (value) => (codec === 'bytes' && value ? toBase64(value) : value);
   const options = Object.fromEntries(Object.entries(request.options ?? {})
     .map(([name, value]) => [camelCase(name), name === 'prefix' ? fromBase64(value) : value]));
+  if (options.onStale) options.onStale = () => send({ id: request.id, event: { type: 'stale' } });
   if (controllers.has(request.id)) options.signal = controllers.get(request.id).signal;
   if (request.session) {
     const name = `${request.client}/${request.session}`;
@@ -57,8 +58,8 @@ function parse(request) {
     value: input(request.value),
     values: request.values?.map(input),
     delta: BigInt(request.delta ?? 0),
-    item: ({ key, values, context, version }) =>
-      ({ key: key.map(toBase64), values: values.map(output), context, version }),
+    item: ({ key, values, context, version, stale }) =>
+      ({ key: key.map(toBase64), values: values.map(output), context, version, stale }),
     emit: (event) => send({ id: request.id, event }),
   };
 }
@@ -81,6 +82,8 @@ const writes = {
   set_many: (r) => r.bucket.setMany(r.keys.map((key, i) => [key, r.values[i]]), r.options),
   delete_many: (r) => r.bucket.deleteMany(r.keys, r.options),
   counter_add: (r) => r.bucket.counter(r.key).add(r.delta, r.options),
+  counter_reset: (r) => r.bucket.counter(r.key).reset(r.options),
+  delete_range: (r) => r.bucket.deleteRange(r.partition, { ...r.options, all: true }),
   number_add: (r) => r.bucket.increment(r.key, r.delta, r.options),
   set_add: (r) => r.bucket.setOf(r.partition).add(r.name, r.options),
   set_remove: (r) => r.bucket.setOf(r.partition).delete(r.name, r.options),
@@ -120,6 +123,8 @@ const reads = {
   query_index: (r) => collect(r.bucket.queryIndex(r.index, { ...r.options, equal: r.equal }), r.item),
   counter_get: async (r) => String(await r.bucket.counter(r.key).get(r.options)),
   number_get: async (r) => String(await r.bucket.getNumber(r.key, r.options)),
+  set_has: (r) => r.bucket.setOf(r.partition).has(r.name, r.options),
+  map_get: async (r) => r.output(await r.bucket.mapOf(r.partition).get(r.name, r.options)),
   set_list: (r) => collect(r.bucket.setOf(r.partition).values(r.options), String),
   map_list: async (r) => Object.fromEntries(
     await collect(r.bucket.mapOf(r.partition).entries(r.options), ([name, value]) => [name, r.output(value)])),

@@ -24,7 +24,7 @@ export type UpdateOptions<T> = import("./options.js").CallOptions & {
     strict?: boolean | undefined;
     sloppy?: boolean | undefined;
     durability?: string | undefined;
-} & import("./options.js").Expiry & import("./options.js").InSession & {
+} & import("./options.js").Expiry & import("./options.js").InSession & import("./options.js").OnStale & {
     merge?: ((values: T[]) => T | Promise<T>) | undefined;
     fence?: string | undefined;
 };
@@ -62,6 +62,7 @@ export class Bucket<T> {
      * Reads an item. An absent item has no value, but still has a context. `writtenAt` limits
      * `maxStaleness` to the writes at that level, so that the read tolerates a dead owner.
      * `at` reads the item from the backup archive as of a past time, and returns no context.
+     * If too few owners answer, a value is returned with `stale` set, and a missing one is an error.
      * @param {Key} key
      * @param {ReadOptions & InSession & {maxStaleness?: Duration, writtenAt?: Level, at?: Time}} options
      * @returns {Promise<Item<T>>}
@@ -123,6 +124,8 @@ export class Bucket<T> {
      * Reads an item, combines any siblings with `merge`, and replaces them with the result of `change`.
      * Without `merge`, any siblings cause a SiblingsError, even equal ones or a concurrent delete.
      * In a linearizable bucket, it starts over after a conflict, but never after an unknown outcome.
+     * If the read is stale, `onStale` runs before `change`, and can throw to end the update. The values that
+     * the read missed become siblings of the new one.
      * It throws an InvalidArgumentError unless the bucket's conflict policy is `siblings` or `linearizable`.
      * @param {Key} key
      * @param {(value: T | undefined) => Change<T> | Promise<Change<T>>} change
@@ -242,7 +245,7 @@ export const DELETE: unique symbol;
 /** @template T @typedef {T | typeof KEEP | typeof DELETE} Change */
 /**
  * @template T
- * @typedef {ReadOptions & WriteOptions & Expiry & InSession &
+ * @typedef {ReadOptions & WriteOptions & Expiry & InSession & import('./options.js').OnStale &
  *   {merge?: (values: T[]) => T | Promise<T>, fence?: string}} UpdateOptions
  */
 /** @typedef {string | number | bigint} IndexValue */

@@ -3,7 +3,7 @@ export type Bounds = import('./ranges.js').Bounds;
 export type CountOptions = import('./ranges.js').CountOptions;
 export type InSession = import('./options.js').InSession;
 export type RangeOptions = import('./options.js').RangeOptions;
-export type GetOptions = import('./options.js').ReadOptions & InSession;
+export type GetOptions = import('./options.js').ReadOptions & InSession & import('./options.js').OnStale;
 export type PutOptions = import('./options.js').WriteOptions & import('./options.js').Expiry & InSession;
 export type DeleteOptions = import('./options.js').WriteOptions & import('./options.js').ReadOptions;
 /** @typedef {import('./encoding.js').Bytes} Bytes */
@@ -11,7 +11,7 @@ export type DeleteOptions = import('./options.js').WriteOptions & import('./opti
 /** @typedef {import('./ranges.js').CountOptions} CountOptions */
 /** @typedef {import('./options.js').InSession} InSession */
 /** @typedef {import('./options.js').RangeOptions} RangeOptions */
-/** @typedef {import('./options.js').ReadOptions & InSession} GetOptions */
+/** @typedef {import('./options.js').ReadOptions & InSession & import('./options.js').OnStale} GetOptions */
 /** @typedef {import('./options.js').WriteOptions & import('./options.js').Expiry & InSession} PutOptions */
 /** @typedef {import('./options.js').WriteOptions & import('./options.js').ReadOptions} DeleteOptions */
 /** The requests that sets and maps have in common. */

@@ -39,9 +39,9 @@ export class Counter {
     constructor(dispatcher: import('./dispatcher.js').Dispatcher, writers: Map<string, Writer>, url: string);
     /**
      * Returns the sum, which is 0n for a new counter.
-     * @param {import('./options.js').ReadOptions & InSession} options
+     * @param {import('./options.js').ReadOptions & InSession & import('./options.js').OnStale} options
      */
-    get(options?: import('./options.js').ReadOptions & InSession): Promise<bigint>;
+    get(options?: import('./options.js').ReadOptions & InSession & import('./options.js').OnStale): Promise<bigint>;
     /**
      * Adds `delta`, which may be negative. It counts once, however often the client retries.
      * @param {number | bigint} delta @param {WriteOptions} options

@@ -16,6 +16,11 @@ export type Written = {
     context?: string | undefined;
     expires?: Date | undefined;
 };
+/**
+ * Reports whether too few owners answered a get.
+ * @param {import('./exchange.js').Reply} reply
+ */
+export function isStale({ incoming }: import('./exchange.js').Reply): boolean;
 /** @typedef {import('./encoding.js').Bytes} Bytes */
 /** @typedef {{bytes?: Buffer, version?: string, expires?: string}} Version */
 /**
@@ -31,14 +36,16 @@ export type Written = {
 export class Item<T> {
     /**
      * @param {import('./codecs.js').Codec<T>} codec @param {readonly [Bytes, Bytes]} key
-     * @param {Version[]} versions @param {string | undefined} context
+     * @param {Version[]} versions @param {string | undefined} context @param {boolean} stale
      */
-    constructor(codec: import('./codecs.js').Codec<T>, key: readonly [Bytes, Bytes], versions: Version[], context: string | undefined);
+    constructor(codec: import('./codecs.js').Codec<T>, key: readonly [Bytes, Bytes], versions: Version[], context: string | undefined, stale?: boolean);
     /** The partition key and the sort key. A key from the cluster is a string if it is valid UTF-8. */
     key: readonly [import("./encoding.js").Bytes, import("./encoding.js").Bytes];
     exists: boolean;
     /** Pass this to `put` or `delete` to replace exactly these values. Items of a feed have none. */
     context: string | undefined;
+    /** True if too few owners answered a get, so the item may lack acknowledged writes. */
+    stale: boolean;
     /** The version of the only value, for `ifVersion`. */
     version: string | undefined;
     /** The expiration time of the only value. */
@@ -56,6 +63,7 @@ export class Item<T> {
      */
     get value(): T | undefined;
     toJSON(): {
+        stale?: true | undefined;
         key: readonly [import("./encoding.js").Bytes, import("./encoding.js").Bytes];
         values: T[];
         version: string | undefined;
@@ -63,6 +71,7 @@ export class Item<T> {
         context: string | undefined;
     };
     [inspect.custom](): {
+        stale?: true | undefined;
         key: readonly [import("./encoding.js").Bytes, import("./encoding.js").Bytes];
         values: T[];
         version: string | undefined;
@@ -81,7 +90,7 @@ export function itemFromJson<T>(codec: import("./codecs.js").Codec<T>, json: Rec
  * @param {import('./codecs.js').Codec<T>} codec @param {readonly [Bytes, Bytes]} key
  * @param {import('./exchange.js').Reply} reply @returns {Item<T>}
  */
-export function itemFromReply<T>(codec: import("./codecs.js").Codec<T>, key: readonly [Bytes, Bytes], { status, incoming, body, json }: import('./exchange.js').Reply): Item<T>;
+export function itemFromReply<T>(codec: import("./codecs.js").Codec<T>, key: readonly [Bytes, Bytes], reply: import('./exchange.js').Reply): Item<T>;
 /** @param {Record<string, any>[]} versions @returns {Version[]} */
 export function liveVersions(versions: Record<string, any>[]): Version[];
 /** @param {Record<string, any>} json @returns {Written} */

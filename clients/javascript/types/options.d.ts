@@ -25,6 +25,12 @@ export type WriteOptions = CallOptions & {
 export type InSession = {
     session?: import('./session.js').Session;
 };
+/**
+ * `onStale` runs if the result may be out of date; see `Item.stale`.
+ */
+export type OnStale = {
+    onStale?: () => void;
+};
 export type Expiry = {
     /**
      * Milliseconds, text such as `7d`, or `none` to override the bucket's TTL.
@@ -70,6 +76,7 @@ export type RangeOptions = ReadOptions & Paging & {
 /** @typedef {CallOptions & {r?: Level, strict?: boolean, sloppy?: boolean}} ReadOptions */
 /** @typedef {CallOptions & {w?: Level, strict?: boolean, sloppy?: boolean, durability?: string}} WriteOptions */
 /** @typedef {{session?: import('./session.js').Session}} InSession */
+/** @typedef {{onStale?: () => void}} OnStale `onStale` runs if the result may be out of date; see `Item.stale`. */
 /**
  * @typedef {object} Expiry
  * @property {Duration} [ttl] Milliseconds, text such as `7d`, or `none` to override the bucket's TTL.

@@ -70,7 +70,8 @@ def record_attempts(log):
 def to_json(value):
     if isinstance(value, starling.Item):
         version = value.version if len(value.values) == 1 else None
-        return {"key": value.key, "values": value.values, "context": value.context, "version": version}
+        return {"key": value.key, "values": value.values, "context": value.context, "version": version,
+                "stale": value.stale}
     return b64encode(value).decode() if isinstance(value, bytes) else None
 
 
@@ -78,6 +79,8 @@ class Request:
     def __init__(self, fields):
         self.fields = fields
         self.options = parse_options(fields)
+        if self.options.get("on_stale"):
+            self.options["on_stale"] = lambda: self.emit(event={"type": "stale"})
         self.db = clients.get(fields.get("client"))
         self.codec = getattr(starling, (fields.get("codec") or "bytes").upper())
 
@@ -149,6 +152,8 @@ class Request:
                                                 merge=lambda lists: set().union(*lists), **options))
             case ["increment"]:
                 return await done(bucket.update(key, lambda n: n + 1, default=0, **options))
+            case ["counter", "reset"]:
+                return await done(bucket.counter(key).reset(**options))
             case [kind, "add"]:
                 return str(await done(getattr(bucket, kind)(key).add(int(f["delta"]), **options)))
             case [kind, "get"]:
@@ -159,6 +164,13 @@ class Request:
         match f["op"]:
             case "query":
                 return [item async for item in each(bucket.query(key, **options))]
+            case "delete_range":
+                await done(bucket.delete_range(key, all=True, **options))
+                return None
+            case "set_has":
+                return await done(bucket.set_at(key).contains(f["name"], **options))
+            case "map_get":
+                return await done(bucket.map_at(key).get(f["name"], **options))
             case "set_add":
                 return await done(bucket.set_at(key).add(f["name"], **options))
             case "set_remove":

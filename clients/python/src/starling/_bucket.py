@@ -52,6 +52,7 @@ class Bucket(Items[M, V]):
     ) -> Item[V]:
         """Read an item. A missing item is false, and has the value None.
 
+        If too few owners answer, a value is returned with `stale` set, and a missing one is an error.
         written_at limits max_staleness to the writes at that level, so that the read tolerates a dead owner.
         at reads the item's state at a past time from the backup archive. Such an item has no context.
         The read fails if the archive is inexact at that time.
@@ -129,7 +130,8 @@ class Bucket(Items[M, V]):
     async def update(
         self, key: KeyLike, change: Callable[[V], V], *, default: V | None = None,
         merge: Callable[[list[V]], V] | None = None, ttl: TTL = None, r: Level = None, w: Level = None,
-        strict: bool = False, sloppy: bool = False, fence: int | None = None, timeout: Duration | None = None,
+        strict: bool = False, sloppy: bool = False, fence: int | None = None,
+        on_stale: Callable[[], object] | None = None, timeout: Duration | None = None,
     ) -> V:
         """Read an item, write change(value) with the read's context, and return the new value.
 
@@ -137,6 +139,9 @@ class Bucket(Items[M, V]):
         values. Without merge, any siblings raise SiblingsError, even equal ones or a concurrent delete.
         In a linearizable bucket, change runs again if a concurrent write got the update rejected. It
         never runs again after a write that may have taken effect.
+
+        If the read is stale, on_stale runs before change, and can raise to end the update. The values
+        that the read missed become siblings of the new one.
 
         Raises InvalidArgumentError unless the bucket's conflict policy is siblings or linearizable.
         """
@@ -146,6 +151,8 @@ class Bucket(Items[M, V]):
         while True:
             item = await read_for_update(
                 self, to_key(key), {"r": r, "strict": strict, "sloppy": sloppy}, deadline)
+            if on_stale and item.stale:
+                on_stale()
             if len(item.versions) > 1 and not merge:
                 raise SiblingsError(
                     f"the item has {len(item.versions)} siblings; pass merge to combine them", "SIBLINGS")

@@ -6,7 +6,8 @@ from . import _ranges as ranges
 from . import _wire as wire
 from ._call import INCREMENT, PLAIN_INCREMENT, READ, WRITE, Call
 from ._handle import Handle, M, iteration, operation
-from ._items import Items
+from ._http import Response
+from ._items import Items, is_stale
 from ._pages import PAGE_SIZE, paged
 from ._process import now
 from ._retry import last_failure, outcome_unknown
@@ -15,6 +16,14 @@ from ._writers import WRITER_SECONDS, Writer
 from .errors import OutcomeUnknownError, StarlingError
 
 _WRITER_REFUSED = ("WRITER_CLOSED", "REQUEST_TOO_OLD", "CLOCK_OFFSET")
+
+OnStale = Callable[[], object] | None
+
+
+def _report_stale(response: Response, on_stale: OnStale) -> Response:
+    if on_stale and is_stale(response):
+        on_stale()
+    return response
 
 
 class _Integer(Handle[M]):
@@ -27,12 +36,13 @@ class _Integer(Handle[M]):
 
     @operation
     async def get(
-        self, *, r: Level = None, strict: bool = False, sloppy: bool = False, timeout: Duration | None = None,
+        self, *, r: Level = None, strict: bool = False, sloppy: bool = False, on_stale: OnStale = None,
+        timeout: Duration | None = None,
     ) -> int:
-        """Return the value, which is 0 at first."""
+        """Return the value, which is 0 at first. on_stale runs if it may be out of date; see Item.stale."""
         params = {"r": r, "strict": strict, "sloppy": sloppy}
         call = self._bucket._call(READ, "GET", self._route, self._route[:-1] + "_get", self._key, params)
-        return int((await self._send(call, timeout)).json()["value"])
+        return int(_report_stale(await self._send(call, timeout), on_stale).json()["value"])
 
 
 class _Increment(Call):
@@ -195,18 +205,22 @@ class _Collection(Handle[M], Generic[M, V]):
     @operation
     async def contains(
         self, name: Name, *, r: Level = None, strict: bool = False, sloppy: bool = False,
-        timeout: Duration | None = None,
+        on_stale: OnStale = None, timeout: Duration | None = None,
     ) -> bool:
-        """Report whether an element or field exists."""
+        """Report whether an element or field exists. on_stale runs if that may be out of date."""
         params = {"r": r, "strict": strict, "sloppy": sloppy}
-        return (await self._send(self._call("GET", name, params), timeout)).status != 404
+        response = await self._send(self._call("GET", name, params), timeout)
+        return _report_stale(response, on_stale).status != 404
 
     @operation
     async def discard(
         self, name: Name, *, r: Level = None, w: Level = None, strict: bool = False, sloppy: bool = False,
         timeout: Duration | None = None,
     ) -> None:
-        """Remove an element or field if it exists. A concurrent write of it wins."""
+        """Remove an element or field if it exists. A concurrent write of it wins.
+
+        With r="one", one reachable owner is enough, but a write that it lacks survives.
+        """
         params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy}
         await self._send(self._call("DELETE", name, params), timeout)
 
@@ -246,11 +260,11 @@ class Map(_Collection[M, V]):
     @operation
     async def get(
         self, field: Name, *, r: Level = None, strict: bool = False, sloppy: bool = False,
-        timeout: Duration | None = None,
+        on_stale: OnStale = None, timeout: Duration | None = None,
     ) -> V | None:
-        """Return a field's value, or None."""
+        """Return a field's value, or None. on_stale runs if it may be out of date; see Item.stale."""
         params = {"r": r, "strict": strict, "sloppy": sloppy}
-        response = await self._send(self._call("GET", field, params), timeout)
+        response = _report_stale(await self._send(self._call("GET", field, params), timeout), on_stale)
         return None if response.status == 404 else self._codec.decode(response.body)
 
     @operation

@@ -41,7 +41,9 @@ class Items(Handle[M], Generic[M, V]):
         if context == "too-large" or response.status == 200 and not version:  # the headers were full
             call = self._call(READ, "GET", "items", "get", key, params | {"format": "json"})
             return wire.parse_item((await self._send_until(call, deadline)).json(), self.codec)
-        return Item(key, _versions(response), context, self.codec)
+        item = Item(key, _versions(response), context, self.codec)
+        item.stale = is_stale(response)
+        return item
 
     async def _read_past(self, key: Key, params: wire.Fields, deadline: float) -> Item[V]:
         call = self._call(READ, "GET", "items", "get", key, params)
@@ -56,6 +58,11 @@ class Items(Handle[M], Generic[M, V]):
     ) -> Written:
         call = self._call(WRITE, "PUT", "items", "put", key, params, condition, self.codec.encode(value))
         return wire.parse_written((await self._send_until(call, deadline)).json())
+
+
+def is_stale(response: Response) -> bool:
+    """Report whether too few owners answered a get."""
+    return "starling-stale" in response.headers
 
 
 def _versions(response: Response) -> list[Version]:

@@ -79,6 +79,8 @@ class Item(Generic[V]):
 
     #: After a read of the past, the kinds of the archive's notices for that time, such as "rounded".
     notices: tuple[str, ...] = ()
+    #: True if too few owners answered a get, so the item may lack acknowledged writes.
+    stale: bool = False
 
     def __init__(self, key: Key, versions: list[Version], context: str, codec: Codec[V]) -> None:
         self.key = key
@@ -97,7 +99,8 @@ class Item(Generic[V]):
         return any(not v.tombstone for v in self.versions)
 
     def __repr__(self) -> str:
-        return f"<Item {tuple(self.key)}: {[v.data for v in self.versions if not v.tombstone]}>"
+        mark = " (stale)" if self.stale else ""
+        return f"<Item {tuple(self.key)}: {[v.data for v in self.versions if not v.tombstone]}{mark}>"
 
     @property
     def values(self) -> list[V]:

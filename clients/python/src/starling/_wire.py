@@ -131,7 +131,9 @@ def parse_bytes(fields: Fields, name: str) -> bytes | None:
 
 def parse_item(fields: Fields, codec: Codec[V]) -> Item[V]:
     key = Key(parse_bytes(fields, "partition_key") or b"", parse_bytes(fields, "sort_key") or b"")
-    return Item(key, parse_versions(fields["versions"]), fields.get("context", ""), codec)
+    item = Item(key, parse_versions(fields["versions"]), fields.get("context", ""), codec)
+    item.stale = fields.get("stale", False)
+    return item
 
 
 def parse_versions(versions: list[Fields]) -> list[Version]:
