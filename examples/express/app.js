@@ -72,7 +72,8 @@ function createApp(sessions, counters, sessionTtl = 8 * 3600_000) {
 
   app.get('/', route(async (request, response) => {
     const token = sessionToken(request);
-    const session = token && (await sessions.get(sessionKey(token))).value;
+    // A stale value could be a session that has ended. A strict read fails instead.
+    const session = token && (await sessions.get(sessionKey(token), { strict: true })).value;
     if (!session) return response.sendStatus(401);
     await views.add(1);
     response.json({ user: session.user });

@@ -50,7 +50,8 @@ def create_app(
     @app.get("/")
     def home() -> Response:
         token = request.cookies.get(COOKIE)
-        session = sessions.get(session_key(token)).value if token else None
+        # A stale value could be a session that has ended. A strict read fails instead.
+        session = sessions.get(session_key(token), strict=True).value if token else None
         if session is None:
             abort(401)
         views.add(1)

@@ -22,8 +22,8 @@ func main() {
 			log.Fatal(err)
 		}
 		for _, event := range changes.Events {
-			// An event may be stale or miss a sibling, so read the current item.
-			item, err := c.Get(ctx, "notes", event.Key, client.R(client.Quorum))
+			// An event may be stale or miss a sibling, so read the current item. A strict read is never stale.
+			item, err := c.Get(ctx, "notes", event.Key, client.R(client.Quorum), client.Strict())
 			if err != nil {
 				log.Fatal(err)
 			}
