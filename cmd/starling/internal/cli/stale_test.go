@@ -96,6 +96,11 @@ func TestCommandsWithOneOwner(t *testing.T) {
 		want(importRow, cmdenv.ExitNoQuorum, "", "-r one accepts that")
 		want(importRow+" -r one", cmdenv.ExitOK, "", "")
 		want("get KEY -r one", cmdenv.ExitOK, c.stdin, "")
+		want("counter add SUM 3", cmdenv.ExitOK, "", "")
+		c.stdin = c.mustRun(t, "export", "counters", "-o", "json", "-r", "one")
+		want("counter add SUM 1", cmdenv.ExitOK, "", "")
+		want("import counters - --retry-timeout 1s", cmdenv.ExitNoQuorum, "", "-r one accepts the answer")
+		want("import counters - -r one", cmdenv.ExitOK, "", "")
 
 		// A restarted owner knows that it may be behind, so even its absent items and its totals are stale.
 		for i := range c.cluster.Nodes {
@@ -105,6 +110,6 @@ func TestCommandsWithOneOwner(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		want("get KEY --sort b -r one", cmdenv.ExitNotFound, "", warning)
-		want("counter get SUM -r one -o json", cmdenv.ExitOK, `{"number":0,"stale":true}`, warning)
+		want("counter get SUM -r one -o json", cmdenv.ExitOK, `{"number":3,"stale":true}`, warning)
 	})
 }

@@ -44,6 +44,7 @@ func (i *importer) prepareBucket(ctx context.Context) error {
 			render.ConflictPolicyName(i.exportedPolicy), name, render.ConflictPolicyName(policy))
 	}
 	i.keepLatestOnly = policy != client.ConflictSiblings
+	i.setsCounters = policy == client.ConflictCounter
 	i.replacesSiblings = !i.keepLatestOnly && !i.flags.keepSiblings
 	return nil
 }

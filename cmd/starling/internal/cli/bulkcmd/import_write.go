@@ -127,12 +127,16 @@ func (i *importer) putWithRetry(
 		items[n].RequestID = client.RequestID{}
 	}
 	opts := append(slices.Clone(i.opts.write), client.WithAttempt(client.RetryAttempt))
+	write := i.client.BatchPut
+	if i.setsCounters { // both calls replace a counter, but only BatchSet takes the level of the read
+		write, opts = i.client.BatchSet, append(opts, client.R(i.opts.readLevel))
+	}
 	i.retry(ctx, len(items), func(indexes []int) {
 		pending := make([]client.PutItem, len(indexes))
 		for k, n := range indexes {
 			pending[k] = items[n]
 		}
-		for k, o := range i.client.BatchPut(ctx, i.flags.bucket, pending, opts...) {
+		for k, o := range write(ctx, i.flags.bucket, pending, opts...) {
 			outcomes[indexes[k]] = o
 			items[indexes[k]].RequestID = idForRetry(pending[k].RequestID, o.Err)
 		}

@@ -77,6 +77,8 @@ type importer struct {
 	// keepLatestOnly is set if the bucket does not keep siblings, so only an item's latest value is
 	// written.
 	keepLatestOnly bool
+	// setsCounters is set for a counter bucket, in which a node reads each item before it writes it.
+	setsCounters bool
 	// formatKnown is set once the first row has been parsed. From then on, isExportFormat reports whether
 	// the input was written by "starling export -o json".
 	formatKnown, isExportFormat bool
