@@ -172,7 +172,7 @@ var flagCases = map[string]flagCase{
 	"ring": {args: "k", flags: bucketProbes},
 	"import": {args: "rows $DIR/rows.csv --partition-key id --state $NEW", flags: mergeProbes(writeProbes, flagProbes{
 		"--partition-key name": `"partitionKey":"YW5u"`, "--sort-key name": `"sortKey":"YW5u"`,
-		"--format json": "invalid character",
+		"--format json": "invalid character", "--read all": `"r":` + levelAllJSON,
 	}, testedIn("import_export_test.go", "--state", "--workers", "--batch", "--retry-timeout",
 		"--keep-siblings", "--no-create"),
 		testedIn("import_loss_test.go", "--allow-duplicate-keys", "--allow-partial", "--siblings"),

@@ -10,7 +10,7 @@ import (
 )
 
 // consistencyLevelHelp lists the values that -r and -w accept.
-const consistencyLevelHelp = "a number, one, quorum, all, local_one, local_quorum or each_quorum"
+const consistencyLevelHelp = "a number, quorum, all, local_one, local_quorum or each_quorum"
 
 // Consistency holds the flags that select the quorums and the durability of requests. An empty
 // string selects the bucket's default.

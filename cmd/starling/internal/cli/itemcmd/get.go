@@ -40,13 +40,10 @@ Concurrent writes can leave an item with several values, called siblings. On a t
 all siblings and a command that resolves them. When writing to a pipe or file, get writes no value
 and exits with code 10, unless --siblings is latest or all.
 
-If too few of an item's owners answer, get prints the value that it finds and warns on stderr that it
-is stale. If it finds none, it fails, unless -r one accepts the answer of one owner.
-
 --at reads one item from the backup archive; starling history lists its times (AT) and permissions.
 
 The exit code is 5 if an item does not exist, was deleted or has expired, or if the archive does not
-cover --at.`,
+cover --at. If too few owners answer, it is 6, or 0 with a warning if a stale value was found.`,
 		Example: `  starling get greeting
   starling get note:42 -r all --explain
   starling get note:42 --at 2026-05-04T12:03:06Z

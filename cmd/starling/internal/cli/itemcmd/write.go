@@ -134,10 +134,7 @@ func deleteCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Delete one or more items, with all versions that a read would return now. Deleting an item that does
 not exist is not an error. Every argument is a key; -b selects the bucket, and --sort a sort key.
 --all, --prefix, --from and --to delete many items of one partition key, which also clears a set or
-map. Such a delete is not atomic, takes at least a second, and spares later writes.
-
-A delete fails if too few owners answer its read, unless it has --context or deletes single items of
-an lww bucket. With -r one, one owner is enough, and the versions that it lacks survive.`,
+map. Such a delete is not atomic, takes at least a second, and spares later writes.`,
 		Example: `  starling delete note:42 note:43
   starling delete -b messages ann --all`,
 		Args: cobra.MinimumNArgs(1),
@@ -233,5 +230,5 @@ func showWriteResult(env *cmdenv.Env, f *requestFlags, key client.Key, verb stri
 // item to find the versions to replace.
 func (f *requestFlags) addReadLevelFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&f.R, "read", "r", "",
-		"consistency level for reading the item's current versions before the write (same values as -w)")
+		"consistency level for reading the item's current versions before the write (same values as -w; with 1, a single owner is enough)")
 }
