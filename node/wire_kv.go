@@ -1,9 +1,12 @@
 package node
 
 import (
+	"context"
+
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/kv"
 	"github.com/starling-db/starling/node/transaction"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // openKV creates the key-value service and the transaction manager.
@@ -15,7 +18,7 @@ func (n *Node) openKV() {
 		Replicas: n.replicas, Peers: n.peers,
 		ChangeFeed: n.backup.Feed, Workers: n.workers, ChangeWaiters: &n.changeWaiters, Ready: n.status.Ready(),
 		Stopping: n.stoppingCtx, Memory: n.memory, Tables: n.opts.Tables, PastItems: n.backup.Items,
-		RingChanges: n.replicationLag,
+		RingChanges: n.replicationLag, ListHints: n.listHints,
 	})
 	registers := kv.NewRegisters(n.kv)
 	if n.opts.WrapRegisters != nil {
@@ -27,6 +30,12 @@ func (n *Node) openKV() {
 		ClockConfirmed: n.status.ClockConfirmed,
 	})
 	n.coordinator.SetLockResolver(n.transactions)
+}
+
+// listHints describes the hints on all members that answer. The admin service is created after the key-value service.
+func (n *Node) listHints(ctx context.Context) []*pb.HintStatus {
+	reply, _ := n.admin.Hints(ctx, &pb.HintsRequest{}) // a silent member causes no error
+	return reply.GetHints()
 }
 
 // dataServices lists the gRPC services for items, which the client port and the HTTP API share.

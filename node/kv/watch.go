@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator/quorum"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/peerpb"
@@ -31,6 +33,9 @@ const (
 	// The feed comes from the backup log. If backups were enabled within the margin, the feed can
 	// miss a write that was in flight at that moment.
 	feedStartMarginForScan = 90 * time.Second
+	// maxFeedReplayForHints limits how much earlier such a feed starts because of hints. Changes are retained
+	// for 24 hours, and the start must still be within that time when the scan ends.
+	maxFeedReplayForHints = 12 * time.Hour
 )
 
 // Watch streams a bucket's change feed.
@@ -123,7 +128,7 @@ func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
 	case req.GetFromMs() > 0:
 		from = time.UnixMilli(req.GetFromMs())
 	case req.GetBeforeScan():
-		margin = feedStartMarginForScan
+		margin = feedStartMarginForScan + min(s.ageOfUndeliveredWrites(ctx, b), maxFeedReplayForHints)
 	}
 	since, err := s.changeFeed.ResolveWatchStart(ctx, from, margin)
 	earliest := max(b.RestoreStartedAt(), w.lossAtStart)
@@ -142,6 +147,32 @@ func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
 		return 0, ctx.Err()
 	}
 	return since, nil
+}
+
+// ageOfUndeliveredWrites returns how long ago the oldest write was made that a quorum scan of b could miss.
+//
+// A scan asks at least half of a partition's owners, so it misses a write only if that many of them still await
+// a hint. One dead node therefore does not count at N = 3, however old its hints are. A hint that is delivered
+// after this call only helps the scan.
+func (s *Service) ageOfUndeliveredWrites(ctx context.Context, b *metadata.Bucket) (oldest time.Duration) {
+	ageByTarget := make(map[string]time.Duration)
+	for _, h := range s.listHints(ctx) {
+		target := string(h.GetTargetId())
+		ageByTarget[target] = max(ageByTarget[target], time.Duration(h.GetOldestMs())*time.Millisecond)
+	}
+	epoch := s.cluster.Epoch()
+	group := epoch.Column(b.ID, b.ReplicationGroup)
+	for partition := range epoch.Partitions() {
+		var ages []time.Duration
+		for _, owner := range epoch.Owners(partition, group) {
+			ages = append(ages, ageByTarget[string(owner[:])])
+		}
+		if n := len(ages); n > 0 {
+			slices.Sort(ages)
+			oldest = max(oldest, ages[n-quorum.RequiredOwners(n, n)])
+		}
+	}
+	return oldest
 }
 
 // adjustStartForRecreatedBucket handles a watch on a bucket that may have been dropped and
