@@ -30,6 +30,9 @@ func newSplitCluster(t *testing.T) *cluster {
 	return c
 }
 
+// acceptOneOwner lets a delete or a counter reset proceed on the side of a partition that has only one owner.
+var acceptOneOwner = &pb.WriteOptions{R: levelOne}
+
 // keyOnBothSides returns a key that has one owner among nodes 0 and 1, and two among the others.
 func (c *cluster) keyOnBothSides(bucket, prefix string) *pb.ItemKey {
 	for i := 0; ; i++ {
@@ -52,6 +55,9 @@ func (c *cluster) forEachOverwrite(test func(*overlapCase)) (cases []*overlapCas
 				continue // a read would return only the newest of the siblings
 			}
 			a := writeAttempt{bucket: bucket, key: c.keyOnBothSides(bucket, w.name), id: requestID()}
+			if strings.HasSuffix(w.name, "delete") {
+				a.options = acceptOneOwner
+			}
 			o := &overlapCase{overlappingWrite: w, writeAttempt: a, c: c}
 			cases = append(cases, o)
 			running.Go(func() { test(o) })
@@ -162,7 +168,7 @@ func TestLateFirstAttemptReplacesEarlierValues(t *testing.T) {
 			c.forEachOverwrite(func(o *overlapCase) {
 				time.Sleep(10 * time.Millisecond)
 				if o.putLater(0); isSplit {
-					o.id = requestID()
+					o.id, o.readLevel = requestID(), levelOne // node 0 reaches only one owner
 				}
 				time.Sleep(2 * time.Second)
 				if err := o.sendAt(0, pb.Attempt_ATTEMPT_FIRST); err != nil || o.hasLaterValue() {

@@ -18,7 +18,7 @@ func (c *cluster) forEachReset(prefix string, test func(o *overlapCase, value in
 	for _, w := range overlappingWrites() {
 		value, isReset := map[string]int{"set": 1, "batch set": 1, "delete": 0, "batch delete": 0}[w.name]
 		if isReset && w.before == "absent" {
-			a := writeAttempt{bucket: "counter", key: c.keyOnBothSides("counter", prefix+w.name), id: requestID()}
+			a := writeAttempt{bucket: "counter", key: c.keyOnBothSides("counter", prefix+w.name), id: requestID(), options: acceptOneOwner}
 			running.Go(func() { test(&overlapCase{overlappingWrite: w, writeAttempt: a, c: c}, value) })
 		}
 	}
@@ -108,6 +108,7 @@ func TestLateResetCancelsEarlierIncrements(t *testing.T) {
 				o.id = requestID()
 				time.Sleep(2 * time.Second)
 				o.wantSuccess(o.sendAt(0, attempt))
+				o.readLevel = levelOne // node 0 reaches only one owner
 				o.wantCount(value)
 			})
 		}

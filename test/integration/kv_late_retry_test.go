@@ -30,12 +30,14 @@ type overlappingWrite struct {
 
 // writeAttempt is one attempt of a write to an item, which was read before the first attempt.
 type writeAttempt struct {
-	node    int
-	bucket  string
-	key     *pb.ItemKey
-	read    *pb.GetResponse
-	id      []byte
-	attempt pb.Attempt
+	node      int
+	bucket    string
+	key       *pb.ItemKey
+	read      *pb.GetResponse
+	id        []byte
+	attempt   pb.Attempt
+	options   *pb.WriteOptions // for puts and deletes
+	readLevel *pb.Consistency  // for checking the result
 }
 
 func (a writeAttempt) isRetry() bool { return a.attempt == pb.Attempt_ATTEMPT_RETRY }
@@ -77,6 +79,7 @@ func sendPut(causalContext func(writeAttempt) []byte) func(context.Context, *clu
 	return func(ctx context.Context, c *cluster, a writeAttempt) error {
 		_, err := c.KV(a.node).Put(ctx, &pb.PutRequest{
 			Bucket: a.bucket, Key: a.key, Value: []byte("1"), Context: causalContext(a), RequestId: a.id, Attempt: a.attempt,
+			Options: a.options,
 		})
 		return err
 	}
@@ -86,6 +89,7 @@ func sendDelete(causalContext func(writeAttempt) []byte) func(context.Context, *
 	return func(ctx context.Context, c *cluster, a writeAttempt) error {
 		_, err := c.KV(a.node).Delete(ctx, &pb.DeleteRequest{
 			Bucket: a.bucket, Key: a.key, Context: causalContext(a), RequestId: a.id, Attempt: a.attempt,
+			Options: a.options,
 		})
 		return err
 	}
@@ -120,7 +124,7 @@ func sendChange(
 }
 
 func sendBatchSet(ctx context.Context, c *cluster, a writeAttempt) error {
-	reply, err := c.KV(a.node).BatchPut(ctx, &pb.BatchPutRequest{Bucket: a.bucket, Items: []*pb.BatchPutItem{
+	reply, err := c.KV(a.node).BatchPut(ctx, &pb.BatchPutRequest{Bucket: a.bucket, Options: a.options, Items: []*pb.BatchPutItem{
 		{Key: a.key, Value: []byte("1"), Context: []byte("*"), RequestId: a.id, Attempt: a.attempt},
 	}})
 	if err == nil && reply.GetResults()[0].GetError() != nil {
@@ -130,7 +134,7 @@ func sendBatchSet(ctx context.Context, c *cluster, a writeAttempt) error {
 }
 
 func sendBatchDelete(ctx context.Context, c *cluster, a writeAttempt) error {
-	reply, err := c.KV(a.node).BatchDelete(ctx, &pb.BatchDeleteRequest{Bucket: a.bucket, Items: []*pb.BatchDeleteItem{
+	reply, err := c.KV(a.node).BatchDelete(ctx, &pb.BatchDeleteRequest{Bucket: a.bucket, Options: a.options, Items: []*pb.BatchDeleteItem{
 		{Key: a.key, RequestId: a.id, Attempt: a.attempt},
 	}})
 	if err == nil && reply.GetResults()[0].GetError() != nil {
@@ -212,7 +216,8 @@ func (o *overlapCase) sendAt(node int, attempt pb.Attempt) error {
 
 // contents returns the item's values, each with whether it expires.
 func (o *overlapCase) contents() (values []string) {
-	for _, v := range o.c.get(0, &pb.GetRequest{Bucket: o.bucket, Key: o.key}).GetVersions() {
+	get := &pb.GetRequest{Bucket: o.bucket, Key: o.key, Options: &pb.ReadOptions{R: o.readLevel}}
+	for _, v := range o.c.get(o.node, get).GetVersions() {
 		if !v.GetTombstone() {
 			values = append(values, fmt.Sprintf("%s expires=%t", v.GetValue(), v.GetExpiresAtMs() != 0))
 		}

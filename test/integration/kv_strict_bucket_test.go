@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,6 +52,22 @@ func quorumCalls(ctx context.Context, db *client.Client, policy client.Conflict)
 	}
 }
 
+// wantSloppyOutcomes checks that the calls count fallbacks. With one live owner, those that need two still fail,
+// but for that reason and not for a lack of live replicas.
+func wantSloppyOutcomes(t *testing.T, db *client.Client, policy client.Conflict, opts ...client.CallOption) {
+	t.Helper()
+	for name, call := range quorumCalls(t.Context(), db, policy) {
+		if policy != client.ConflictCounter { // a get needs no second owner if it finds a value
+			must(t, callError(db.Put(t.Context(), "b", client.NewKey("k", ""), nil, opts...)))
+		}
+		needsOwners := name == "value" || name == "query" || name == "scan" ||
+			strings.HasSuffix(name, "delete") && policy != client.ConflictLWW
+		if err := call(opts...); needsOwners && !lacksOwners(err) || !needsOwners && err != nil {
+			t.Errorf("sloppy %s: %v", name, err)
+		}
+	}
+}
+
 // With two of three owners down, only a sloppy quorum can succeed. The client sends no mode unless it has
 // an option, like every released client.
 func TestStrictBucketCountsOnlyOwners(t *testing.T) {
@@ -69,18 +86,12 @@ func TestStrictBucketCountsOnlyOwners(t *testing.T) {
 						if err := call(client.Timeout(time.Second)); !errors.Is(err, client.ErrUnavailable) {
 							t.Errorf("%s without a mode: %v", name, err)
 						}
-						if err := call(client.Sloppy()); err != nil {
-							t.Errorf("sloppy %s: %v", name, err)
-						}
 					}
+					wantSloppyOutcomes(t, db, policy, client.Sloppy())
 				}
 				db := c.ClientAt(fallbacks[0])
 				must(t, callError(db.AlterBucket(ctx, "b", client.BucketChange{Mode: client.ModeSloppy})))
-				for name, call := range quorumCalls(ctx, db, policy) {
-					if err := call(); err != nil {
-						t.Errorf("%s in a sloppy bucket: %v", name, err)
-					}
-				}
+				wantSloppyOutcomes(t, db, policy)
 			})
 		})
 	}

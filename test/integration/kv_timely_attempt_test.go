@@ -101,7 +101,7 @@ func TestUndeclaredSloppyBatchIsNotRefused(t *testing.T) {
 					}
 
 					for key, want := range map[*pb.ItemKey]string{kept: "last", deleted: ""} {
-						got, err := db.Get(t.Context(), "b", client.NewKey("k", string(key.SortKey)))
+						got, err := db.Get(t.Context(), "b", client.NewKey("k", string(key.SortKey)), client.R(client.One))
 						must(t, err)
 						if value, _ := got.Value(); string(value) != want {
 							t.Errorf("%q has the value %q, want %q", key.SortKey, value, want)

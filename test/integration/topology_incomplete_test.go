@@ -59,11 +59,13 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 			t.Errorf("a query through the new owner finds %d items, want 1", len(keys))
 		}
 		localReq := c.localReadRequest(slowNode, "default", k)
-		if _, ok := c.localRead(slowNode, localReq); !ok {
-			t.Error("the new owner rejected a client-coordinated quorum read")
-		}
+		c.wantLocalReadRejected(slowNode, localReq, "for the value in a quorum read", func(*pb.OwnRequest) {})
 		c.wantLocalReadRejected(slowNode, localReq, "that asks no other owner",
 			func(r *pb.OwnRequest) { r.R, r.Owners = levelOne, 1 })
+		localReq.DigestOnly = true
+		if _, ok := c.localRead(slowNode, localReq); !ok {
+			t.Error("the new owner refused its digest to a client-coordinated quorum read")
+		}
 		if got := c.get(slowNode, &pb.GetRequest{
 			Key: k, Options: readOne,
 		}); !slices.Equal(valuesOf(got.GetVersions()), []string{value}) {
