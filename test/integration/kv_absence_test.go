@@ -420,7 +420,6 @@ func TestRestartedOwnersCatchUp(t *testing.T) {
 				for _, p := range readPaths() {
 					must(t, p.write(ctx, c.through(0), k, client.W(client.All)))
 				}
-				db := c.Client()
 				c.crashAndDetect(append(tc.dead, tc.restarted...)...)
 				for _, i := range tc.restarted {
 					c.Start(i)
@@ -433,15 +432,25 @@ func TestRestartedOwnersCatchUp(t *testing.T) {
 					p.want(t, "an item", c.through(0), k, true)
 					p.want(t, "no item", c.through(0), absent, false)
 				}
-				time.Sleep(time.Until(ready.Add(tc.within)))
+				db := c.Client()
+				get := func() bool {
+					found, err := hasTestValue(db.Get(ctx, "get", k))
+					must(t, err)
+					return found
+				}
+				for ; time.Since(ready) < tc.within; time.Sleep(100 * time.Millisecond) {
+					if !get() {
+						t.Error("a get has missed the item")
+					}
+				}
 				for _, i := range tc.restarted {
 					if c.awaitsHints(i) {
 						t.Errorf("%s still awaits hints after %v", c.Name(i), tc.within)
 					}
 				}
-				c.EventuallyWithin(5*time.Second, "the client coordinates reads again", func() bool {
-					_, err := db.Get(ctx, "get", k)
-					return err == nil && db.Stats().Compared > 0
+				before := db.Stats().Compared
+				c.EventuallyWithin(2*time.Second, "the client coordinates reads again", func() bool {
+					return get() && db.Stats().Compared > before
 				})
 			})
 		})
