@@ -100,7 +100,7 @@ func (e *QuorumError) Error() string {
 		fmt.Fprintf(&b, "datacenter %s: ", e.Datacenter)
 	}
 	fmt.Fprintf(&b, "required %d, received %d, live %d)", e.Required, e.Received, e.Live)
-	if e.Kind == ErrTooFewOwners && e.Required > 1 {
+	if e.mayDoWithOneOwner() {
 		b.WriteString("; -r one accepts the answer of one owner")
 	}
 	for _, c := range e.Causes {
@@ -110,6 +110,13 @@ func (e *QuorumError) Error() string {
 		fmt.Fprintf(&b, "; %v", e.Err)
 	}
 	return b.String()
+}
+
+// mayDoWithOneOwner reports whether the request lacks only further owners. Index queries and the listings of range
+// deletes are always strict, so they lack live replicas instead.
+func (e *QuorumError) mayDoWithOneOwner() bool {
+	isPage := e.Op == "range" || e.Op == indexQueryOpName
+	return e.Required > 1 && (e.Kind == ErrTooFewOwners || e.Kind == ErrTooFewLiveReplicas && isPage && e.Live > 0)
 }
 
 // Is reports whether target is ErrQuorum or e.Kind.

@@ -76,7 +76,7 @@ func TestOneOwner(t *testing.T) {
 		c.do("GET"+item+"single&format=json", "").want(200, "versions.0.value=old", "stale=true").wantStale(true)
 		c.do("GET"+fields+"/tea", "").wantValue("1").wantStale(true)
 		c.do("POST default/batch/get", batch("single")).want(200, "results.0.item.stale=true")
-		const unconfirmed = "reason=QUORUM_NOT_REACHED"
+		const unconfirmed = "reason=QUORUM_UNAVAILABLE"
 		for _, path := range []string{
 			item + "missed", counter, fields, " default/query/" + key, " default/count/" + key, " default/items",
 		} {
@@ -92,7 +92,7 @@ func TestOneOwner(t *testing.T) {
 			c.do("DELETE"+path, "").want(503, unconfirmed, "outcome=rejected")
 			c.do("DELETE"+path+"r=one", "").want(200)
 		}
-		c.do("DELETE default/query/"+key+"?all", "").want(503, "reason=QUORUM_UNAVAILABLE") // its read is always strict
+		c.do("DELETE default/query/"+key+"?all", "").want(503, unconfirmed)
 		c.do("DELETE default/query/"+key+"?all&r=one", "").want(200, "deleted=1")
 		c.do("GET"+counter+"?r=one", "").want(200, "value=0", "stale=")
 		c.do("GET"+fields+"?r=one", "").want(200, "fields.#=0")
@@ -122,7 +122,7 @@ func TestFeedAndIndexWithOneOwner(t *testing.T) {
 
 		c.do("GET default/indexes/kind/items?equal=tea", "").want(503)
 		c.do("GET default/indexes/kind/items?equal=tea&r=one", "").want(200, "items.0.partition_key="+key)
-		c.do("GET default/watch?since=beginning", "").want(503, "reason=QUORUM_NOT_REACHED")
+		c.do("GET default/watch?since=beginning", "").want(503, unconfirmed)
 		event, _ := c.do("GET default/watch?since=beginning&r=one", "").want(200).nextEvent("change")
 		event.want(200, "partition_key="+key)
 	})

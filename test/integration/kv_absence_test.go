@@ -318,8 +318,9 @@ func TestAcknowledgedDeleteDeletes(t *testing.T) {
 			}
 		}
 		// A range delete never counts fallbacks.
-		if _, err := db.DeleteRange(ctx, "get", keys["get"].Partition, client.RangeDelete{}); !errors.Is(err, client.ErrUnavailable) {
-			t.Errorf("range delete: %v, want too few live replicas", err)
+		_, rangeErr := db.DeleteRange(ctx, "get", keys["get"].Partition, client.RangeDelete{})
+		if !errors.Is(rangeErr, client.ErrUnavailable) || !strings.Contains(rangeErr.Error(), "-r one accepts") {
+			t.Errorf("range delete: %v, want too few live replicas, with the advice", rangeErr)
 		}
 		must(t, callError(db.Delete(ctx, "lww", keys["lww"])))
 		must(t, callError(db.Set(ctx, "default", old, []byte("8"))))
