@@ -95,7 +95,11 @@ func countExemptReads(run *history.Run) (exempt, all int) {
 			}
 		}
 		for _, g := range it.ReadGroups() {
-			checked += len(g.Reads)
+			for _, read := range g.Reads {
+				if read.Strict {
+					checked++
+				}
+			}
 		}
 	}
 	return all - checked, all

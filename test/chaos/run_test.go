@@ -88,7 +88,7 @@ func TestChaosOnProcessCluster(t *testing.T) {
 func injectLostWrites(run *history.Run) iter.Seq[func()] {
 	ambiguous := make(map[history.Key]bool)
 	for _, op := range run.Ops {
-		if op.DeletesAllVersions || op.Kind != history.Read && op.Outcome == history.Unknown {
+		if op.ReplacesAll || op.Kind != history.Read && op.Outcome == history.Unknown {
 			ambiguous[op.Key] = true
 		}
 	}

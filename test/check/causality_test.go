@@ -37,7 +37,7 @@ func TestCausalityCheck(t *testing.T) {
 	first, second := ackedPut(1, dot(7, 10)), ackedPut(2, dot(8, 20))
 	third := ackedPut(3, dot(7, 30), 1)
 	deleteAll := ackedPut(3, dot(7, 30))
-	deleteAll.Kind, deleteAll.DeletesAllVersions, deleteAll.Blind = history.Delete, true, false
+	deleteAll.Kind, deleteAll.ReplacesAll, deleteAll.Blind = history.Delete, true, false
 	for _, c := range []struct {
 		name string
 		last history.Op

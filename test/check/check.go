@@ -3,7 +3,7 @@
 // and package historytest builds histories for their tests.
 //
 // Each checker counts in Run.Coverage the cases that it judged and those that it excused. A case to
-// which its guarantee does not apply, such as a sloppy read or another conflict policy, is neither.
+// which its guarantee does not apply, such as another conflict policy, is neither.
 //
 // To add a checker, give it a Check function, list it in All and Names, and test it on valid and
 // invalid histories in NAME_test.go of this directory, where the checkers share one test binary. Also

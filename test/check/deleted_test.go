@@ -153,8 +153,8 @@ func TestDeletedCheck(t *testing.T) {
 			for _, op := range []*history.Op{s.Put("a"), s.Delete("d"), s.Read("a", "d")} {
 				op.Strict, op.ReadFromOwners = false, true
 			}
-		}, Want: "(operation 2): a strict read contains a"},
-		{Name: "resurrected in a read", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read("a") }, Want: "(operation 2): a strict read contains a"},
+		}, Want: "(operation 2): a read contains a"},
+		{Name: "resurrected in a read", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read("a") }, Want: "(operation 2): a read contains a"},
 		{Name: "resurrected in the final read",
 			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") }, Want: "the final read contains a"},
 		{Name: "resurrected after the tombstone was purged",
@@ -182,7 +182,7 @@ func TestDeletedCheck(t *testing.T) {
 			s.SetFinalState("a")
 		}, Want: "contains a"},
 		{Name: "resurrected in an LWW read", Policy: history.LWW, Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.Read("a") },
-			Want: "(operation 2): a strict read contains a"},
+			Want: "(operation 2): a read contains a"},
 		{Name: "resurrected in the final LWW read", Policy: history.LWW,
 			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Strict = false; s.SetFinalState("a") }, Want: "the final read contains a"},
 	})

@@ -61,12 +61,12 @@ func newOracle(it *item.Item) *oracle {
 	// A delete without a context may cover any write that started before the delete ended. A write
 	// that it covers through another such delete also started before then.
 	unseen := newRelation(n, func(a, b int) bool {
-		return a == b || op(a).DeletesAllVersions && (op(a).Outcome == history.Unknown || op(b).Start <= op(a).End)
+		return a == b || op(a).ReplacesAll && (op(a).Outcome == history.Unknown || op(b).Start <= op(a).End)
 	})
 	return &oracle{
 		it: it, mayCover: context.compose(unseen).compose(context),
 		mustCover: newRelation(n, func(a, b int) bool {
-			return saw(a, b) || op(a).DeletesAllVersions && op(b).Outcome == history.Done && op(b).End < op(a).Start
+			return saw(a, b) || op(a).ReplacesAll && op(b).Outcome == history.Done && op(b).End < op(a).Start
 		}).transitiveClosure(),
 	}
 }
@@ -115,7 +115,7 @@ func TestCoverageAgainstOracle(t *testing.T) {
 					t.Fatalf("seed %d, %v: FindCovered(%v) = %d", seed, it.Key, from, p)
 				}
 				if !found && wantFound &&
-					!slices.ContainsFunc(it.Writes, func(w item.Write) bool { return w.Op.DeletesAllVersions }) {
+					!slices.ContainsFunc(it.Writes, func(w item.Write) bool { return w.Op.ReplacesAll }) {
 					t.Fatalf("seed %d, %v: FindCovered(%v) finds nothing", seed, it.Key, from)
 				}
 			}

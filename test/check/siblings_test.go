@@ -130,7 +130,7 @@ func TestSiblingsCheck(t *testing.T) {
 		{Name: "read returns a deleted version and its tombstone", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.Read("a", "d").Strict = false },
 			Want: "a read returns put a"},
 		{Name: "stale strict read", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.Read("a") },
-			Want: "a strict read with R=2 returns put a"},
+			Want: "a read of 2 owners returns put a"},
 		{Name: "strict read misses a delete", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.Read("a") },
 			Want: "already covered at its start by delete d"},
 	})

@@ -78,10 +78,17 @@ type Op struct {
 	Strict bool `json:"strict,omitempty"`
 	// ReadFromOwners reports that only owners answered a sloppy read, or the reads of all attempts of a sloppy write.
 	ReadFromOwners bool `json:"readFromOwners,omitempty"`
+	// NeedsOwners reports that a read or a delete without a context, even a sloppy one, had to be confirmed by half of
+	// the owners or be marked as Stale. It is not set if the client or the nodes may be those of release 0.8.
+	NeedsOwners bool `json:"needsOwners,omitempty"`
+	// Stale reports that the answer to a read was marked as stale.
+	Stale bool `json:"stale,omitempty"`
 	// FromQuery marks a read that is one item in the result of a query.
 	FromQuery bool `json:"fromQuery,omitempty"`
 	// Level is set if the request had a datacenter-aware consistency level. Quorum is then its minimum size.
 	Level DatacenterLevel `json:"level,omitempty"`
+	// Datacenter is where a request at LocalQuorum had its quorum, if that is known.
+	Datacenter string `json:"datacenter,omitempty"`
 	// HasToken reports that the request carried its session's token, for the session guarantees.
 	HasToken bool `json:"token,omitempty"`
 
@@ -94,9 +101,9 @@ type Op struct {
 	// no context.
 	ContextWrites []WriteID `json:"saw,omitempty"`
 	Blind         bool      `json:"blind,omitempty"`
-	// DeletesAllVersions marks a delete without a context. The server reads the item first, and the
-	// tombstone supersedes the versions that it found.
-	DeletesAllVersions bool `json:"coversAll,omitempty"`
+	// ReplacesAll marks a set, or a delete without a context. The server reads the item first, and the
+	// write supersedes the versions that it found.
+	ReplacesAll bool `json:"coversAll,omitempty"`
 	// If is the condition of a write in a linearizable bucket, and Amount is the increment of an
 	// Add. The resulting sum is in Value.
 	If     Condition `json:"if,omitzero"`

@@ -25,7 +25,7 @@ func sampleRun() *history.Run {
 			{Index: 0, Session: 1, Kind: history.Read, Key: key, End: 4, Outcome: history.Done, Versions: []history.Version{v}},
 			{
 				Index: 2, Kind: history.Delete, Key: key, Start: 4, End: 5,
-				Outcome: history.Unknown, Error: "too late", DeletesAllVersions: true,
+				Outcome: history.Unknown, Error: "too late", ReplacesAll: true,
 			},
 		},
 		Finals: []history.FinalState{

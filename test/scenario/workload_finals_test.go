@@ -66,7 +66,7 @@ func writeWithTombstoneSibling(t *testing.T, cl *client.Client) *history.Run {
 	key := history.Key{Bucket: "default", Partition: "k"}
 	run := &history.Run{Buckets: map[string]history.Bucket{key.Bucket: {Policy: history.Siblings, N: 3}}, Ops: []history.Op{
 		{Kind: history.Put, Value: "old", Blind: true},
-		{Kind: history.Delete, DeletesAllVersions: true}, {Kind: history.Put, Value: "new", Blind: true},
+		{Kind: history.Delete, ReplacesAll: true}, {Kind: history.Put, Value: "new", Blind: true},
 	}}
 	began := time.Now()
 	for i := range run.Ops {

@@ -21,6 +21,8 @@ const (
 	// in a batch of puts.
 	maxSharedItems   = 4
 	newItemsPerBatch = 2
+	// One put of a batch in setOneIn is a set.
+	setOneIn = 7
 )
 
 // addBatchSessions adds a strict and a sloppy batch session to each non-linearizable bucket. They
@@ -131,7 +133,11 @@ func (s *session) batchPut(keys []history.Key, contexts map[history.Key]causalCo
 		if i < len(keys) {
 			key = keys[i]
 		}
-		w := s.beginBatched(s.newPut(key), contexts[key])
+		from := contexts[key]
+		if s.numValues%setOneIn == 0 {
+			from = wildcardContext
+		}
+		w := s.beginBatched(s.newPut(key), from)
 		writes, req.Items = append(writes, w), append(req.Items, &pb.BatchPutItem{
 			Key: keyOf(key), Value: []byte(w.op.Value), Context: w.context, RequestId: w.id[:],
 			Attempt: s.nextAttempt(&w.op),
@@ -155,9 +161,7 @@ func (s *session) batchDelete(keys []history.Key, contexts map[history.Key]causa
 	}
 	var writes []*batchedWrite
 	for _, key := range keys {
-		op, from := s.newOp(history.Delete, key), pick(s.rng, contexts[key], causalContext{})
-		op.DeletesAllVersions = len(from.token) == 0
-		w := s.beginBatched(op, from)
+		w := s.beginBatched(s.newOp(history.Delete, key), pick(s.rng, contexts[key], causalContext{}))
 		writes, req.Items = append(writes, w), append(req.Items, &pb.BatchDeleteItem{
 			Key: keyOf(key), Context: w.context, RequestId: w.id[:],
 			Attempt: s.nextAttempt(&w.op),

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"strings"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/history"
@@ -59,6 +60,13 @@ func (s *session) datacenterLevel(n int) history.DatacenterLevel {
 		return history.EachQuorum
 	}
 	return ""
+}
+
+// recordDatacenter notes where the successful last attempt of op had its quorum, if that was local.
+func (s *session) recordDatacenter(op *history.Op) {
+	if op.Level == history.LocalQuorum && s.libraryClient == nil && !s.UseBatches && s.Frames == nil {
+		op.Datacenter, _, _ = strings.Cut(s.c.members[s.lastNode].cfg.Zone, "/")
+	}
 }
 
 // quorum returns the majority consistency level.

@@ -43,7 +43,7 @@ func newExcuseScenario(t *testing.T, repairInterval time.Duration) *excuseScenar
 		}
 	})
 	recorder := history.NewRecorder(func() time.Duration { return time.Since(start) })
-	log := &historyLog{recorder, start, r.c.trace, new(injector)}
+	log := &historyLog{Recorder: recorder, start: start, trace: r.c.trace, in: new(injector)}
 	s := &excuseScenario{sessionScenario: &sessionScenario{scriptedCluster: r, peerTap: peerTap, log: log}}
 	key, nodes := s.keyAndPreferenceList("item")
 	s.item, s.ownerA, s.ownerB, s.ownerC, s.fallback = key, nodes[0], nodes[1], nodes[2], nodes[3]

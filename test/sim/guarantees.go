@@ -27,7 +27,7 @@ func (p *Plan) addTokenSessions() {
 				Timeout:   pick(rng, 300*time.Millisecond, time.Second), MaxAttempts: 1 + rng.IntN(3),
 				ActionWeights: [numActions]int{
 					freshPut: fresh, blindPut: 2, update: 3, chainedPut: 1,
-					readThenDelete: 1, deleteBlind: rng.IntN(2), read: 8,
+					readThenDelete: 1, deleteBlind: rng.IntN(2), read: 8, set: min(fresh, 1),
 				},
 			})
 		}
@@ -45,14 +45,15 @@ func (s *session) pickNode() int {
 // kv returns a client for the node of the session's next attempt.
 func (s *session) kv() pb.KVClient {
 	node := s.pickNode()
+	s.lastNode = node
 	if s.UseSessionToken {
 		return s.c.kvWithToken(node, &s.token)
 	}
 	return s.c.kv(node)
 }
 
-// rereadItems reads each shared item that the session has accessed. The reads are sloppy, so only
-// the session guarantees apply to them.
+// rereadItems reads each shared item that the session has accessed. The reads are sloppy, so that
+// the session guarantees cannot rely on a strict quorum.
 func (s *session) rereadItems(ctx context.Context) {
 	defer func(strict bool) { s.Strict = strict }(s.Strict)
 	s.Strict = false

@@ -33,7 +33,8 @@ func newSessionScenario(t *testing.T) *sessionScenario {
 		}
 	})
 	recorder := history.NewRecorder(func() time.Duration { return time.Since(start) })
-	return &sessionScenario{scriptedCluster: r, peerTap: w, log: &historyLog{recorder, start, r.c.trace, new(injector)}}
+	log := &historyLog{Recorder: recorder, start: start, trace: r.c.trace, in: new(injector)}
+	return &sessionScenario{scriptedCluster: r, peerTap: w, log: log}
 }
 
 func (s *sessionScenario) newSession(token bool) *session {

@@ -165,7 +165,7 @@ func (p *Plan) addHealingSessions(rng *rand.Rand) {
 		p.Sessions = append(p.Sessions, s)
 	}
 	w := p.Healing.W
-	mixed := [numActions]int{freshPut: 3, update: 3, chainedPut: 1, readThenDelete: 2, deleteBlind: 1, read: 3}
+	mixed := [numActions]int{freshPut: 3, update: 3, chainedPut: 1, readThenDelete: 2, deleteBlind: 1, read: 3, set: 1}
 	add(Session{Bucket: "default", W: w, ActionWeights: mixed})
 	add(Session{Bucket: "default", W: w, ActionWeights: mixed, Strict: true, UseClientLibrary: oneIn(rng, 3)})
 	add(Session{Bucket: "last", W: w, ActionWeights: mixed, Strict: oneIn(rng, 2)})

@@ -30,7 +30,7 @@ func (p *Plan) addLinearizableBucket(rng *rand.Rand) {
 			ThinkTime: time.Duration(50+rng.IntN(300)) * time.Millisecond,
 			Timeout:   pick(rng, 300*time.Millisecond, time.Second, 3*time.Second), MaxAttempts: 1 + rng.IntN(4),
 		}
-		for a := range s.ActionWeights {
+		for a := range set {
 			if rng.IntN(3) > 0 {
 				s.ActionWeights[a] = 1 + rng.IntN(3)
 			}

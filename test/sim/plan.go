@@ -169,6 +169,8 @@ const (
 	putIfAbsent   // put if the item does not exist
 	compareAndSet // a read, then a put or delete if the item is unchanged
 	add           // increment a counter
+	// set replaces all versions. It comes last, because Plan.addSets chooses its weight.
+	set
 	numActions
 )
 
@@ -417,6 +419,19 @@ func (p *Plan) generateSessions(rng *rand.Rand) {
 			}
 			p.Sessions = append(p.Sessions, s)
 		}
+	}
+	p.addSets()
+}
+
+// addSets lets two thirds of the sessions send sets. The checkers must assume that a set may have replaced any earlier
+// write, so a quarter of the plans have none.
+func (p *Plan) addSets() {
+	rng := p.rng("sets")
+	if oneIn(rng, 4) {
+		return
+	}
+	for i := range p.Sessions {
+		p.Sessions[i].ActionWeights[set] = pick(rng, 0, 1, 4)
 	}
 }
 

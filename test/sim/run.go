@@ -342,7 +342,10 @@ func (r *run) runWorkload() error {
 	r.in = newInjector(r.c, r.plan, r.trace, itemPlacement)
 	r.operator = newOperator(r.in)
 	start := time.Now()
-	r.log = &historyLog{history.NewRecorder(func() time.Duration { return time.Since(start) }), start, r.trace, r.in}
+	r.log = &historyLog{
+		Recorder: history.NewRecorder(func() time.Duration { return time.Since(start) }),
+		start:    start, trace: r.trace, in: r.in,
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), r.plan.Duration)
 	defer cancel()
 	var working sync.WaitGroup
@@ -738,7 +741,7 @@ func mergeAttempts(ops []history.Op) []history.Op {
 		}
 		joined := &out[at]
 		joined.Attempts += op.Attempts
-		if op.DeletesAllVersions && op.Outcome != history.Refused && !wasRecognized(op, joined) {
+		if op.ReplacesAll && op.Outcome != history.Refused && !wasRecognized(op, joined) {
 			// A retry of this delete reads the item again and may delete newer versions than the
 			// first attempt saw. The merged operation therefore lasts until the retry ends.
 			if joined.Outcome == history.Done {

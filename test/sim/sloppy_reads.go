@@ -11,7 +11,8 @@ import (
 )
 
 // sloppyReads records when a coordinator read each item without a quorum of its owners. Replies do not show that
-// for the reads that a write makes. The zero value is ready to use.
+// for the reads that a write makes. The other sloppy requests have all guarantees of strict ones, beyond the
+// owners' confirmation: reads are monotonic, and sets replace all versions. The zero value is ready to use.
 type sloppyReads struct {
 	mu    sync.Mutex
 	times map[sloppyItem][]time.Time
@@ -49,8 +50,11 @@ func (r *run) markReadsFromOwners(ops []history.Op) {
 		op.ReadFromOwners = !slices.ContainsFunc(times, func(t time.Time) bool {
 			return t.Sub(r.log.start) >= op.Start && t.Sub(r.log.start) <= end
 		})
-		if op.ReadFromOwners && op.DeletesAllVersions && op.Outcome == history.Done {
-			r.coverage.Reach(pathSloppyDelete, 1)
+		if op.ReadFromOwners && op.ReplacesAll && op.Kind == history.Put && op.Outcome == history.Done {
+			r.coverage.Reach(pathSloppySet, 1)
+		}
+		if op.Stale {
+			r.coverage.Reach(pathStaleRead, 1)
 		}
 	}
 }

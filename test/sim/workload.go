@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -17,6 +18,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/lines"
+	"github.com/starling-db/starling/test/workload"
 )
 
 // historyLog collects the history of a run. The plan bounds its size, because each session issues one
@@ -26,12 +28,39 @@ type historyLog struct {
 	start time.Time
 	trace *trace
 	in    *injector
+
+	mu sync.Mutex
+	// writtenKeys holds, by bucket and partition key, the sort keys of the writes that have ended.
+	writtenKeys map[history.Key][]string
+}
+
+// noteWritten adds key to writtenKeys.
+func (l *historyLog) noteWritten(key history.Key) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.writtenKeys == nil {
+		l.writtenKeys = map[history.Key][]string{}
+	}
+	partition := history.Key{Bucket: key.Bucket, Partition: key.Partition}
+	if i, found := slices.BinarySearch(l.writtenKeys[partition], key.Sort); !found {
+		l.writtenKeys[partition] = slices.Insert(l.writtenKeys[partition], i, key.Sort)
+	}
+}
+
+// sortKeysOf returns the sort keys that have been written under a key without one, in order.
+func (l *historyLog) sortKeysOf(partition history.Key) []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.writtenKeys[partition])
 }
 
 // end records a finished operation.
 func (l *historyLog) end(op *history.Op) {
 	op.DuringFault = l.in.hadFaultDuring(l.start.Add(op.Start), time.Now())
 	l.End(op)
+	if op.Kind != history.Read {
+		l.noteWritten(op.Key)
+	}
 	l.trace.add(clientHost, "%s", formatOp(op))
 }
 
@@ -42,7 +71,7 @@ func formatOp(op *history.Op) string {
 		mode = "strict"
 	}
 	if op.Level != "" {
-		mode += " " + string(op.Level)
+		mode += strings.TrimRight(" "+string(op.Level)+" "+op.Datacenter, " ")
 	}
 	if op.HasToken {
 		mode = "with token, " + mode
@@ -52,6 +81,12 @@ func formatOp(op *history.Op) string {
 		op.Start.Seconds(), op.Outcome)
 	if op.Kind != history.Read {
 		text += fmt.Sprintf(" %.12s %q saw %.12q dot %v acks %d", op.Write, op.Value, op.ContextWrites, op.Dot, op.Acks)
+	}
+	if op.ReplacesAll {
+		text += ", replaces all"
+	}
+	if op.Stale {
+		text += ", stale"
 	}
 	if op.If != (history.Condition{}) || op.ConditionFailed {
 		text += fmt.Sprintf(" if %.12v, judged %t vague %t repeated %t", op.If, op.ConditionFailed, op.VersionsOmitted, op.Repeated)
@@ -71,6 +106,9 @@ type causalContext struct {
 	coveredWrites []history.WriteID
 }
 
+// wildcardContext turns a put into a set.
+var wildcardContext = causalContext{token: []byte("*")}
+
 // session is a running client. Unlike the sessions of test/workload, it can call nodes directly and
 // repeat old writes, and it derives all its choices from the plan's seed.
 type session struct {
@@ -87,6 +125,7 @@ type session struct {
 	libraryClient          *client.Client // nil if the session calls nodes directly
 	clientCoordinatedReads int            // client-coordinated reads; set by close
 	numValues              int
+	lastNode               int                           // the node that kv chose last
 	lastWriteContext       map[history.Key]causalContext // context of the session's last write to each item
 	savedWrites            []oldWrite                    // writes that may be repeated
 	increments             *lines.IncrementGenerator     // shared by all sessions
@@ -216,6 +255,8 @@ func (s *session) runAction(a action, key history.Key) {
 		}
 	case blindPut:
 		s.put(key, causalContext{})
+	case set:
+		s.put(key, wildcardContext)
 	case update, updateTwice:
 		from, ok := s.get(key)
 		if !ok {
@@ -257,7 +298,7 @@ func (s *session) runAction(a action, key history.Key) {
 
 func (s *session) newOp(kind history.Kind, key history.Key) *history.Op {
 	op := &history.Op{
-		Session: s.index, Kind: kind, Key: key, Strict: s.Strict,
+		Session: s.index, Kind: kind, Key: key, Strict: s.Strict, NeedsOwners: true,
 		Quorum: s.W, MemoryDurability: s.bucket.MemoryDurability,
 	}
 	op.HasToken = s.UseSessionToken
@@ -282,9 +323,7 @@ func (s *session) newPut(key history.Key) *history.Op {
 }
 
 func (s *session) delete(key history.Key, from causalContext) {
-	op := s.newOp(history.Delete, key)
-	op.DeletesAllVersions = len(from.token) == 0
-	s.write(op, from)
+	s.write(s.newOp(history.Delete, key), from)
 }
 
 // write issues a new write and saves it for a later resend.
@@ -298,8 +337,9 @@ func (s *session) write(op *history.Op, from causalContext) {
 func (s *session) prepareWrite(op *history.Op, from causalContext) causal.RequestID {
 	id := s.requestID()
 	op.DeclaresRetries = !s.OmitsAttempt
+	op.ReplacesAll = op.Kind == history.Delete && len(from.token) == 0 || slices.Equal(from.token, wildcardContext.token)
 	op.Write, op.ContextWrites, op.Blind =
-		history.IDOf(id), from.coveredWrites, len(from.token) == 0 && !op.DeletesAllVersions
+		history.IDOf(id), from.coveredWrites, len(from.token) == 0 && !op.ReplacesAll
 	if s.bucket.Policy == history.Linear && len(from.coveredWrites) > 0 {
 		op.If.LastWrite = from.coveredWrites[0] // the context acts as a condition on the last write
 	}
@@ -379,6 +419,7 @@ func (s *session) finishWrite(op *history.Op, w *pb.PutResponse, err error) {
 		op.Dot = dotOf(w.GetDot())
 		op.Acks, op.Fallbacks = s.modeledCount(w.GetAcknowledged()), s.modeledCount(w.GetFallbacks())
 		op.Repeated = w.GetRepeated()
+		s.recordDatacenter(op)
 		op.AckedBy = ackedBy(w.GetExplain())
 		overtaken := s.bucket.Policy == history.Linear && op.Dot == (causal.Dot{}) // the context covers later writes
 		if len(w.GetContext()) > 0 && !overtaken {
@@ -509,7 +550,7 @@ func (s *session) read(op *history.Op) (causalContext, bool) {
 	_, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) {
 		var err error
 		if s.libraryClient != nil {
-			got, err = s.getByLibrary(ctx, key)
+			got, err = s.getByLibrary(ctx, op)
 			return nil, err
 		}
 		got, err = s.kv().Get(ctx, &pb.GetRequest{
@@ -524,7 +565,8 @@ func (s *session) read(op *history.Op) (causalContext, bool) {
 // finishRead records the result of a read's last attempt, ends the operation and returns its context.
 func (s *session) finishRead(op *history.Op, got *pb.GetResponse, err error) (out causalContext) {
 	if err == nil {
-		op.Versions = versionsOf(got.GetVersions())
+		op.Versions, op.Stale = versionsOf(got.GetVersions()), got.GetStale()
+		s.recordDatacenter(op)
 		if len(op.Versions) > 0 {
 			out.token = got.GetContext()
 			for _, v := range op.Versions {
@@ -546,11 +588,12 @@ func versionsOf(list []*pb.Version) (out []history.Version) {
 	return out
 }
 
-// query reads all items of a partition key and records one read per item. Completeness is not
-// checked, so the reads are recorded as sloppy.
+// query reads all items of a partition key and records one read for each item that it returns or that has been
+// written. The reads are recorded as sloppy, so that later reads need not return what they have.
 func (s *session) query(partition string) {
 	op := s.newOp(history.Read, history.Key{Bucket: s.Bucket, Partition: partition})
 	op.Strict, op.FromQuery = false, true
+	sortKeys := s.log.sortKeysOf(op.Key)
 	s.log.Begin(op)
 	var got *pb.QueryResponse
 	_, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) {
@@ -561,18 +604,26 @@ func (s *session) query(partition string) {
 		})
 		return nil, err
 	})
-	if err != nil || len(got.GetItems()) == 0 {
+	if len(got.GetNextPageToken()) > 0 {
+		sortKeys = nil // the page may end before any of them
+	}
+	found := map[string][]history.Version{}
+	for _, item := range got.GetItems() {
+		key := string(item.GetKey().GetSortKey())
+		found[key], sortKeys = versionsOf(item.GetVersions()), append(sortKeys, key)
+	}
+	if err != nil || len(sortKeys) == 0 {
 		s.log.end(op)
 		return
 	}
-	for i, item := range got.GetItems() {
+	slices.Sort(sortKeys)
+	for i, key := range slices.Compact(sortKeys) {
 		one := *op
 		if i > 0 {
 			s.log.Begin(&one)
 			one.Start = op.Start
 		}
-		one.Key.Sort = string(item.GetKey().GetSortKey())
-		one.Versions = versionsOf(item.GetVersions())
+		one.Key.Sort, one.Versions = key, found[key]
 		s.log.end(&one)
 	}
 }
@@ -589,16 +640,18 @@ func (s *session) sendByLibrary(
 	if op.Strict {
 		o = append(o, client.Strict())
 	}
-	if len(token) > 0 {
+	if len(token) > 0 && !op.ReplacesAll {
 		o = append(o, client.WithContext(client.ContextFromBytes(token)))
 	}
 	var w *client.Written
 	var err error
-	if op.Kind == history.Put {
-		w, err = s.libraryClient.Put(ctx, s.Bucket,
-			client.NewKey(op.Key.Partition, op.Key.Sort), []byte(op.Value), o...)
-	} else {
-		w, err = s.libraryClient.Delete(ctx, s.Bucket, client.NewKey(op.Key.Partition, op.Key.Sort), o...)
+	switch key := client.NewKey(op.Key.Partition, op.Key.Sort); {
+	case op.Kind == history.Delete:
+		w, err = s.libraryClient.Delete(ctx, s.Bucket, key, o...)
+	case op.ReplacesAll:
+		w, err = s.libraryClient.Set(ctx, s.Bucket, key, []byte(op.Value), o...)
+	default:
+		w, err = s.libraryClient.Put(ctx, s.Bucket, key, []byte(op.Value), o...)
 	}
 	if err != nil {
 		return nil, err
@@ -609,16 +662,17 @@ func (s *session) sendByLibrary(
 	}, nil
 }
 
-func (s *session) getByLibrary(ctx context.Context, key history.Key) (*pb.GetResponse, error) {
+func (s *session) getByLibrary(ctx context.Context, op *history.Op) (*pb.GetResponse, error) {
 	o := []client.CallOption{client.R(client.Replicas(s.R)), client.InSession(s.libraryToken)}
 	if s.Strict {
 		o = append(o, client.Strict())
 	}
-	got, err := s.libraryClient.Get(ctx, s.Bucket, client.NewKey(key.Partition, key.Sort), o...)
+	got, err := s.libraryClient.Get(ctx, s.Bucket, client.NewKey(op.Key.Partition, op.Key.Sort), o...)
 	if err != nil {
 		return nil, err
 	}
 	resp := &pb.GetResponse{Context: got.Context.Bytes()}
+	resp.Stale, op.NeedsOwners = workload.StaleMark(got)
 	for _, v := range got.Versions {
 		id := v.RequestID
 		resp.Versions = append(resp.Versions, &pb.Version{

@@ -127,7 +127,7 @@ func (s *session) batchDelete(ctx context.Context, deleter batchDeleter, keys []
 		if id.IsZero() {
 			continue // nothing was sent
 		}
-		ops[i].Write, ops[i].DeletesAllVersions = history.IDOf(id), true
+		ops[i].Write, ops[i].ReplacesAll = history.IDOf(id), true
 		s.finishBatchedWrite(ctx, ops[i], done, id, client.Context{})
 	}
 }

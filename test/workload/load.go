@@ -77,6 +77,9 @@ type Options struct {
 	// FirstAttempt and RetryAttempt, if set, are the two forms of client.WithAttempt, which the oldest
 	// supported client lacks. Three sessions in four use them. Set them only if all nodes have feature level 13.
 	FirstAttempt, RetryAttempt client.CallOption
+	// NodesNeedOwners reports that all nodes let only owners confirm a read, which those of release 0.8 do not.
+	// See history.Op.NeedsOwners.
+	NodesNeedOwners bool
 	// ClientOptions holds the options for opening each client.
 	ClientOptions []client.Option
 	// Optional callbacks that run after each failed call and after each operation. They must be

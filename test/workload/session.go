@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -200,6 +201,8 @@ func (s *session) beginOp(kind history.Kind, key history.Key) *history.Op {
 		Session: s.historyID, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Outcome: history.Refused,
 	}
 	op.HasToken, op.DeclaresRetries = s.token != nil, kind != history.Read && s.declaresRetries()
+	// A request's R also lowers the level of the read before a delete. All buckets have three owners.
+	op.NeedsOwners = s.load.opts.NodesNeedOwners && (kind == history.Read || kind == history.Delete && s.R >= 2)
 	switch kind {
 	case history.Read:
 		op.Quorum = s.R
@@ -229,7 +232,7 @@ func (s *session) write(
 	}
 	op := s.beginOp(kind, key)
 	op.Write, op.ContextWrites = history.IDOf(id), from.coveredWrites
-	op.Blind, op.DeletesAllVersions = kind == history.Put && from.context.IsZero(),
+	op.Blind, op.ReplacesAll = kind == history.Put && from.context.IsZero(),
 		kind == history.Delete && from.context.IsZero()
 	s.send(ctx, op, id, from.context, more...)
 }
@@ -359,7 +362,8 @@ func (s *session) get(ctx context.Context, key history.Key) (causalContext, bool
 // context.
 func (s *session) finishRead(op *history.Op, got *client.Result) (out causalContext) {
 	if op.Outcome == history.Done {
-		op.Versions = VersionsOf(got.Versions)
+		stale, isReported := StaleMark(got)
+		op.Versions, op.Stale, op.NeedsOwners = VersionsOf(got.Versions), stale, op.NeedsOwners && isReported
 		if len(op.Versions) > 0 {
 			out.context = got.Context
 		}
@@ -369,6 +373,13 @@ func (s *session) finishRead(op *history.Op, got *client.Result) (out causalCont
 	}
 	s.endOp(op)
 	return out
+}
+
+// StaleMark returns the field Stale of a result, and whether there is one. It uses reflection, because this package
+// must also compile with the client of release 0.8, which lacks the field.
+func StaleMark(got *client.Result) (stale, isReported bool) {
+	field := reflect.ValueOf(got).Elem().FieldByName("Stale")
+	return field.IsValid() && field.Bool(), field.IsValid()
 }
 
 func keyOf(k history.Key) client.Key { return client.NewKey(k.Partition, k.Sort) }

@@ -52,6 +52,7 @@ type counterRead struct {
 	start, end time.Time
 	count      int64
 	strict     bool // the read required a strict majority, or all owners
+	isWeak     bool // the read was below quorum
 }
 
 // timesCounted returns how often the result includes increment i.
@@ -87,8 +88,8 @@ func (w *write) isRequired(diskLosses []time.Time, mayBeDeleted bool, tally hist
 }
 
 // checkCounter verifies that no increment counts twice or after a rejection, and that the final value
-// includes the durable increments. If no disk was lost, it also verifies each strict read. Each
-// read is one case, as are each acknowledged increment and each later strict read of an increment.
+// includes the durable increments. If no disk was lost, it also verifies each read at quorum. Each
+// read is one case, as are each acknowledged increment and each later read at quorum of an increment.
 func checkCounter(it *itemHistory, diskLosses []time.Time, tally history.Tally) (problems []string) {
 	for _, read := range it.reads {
 		tally.Judge(1)
@@ -106,25 +107,26 @@ func checkCounter(it *itemHistory, diskLosses []time.Time, tally history.Tally) 
 		if add.isRequired(diskLosses, it.mayBeCanceled(add, final), tally) && final.timesCounted(i) == 0 {
 			problems = append(problems, fmt.Sprintf("acknowledged increment %d is lost", i))
 		} else {
-			problems = append(problems, it.checkStrictReads(i, len(diskLosses) > 0, tally)...)
+			problems = append(problems, it.checkQuorumReads(i, len(diskLosses) > 0, tally)...)
 		}
 	}
 	return problems
 }
 
-// checkStrictReads verifies that once increment i is on a majority, strict reads include it until it
-// is deleted, and never afterward.
-func (it *itemHistory) checkStrictReads(i int, lostDisk bool, tally history.Tally) []string {
+// checkQuorumReads verifies that once increment i is on a majority, reads at quorum include it until it
+// is deleted, and never afterward. That holds for sloppy reads too, because a total is never stale.
+func (it *itemHistory) checkQuorumReads(i int, lostDisk bool, tally history.Tally) []string {
 	since, ok := it.onMajoritySince(i)
 	if !ok {
 		return nil
 	}
-	for _, read := range it.reads {
-		if !read.strict || !read.start.After(since) {
+	for n, read := range it.reads {
+		if read.isWeak || !read.start.After(since) {
 			continue
 		}
 		canceled := slices.ContainsFunc(it.deletes, func(d *write) bool {
-			return d.strict && d.outcome == history.Done && d.start.After(since) && d.end.Before(read.start)
+			// Fallbacks may have acknowledged a sloppy delete, but they deliver it before the final read.
+			return (d.strict || n == len(it.reads)-1) && d.outcome == history.Done && d.start.After(since) && d.end.Before(read.start)
 		})
 		if lostDisk {
 			tally.Count(history.LostDisk, 1)
@@ -139,7 +141,7 @@ func (it *itemHistory) checkStrictReads(i int, lostDisk bool, tally history.Tall
 		case counted && canceled:
 			return []string{fmt.Sprintf("increment %d survived a later delete, in the read at %v", i, read.start)}
 		case !counted && !canceled:
-			return []string{fmt.Sprintf("the strict read at %v misses increment %d", read.start, i)}
+			return []string{fmt.Sprintf("the read at %v misses increment %d", read.start, i)}
 		}
 	}
 	return nil

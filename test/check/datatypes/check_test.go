@@ -25,12 +25,17 @@ func TestCheckers(t *testing.T) {
 	}
 	done, unknown, refused := at(10, history.Done), at(10, history.Unknown), at(10, history.Refused)
 	earlier, later := at(5, history.Done), at(15, history.Done)
+	sloppy := at(15, history.Done)
+	sloppy[0].strict = false
 	for i, test := range []struct {
 		itemHistory
 		want string
 	}{
 		{itemHistory{adds: done, reads: strictReads(0, 1)}, "misses"},
-		{itemHistory{adds: done, reads: append([]counterRead{{start: time.Unix(20, 0)}}, strictReads(1)...)}, ""},
+		{itemHistory{adds: done, reads: append([]counterRead{{start: time.Unix(20, 0), isWeak: true}}, strictReads(1)...)}, ""},
+		{itemHistory{adds: done, reads: append([]counterRead{{start: time.Unix(20, 0)}}, strictReads(1)...)}, "misses"},
+		{itemHistory{adds: done, deletes: sloppy, reads: strictReads(1, 0)}, ""},
+		{itemHistory{adds: done, deletes: sloppy, reads: strictReads(1, 1)}, "survived"},
 		{itemHistory{adds: unknown, reads: strictReads(0, 1)}, ""},
 		{itemHistory{adds: unknown, reads: strictReads(1, 0)}, "misses"},
 		{itemHistory{adds: unknown, deletes: at(205, history.Done), reads: strictReads(1, 0)}, ""},

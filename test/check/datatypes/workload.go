@@ -160,7 +160,7 @@ func (l *Workload) Check(ctx context.Context, diskLosses []time.Time) (violation
 
 func (l *Workload) readFinal(ctx context.Context, it *itemHistory, level client.Level) error {
 	if it.key.Bucket == counterBucket {
-		return l.readCounter(ctx, l.routingClient, it, true, client.R(level))
+		return l.readCounter(ctx, l.routingClient, it, level, true)
 	}
 	value, err := l.routingClient.Collection(setBucket, it.key.Partition).Get(ctx, it.key.Sort,
 		client.R(level), client.Strict())
@@ -171,8 +171,9 @@ func (l *Workload) readFinal(ctx context.Context, it *itemHistory, level client.
 }
 
 func (l *Workload) readCounter(
-	ctx context.Context, c *client.Client, it *itemHistory, strict bool, opts ...client.CallOption,
+	ctx context.Context, c *client.Client, it *itemHistory, level client.Level, strict bool, opts ...client.CallOption,
 ) error {
+	opts = append(opts, client.R(level))
 	if strict {
 		opts = append(opts, client.Strict())
 	}
@@ -181,7 +182,9 @@ func (l *Workload) readCounter(
 	if err == nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		it.reads = append(it.reads, counterRead{start: start, end: time.Now(), count: count, strict: strict})
+		it.reads = append(it.reads, counterRead{
+			start: start, end: time.Now(), count: count, strict: strict, isWeak: level == client.One,
+		})
 	}
 	return err
 }
@@ -299,17 +302,18 @@ func (w *worker) increment(slot int) {
 	}
 	p := w.rng.IntN(40)
 	if p >= 36 || w.opts.FrequentDeletes {
-		_ = w.readCounter(ctx, w.routingClient, it, true, client.Timeout(callTimeout)) // faults are expected
+		_ = w.readCounter(ctx, w.routingClient, it, client.Quorum, true, client.Timeout(callTimeout)) // faults are expected
 	}
 	inDeletePeriod := w.opts.FrequentDeletes && time.Since(w.start)/deletePeriod%2 == 1
 	switch {
 	case p == 0 || inDeletePeriod:
 		d, _ := w.newWrite()
-		d.strict = true
+		d.strict = index%3 != 0
 		w.delete(it, d)
-	case p < 8:
-		// faults are expected
-		_ = w.readCounter(ctx, w.randomPinnedClient(), it, false, client.R(client.One), client.Timeout(callTimeout))
+	case p < 8: // faults are expected
+		_ = w.readCounter(ctx, w.randomPinnedClient(), it, client.One, false, client.Timeout(callTimeout))
+	case p < 16:
+		_ = w.readCounter(ctx, w.randomPinnedClient(), it, client.Quorum, false, client.Timeout(callTimeout))
 	}
 }
 

@@ -1,11 +1,11 @@
 // Package deleted checks that deleted data is not resurrected. After a delete is acknowledged, no
 // version that it certainly superseded may appear in the final state or, if R+W>N, in a later
-// strict quorum read.
+// read that is strict or not marked as stale.
 //
 // A delete supersedes (covers) the writes in its causal context, transitively. If it has no
 // context, the server reads the item first, so the delete covers every write that a strict quorum
-// read had to return when the delete started. In single-version buckets, a delete supersedes every
-// value with a lower dot.
+// read had to return when the delete started, even if the delete is sloppy.
+// In single-version buckets, a delete supersedes every value with a lower dot.
 package deleted
 
 import (
@@ -21,8 +21,8 @@ import (
 // Name identifies the checker in violations and in history.Coverage.
 const Name = "deleted"
 
-// Check reports deleted versions that appear in a strict read or in the final state. Each
-// acknowledged delete that must supersede a write is one case, and so is each strict read after it.
+// Check reports deleted versions that appear in a later read or in the final state. Each
+// acknowledged delete that must supersede a write is one case, and so is each read after it.
 func Check(run *history.Run) (out []history.Violation) {
 	tally := run.Coverage.Tally(Name)
 	for _, it := range item.SplitByKey(run) {
@@ -126,7 +126,7 @@ func (c *checker) checkReads(deletes []int, newSet func() deleteSet) {
 					d.add(deletes[next])
 				}
 			}
-			c.checkVersions(d, read.Versions, read.Index, "a strict read")
+			c.checkVersions(d, read.Versions, read.Index, "a read")
 		}
 	}
 }

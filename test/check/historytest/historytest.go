@@ -47,7 +47,7 @@ func (s *Builder) write(op history.Op, id string, saw []string) *history.Op {
 	for _, x := range saw {
 		op.ContextWrites = append(op.ContextWrites, history.WriteID(x))
 	}
-	op.Blind = len(saw) == 0 && !op.DeletesAllVersions
+	op.Blind = len(saw) == 0 && !op.ReplacesAll
 	op.Dot = causal.Dot{Actor: 1, HLC: causal.HLC(100 * (len(s.ops) + 1))}
 	return s.add(op)
 }
@@ -59,7 +59,12 @@ func (s *Builder) Put(id string, saw ...string) *history.Op {
 
 // Delete adds a delete. If saw is empty, it has no context, so the server reads the item first.
 func (s *Builder) Delete(id string, saw ...string) *history.Op {
-	return s.write(history.Op{Kind: history.Delete, DeletesAllVersions: len(saw) == 0}, id, saw)
+	return s.write(history.Op{Kind: history.Delete, ReplacesAll: len(saw) == 0}, id, saw)
+}
+
+// Set adds a put that replaces the versions that the server reads first.
+func (s *Builder) Set(id string) *history.Op {
+	return s.write(history.Op{Kind: history.Put, Value: "value " + id, ReplacesAll: true}, id, nil)
 }
 
 // Read adds a read that returns the given writes. Reads use a different session than writes.

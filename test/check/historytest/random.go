@@ -120,7 +120,10 @@ func (g *generator) nextOp(session, left int, last map[history.Key]causalContext
 		op.Kind = history.Read
 		g.schedule(g.randomArrivalTime(), func() { g.read(op, last, end) })
 	case roll == 4 && !register:
-		op.Kind, op.DeletesAllVersions = history.Delete, true
+		op.Kind, op.ReplacesAll = history.Delete, true
+		if op.Index%2 == 0 { // a set
+			op.Kind, op.Value = history.Put, fmt.Sprintf("v%d", op.Index)
+		}
 		g.schedule(g.randomArrivalTime(), func() {
 			past := g.quorumRead(g.item(k)).Context()
 			g.schedule(g.randomArrivalTime(), func() { g.write(op, causalContext{past: past}, last, end) })
@@ -167,7 +170,7 @@ func (g *generator) read(op *history.Op, last map[history.Key]causalContext, end
 
 // write creates and replicates a version, or simulates a rejection or a lost response.
 func (g *generator) write(op *history.Op, from causalContext, last map[history.Key]causalContext, end func()) {
-	op.ContextWrites, op.Blind = from.seenWrites, len(from.seenWrites) == 0 && !op.DeletesAllVersions
+	op.ContextWrites, op.Blind = from.seenWrites, len(from.seenWrites) == 0 && !op.ReplacesAll
 	g.lastRequestSeq++
 	w := causal.Write{
 		Context: from.past, Value: []byte(op.Value), Tombstone: op.Kind == history.Delete, RequestID: g.requestID(),

@@ -29,10 +29,10 @@ func (it *Item) isWithin(q int, l coverLimit) bool {
 	return start <= l.direct || start <= l.viaRetry && it.exposedToRetry[q]
 }
 
-// coverLimit returns the limit of write p, which is coversNothing unless p is a delete without a context.
+// coverLimit returns the limit of write p, which is coversNothing unless p is a set or a delete without a context.
 func (it *Item) coverLimit(p int) coverLimit {
 	op := it.Writes[p].Op
-	if !op.DeletesAllVersions {
+	if !op.ReplacesAll {
 		return coversNothing
 	}
 	l := coverLimit{latestEffect(op), latestEffect(op)}
@@ -55,7 +55,7 @@ func (it *Item) indexRepeatedDeletes() {
 	it.exposedToRetry = make([]bool, len(it.Writes))
 	for d, w := range it.Writes {
 		hasOtherDot := func(r history.ResendResult) bool { return r.Dot != (causal.Dot{}) && r.Dot != w.Op.Dot }
-		if !w.Op.DeletesAllVersions || !slices.ContainsFunc(w.Op.Resends, hasOtherDot) || it.retryFindsFirstAttempt(w.Op) ||
+		if !w.Op.ReplacesAll || !slices.ContainsFunc(w.Op.Resends, hasOtherDot) || it.retryFindsFirstAttempt(w.Op) ||
 			it.staysReplaced(d, w.Op.End) {
 			continue
 		}
@@ -94,7 +94,7 @@ func (it *Item) DeletedValue(d int, v history.Version) bool {
 	return it.readsBeforeWrite(d) && hasOneCopy && HappensBefore(op, del) && it.preReadReflects(del, op)
 }
 
-// preReadReflects reports whether the read for del, a strict delete without a context, must reflect
+// preReadReflects reports whether the read for del, a delete without a context, must reflect
 // the earlier write op, until that is purged.
 func (it *Item) preReadReflects(del, op *history.Op) bool {
 	// The read falls back from a majority to the bucket's R.
@@ -109,7 +109,7 @@ func (it *Item) localPreReadMayMiss(del, op *history.Op) bool {
 	return del.Level == history.LocalQuorum && op.Level != history.EachQuorum && !it.QuorumsOverlap(op, del.Quorum)
 }
 
-// mustReflect reports whether later strict reads of r replicas must reflect what op wrote or returned,
+// mustReflect reports whether later reads of r owners must reflect what op wrote or returned,
 // until that is purged. It is false if the item ever changes owners.
 func (it *Item) mustReflect(op *history.Op, r int) bool {
 	return it.QuorumsOverlap(op, r) && it.DataLossExcuse() == history.NoExcuse && len(it.ownerChanges) == 0

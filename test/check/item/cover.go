@@ -143,7 +143,7 @@ func (it *Item) certainlyCovers(from, target int, visited []coverKey) ([]coverKe
 	return visited, false
 }
 
-// deleteCertainlyRead reports whether write p is a delete without a causal context, and the read
+// deleteCertainlyRead reports whether write p is a set or a delete without a context, and the read
 // that the server performed for it certainly returned write q or a successor.
 func (it *Item) deleteCertainlyRead(p, q int) bool {
 	del, earlier := it.Writes[p].Op, it.Writes[q].Op
@@ -151,9 +151,12 @@ func (it *Item) deleteCertainlyRead(p, q int) bool {
 		!it.localPreReadMayMiss(del, earlier)
 }
 
-// readsBeforeWrite reports whether the server read a quorum of the owners before write p.
+// readsBeforeWrite reports whether the server read enough owners before write p to meet every majority. A sloppy set
+// may do without them, and so may a sloppy delete under last-write-wins.
 func (it *Item) readsBeforeWrite(p int) bool {
-	return it.Writes[p].Op.DeletesAllVersions && readsOwners(it.Writes[p].Op)
+	op := it.Writes[p].Op
+	needsOwners := op.NeedsOwners && op.Kind == history.Delete && it.Bucket.Policy != history.LWW
+	return op.ReplacesAll && (needsOwners || readsOwners(op))
 }
 
 // CertainCoverage tracks which writes are certainly covered (superseded) by a growing set of
@@ -274,37 +277,44 @@ func (m *PossibleCoverage) Add(p int) {
 type EarliestDeleteByWrite struct {
 	it          *Item
 	firstDelete []*history.Op // nil if no delete may cover the write
+	numMarked   int           // the writes before this index have a firstDelete, or are about to get one
 }
 
 // NewEarliestDeleteByWrite builds a EarliestDeleteByWrite from all deletes of the item.
 func (it *Item) NewEarliestDeleteByWrite() *EarliestDeleteByWrite {
 	h := &EarliestDeleteByWrite{it: it, firstDelete: make([]*history.Op, len(it.Writes))}
-	next := 0 // writes before this index already have a firstDelete
 	for d := range it.Writes {
-		op := it.Writes[d].Op
-		if op.Kind != history.Delete {
-			continue
-		}
-		h.markDeleted(d, op)
-		for limit := it.coverLimit(d).direct; next < len(it.Writes) && it.Writes[next].Op.Start <= limit; next++ {
-			h.markDeleted(next, op)
+		if it.Writes[d].Op.Kind == history.Delete {
+			h.markDeleted(d)
 		}
 	}
 	return h
 }
 
-// markDeleted records the given delete as firstDelete of write p and of all writes that p's causal
-// context transitively covers, unless they already have one. It follows only causal contexts: if
-// one of these writes is itself a delete without a context, the writes that it may have read are
-// already marked.
-func (h *EarliestDeleteByWrite) markDeleted(p int, by *history.Op) {
-	stack := []int{p}
+// markDeleted records delete d as firstDelete of itself and of all writes that it may cover, unless they already
+// have one. That includes the writes that a covered set may have read before the delete took effect.
+func (h *EarliestDeleteByWrite) markDeleted(d int) {
+	writes, by := h.it.Writes, h.it.Writes[d].Op
+	var stack []int
+	visit := func(p int) {
+		stack = append(stack, p)
+		limit := h.it.coverLimit(p).direct
+		if !slices.Contains(h.it.repeatedDeletes, writes[p].Op) {
+			limit = min(limit, latestEffect(by))
+		}
+		for ; h.numMarked < len(writes) && writes[h.numMarked].Op.Start <= limit; h.numMarked++ {
+			stack = append(stack, h.numMarked)
+		}
+	}
+	visit(d)
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
 		if h.firstDelete[p] == nil {
 			h.firstDelete[p] = by
-			stack = append(stack, h.it.Writes[p].Saw...)
+			if stack = append(stack, writes[p].Saw...); writes[p].Op.Kind == history.Put {
+				visit(p)
+			}
 		}
 	}
 }

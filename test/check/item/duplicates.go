@@ -169,7 +169,7 @@ func (it *Item) wasSupersededByDot(p int, dot causal.Dot, read *history.Op) bool
 	for q := p + 1; q < len(it.Writes); q++ {
 		op := it.Writes[q].Op
 		isReflected := op.Outcome == history.Done && it.IsDurable(q) &&
-			(read == nil || readsOwners(read) && HappensBefore(op, read) && it.mustReflect(op, read.Quorum))
+			(read == nil || HappensBefore(op, read) && it.mustReflect(op, it.ownersAnswering(read)))
 		if isReflected && it.hasSeenDot(q, p, dot) {
 			return true
 		}

@@ -50,8 +50,8 @@ func (it *Item) FinalStateExcuse() history.Excuse {
 }
 
 // Overwrites returns the writes that must supersede another write: those with a causal context, and
-// the deletes without one that follow an acknowledged write. It maps each index to the reason why a
-// delete's read may nevertheless have missed the latest of those writes.
+// the sets and deletes without one that follow an acknowledged write. It maps each index to the reason why
+// their read may nevertheless have missed the latest of those writes.
 func (it *Item) Overwrites() map[int]history.Excuse {
 	out := map[int]history.Excuse{}
 	r := it.Bucket.N/2 + 1
@@ -66,7 +66,7 @@ func (it *Item) Overwrites() map[int]history.Excuse {
 			} else if it.localPreReadMayMiss(w.Op, last) {
 				out[p] = LocalDelete
 			}
-		} else if w.Op.DeletesAllVersions && slices.ContainsFunc(it.Writes[:p], func(o Write) bool {
+		} else if w.Op.ReplacesAll && slices.ContainsFunc(it.Writes[:p], func(o Write) bool {
 			return o.Op.Outcome == history.Done && HappensBefore(o.Op, w.Op)
 		}) {
 			out[p] = history.NoOwnerQuorum
@@ -85,7 +85,7 @@ func (it *Item) WriteOps(keep func(p int) bool) (out []*history.Op) {
 	return out
 }
 
-// CountReadsAfterOverwrites counts the strict reads that must reflect one of the given writes, which
+// CountReadsAfterOverwrites counts the reads that must reflect one of the given writes, which
 // have the form of the result of Overwrites.
 func (it *Item) CountReadsAfterOverwrites(tally history.Tally, overwrites map[int]history.Excuse) {
 	for _, o := range it.Obligations(it.WriteOps(func(p int) bool { _, ok := overwrites[p]; return ok })) {
@@ -93,7 +93,7 @@ func (it *Item) CountReadsAfterOverwrites(tally history.Tally, overwrites map[in
 	}
 }
 
-// Obligation is the latest operation that a strict read should reflect.
+// Obligation is the latest operation that a read should reflect.
 type Obligation struct {
 	Earlier *history.Op
 	// Excuse is the reason why the read need not reflect Earlier. It may still be held to other operations.
@@ -107,14 +107,16 @@ func (it *Item) Obligations(ops []*history.Op) map[*history.Op]Obligation {
 	overlappingByR := map[int][]*history.Op{}
 	excuses := map[*history.Op]history.Excuse{} // caches visibilityExcuse
 	for _, read := range it.Reads {
-		if _, ok := overlappingByR[read.Quorum]; !ok {
-			overlappingByR[read.Quorum] = it.overlapping(ops, read.Quorum)
+		owners := it.ownersAnswering(read)
+		r := cmp.Or(owners, read.Quorum)
+		if _, ok := overlappingByR[r]; !ok {
+			overlappingByR[r] = it.overlapping(ops, r)
 		}
-		last := lastBefore(overlappingByR[read.Quorum], read)
+		last := lastBefore(overlappingByR[r], read)
 		if last == nil {
 			continue
 		}
-		if !readsOwners(read) {
+		if owners == 0 {
 			out[read] = Obligation{last, history.NoOwnerQuorum}
 			continue
 		}
@@ -126,14 +128,17 @@ func (it *Item) Obligations(ops []*history.Op) map[*history.Op]Obligation {
 	return out
 }
 
-// QuorumsOverlap reports whether every strict read of r replicas intersects the owners that hold the
+// QuorumsOverlap reports whether every read of r owners intersects the owners that hold the
 // version that op wrote or returned, provided that no data is lost and the owners do not change.
 func (it *Item) QuorumsOverlap(op *history.Op, r int) bool {
-	owners := op.Quorum
-	if op.Kind == history.Read {
+	owners := 0
+	switch {
+	case op.Kind != history.Read:
+		owners = it.ownersAcknowledging(op)
+	case readsOwners(op): // a sloppy read may leave its result on fallbacks, even if the owners have confirmed it
 		owners = it.minOwnersAfterRead(op.Quorum)
 	}
-	return op.Outcome == history.Done && it.hasOwnerQuorum(op) && owners+r > it.Bucket.N
+	return op.Outcome == history.Done && owners > 0 && owners+r > it.Bucket.N
 }
 
 // overlapping returns the operations whose quorums overlap a read of r replicas, ordered by end time.
@@ -162,7 +167,7 @@ func (it *Item) visibilityExcuse(op *history.Op) history.Excuse {
 // ownerChangeExcuse returns history.ChangedOwners if ReadGroup exempts read from reflecting an earlier
 // operation, which has no visibilityExcuse.
 func (it *Item) ownerChangeExcuse(earlier, read *history.Op) history.Excuse {
-	g := ReadGroup{R: read.Quorum, it: it, staleCutoff: it.staleCutoff(read)}
+	g := ReadGroup{R: it.ownersAnswering(read), it: it, staleCutoff: it.staleCutoff(read)}
 	mustSee := g.isUnaffectedWrite(earlier)
 	if earlier.Kind == history.Read {
 		mustSee = g.MustSeeResultOf(earlier)

@@ -7,7 +7,8 @@
 // the item first, and the history does not record the result. The package therefore computes both
 // what a write certainly covers ([CertainCoverage], [Item.FindCovered]) and what it may cover
 // ([PossibleCoverage], [Item.Missing]). To avoid false positives, a checker uses the former to
-// report an unexpected version, and the latter to report a missing one.
+// report an unexpected version, and the latter to report a missing one. A set reads the item first too,
+// so what the package says about the coverage of such a delete also holds for a set.
 package item
 
 import (

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// ReadGroup is a set of strict reads of an item that have the same freshness guarantees. A sloppy read
-// counts as strict if only owners answered it.
+// ReadGroup is a set of reads of an item that have the same freshness guarantees. A sloppy read that is
+// not marked as stale counts as a read of the owners that had to confirm it.
 //
 // Quorums that overlap guarantee fresh reads, with two exceptions while the item changes owners
 // (history.OwnerChange). docs/reference/edge-cases.md lists them under "Topology
@@ -21,12 +21,14 @@ import (
 //     than the default R and W ensure. This applies only if the operation that wrote or returned
 //     the version began before Streamed.
 type ReadGroup struct {
-	// R is the number of replicas that each read waited for.
+	// R is the number of owners that answered each read.
 	R int
 	// Reads are ordered by their start.
 	Reads []*history.Op
 
 	it *Item
+	// datacenter is history.Op.Datacenter of the reads.
+	datacenter string
 	// staleCutoff is the latest start time of an operation whose versions these reads may miss
 	// because the item changed owners (the second exception above). It is noCutoff if there is
 	// none.
@@ -35,17 +37,20 @@ type ReadGroup struct {
 
 const noCutoff = time.Duration(-1)
 
-// ReadGroups returns the strict reads that have a freshness guarantee, in groups ordered by R.
+// ReadGroups returns the reads that have a freshness guarantee, in groups ordered by R.
 func (it *Item) ReadGroups() []*ReadGroup {
 	var groups []*ReadGroup
 	for _, read := range it.Reads {
-		if !readsOwners(read) || it.hasNoFreshnessGuarantee(read) {
+		owners := it.ownersAnswering(read)
+		if owners == 0 || it.hasNoFreshnessGuarantee(read) {
 			continue
 		}
 		cutoff := it.staleCutoff(read)
-		i := slices.IndexFunc(groups, func(g *ReadGroup) bool { return g.R == read.Quorum && g.staleCutoff == cutoff })
+		i := slices.IndexFunc(groups, func(g *ReadGroup) bool {
+			return g.R == owners && g.datacenter == read.Datacenter && g.staleCutoff == cutoff
+		})
 		if i < 0 {
-			i, groups = len(groups), append(groups, &ReadGroup{R: read.Quorum, it: it, staleCutoff: cutoff})
+			i, groups = len(groups), append(groups, &ReadGroup{R: owners, it: it, datacenter: read.Datacenter, staleCutoff: cutoff})
 		}
 		groups[i].Reads = append(groups[i].Reads, read)
 	}
@@ -56,7 +61,16 @@ func (it *Item) ReadGroups() []*ReadGroup {
 // MustSeeWrite reports whether the group's reads that start after write p has ended must return p
 // or a successor.
 func (g *ReadGroup) MustSeeWrite(p int) bool {
-	return g.it.intersectsReadQuorum(p, g.R) && g.isUnaffectedWrite(g.it.Writes[p].Op)
+	return g.it.intersectsReadQuorum(p, g.R) && g.isUnaffectedWrite(g.it.Writes[p].Op) ||
+		g.it.intersectsLocalQuorum(p, g.datacenter)
+}
+
+// intersectsLocalQuorum reports whether write p had its quorum in the given datacenter, so that every later read at
+// local_quorum there must reflect it. The history does not show whether a change of owners affected the datacenter.
+func (it *Item) intersectsLocalQuorum(p int, datacenter string) bool {
+	op := it.Writes[p].Op
+	return datacenter != "" && op.Datacenter == datacenter && op.Outcome == history.Done &&
+		len(it.ownerChanges) == 0 && it.Run.DisksLost == 0 && it.MustSurvive(p)
 }
 
 // isUnaffectedWrite reports whether no owner change can hide a write from the group's reads.
@@ -75,8 +89,8 @@ func (g *ReadGroup) MustSeeResultOf(earlier *history.Op) bool {
 	return survives || earlier.Start > g.staleCutoff
 }
 
-// intersectsReadQuorum reports whether the write quorum of p intersects every strict read quorum of
-// r replicas, provided that the item's owners do not change.
+// intersectsReadQuorum reports whether the write quorum of p intersects every read of
+// r owners, provided that the item's owners do not change.
 func (it *Item) intersectsReadQuorum(p, r int) bool {
 	return it.QuorumsOverlap(it.Writes[p].Op, r) && it.Run.DisksLost == 0 && it.MustSurvive(p)
 }
@@ -108,7 +122,7 @@ func (it *Item) hasNoFreshnessGuarantee(read *history.Op) bool {
 // because the item changed owners, or noCutoff. See ReadGroup.
 func (it *Item) staleCutoff(read *history.Op) time.Duration {
 	cutoff := noCutoff
-	if _, w := it.Bucket.DefaultQuorums(); read.Quorum+w-1 <= it.Bucket.N {
+	if _, w := it.Bucket.DefaultQuorums(); it.ownersAnswering(read)+w-1 <= it.Bucket.N {
 		// No write below the default W intersects this read anyway, so a cutoff would only split
 		// the group needlessly.
 		return cutoff

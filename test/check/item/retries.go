@@ -11,13 +11,35 @@ import (
 // readsOwners reports whether only owners answered a read, or the reads that a write made.
 func readsOwners(op *history.Op) bool { return op.Strict || op.ReadFromOwners }
 
-// hasOwnerQuorum reports whether op's own quorum consisted of owners, whether or not it asked for that. While the
-// owners change, a reply counts the fallbacks of only one layout.
+// ownersAnswering returns the number of owners whose versions a read must have merged.
+func (it *Item) ownersAnswering(read *history.Op) int {
+	switch {
+	case readsOwners(read):
+		return read.Quorum
+	case read.NeedsOwners && !read.Stale:
+		return min(read.Quorum, (it.Bucket.N+1)/2)
+	}
+	return 0
+}
+
+// ownersAcknowledging returns the number of owners in the quorum of a write. While the owners change, a reply counts
+// the fallbacks of only one layout.
+func (it *Item) ownersAcknowledging(write *history.Op) int {
+	switch {
+	case write.Strict:
+		return write.Quorum
+	case write.Outcome == history.Done && len(it.ownerChanges) == 0:
+		return min(write.Quorum, write.Acks-write.Fallbacks)
+	}
+	return 0
+}
+
+// hasOwnerQuorum reports whether op's own quorum consisted of owners, whether or not it asked for that.
 func (it *Item) hasOwnerQuorum(op *history.Op) bool {
 	if op.Kind == history.Read {
 		return readsOwners(op)
 	}
-	return op.Strict || op.Outcome == history.Done && op.Acks-op.Fallbacks >= op.Quorum && len(it.ownerChanges) == 0
+	return it.ownersAcknowledging(op) == op.Quorum
 }
 
 // HasOwnerMajority reports whether op's quorum was a majority of the owners.
@@ -49,7 +71,7 @@ func (it *Item) staysReplaced(p int, until time.Duration) bool {
 		if w.Op.Start > until {
 			break
 		}
-		mayReplace := q > p && !w.Op.Blind || w.Op.DeletesAllVersions && latestEffect(w.Op) >= it.Writes[p].Op.Start
+		mayReplace := q > p && !w.Op.Blind || w.Op.ReplacesAll && latestEffect(w.Op) >= it.Writes[p].Op.Start
 		if mayReplace && !it.usesStrictMajorities(q) {
 			return false
 		}
@@ -60,7 +82,7 @@ func (it *Item) staysReplaced(p int, until time.Duration) bool {
 // usesStrictMajorities reports whether write q, and the read that issued its context, required majorities.
 func (it *Item) usesStrictMajorities(q int) bool {
 	op := it.Writes[q].Op
-	if r, _ := it.Bucket.DefaultQuorums(); !it.IsStrictMajority(op) || op.DeletesAllVersions && r <= it.Bucket.N/2 {
+	if r, _ := it.Bucket.DefaultQuorums(); !it.IsStrictMajority(op) || op.ReplacesAll && r <= it.Bucket.N/2 {
 		return false
 	}
 	read := it.contextRead(q)

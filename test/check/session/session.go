@@ -1,11 +1,14 @@
-// Package session checks the freshness guarantees of strict quorums. Once a write is acknowledged
-// or a read has returned it, every later strict read with an overlapping quorum must return that
+// Package session checks the freshness guarantees of quorums. Once owners have acknowledged a write
+// or a strict read has returned it, every later read with an overlapping quorum must return that
 // write or a successor:
 //
 //   - A write at W is on W owners, so a read at R overlaps it if R+W>N.
 //   - The result of a read at R is on R owners if their responses agreed, and on N-R+1 if they had
 //     to be merged. A later read at R' overlaps it if min(R, N-R+1)+R' > N. For reads at the same
 //     level, that is 2R>N.
+//   - A sloppy read counts only with the owners that must confirm it: half of them, rounded up, or R if that
+//     is less. It is exempt if it is marked as stale, which at a majority requires that it returns a value.
+//   - A read at local_quorum overlaps a write at local_quorum in the same datacenter.
 //
 // Within a session these are the read-your-writes and monotonic-reads guarantees, but they also
 // hold across sessions. They do not apply once a disk has lost synced data, or to memory-only
@@ -27,7 +30,7 @@ import (
 // Name identifies the checker in violations and in history.Coverage.
 const Name = "session"
 
-// Check reports strict reads that return stale results. Each strict read that follows a write or a
+// Check reports reads that miss a write without saying so. Each read that follows a write or a
 // nonempty read with an overlapping quorum is one case.
 func Check(run *history.Run) (out []history.Violation) {
 	tally := run.Coverage.Tally(Name)
@@ -43,6 +46,21 @@ func Check(run *history.Run) (out []history.Violation) {
 		}
 		for _, c := range cases {
 			tally.Count(c.Excuse, 1)
+		}
+		out = append(out, checkStaleMarks(it)...)
+	}
+	return out
+}
+
+// checkStaleMarks reports the reads at quorum or above that call an item absent, although they admit that they may
+// have missed a write. No loss of data excuses that.
+func checkStaleMarks(it *item.Item) (out []history.Violation) {
+	for _, read := range it.Reads {
+		isQuorum := read.Quorum > it.Bucket.N/2 || read.Level != ""
+		if read.Stale && isQuorum && !slices.ContainsFunc(read.Versions, func(v history.Version) bool { return !v.Tombstone }) {
+			out = append(out, history.Violation{
+				Checker: Name, Key: it.Key, Op: read.Index, Message: "a read at quorum is marked as stale, but has no value",
+			})
 		}
 	}
 	return out

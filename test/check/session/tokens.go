@@ -172,7 +172,7 @@ func (c *tokenChecker) checkDeletedValues(it *item.Item, ops []*history.Op) {
 	for p, w := range it.Writes {
 		// Each attempt of a delete without a context reads the item again. The attempt with the
 		// highest dot replaces the others, even if it has read less.
-		if w.Op.DeletesAllVersions && it.MayHaveUnknownDot(p) && !it.Bucket.Policy.SingleVersion() {
+		if w.Op.ReplacesAll && it.MayHaveUnknownDot(p) && !it.Bucket.Policy.SingleVersion() {
 			excuse = cmp.Or(excuse, retriedDelete)
 		}
 	}

@@ -3,8 +3,8 @@
 //
 //   - The final state holds each write that no other covers exactly once, including tombstones.
 //   - No read returns two versions of which one covers the other.
-//   - If R+W>N, a strict read does not return a version that was covered by a strict write
-//     acknowledged before the read began.
+//   - If R+W>N, a read that is strict or not marked as stale does not return a version that was covered
+//     by a write that the owners acknowledged before the read began.
 package siblings
 
 import (
@@ -82,7 +82,7 @@ func (c *checker) checkReads() {
 	}
 }
 
-// checkStaleReads checks that strict reads return no version that was superseded before they began.
+// checkStaleReads checks that reads of the owners return no version that was superseded before they began.
 // Each read group is guaranteed to see a different set of writes.
 func (c *checker) checkStaleReads() {
 	c.it.CountReadsAfterOverwrites(c.tally, c.overwrites)
@@ -101,7 +101,7 @@ func (c *checker) checkStaleReads() {
 		for _, read := range g.Reads {
 			for _, p := range c.it.WriteIndexes(read.Versions) {
 				if by, covered := m.CoveredBy(p); covered && item.HappensBefore(c.it.Writes[by].Op, read) {
-					c.report(read.Index, "a strict read with R=%d returns %s, already covered at its start by %s",
+					c.report(read.Index, "a read of %d owners returns %s, already covered at its start by %s",
 						g.R, c.describe(p), c.describe(by))
 				}
 			}

@@ -34,11 +34,7 @@ var replicationEdits = []edit{
 		`if planted.Is("count-fallback-twice") { count.Received++ }`),
 	replace("coordinator/quorum/put.go", "p.Strict {\n\t\treturn nil",
 		`p.Strict && !planted.Is("fallback-for-strict") { return nil`),
-	insertAfter("coordinator/get.go", "case quorum.ReadDigestMismatch:",
-		`if planted.Is("skip-write-back") {
-			r.mergedState = r.mergeStates()
-			return true, nil
-		}`),
+	extendExpr("coordinator/get.go", "case verdict == quorum.ReadAgreed", `|| planted.Is("skip-write-back")`),
 	replace("client/direct_read_run.go", "bytes.Equal(direct.GetDigest(), r.value.GetDigest())",
 		`(bytes.Equal(direct.GetDigest(), r.value.GetDigest()) || planted.Is("compare-nothing"))`),
 
