@@ -122,7 +122,7 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 		Sessions: o.Sessions, Profiles: workloadProfiles, ThinkTime: o.ThinkTime, Seed: o.Seed, Timeout: callTimeout,
 		MaxAttempts: callAttempts, OnOpEnd: t.add,
 		FirstAttempt: client.WithAttempt(client.FirstAttempt), RetryAttempt: client.WithAttempt(client.RetryAttempt),
-		NodesNeedOwners: true,
+		IsStale: func(r *client.Result) bool { return r.Stale },
 	})
 	if err != nil {
 		return nil, nil, err

@@ -2,6 +2,7 @@ package check_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/starling-db/starling/test/check/deleted"
 	"github.com/starling-db/starling/test/check/durable"
@@ -66,6 +67,31 @@ func TestSloppyReadsDenyNoWrite(t *testing.T) {
 			read := confirmed(s.Read())
 			read.Stale, read.Quorum = true, 1
 		}},
+	})
+}
+
+// TestValueUnderPurgedTombstone reads an item long after its last write, as queries do.
+func TestValueUnderPurgedTombstone(t *testing.T) {
+	readAfter := func(wait time.Duration, deletedWrite string) func(*historytest.Builder) {
+		return func(s *historytest.Builder) {
+			s.Put("a")
+			s.Read("a")
+			s.Put("b")
+			s.Delete("d", deletedWrite)
+			s.Put("c")
+			read := s.Read("c")
+			if deletedWrite == "a" {
+				read.Versions = s.Versions("b", "c")
+			}
+			read.Start, read.End = read.Start+wait, read.End+wait
+		}
+	}
+	const missed = "misses put a"
+	historytest.RunCases(t, session.Check, []historytest.Case{
+		{Name: "purged", Build: readAfter(time.Hour, "a"), Edit: setGCThreshold},
+		{Name: "too early for a purge", Build: readAfter(0, "a"), Edit: setGCThreshold, Want: missed},
+		{Name: "another value was deleted", Build: readAfter(time.Hour, "b"), Edit: setGCThreshold, Want: missed},
+		{Name: "no purge", Build: readAfter(time.Hour, "a"), Want: "misses delete d"},
 	})
 }
 

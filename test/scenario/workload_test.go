@@ -25,9 +25,9 @@ func TestWorkload(t *testing.T) {
 		Sessions: len(workload.Profiles), Profiles: workload.Profiles,
 		ThinkTime: time.Millisecond, Seed: 1, Timeout: time.Minute, MaxAttempts: 2,
 		FirstAttempt: client.WithAttempt(client.FirstAttempt), RetryAttempt: client.WithAttempt(client.RetryAttempt),
-		NodesNeedOwners: true,
-		OnOpEnd:         func(*history.Op) { done.Add(1) },
-		OnCallFailure:   func(*history.Op, error) { failed.Add(1) },
+		IsStale:       func(r *client.Result) bool { return r.Stale },
+		OnOpEnd:       func(*history.Op) { done.Add(1) },
+		OnCallFailure: func(*history.Op, error) { failed.Add(1) },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -18,7 +18,6 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/lines"
-	"github.com/starling-db/starling/test/workload"
 )
 
 // historyLog collects the history of a run. The plan bounds its size, because each session issues one
@@ -550,7 +549,7 @@ func (s *session) read(op *history.Op) (causalContext, bool) {
 	_, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) {
 		var err error
 		if s.libraryClient != nil {
-			got, err = s.getByLibrary(ctx, op)
+			got, err = s.getByLibrary(ctx, key)
 			return nil, err
 		}
 		got, err = s.kv().Get(ctx, &pb.GetRequest{
@@ -662,17 +661,16 @@ func (s *session) sendByLibrary(
 	}, nil
 }
 
-func (s *session) getByLibrary(ctx context.Context, op *history.Op) (*pb.GetResponse, error) {
+func (s *session) getByLibrary(ctx context.Context, key history.Key) (*pb.GetResponse, error) {
 	o := []client.CallOption{client.R(client.Replicas(s.R)), client.InSession(s.libraryToken)}
 	if s.Strict {
 		o = append(o, client.Strict())
 	}
-	got, err := s.libraryClient.Get(ctx, s.Bucket, client.NewKey(op.Key.Partition, op.Key.Sort), o...)
+	got, err := s.libraryClient.Get(ctx, s.Bucket, client.NewKey(key.Partition, key.Sort), o...)
 	if err != nil {
 		return nil, err
 	}
-	resp := &pb.GetResponse{Context: got.Context.Bytes()}
-	resp.Stale, op.NeedsOwners = workload.StaleMark(got)
+	resp := &pb.GetResponse{Context: got.Context.Bytes(), Stale: got.Stale}
 	for _, v := range got.Versions {
 		id := v.RequestID
 		resp.Versions = append(resp.Versions, &pb.Version{

@@ -77,9 +77,9 @@ type Options struct {
 	// FirstAttempt and RetryAttempt, if set, are the two forms of client.WithAttempt, which the oldest
 	// supported client lacks. Three sessions in four use them. Set them only if all nodes have feature level 13.
 	FirstAttempt, RetryAttempt client.CallOption
-	// NodesNeedOwners reports that all nodes let only owners confirm a read, which those of release 0.8 do not.
-	// See history.Op.NeedsOwners.
-	NodesNeedOwners bool
+	// IsStale, if set, returns client.Result.Stale, which the client of release 0.8 lacks. The checkers then hold
+	// sloppy requests to history.Op.NeedsOwners, so set it only if no node runs that release.
+	IsStale func(*client.Result) bool
 	// ClientOptions holds the options for opening each client.
 	ClientOptions []client.Option
 	// Optional callbacks that run after each failed call and after each operation. They must be

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"reflect"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -202,7 +201,7 @@ func (s *session) beginOp(kind history.Kind, key history.Key) *history.Op {
 	}
 	op.HasToken, op.DeclaresRetries = s.token != nil, kind != history.Read && s.declaresRetries()
 	// A request's R also lowers the level of the read before a delete. All buckets have three owners.
-	op.NeedsOwners = s.load.opts.NodesNeedOwners && (kind == history.Read || kind == history.Delete && s.R >= 2)
+	op.NeedsOwners = s.load.opts.IsStale != nil && (kind == history.Read || kind == history.Delete && s.R >= 2)
 	switch kind {
 	case history.Read:
 		op.Quorum = s.R
@@ -362,8 +361,7 @@ func (s *session) get(ctx context.Context, key history.Key) (causalContext, bool
 // context.
 func (s *session) finishRead(op *history.Op, got *client.Result) (out causalContext) {
 	if op.Outcome == history.Done {
-		stale, isReported := StaleMark(got)
-		op.Versions, op.Stale, op.NeedsOwners = VersionsOf(got.Versions), stale, op.NeedsOwners && isReported
+		op.Versions, op.Stale = VersionsOf(got.Versions), op.NeedsOwners && s.load.opts.IsStale(got)
 		if len(op.Versions) > 0 {
 			out.context = got.Context
 		}
@@ -373,13 +371,6 @@ func (s *session) finishRead(op *history.Op, got *client.Result) (out causalCont
 	}
 	s.endOp(op)
 	return out
-}
-
-// StaleMark returns the field Stale of a result, and whether there is one. It uses reflection, because this package
-// must also compile with the client of release 0.8, which lacks the field.
-func StaleMark(got *client.Result) (stale, isReported bool) {
-	field := reflect.ValueOf(got).Elem().FieldByName("Stale")
-	return field.IsValid() && field.Bool(), field.IsValid()
 }
 
 func keyOf(k history.Key) client.Key { return client.NewKey(k.Partition, k.Sort) }

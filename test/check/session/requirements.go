@@ -66,6 +66,10 @@ func (f *siblingRequirements) check(read *history.Op, own []observation) (v verd
 	returned := f.it.WriteIndexes(read.Versions)
 	for _, p := range f.it.Missing(returned, indexes) {
 		e := &required[slices.Index(indexes, p)]
+		if f.isUnderPurgedTombstone(e, read, returned) {
+			v.excuse = PurgedBesideSibling
+			continue
+		}
 		if !f.isPurgedTombstone(p, read, returned) {
 			return verdict{unmet: e}
 		}
@@ -85,6 +89,21 @@ func (f *siblingRequirements) isPurgedTombstone(p int, read *history.Op, returne
 	}
 	_, returnsDeleted := f.it.FindCovered(append(slices.Clip(returned), p))
 	return !returnsDeleted && !slices.ContainsFunc(read.Versions, func(v history.Version) bool { return f.it.DeletedValue(p, v) })
+}
+
+// isUnderPurgedTombstone reports whether a value that an earlier read returned may have been deleted since, by a
+// tombstone that was purged before any read returned it. Only a read makes such a tombstone a requirement.
+func (f *siblingRequirements) isUnderPurgedTombstone(e *observation, read *history.Op, returned []int) bool {
+	if e.version.Tombstone {
+		return false
+	}
+	for d, w := range f.it.Writes {
+		if f.isPurgedTombstone(d, read, returned) && !returnsWrite(e.op, w.Op.Write) &&
+			len(f.it.Missing([]int{d}, []int{e.writeIndex})) == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // lostSibling returns a value that an earlier read returned beside a purged tombstone, and that read
