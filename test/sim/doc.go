@@ -181,6 +181,9 @@
 // Each seed of TestDefaultSeeds follows one of twelve scenarios with sloppy quorums: late attempts, retries from
 // slow clocks, buckets that are dropped in a partition, and a power failure after a split batch.
 //
+// TestCutOffOwnerDeniesNoWrite, TestRestartedOwnerDeniesNoWrite and TestFallbackDoesNotOutrunOwner check that only
+// owners confirm that a result lacks no write.
+//
 // # Shared operations
 //
 // TestSharingSeeds sends concurrent sets and increments of one item to a node that crashes or is cut off.

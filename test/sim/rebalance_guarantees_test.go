@@ -41,6 +41,7 @@ func TestRebalanceGuarantees(t *testing.T) {
 		"StaleEpochWriter": staleEpochWriter, "StaleEpochProposer": staleEpochProposer, "StaleEpochReader": staleEpochReader, "StaleEpochSource": staleEpochSource, "OnlyStaleSource": onlyStaleSource, "NewOwnerStalls": newOwnerStalls,
 		"ReadOneWriteAll": readOneWriteAll, "SourcePersistsEpoch": sourcePersistsEpoch, "HintForFormerOwner": hintForFormerOwner,
 		"OwnershipABA": ownershipABA, "HintHolderLeaves": hintHolderLeaves, "StaleReplicaReturns": staleReplicaReturns,
+		"StreamingOwnerAlone": streamingOwnerAlone,
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

@@ -62,7 +62,7 @@ const (
 
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs,
-	expiryBugs, scarcityBugs, healingBugs, batchBugs, leafHashBugs, retryBugs, defaultBugs, sharingBugs)
+	expiryBugs, scarcityBugs, healingBugs, batchBugs, leafHashBugs, retryBugs, defaultBugs, sharingBugs, ownerBugs)
 
 var expiryBugs = []Bug{
 	{
