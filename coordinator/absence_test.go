@@ -360,6 +360,9 @@ func TestReadsFromRestartedOwners(t *testing.T) {
 		{"restarted restarted restarted+value", 1, allPaths, "value", atOnce},
 		{"restarted ok frozen", 2, allPaths, "absent", atOnce},
 		{"ok restarted frozen", 2, allPaths, "absent", atOnce},
+		// Half of the owners confirm absence at quorum even if they have restarted, so it is never stale.
+		{"restarted restarted down down / ok ok", ring.Majority, getPaths, "absent", atOnce},
+		{"restarted down / ok", ring.Majority, getPaths, "absent", atOnce},
 		{"restarted down down / ok ok", 1, getPaths, "stale absent", atOnce},
 		{"restarted+value down refusing", 1, getPaths, "stale value", atOnce},
 		{"restarted+value frozen frozen", 1, getPaths, "stale value", maxStepWait + 5*time.Millisecond},

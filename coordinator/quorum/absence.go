@@ -70,7 +70,7 @@ func (w Witnesses) confirmation(set *OwnerSet) Confirmation {
 	switch {
 	case !w.Confirm(set.N, set.QuorumSize):
 		return Unconfirmed
-	case !w.AreCaughtUp() && w.owners <= max(1, set.N/2):
+	case !w.AreCaughtUp() && max(w.owners, set.QuorumSize) <= max(1, set.N/2):
 		return ConfirmedBehind
 	}
 	return Confirmed

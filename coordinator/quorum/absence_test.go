@@ -488,7 +488,7 @@ func (h *ownerHistory) resultViolation() string {
 	for _, set := range sets {
 		owners, isCaughtUp := h.owners(set, included), h.hasCaughtUpOwner(set, included)
 		majority := set.N/2 + 1
-		isBehind = isBehind || !isCaughtUp && size(owners) < max(2, majority)
+		isBehind = isBehind || !isCaughtUp && size(owners) < max(2, majority) && set.QuorumSize < max(2, majority)
 		switch {
 		case h.prefersAnotherOwner(set, included):
 			return "the result does without an owner that it should have waited for"
