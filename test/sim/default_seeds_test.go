@@ -151,7 +151,9 @@ func (r *retryRun) idBehind(lag time.Duration) []byte {
 
 // deleteAll makes one attempt of a delete without a context.
 func (r *retryRun) deleteAll(node int, id []byte, attempt pb.Attempt) error {
-	_, err := r.c.kv(node).Delete(r.Context(), &pb.DeleteRequest{Bucket: retryBucket, Key: r.item, RequestId: id, Attempt: attempt})
+	_, err := r.c.kv(node).Delete(r.Context(), &pb.DeleteRequest{
+		Bucket: retryBucket, Key: r.item, RequestId: id, Attempt: attempt, Options: r.options,
+	})
 	return err
 }
 
@@ -185,6 +187,9 @@ func (r *retryRun) slowClockInPartition() {
 	time.Sleep(detectionTime)
 	node := pick(r.rng, r.left[0], r.middle[0])
 	r.must(r.apply(node, r.newPut(), firstAttempt))
+	if node == r.left[0] {
+		r.options = &pb.WriteOptions{R: replicaCountLevel(1)} // this side has only one owner
+	}
 	if err := r.deleteAll(node, r.idBehind(300*time.Millisecond), retryAttempt); reasonOf(err) != "REQUEST_TOO_OLD" {
 		r.Errorf("the retry returned %v, want REQUEST_TOO_OLD", err)
 	}

@@ -59,6 +59,13 @@ func (s *excuseScenario) client(node int, strict bool) *session {
 	return sess
 }
 
+// deleter is like client, but its sloppy deletes also succeed on a side of a partition that has only one owner.
+func (s *excuseScenario) deleter(node int, strict bool) *session {
+	sess := s.client(node, strict)
+	sess.DeletesAtOne = !strict
+	return sess
+}
+
 // setSplit cuts or restores the links between the given nodes and the others.
 func (s *excuseScenario) setSplit(cut bool, side ...int) {
 	for _, from := range side {
@@ -150,7 +157,7 @@ func (s *excuseScenario) replica(node int) history.ReplicaState {
 	return replica
 }
 
-// TestExcusedDeleteAppliedTwice shows why a retry should say that it is one. A sloppy delete without a context
+// TestExcusedDeleteAppliedTwice shows why a retry should say that it is one. A delete without a context, at R=1,
 // is acknowledged and superseded on one side of a network partition. Its undeclared retry on the other side
 // deletes a put that began later, and no trace of either the put or the retry remains.
 func TestExcusedDeleteAppliedTwice(t *testing.T) {
@@ -198,7 +205,7 @@ func TestRetriedDeleteRemovesPutFromSlowClock(t *testing.T) {
 		s := newExcuseScenario(t, 0)
 		s.setSplit(true, s.ownerA, s.fallback)
 		time.Sleep(detectionTime)
-		deleter := s.client(s.ownerA, false)
+		deleter := s.deleter(s.ownerA, false)
 		deleter.delete(s.item, causalContext{})
 		s.lastOp(history.Done)
 		writer := s.client(s.ownerB, false)
@@ -228,10 +235,10 @@ func TestStrictDeleteIsAppliedOnce(t *testing.T) {
 // retryDeleteAfterPut deletes the item twice through one node, puts a value through ownerB, and resends
 // the first delete through another node.
 func (s *excuseScenario) retryDeleteAfterPut(firstNode, retryNode int, strict bool) (first, second, put, retry history.Op) {
-	deleter := s.client(firstNode, strict)
+	deleter := s.deleter(firstNode, strict)
 	deleter.delete(s.item, causalContext{})
 	first = s.lastOp(history.Done)
-	s.client(firstNode, strict).delete(s.item, causalContext{})
+	s.deleter(firstNode, strict).delete(s.item, causalContext{})
 	second = s.lastOp(history.Done)
 	time.Sleep(s.putDelay)
 	s.client(s.ownerB, strict).put(s.item, causalContext{})

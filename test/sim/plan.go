@@ -115,6 +115,8 @@ type Session struct {
 	MaxAttempts int
 	// OmitsAttempt keeps the session from saying which attempts are retries, like a program for release 0.5.
 	OmitsAttempt bool
+	// DeletesAtOne lets a direct delete without a context do with the answer of one owner.
+	DeletesAtOne bool
 	// ClockOffset is the error of the clock from which the session's request IDs have their time.
 	ClockOffset time.Duration
 	// Nodes lists the nodes that the session calls directly. Nil means all.

@@ -457,6 +457,9 @@ func (s *session) sendOnce(
 			Attempt: s.nextAttempt(op),
 		})
 	}
+	if s.DeletesAtOne {
+		o.R, op.NeedsOwners = replicaCountLevel(1), false
+	}
 	d, err := kv.Delete(ctx, &pb.DeleteRequest{
 		Bucket: s.Bucket, Key: key, Context: token, RequestId: id[:], Options: o,
 		Attempt: s.nextAttempt(op),
