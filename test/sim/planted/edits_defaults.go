@@ -15,7 +15,7 @@ var defaultBugs = []Bug{
 		Description: "a first attempt that has timed out accepts a sloppy lookup",
 	},
 	{
-		Name: "forwarder-hides-timeout", DetectingTest: defaultSeed(4),
+		Name: "forwarder-hides-timeout", DetectingTest: defaultSeed(4), TestSchedule: 3,
 		Description: "a first attempt that has timed out is forwarded as a sloppy retry",
 	},
 	{
