@@ -342,7 +342,7 @@ var singleItemBugs = []Bug{
 		Description: "a source streams ranges to a new owner before learning of the rebalance",
 	},
 	{
-		Name: "epoch-in-memory", DetectingTest: rebalanceTest,
+		Name: "epoch-in-memory", DetectingTest: rebalanceTest + "/SourcePersistsEpoch",
 		Description: "a node serves requests under a ring epoch that it has not persisted",
 	},
 	{
