@@ -6,7 +6,7 @@
 # Both methods use the final stage below, which scripts/image extracts from this file. That script
 # also sets the build arguments VERSION and COMMIT, which scripts/version prints.
 
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

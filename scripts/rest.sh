@@ -2,12 +2,10 @@
 
 all_parts=(
   node cli processes containers other sim sim-datatypes sim-transactions sim-healing sim-replay seeds seeds-preempted
-  planted next-go dynamodb deploy kubernetes kubelets race-slow race-other chaos soak fuzz:{1..4}/4
+  planted dynamodb deploy kubernetes kubelets race-slow race-other chaos soak fuzz:{1..4}/4
 )
 parts=("${all_parts[@]}")
 fuzz_time=2m
-# The newest supported Go release. go.mod names the oldest.
-next_go=go1.27.3
 
 run_part() {
   local packages
@@ -34,11 +32,6 @@ run_part() {
     ;;
   seeds-preempted) # a replay has no preemption
     simulate 'seeds with preemption' 'Test(Seeds|DataTypes|Transactions|HealingSeeds)' -replay=false -first 301 -seeds 25
-    ;;
-  next-go)
-    export GOTOOLCHAIN=$next_go
-    step "build with $next_go" go test -vet=off -run '^$' $(go list ./... | grep -E "/($only_long)\$")
-    quick
     ;;
   dynamodb) step 'test/dynamodb, other tests' module_tests test/dynamodb -skip "$ci_dynamodb" -run . ./... ;;
   deploy)
@@ -88,17 +81,9 @@ long_tests_of() {
 fuzz() {
   local package target
   go run ./test/long/list fuzz "$1" | while read -r package target; do
-    step "fuzz $package $target" fuzz_target "$package" "$target"
+    step "fuzz $package $target" go test -vet=off -run '^$' -fuzz "^$target\$" -fuzztime "$fuzz_time" \
+      -fuzzminimizetime 5s "$package"
   done
-}
-
-# fuzz_target PACKAGE TARGET fuzzes one target. Because of a race in Go 1.26, the fuzzer sometimes reports
-# the end of its time as a failure, without a failing input. Only such a run is repeated, once.
-fuzz_target() {
-  local command=(go test -vet=off -run '^$' -fuzz "^$2\$" -fuzztime "$fuzz_time" -fuzzminimizetime 5s "$1")
-  "${command[@]}" 2>&1 | tee "$scratch/fuzz" && return
-  grep -q -x ' *context deadline exceeded' "$scratch/fuzz" && ! grep -q 'Failing input' "$scratch/fuzz" &&
-    "${command[@]}"
 }
 
 # contains WORD LIST... succeeds if the list has the word.

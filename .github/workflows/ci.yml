@@ -18,7 +18,7 @@ jobs:
           fetch-depth: 0 # the compatibility tests build earlier releases
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26.8" # the release on which the simulation replays
+          go-version: "1.27.5" # the release on which the simulation replays
       - name: Install test dependencies and allow user namespaces
         run: |
           sudo apt-get update -q

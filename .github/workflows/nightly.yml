@@ -33,7 +33,7 @@ jobs:
           fetch-depth: 0 # the compatibility tests build earlier releases
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26.8" # the release on which the simulation replays
+          go-version: "1.27.5" # the release on which the simulation replays
       - name: Install test dependencies and allow user namespaces
         run: |
           sudo apt-get update -q
@@ -63,6 +63,6 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - run: ./scripts/vulncheck

@@ -62,7 +62,7 @@ func decodeJSON(body []byte, v any) error {
 // jsonError converts an error of encoding/json to an HTTP error response.
 func jsonError(err error) error {
 	if corrupt, ok := errors.AsType[base64.CorruptInputError](err); ok {
-		err = corrupt // Go 1.27 wraps it in an UnmarshalTypeError
+		err = corrupt // it is wrapped in an UnmarshalTypeError
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return invalidf("invalid JSON body: unexpected %.100s at offset %d in %.100s",
@@ -71,8 +71,7 @@ func jsonError(err error) error {
 	return invalidf("invalid JSON body: %.300v", err)
 }
 
-// lastFieldName shortens the path of an UnmarshalTypeError, which includes names of Go types in Go 1.26
-// and array indexes in Go 1.27.
+// lastFieldName shortens the path of an UnmarshalTypeError, which includes array indexes.
 func lastFieldName(path string) string {
 	for {
 		dot := strings.LastIndexByte(path, '.')

@@ -16,7 +16,6 @@ import (
 // fakeGo stands in for the go, chaos and soak commands. It logs its arguments, and prints
 // $FAILURE and fails if they contain $FAIL.
 const fakeGo = `#!/bin/sh
-case $GOTOOLCHAIN in go1.27*) set -- $(echo "$*" | sed 's/-short/-short(1.27)/') ;; esac
 echo "$*" >>"$LOG"
 case $* in
 *"$FAIL"*) printf %s "$FAILURE" && exit 1 ;;
@@ -79,7 +78,7 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 			"-C test/dynamodb -run", "-run CI ./test/clients", "-run ^Test(Libraries|ProductionPage)$ ./test/manual",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
-			"-short(1.27) ./cmd/starling/internal/cli", "Rest ./test/sim/planted",
+			"Rest ./test/sim/planted",
 			"list rest", "-run Rest ./node/kv", "^TestSeeds$ -first 13", "-replay=false -first 301", "-short -replay",
 			"test -C deploy/check check/helm",
 			"-skip ^TestKubelets ./kubernetes", "-run ^TestKubelets ./kubernetes",

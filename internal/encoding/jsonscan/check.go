@@ -139,7 +139,7 @@ func newMapCheck(t reflect.Type) checkFunc {
 	}
 }
 
-// checkDecodes decodes the value of a map entry without its key. In Go 1.27, encoding/json builds the full
+// checkDecodes decodes the value of a map entry without its key. Package encoding/json builds the full
 // path of every wrong type and unknown field, so many of them under a long key would take quadratic time.
 func checkDecodes(value []byte, t reflect.Type) error {
 	decoder := json.NewDecoder(bytes.NewReader(value))

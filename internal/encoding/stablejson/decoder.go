@@ -1,24 +1,15 @@
-// Package stablejson hides differences between the implementations of encoding/json in Go 1.26 and
-// Go 1.27, so that binaries built with either release accept the same input and store the same bytes.
+// Package stablejson reads and writes JSON without the quirks of encoding/json that would make a truncated stream
+// look complete or change the bytes of a stored value.
 package stablejson
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
-	"slices"
 )
 
-// maxDepth is the nesting limit of encoding/json.
-const maxDepth = 10000
-
-var errTooDeep = fmt.Errorf("the JSON is nested more than %d levels deep", maxDepth)
-
 // Decoder reads a stream of JSON by tokens and values. It returns io.EOF only between top-level values,
-// and io.ErrUnexpectedEOF if the input ends anywhere else. The text of a *json.SyntaxError still depends
-// on the Go release.
+// and io.ErrUnexpectedEOF if the input ends anywhere else.
 type Decoder struct {
 	decoder *json.Decoder
 	depth   int // the number of open arrays and objects
@@ -52,26 +43,14 @@ func (d *Decoder) Value() (json.RawMessage, error) {
 	if err := d.decoder.Decode(&raw); err != nil {
 		return nil, d.normalizeError(err)
 	}
-	// Go 1.27 counts the enclosing arrays and objects toward the nesting limit, but Go 1.26 does not.
-	if isTooDeep(raw, d.depth) {
-		return nil, errTooDeep
-	}
 	return raw, nil
-}
-
-// isTooDeep reports whether a valid value exceeds maxDepth inside the given number of enclosing levels.
-func isTooDeep(value []byte, enclosing int) bool {
-	if enclosing == 0 || enclosing+bytes.Count(value, []byte("["))+bytes.Count(value, []byte("{")) <= maxDepth {
-		return false
-	}
-	return !json.Valid(slices.Concat(bytes.Repeat([]byte("["), enclosing), value, bytes.Repeat([]byte("]"), enclosing)))
 }
 
 func (d *Decoder) normalizeError(err error) error {
 	if errors.Is(err, io.EOF) && d.depth > 0 {
 		return io.ErrUnexpectedEOF
 	}
-	// In Go 1.27, More records the end of the input as a syntax error that only its text identifies.
+	// More records the end of the input as a syntax error that only its text identifies.
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok && syntax.Error() == "unexpected end of JSON input" {
 		return io.ErrUnexpectedEOF
 	}

@@ -56,6 +56,7 @@ func TestDecoderAcceptsOnlyValidJSON(t *testing.T) {
 }
 
 func TestDepthIncludesEnclosingValues(t *testing.T) {
+	const maxDepth = 10000 // the nesting limit of encoding/json
 	for depth, want := range map[int]bool{maxDepth - 1: true, maxDepth: false, maxDepth + 1: false} {
 		text := `{"a":` + strings.Repeat("[", depth) + `"[{"` + strings.Repeat("]", depth) + "}"
 		if err := readObject(strings.NewReader(text)); errors.Is(err, io.EOF) != want {

@@ -11,14 +11,14 @@ func TestCheck(t *testing.T) {
 	root := t.TempDir()
 	files := fstest.MapFS{}
 	for name, text := range map[string]string{
-		"go.mod":           "module example.com/m\ngo 1.26",
+		"go.mod":           "module example.com/m\ngo 1.27",
 		"good.go":          "package m\nimport \"errors\"\nvar Err = errors.New(\"good\")",
 		"good_linux.go":    "package m",
 		"types_windows.go": "package m\nfunc f() int { return \"\" }",
 		"vet_darwin.go":    "package m\nfunc f(n int) int { n = n; return n }",
 		"overflow.go":      "package m\nvar size int = 1 << 31",
 		"tagged.go":        "//go:build forgotten\n\npackage m",
-		"nested/go.mod":    "module example.com/nested\ngo 1.26",
+		"nested/go.mod":    "module example.com/nested\ngo 1.27",
 		"nested/nested.go": "package nested\nfunc f() { undefined() }",
 	} {
 		files[name] = &fstest.MapFile{Data: []byte(text + "\n")}
