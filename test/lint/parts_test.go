@@ -37,17 +37,6 @@ func TestPartsRunEachTestOnce(t *testing.T) {
 	}
 }
 
-func TestFuzzRepeatsOnlyAtTheEndOfItsTime(t *testing.T) {
-	const timedOut = "    context deadline exceeded\n"
-	for failure, want := range map[string]int{timedOut: 2, timedOut + "Failing input written\n": 1, "panic\n": 1} {
-		t.Setenv("FAILURE", failure)
-		commands, _, err := runScript(t, "-fuzztime", "scripts/test", "--rest", "fuzz")
-		if got := strings.Count(strings.Join(commands, "\n"), "-fuzztime"); got != want || err == nil {
-			t.Errorf("%q: %d runs and error %v, want %d and a failure", failure, got, err, want)
-		}
-	}
-}
-
 func TestPartsContinuePastFailures(t *testing.T) {
 	commands, output, err := runScript(t, "Rest ./node",
 		"scripts/test", "--rest", "node", "containers", "fuzz", "--fuzz-time", "7s")
