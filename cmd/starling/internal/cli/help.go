@@ -102,7 +102,7 @@ func describeCommands(commands []*cobra.Command) string {
 
 func flagsHelp(cmd *cobra.Command, terminal bool) string {
 	if !terminal {
-		return "Flags:\n" + cmd.LocalFlags().FlagUsages()
+		return "Flags:\n" + flagUsages(cmd.LocalFlags(), 0)
 	}
 	described, others := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
@@ -112,11 +112,26 @@ func flagsHelp(cmd *cobra.Command, terminal bool) string {
 			described.AddFlag(f)
 		}
 	})
-	text := "Flags:\n" + described.FlagUsagesWrapped(maxHelpWidth)
+	text := "Flags:\n" + flagUsages(described, maxHelpWidth)
 	if others.HasFlags() {
 		text += wrapText("More flags: " + flagNames(others) + " (details: " + cmd.CommandPath() + " --help | less)")
 	}
 	return text
+}
+
+// flagUsages describes flags in the given width, or without wrapping if it is 0. pflag would append "[=true|false]"
+// to every switch, which widens the first column until the help of common commands no longer fits on a screen.
+func flagUsages(flags *pflag.FlagSet, width int) string {
+	plain := pflag.NewFlagSet("", pflag.ContinueOnError)
+	plain.SortFlags = flags.SortFlags
+	flags.VisitAll(func(f *pflag.Flag) {
+		shown := *f
+		if f.Value.Type() == "bool" {
+			shown.Value = struct{ pflag.Value }{f.Value} // hides the method IsBoolFlag
+		}
+		plain.AddFlag(&shown)
+	})
+	return plain.FlagUsagesWrapped(width)
 }
 
 func flagNames(flags *pflag.FlagSet) string {

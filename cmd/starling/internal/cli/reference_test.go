@@ -38,7 +38,7 @@ func TestReferenceMatchesHelp(t *testing.T) {
 		}
 	}
 	shared := findSharedFlags(root)
-	fmt.Fprintf(&sections, "\n## Shared flags\n\n```text\n%s```\n", shared.FlagUsagesWrapped(maxHelpWidth))
+	fmt.Fprintf(&sections, "\n## Shared flags\n\n```text\n%s```\n", flagUsages(shared, maxHelpWidth))
 	writeReference(&sections, root, shared)
 	checkGoldenFile(t, "../../../../docs/reference/cli.md", referenceHeader+index.String()+sections.String())
 }
@@ -47,7 +47,7 @@ func TestReferenceMatchesHelp(t *testing.T) {
 func describeFlag(f *pflag.Flag) string {
 	set := pflag.NewFlagSet("", pflag.ContinueOnError)
 	set.AddFlag(f)
-	return set.FlagUsages()
+	return flagUsages(set, 0)
 }
 
 // findSharedFlags returns the flags whose help is the same in several commands. If a name has several such
@@ -88,7 +88,7 @@ func writeFlags(b *strings.Builder, cmd *cobra.Command, shared *pflag.FlagSet) {
 		}
 	})
 	if own.HasAvailableFlags() {
-		b.WriteString("\nFlags:\n" + own.FlagUsagesWrapped(maxHelpWidth))
+		b.WriteString("\nFlags:\n" + flagUsages(own, maxHelpWidth))
 	}
 	if named.HasFlags() || cmd.HasAvailableInheritedFlags() {
 		b.WriteString("\n")
