@@ -1,6 +1,7 @@
 package rpcerr
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"

@@ -11,6 +11,9 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
+// unconfirmed is the problem of a request that needs owners which are down.
+const unconfirmed = "reason=QUORUM_UNAVAILABLE"
+
 // wantStale checks whether a response has the header that marks it as stale.
 func (r response) wantStale(isStale bool) response {
 	r.t.Helper()
@@ -76,7 +79,6 @@ func TestOneOwner(t *testing.T) {
 		c.do("GET"+item+"single&format=json", "").want(200, "versions.0.value=old", "stale=true").wantStale(true)
 		c.do("GET"+fields+"/tea", "").wantValue("1").wantStale(true)
 		c.do("POST default/batch/get", batch("single")).want(200, "results.0.item.stale=true")
-		const unconfirmed = "reason=QUORUM_UNAVAILABLE"
 		for _, path := range []string{
 			item + "missed", counter, fields, " default/query/" + key, " default/count/" + key, " default/items",
 		} {
