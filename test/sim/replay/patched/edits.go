@@ -13,7 +13,7 @@ import (
 
 // verifiedRelease is the Go release that the patch was written for. The other releases of its series get
 // the patch if every anchor matches.
-const verifiedRelease = "go1.26.8"
+const verifiedRelease = "go1.27.5"
 
 // The files that the patch adds to the standard library.
 var (
@@ -37,6 +37,16 @@ func replace(file, anchor, code string) overlay.Edit {
 func hashWithoutAddresses(file string) overlay.Edit {
 	return overlay.Edit{
 		File: "internal/runtime/maps/" + file, Anchor: "typ.Hasher(", Replacement: "replayHash(typ, ", Everywhere: true,
+	}
+}
+
+// hashWordsWithoutAddresses edits the functions for keys of 32 or 64 bits, which bypass the type's hasher. They must
+// agree with replayHash, because a table rehashes its keys with that function when it grows.
+func hashWordsWithoutAddresses(file string) overlay.Edit {
+	const anchor = "if memHashAESImplemented && UseAeshash {"
+	return overlay.Edit{
+		File: "internal/runtime/maps/" + file, Anchor: anchor,
+		Replacement: "if typ.Key.Pointers() { hash = m.seed } else " + anchor, Everywhere: true,
 	}
 }
 
@@ -73,13 +83,12 @@ var standardLibraryEdits = []overlay.Edit{
 		"if replayOwns(getg()) { return replayMix(^replay.random) }; return systemRand() }\n"+
 			"//go:nosplit\n//go:linkname systemRand\nfunc systemRand() uint64 {"),
 	after("runtime/rand.go", "func maps_rand() uint64 {", "if !replayOwns(getg()) { return 1 }"),
-	replace("runtime/alg.go", "hashkey[i] = uintptr(bootstrapRand())", "hashkey[i] = uintptr(replayNext(&replayInitRandom))"),
-	replace("runtime/alg.go", "key[i] = bootstrapRand()", "key[i] = replayNext(&replayInitRandom)"),
+	replace("internal/runtime/maps/runtime.go", "bootstrapRand runtime.bootstrapRand", "bootstrapRand runtime.replayHashKey"),
 	hashWithoutAddresses("map.go"),
 	hashWithoutAddresses("table.go"),
 	hashWithoutAddresses("runtime.go"),
-	hashWithoutAddresses("runtime_fast32.go"),
-	hashWithoutAddresses("runtime_fast64.go"),
+	hashWordsWithoutAddresses("runtime_fast32.go"),
+	hashWordsWithoutAddresses("runtime_fast64.go"),
 	// Keys with equal hashes must fit into one table.
 	replace("internal/runtime/maps/table.go", "const maxTableCapacity = 1024", "const maxTableCapacity = 8192"),
 	after("internal/runtime/maps/table.go", "m.installTableSplit(t, left, right)",
@@ -88,7 +97,7 @@ var standardLibraryEdits = []overlay.Edit{
 	// Random numbers. The names of temporary files must still differ between processes.
 	drawFrom("replayRand", "math/rand/rand.go"),
 	drawFrom("replayRand", "math/rand/v2/rand.go"),
-	drawFrom("replayRand", "hash/maphash/maphash_runtime.go"),
+	drawFrom("replayRand", "hash/maphash/maphash.go"),
 	drawFrom("systemRand", "os/tempfile.go"),
 	after("crypto/internal/sysrand/rand.go", "func Read(b []byte) {", "if replayRead(b) { return }"),
 }

@@ -132,6 +132,11 @@ func replayNext(state *uint64) uint64 {
 	return replayMix(*state)
 }
 
+// replayHashKey is the source of the process-wide keys of the hash functions.
+//
+//go:linknamestd replayHashKey
+func replayHashKey() uint64 { return replayNext(&replayInitRandom) }
+
 // replayRand is the source of math/rand and hash/maphash.
 //
 //go:linkname replayRand
