@@ -91,10 +91,8 @@ func TestCommandsWithOneOwner(t *testing.T) {
 		want("counter get SUM -r one", cmdenv.ExitOK, "0", "")
 		want("element has MAP tea -r one", cmdenv.ExitNotFound, "false", "")
 
-		// The owners that are down may hold a value that the row has not replaced.
-		const importRow = "import default - --partition-key id --retry-timeout 1s"
-		want(importRow, cmdenv.ExitNoQuorum, "", "-r one accepts that")
-		want(importRow+" -r one", cmdenv.ExitOK, "", "")
+		// A row is written like a set, but a counter's total needs the owners.
+		want("import default - --partition-key id --retry-timeout 1s", cmdenv.ExitOK, "", "")
 		want("get KEY -r one", cmdenv.ExitOK, c.stdin, "")
 		want("counter add SUM 3", cmdenv.ExitOK, "", "")
 		c.stdin = c.mustRun(t, "export", "counters", "-o", "json", "-r", "one")

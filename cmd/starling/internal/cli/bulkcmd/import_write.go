@@ -149,11 +149,8 @@ func (i *importer) putWithRetry(
 	return outcomes
 }
 
-var errStaleReadBack = fmt.Errorf("%w: too few owners answered to confirm that the row has replaced all of the "+
-	"item's values; -r one accepts that", client.ErrQuorum)
-
-// getWithRetry reads items with the same retry policy as putWithRetry. A stale result counts as a failure, because
-// the values that it lacks would remain as siblings, unless the user has asked for a single answer.
+// getWithRetry reads items with the same retry policy as putWithRetry. A stale result is good enough: as after a set,
+// the values that it lacks remain as siblings.
 func (i *importer) getWithRetry(ctx context.Context, keys []client.Key) []client.GetOutcome {
 	outcomes := make([]client.GetOutcome, len(keys))
 	i.retry(ctx, len(keys), func(indexes []int) {
@@ -162,9 +159,6 @@ func (i *importer) getWithRetry(ctx context.Context, keys []client.Key) []client
 			pending[k] = keys[n]
 		}
 		for k, o := range i.client.BatchGet(ctx, i.flags.bucket, pending, i.opts.read...) {
-			if o.Err == nil && o.Result.Stale && i.opts.readLevel != client.One && i.opts.readLevel != client.LocalOne {
-				o = client.GetOutcome{Err: errStaleReadBack}
-			}
 			outcomes[indexes[k]] = o
 		}
 	}, func(n int) error { return outcomes[n].Err })
