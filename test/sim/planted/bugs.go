@@ -130,7 +130,7 @@ var singleItemBugs = []Bug{
 		Description: "a node's counter writer sends only its last increment",
 	},
 	{
-		Name: "count-rejected-increment", DetectingTest: dataTypesTest, TestSchedule: 7,
+		Name: "count-rejected-increment", DetectingTest: dataTypesTest,
 		Description: "a node's counter writer keeps a rejected increment in its total",
 	},
 	{
@@ -146,7 +146,7 @@ var singleItemBugs = []Bug{
 		Description: "index entries are written in a separate batch",
 	},
 	{
-		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest, SeedSchedule: 1,
+		Name: "index-skips-repair", SwarmSeed: 1, DetectingTest: indexEntriesTest,
 		Description: "repair does not update index entries",
 	},
 	{
@@ -202,7 +202,7 @@ var singleItemBugs = []Bug{
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
-		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 4,
+		Name: "keep-actor-over-restart", DetectingSeed: 56,
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
@@ -210,7 +210,7 @@ var singleItemBugs = []Bug{
 		Description: "an item reuses its actor after hinted handoff deleted its record",
 	},
 	{
-		Name: "count-fallback-twice", DetectingSeed: 2, ViolatesInvariant: true,
+		Name: "count-fallback-twice", DetectingSeed: 2, SeedSchedule: 7, ViolatesInvariant: true,
 		Description: "one fallback counts as two replicas",
 	},
 	{
@@ -266,7 +266,7 @@ var singleItemBugs = []Bug{
 		Description: "a session token does not record writes, which breaks read-your-writes",
 	},
 	{
-		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest, SeedSchedule: 3,
+		Name: "token-omits-reads", SwarmSeed: 2, DetectingTest: guaranteesTest,
 		Description: "a session token does not record reads, which breaks monotonic reads",
 	},
 	{
@@ -374,7 +374,7 @@ var singleItemBugs = []Bug{
 		Description: "a former owner deletes writes that it has not sent to the current owners",
 	},
 	{
-		Name: "derive-from-stale-replica", SwarmSeed: 49, SeedSchedule: 2,
+		Name: "derive-from-stale-replica", SwarmSeed: 8,
 		Description: "a former owner increments its copy of a counter that was deleted and purged",
 	},
 	{
@@ -394,11 +394,11 @@ var singleItemBugs = []Bug{
 		Description: "a linearizable read returns although the nearest majority disagrees",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 2, SeedSchedule: 8,
+		Name: "keep-lead", DetectingSeed: 17,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
-		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 1,
+		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 3,
 		Description: "a rejection is not recorded although an earlier attempt may still take effect",
 	},
 	{
@@ -439,7 +439,7 @@ var singleItemBugs = []Bug{
 	},
 	{
 		Name: "recovery-spoils-exact-times", DetectingTest: "TestUndoAfterPartition/Down",
-		SwarmSeed: 2, SeedSchedule: 6, Checker: "exactness",
+		SwarmSeed: 2, SeedSchedule: 4, Checker: "exactness",
 		Description: "the first log segment of a new or restarted node makes all times that it spans inexact",
 	},
 	{
