@@ -47,10 +47,19 @@ func (c *Cluster) synthesize(buckets []*bucket) {
 	time.Sleep(time.Until(c.Workload.End))
 	for i, p := range processes {
 		s := c.Storage(i)
-		// A change feed would infer from an old file that the spool has all later changes.
-		c.must(s.Disk().ScratchFS().RemoveAll(path.Join(c.configs[i].Dir, "spool")))
+		c.must(removeSpool(s.Disk().ScratchFS(), c.configs[i].Dir))
 		c.must(errors.Join(c.storeItems(s, buckets), advanceArchiver(s, p), s.Close()))
 	}
+}
+
+// removeSpool deletes a node's spool, because a change feed would infer from an old file that the spool has all later
+// changes. A snapshot of the disk would bring back a file whose removal was not synced.
+func removeSpool(fs vfs.FS, dataDir string) error {
+	dir, err := fs.OpenDir(dataDir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(fs.RemoveAll(path.Join(dataDir, "spool")), dir.Sync(), dir.Close())
 }
 
 // archiveStep archives a process's segments, one for each second after from.
