@@ -83,7 +83,7 @@ var dynamoDBBugs = []Bug{
 		Description: "a batch has the records of a partition key item by item",
 	},
 	{
-		Name: "stream-one-query", DetectingTest: "TestOrderOfWritesDuringPass/new_item",
+		Name: "stream-one-query", DetectingTest: "TestOrderOfWritesDuringPass/new_item", TestSchedule: 2,
 		Description: "a record is published before a second query has looked for earlier ones",
 	},
 	{
