@@ -291,7 +291,7 @@ func editIdentity(t *testing.T, c config.Config, change func([]byte) []byte) {
 
 func provokeNewerFormat(t *testing.T) string {
 	c := bootstrappedNodeConfig(t)
-	editIdentity(t, c, func(b []byte) []byte { return bytes.Replace(b, []byte("format: 1"), []byte("format: 99"), 1) })
+	editIdentity(t, c, func(b []byte) []byte { return bytes.Replace(b, []byte("format: "), []byte("format: 9"), 1) })
 	return runDoctorNode(t, c)
 }
 
