@@ -5,6 +5,7 @@ package compat
 import (
 	"bytes"
 	"crypto/rand"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"os"
@@ -85,16 +86,16 @@ func (n *archivingNode) spoolFiles(suffix string) []string {
 	return n.glob(n.c.Node(0).Dir, "spool", "*"+suffix)
 }
 
-// write adds an item to each bucket.
+// write adds an item to each bucket. It uses the CLI of the node's release, because the current client refuses 0.2.
 func (n *archivingNode) write(prefix string) {
 	n.numWrites++
-	cl, key := n.c.Client(), fmt.Sprintf("%s-%05d", prefix, n.numWrites)
+	key := fmt.Sprintf("%s-%05d", prefix, n.numWrites)
 	for bucket, size := range valueSizes {
-		value := make([]byte, size)
-		_, _ = rand.Read(value) // never fails
-		_, err := cl.Put(n.t.Context(), bucket, client.NewKey(key, ""), value)
-		n.must(err)
-		n.want[bucket][key] = value
+		random := make([]byte, size)
+		_, _ = rand.Read(random) // never fails
+		value := base64.StdEncoding.EncodeToString(random)[:size]
+		n.run(n.c.Node(0).Process.Binary, "put", key, value, "-b", bucket)
+		n.want[bucket][key] = []byte(value)
 	}
 }
 
