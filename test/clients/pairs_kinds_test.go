@@ -31,7 +31,7 @@ var kinds = []kind{
 	{name: "put", bucket: "default", prepare: storeOld, start: writeNew("put", nil), check: wantStored("new", "old")},
 	{name: "set", bucket: "default", prepare: storeOld, start: writeNew("set", nil), check: wantStored("new")},
 	{name: "lww set", bucket: "lww", prepare: storeOld, start: writeNew("set", nil), check: wantStored("new")},
-	{name: "delete", bucket: "default", prepare: storeOld, start: onKey("delete"), check: wantStored()},
+	{name: "delete", bucket: "default", prepare: storeOld, start: deleteAtOne, check: wantStored()},
 	{
 		name: "failed condition", bucket: "linear", prepare: storeOld, start: writeNew("set", fields{"if_absent": true}),
 		rejection: "PRECONDITION_FAILED", check: wantStored("old"),
@@ -51,6 +51,11 @@ var kinds = []kind{
 
 func onKey(op string) func(*cell, key) *call {
 	return func(c *cell, k key) *call { return c.start(op, fields{"key": k}) }
+}
+
+// deleteAtOne accepts the answer of one owner, because two dead nodes leave no more for some keys.
+func deleteAtOne(c *cell, k key) *call {
+	return c.start("delete", fields{"key": k, "options": fields{"r": "one"}})
 }
 
 func writeNew(op string, options fields) func(*cell, key) *call {

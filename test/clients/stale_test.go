@@ -127,7 +127,7 @@ func (o outage) checkDeletes() {
 		{o.items, "delete", "single"}, {o.items, "delete_many", "batch"}, {o.items, "delete_range", ""},
 		{o.cart, "map_remove", "single"}, {o.cart, "set_remove", "batch"}, {o.sum, "counter_reset", ""},
 	}
-	var calls []*call // the libraries retry until the deadline, so these run at once
+	var calls []*call // the libraries try several nodes, so these run at once
 	for _, s := range steps {
 		calls = append(calls, s.start(s.op, s.at(s.op, s.name, fields{"timeout_ms": 4000})))
 	}
