@@ -37,6 +37,7 @@ type goRequest struct {
 	Delta                    int64 `json:",string"`
 	Actions                  []goRequest
 	Options                  struct {
+		R         client.Level
 		Wait      *int64 `json:"wait_ms"`
 		IfAbsent  bool   `json:"if_absent"`
 		Prefix    []byte
@@ -106,6 +107,9 @@ func (d *goDriver) call(ctx context.Context, r goRequest) (_ any, err error) {
 	var options []client.CallOption
 	if r.Options.Timeout > 0 {
 		options = append(options, client.Timeout(time.Duration(r.Options.Timeout)*time.Millisecond))
+	}
+	if r.Options.R != client.Default {
+		options = append(options, client.R(r.Options.R))
 	}
 	if r.Options.IfAbsent {
 		options = append(options, client.IfAbsent())
