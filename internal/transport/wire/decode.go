@@ -159,10 +159,11 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 		m, alloc.m.Body, alloc.body.Get = &alloc.m, &alloc.body, &alloc.get
 	case r.ConsumeBytesTag(4):
 		var alloc struct {
-			m    pb.SessionReply
-			body pb.SessionReply_Put
-			put  pb.PutResponse
-			dot  pb.Dot
+			m      pb.SessionReply
+			body   pb.SessionReply_Put
+			put    pb.PutResponse
+			dot    pb.Dot
+			settle pb.Settle
 		}
 		in, put := r.ReadNestedCopy(), &alloc.put
 		put.Dot = decodeDot(&in, &alloc.dot)
@@ -173,6 +174,7 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 		in.BoolField(6, &put.Repeated)
 		ReadVarintField(&in, 7, &put.ExpiresAtMs)
 		in.BoolField(8, &put.OnlyVersion)
+		put.Settle = decodeSettle(&in, &alloc.settle)
 		r.EndNested(&in)
 		m, alloc.m.Body, alloc.body.Put = &alloc.m, &alloc.body, put
 	case r.ConsumeBytesTag(6):
@@ -235,6 +237,17 @@ func decodeDot(r *Reader, m *pb.Dot) *pb.Dot {
 	in := r.ReadNested()
 	in.Fixed64Field(1, &m.Actor)
 	in.Fixed64Field(2, &m.Hlc)
+	r.EndNested(&in)
+	return m
+}
+
+func decodeSettle(r *Reader, m *pb.Settle) *pb.Settle {
+	if !r.ConsumeBytesTag(9) {
+		return nil
+	}
+	in := r.ReadNested()
+	ReadVarintField(&in, 1, &m.TimeMs)
+	ReadVarintField(&in, 2, &m.ClockOffsetMs)
 	r.EndNested(&in)
 	return m
 }

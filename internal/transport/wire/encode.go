@@ -136,6 +136,7 @@ func (w *Writer) encodeSessionReply(m *pb.SessionReply) {
 		w.PrependHeader(6, end)
 	default:
 		w.PrependRaw(put.Unknown())
+		w.encodeSettle(put.Settle)
 		w.BoolField(8, put.OnlyVersion)
 		w.VarintField(7, uint64(put.ExpiresAtMs))
 		w.BoolField(6, put.Repeated)
@@ -183,4 +184,15 @@ func (w *Writer) encodeDot(m *pb.Dot) {
 	w.Fixed64Field(2, m.Hlc)
 	w.Fixed64Field(1, m.Actor)
 	w.PrependHeader(1, end)
+}
+
+func (w *Writer) encodeSettle(m *pb.Settle) {
+	if m == nil {
+		return
+	}
+	end := w.pos
+	w.PrependRaw(m.Unknown())
+	w.VarintField(2, uint64(m.ClockOffsetMs))
+	w.VarintField(1, uint64(m.TimeMs))
+	w.PrependHeader(9, end)
 }

@@ -11,6 +11,7 @@ func (x *GetResponse) Unknown() []byte    { return x.unknownFields }
 func (x *Version) Unknown() []byte        { return x.unknownFields }
 func (x *PutResponse) Unknown() []byte    { return x.unknownFields }
 func (x *Dot) Unknown() []byte            { return x.unknownFields }
+func (x *Settle) Unknown() []byte         { return x.unknownFields }
 func (x *GetRequest) Unknown() []byte     { return x.unknownFields }
 func (x *PutRequest) Unknown() []byte     { return x.unknownFields }
 func (x *OwnRequest) Unknown() []byte     { return x.unknownFields }
