@@ -84,9 +84,10 @@ type CounterWrite struct {
 	LongLived bool
 	// NodeWriter is set if the writer belongs to a node, and raises the limit to [MaxCounterWritersForNodes].
 	NodeWriter bool
-	// Reset cancels all increments that the coordinator holds or has read, before Tally is added.
+	// Reset cancels the increments in ReadState, and no others, before Tally is added.
 	Reset bool
-	// ReadState is the state that the coordinator read from the replicas, if Reset is set.
+	// ReadState is the state that the coordinator read from the replicas, if Reset is set. It must be
+	// merged into the item before the write is applied.
 	ReadState State
 	// Others holds further increments that share this write's version. With this one, there must be at most
 	// [MaxSharedIncrements].
@@ -191,6 +192,18 @@ func (s tallySet) sequenceOf(writer RequestID) uint64 {
 	return s.tallies[i].Sequence
 }
 
+// within returns the part of s that o includes too.
+func (s tallySet) within(o tallySet) tallySet {
+	if s.folded.firstMillis != o.folded.firstMillis {
+		s.folded = foldedTallies{}
+	}
+	s.tallies = slices.DeleteFunc(slices.Clone(s.tallies), func(t Tally) bool {
+		isFolded := o.folded.firstMillis <= t.Writer.Millis() && t.Writer.Millis() <= o.folded.lastMillis
+		return !isFolded && o.sequenceOf(t.Writer) < t.Sequence
+	})
+	return s
+}
+
 // sum returns the total of all increments in s, including those of expired writers.
 func (s tallySet) sum() *big.Int {
 	var sum, total big.Int
@@ -253,16 +266,30 @@ func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (c
 	if w.Writer.Millis() <= max(foldMillis, c.increments.folded.lastMillis) {
 		return c, ErrWriterClosed
 	}
-	c.increments = c.increments.foldUpTo(foldMillis)
+	if w.Reset {
+		read, err := joinCounter(w.ReadState)
+		if err != nil {
+			return c, err
+		}
+		// Only the read is known to precede the end of the reset's call. An increment that has reached this
+		// replica since then may have begun after another attempt of the reset succeeded, and must count.
+		//
+		// The read can also hold a deleted counter that this replica has purged. Canceling those increments
+		// would subtract them without their having been added.
+		c.canceledIncrements = c.canceledIncrements.join(read.increments.within(c.increments))
+	}
+	// Canceled tallies need not be final, so they can be folded only if they equal the increments.
+	cancelsAll := w.Reset && c.isDeleted()
+	if c.increments = c.increments.foldUpTo(foldMillis); cancelsAll {
+		c.canceledIncrements = c.increments
+	}
 	if len(c.increments.tallies) >= w.writerLimit() && c.increments.sequenceOf(w.Writer) == 0 {
 		return c, &WriterLimitError{Writers: len(c.increments.tallies), Limit: w.writerLimit()}
 	}
-	if w.Reset {
-		c.canceledIncrements = c.increments
-	}
-	c.increments = c.increments.join(tallySet{tallies: []Tally{w.Tally}})
+	own := tallySet{tallies: []Tally{w.Tally}}
+	c.increments = c.increments.join(own)
 	if isDelete {
-		c.canceledIncrements = c.increments // cancel the delete's own Tally too; it is stored only to recognize retries
+		c.canceledIncrements = c.canceledIncrements.join(own) // it is stored only to recognize retries
 	}
 	return c, nil
 }

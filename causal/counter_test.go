@@ -22,9 +22,16 @@ func counterDeleteAt(ms int64) Write {
 }
 
 // applyToCounter applies w to s as actor a. Writers whose IDs date from foldMillis or earlier are
-// folded: their tallies are collapsed into one sum.
+// folded: their tallies are collapsed into one sum. A reset has read s.
 func applyToCounter(t testing.TB, s State, a Actor, w Write, foldMillis int64) State {
 	t.Helper()
+	return applyAfterRead(t, s, s, a, w, foldMillis)
+}
+
+// applyAfterRead is like applyToCounter, for a reset that has read another state.
+func applyAfterRead(t testing.TB, read, s State, a Actor, w Write, foldMillis int64) State {
+	t.Helper()
+	w.Counter.ReadState = read
 	v, _, err := WriteCounter(s, a, s.MaxHLC()+1, w, NewHLC(foldMillis, 0))
 	if err != nil {
 		t.Fatal(err)
@@ -105,6 +112,31 @@ func (r *counterOracle) recordWrite(writer, sequence int64) Write {
 		w.Counter.Total += amount
 	}
 	return w
+}
+
+func TestResetCancelsOnlyWhatItRead(t *testing.T) {
+	read := applyToCounter(t, State{}, 1, incrementAt(10, 5), 0)
+	later := applyToCounter(t, read, 1, incrementAt(20, 2), 0)
+	for _, fold := range []int64{0, 10, 20} {
+		requireCounterValue(t, applyAfterRead(t, read, later, 1, counterDeleteAt(30), fold), 2)
+		folded := applyToCounter(t, later, 1, incrementAt(25, 1), fold)
+		requireCounterValue(t, applyAfterRead(t, read, folded, 1, counterDeleteAt(30), fold), 3)
+		if s := applyToCounter(t, later, 1, counterDeleteAt(30), fold); s.LiveAt(100) {
+			t.Errorf("a delete that read everything and folded up to %d left the counter", fold)
+		}
+	}
+}
+
+func TestResetThatReadAPurgedCounter(t *testing.T) {
+	for _, fold := range []int64{0, 10} {
+		purged := applyToCounter(t, applyToCounter(t, State{}, 1, incrementAt(10, 5), 0), 1, counterDeleteAt(20), fold)
+		successor := applyToCounter(t, State{}, 2, incrementAt(100, 2), 0)
+		requireCounterValue(t, applyAfterRead(t, purged, successor, 2, counterDeleteAt(200), 0), 2)
+		requireCounterValue(t, applyAfterRead(t, purged, successor, 2, counterDeleteAt(200), 100), 2)
+		if s := applyAfterRead(t, purged, State{}, 2, counterDeleteAt(200), 0); s.LiveAt(100) {
+			t.Error("the delete of a purged counter left a value")
+		}
+	}
 }
 
 func TestCounterExceeds64Bits(t *testing.T) {

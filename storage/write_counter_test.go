@@ -15,11 +15,15 @@ import (
 // writes.
 func TestCounterGCWaitsForWatermarks(t *testing.T) {
 	s, k := openTestStore(t, vfs.NewMem()), testKey("a", "visits")
+	var read causal.State
 	write := func(isDelete bool) (writers int, err error) {
 		w := s.newWrite("")
 		w.Tombstone = isDelete
-		w.Counter = &causal.CounterWrite{Tally: causal.Tally{Writer: w.RequestID, Sequence: 1}, Reset: isDelete}
+		w.Counter = &causal.CounterWrite{Tally: causal.Tally{Writer: w.RequestID, Sequence: 1}, Reset: isDelete, ReadState: read}
 		result, _, err := s.Put(t.Context(), PutRequest{Key: k, Policy: causal.Counter, Group: 3, Write: w})
+		if err == nil {
+			read = result.State
+		}
 		return result.Version.CounterWriters(), err
 	}
 	wantWriters := func(isDelete bool, want int) {

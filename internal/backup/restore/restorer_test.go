@@ -12,7 +12,7 @@ import (
 func TestRestoredStateKeepsMergedValue(t *testing.T) {
 	write := func(s causal.State, n int64, isDelete bool) causal.State {
 		tally := causal.Tally{Writer: causal.RequestID{}.WithMillis(n), Sequence: 1, Total: n}
-		w := causal.Write{Tombstone: isDelete, Counter: &causal.CounterWrite{Tally: tally, Reset: isDelete}}
+		w := causal.Write{Tombstone: isDelete, Counter: &causal.CounterWrite{Tally: tally, Reset: isDelete, ReadState: s}}
 		v, _, err := causal.WriteCounter(s, causal.Actor(n), causal.HLC(n), w, 0)
 		if err != nil {
 			t.Fatal(err)
