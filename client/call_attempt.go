@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -20,8 +19,11 @@ const (
 )
 
 // WithAttempt says whether the ID in [WithRequestID], or each [PutItem.RequestID] that is set, was sent
-// before. A retry takes one more round trip, which ensures that no other attempt can undo a later write.
-// Without this option, nodes assume a retry if the ID is more than 50 ms old, or 1 s in a batch.
+// before. Use it with every such ID, so that no delayed attempt can undo a later write.
+//
+// It matters for the writes that could: those ordered by timestamp, and sets and deletes without a context. With
+// RetryAttempt, such a write returns only when the attempts of the earlier call have expired, which takes about
+// one second. Without this option, it takes one more round trip, and can fail with [ErrTooOld] while nodes are down.
 // With FirstAttempt, [ErrTooOld] is a rejection unless the error also matches [ErrOutcomeUnknown].
 //
 // The client marks its own retries, so calls that let it generate the ID do not need this option.
@@ -47,23 +49,10 @@ func (o *callOptions) initialAttempt(supplied RequestID) pb.Attempt {
 	return pb.Attempt(o.attempt)
 }
 
-// writeIdentity is the request ID of a single write.
+// writeIdentity is the request ID of a single write. promiseAttempt sets the time in a generated ID.
 type writeIdentity struct {
-	id     RequestID
-	clock  *serverClock // nil if the caller has supplied id
-	dating sync.Once
-	// numRejectedIDs counts the call's earlier IDs, which nodes have rejected as too old.
-	numRejectedIDs int
-}
-
-// date sets the time in a generated ID when its first request is about to be sent. Nodes would take the wait for a
-// concurrency slot for a delay in which a retry may have overtaken the request.
-func (w *writeIdentity) date() {
-	w.dating.Do(func() {
-		if w.clock != nil {
-			w.id = w.id.WithMillis(w.clock.nowMillis())
-		}
-	})
+	id      RequestID
+	promise promise
 }
 
 // attemptHistory tells an attempt about the earlier attempts of its call. It is in the attempt's context.
@@ -71,6 +60,8 @@ type attemptHistory struct {
 	isRepeat     bool // an attempt has preceded this one
 	maybeApplied bool // an earlier attempt is open or may have taken effect
 	isHedge      bool // the attempt is a hedged read
+	// expiresMillis is the expiry to send, or 0 for none.
+	expiresMillis int64
 	// open lists the earlier attempts that were open when this one began.
 	open []*attemptStatus
 }
@@ -92,17 +83,24 @@ func declareRetry[R proto.Message](ctx context.Context, request R) R {
 	request = proto.CloneOf(request)
 	switch r := any(request).(type) {
 	case *pb.PutRequest:
-		r.Attempt = h.declare(r.Attempt)
+		r.Attempt, r.Options.ExpiresMs = h.declare(r.Attempt), h.expiresMillis
 	case *pb.DeleteRequest:
-		r.Attempt = h.declare(r.Attempt)
+		r.Attempt, r.Options.ExpiresMs = h.declare(r.Attempt), h.expiresMillis
 	case *pb.ChangeRequest:
 		r.Again = true
 	case *pb.TouchRequest:
-		r.Again = true
+		r.Again, r.Options.ExpiresMs = true, h.expiresMillis
 	case *pb.TransactRequest:
 		r.Again = true
 	}
 	return request
+}
+
+// attemptOptions returns the wire options of the attempt with the context ctx, for a request that each attempt builds anew.
+func (o *callOptions) attemptOptions(ctx context.Context, datacenter string) *pb.WriteOptions {
+	options := o.writeOptionsProto(datacenter)
+	options.ExpiresMs = historyOf(ctx).expiresMillis
+	return options
 }
 
 // declare returns the attempt field of a write that initially had the given one.

@@ -24,8 +24,9 @@ type serverClock struct {
 	lastWriteMillis atomic.Int64
 
 	mu           sync.Mutex
-	sampleMillis int64     // server time at the last sample
-	sampledAt    time.Time // local time at the last sample; zero if there is none
+	sampleMillis int64         // server time at the last sample
+	sampledAt    time.Time     // local time at the last sample; zero if there is none
+	maxError     time.Duration // how far sampledAt can be from the time at which the server read its clock
 }
 
 // addSample records a sample of the server's clock, which was read between sent and received.
@@ -36,7 +37,7 @@ func (s *serverClock) addSample(serverMillis int64, sent, received time.Time) {
 	if serverMillis <= 0 || (roundTrip > maxClockSampleRTT && !s.sampledAt.IsZero()) {
 		return
 	}
-	s.sampleMillis, s.sampledAt = serverMillis, sent.Add(roundTrip/2)
+	s.sampleMillis, s.sampledAt, s.maxError = serverMillis, sent.Add(roundTrip/2), roundTrip/2
 }
 
 // observeWrite records the timestamp assigned to a write.
@@ -45,9 +46,7 @@ func (s *serverClock) observeWrite(at *pb.Dot) {
 	if millis-s.estimateMillis() > maxTimestampAheadMillis {
 		return
 	}
-	for have := s.lastWriteMillis.Load(); millis > have && !s.lastWriteMillis.CompareAndSwap(have, millis); {
-		have = s.lastWriteMillis.Load()
-	}
+	storeMax(&s.lastWriteMillis, millis)
 }
 
 // maxTimestampAheadMillis is how far, in milliseconds, a write's timestamp may be ahead of the
@@ -60,11 +59,24 @@ func (s *serverClock) nowMillis() int64 { return max(s.estimateMillis(), s.lastW
 
 // estimateMillis returns the estimated server time, or the local time if there is no sample yet.
 func (s *serverClock) estimateMillis() int64 {
+	estimate, _ := s.read()
+	return estimate
+}
+
+// lowerBoundMillis returns a time that the clock of the sampled node has reached. In contrast, nowMillis can be ahead of
+// all nodes, after a request that was slower than its reply, or a write with a timestamp from the future.
+func (s *serverClock) lowerBoundMillis() int64 {
+	_, lowerBound := s.read()
+	return lowerBound
+}
+
+func (s *serverClock) read() (estimate, lowerBound int64) {
 	now := s.now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sampledAt.IsZero() {
-		return now.UnixMilli()
+		return now.UnixMilli(), now.UnixMilli()
 	}
-	return s.sampleMillis + now.Sub(s.sampledAt).Milliseconds()
+	elapsed := now.Sub(s.sampledAt)
+	return s.sampleMillis + elapsed.Milliseconds(), s.sampleMillis + (elapsed - s.maxError).Milliseconds()
 }

@@ -16,7 +16,7 @@ import (
 
 // An open attempt may not have encoded its request yet.
 func TestDeclareRetryLeavesTheFirstRequestAlone(t *testing.T) {
-	first := &pb.PutRequest{Attempt: pb.Attempt_ATTEMPT_FIRST}
+	first := &pb.PutRequest{Attempt: pb.Attempt_ATTEMPT_FIRST, Options: new(pb.WriteOptions)}
 	ctx := context.WithValue(t.Context(), attemptHistoryKey{}, attemptHistory{isRepeat: true, maybeApplied: true})
 	if retry := declareRetry(ctx, first); retry.GetAttempt() != pb.Attempt_ATTEMPT_RETRY || first.GetAttempt() != pb.Attempt_ATTEMPT_FIRST {
 		t.Errorf("the first attempt sends %v, and the retry %v", first, retry)
@@ -39,12 +39,4 @@ func TestRejectedHedgeLeavesTheFirstAttemptOpen(t *testing.T) {
 			t.Errorf("got %q, %v after %d attempts, want the first of 2 to succeed", got, err, numAttempts.Load())
 		}
 	})
-}
-
-// The caller may send its own request ID again, so the client must not replace it.
-func TestOvertakenTouchKeepsTheCallersRequestID(t *testing.T) {
-	refusal := &Error{Reason: reasonRequestTooOld}
-	if !isOvertaken(refusal, new(callOptions)) || isOvertaken(refusal, &callOptions{requestID: RequestID{15: 1}}) {
-		t.Error("want a new request ID only in place of one that the client has generated")
-	}
 }

@@ -49,16 +49,16 @@ func (g *requestIDGenerator) forCall(o *callOptions) (RequestID, error) {
 
 // canRetryWithNewID reports whether a write that failed with err may be resent with a new request
 // ID. The client must not replace an ID that the caller supplied, because the caller's own retry would
-// then be a second write.
+// then be a second write. A new ID is no remedy for an expired promise, which the call has renewed already.
 func canRetryWithNewID(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && e.Is(ErrTooOld) && !e.Is(ErrOutcomeUnknown) && e.Metadata["evicted"] != ""
+	return ok && e.Is(ErrTooOld) && !e.Is(ErrOutcomeUnknown) && e.Metadata["evicted"] != "" && !e.isUnproven()
 }
 
 // regenerateIDs returns the batch items that need a new request ID, and stores the new IDs in ids.
 func (g *requestIDGenerator) regenerateIDs(work []batchItem, ids []RequestID, outcomes []PutOutcome) []batchItem {
 	return slices.DeleteFunc(work, func(item batchItem) bool {
-		if item.hasCallerRequestID || !canRetryWithNewID(outcomes[item.index].Err) {
+		if item.hasCallerRequestID() || !canRetryWithNewID(outcomes[item.index].Err) {
 			return true
 		}
 		id, err := g.generate()
@@ -69,9 +69,10 @@ func (g *requestIDGenerator) regenerateIDs(work []batchItem, ids []RequestID, ou
 
 // invokeWrite executes a put or delete like invoke, and resends it with a new request ID if
 // canRetryWithNewID allows that. send returns a function that makes one attempt with the given
-// request ID. The result includes the ID of the attempt that succeeded.
+// request ID. The result includes the ID of the attempt that succeeded. pr is the zero value for an increment, which
+// needs no promise.
 func invokeWrite[T any](
-	ctx context.Context, c *Client, op callSpec, o *callOptions, send func(*writeIdentity) attemptFunc[T],
+	ctx context.Context, c *Client, op callSpec, o *callOptions, pr promise, send func(*writeIdentity) attemptFunc[T],
 ) (reply T, id RequestID, err error) {
 	if op.requestID, err = c.requestIDs.forCall(o); err != nil {
 		return reply, id, err
@@ -80,9 +81,10 @@ func invokeWrite[T any](
 	defer func() { w.end(ctx, err) }()
 	deadline := c.opts.callDeadline(ctx, op.timeout, time.Now())
 	for numIDs := 1; ; numIDs++ {
-		op.identity = &writeIdentity{id: op.requestID, numRejectedIDs: numIDs - 1}
-		if o.requestID.IsZero() {
-			op.identity.clock = c.requestIDs.clock
+		// An ID is replaced only if all of its attempts were rejected, so its promise leaves nothing to outwait.
+		op.identity = &writeIdentity{id: op.requestID, promise: pr}
+		if pr.client != nil {
+			op.promise = &op.identity.promise
 		}
 		reply, err = invokeWithRetries(ctx, c, op, send(op.identity))
 		op.requestID = op.identity.id

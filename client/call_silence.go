@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -14,9 +13,8 @@ const (
 	minSilenceLimit = 50 * time.Millisecond
 	// maxDownloadPause is how long a large reply may pause before its attempt counts as silent.
 	maxDownloadPause = time.Second
-	// maxFirstAttemptAge is the longest time for which a node lets a first attempt in a last-write-wins bucket
-	// proceed without looking for its retry.
-	maxFirstAttemptAge = time.Second
+	// maxPromptDeadline is the longest deadline that is worth reporting early to a node; see wantsPromptRejection.
+	maxPromptDeadline = time.Second
 )
 
 // planOverlap decides when later attempts may start. It returns the context in which to send this one.
@@ -32,10 +30,7 @@ func (a *openAttempt[T]) planOverlap() context.Context {
 	if a.hedgeDelay >= a.silenceLimit {
 		a.hedgeDelay = 0
 	}
-	// Under last-write-wins, a node assumes that no retry overtakes a first attempt before its deadline. If
-	// one did, a node that resumes from a pause would let the first attempt overwrite newer writes.
-	if !a.history.maybeApplied && a.silenceLimit < maxFirstAttemptAge &&
-		(p.mayWriteLastWriteWins() || p.wantsPromptRejection(a.endpoint, a.start)) {
+	if !a.history.maybeApplied && a.silenceLimit < maxPromptDeadline && p.wantsPromptRejection(a.endpoint, a.start) {
 		a.sendCtx = earlyDeadline{a.ctx, a.start.Add(a.silenceLimit)}
 		return &a.sendCtx
 	}
@@ -49,15 +44,6 @@ type earlyDeadline struct {
 }
 
 func (c *earlyDeadline) Deadline() (time.Time, bool) { return c.at, true }
-
-// mayWriteLastWriteWins reports whether the call puts or deletes in a bucket that may be last-write-wins.
-func (p *retryState) mayWriteLastWriteWins() bool {
-	if p.call.retrySafety == kindRead || p.call.identity == nil && p.call.batchSize == 0 {
-		return false
-	}
-	b, known := p.client.discovery.topology.Load().buckets[cmp.Or(p.call.target.bucket, defaultBucket)]
-	return !known || b.conflict == ConflictLWW
-}
 
 // silenceLimit returns how long an attempt on e may be silent before the next one starts, or 0 if none may start.
 func (p *retryState) silenceLimit(ctx context.Context, e *endpoint, h attemptHistory) time.Duration {

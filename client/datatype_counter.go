@@ -77,7 +77,7 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 func (n Counter) addAlone(ctx context.Context, op callSpec, delta int64, o *callOptions) (*Written, error) {
 	ctx, cancel := n.client.opts.callContext(ctx, o.timeout)
 	defer cancel()
-	reply, id, err := invokeWrite(ctx, n.client, op, o, func(w *writeIdentity) attemptFunc[*pb.IncrementResponse] {
+	reply, id, err := invokeWrite(ctx, n.client, op, o, promise{}, func(w *writeIdentity) attemptFunc[*pb.IncrementResponse] {
 		return o.incrementAttempt(n.request(w.id, delta, o))
 	})
 	// A caller who chose the ID may have sent it before or may send it again, so that ID must stay.

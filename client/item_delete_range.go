@@ -11,6 +11,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
+// itemsPerDeletePage is the number of items for which the promise of a page allows time.
+const itemsPerDeletePage = 1000
+
 // RangeDelete selects the items that [Client.DeleteRange] deletes. The zero value selects all items of
 // the partition key. A From, To or Prefix that is empty but not nil, such as []byte(""), is probably an
 // unset variable, and causes [ErrInvalidArgument].
@@ -57,14 +60,21 @@ func (c *Client) DeleteRange(
 	op := newWriteCall("delete range", bucket, Key{Partition: partition}, 0, &o)
 	op.attemptTimeout = 0 // a page takes longer than a single write
 	total := Deleted{Resume: r.Resume}
+	var lostBefore int64
+	if len(r.Resume) > 0 && !c.isGateway { // a failed call may have left attempts of the first page unanswered
+		lostBefore = c.abandonedUntil.Load()
+	}
 	for {
-		request := &pb.DeleteRangeRequest{
-			Bucket: bucket, PartitionKey: partition, From: r.From, To: r.To, Prefix: r.Prefix,
-			ResumeToken: total.Resume, Options: o.writeOptionsProto(c.opts.datacenter),
-		}
+		// A gateway's caller may repeat a page, so the expiry in the resume token must apply.
+		op.promise = new(c.newPromise(ctx, requestSize{items: itemsPerDeletePage}, c.isGateway, 0))
+		op.promise.lostUntil, lostBefore = lostBefore, 0
+		resume := total.Resume
 		reply, err := invoke(ctx, c, op,
 			func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
-				return e.kv.DeleteRange(ctx, request, opts...)
+				return e.kv.DeleteRange(ctx, &pb.DeleteRangeRequest{
+					Bucket: bucket, PartitionKey: partition, From: r.From, To: r.To, Prefix: r.Prefix,
+					ResumeToken: resume, Options: o.attemptOptions(ctx, c.opts.datacenter),
+				}, opts...)
 			})
 		if err != nil {
 			return total, err

@@ -55,7 +55,7 @@ const (
 	deleteOptions   = setOptions &^ optTTL
 	batchPutOptions = putOptions &^ (optCausalContext | optRequestID)
 	updateOptions   = getOptions | writeOptions | optTTL | optRequestID | optAttempt
-	touchOptions    = updateOptions &^ (optTTL | optAttempt)
+	touchOptions    = updateOptions &^ optTTL
 
 	rangeDeleteOptions = readOptions | optW | optDurability
 	pastOptions        = optTimeout | optArchiveProgress | optDecimalKeys

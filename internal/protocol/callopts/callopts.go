@@ -41,6 +41,9 @@ type Options struct {
 	// NoQuotaRetry makes the Go client return RATE_QUOTA at once. Package lease sets it.
 	NoQuotaRetry bool
 
+	// Relay carries a remote caller's promise, unless it is nil. See WithRelay.
+	Relay *Relay
+
 	// Routing.
 
 	// ContendedItem sends a conditional write to the coordinator that all nodes prefer for the item.
