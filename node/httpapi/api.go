@@ -19,6 +19,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/node"
@@ -49,6 +50,7 @@ type request struct {
 	bodyQuota inflight.Reservation // memory reserved for a large request body or scan response
 	permit    admission.APIPermit
 	hasQueued bool
+	relay     callopts.Relay
 	// contextWrites identifies the versions that the context in the response was made from.
 	contextWrites []client.RequestID
 }
@@ -69,7 +71,7 @@ func (r *request) serve() (err error) {
 		return newProblem(status, reasonForbidden, "%v", err)
 	}
 	segments := splitPath(r.http.URL)
-	if r.route = findRoute(r.http.Method, segments); r.route == nil {
+	if r.route, r.isPostForm = routeOf(r.http, segments); r.route == nil {
 		return r.serveUnrouted(segments)
 	}
 	if err := r.node.CheckConnection(r.http); err != nil {
@@ -106,6 +108,14 @@ func (r *request) serve() (err error) {
 		ctx = admission.WithLeasePriority(ctx)
 	}
 	ctx = admission.WithAPIPermit(ctx, &r.permit)
+	if ctx, err = r.withRelay(ctx); err != nil {
+		return err
+	}
+	if r.ignoresBody {
+		if err := r.discardBody(deadline); err != nil {
+			return err
+		}
+	}
 	if !slices.Contains(r.route.allowedParams, "body") { // otherwise readBody waits
 		if err := r.queueOnce(ctx, 0); err != nil {
 			return err
@@ -124,6 +134,9 @@ func (r *request) serveUnrouted(segments []string) error {
 	if r.http.Method != http.MethodOptions {
 		r.w.Header().Set("Allow", methods)
 		return newProblem(http.StatusMethodNotAllowed, reasonUnknownRoute, "this path supports only %s", methods)
+	}
+	if postFormOf(r.http.URL, segments) != nil && findRoute(http.MethodPost, segments) == nil {
+		methods += ", " + http.MethodPost
 	}
 	nodehttp.ServeOptions(r.w, r.http, methods)
 	return nil

@@ -89,6 +89,9 @@ func (r *request) batchPut(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if r.expiresMillis != 0 && slices.ContainsFunc(items, func(i client.PutItem) bool { return i.RequestID.IsZero() }) {
+		return promiseWithoutID("a request_id in every item")
+	}
 	if r.queryValues.Has("r") {
 		return r.sendBatch(mapSlice(r.client.BatchSet(ctx, r.bucket, items, r.opts...), r.batchWriteResult))
 	}
@@ -123,6 +126,9 @@ func (r *request) batchDelete(ctx context.Context) error {
 	items, err := decodeBatchItems(ctx, r, parseDeleteItem)
 	if err != nil {
 		return err
+	}
+	if r.expiresMillis != 0 && slices.ContainsFunc(items, func(i client.DeleteItem) bool { return i.RequestID.IsZero() }) {
+		return promiseWithoutID("a request_id in every item")
 	}
 	return r.sendBatch(mapSlice(r.client.BatchDeleteItems(ctx, r.bucket, items, r.opts...), r.batchWriteResult))
 }

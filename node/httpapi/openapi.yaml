@@ -256,9 +256,32 @@ components:
       in: header
       schema: {type: string, enum: [first, retry]}
       description: >-
-        Send retry if an earlier request with the same ID may have taken effect, and otherwise first. By
-        default, an ID counts as a retry once it is 50 ms old. In a batch, the limit is 1 s unless the
-        bucket's conflict policy is `lww`.
+        Send retry if an earlier request with the same ID may have taken effect, and otherwise first. Send first
+        only if no proxy can repeat the request. Without Starling-Promise, first promises an expiry 500 ms after
+        the time in the ID. A write that could undo a later one and promises nothing needs a lookup.
+    promise: &promise
+      name: Starling-Promise
+      in: header
+      schema: {type: integer, format: int64, minimum: 1}
+      description: >-
+        When this attempt expires, in Unix milliseconds of the cluster's time: normally 500 ms ahead, and at most
+        60 s. The caller promises to wait as Starling-Settle says. It requires Idempotency-Key or, in a batch, a
+        request_id in every item. If an error's metadata has the key unproven, repeat the request with the same ID
+        and a later expiry.
+    method: &method
+      name: method
+      in: query
+      required: true
+      schema: {type: string, enum: [PUT, DELETE]}
+      description: The method that this POST stands for.
+    delete_method: &delete_method {<<: *method, schema: {type: string, enum: [DELETE]}}
+    ignore_body: &ignore_body
+      name: ignore_body
+      in: query
+      schema: {type: boolean}
+      description: >-
+        Whether to discard the body, of at most 1 KiB, and treat the request as having none. Some proxies repeat a
+        POST that has an Idempotency-Key but no body.
     partial: &partial
       name: Starling-Partial
       in: header
@@ -452,6 +475,7 @@ components:
     Starling-Notices: {schema: *string, description: "With at, the kinds of the notices that history has for that time, such as warning, and rounded if at has a fraction of a second."}
     Starling-Explain: {schema: *string, description: A JSON trace of the requests to the replicas.}
     Starling-Session: {schema: *string, description: The token to send with the session's next request.}
+    Starling-Settle: {schema: *string, description: "TIME, OFFSET: the node's time and the maximum clock offset, in milliseconds. A caller that has sent other attempts that were not rejected takes their highest Starling-Promise, and waits for PROMISE - TIME + OFFSET + 1 ms before it treats the write as done. Absent if no wait is necessary."}
     ETag: {schema: *string, description: The version of an item in a linearizable bucket.}
 
   requestBodies:
@@ -490,6 +514,7 @@ components:
               next_page_token: *string
     Batch:
       description: One result per item, in order. Items succeed or fail independently.
+      headers: *headers
       content:
         application/json:
           schema:
@@ -536,7 +561,7 @@ paths:
       summary: Write an item. Without a context, the value replaces all existing versions.
       x-permissions: [write]
       parameters:
-        [*w, *durability, *ttl, *keep_ttl, *siblings, *fence, *context, *id, *attempt, *session,
+        [*w, *durability, *ttl, *keep_ttl, *siblings, *fence, *context, *id, *attempt, *promise, *session,
         *if_match, *if_none_match, *if_value, *if_at_least]
       requestBody: *value_body
       responses: &written {"200": {$ref: "#/components/responses/Written"}, default: *problem}
@@ -545,7 +570,15 @@ paths:
       summary: Delete an item.
       x-permissions: [delete]
       parameters:
-        [*w, *durability, *fence, *context, *id, *attempt, *session, *if_match, *if_none_match, *if_value, *if_at_least]
+        [*w, *durability, *fence, *context, *id, *attempt, *promise, *session, *if_match, *if_none_match, *if_value, *if_at_least]
+      responses: *written
+    post: &post_form
+      operationId: writeItemByPost
+      summary: Send the PUT or DELETE of this path as a POST, which proxies do not repeat.
+      description: The request has the parameters, permissions and responses of the operation that method names.
+      x-post-form: true
+      parameters: [*method, *ignore_body]
+      requestBody: *value_body
       responses: *written
 
   /v1/buckets/{bucket}/touch/{key}:
@@ -554,7 +587,8 @@ paths:
       summary: Set an item's TTL, which is required. The status is 404 without a value, and 409 with siblings.
       x-permissions: [read, write]
       parameters:
-        [*bucket, *key, *sort, *encoding, *r, *w, *strict, *sloppy, *durability, *ttl, *fence, *explain, *timeout, *id]
+        [*bucket, *key, *sort, *encoding, *r, *w, *strict, *sloppy, *durability, *ttl, *fence, *explain, *timeout, *id,
+        *attempt, *promise, *ignore_body]
       responses: *written
 
   /v1/buckets/{bucket}/numbers/{key}:
@@ -618,7 +652,7 @@ paths:
       parameters:
         [*bucket, *key, *all, *prefix, *from, *to, *encoding, *page_token, *r, *w, *strict, *sloppy, *durability, *timeout,
          *partial]
-      responses:
+      responses: &range_deleted
         "200":
           description: The delete has finished. The counts cover only this request.
           content: &deleted
@@ -631,6 +665,12 @@ paths:
           description: With Starling-Partial, items may remain. The delete continues only if you repeat it with the page token.
           content: *deleted
         default: *problem
+    post: &post_range
+      <<: *post_form
+      operationId: deleteRangeByPost
+      summary: Send the DELETE of this path as a POST, which proxies do not repeat.
+      parameters: [*bucket, *key, *delete_method, *ignore_body]
+      responses: *range_deleted
 
   /v1/buckets/{bucket}/count/{key}:
     get:
@@ -781,7 +821,7 @@ paths:
       operationId: batchPut
       summary: Write many items.
       x-permissions: [write]
-      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *ttl, *keep_ttl, *siblings, *timeout, *attempt]
+      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *ttl, *keep_ttl, *siblings, *timeout, *attempt, *promise]
       requestBody:
         required: true
         content:
@@ -798,7 +838,7 @@ paths:
       operationId: batchDelete
       summary: Delete many items.
       x-permissions: [delete]
-      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *timeout, *attempt]
+      parameters: [*bucket, *r, *w, *strict, *sloppy, *durability, *timeout, *attempt, *promise]
       requestBody:
         required: true
         content:
@@ -837,7 +877,8 @@ paths:
         its outcome is unknown again. A request with a key of your own may be repeated even if it got
         no response, but such keys limit a counter's rate (see "Counter limits" in the manual). For fast
         increments that are safe to repeat, send writer, sequence and total instead of delta and a key.
-        The response's request_id is then the nil UUID.
+        The response's request_id is then the nil UUID. With the query parameter method=DELETE, the request is
+        instead the DELETE of this path, and also accepts ignore_body.
       x-permissions: [write]
       parameters:
         - *delta
@@ -869,11 +910,12 @@ paths:
       operationId: deleteCounter
       summary: Reset a counter. Concurrent increments survive.
       x-permissions: [delete]
-      parameters: [*r, *w, *durability, *id, *attempt]
+      parameters: [*r, *w, *durability, *id, *attempt, *promise]
       responses: *written
 
   /v1/buckets/{bucket}/sets/{key}:
     delete: {<<: *delete_range, operationId: clearSet, summary: Remove all or a range of the elements of a set.}
+    post: {<<: *post_range, operationId: clearSetByPost}
     get:
       operationId: listElements
       summary: List the elements of a set in a merge bucket, in order.
@@ -906,17 +948,19 @@ paths:
       operationId: putElement
       summary: Add an element.
       x-permissions: [write]
-      parameters: [*w, *durability, *ttl, *keep_ttl, *id, *attempt]
+      parameters: [*w, *durability, *ttl, *keep_ttl, *id, *attempt, *promise]
       responses: *written
     delete:
       operationId: removeElement
       summary: Remove the element. A concurrent write survives.
       x-permissions: [delete]
-      parameters: [*r, *w, *durability, *id, *attempt]
+      parameters: [*r, *w, *durability, *id, *attempt, *promise]
       responses: *written
+    post: {<<: *post_form, operationId: writeElementByPost}
 
   /v1/buckets/{bucket}/maps/{key}:
     delete: {<<: *delete_range, operationId: clearMap, summary: Remove all or a range of the fields of a map.}
+    post: {<<: *post_range, operationId: clearMapByPost}
     get:
       operationId: listFields
       summary: List the fields of a map in a merge bucket, in order.
@@ -948,15 +992,16 @@ paths:
       operationId: putField
       summary: Write a field.
       x-permissions: [write]
-      parameters: [*w, *durability, *ttl, *keep_ttl, *id, *attempt]
+      parameters: [*w, *durability, *ttl, *keep_ttl, *id, *attempt, *promise]
       requestBody: *value_body
       responses: *written
     delete:
       operationId: removeField
       summary: Remove the field. A concurrent write survives.
       x-permissions: [delete]
-      parameters: [*r, *w, *durability, *id, *attempt]
+      parameters: [*r, *w, *durability, *id, *attempt, *promise]
       responses: *written
+    post: {<<: *post_form, operationId: writeFieldByPost}
 
   /v1/buckets/{bucket}/leases/{key}:
     parameters: [*bucket, *key, *encoding, *timeout]

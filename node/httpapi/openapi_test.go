@@ -37,7 +37,7 @@ func TestOpenAPIMatchesRoutes(t *testing.T) {
 	for path, item := range jsonAt(must(openAPIDocument()), "paths").(jsonObject) {
 		for method := range item.(jsonObject) {
 			pattern := strings.ToUpper(method) + " " + path
-			if method != "parameters" &&
+			if method != "parameters" && jsonAt(item, method, "x-post-form") == nil &&
 				!slices.ContainsFunc(routes, func(rt *route) bool { return rt.pattern == pattern }) {
 				t.Errorf("%s is documented but has no handler", pattern)
 			}
@@ -47,6 +47,11 @@ func TestOpenAPIMatchesRoutes(t *testing.T) {
 		path, operation := routeSpec(rt)
 		if jsonAt(operation, "x-permissions") == nil {
 			t.Errorf("%s or its permissions are not documented", rt.pattern)
+		}
+		isDocumented := jsonAt(path, "post", "x-post-form") != nil ||
+			strings.Contains(fmt.Sprint(jsonAt(path, "post", "description")), "method="+rt.method)
+		if (rt.method == http.MethodPut || rt.method == http.MethodDelete) && isDocumented != rt.hasPostForm {
+			t.Errorf("%s: a POST form is documented: %t, accepted: %t", rt.pattern, isDocumented, rt.hasPostForm)
 		}
 		var got, want []string
 		for _, p := range slices.Concat(jsonListAt(path, "parameters"), jsonListAt(operation, "parameters")) {
@@ -81,7 +86,7 @@ func checkAgainstOpenAPI(r response, requestBody string) error {
 	if r.Header.Get("Cache-Control") != "no-store" || r.Header.Get("X-Content-Type-Options") != "nosniff" {
 		return errors.New("the security headers are missing")
 	}
-	rt := findRoute(r.Request.Method, splitPath(r.Request.URL))
+	rt, _ := routeOf(r.Request, splitPath(r.Request.URL))
 	if rt == nil {
 		return nil
 	}

@@ -39,7 +39,7 @@ const (
 var optionHeaders = []string{
 	"Starling-Context", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-Id",
 	"If-Unmodified-Since", "Content-Encoding", "Content-Range", "Starling-Session", "Starling-Attempt",
-	"Starling-Partial",
+	"Starling-Partial", "Starling-Promise",
 }
 
 // params holds the parsed path, query parameters and option headers of a request.
@@ -69,18 +69,22 @@ type params struct {
 	leaseToken     uint64 // the fencing token of the lease to renew or release
 
 	idempotencyToken []byte
+
+	expiresMillis int64 // from the Starling-Promise header; 0 if absent
+	isPostForm    bool  // the request is a POST that stands for the route's method
+	ignoresBody   bool  // the body only keeps proxies from repeating the request
 }
 
 // parseParams fills r.params.
 func (r *request) parseParams(segments []string) (err error) {
 	r.timeout, r.page.Limit, r.delta = r.node.Config.RequestTimeout, defaultPageItems, 1
-	if r.http.ContentLength != 0 && !slices.Contains(r.route.allowedParams, "body") && !r.hasEmptyChunkedBody() {
-		return invalidf("%s does not accept a request body", r.route.pattern)
-	}
 	if r.queryValues, err = url.ParseQuery(r.http.URL.RawQuery); err != nil {
 		return invalidf("invalid query string: %v", err)
 	}
 	for name, values := range r.queryValues {
+		if r.isPostForm && name == "method" {
+			continue
+		}
 		if name == "body" || slices.Contains(optionHeaders, name) {
 			return invalidf("%s is not a query parameter", name)
 		}
@@ -94,6 +98,9 @@ func (r *request) parseParams(segments []string) (err error) {
 				return err
 			}
 		}
+	}
+	if r.http.ContentLength != 0 && !r.ignoresBody && !slices.Contains(r.route.allowedParams, "body") && !r.hasEmptyChunkedBody() {
+		return invalidf("%s does not accept a request body", r.route.pattern)
 	}
 	switch {
 	case r.ttl == 0 || slices.Contains(r.route.segments, "touch"): // a touch takes its TTL as an argument
@@ -118,7 +125,7 @@ func (r *request) parseParams(segments []string) (err error) {
 }
 
 func (r *request) parseOption(name string, values []string) error {
-	if !slices.Contains(r.route.allowedParams, name) {
+	if !slices.Contains(r.route.allowedParams, name) && !(r.isPostForm && name == "ignore_body") {
 		return invalidf("unsupported option %.100q: %s accepts %v", name, r.route.pattern, r.route.allowedParams)
 	}
 	if len(values) > 1 && name != "equal" {
@@ -189,6 +196,11 @@ func (p *params) parseParam(name, text string) (err error) {
 		p.all, err = parseBool(text)
 	case "Starling-Partial":
 		p.acceptsPartial, err = parseBool(text)
+	case "Starling-Promise":
+		p.expiresMillis, err = strconv.ParseInt(text, 10, 64)
+		err = require(err == nil && p.expiresMillis > 0, "must be a time in Unix milliseconds")
+	case "ignore_body":
+		p.ignoresBody, err = parseBool(text)
 	case "wait":
 		p.wait, err = parseBool(text)
 	case "int64":

@@ -125,9 +125,14 @@ func TestPermissions(t *testing.T) {
 		}
 		admin, plaintext := newCaller(t, cluster, tlsConfigFor("admin")), newCaller(t, cluster, nil)
 		c := newCaller(t, cluster, &tls.Config{InsecureSkipVerify: true}) // all token users share its connection
-		for i, rt := range routes {
+		postForms := slices.DeleteFunc(slices.Clone(routes), func(rt *route) bool { return !rt.hasPostForm })
+		for i, rt := range slices.Concat(routes, postForms) {
 			name := fmt.Sprint("route", i)
 			line, body := validRequest(admin, rt, name)
+			if i >= len(routes) {
+				path, query, _ := strings.Cut(strings.TrimPrefix(line, rt.method), "?")
+				line = "POST" + path + "?method=" + rt.method + "&" + query
+			}
 			_, operation := routeSpec(rt)
 			needed := jsonListAt(operation, "x-permissions")
 			token := newUser(name, func(p any) bool { return slices.Contains(needed, p) })

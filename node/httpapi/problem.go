@@ -125,7 +125,7 @@ func toProblem(err error) *problem {
 	p := newProblem(cmp.Or(statusByReason[reason], defaults.status, http.StatusInternalServerError),
 		reason, "%s", e.Message)
 	p.Metadata = e.Metadata
-	if reason == reasonOutcomeUnknown && e.Is(client.ErrTooOld) { // no retry can reveal the outcome
+	if reason == reasonOutcomeUnknown && e.Is(client.ErrTooOld) && e.Metadata["unproven"] == "" { // no retry can reveal the outcome
 		p.Metadata = map[string]string{"too_old": "true"}
 		maps.Copy(p.Metadata, e.Metadata)
 	}

@@ -23,6 +23,9 @@ func (r *request) writeHeader(status int, contentType string) {
 	if r.session != nil {
 		r.w.Header().Set("Starling-Session", cmp.Or(r.session.Token(), newSessionMarker))
 	}
+	if status == http.StatusOK {
+		r.setSettleHeader()
+	}
 	r.fitHeaders()
 	r.w.WriteHeader(status)
 }

@@ -32,6 +32,8 @@ type route struct {
 	// route takes a request body. A request that uses an unlisted one is rejected.
 	allowedParams []string
 	queueAs       admission.APIRequest
+	// hasPostForm is true if the route also serves a POST that names its method in the query; see postFormOf.
+	hasPostForm bool
 }
 
 // Space-separated lists of query parameters and headers, for the accepts argument of newRoute. The
@@ -44,15 +46,16 @@ const (
 	rangeParams     = pageParams + " from to reverse "
 	etagHeaders     = " If-Match If-None-Match "
 	conditionParams = etagHeaders + " if_value if_at_least fence Starling-Context "
+	attemptHeaders  = " Starling-Attempt Starling-Promise "
 	ttlParams       = " ttl keep_ttl "
-	itemWriteParams = keyParams + writeParams + conditionParams + " r explain Starling-Session Idempotency-Key Starling-Attempt "
+	itemWriteParams = keyParams + writeParams + conditionParams + " r explain Starling-Session Idempotency-Key" + attemptHeaders
 
 	selectionParams   = " prefix from to page_token encoding Starling-Partial "
 	rangeDeleteParams = selectionParams + writeParams + " r all "
 
 	entryReadParams    = readParams + " encoding explain Starling-Session "
 	entryWriteParams   = writeParams + " encoding explain Starling-Session Idempotency-Key "
-	elementWriteParams = entryWriteParams + "Starling-Attempt "
+	elementWriteParams = entryWriteParams + attemptHeaders
 )
 
 const bucketPath = "/v1/buckets/{bucket}"
@@ -63,7 +66,7 @@ var routes = []*route{
 	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, itemWriteParams+ttlParams+"siblings body"),
 	newRoute("DELETE", bucketPath+"/items/{key}", writeRoute, (*request).deleteItem, itemWriteParams),
 	newRoute("POST", bucketPath+"/touch/{key}", writeRoute, (*request).touchItem,
-		keyParams+writeParams+"r ttl fence explain Idempotency-Key"),
+		keyParams+writeParams+attemptHeaders+"r ttl fence explain Idempotency-Key ignore_body"),
 	newRoute("GET", bucketPath+"/numbers/{key}", readRoute, requireConflictPolicy(client.ConflictLinearizable, (*request).getNumber),
 		keyParams+"r int64 explain timeout"),
 	newRoute("POST", bucketPath+"/numbers/{key}", writeRoute, (*request).addToNumber,
@@ -83,15 +86,15 @@ var routes = []*route{
 		"equal prefix from after to before keys_only reverse limit page_token r timeout"),
 
 	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+"body"),
-	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+ttlParams+"r siblings Starling-Attempt body"),
-	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+"r Starling-Attempt body"),
+	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+ttlParams+attemptHeaders+"r siblings body"),
+	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+attemptHeaders+"r body"),
 
 	newRoute("GET", bucketPath+"/counters/{key}", readRoute, requireCounterBucket((*request).getCounter),
 		entryReadParams+"sort int64"),
 	newRoute("POST", bucketPath+"/counters/{key}", writeRoute, requireCounterBucket((*request).addToCounter),
 		entryWriteParams+"sort delta writer sequence total bucket_id"),
 	newRoute("DELETE", bucketPath+"/counters/{key}", writeRoute, requireCounterBucket((*request).deleteItem),
-		entryWriteParams+"sort r Starling-Attempt"),
+		entryWriteParams+attemptHeaders+"sort r"),
 
 	newRoute("GET", bucketPath+"/sets/{key}", readRoute, requireMergeBucket((*request).listSetElements),
 		rangeParams+readParams+"explain"),
@@ -135,10 +138,13 @@ var routes = []*route{
 }
 
 func newRoute(method, path string, kind routeKind, handle handler, accepts string) *route {
-	return &route{
+	rt := &route{
 		pattern: method + " " + path, method: method, segments: strings.Split(path, "/"),
 		kind: kind, handle: handle, allowedParams: strings.Fields(accepts), queueAs: classifyRoute(method, path),
 	}
+	rt.hasPostForm = (method == http.MethodPut || method == http.MethodDelete) &&
+		(slices.Contains(rt.allowedParams, "Starling-Promise") || rt.queueAs.Op == "delete_range")
+	return rt
 }
 
 // maxPathSegments exceeds the number of path segments of every route.
