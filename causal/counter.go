@@ -84,8 +84,11 @@ type CounterWrite struct {
 	LongLived bool
 	// NodeWriter is set if the writer belongs to a node, and raises the limit to [MaxCounterWritersForNodes].
 	NodeWriter bool
-	// Reset cancels the increments in ReadState, and no others, before Tally is added.
+	// Reset makes the write a set or a delete. It cancels the increments in ReadState, and no others. Of
+	// concurrent sets, only the Total of the latest counts.
 	Reset bool
+	// ReceivedAt is the coordinator's time before it read ReadState, and orders the resets of a counter.
+	ReceivedAt HLC
 	// ReadState is the state that the coordinator read from the replicas, if Reset is set. It must be
 	// merged into the item before the write is applied.
 	ReadState State
@@ -172,6 +175,9 @@ func (s tallySet) join(o tallySet) tallySet {
 	return tallySet{s.folded, append(append(joined, a...), b...)}
 }
 
+// with returns the union of s and one tally.
+func (s tallySet) with(t Tally) tallySet { return s.join(tallySet{tallies: []Tally{t}}) }
+
 // newerTally returns the newer of two running totals from the same writer, by sequence number. The
 // total breaks ties, so that replicas agree even if a faulty client reuses a sequence number.
 func newerTally(a, b Tally) Tally {
@@ -234,7 +240,7 @@ func (s tallySet) foldUpTo(ms int64) tallySet {
 // counterState is the decoded state of a counter. The increments field holds all increments, and
 // the canceledIncrements field holds those that a delete or put has undone. The counter's value is
 // the difference of their sums. A delete or put cancels only the increments that it has seen, so a
-// concurrent increment survives.
+// concurrent increment survives. Both sets also hold the counter's base (see baseWriter).
 type counterState struct{ increments, canceledIncrements tallySet }
 
 // join merges two states of the same counter.
@@ -266,9 +272,10 @@ func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (c
 	if w.Writer.Millis() <= max(foldMillis, c.increments.folded.lastMillis) {
 		return c, ErrWriterClosed
 	}
+	var read counterState
 	if w.Reset {
-		read, err := joinCounter(w.ReadState)
-		if err != nil {
+		var err error
+		if read, err = joinCounter(w.ReadState); err != nil {
 			return c, err
 		}
 		// Only the read is known to precede the end of the reset's call. An increment that has reached this
@@ -286,10 +293,15 @@ func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (c
 	if len(c.increments.tallies) >= w.writerLimit() && c.increments.sequenceOf(w.Writer) == 0 {
 		return c, &WriterLimitError{Writers: len(c.increments.tallies), Limit: w.writerLimit()}
 	}
-	own := tallySet{tallies: []Tally{w.Tally}}
-	c.increments = c.increments.join(own)
-	if isDelete {
-		c.canceledIncrements = c.canceledIncrements.join(own) // it is stored only to recognize retries
+	c.increments = c.increments.with(w.Tally)
+	if !w.Reset && !isDelete {
+		return c, nil
+	}
+	// A reset's own tally is stored only to recognize retries. It keeps its total, because release 0.8 may
+	// store the same tally uncanceled for another attempt.
+	c.canceledIncrements = c.canceledIncrements.with(w.Tally)
+	if replacesBase(isDelete, read) {
+		c = c.withBase(w, isDelete, read)
 	}
 	return c, nil
 }
@@ -370,6 +382,6 @@ func isPurgeableCounter(s State, cutoff HLC) bool {
 		return false
 	}
 	c, err := joinCounter(s)
-	_, active := splitTallies(c.increments.tallies, cutoff.Millis())
+	_, active := splitTallies(c.increments.writerTallies(), cutoff.Millis())
 	return err == nil && c.isDeleted() && len(active) == 0
 }

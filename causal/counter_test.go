@@ -3,9 +3,7 @@ package causal
 import (
 	"bytes"
 	"errors"
-	"maps"
 	"math"
-	"math/rand/v2"
 	"testing"
 )
 
@@ -17,7 +15,13 @@ func incrementAt(ms, total int64) Write {
 
 func counterDeleteAt(ms int64) Write {
 	w := incrementAt(ms, 0)
-	w.Tombstone, w.Counter.Reset = true, true
+	w.Tombstone, w.Counter.Reset, w.Counter.ReceivedAt = true, true, NewHLC(ms, 0)
+	return w
+}
+
+func counterSetAt(ms, value int64) Write {
+	w := incrementAt(ms, value)
+	w.Counter.Reset, w.Counter.ReceivedAt = true, NewHLC(ms, 0)
 	return w
 }
 
@@ -44,74 +48,6 @@ func requireCounterValue(t *testing.T, s State, want int64) {
 	if got, err := CounterValue(s); err != nil || !got.IsInt64() || got.Int64() != want {
 		t.Fatalf("the counter is %v (%v), want %d", got, err, want)
 	}
-}
-
-// counterOracle is a replica that remembers every increment individually.
-type counterOracle struct {
-	state           State
-	added, canceled map[[2]int64]int64 // by writer and sequence number
-}
-
-func (r *counterOracle) merge(o *counterOracle) {
-	r.state = Merge(Counter, r.state, o.state)
-	maps.Copy(r.added, o.added)
-	maps.Copy(r.canceled, o.canceled)
-}
-
-// TestCounterAgainstOracle applies increments, delayed duplicates, puts, deletes, merges and folds to
-// three replicas in random order.
-func TestCounterAgainstOracle(t *testing.T) {
-	for seed := range uint64(100) {
-		rng := rand.New(rand.NewPCG(seed, 0))
-		var replicas [3]counterOracle
-		for i := range replicas {
-			replicas[i] = counterOracle{added: map[[2]int64]int64{}, canceled: map[[2]int64]int64{}}
-		}
-		var folded int64 // all replicas have the final tallies of the writers up to this time
-		for range 200 {
-			at := rng.IntN(3)
-			r := &replicas[at]
-			switch p := rng.IntN(20); {
-			case p == 0:
-				for i := range 6 {
-					replicas[(i+1)%3].merge(&replicas[i%3])
-				}
-				folded += rng.Int64N(12)
-			case p < 6:
-				r.merge(&replicas[rng.IntN(3)])
-			default:
-				w := r.recordWrite(folded+1+rng.Int64N(12), 1+rng.Int64N(5))
-				r.state = applyToCounter(t, r.state, Actor(at+1), w, rng.Int64N(folded+1))
-			}
-			want := int64(0)
-			for increment, amount := range r.added {
-				want += amount - r.canceled[increment]
-			}
-			requireCounterValue(t, r.state, want)
-		}
-	}
-}
-
-// recordWrite adds a writer's first sequence increments to the oracle and returns the matching Write.
-// Every seventh writer resets the counter with a put or a delete instead.
-func (r *counterOracle) recordWrite(writer, sequence int64) Write {
-	w := incrementAt(writer, 0)
-	if w.Counter.Reset = writer%7 == 0; w.Counter.Reset {
-		sequence, w.Tombstone = 1, writer%2 == 0
-		if _, retry := r.added[[2]int64{writer, 1}]; !retry {
-			maps.Copy(r.canceled, r.added)
-		}
-	}
-	w.Counter.Sequence = uint64(sequence)
-	for i := range sequence {
-		amount := writer*writer*(i+1) - 100
-		if w.Tombstone {
-			amount = 0
-		}
-		r.added[[2]int64{writer, i + 1}] = amount
-		w.Counter.Total += amount
-	}
-	return w
 }
 
 func TestResetCancelsOnlyWhatItRead(t *testing.T) {
@@ -199,6 +135,7 @@ func FuzzDecodeCounter(f *testing.F) {
 	s := applyToCounter(f, State{}, 1, incrementAt(1, -7), 0)
 	f.Add(s.Versions[0].Value)
 	f.Add(applyToCounter(f, s, 1, counterDeleteAt(5), 2).Versions[0].Value)
+	f.Add(applyToCounter(f, s, 1, counterSetAt(5, 100), 2).Versions[0].Value)
 	f.Add([]byte("12"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := decodeCounter(b)

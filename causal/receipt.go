@@ -61,7 +61,7 @@ func (r Receipt) FindTally(s State) (_ Tally, found bool) {
 	if err != nil || r.sequence() == 0 {
 		return Tally{}, false
 	}
-	for _, t := range c.increments.tallies {
+	for _, t := range c.increments.writerTallies() {
 		other := NewReceipt(t, 0)
 		if bytes.Equal(other[:receiptWriterBytes], r[:receiptWriterBytes]) && t.Sequence >= r.sequence() {
 			return t, true

@@ -19,7 +19,8 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 		return PutResult{}, err
 	}
 	state = state.WithWatermarksFrom(watermarks)
-	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)
+	// A node that has seen the version must order its next reset after this one, so the version follows ReceivedAt.
+	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove, p.Write.Counter.ReceivedAt)
 	h, err := s.counterTimestamp(clock, after, &p.Write)
 	if err != nil {
 		return PutResult{}, err

@@ -132,7 +132,7 @@ func parseTally(req *pb.IncrementRequest, id causal.RequestID) (causal.Tally, er
 
 // prepareCounterReset converts a put or delete to a reset of the counter, if w is for a counter
 // bucket. token is the request's causal context.
-func (w *write) prepareCounterReset(token []byte) (err error) {
+func (w *write) prepareCounterReset(token []byte, clock *causal.Clock) (err error) {
 	switch {
 	case w.bucket.Policy != causal.Counter:
 		return nil
@@ -141,7 +141,11 @@ func (w *write) prepareCounterReset(token []byte) (err error) {
 	case w.Write.TTL != 0 || w.TTLUpdate != nil:
 		return w.counterUnsupportedError("a TTL")
 	}
-	w.Write.Counter = &causal.CounterWrite{Reset: true, Tally: causal.Tally{Writer: w.Write.RequestID, Sequence: 1}}
+	// The time is fixed here, before the attempt is proven, so a reset that begins after this call has returned is
+	// later. It does not come from the request ID, because the client's clock may be behind.
+	w.Write.Counter = &causal.CounterWrite{
+		Tally: causal.Tally{Writer: w.Write.RequestID, Sequence: 1}, Reset: true, ReceivedAt: clock.PeekVerified(),
+	}
 	if w.Write.Tombstone {
 		return nil
 	}
