@@ -3,6 +3,7 @@ package coordinator
 import (
 	"bytes"
 	"math"
+	"slices"
 	"strconv"
 
 	"github.com/starling-db/starling/causal"
@@ -29,6 +30,8 @@ type Change struct {
 	// FencingToken is the fencing token of the writer's lease, or 0 for none. An item rejects
 	// tokens below the highest token that it was written with.
 	FencingToken causal.HLC
+	// LeaseHolder is the holder for which the change acquires a lease, or zero.
+	LeaseHolder causal.RequestID
 	// TxnStep is set if the change locks or unlocks the item for a transaction.
 	TxnStep TransactionStep
 
@@ -90,6 +93,8 @@ const (
 	// StaleTxnAttempt means that a transaction's lock request was refused as a possible delayed
 	// duplicate: the transaction may already have committed and written the item.
 	StaleTxnAttempt Refusal = 7
+	// LeaseReleased means that Change.LeaseHolder has released the lease. No transaction gets this result.
+	LeaseReleased Refusal = 8
 )
 
 // evaluation is the result of checking a linearizable write against the item's current state.
@@ -187,6 +192,9 @@ func (ch *Change) checkCondition(last *causal.Version, present bool) Refusal {
 	if last != nil && last.Paxos != nil && ch.FencingToken != 0 && ch.FencingToken < last.Paxos.FencingToken {
 		return StaleFencingToken
 	}
+	if last != nil && !ch.LeaseHolder.IsZero() && remembersRelease(last, ch.LeaseHolder) {
+		return LeaseReleased
+	}
 	holds := true
 	switch ch.If.Kind {
 	case Unconditional:
@@ -220,6 +228,16 @@ func (ch *Change) checkCondition(last *causal.Version, present bool) Refusal {
 		return ConditionFalse
 	}
 	return NotRefused
+}
+
+// remembersRelease reports whether last, or a write that it remembers, has released the lease of holder.
+//
+// A client sends one holder ID for as long as it waits for a lease, which can be longer than a request ID is valid.
+// Its attempts therefore have request IDs of their own, and the item cannot recognize a late one as a duplicate. The
+// request ID of a release is instead the holder's ID with another timestamp.
+func remembersRelease(last *causal.Version, holder causal.RequestID) bool {
+	isRelease := func(id causal.RequestID) bool { return id.WithMillis(holder.Millis()) == holder }
+	return isRelease(last.RequestID) || slices.ContainsFunc(last.Past.Replaced(), isRelease)
 }
 
 // incrementedValue returns the current number plus ch.Delta, as decimal text.

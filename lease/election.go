@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"sync"
 
 	"github.com/starling-db/starling/client"
@@ -16,13 +17,16 @@ type Election struct {
 	client *client.Client
 	name   string
 	opts   []Option
+	// nextHolder replaces a Holder in opts that has resigned. Only Campaign uses it.
+	nextHolder []Option
 
 	mu        sync.Mutex
 	heldLease *Held // nil before the first successful campaign and after Resign
 }
 
 // NewElection returns a handle to the named election. All participants must use the same name and
-// bucket. It accepts the same options as [Acquire].
+// bucket. It accepts the same options as [Acquire]. A [Holder] applies until it resigns, and later
+// campaigns generate their own.
 func NewElection(c *client.Client, name string, opts ...Option) *Election {
 	return &Election{client: c, name: name, opts: opts}
 }
@@ -31,7 +35,14 @@ func NewElection(c *client.Client, name string, opts ...Option) *Election {
 // until the returned lease's [Held.Context] is canceled. It must then stop acting as the leader,
 // and may campaign again. Campaign must not be called concurrently on the same Election.
 func (e *Election) Campaign(ctx context.Context) (*Held, error) {
-	held, err := Acquire(ctx, e.client, e.name, e.opts...)
+	held, err := Acquire(ctx, e.client, e.name, slices.Concat(e.opts, e.nextHolder)...)
+	if lost, ok := errors.AsType[*LostError](err); ok && lost.isHolderReused { // the Holder belongs to an earlier term
+		var id client.RequestID
+		if id, err = e.client.NewRequestID(); err == nil {
+			e.nextHolder = []Option{Holder(id)}
+			return e.Campaign(ctx)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -49,11 +49,15 @@ type LostError struct {
 	// Err is the error that prevented a timely renewal. It is nil if the cluster reported that the
 	// lease had already expired, been released or changed holders.
 	Err error
+
+	isHolderReused bool // an acquisition was refused because its holder had released the lease
 }
 
 // Error returns a message with the lease's name and the cause of the loss.
 func (e *LostError) Error() string {
 	switch {
+	case e.isHolderReused:
+		return fmt.Sprintf("lease %q was not acquired: this holder has released it; use a new ID for each acquisition", e.Name)
 	case e.Now != nil:
 		return fmt.Sprintf("lease %q was lost: it is now held%s", e.Name, describeHolder(e.Now))
 	case e.Err != nil:

@@ -45,7 +45,7 @@ func writeUntilOutcomeKnown(
 	e, _ := errors.AsType[*client.Error](err)
 	for e != nil && errors.Is(err, client.ErrOutcomeUnknown) && !errors.Is(err, client.ErrTooOld) &&
 		workers.Sleep(ctx, retryDelay/5) {
-		w, err = write(append(opts[:len(opts):len(opts)], client.WithRequestID(e.RequestID))...)
+		w, err = write(append(opts[:len(opts):len(opts)], client.WithRequestID(e.RequestID), client.WithAttempt(client.RetryAttempt))...)
 		if err != nil && !errors.Is(err, client.ErrOutcomeUnknown) && !errors.Is(err, client.ErrPrecondition) {
 			// A rejected retry does not reveal the outcome of the earlier attempts.
 			return nil, sent, fmt.Errorf("%w; the retry failed: %w", e, err)

@@ -50,7 +50,8 @@ func Label(text string) Option { return func(o *options) { o.label, o.labelSet =
 func Bucket(name string) Option { return func(o *options) { o.bucket = name } }
 
 // Holder makes [Take] or [Acquire] safe to repeat after an unknown outcome. If the lease is held under id,
-// the call renews it and returns the same token. Use a new [client.Client.NewRequestID] for each acquisition.
+// the call renews it and returns the same token. Use a new [client.Client.NewRequestID] for each acquisition:
+// once the lease has been released, a call with the same id counts as a late repeat, and fails with [ErrLost].
 func Holder(id client.RequestID) Option { return func(o *options) { o.holder = id } }
 
 // NoWait makes the call fail with [ErrHeld] instead of waiting if another process holds the lease.

@@ -6,8 +6,12 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/google/uuid"
+
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 )
 
 // Take acquires the named lease without renewing it automatically. The caller must call [Renew]
@@ -40,7 +44,13 @@ func (s *leaseStore) acquire(ctx context.Context) (Info, error) {
 	var lastHolder *Info // the most recently observed holder
 	mayHold := false     // a write of this call may have acquired the lease
 	for {
-		got, err := s.put(ctx, wanted, client.IfAbsent())
+		got, err := s.put(withHolder(ctx, id), wanted, client.IfAbsent())
+		if errors.Is(err, client.ErrStaleToken) { // the lease was held under id, and has been released
+			if !s.holder.IsZero() {
+				return Info{}, &LostError{Name: s.name, isHolderReused: true}
+			}
+			return s.acquire(ctx) // another process has released it before this call learned of its success
+		}
 		holder, conflict := s.holderFromConflict(err)
 		if conflict {
 			lastHolder = holder
@@ -76,6 +86,14 @@ func (s *leaseStore) acquire(ctx context.Context) (Info, error) {
 			return Info{}, withRequiredPermissions(err)
 		}
 	}
+}
+
+// withHolder returns a context whose conditional write fails with [client.ErrStaleToken] if holder has released the lease.
+func withHolder(ctx context.Context, holder client.RequestID) context.Context {
+	if _, err := causal.ParseRequestID(holder[:]); err != nil { // no release can have such an ID
+		return ctx
+	}
+	return callopts.With(ctx, func(o *callopts.Options) { o.LeaseHolder = (*[16]byte)(&holder) })
 }
 
 // withRequiredPermissions completes a node's denial, which names only the first missing permission.
@@ -177,10 +195,16 @@ func Release(ctx context.Context, c *client.Client, name string, token uint64, o
 }
 
 func (s *leaseStore) release(ctx context.Context, i Info) error {
+	var id client.RequestID
 	for {
-		_, _, err := writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
+		fresh, err := s.client.NewRequestID()
+		if err != nil {
+			return err
+		}
+		id = releaseID(i.Holder, fresh, id)
+		_, _, err = writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
 			return s.client.Delete(ctx, s.bucket, s.key(), opts...)
-		}, i.releaseCondition())
+		}, i.releaseCondition(), client.WithRequestID(id), client.WithAttempt(client.FirstAttempt))
 		current, conflict := s.holderFromConflict(err)
 		switch {
 		case !conflict:
@@ -190,6 +214,17 @@ func (s *leaseStore) release(ctx context.Context, i Info) error {
 		}
 		i = *current
 	}
+}
+
+// releaseID returns the request ID of a release: the holder's ID with the time of fresh. The item remembers it, and
+// refuses the holder's late acquisitions. The result differs from previous, whose refusal the item may have recorded.
+func releaseID(holder string, fresh, previous client.RequestID) client.RequestID {
+	parsed, _ := uuid.Parse(holder)
+	id, err := causal.ParseRequestID(parsed[:])
+	if err != nil { // this package has not written the lease
+		return fresh
+	}
+	return id.WithMillis(max(fresh.Millis(), previous.Millis()+1))
 }
 
 // getIfTokenMatches returns the lease if it is held with the given token, and a LostError

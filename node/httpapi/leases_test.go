@@ -26,18 +26,6 @@ func TestRefusedLeaseIsRejected(t *testing.T) {
 	})
 }
 
-// This test pins an exception in docs/reference/edge-cases.md: a release leaves no trace of the holder's key.
-func TestLateAcquireTakesReleasedLease(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		c, key := newCaller(t, testcluster.New(t, testcluster.Options{Nodes: 1, API: New}), nil), newIdempotencyKey()
-		released := c.do("POST leases/leases/l?ttl=1h", "", key...).want(200).field("token")
-		c.do("DELETE leases/leases/l?token="+released, "").want(204)
-		if token := c.do("POST leases/leases/l?ttl=1h", "", key...).want(200).field("token"); token <= released {
-			t.Errorf("the late attempt got the token %s, which does not fence out %s", token, released)
-		}
-	})
-}
-
 func TestLeaseStaysUnknownAfterRejectedRetry(t *testing.T) {
 	err := errors.Join(client.ErrOutcomeUnknown, &client.Error{Code: codes.PermissionDenied, Reason: reasonForbidden})
 	if p := leaseWriteProblem(err); p.Reason != reasonOutcomeUnknown {

@@ -136,6 +136,29 @@ func TestRetryOfLeaseAcquisition(t *testing.T) {
 	})
 }
 
+func TestLateAcquisitionLeavesReleasedLeaseFree(t *testing.T) {
+	testWithTwoCallers(t, func(a, b *apiCaller) {
+		const job = " leases/leases/job"
+		holdAndRelease := func(id []string) (token string) {
+			token = a.do("POST"+job, "", id...).want(200).field("token")
+			a.do("PUT"+job+"?token="+token, "").want(200)
+			a.do("DELETE"+job+"?token="+token, "").want(204)
+			return token
+		}
+		// A client that has waited for long has a key that is too old for a request ID.
+		late := []string{"Idempotency-Key", newUUIDv7(time.Now().Add(-time.Hour))}
+		token := holdAndRelease(late)
+		for range 3 {
+			b.do("POST"+job, "", late...).want(409, "reason=LEASE_LOST", "outcome=rejected")
+			b.do("PUT"+job+"?token="+token, "").want(409, "reason=LEASE_LOST")
+			a.do("GET"+job, "").want(404)
+			time.Sleep(20 * time.Second)
+			holdAndRelease(newIdempotencyKey())
+		}
+		b.do("POST leases/leases/other", "", late...).want(200)
+	})
+}
+
 func TestItemAsJSON(t *testing.T) {
 	testWithTwoCallers(t, func(c, _ *apiCaller) {
 		const item = " default/items/k"

@@ -93,6 +93,11 @@ func (s *Service) validateConditionalWrite(
 		return nil, ch.notLinearizableError(req)
 	}
 	ch.FencingToken = causal.HLC(req.GetFence())
+	if holder := req.GetHolder(); len(holder) > 0 {
+		if ch.LeaseHolder, err = causal.ParseRequestID(holder); err != nil {
+			return nil, invalidArgument("invalid lease holder: must be the 16 bytes of a UUIDv7")
+		}
+	}
 	if ch.If, err = parseCondition(req.GetCondition()); err != nil {
 		return nil, err
 	}
@@ -240,6 +245,8 @@ var conditionalWriteRejections = [...]struct {
 			strconv.FormatInt(math.MinInt64, 10) + " and " + strconv.FormatInt(math.MaxInt64, 10)},
 	coordinator.PreviouslyRefused: {pb.Reason_REASON_PRECONDITION_FAILED,
 		"write condition not met on an earlier attempt of this request"},
+	coordinator.LeaseReleased: {pb.Reason_REASON_STALE_TOKEN,
+		"this holder has released the lease: use a new ID for each acquisition"},
 }
 
 // startLinearizableWrite runs a Put or Delete in a linearizable bucket as a conditional write, on

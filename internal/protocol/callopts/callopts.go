@@ -41,6 +41,11 @@ type Options struct {
 	// NoQuotaRetry makes the Go client return RATE_QUOTA at once. Package lease sets it.
 	NoQuotaRetry bool
 
+	// Retries.
+
+	// LeaseHolder is the holder for which the Go client's conditional write acquires a lease, unless it is nil. See
+	// ChangeRequest.holder. Package lease sets it.
+	LeaseHolder *[16]byte
 	// Relay carries a remote caller's promise, unless it is nil. See WithRelay.
 	Relay *Relay
 
