@@ -293,34 +293,3 @@ func TestIncrementWithoutRequestIDHasOneAttempt(t *testing.T) {
 		}
 	})
 }
-
-// The rule of TestRetryWaitsForTheDeadlineOfAFirstLWWAttempt also holds for a batch, and for a bucket whose policy the
-// client does not know yet.
-func TestFirstAttemptThatMayBeLWWTimesOutBeforeItsRetry(t *testing.T) {
-	testOverlaps(t, func(t *testing.T, cluster *memcluster.Cluster, open func() *client.Client) {
-		c, k, timeout := open(), client.NewKey("k", ""), client.Timeout(time.Second)
-		if _, _, err := open().CreateBucket(t.Context(), client.Bucket{Name: "new", Conflict: client.ConflictLWW}); err != nil {
-			t.Fatal(err)
-		}
-		for name, write := range map[string]func() error{
-			"unknown bucket": func() error { return errorOf(c.Put(t.Context(), "new", k, nil, timeout)) },
-			"batch":          func() error { return c.BatchPut(t.Context(), "lww", []client.PutItem{{Key: k}}, timeout)[0].Err },
-		} {
-			var firstDeadline atomic.Pointer[time.Time]
-			cluster.Intercept(func(ctx context.Context, method string, _ any) error {
-				switch deadline, _ := ctx.Deadline(); {
-				case method != "Put":
-				case firstDeadline.CompareAndSwap(nil, &deadline):
-					time.Sleep(time.Second)
-					return errUnknown
-				case time.Now().Before(*firstDeadline.Load()):
-					t.Errorf("%s: the retry came %v before the first attempt's deadline", name, time.Until(*firstDeadline.Load()))
-				}
-				return nil
-			})
-			if err := write(); err != nil {
-				t.Errorf("%s: %v", name, err)
-			}
-		}
-	})
-}

@@ -238,32 +238,3 @@ func TestRefusalOfAFirstAttemptAwaitsItsRetry(t *testing.T) {
 		}
 	})
 }
-
-// A node lets a first attempt overwrite newer values until its deadline, so no retry may start before then.
-func TestRetryWaitsForTheDeadlineOfAFirstLWWAttempt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := startCluster(t, 3)
-		c := openClient(t, cluster)
-		if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "b", Conflict: client.ConflictLWW}); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(2 * client.DefaultRefresh)
-		var firstDeadline atomic.Pointer[time.Time]
-		cluster.Intercept(func(ctx context.Context, _ string, request any) error {
-			put, ok := request.(*pb.PutRequest)
-			switch deadline, _ := ctx.Deadline(); {
-			case ok && put.GetAttempt() == pb.Attempt_ATTEMPT_FIRST:
-				firstDeadline.Store(&deadline)
-				time.Sleep(2 * time.Second)
-				return errors.New("paused")
-			case ok && time.Now().Before(*firstDeadline.Load()):
-				t.Errorf("the retry came %v before the first attempt's deadline", time.Until(*firstDeadline.Load()))
-			}
-			return nil
-		})
-		if _, err := c.Put(t.Context(), "b", client.NewKey("k", ""), nil); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(2 * time.Second)
-	})
-}

@@ -82,7 +82,11 @@
 //
 // Every put and delete carries a request ID that stays the same across attempts, so a retried write
 // is applied only once. See docs/reference/edge-cases.md#retries for the limits of this
-// deduplication. The client retries automatically, on another node if possible, but only when a
+// deduplication. A delayed attempt never undoes a write that began after its call had succeeded:
+// if an attempt that could do so goes unanswered, the call returns only when that attempt has
+// expired, about one second after it was sent. See [WithAttempt] if you supply request IDs.
+//
+// The client retries automatically, on another node if possible, but only when a
 // retry is safe and may succeed. Retries are bounded by the call's deadline, by [MaxTries], and by
 // a retry budget that limits them to a small fraction of the traffic. [Client.DropBucket] has no
 // request ID and is retried only if the previous attempt is known to have had no effect.
@@ -178,7 +182,7 @@
 //
 // These carry a request to a node, and export little more than options:
 //
-//	call         the attempts of one call: retries, hedges, request IDs (start at call.go)
+//	call         the attempts of one call: retries, hedges, request IDs, promises (start at call.go)
 //	route        the cached ring, the health of nodes, and the order in which a call tries them
 //	direct       reads that the client coordinates itself
 //	mux          the stream that carries many small requests to one node
