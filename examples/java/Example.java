@@ -35,7 +35,9 @@ public final class Example {
 
   /** Replaces all values of an item. After any error, one of the copies may still have taken effect. */
   static void set(KVGrpc.KVBlockingStub kv, ItemKey key, String value) {
-    // The attempt field stays unset, because all copies are identical: ATTEMPT_FIRST would be false for the later ones.
+    // gRPC sends identical copies without telling the caller, so this call cannot promise to outwait them: attempt and
+    // expires_ms stay unset. The node then asks the item's owners before it lets a copy replace a recent value, and
+    // fails with REQUEST_TOO_OLD if too few answer.
     kv.withDeadlineAfter(10, SECONDS).put(PutRequest.newBuilder()
         .setBucket("default").setKey(key).setValue(ByteString.copyFromUtf8(value))
         .setContext(ByteString.copyFromUtf8("*")).setRequestId(newRequestId()).build());

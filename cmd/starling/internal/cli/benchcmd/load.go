@@ -102,9 +102,9 @@ func (b *benchRun) loadBatch(ctx context.Context, from, to uint64) error {
 	}
 	deadline := time.Now().Add(loadRetryTimeout)
 	delays := backoff.Policy{Min: minLoadBackoff, Max: maxLoadBackoff}.Start()
-	for {
+	for isFirst := true; ; isFirst = false {
 		delay := delays.Next()
-		err := b.prepareBatch(ctx, batch)
+		err := b.prepareBatch(ctx, batch, isFirst)
 		if err == nil {
 			batch, err = b.putBatch(ctx, batch)
 		}
@@ -119,8 +119,7 @@ func (b *benchRun) loadBatch(ctx context.Context, from, to uint64) error {
 
 // putBatch writes a batch once. It returns the items that failed and the last error.
 func (b *benchRun) putBatch(ctx context.Context, batch []client.PutItem) (failed []client.PutItem, err error) {
-	opts := append([]client.CallOption{client.WithAttempt(client.FirstAttempt)}, b.writeOpts...)
-	for k, o := range b.clients[0].BatchPut(ctx, b.bucket.Name, batch, opts...) {
+	for k, o := range b.clients[0].BatchPut(ctx, b.bucket.Name, batch, b.writeOpts...) {
 		if o.Err != nil {
 			failed, err = append(failed, batch[k]), o.Err
 		}
@@ -128,15 +127,14 @@ func (b *benchRun) putBatch(ctx context.Context, batch []client.PutItem) (failed
 	return failed, err
 }
 
-// prepareBatch assigns new request IDs to the items of a batch. If the items may already exist in a
-// bucket that keeps siblings, it first reads their causal contexts, so that the writes replace the
-// existing versions instead of adding siblings.
-func (b *benchRun) prepareBatch(ctx context.Context, batch []client.PutItem) error {
+// prepareBatch reads the causal contexts of a batch's items if they may already exist in a bucket that
+// keeps siblings, so that the writes replace the existing versions instead of adding siblings.
+func (b *benchRun) prepareBatch(ctx context.Context, batch []client.PutItem, isFirst bool) error {
 	// Skip the read if the writes cannot create siblings. That holds if the bucket does not keep
-	// siblings. It also holds on the first attempt to write the batch (it has no request IDs yet)
-	// to a bucket that this benchmark created, because the items cannot exist yet.
-	if b.bucket.Conflict != client.ConflictSiblings || b.createdBucket && batch[0].RequestID.IsZero() {
-		return b.assignRequestIDs(batch)
+	// siblings. It also holds on the first attempt to write the batch to a bucket that this
+	// benchmark created, because the items cannot exist yet.
+	if b.bucket.Conflict != client.ConflictSiblings || b.createdBucket && isFirst {
+		return nil
 	}
 	keys := make([]client.Key, len(batch))
 	for k := range batch {
@@ -147,15 +145,6 @@ func (b *benchRun) prepareBatch(ctx context.Context, batch []client.PutItem) err
 			return o.Err
 		}
 		batch[k].Context = o.Result.Context
-	}
-	return b.assignRequestIDs(batch)
-}
-
-func (b *benchRun) assignRequestIDs(batch []client.PutItem) (err error) {
-	for k := range batch {
-		if batch[k].RequestID, err = b.clients[0].NewRequestID(); err != nil {
-			return err
-		}
 	}
 	return nil
 }

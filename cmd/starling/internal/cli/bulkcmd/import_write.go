@@ -202,10 +202,11 @@ func (i *importer) retry(ctx context.Context, n int, attempt func(indexes []int)
 // idForRetry returns the request ID with which to repeat a write that was sent with id, or zero if the client
 // should generate one. Only a write that may have taken effect keeps its ID, because retries cost more.
 func idForRetry(id client.RequestID, err error) client.RequestID {
-	if errors.Is(err, client.ErrTooOld) {
+	e, ok := errors.AsType[*client.Error](err)
+	if ok && e.Is(client.ErrTooOld) && e.Metadata["unproven"] == "" {
 		return client.RequestID{} // the same ID would fail again
 	}
-	if e, ok := errors.AsType[*client.Error](err); ok && id.IsZero() && e.Is(client.ErrOutcomeUnknown) {
+	if ok && id.IsZero() && e.Is(client.ErrOutcomeUnknown) {
 		return e.RequestID
 	}
 	return id
