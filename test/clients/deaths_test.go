@@ -215,7 +215,7 @@ func historyExchange(u user) exchange {
 func writeExchanges(u user) []exchange {
 	numbers, sum := u.inNewBucket("linearizable"), 0
 	return []exchange{
-		{"PUT /v1/buckets/", func(*cut) {
+		{"method=PUT", func(*cut) {
 			k := newKey(uniqueName(), "")
 			u.do("put", write(k, "the whole value", nil))
 			u.wantValues(k, "the whole value")

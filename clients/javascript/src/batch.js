@@ -1,8 +1,10 @@
 // Splits a batch into requests, and retries only the items that failed.
 'use strict';
 
-const { BatchError, errorFromProblem, expected } = require('./errors.js');
+const { performance } = require('node:perf_hooks');
+const { BatchError, errorFromProblem, expected, outcomeUnknown } = require('./errors.js');
 const { Outcome } = require('./outcome.js');
+const { lifetime, outwait, settleOffset, unsettled } = require('./promises.js');
 const { actionFor } = require('./retry.js');
 
 /** @typedef {import('./errors.js').StarlingError} StarlingError */
@@ -12,8 +14,10 @@ const { actionFor } = require('./retry.js');
  *   ttl?: string}} Fields
  */
 /**
- * `refusal` is set while the entry waits for its turn with a new request ID.
- * @typedef {{fields: Fields, outcome: Outcome, result?: any, error?: StarlingError, refusal?: StarlingError}} Entry
+ * `refusal` is set while the entry waits for its turn with a new request ID. `settleOffset` comes from the
+ * response that had the result.
+ * @typedef {{fields: Fields, outcome: Outcome, result?: any, settleOffset?: number, error?: StarlingError,
+ *   refusal?: StarlingError}} Entry
  */
 /** @typedef {{operation: string, url: string, kind: 'read' | 'flagged'}} Target */
 
@@ -73,8 +77,8 @@ class Chunk {
     return this.#entries.some(isDue);
   }
 
-  /** @returns {import('./call.js').Sending} */
-  begin() {
+  /** @param {number} median @returns {import('./call.js').Sending} */
+  begin(median) {
     const { url, kind } = this.#target;
     const entries = this.#entries.filter(isDue);
     const tickets = entries.map(({ outcome }) => outcome.begin());
@@ -85,19 +89,21 @@ class Chunk {
       headers['starling-attempt'] = tickets.some(({ isRetry }) => isRetry) ? 'retry' : 'first';
     }
     const items = entries.map(({ fields, outcome }) => ({ ...fields, request_id: outcome.requestId }));
+    const body = Buffer.from(JSON.stringify({ items }));
+    if (kind === 'flagged') {
+      const factor = entries.reduce((highest, { outcome }) => Math.max(highest, outcome.lifetimeFactor), 1);
+      const expiry = this.#clock.time() + lifetime(body, entries.length, median, factor);
+      for (const ticket of tickets) ticket.expiry = expiry;
+      headers['starling-promise'] = String(expiry);
+    }
     return {
-      message: { method: 'POST', url, headers, body: Buffer.from(JSON.stringify({ items })) },
-      succeed: ({ json }) => this.#next(entries.map((entry, i) => {
-        const { item, written, error: problem } = json?.results?.[i] ?? {};
-        if (!(item ?? written)) {
-          const error = errorFromProblem(problem ?? MISSING_RESULT);
-          return record(entry, tickets[i], { action: actionFor(error), error });
-        }
-        [entry.result, entry.error] = [item ?? written, undefined];
-        return undefined;
-      })),
+      message: { method: 'POST', url, headers, body },
+      succeed: ({ json, incoming }) => {
+        const offset = settleOffset(incoming);
+        return this.#next(entries.map((entry, i) => recordResult(entry, tickets[i], json?.results?.[i] ?? {}, offset)));
+      },
       fail: (failure) => this.#next(entries.map((entry, i) => record(entry, tickets[i], failure))),
-      abandon: (sent) => entries.forEach(({ outcome }) => outcome.end(sent)),
+      abandon: (sent) => entries.forEach(({ outcome }, i) => outcome.end(tickets[i], sent)),
     };
   }
 
@@ -121,15 +127,48 @@ class Chunk {
 }
 
 /**
+ * @param {Entry} entry @param {import('./outcome.js').Ticket} ticket @param {any} json The item's result.
+ * @param {number} offset @returns {Failure | undefined}
+ */
+function recordResult(entry, ticket, { item, written, error: problem }, offset) {
+  if (!(item ?? written)) {
+    const error = errorFromProblem(problem ?? MISSING_RESULT);
+    return record(entry, ticket, { action: actionFor(error), error });
+  }
+  entry.result = item ?? written;
+  entry.settleOffset = offset;
+  entry.error = undefined;
+  return undefined;
+}
+
+/**
  * @param {Entry} entry @param {import('./outcome.js').Ticket} ticket @param {Failure} failure
  * @returns {Failure | undefined}
  */
 function record(entry, ticket, { action: alone, error }) {
-  if (!isPending(entry)) return undefined;
+  if (!isPending(entry)) {
+    // The attempt can still take effect, even if another has succeeded.
+    entry.outcome.end(ticket, error.outcome === 'unknown');
+    return undefined;
+  }
   const action = entry.outcome.fail(ticket, error, alone);
   if (action === 'fail') entry.error = entry.outcome.finalError(error);
   if (action === 'new-id') entry.refusal = error;
   return { action, error };
+}
+
+/**
+ * Waits until the lost attempts of the written entries have expired, and fails those for which it cannot.
+ * @param {Entry[]} entries @param {import('./scope.js').Scope} scope
+ */
+async function settle(entries, scope) {
+  const settledAt = (/** @type {Entry} */ entry) => entry.outcome.lostExpiry + (entry.settleOffset ?? -Infinity);
+  const latest = entries.map(settledAt).reduce((a, b) => (b <= scope.deadline ? Math.max(a, b) : a), -Infinity);
+  const cause = await outwait(latest, scope).then(unsettled, expected);
+  const now = performance.now();
+  for (const entry of entries) {
+    if (settledAt(entry) > now) entry.error = outcomeUnknown(cause);
+  }
 }
 
 /**
@@ -142,14 +181,17 @@ async function runBatch(dispatcher, target, items, options, convert) {
   // Only the last write to a key is sent, because the retry of an earlier one could overtake it.
   /** @type {Map<string, Entry>} */
   const byKey = new Map(items.map((fields) => [identity(fields), { fields, outcome: new Outcome(target.kind) }]));
+  const policy = { ...target, bulk: true, promises: target.kind === 'flagged' };
   for (const chunk of chunks(byKey.values())) {
     try {
-      await dispatcher.run({ ...target, bulk: true }, scope, new Chunk(target, chunk, dispatcher.cluster.clock));
+      await dispatcher.run(policy, scope, new Chunk(target, chunk, dispatcher.cluster.clock));
     } catch (caught) {
       for (const entry of chunk.filter(isPending)) entry.error = entry.outcome.finalError(expected(caught));
     }
   }
   const entries = items.map((fields) => /** @type {Entry} */ (byKey.get(identity(fields))));
+  const retried = entries.filter(({ outcome }) => outcome.lostExpiry);
+  if (retried.length > 0) await dispatcher.track(() => settle(retried, scope));
   if (entries.every(({ error }) => !error)) return entries.map(({ result }) => convert(result));
   throw new BatchError(entries.map(({ result, error }) =>
     (error ? { status: 'rejected', reason: error } : { status: 'fulfilled', value: convert(result) })));

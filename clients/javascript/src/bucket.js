@@ -7,7 +7,7 @@ const {
   base64, base64url, bucketPath, duration, headerList, int64, keyFields, keySegment, keyUrl, nameSegment, splitKey,
   toBuffer, wellFormed,
 } = require('./encoding.js');
-const { expected, InvalidArgumentError, OutcomeUnknownError, SiblingsError, StarlingError } = require('./errors.js');
+const { expected, InvalidArgumentError, SiblingsError } = require('./errors.js');
 const { follow, isScan } = require('./feed.js');
 const { parseHistory } = require('./history.js');
 const { itemFromJson, itemFromReply, writtenFromJson } = require('./item.js');
@@ -173,7 +173,7 @@ class Bucket {
   async delete(key, options = {}) {
     const target = this.#target('items', key, options, [...ITEM_WRITE, 'r', 'context']);
     await this.#dispatcher.call(
-      { ...target, operation: 'delete', kind: 'flagged', method: 'DELETE', absentOk: true }, options);
+      { ...target, operation: 'delete', kind: 'flagged', promises: true, method: 'DELETE', absentOk: true }, options);
   }
 
   /**
@@ -261,15 +261,9 @@ class Bucket {
    */
   async touch(key, ttl, options = {}) {
     const url = withParameter(this.#target('touch', key, options, [...WRITE, 'r', 'fence']).url, 'ttl', duration(ttl));
-    try {
-      const { json } = await this.#dispatcher.call(
-        { operation: 'touch', kind: 'identified', method: 'POST', url }, options);
-      return writtenFromJson(json);
-    } catch (caught) {
-      // If this client's view of the time lags, each touch soon after a write seems overtaken by it.
-      if (isTooOld(caught)) this.#dispatcher.cluster.clock.invalidate();
-      throw caught;
-    }
+    const { json } = await this.#dispatcher.call(
+      { operation: 'touch', kind: 'identified', promises: true, method: 'POST', url }, options);
+    return writtenFromJson(json);
   }
 
   /**
@@ -446,7 +440,7 @@ class Bucket {
   async #write(operation, target, value, options) {
     const body = toBuffer(this.codec.encode(value));
     const { json } = await this.#dispatcher.call(
-      { ...target, operation, kind: 'flagged', method: 'PUT', body }, options);
+      { ...target, operation, kind: 'flagged', promises: true, method: 'PUT', body }, options);
     return writtenFromJson(json);
   }
 
@@ -458,12 +452,6 @@ class Bucket {
     const target = withOptions(url, options, allowed);
     return this.#dispatcher.pages(operation, target, options, 'items', (json) => itemFromJson(this.codec, json));
   }
-}
-
-/** @param {unknown} caught */
-function isTooOld(caught) {
-  const error = caught instanceof OutcomeUnknownError ? caught.cause : caught;
-  return error instanceof StarlingError && Boolean(error.metadata.too_old);
 }
 
 /**

@@ -6,6 +6,7 @@ const { setImmediate } = require('node:timers/promises');
 const { bucketOf, callHook, publish } = require('./diagnostics.js');
 const { StarlingError, TimeoutError } = require('./errors.js');
 const { withParameter } = require('./options.js');
+const { usePostForm } = require('./promises.js');
 const { actionFor, blamesCredentials, hedgeDelay, MAX_ATTEMPT_MS, nodeTimeout } = require('./retry.js');
 const { Route } = require('./route.js');
 
@@ -20,7 +21,10 @@ const { Route } = require('./route.js');
  * @property {(failure: Failure) => Step} fail
  * @property {(sent: boolean) => void} abandon
  */
-/** @typedef {{canSend: boolean, begin(): Sending}} Work One request, or the items of a batch. */
+/**
+ * One request, or the items of a batch. `median` is the median duration of recent attempts.
+ * @typedef {{canSend: boolean, begin(median: number): Sending}} Work
+ */
 /**
  * @typedef {object} Attempt
  * @property {number} number
@@ -160,8 +164,9 @@ class Call {
     }
     const { onAttempt } = this.#dispatcher;
     const hooked = onAttempt && callHook(onAttempt, this.#describe(endpoint, number));
-    const sending = this.#work.begin();
+    const sending = this.#work.begin(this.#dispatcher.durations.median);
     const message = { ...sending.message, headers: { ...hooked?.headers, ...sending.message.headers } };
+    if (!endpoint.member) prepareForProxy(message, policy);
     const timeout = nodeTimeout(policy, Math.max(this.#scope.remaining, 1));
     if (!message.events) message.url = withParameter(message.url, 'timeout', `${timeout}ms`);
     const identity = cluster.credentials.current(this.#token);
@@ -265,6 +270,17 @@ class Call {
     sending.abandon(exchange.sent);
     onEnd?.({ reason });
   }
+}
+
+/**
+ * Adapts a request to an address that discovery has not returned, which could be a proxy.
+ * @param {import('./exchange.js').Message & {headers: Record<string, string>}} message
+ * @param {import('./retry.js').Policy} policy
+ */
+function prepareForProxy(message, { promises, postsToProxies }) {
+  if (promises || postsToProxies) usePostForm(message);
+  // A proxy would copy the claim of a first attempt into its repetition of the request.
+  else if (message.headers['starling-attempt'] === 'first') delete message.headers['starling-attempt'];
 }
 
 module.exports = { Call };

@@ -136,8 +136,6 @@ class Cluster {
     const { headers } = message;
     if (this.#id !== undefined) headers['starling-cluster'] = this.#id;
     if (token) headers.authorization = `Bearer ${token}`;
-    // A proxy can resend a request by itself, so no attempt through one is certain to be the first.
-    if (!endpoint.member && headers['starling-attempt'] === 'first') delete headers['starling-attempt'];
     return new Exchange(endpoint, message, context, onEnd);
   }
 

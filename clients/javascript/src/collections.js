@@ -52,13 +52,14 @@ class Entries {
   async put(name, body, options) {
     const url = this.#url(name, options, [...WRITE, ...EXPIRY]);
     const operation = this.#type === 'set' ? 'set.add' : 'map.set';
-    await this.#dispatcher.call({ operation, kind: 'flagged', method: 'PUT', url, body }, options);
+    await this.#dispatcher.call({ operation, kind: 'flagged', promises: true, method: 'PUT', url, body }, options);
   }
 
   /** @param {Bytes} name @param {DeleteOptions & InSession} options */
   async delete(name, options) {
     const url = this.#url(name, options, [...WRITE, 'r']);
-    await this.#dispatcher.call({ operation: `${this.#type}.delete`, kind: 'flagged', method: 'DELETE', url }, options);
+    await this.#dispatcher.call(
+      { operation: `${this.#type}.delete`, kind: 'flagged', promises: true, method: 'DELETE', url }, options);
   }
 
   /** @param {DeleteOptions & Bounds} options */

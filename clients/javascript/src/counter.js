@@ -78,7 +78,8 @@ class Counter {
   async reset(options = {}) {
     const url = withOptions(this.#url, options, [...WRITE, 'r', 'session']);
     this.#writers.delete(this.#url); // its total may include increments that no node has seen
-    await this.#dispatcher.call({ operation: 'counter.reset', kind: 'flagged', method: 'DELETE', url }, options);
+    await this.#dispatcher.call(
+      { operation: 'counter.reset', kind: 'flagged', promises: true, method: 'DELETE', url }, options);
   }
 
   /**

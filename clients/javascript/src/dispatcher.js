@@ -6,6 +6,7 @@ const { Call } = require('./call.js');
 const { expected, outcomeUnknown, StarlingError, TimeoutError, withCallerStack } = require('./errors.js');
 const { withParameter } = require('./options.js');
 const { Outcome } = require('./outcome.js');
+const { outwait, settleOffset } = require('./promises.js');
 const { SingleRequest } = require('./request.js');
 const { Durations } = require('./retry.js');
 const { Scope, Semaphore } = require('./scope.js');
@@ -54,13 +55,20 @@ class Dispatcher {
     const work = new SingleRequest(request, outcome, this.cluster.clock, session);
     try {
       await this.run(request, scope, work, session?.slots);
-      return work.result;
     } catch (caught) {
       if (!(caught instanceof StarlingError)) {
         throw outcome.maybeApplied ? outcomeUnknown(/** @type {Error} */ (caught)) : caught;
       }
       throw withCallerStack(outcome.finalError(caught));
     }
+    const { result } = work;
+    // The call has closed its other attempts, including any that began after the successful one. It has also
+    // left the queues of the client and the session, so its wait delays no other call.
+    if (outcome.lostExpiry) {
+      const settledAt = outcome.lostExpiry + settleOffset(result.incoming);
+      await this.track(() => outwait(settledAt, scope)).catch((error) => { throw outcomeUnknown(error); });
+    }
+    return result;
   }
 
   /**

@@ -68,7 +68,7 @@ class Endpoint {
    * @param {import('./exchange.js').Message} message @param {import('node:tls').SecureContext} [secureContext]
    * @returns {http.ClientRequest}
    */
-  request({ method, url, headers }, secureContext) {
+  request({ method, postForm, url, headers }, secureContext) {
     // Both an agent's connections and its cached TLS sessions carry the former certificate.
     if (secureContext !== this.#context) this.retireConnections();
     this.#context = secureContext;
@@ -77,8 +77,9 @@ class Endpoint {
       : new http.Agent(POOL));
     return (this.secure ? https : http).request({
       agent: this.#agent, host: this.#host, port: this.#port, maxHeaderSize: MAX_HEADER_BYTES,
+      method: postForm ? 'POST' : method, path: url,
       // Without Accept-Encoding, a proxy may use any compression.
-      method, path: url, headers: { 'user-agent': 'starling-javascript', ...headers, 'accept-encoding': 'identity' },
+      headers: { 'user-agent': 'starling-javascript', ...headers, 'accept-encoding': 'identity' },
     });
   }
 }

@@ -12,6 +12,7 @@ const { interpret } = require('./response.js');
  * @property {string} url
  * @property {Record<string, string>} [headers]
  * @property {Buffer} [body]
+ * @property {boolean} [postForm] The request is sent as a POST, and its URL names the method.
  * @property {boolean} [raw] A successful response holds an item's value instead of JSON.
  * @property {boolean} [absentOk] NOT_FOUND is a result instead of an error.
  * @property {boolean} [events] The response consists of server-sent events, and the route takes no timeout.

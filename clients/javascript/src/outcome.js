@@ -6,7 +6,10 @@ const { isRefusal } = require('./retry.js');
 
 /** @typedef {import('./errors.js').StarlingError} StarlingError */
 /** @typedef {import('./retry.js').Action} Action */
-/** @typedef {{number: number, isRetry: boolean}} Ticket Identifies an attempt. */
+/**
+ * Identifies an attempt. `expiry` is that of its promise, in the cluster's time, or 0.
+ * @typedef {{number: number, isRetry: boolean, expiry: number}} Ticket
+ */
 
 const MAX_NEW_IDS = 5;
 
@@ -16,6 +19,10 @@ class Outcome {
   requestId;
   /** An attempt has ended without a rejection. A rejected retry does not undo this. */
   maybeApplied = false;
+  /** The latest expiry of such an attempt. */
+  lostExpiry = 0;
+  /** Doubles each time that an attempt was too late for its promise. */
+  lifetimeFactor = 1;
   /** @type {StarlingError | undefined} */
   #error;
   #begun = 0;
@@ -46,16 +53,18 @@ class Outcome {
     const isRetry = this.#uncertain;
     this.#open++;
     this.#refused = false;
-    return { number: ++this.#begun, isRetry };
+    return { number: ++this.#begun, isRetry, expiry: 0 };
   }
 
   /**
    * Records the end of an attempt that did not succeed.
-   * @param {boolean} maybeApplied
+   * @param {Ticket} ticket @param {boolean} maybeApplied
    */
-  end(maybeApplied) {
+  end({ expiry }, maybeApplied) {
     this.#open--;
-    if (maybeApplied && this.#kind !== 'read') this.maybeApplied = true;
+    if (!maybeApplied || this.#kind === 'read') return;
+    this.maybeApplied = true;
+    this.lostExpiry = Math.max(this.lostExpiry, expiry);
   }
 
   /**
@@ -65,7 +74,8 @@ class Outcome {
    * @returns {Action}
    */
   fail(ticket, error, action) {
-    this.end(error.outcome === 'unknown');
+    this.end(ticket, error.outcome === 'unknown');
+    if (error.metadata.unproven) this.lifetimeFactor *= 2;
     this.remember(error);
     if (this.maybeApplied && this.#kind === 'once') return 'fail';
     if (action !== 'fail' && action !== 'new-id') return action;

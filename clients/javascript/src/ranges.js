@@ -39,9 +39,9 @@ async function deleteRange(dispatcher, operation, route, options, scope) {
   }
   const total = { deleted: 0, spared: 0 };
   for (let url = first; ;) {
-    // A repetition would also delete the writes that were made since the first attempt.
+    // A repetition, by the client or a proxy, would also delete the writes that were made since.
     const { status, json } = await dispatcher
-      .call({ operation, kind: 'once', method: 'DELETE', url, headers }, options, scope)
+      .call({ operation, kind: 'once', postsToProxies: true, method: 'DELETE', url, headers }, options, scope)
       .catch((error) => { throw url !== first && error.outcome === 'rejected' ? outcomeUnknown(error) : error; });
     total.deleted += json.deleted;
     total.spared += json.spared;

@@ -2,6 +2,7 @@
 'use strict';
 
 const { stopwatch } = require('./clock.js');
+const { lifetime } = require('./promises.js');
 
 /**
  * `lateQuery` returns more of the URL. It is called once, just before the first attempt.
@@ -48,9 +49,9 @@ class SingleRequest {
     return result;
   }
 
-  /** @returns {import('./call.js').Sending} */
-  begin() {
-    const { kind, method, body, raw, absentOk, events, stream, read, lateQuery } = this.#request;
+  /** @param {number} median @returns {import('./call.js').Sending} */
+  begin(median) {
+    const { kind, promises, method, body, raw, absentOk, events, stream, read, lateQuery } = this.#request;
     const [outcome, headers] = [this.#outcome, this.#headers];
     if (this.#url === undefined) {
       this.#url = this.#request.url + (lateQuery?.() ?? '');
@@ -62,6 +63,10 @@ class SingleRequest {
       headers['idempotency-key'] = outcome.requestId;
     }
     if (kind === 'flagged') headers['starling-attempt'] = ticket.isRetry ? 'retry' : 'first';
+    if (promises) {
+      ticket.expiry = this.#clock.time() + lifetime(body, 0, median, outcome.lifetimeFactor);
+      headers['starling-promise'] = String(ticket.expiry);
+    }
     const sinceSent = stopwatch();
     return {
       message: { method, url: this.#url, headers, body, raw, absentOk, events, stream, read },
@@ -71,7 +76,7 @@ class SingleRequest {
         return undefined;
       },
       fail: ({ action, error }) => ({ action: outcome.fail(ticket, error, action), error }),
-      abandon: (sent) => outcome.end(sent),
+      abandon: (sent) => outcome.end(ticket, sent),
     };
   }
 }

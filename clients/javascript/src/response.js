@@ -2,6 +2,7 @@
 'use strict';
 
 const { errorFromProblem, StarlingError, UnavailableError } = require('./errors.js');
+const { explainPostForm } = require('./promises.js');
 
 /** @typedef {import('./exchange.js').Reply} Reply */
 
@@ -79,7 +80,9 @@ function parseBody(message, reply) {
   if (reply.json instanceof StarlingError) return reply.json;
   if (status <= 300) return reply;
   if (!reply.json?.reason) return foreign(reply); // some gateways use the same format
-  return message.absentOk && reply.json.reason === 'NOT_FOUND' ? reply : errorFromProblem(reply.json);
+  if (message.absentOk && reply.json.reason === 'NOT_FOUND') return reply;
+  const error = errorFromProblem(reply.json);
+  return message.postForm ? explainPostForm(error) : error;
 }
 
 /** @param {Reply} reply @param {string} fault @param {'rejected' | 'unknown'} outcome */

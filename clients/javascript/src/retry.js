@@ -23,6 +23,8 @@
  * @property {string} url
  * @property {Kind} kind
  * @property {Buffer} [body]
+ * @property {boolean} [promises] A late attempt could undo a later write; see promises.js.
+ * @property {boolean} [postsToProxies] A proxy must not repeat the request. `promises` implies this.
  * @property {boolean} [bulk] The request may take much longer than one for a single item.
  * @property {boolean} [urgent] The request keeps a lease, and waits neither for other calls nor for the clock.
  * @property {string} [awaitedRejection] The caller acts on this reason, but only if every attempt was rejected.
@@ -32,8 +34,6 @@
 
 const MAX_ATTEMPT_MS = 60_000;
 const MIN_HEDGE_DELAY_MS = 50;
-// Nodes refuse a late touch only if the change that it would undo is this much newer than its request ID.
-const MIN_TOUCH_DELAY_MS = 500;
 const RECENT_DURATIONS = 16;
 
 /** @type {Record<string, Action | undefined>} */
@@ -61,6 +61,8 @@ const isMisdirected = ({ reason, status = 0 }) => status === 421 || (reason === 
 
 /** @param {StarlingError} error @returns {Action} */
 function actionFor(error) {
+  // The request ID remains valid, and only the promise was too short.
+  if (error.metadata.unproven) return 'back-off';
   if (error.metadata.too_old) return 'fail';
   return isMisdirected(error) ? 'each-node-once' : ACTION_BY_REASON[error.reason] ?? 'fail';
 }
@@ -81,6 +83,9 @@ const blamesCredentials = ({ reason }) => reason === 'UNAUTHENTICATED' || reason
 /** @param {number} round From 0. @param {number} random From 0 to 1. */
 const backoff = (round, random) => Math.min(25 * 2 ** round, 1000) * (0.5 + random);
 
+/** @param {Buffer} [body] Returns the milliseconds that it takes at an assumed 4 MiB per second. */
+const uploadTime = (body) => 1000 * (body?.length ?? 0) / 2 ** 22;
+
 /**
  * Returns the milliseconds of silence after which the next attempt starts.
  * @param {Policy} policy
@@ -88,14 +93,13 @@ const backoff = (round, random) => Math.min(25 * 2 ** round, 1000) * (0.5 + rand
  * @param {number} attempts The number of attempts so far.
  * @param {number} median The median duration of recent attempts.
  */
-function hedgeDelay({ operation, kind, bulk, urgent, body, holdMs = 0 }, remaining, attempts, median) {
+function hedgeDelay({ kind, bulk, urgent, body, holdMs = 0 }, remaining, attempts, median) {
   if (kind === 'once') return Infinity;
   const available = Math.min(remaining, MAX_ATTEMPT_MS);
-  const usual = 1000 * (1 + (body?.length ?? 0) / 2 ** 22) * 2 ** Math.max(attempts - 3, 0);
+  const usual = (1000 + uploadTime(body)) * 2 ** Math.max(attempts - 3, 0);
   const delay = bulk ? available / 2 : Math.min(usual, available / 3);
-  const minimum = operation === 'touch' ? MIN_TOUCH_DELAY_MS : MIN_HEDGE_DELAY_MS;
   // Slow transfers of large values raise the median, which must not cost a lease its second attempt.
-  return holdMs + Math.max(delay, minimum, urgent ? 0 : 2 * median);
+  return holdMs + Math.max(delay, MIN_HEDGE_DELAY_MS, urgent ? 0 : 2 * median);
 }
 
 /**
@@ -110,6 +114,8 @@ function nodeTimeout({ holdMs }, remaining) {
 
 /** The durations of the latest successful attempts on single items. */
 class Durations {
+  /** The lower median, or 0 before the first success. */
+  median = 0;
   /** @type {number[]} */
   #recent = [];
   #sorted = new Float64Array(RECENT_DURATIONS);
@@ -119,18 +125,12 @@ class Durations {
   add(ms) {
     this.#recent[this.#next] = ms;
     this.#next = (this.#next + 1) % RECENT_DURATIONS;
-  }
-
-  /** The lower median, or 0 before the first success. */
-  get median() {
-    const count = this.#recent.length;
-    if (count === 0) return 0;
     this.#sorted.fill(Infinity).set(this.#recent);
-    return this.#sorted.sort()[(count - 1) >> 1];
+    this.median = this.#sorted.sort()[(this.#recent.length - 1) >> 1];
   }
 }
 
 module.exports = {
   actionFor, backoff, blamesAddress, blamesCredentials, Durations, hedgeDelay, isRefusal, isTransient, MAX_ATTEMPT_MS,
-  nodeTimeout,
+  nodeTimeout, uploadTime,
 };

@@ -18,7 +18,7 @@ test('delays follow the policy', () => {
     [single, 60_000, 5, 0, 4000],
     [single, 900, 1, 0, 300],
     [single, 60, 1, 0, 50],
-    [{ kind: 'identified', operation: 'touch' }, 900, 1, 0, 500],
+    [{ kind: 'identified', operation: 'touch' }, 900, 1, 0, 300],
     [single, 900, 1, 700, 1400],
     [{ ...single, urgent: true }, 900, 1, 700, 300],
     [{ ...single, body: Buffer.alloc(8 << 20) }, 10_000, 1, 0, 3000],
@@ -55,7 +55,7 @@ test('a frozen node behind one address is overtaken on a new connection', async 
   const call = bucket.set('k', 1);
   const [first, second] = [await next(), await hedge()];
   assert.ok(!pooled.some(({ socket }) => socket === second.socket));
-  assert.deepEqual([first, second].map(({ headers }) => headers['starling-attempt']), [undefined, 'retry']);
+  assert.deepEqual([first, second].map(({ headers }) => headers['starling-attempt']), ['first', 'retry']);
   assert.equal(second.headers['idempotency-key'], first.headers['idempotency-key']);
   second.answer(ok({ version: 'v' }));
   assert.equal((await call).version, 'v');

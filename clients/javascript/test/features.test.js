@@ -4,7 +4,7 @@
 const assert = require('node:assert/strict');
 const test = require('node:test');
 const { until, useClock } = require('./clock.js');
-const { connect, item, listen, ok, problem, serve, UNKNOWN, value } = require('./server.js');
+const { connect, item, listen, ok, problem, serve, value } = require('./server.js');
 
 const BUCKET = { conflict: 'siblings', n: 3, r: 'two', w: 'quorum', durability: 'sync', ttl: '168h0m0s' };
 const missing = problem(404, 'UNKNOWN_BUCKET');
@@ -149,11 +149,4 @@ test('a refresh whose reply is read late does not set the clock back', async (t)
   node.answer();
   for (let i = 0; i < 5; i++) await bucket.touch('k', '1m');
   assert.equal(node.lags.at(-1), 0);
-});
-
-test('a touch that seems overtaken corrects the clock', async (t) => {
-  const overtaken = problem(504, 'OUTCOME_UNKNOWN', { outcome: 'unknown', metadata: { too_old: 'true' } });
-  const { node, bucket } = await serveTime(t, overtaken);
-  for (let i = 0; i < 2; i++) await assert.rejects(bucket.touch('k', '1m'), UNKNOWN);
-  assert.deepEqual([node.lags.length, node.discoveries], [2, 2]);
 });

@@ -8,12 +8,14 @@ export type Fields = {
     ttl?: string;
 };
 /**
- * `refusal` is set while the entry waits for its turn with a new request ID.
+ * `refusal` is set while the entry waits for its turn with a new request ID. `settleOffset` comes from the
+ * response that had the result.
  */
 export type Entry = {
     fields: Fields;
     outcome: Outcome;
     result?: any;
+    settleOffset?: number;
     error?: StarlingError;
     refusal?: StarlingError;
 };
@@ -31,3 +33,4 @@ export function identity(fields: Fields): string;
  */
 export function runBatch<T>(dispatcher: import('./dispatcher.js').Dispatcher, target: Target, items: Fields[], options: import('./options.js').CallOptions, convert: (json: any) => T): Promise<T[]>;
 import { Outcome } from "./outcome.js";
+import { settleOffset } from "./promises.js";

@@ -16,11 +16,11 @@ export type Sending = {
     abandon: (sent: boolean) => void;
 };
 /**
- * One request, or the items of a batch.
+ * One request, or the items of a batch. `median` is the median duration of recent attempts.
  */
 export type Work = {
     canSend: boolean;
-    begin(): Sending;
+    begin(median: number): Sending;
 };
 export type Attempt = {
     number: number;

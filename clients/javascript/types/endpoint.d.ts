@@ -45,7 +45,7 @@ export class Endpoint {
      * @param {import('./exchange.js').Message} message @param {import('node:tls').SecureContext} [secureContext]
      * @returns {http.ClientRequest}
      */
-    request({ method, url, headers }: import('./exchange.js').Message, secureContext?: import("tls").SecureContext | undefined): http.ClientRequest;
+    request({ method, postForm, url, headers }: import('./exchange.js').Message, secureContext?: import("tls").SecureContext | undefined): http.ClientRequest;
     #private;
 }
 import http = require("node:http");

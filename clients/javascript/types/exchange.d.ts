@@ -5,6 +5,10 @@ export type Message = {
     headers?: Record<string, string> | undefined;
     body?: Buffer | undefined;
     /**
+     * The request is sent as a POST, and its URL names the method.
+     */
+    postForm?: boolean | undefined;
+    /**
      * A successful response holds an item's value instead of JSON.
      */
     raw?: boolean | undefined;

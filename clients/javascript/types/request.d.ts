@@ -28,7 +28,7 @@ export class SingleRequest {
     get canSend(): boolean;
     /** Read this after the call has closed the other attempts, each of which may have been applied. */
     get result(): Result;
-    /** @returns {import('./call.js').Sending} */
-    begin(): import('./call.js').Sending;
+    /** @param {number} median @returns {import('./call.js').Sending} */
+    begin(median: number): import('./call.js').Sending;
     #private;
 }

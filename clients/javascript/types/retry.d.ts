@@ -21,6 +21,14 @@ export type Policy = {
     kind: Kind;
     body?: Buffer | undefined;
     /**
+     * A late attempt could undo a later write; see promises.js.
+     */
+    promises?: boolean | undefined;
+    /**
+     * A proxy must not repeat the request. `promises` implies this.
+     */
+    postsToProxies?: boolean | undefined;
+    /**
      * The request may take much longer than one for a single item.
      */
     bulk?: boolean | undefined;
@@ -51,10 +59,10 @@ export function blamesAddress(error: StarlingError): boolean;
 export function blamesCredentials({ reason }: StarlingError): boolean;
 /** The durations of the latest successful attempts on single items. */
 export class Durations {
+    /** The lower median, or 0 before the first success. */
+    median: number;
     /** @param {number} ms */
     add(ms: number): void;
-    /** The lower median, or 0 before the first success. */
-    get median(): number;
     #private;
 }
 /**
@@ -64,7 +72,7 @@ export class Durations {
  * @param {number} attempts The number of attempts so far.
  * @param {number} median The median duration of recent attempts.
  */
-export function hedgeDelay({ operation, kind, bulk, urgent, body, holdMs }: Policy, remaining: number, attempts: number, median: number): number;
+export function hedgeDelay({ kind, bulk, urgent, body, holdMs }: Policy, remaining: number, attempts: number, median: number): number;
 /** @param {StarlingError} error Reports whether the node will refuse this client again. */
 export function isRefusal(error: StarlingError): boolean;
 /** @param {StarlingError} error Reports whether a feed or a lease should outlast the error. */
@@ -90,6 +98,8 @@ export function isTransient(error: StarlingError): boolean;
  * @property {string} url
  * @property {Kind} kind
  * @property {Buffer} [body]
+ * @property {boolean} [promises] A late attempt could undo a later write; see promises.js.
+ * @property {boolean} [postsToProxies] A proxy must not repeat the request. `promises` implies this.
  * @property {boolean} [bulk] The request may take much longer than one for a single item.
  * @property {boolean} [urgent] The request keeps a lease, and waits neither for other calls nor for the clock.
  * @property {string} [awaitedRejection] The caller acts on this reason, but only if every attempt was rejected.
@@ -102,3 +112,5 @@ export const MAX_ATTEMPT_MS: 60000;
  * @param {Policy} policy @param {number} remaining
  */
 export function nodeTimeout({ holdMs }: Policy, remaining: number): number;
+/** @param {Buffer} [body] Returns the milliseconds that it takes at an assumed 4 MiB per second. */
+export function uploadTime(body?: Buffer | undefined): number;

@@ -16,6 +16,7 @@ from unittest import mock
 from urllib.parse import parse_qsl, urlsplit
 
 import starling.asyncio
+from starling._process import now
 
 TIME_MS = 1_000_000_000_000
 PATIENCE = 60  # seconds; only a failing test waits this long
@@ -194,6 +195,45 @@ class ClientTest(unittest.IsolatedAsyncioTestCase):
             while not condition():
                 await asyncio.sleep(0.002)
         await asyncio.wait_for(poll(), PATIENCE)
+
+
+class OverlappingTest(ClientTest):
+    """A client whose attempts overlap when the test says so, and not by the clock."""
+
+    def setUp(self):
+        super().setUp()
+        self.ended, self.started = {}, {}
+        self.connect(self.node.url, on_attempt=self.observe)
+
+    def observe(self, attempt):
+        if attempt.operation != "discover":
+            self.started[attempt.number] = now()
+            attempt.headers["X-Attempt"] = str(attempt.number)
+            return lambda result: self.ended.setdefault(attempt.number, result.reason)
+
+    def overlap(self, *replies):
+        """Start an attempt for each reply, as soon as the previous one has arrived."""
+        def delay(call, attempts, remaining, median):
+            if attempts >= len(replies) or call.operation == "discover" or len(self.node.requests) > attempts:
+                return math.inf
+            # Until then, the hedge stays just ahead of the clock.
+            return 0 if len(self.node.requests) == attempts else 0.002 + now() - self.started[attempts]
+
+        patch(self, starling._policy, "hedge_delay", delay)
+        self.node.script = [lambda h: replies[min(int(h.headers["X-Attempt"]), len(replies)) - 1](h)]
+
+    def after(self, condition, send):
+        def wait(handler):
+            while not condition() and not self.node.stopped.wait(0.002):
+                pass
+            send(handler)
+        return wait
+
+    def after_arrival(self, count, send):
+        return self.after(lambda: len(self.node.requests) >= count, send)
+
+    def after_end(self, number, send):
+        return self.after(lambda: number in self.ended, send)
 
 
 def both_clients(test):

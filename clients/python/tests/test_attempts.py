@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import math
 import socket
 import sys
 import threading
@@ -11,8 +10,8 @@ import unittest
 
 import starling
 from scripted import (
-    PATIENCE, ClientTest, both_clients, drop, error, hang, members, no_hedging, patch, problem, reply, value,
-    written,
+    PATIENCE, ClientTest, OverlappingTest, both_clients, drop, error, hang, members, no_hedging, patch,
+    problem, reply, value, written,
 )
 from starling import _policy, _probes
 from starling._exchange import Exchange
@@ -26,42 +25,7 @@ def results(*outcomes):
     return reply({"results": [{"error": o} if o else {"written": {}} for o in outcomes]})
 
 
-class OverlapTest(ClientTest):
-    def setUp(self):
-        super().setUp()
-        self.ended, self.started = {}, {}
-        self.connect(self.node.url, on_attempt=self.observe)
-
-    def observe(self, attempt):
-        if attempt.operation != "discover":
-            self.started[attempt.number] = now()
-            attempt.headers["X-Attempt"] = str(attempt.number)
-            return lambda result: self.ended.setdefault(attempt.number, result.reason)
-
-    def overlap(self, *replies):
-        """Start an attempt for each reply, as soon as the previous one has arrived."""
-        def delay(call, attempts, remaining, median):
-            if attempts >= len(replies) or call.operation == "discover" or len(self.node.requests) > attempts:
-                return math.inf
-            # Until then, the hedge stays just ahead of the clock.
-            return 0 if len(self.node.requests) == attempts else 0.002 + now() - self.started[attempts]
-
-        patch(self, _policy, "hedge_delay", delay)
-        self.node.script = [lambda h: replies[min(int(h.headers["X-Attempt"]), len(replies)) - 1](h)]
-
-    def after(self, condition, send):
-        def wait(handler):
-            while not condition() and not self.node.stopped.wait(0.002):
-                pass
-            send(handler)
-        return wait
-
-    def after_arrival(self, count, send):
-        return self.after(lambda: len(self.node.requests) >= count, send)
-
-    def after_end(self, number, send):
-        return self.after(lambda: number in self.ended, send)
-
+class OverlapTest(OverlappingTest):
     async def test_silence_at_one_address_starts_a_retry_on_a_new_connection(self):
         self.overlap(hang, written)
         await self.call(self.bucket.set, "k", 1)

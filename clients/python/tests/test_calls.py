@@ -73,9 +73,9 @@ class CommonTests:
             with self.assertRaises(starling.PreconditionError):
                 await done(self.bucket.set("k", 1, if_absent=True, fence=1))
 
-    async def test_no_attempt_through_a_proxy_claims_to_be_first(self):
+    async def test_request_that_a_proxy_may_repeat_never_claims_to_be_first(self):
         self.node.discovery, self.node.script = members(), [drop, written]
-        await done(self.bucket.set("k", 1))
+        await done(self.bucket.number("k").add(1))
         self.assertEqual(self.node.sent("Starling-Attempt"), [None, "retry"])
 
     async def test_slow_call_is_not_sent_to_a_silent_address(self):

@@ -76,12 +76,6 @@ class FeaturesTest(ClientTest):
         changes = await self.collect(self.bucket.history("k"))
         self.assertEqual([change.happened_at.second for change in changes], [1, 5, 7])
 
-    async def test_touch_that_seems_overtaken_corrects_the_clock(self):
-        self.node.script = [problem("OUTCOME_UNKNOWN", "unknown", too_old="true")]
-        with self.assertRaises(starling.OutcomeUnknownError):
-            await self.call(self.bucket.touch, "k", 60)
-        self.assertEqual((len(self.node.requests), self.node.discoveries), (1, 2))
-
     async def test_history_reports_an_error_in_the_stream(self):
         self.node.script = [events(entry(1), ("problem", {"reason": "FORBIDDEN", "detail": ""}))]
         with self.assertRaises(starling.AuthError):

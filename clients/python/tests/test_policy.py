@@ -23,7 +23,7 @@ class PolicyTest(unittest.TestCase):
         self.assertEqual(hedge_delay(GET, 1, 0.01, 0), 0.05)
         self.assertEqual(hedge_delay(GET, 1, 0.75, 2), 4)
         self.assertEqual(hedge_delay(Call(RENEWAL, "PUT", "/"), 1, 0.75, 2), 0.25)
-        self.assertEqual(hedge_delay(Call(TOUCH, "POST", "/"), 1, 0.75, 0), 0.5)
+        self.assertEqual(hedge_delay(Call(TOUCH, "POST", "/"), 1, 0.75, 0), 0.25)
         self.assertEqual(hedge_delay(Call(READ, "GET", "/", slow=True), 1, 10, 0), 5)
         self.assertEqual(hedge_delay(Call(DROP, "DELETE", "/"), 1, 10, 0), math.inf)
 

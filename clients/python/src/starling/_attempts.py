@@ -12,6 +12,7 @@ from ._exchange import Exchange, NoResponse
 from ._http import Response, encode_request
 from ._observe import Attempt, OnEnd, log, report_end, report_start
 from ._process import now
+from ._promises import explain_post_form, lifetime, post_form
 from ._responses import unexpected
 from ._retry import Action, Failure, backoff, failure
 from ._transport import BodyStream
@@ -31,7 +32,9 @@ class _Attempt:
     identity: Identity
     part: Any
     is_retry: bool  # as declared to the node
-    expires: float
+    is_post_form: bool
+    expiry: float  # of its promise, in the cluster's time, or 0
+    ends_at: float
     on_end: OnEnd | None
 
 
@@ -73,7 +76,7 @@ class Attempts:
                 exchanges = [probe.exchange for probe in probes]
                 for attempt in self._open:
                     exchanges.append(attempt.exchange)
-                    wake_at = min(wake_at, attempt.expires, attempt.exchange.wake_at)
+                    wake_at = min(wake_at, attempt.ends_at, attempt.exchange.wake_at)
                 if not self._ended and not (self._open and self._open[-1].exchange.result):
                     await dispatcher.transport.wait(exchanges, min(wake_at, self._deadline) - now())
                 if probes:
@@ -141,15 +144,22 @@ class Attempts:
             added, on_end = report_start(dispatcher.hook, described)
             headers |= added
         time = now()
-        expires = min(self._deadline, time + policy.MAX_ATTEMPT_SECONDS)
-        target = call.target
+        ends_at, expiry = min(self._deadline, time + policy.MAX_ATTEMPT_SECONDS), 0.0
+        method, target, body = call.method, call.target, call.body
+        if call.kind.promises:
+            seconds = lifetime(len(body or b""), call.batch_items, self._cluster.median, call.lifetime_factor)
+            expiry = time + self._cluster.clock_offset + seconds
+            headers["Starling-Promise"] = str(int(expiry * 1000))
+        if is_post_form := call.kind.posts_to_proxies and not node.advertised:
+            method, (target, body) = "POST", post_form(method, target, body)
         if not call.kind.streaming:
-            target += f"timeout={max(int(policy.node_timeout(call, expires - time) * 1000), 1)}ms"
-        request = encode_request(address, call.method, target, headers, call.body, identity.tls is not None)
+            target += f"timeout={max(int(policy.node_timeout(call, ends_at - time) * 1000), 1)}ms"
+        request = encode_request(address, method, target, headers, body, identity.tls is not None)
         connection = None if new_connection else dispatcher.pool.take(address, identity.tls)
         exchange = Exchange(address, identity.tls, request, connection, Slot(self._cluster, node))
         # The attempt is listed before it sends a byte, so that an interrupt cannot hide it.
-        self._open.append(_Attempt(self._count, node, exchange, identity, part, is_retry, expires, on_end))
+        self._open.append(_Attempt(
+            self._count, node, exchange, identity, part, is_retry, is_post_form, expiry, ends_at, on_end))
         exchange.advance()
 
     def _headers(self, node: Node, identity: Identity, is_retry: bool) -> dict[str, str]:
@@ -158,8 +168,9 @@ class Attempts:
             headers["Authorization"] = "Bearer " + identity.token
         if self._cluster.id:
             headers["Starling-Cluster"] = self._cluster.id
-        # A proxy can resend a request by itself, so a client behind one never claims a first attempt.
-        if is_retry or self._call.kind.has_retry_flag and node.advertised:
+        # A proxy would copy the claim of a first attempt into its repetition of the request.
+        kind = self._call.kind
+        if is_retry or kind.has_retry_flag and (node.advertised or kind.posts_to_proxies):
             headers["Starling-Attempt"] = "retry" if is_retry else "first"
         return headers
 
@@ -193,7 +204,7 @@ class Attempts:
             start = getattr(exchange.result, "body", b"") or exchange.parser.take_body()
             stream = BodyStream(self._dispatcher.transport, exchange, start)
             return Response(200, exchange.parser.headers, b"", stream)
-        if exchange.result is None and now() >= attempt.expires:
+        if exchange.result is None and now() >= attempt.ends_at:
             return NoResponse("TIMEOUT", "no complete response in time")
         return exchange.result
 
@@ -206,8 +217,8 @@ class Attempts:
             return failure(reply.reason, detail, sent)
         try:
             overlap = Overlap(attempt.number == self._count, len(self._open) == 1)
-            if failed := self._call.check(reply, attempt.part, overlap):
-                return failed
+            if failed := self._call.check(reply, attempt.part, attempt.expiry, overlap):
+                return explain_post_form(failed) if attempt.is_post_form else failed
             if self._call.operation == "discover" and not cluster.learn(node, reply.json(), now()):
                 return failure("WRONG_CLUSTER", f"node {node.address} is not in cluster {cluster.id}")
             return reply
@@ -246,14 +257,14 @@ class Attempts:
     def _abandon(self, attempt: _Attempt) -> None:
         detail = f"node {attempt.node.address}: no complete response in time"
         failed = failure("TIMEOUT", detail, attempt.exchange.sent)
-        self._call.record(failed, attempt.part)
+        self._call.record(failed, attempt.part, attempt.expiry)
         self._error = self._error or failed.error
         attempt.exchange.reusable = False
         self._close(attempt, None, "ABANDONED")
 
     def _fail(self, attempt: _Attempt, reply: Response | NoResponse, failed: Failure) -> None:
         error = failed.error
-        self._call.record(failed, attempt.part)
+        self._call.record(failed, attempt.part, attempt.expiry)
         self._close(attempt, reply.status if isinstance(reply, Response) else None, error.reason)
         self._judge_address(attempt, reply, failed)
         self._last_reason = error.reason

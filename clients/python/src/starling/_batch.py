@@ -1,11 +1,14 @@
 """Batches, whose items succeed, fail and are retried independently."""
 
+import math
 from dataclasses import dataclass
 from typing import Any, Callable, Iterator
 
 from ._call import READ, WRITE, Call, Overlap
 from ._http import Response
 from ._items import Items
+from ._process import now
+from ._promises import settle_offset, unsettled
 from ._retry import Action, Failure, outcome_unknown, problem_failure
 from ._values import Duration, KeyLike, to_json
 from ._wire import Fields
@@ -25,6 +28,8 @@ class Entry:
     result: Any = None
     error: StarlingError | None = None
     maybe_applied: bool = False
+    lost_expiry: float = 0.0  # see Call
+    settle_offset: float = -math.inf  # from the response that reported its success
 
 
 class _BatchCall(Call):
@@ -41,24 +46,28 @@ class _BatchCall(Call):
             if self.kind.has_id and "request_id" not in entry.fields:
                 entry.fields["request_id"] = new_id()
         self.body = to_json({"items": [entry.fields for entry in self._pending]})
+        self.batch_items = len(self._pending)
         return self._pending
 
-    def check(self, response: Response, part: list[Entry], overlap: Overlap) -> Failure | None:
-        if failed := super().check(response, part, overlap):
+    def check(self, response: Response, part: list[Entry], expiry: float, overlap: Overlap) -> Failure | None:
+        if failed := super().check(response, part, expiry, overlap):
             return failed
-        failures = {}
+        failures, offset = {}, settle_offset(response, now())
         for entry, result in list(zip(part, response.json()["results"], strict=True)):
             if "error" not in result:
                 entry.result = result["written" if self.kind.writes else "item"]
-                entry.done, entry.error = True, None
-            elif not entry.done:
-                failed = problem_failure(result["error"])
+                entry.done, entry.error, entry.settle_offset = True, None, offset
+                continue
+            failed = problem_failure(result["error"])
+            self._record_entry(entry, failed, expiry)  # even if another attempt has succeeded
+            if not entry.done:
                 entry.error = failed.error
-                entry.maybe_applied |= self.kind.writes and failed.maybe_applied
                 if not self._is_final(failed, overlap):
                     failures[entry] = failed
         self._pending = [entry for entry in self._pending if entry in failures]
         remaining = [failures[entry] for entry in self._pending]
+        if any("unproven" in failed.error.metadata for failed in remaining):
+            self.lifetime_factor *= 2
         self._item_failure = min(remaining, key=_urgency) if remaining else None
         return self._item_failure
 
@@ -67,10 +76,16 @@ class _BatchCall(Call):
             return overlap.latest or overlap.alone or not self.kind.writes
         return failed.action is Action.AWAIT_OPEN and overlap.alone
 
-    def record(self, failed: Failure, part: list[Entry]) -> None:
+    def _record_entry(self, entry: Entry, failed: Failure, expiry: float) -> None:
+        if self.kind.writes and failed.maybe_applied:
+            entry.maybe_applied, entry.lost_expiry = True, max(entry.lost_expiry, expiry)
+
+    def record(self, failed: Failure, part: list[Entry], expiry: float) -> None:
         if failed is not self._item_failure:  # the whole request failed
             for entry in part:
-                entry.maybe_applied |= self.kind.writes and failed.maybe_applied
+                self._record_entry(entry, failed, expiry)
+            if "unproven" in failed.error.metadata:
+                self.lifetime_factor *= 2
             if failed.action is Action.FAIL:  # it explains more than an item's earlier error
                 for entry in self._pending:
                     entry.error = failed.error
@@ -119,6 +134,18 @@ async def read_batch(
                 raise entry.error
 
 
+def _settle(entries: list[Entry], deadline: float) -> float:
+    """Return when the lost attempts of the written entries have expired. Fail those that need too long."""
+    latest = -math.inf
+    for entry in entries:
+        if entry.lost_expiry and entry.done:
+            if (settled_at := entry.lost_expiry + entry.settle_offset) > deadline:
+                entry.error = unsettled()
+            else:
+                latest = max(latest, settled_at)
+    return latest
+
+
 async def write_batch(
     bucket: Items[Any, Any], action: str, params: Fields, entries: list[Entry], timeout: Duration | None,
 ) -> None:
@@ -130,6 +157,7 @@ async def write_batch(
             for entry in chunk:
                 if not entry.done:
                     entry.error = entry.error or error
+    await bucket._sleep_until(_settle(entries, max(deadline, now())))
     errors = {e.key: outcome_unknown(e.error) if e.maybe_applied else e.error for e in entries if e.error}
     if errors:
         worst = max(errors.values(), key=lambda e: e.outcome == "unknown")

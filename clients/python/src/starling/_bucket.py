@@ -21,7 +21,7 @@ from ._values import (
     TTL, Checkpoint, Duration, Item, KeyLike, Level, Name, Reset, V, Written, to_bytes, to_key,
 )
 from ._wire import UNSET
-from .errors import OutcomeUnknownError, PreconditionError, SiblingsError, StaleTokenError
+from .errors import PreconditionError, SiblingsError, StaleTokenError
 
 IndexValue = Union[str, int, float, Decimal]
 # A wait consists of requests of this length, so that it notices a frozen node soon.
@@ -193,14 +193,7 @@ class Bucket(Items[M, V]):
         """Change an item's TTL, or remove it with "none". Raises NotFoundError if the item is missing."""
         params = {"r": r, "w": w, "strict": strict, "sloppy": sloppy, "durability": durability,
                   "fence": wire.fence_text(fence), **wire.ttl_fields(ttl)}
-        deadline = self._dispatcher.deadline(timeout)
-        try:
-            await self._send_until(self._call(TOUCH, "POST", "touch", "touch", to_key(key), params), deadline)
-        except OutcomeUnknownError as error:
-            # If this client's view of the time lags, each touch soon after a write seems overtaken by it.
-            if "too_old" in error.metadata:
-                await self._dispatcher.update_time(deadline)
-            raise
+        await self._send(self._call(TOUCH, "POST", "touch", "touch", to_key(key), params), timeout)
 
     @operation
     async def get_many(

@@ -20,14 +20,16 @@ class Kind(NamedTuple):
     skips_queue: bool = False
     outlives_client: bool = False
     awaited_rejection: str = ""  # the caller acts on this reason, but only if every attempt was rejected
-    min_hedge_seconds: float = 0.05
+    promises: bool = False  # a late attempt could undo a later write; see _promises
+    posts_to_proxies: bool = False  # a proxy must not repeat the request
 
 
 READ = Kind(writes=False)
 STREAM = Kind(writes=False, streaming=True)
-WRITE = Kind(has_id=True, has_retry_flag=True)
-# Nodes refuse a late touch only if the change that it would undo is half a second newer than its ID.
-TOUCH = Kind(has_id=True, min_hedge_seconds=0.5)
+WRITE = Kind(has_id=True, has_retry_flag=True, promises=True, posts_to_proxies=True)
+TOUCH = WRITE._replace(has_retry_flag=False)
+# Consensus applies a request ID once, however late its attempts or a proxy's copies arrive.
+LINEARIZABLE = Kind(has_id=True, has_retry_flag=True)
 IDEMPOTENT = Kind()
 INCREMENT = Kind(awaited_rejection="TOO_MANY_SIBLINGS")
 # An acquire that waits for the lease needs no such rule: its next request finds what an attempt has obtained.
@@ -36,6 +38,8 @@ RENEWAL = Kind(skips_queue=True)
 RELEASE = Kind(skips_queue=True, outlives_client=True)
 # A repeated drop could remove what another client has created since the first attempt.
 DROP = Kind(repeatable=False)
+# A repetition, by the client or a proxy, would also delete the items that were written since.
+RANGE_DELETE = Kind(repeatable=False, posts_to_proxies=True)
 # Nodes cannot recognize the repetition of an increment that has no writer.
 PLAIN_INCREMENT = Kind(repeatable=False)
 
@@ -57,6 +61,9 @@ class Call:
     maybe_applied = False  # by an attempt that did not succeed
     sent_at = 0.0  # the start of the attempt that succeeded
     hold = 0.0  # for how many seconds the node is asked to hold the request
+    batch_items = 0  # in the next attempt
+    lifetime_factor = 1.0  # doubles each time that an attempt was too late for its promise
+    lost_expiry = 0.0  # the latest expiry, in the cluster's time, of an attempt with an unknown outcome
 
     def __init__(
         self, kind: Kind, method: str, path: str, params: Fields | None = None, body: bytes | None = None,
@@ -77,7 +84,7 @@ class Call:
         if self.kind.has_id and "Idempotency-Key" not in self.headers:
             self.headers["Idempotency-Key"] = new_id()
 
-    def check(self, response: Response, part: Any, overlap: Overlap) -> Failure | None:
+    def check(self, response: Response, part: Any, expiry: float, overlap: Overlap) -> Failure | None:
         """Return None if the response completes the call."""
         status = response.status
         if status == 200 and self.raw:
@@ -89,9 +96,12 @@ class Call:
         failed = error_failure(response)
         return None if self.missing_ok and failed.error.reason == "NOT_FOUND" else failed
 
-    def record(self, failed: Failure, part: Any) -> None:
+    def record(self, failed: Failure, part: Any, expiry: float) -> None:
         """Remember a failed or abandoned attempt, which may take effect even if another is rejected."""
-        self.maybe_applied |= self.kind.writes and failed.maybe_applied
+        if self.kind.writes and failed.maybe_applied:
+            self.maybe_applied, self.lost_expiry = True, max(self.lost_expiry, expiry)
+        if "unproven" in failed.error.metadata:
+            self.lifetime_factor *= 2
 
     def discard_id(self) -> bool:
         """Give up a request ID that a node refused, unless it may already identify a write."""

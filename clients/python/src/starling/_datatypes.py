@@ -4,7 +4,7 @@ from typing import Any, AsyncGenerator, Callable, Generic
 
 from . import _ranges as ranges
 from . import _wire as wire
-from ._call import INCREMENT, PLAIN_INCREMENT, READ, WRITE, Call
+from ._call import INCREMENT, LINEARIZABLE, PLAIN_INCREMENT, READ, WRITE, Call
 from ._handle import Handle, M, iteration, operation
 from ._http import Response
 from ._items import Items, is_stale
@@ -162,7 +162,8 @@ class Number(_Integer[M]):
         """Add delta and return the sum, or None if a retry found that a later write had replaced it."""
         params = {"delta": wire.int64(delta), "fence": wire.fence_text(fence), **wire.ttl_fields(ttl)}
         condition = wire.condition(self._bucket.codec, if_at_least=if_at_least)
-        call = self._bucket._call(WRITE, "POST", self._route, "number_add", self._key, params, condition)
+        call = self._bucket._call(
+            LINEARIZABLE, "POST", self._route, "number_add", self._key, params, condition)
         total: int | None = (await self._send(call, timeout)).json().get("value")
         return total
 

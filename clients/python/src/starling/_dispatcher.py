@@ -26,8 +26,8 @@ class _Discovery(Call):
     def __init__(self) -> None:
         super().__init__(READ, "GET", "/v1/cluster", operation="discover")
 
-    def check(self, response: Response, part: Any, overlap: Overlap) -> Failure | None:
-        failed = super().check(response, part, overlap)
+    def check(self, response: Response, part: Any, expiry: float, overlap: Overlap) -> Failure | None:
+        failed = super().check(response, part, expiry, overlap)
         if failed and failed.error.reason == "UNKNOWN_ROUTE":
             return failure("UNSUPPORTED", "the node runs a Starling release before 0.8; upgrade the cluster")
         return failed

@@ -14,6 +14,9 @@ from typing import (
 from ._call import Call
 from ._dispatcher import Dispatcher
 from ._http import Response
+from ._process import now
+from ._promises import settle_offset, unsettled
+from ._retry import outcome_unknown
 from ._session import SessionState
 from ._transport_blocking import iterate, run
 from ._values import Duration
@@ -42,8 +45,20 @@ class Handle(Generic[M]):
     def _send(self, call: Call, timeout: Duration | None) -> Coroutine[Any, Any, Response]:
         return self._send_until(call, self._dispatcher.deadline(timeout))
 
-    def _send_until(self, call: Call, deadline: float) -> Coroutine[Any, Any, Response]:
-        return (self._session or self._dispatcher).send(call, deadline)
+    async def _send_until(self, call: Call, deadline: float) -> Response:
+        response = await (self._session or self._dispatcher).send(call, deadline)
+        # The call has closed its other attempts, including any that began after the successful one. It has
+        # also left the queues of the client and the session, so its wait delays no other call.
+        if call.lost_expiry:
+            settled_at = call.lost_expiry + settle_offset(response, now())
+            if settled_at > max(deadline, now()):
+                raise outcome_unknown(unsettled())
+            await self._sleep_until(settled_at)
+        return response
+
+    async def _sleep_until(self, time: float) -> None:
+        while (delay := time - now()) > 0:  # an event loop's timers can fire early
+            await self._dispatcher.transport.sleep(delay)
 
 
 class Operation(Protocol[P, R]):

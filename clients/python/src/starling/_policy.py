@@ -9,6 +9,7 @@ from typing import Collection, Iterator
 
 from ._call import Call
 from ._cluster import Cluster, Node
+from ._promises import BYTES_PER_SECOND
 from ._retry import Action, Failure
 from .errors import UnavailableError
 
@@ -18,7 +19,7 @@ MAX_ATTEMPT_SECONDS = 60.0
 # An address has failed if it was silent for the last second of a call. The margin lets a call with a
 # timeout of one second, which first has to connect, notice that too.
 SILENCE_SECONDS = 0.95
-_BYTES_PER_SECOND = 4 << 20
+_MIN_HEDGE_SECONDS = 0.05
 _MAX_NEW_IDS = 5
 _MIN_OPINIONS = 3
 
@@ -35,10 +36,10 @@ def hedge_delay(call: Call, attempts: int, remaining: float, median: float) -> f
     if call.slow:
         delay = remaining / 2
     else:
-        first = 1 + len(call.body or b"") / _BYTES_PER_SECOND
+        first = 1 + len(call.body or b"") / BYTES_PER_SECOND
         delay = min(first * 2.0**min(max(attempts - 3, 0), 6), remaining / 3)
     # Slow transfers of large values raise the median, which must not cost a lease its second attempt.
-    return call.hold + max(delay, call.kind.min_hedge_seconds, 0 if call.kind.skips_queue else 2 * median)
+    return call.hold + max(delay, _MIN_HEDGE_SECONDS, 0 if call.kind.skips_queue else 2 * median)
 
 
 def node_timeout(call: Call, limit: float) -> float:

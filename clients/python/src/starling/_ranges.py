@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from . import _wire as wire
-from ._call import DROP, READ, Call
+from ._call import RANGE_DELETE, READ, Call
 from ._items import Items
 from ._retry import outcome_unknown
 from ._values import Duration, Name
@@ -41,8 +41,8 @@ async def delete(
 ) -> Deleted:
     path, deleted, spared = f"{bucket._path}/{route}/{wire.key_segment(key)}", 0, 0
     while True:
-        # A repetition would also delete the items that were written since the first attempt began.
-        call = Call(DROP, "DELETE", path, params, operation="delete_range", bucket=bucket.name, slow=True)
+        call = Call(RANGE_DELETE, "DELETE", path, params, operation="delete_range", bucket=bucket.name,
+                    slow=True)
         call.headers["Starling-Partial"] = "true"
         try:
             response = await bucket._send(call, timeout)

@@ -67,6 +67,8 @@ def problem_failure(problem: Fields) -> Failure:
     error.metadata = problem.get("metadata", {})
     if problem.get("status") == 421:
         action = Action.ASK_OTHERS
+    elif "unproven" in error.metadata:  # the request ID remains valid, and only the promise was too short
+        action = Action.BACK_OFF
     elif "too_old" in error.metadata:
         action = Action.AWAIT_OPEN
     return Failure(error, action, problem.get("outcome") == "unknown")

@@ -5,7 +5,7 @@ from typing import Any, TypeVar
 
 from . import _wire as wire
 from ._bucket import Bucket
-from ._call import WRITE, Call
+from ._call import LINEARIZABLE, Call
 from ._handle import Handle, M, operation
 from ._values import TTL, Duration, KeyLike, V, to_json, to_key
 from ._wire import UNSET
@@ -84,6 +84,7 @@ class Transaction(Handle[M]):
     async def commit(self, *, timeout: Duration | None = None) -> Commit:
         """Apply all actions or none. Without a token, each call is a new transaction."""
         body = to_json(wire.present({"token": self._token, "actions": self._actions}))
-        call = Call(WRITE, "POST", "/v1/transactions/write", body=body, operation="transaction", slow=True)
+        call = Call(LINEARIZABLE, "POST", "/v1/transactions/write", body=body, operation="transaction",
+                    slow=True)
         reply = (await self._send(call, timeout)).json()
         return Commit([number["value"] for number in reply.get("numbers", [])], reply["repeated"])
